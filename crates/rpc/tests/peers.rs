@@ -136,7 +136,7 @@ async fn another_cluster_and_another_node_are_refused() {
     let (_server, port, _) = start(closed).await;
     let refused = append(peer("other", 1, port).1, 1).await.unwrap_err();
     assert_eq!(refused.code(), tonic::Code::FailedPrecondition);
-    assert!(refused.message().contains("comes from cluster other"), "{refused}");
+    assert!(refused.message().contains("comes from node 2 of cluster other"), "{refused}");
     let refused = append(peer("c", 3, port).1, 1).await.unwrap_err();
     assert!(refused.message().contains("is for node 3"), "{refused}");
     let (channels, _) = peer("c", 9, port);
