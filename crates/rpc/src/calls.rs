@@ -4,14 +4,13 @@ use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::future::poll_fn;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes};
 use futures::Stream;
 use futures::future::BoxFuture;
 use http::header::{CONTENT_TYPE, TE};
-use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Version};
+use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, Version};
 use hyper::body::{Body as _, Frame};
 use prost::Message;
 use tonic::body::Body;
@@ -84,8 +83,7 @@ impl IncomingMessages {
         }
         self.received.advance(PREFIX_BYTES);
         let message = M::decode((&mut self.received).take(len));
-        let message = message.map_err(|error| Status::internal(error.to_string()))?;
-        Ok(Some(message))
+        message.map(Some).map_err(|error| Status::internal(error.to_string()))
     }
 }
 
@@ -103,6 +101,10 @@ struct OutgoingBody {
     /// Sent behind the last message, by servers only.
     trailers: Option<HeaderMap>,
     ended: bool,
+}
+
+fn outgoing_body(messages: OutgoingMessages, trailers: Option<HeaderMap>) -> Body {
+    Body::new(OutgoingBody { messages, ready: VecDeque::new(), trailers, ended: false })
 }
 
 impl hyper::body::Body for OutgoingBody {
@@ -141,25 +143,16 @@ impl PeerChannel {
         outgoing: OutgoingMessages,
         limit: usize,
     ) -> Result<IncomingMessages, Status> {
-        let body = Body::new(OutgoingBody {
-            messages: outgoing,
-            ready: VecDeque::new(),
-            trailers: None,
-            ended: false,
-        });
-        let request = Request::builder()
-            .method(Method::POST)
+        let request = Request::post(format!("/{service}/{method}"))
             .version(Version::HTTP_2)
-            .uri(format!("/{service}/{method}"))
             .header(TE, HeaderValue::from_static("trailers"))
             .header(CONTENT_TYPE, GRPC)
-            .body(body)
+            .body(outgoing_body(outgoing, None))
             .map_err(|error| Status::internal(format!("cannot name the call: {error}")))?;
         let response = self.clone().call(request).await?;
         check_status(Some(response.headers()))?;
         if response.status() != StatusCode::OK {
-            let status = response.status();
-            return Err(Status::unavailable(format!("the peer answered {status}")));
+            return Err(Status::unavailable(format!("the peer answered {}", response.status())));
         }
         Ok(IncomingMessages::new(Body::new(response.into_body()), limit))
     }
@@ -176,7 +169,7 @@ pub struct IncomingCall {
 }
 
 /// A service with streaming calls.
-pub trait StreamingService: Send + Sync + 'static {
+pub trait StreamingService: Clone + Send + Sync + 'static {
     /// The service's name in `proto/`.
     const SERVICE: &'static str;
     /// The longest message that is accepted, in bytes.
@@ -187,23 +180,18 @@ pub trait StreamingService: Send + Sync + 'static {
     /// # Errors
     /// If the call is refused.
     fn answer(
-        self: Arc<Self>,
+        self,
         call: IncomingCall,
-    ) -> BoxFuture<'static, Result<OutgoingMessages, Status>>;
+    ) -> impl Future<Output = Result<OutgoingMessages, Status>> + Send;
 }
 
 /// The routes of a service, for a [`crate::PeerServer`].
 pub fn streaming_routes<C: StreamingService>(calls: C) -> Routes {
-    Routes::new(StreamingRoute(Arc::new(calls)))
+    Routes::new(StreamingRoute(calls))
 }
 
-struct StreamingRoute<C>(Arc<C>);
-
-impl<C> Clone for StreamingRoute<C> {
-    fn clone(&self) -> Self {
-        StreamingRoute(self.0.clone())
-    }
-}
+#[derive(Clone)]
+struct StreamingRoute<C>(C);
 
 impl<C: StreamingService> NamedService for StreamingRoute<C> {
     const NAME: &'static str = C::SERVICE;
@@ -222,17 +210,13 @@ impl<C: StreamingService> Service<Request<Body>> for StreamingRoute<C> {
         let calls = self.0.clone();
         Box::pin(async move {
             let Some(peer) = request.extensions().get::<PeerIdentity>().copied() else {
-                let refusal = Status::unauthenticated("the call carries no identity");
-                return Ok(refusal.into_http());
+                return Ok(Status::unauthenticated("the call carries no identity").into_http());
             };
             let path = request.uri().path();
             let method = path.rsplit('/').next().unwrap_or_default().to_owned();
             let messages = IncomingMessages::new(request.into_body(), C::MAX_MESSAGE_BYTES);
             let call = IncomingCall { peer, method, messages };
-            Ok(match calls.answer(call).await {
-                Ok(outgoing) => streaming_response(outgoing),
-                Err(refusal) => refusal.into_http(),
-            })
+            Ok(calls.answer(call).await.map_or_else(Status::into_http, streaming_response))
         })
     }
 }
@@ -240,12 +224,7 @@ impl<C: StreamingService> Service<Request<Body>> for StreamingRoute<C> {
 fn streaming_response(outgoing: OutgoingMessages) -> Response<Body> {
     let mut trailers = HeaderMap::new();
     trailers.insert(Status::GRPC_STATUS, HeaderValue::from_static("0"));
-    let mut response = Response::new(Body::new(OutgoingBody {
-        messages: outgoing,
-        ready: VecDeque::new(),
-        trailers: Some(trailers),
-        ended: false,
-    }));
+    let mut response = Response::new(outgoing_body(outgoing, Some(trailers)));
     response.headers_mut().insert(CONTENT_TYPE, GRPC);
     response
 }

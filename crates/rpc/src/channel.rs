@@ -1,11 +1,10 @@
 //! A channel to one peer. It connects at the first call, and after a failure at the next one.
 
-use std::future::Future;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use http::uri::{Authority, Scheme};
 use http::{HeaderMap, Request, Response, Uri};
 use hyper::body::Incoming;
@@ -130,15 +129,8 @@ impl PeerChannel {
         self.sender().await.map(drop)
     }
 
-    /// Closes the connection and ends its calls.
-    pub fn disconnect(&self) {
-        let mut state = self.0.lock();
-        state.drop_connection();
-        self.0.connection_state.send_replace(ConnectionState::Idle);
-    }
-
     pub(crate) fn set_address(&self, address: Option<PeerAddress>) {
-        let mut state = self.0.lock();
+        let mut state = self.0.state.lock();
         if state.address != address {
             state.address = address;
             state.drop_connection();
@@ -148,55 +140,40 @@ impl PeerChannel {
 
     async fn sender(&self) -> Result<SendRequest<Body>, ConnectionFailure> {
         let mut connection_state = self.0.connection_state.subscribe();
-        let waits_for = match self.0.sender_or_attempt()? {
-            Ok(sender) => return Ok(sender),
-            Err(attempt) => attempt,
-        };
-        loop {
-            // The attempt runs in a task of its own, so it goes on if this caller gives up.
-            match &*connection_state.borrow_and_update() {
-                ConnectionState::Connecting(_) => {}
-                ConnectionState::Connected(_) => break,
-                ConnectionState::Disconnected(attempt, failure) if *attempt >= waits_for => {
-                    return Err(failure.clone());
-                }
-                ConnectionState::Disconnected(..) => {}
-                ConnectionState::Idle => return Err(ConnectionFailure::NoAddress),
+        let attempt = {
+            let mut state = self.0.state.lock();
+            if let Some(sender) = state.sender.as_ref().filter(|sender| !sender.is_closed()) {
+                return Ok(sender.clone());
             }
-            connection_state.changed().await.map_err(|_| ConnectionFailure::NoAddress)?;
+            self.0.start_attempt(&mut state)?;
+            state.attempt
+        };
+        // The attempt runs in a task of its own, so it goes on if this caller gives up.
+        let ended = connection_state.wait_for(|state| match state {
+            ConnectionState::Connecting(_) => false,
+            ConnectionState::Disconnected(ended, _) => *ended >= attempt,
+            ConnectionState::Connected(_) | ConnectionState::Idle => true,
+        });
+        match ended.await.map(|state| state.clone()) {
+            Ok(ConnectionState::Connected(_)) => {}
+            Ok(ConnectionState::Disconnected(_, failure)) => return Err(failure),
+            _ => return Err(ConnectionFailure::NoAddress),
         }
         let broke = || ConnectionFailure::Broken("the peer".to_owned(), "at once".to_owned());
-        self.0.lock().sender.clone().ok_or_else(broke)
+        self.0.state.lock().sender.clone().ok_or_else(broke)
     }
 }
 
 impl ChannelInner {
-    fn lock(&self) -> std::sync::MutexGuard<'_, ChannelState> {
-        self.state.lock()
-    }
-
-    /// The open connection, or else the number of the current attempt, which is started if there is
-    /// none.
-    fn sender_or_attempt(
-        self: &Arc<Self>,
-    ) -> Result<Result<SendRequest<Body>, u64>, ConnectionFailure> {
-        let mut state = self.lock();
-        if let Some(sender) = &state.sender
-            && !sender.is_closed()
-        {
-            return Ok(Ok(sender.clone()));
+    /// Starts an attempt to connect, unless one is running.
+    fn start_attempt(self: &Arc<Self>, state: &mut ChannelState) -> Result<(), ConnectionFailure> {
+        if *self.connection_state.borrow() != ConnectionState::Connecting(state.attempt) {
+            let address = state.address.clone().ok_or(ConnectionFailure::NoAddress)?;
+            state.drop_connection();
+            self.connection_state.send_replace(ConnectionState::Connecting(state.attempt));
+            self.tasks.spawn(self.clone().run_attempt(state.attempt, address));
         }
-        if let ConnectionState::Connecting(attempt) = *self.connection_state.borrow()
-            && attempt == state.attempt
-        {
-            return Ok(Err(attempt));
-        }
-        let address = state.address.clone().ok_or(ConnectionFailure::NoAddress)?;
-        state.drop_connection();
-        let attempt = state.attempt;
-        self.connection_state.send_replace(ConnectionState::Connecting(attempt));
-        self.tasks.spawn(self.clone().run_attempt(attempt, address));
-        Ok(Err(attempt))
+        Ok(())
     }
 
     async fn run_attempt(self: Arc<Self>, attempt: u64, address: PeerAddress) {
@@ -233,16 +210,13 @@ impl ChannelInner {
             .await;
         let (sender, connection) = handshake
             .map_err(|error| ConnectionFailure::Unreachable(place.clone(), error.to_string()))?;
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.attempt != attempt {
             return Ok(());
         }
         let shared = Arc::downgrade(self);
         let driver = self.tasks.spawn(async move {
-            let why = match connection.await {
-                Ok(()) => "closed".to_owned(),
-                Err(error) => error.to_string(),
-            };
+            let why = connection.await.map_or_else(|error| error.to_string(), |()| "closed".into());
             if let Some(shared) = shared.upgrade() {
                 shared.mark_disconnected(attempt, ConnectionFailure::Broken(place, why));
             }
@@ -254,27 +228,25 @@ impl ChannelInner {
     }
 
     fn mark_disconnected(&self, attempt: u64, failure: ConnectionFailure) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.attempt == attempt {
-            tracing::debug!(%failure, "no connection");
+            tracing::debug!(%failure, "no connection to a peer");
             state.sender = None;
             self.connection_state.send_replace(ConnectionState::Disconnected(attempt, failure));
         }
     }
 }
 
-type ResponseFuture = Pin<Box<dyn Future<Output = Result<Response<Incoming>, Status>> + Send>>;
-
 impl Service<Request<Body>> for PeerChannel {
     type Response = Response<Incoming>;
     type Error = Status;
-    type Future = ResponseFuture;
+    type Future = BoxFuture<'static, Result<Response<Incoming>, Status>>;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Status>> {
         Poll::Ready(Ok(()))
     }
 
-    fn call(&mut self, mut request: Request<Body>) -> ResponseFuture {
+    fn call(&mut self, mut request: Request<Body>) -> Self::Future {
         let channel = self.clone();
         Box::pin(async move {
             for (name, value) in &channel.0.headers {
@@ -287,8 +259,7 @@ impl Service<Request<Body>> for PeerChannel {
                 .map_err(|error| Status::internal(format!("cannot name the call: {error}")))?;
             let unavailable = |failure: ConnectionFailure| Status::unavailable(failure.to_string());
             let mut sender = channel.sender().await.map_err(unavailable)?;
-            let sent = sender.try_send_request(request).await;
-            let mut error = match sent {
+            let mut error = match sender.try_send_request(request).await {
                 Ok(response) => return Ok(response),
                 Err(error) => error,
             };

@@ -59,12 +59,8 @@ struct KnownPeers {
 impl KnownPeers {
     /// The address for a purpose: that of its listener, or else of the only one.
     fn address(&self, node: BrokerId, purpose: ChannelPurpose) -> Option<PeerAddress> {
-        let other = match purpose.listener() {
-            PeerListener::Controller => PeerListener::Broker,
-            PeerListener::Broker => PeerListener::Controller,
-        };
-        let meant = self.addresses.get(&(node, purpose.listener()));
-        meant.or_else(|| self.addresses.get(&(node, other))).cloned()
+        let listeners = [purpose.listener(), PeerListener::Controller, PeerListener::Broker];
+        listeners.into_iter().find_map(|listener| self.addresses.get(&(node, listener))).cloned()
     }
 }
 
@@ -85,9 +81,7 @@ impl PeerChannels {
         let mut peers = self.0.peers.lock();
         peers.addresses.insert((node, listener), address);
         let of_node = (node, ChannelPurpose::Raft)..=(node, ChannelPurpose::CatchUp);
-        let channels: Vec<_> =
-            peers.channels.range(of_node).map(|(k, c)| (k.1, c.clone())).collect();
-        for (purpose, channel) in channels {
+        for (&(_, purpose), channel) in peers.channels.range(of_node) {
             channel.set_address(peers.address(node, purpose));
         }
     }

@@ -102,6 +102,5 @@ fn text<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Result<&'a str, Status
 
 fn parse<T: FromStr>(headers: &HeaderMap, name: &HeaderName) -> Result<T, Status> {
     let value = text(headers, name)?;
-    let parsed = value.parse();
-    parsed.map_err(|_| Status::unauthenticated(format!("header {name} says '{value}'")))
+    value.parse().map_err(|_| Status::unauthenticated(format!("header {name} says '{value}'")))
 }

@@ -25,6 +25,7 @@ mod server;
 pub mod proto {
     #![allow(missing_docs, clippy::all, clippy::pedantic)]
     include!(concat!(env!("OUT_DIR"), "/packages.rs"));
+    pub use millrace::{control, raft, replication};
 }
 
 pub use calls::{
@@ -34,7 +35,7 @@ pub use channel::{ConnectionFailure, ConnectionState, PeerChannel};
 pub use channels::{ChannelPurpose, PeerChannels, PeerListener};
 pub use identity::{NodeIdentity, PeerIdentity};
 pub use pieces::{PieceWriter, encode_message};
-pub use prefixed_stream::{PEER_PREFACE, PrefixedStream, is_peer_connection};
-pub use server::{PeerConnection, PeerServer};
+pub use prefixed_stream::{PrefixedStream, is_peer_connection};
+pub use server::PeerServer;
 pub use tonic;
 pub use tonic::service::Routes;

@@ -12,7 +12,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// The first bytes of a peer's connection: the start of HTTP/2's preface. As the length of a Kafka
 /// frame they would mean 1.3 GB, which no client sends.
-pub const PEER_PREFACE: [u8; 4] = *b"PRI ";
+const PEER_PREFACE: [u8; 4] = *b"PRI ";
 
 /// Whether a connection that begins with these bytes is a peer's.
 pub fn is_peer_connection(first: [u8; 4]) -> bool {

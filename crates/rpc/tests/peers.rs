@@ -13,7 +13,7 @@ use millrace_rpc::proto::raft::{self, entry::Payload};
 use millrace_rpc::tonic::{self, Request, Response, Status, Streaming};
 use millrace_rpc::{
     ChannelPurpose, ConnectionFailure, ConnectionState, NodeIdentity, PeerChannel, PeerChannels,
-    PeerConnection, PeerIdentity, PeerListener, PeerServer, Routes,
+    PeerIdentity, PeerListener, PeerServer, Routes,
 };
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
@@ -32,7 +32,7 @@ fn host() -> Host {
     Host::real(tasks.clone(), tasks)
 }
 
-/// Answers appends and tells which peer's connection closed.
+/// Answers appends and reports their callers.
 struct Answers(mpsc::UnboundedSender<PeerIdentity>);
 
 #[tonic::async_trait]
@@ -41,13 +41,7 @@ impl Raft for Answers {
         &self,
         request: Request<raft::AppendRequest>,
     ) -> Result<Response<raft::AppendReply>, Status> {
-        let peer = PeerIdentity::of(&request)?;
-        let connection = request.extensions().get::<PeerConnection>().unwrap().clone();
-        let closed = self.0.clone();
-        tokio::spawn(async move {
-            connection.closed().await;
-            closed.send(peer)
-        });
+        self.0.send(PeerIdentity::of(&request)?).unwrap();
         Ok(Response::new(raft::AppendReply::default()))
     }
 
@@ -76,11 +70,11 @@ impl Raft for Answers {
 /// Node 1 of cluster `c` on a port; stops when the server is told to and the port is freed when
 /// the task is aborted.
 async fn start(
-    closed: mpsc::UnboundedSender<PeerIdentity>,
+    callers: mpsc::UnboundedSender<PeerIdentity>,
 ) -> (PeerServer, u16, tokio::task::AbortHandle) {
     let host = host();
     let service =
-        RaftServer::new(Answers(closed)).max_decoding_message_size(limits::MAX_PEER_MESSAGE_BYTES);
+        RaftServer::new(Answers(callers)).max_decoding_message_size(limits::MAX_PEER_MESSAGE_BYTES);
     let server = PeerServer::new(identity("c", 1), Routes::new(service));
     let mut listener = host.network.listen("127.0.0.1", 0).await.unwrap();
     let port = listener.local_address().unwrap().port();
@@ -110,15 +104,15 @@ fn peer(cluster: &str, target: i32, port: u16) -> (PeerChannels, PeerChannel) {
 
 #[tokio::test]
 async fn calls_carry_who_calls_and_large_messages_pass() {
-    let (closed, mut closes) = mpsc::unbounded_channel();
-    let (server, port, _) = start(closed).await;
+    let (callers, mut called) = mpsc::unbounded_channel();
+    let (server, port, _) = start(callers).await;
     let (_channels, channel) = peer("c", 1, port);
     append(channel.clone(), 10).await.unwrap();
     append(channel.clone(), 20 * 1024 * 1024).await.unwrap();
     let mut connection_state = channel.connection_state();
     assert_eq!(*connection_state.borrow_and_update(), ConnectionState::Connected(1));
     server.stop();
-    assert_eq!(closes.recv().await.unwrap().node, BrokerId(2));
+    assert_eq!(called.recv().await.unwrap().node, BrokerId(2));
     connection_state
         .wait_for(|connection_state| {
             matches!(
@@ -132,8 +126,8 @@ async fn calls_carry_who_calls_and_large_messages_pass() {
 
 #[tokio::test]
 async fn another_cluster_and_another_node_are_refused() {
-    let (closed, _closes) = mpsc::unbounded_channel();
-    let (_server, port, _) = start(closed).await;
+    let (callers, _called) = mpsc::unbounded_channel();
+    let (_server, port, _) = start(callers).await;
     let refused = append(peer("other", 1, port).1, 1).await.unwrap_err();
     assert_eq!(refused.code(), tonic::Code::FailedPrecondition);
     assert!(refused.message().contains("comes from node 2 of cluster other"), "{refused}");
@@ -145,8 +139,8 @@ async fn another_cluster_and_another_node_are_refused() {
 
 #[tokio::test]
 async fn a_refused_connection_fails_at_once_and_the_channel_heals() {
-    let (closed, _closes) = mpsc::unbounded_channel();
-    let (server, port, accepting) = start(closed.clone()).await;
+    let (callers, _called) = mpsc::unbounded_channel();
+    let (server, port, accepting) = start(callers.clone()).await;
     let (channels, channel) = peer("c", 1, port);
     append(channel.clone(), 1).await.unwrap();
     accepting.abort();
@@ -162,7 +156,7 @@ async fn a_refused_connection_fails_at_once_and_the_channel_heals() {
         {}
     };
     tokio::time::timeout(Duration::from_millis(500), refused).await.unwrap();
-    let (_server, port, _) = start(closed).await;
+    let (_server, port, _) = start(callers).await;
     channels.set_address(BrokerId(1), PeerListener::Controller, "127.0.0.1", port);
     append(channel.clone(), 1).await.unwrap();
     let unknown = channels.channel(BrokerId(5), ChannelPurpose::Control);
