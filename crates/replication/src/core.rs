@@ -19,7 +19,6 @@ pub mod message;
 mod model;
 mod progress;
 mod repair;
-mod rules;
 mod snapshot;
 
 use std::collections::BTreeMap;
@@ -28,19 +27,28 @@ use std::time::Duration;
 
 use millrace_model::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch, PartitionId};
 
-pub use effect::{Effects, IsrRequest, Job};
-use follower::Follower;
-pub use isr::IsrOutcome;
+pub use effect::{Effects, IsrChange, Job};
+use follower::{Follower, Stage};
 use leader::Leader;
 pub use leader::Outgoing;
 use progress::{LogMatch, Progress};
-use rules::Omit;
-pub use rules::Rules;
 pub use snapshot::{FollowerState, ReplicaState, Role};
 
 /// Time that this process has run since its start. A process that was stopped for a while must not
 /// conclude that its peers were silent meanwhile.
 pub type ActiveTime = Duration;
+
+/// The time limits of a replica.
+#[derive(Clone, Copy, Debug)]
+pub struct Rules {
+    /// `replica.lag.time.max.ms`: a follower that has not caught up for this long leaves the ISR.
+    pub lag_max: Duration,
+    /// `broker.session.timeout.ms`: a follower that lacks records and acknowledges none for this
+    /// long leaves the ISR.
+    pub session: Duration,
+    /// The delay before a refused or lost request to the controller is repeated.
+    pub isr_backoff: Duration,
+}
 
 /// The offsets that bound a log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -117,7 +125,8 @@ pub enum Assignment {
 }
 
 impl Assignment {
-    fn age(&self) -> (LeaderEpoch, PartitionEpoch) {
+    /// Orders assignments: a newer one has larger epochs.
+    fn epochs(&self) -> (LeaderEpoch, PartitionEpoch) {
         match self {
             Assignment::Lead(lead) => (lead.epoch, lead.partition_epoch),
             Assignment::Follow(follow) => (follow.epoch, follow.partition_epoch),
@@ -145,6 +154,13 @@ pub struct Leadership {
     pub confirm_fsync: bool,
 }
 
+impl Leadership {
+    /// Whether a replica other than `me` could be elected (rule 1).
+    fn has_possible_successor(&self, me: BrokerId) -> bool {
+        self.isr.iter().chain(&self.elr).any(|id| *id != me)
+    }
+}
+
 /// A leadership of another broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Following {
@@ -170,6 +186,28 @@ pub(crate) enum State {
     Follower(Follower),
     /// Its log directory has failed. Only a restart of the process ends that.
     Offline,
+}
+
+impl State {
+    fn leader(&self) -> Option<&Leader> {
+        if let State::Leader(leader) = self { Some(leader) } else { None }
+    }
+
+    /// On the leader of `epoch`: the progress of this follower.
+    fn progress(&mut self, epoch: LeaderEpoch, id: BrokerId) -> Option<&mut Progress> {
+        match self {
+            State::Leader(leader) if leader.image.epoch == epoch => leader.follower_mut(id),
+            _ => None,
+        }
+    }
+
+    fn epochs(&self) -> (LeaderEpoch, PartitionEpoch) {
+        match self {
+            State::Leader(leader) => (leader.image.epoch, leader.image.partition_epoch),
+            State::Follower(follower) => (follower.image.epoch, follower.image.partition_epoch),
+            State::Idle | State::Offline => (LeaderEpoch::NONE, PartitionEpoch(-1)),
+        }
+    }
 }
 
 /// One replica.
@@ -227,18 +265,19 @@ impl Core {
         self.validate();
     }
 
-    /// The image assigns this. An assignment older than the known one is ignored (rule 16).
+    /// Applies the assignment of an image, unless a newer one is known (rule 16).
     pub fn assign(
         &mut self,
-        part: Assignment,
+        assignment: Assignment,
         log: &dyn LogView,
         now: ActiveTime,
         fx: &mut Effects,
     ) {
-        if part.age() < self.age() {
+        let waiting = self.waiting.as_ref().map(Assignment::epochs);
+        if assignment.epochs() < self.state.epochs() || Some(assignment.epochs()) < waiting {
             return;
         }
-        self.waiting = Some(part);
+        self.waiting = Some(assignment);
         self.take_waiting(log, now, fx);
         self.validate();
     }
@@ -254,12 +293,15 @@ impl Core {
         let own_changed = self.view.own_epoch != view.own_epoch;
         self.view = view;
         if own_changed && let State::Follower(follower) = &mut self.state {
-            // Leaders drop what comes by streams of the old broker epoch.
-            follower.detach();
+            // Leaders drop messages on streams of the old broker epoch.
+            follower.stage = Stage::Detached;
         }
-        let forget = !self.rules.omits(Omit::ForgetOnNewIncarnation);
         if let State::Leader(leader) = &mut self.state {
-            fx.low_watermark_moved |= leader.see_peers(&self.view, forget);
+            for follower in &mut leader.followers {
+                let was_gone = follower.is_gone;
+                follower.apply_view(&self.view);
+                fx.low_watermark_moved |= follower.is_gone && !was_gone;
+            }
         }
         self.take_waiting(log, now, fx);
         self.ask_for_isr(now, fx);
@@ -312,37 +354,11 @@ impl Core {
         self.validate();
     }
 
-    /// Time has passed.
-    pub fn tick(&mut self, now: ActiveTime, fx: &mut Effects) {
-        self.ask_for_isr(now, fx);
-    }
-
-    /// Whether [`Core::tick`] must be called regularly: a leader has followers that lack records,
-    /// or a request to repeat.
-    pub fn needs_tick(&self, now: ActiveTime) -> bool {
-        match &self.state {
-            State::Leader(leader) => {
-                leader.needs_tick(self.bounds.log_end, self.high_watermark, now)
-            }
-            _ => false,
-        }
-    }
-
     /// Reads the log's bounds. Deleted records were committed, so the high watermark is not below
     /// them.
     fn refresh_bounds(&mut self, log: &dyn LogView) {
         self.bounds = log.bounds();
         self.high_watermark = self.high_watermark.max(self.bounds.log_start);
-    }
-
-    fn age(&self) -> (LeaderEpoch, PartitionEpoch) {
-        let current = match &self.state {
-            State::Leader(leader) => (leader.epoch, leader.partition_epoch),
-            State::Follower(follower) => (follower.epoch, follower.partition_epoch),
-            State::Idle | State::Offline => (LeaderEpoch::NONE, PartitionEpoch(-1)),
-        };
-        let waiting = self.waiting.as_ref().map(Assignment::age);
-        waiting.map_or(current, |waiting| waiting.max(current))
     }
 
     /// Takes the waiting assignment up, if that is possible by now.
@@ -354,23 +370,21 @@ impl Core {
         if matches!(self.waiting, Some(Assignment::Lead(_))) && !self.view.shows(self.me) {
             return;
         }
-        match self.waiting.take() {
-            None => {}
-            Some(Assignment::Lead(lead)) => match &mut self.state {
-                State::Leader(leader) if leader.epoch == lead.epoch => {
-                    self.leader_image(lead, now, fx);
-                }
-                _ => self.lead(lead, log, now, fx),
-            },
-            Some(Assignment::Follow(follow)) => match &mut self.state {
-                State::Follower(follower)
-                    if (follower.epoch, follower.leader) == (follow.epoch, follow.leader) =>
-                {
-                    follower.partition_epoch = follow.partition_epoch;
-                    follower.in_isr_or_elr = follow.in_isr_or_elr;
-                }
-                _ => self.become_state(State::Follower(Follower::new(follow)), fx),
-            },
+        match (self.waiting.take(), &mut self.state) {
+            (None, _) => {}
+            (Some(Assignment::Lead(lead)), State::Leader(old)) if old.image.epoch == lead.epoch => {
+                self.update_leadership(lead, now, fx);
+            }
+            (Some(Assignment::Lead(lead)), _) => self.lead(lead, log, now, fx),
+            (Some(Assignment::Follow(follow)), State::Follower(old))
+                if (old.image.epoch, old.image.leader) == (follow.epoch, follow.leader) =>
+            {
+                old.image = follow;
+            }
+            (Some(Assignment::Follow(image)), _) => {
+                let follower = Follower { image, joined: false, stage: Stage::Detached };
+                self.become_state(State::Follower(follower), fx);
+            }
         }
         self.repair(log, fx);
     }
@@ -378,21 +392,14 @@ impl Core {
     fn become_state(&mut self, next: State, fx: &mut Effects) {
         let legal = match (&self.state, &next) {
             (State::Offline, _) => false,
-            (State::Leader(now), State::Leader(next)) => now.epoch < next.epoch,
-            (State::Leader(now), State::Follower(next)) => now.epoch <= next.epoch,
-            (State::Follower(now), State::Leader(next)) => now.epoch <= next.epoch,
-            (State::Follower(now), State::Follower(next)) => now.epoch <= next.epoch,
             (State::Idle, _) | (_, State::Idle | State::Offline) => true,
+            (State::Leader(now), State::Leader(next)) => now.image.epoch < next.image.epoch,
+            (now, next) => now.epochs().0 <= next.epochs().0,
         };
         if legal {
             self.state = next;
             fx.role_changed = true;
         }
-    }
-
-    /// This replica's partition.
-    pub fn id(&self) -> PartitionId {
-        self.id
     }
 
     /// The log's bounds when the core last read them.
@@ -408,28 +415,14 @@ impl Core {
     /// The leader it follows, and the leader epoch.
     pub fn following(&self) -> Option<(BrokerId, LeaderEpoch)> {
         match &self.state {
-            State::Follower(follower) => follower.leader.map(|leader| (leader, follower.epoch)),
+            State::Follower(follower) => Some((follower.image.leader?, follower.image.epoch)),
             _ => None,
         }
     }
 
-    /// Whether its directory has failed.
-    pub fn is_offline(&self) -> bool {
-        matches!(self.state, State::Offline)
-    }
-
     /// The leader epoch; `NONE` without an assignment.
     pub fn epoch(&self) -> LeaderEpoch {
-        match &self.state {
-            State::Leader(leader) => leader.epoch,
-            State::Follower(follower) => follower.epoch,
-            State::Idle | State::Offline => LeaderEpoch::NONE,
-        }
-    }
-
-    /// Whether a job is running.
-    pub fn is_busy(&self) -> bool {
-        self.job.is_some()
+        self.state.epochs().0
     }
 
     /// Checks what must always hold, in debug builds and simulation.
@@ -439,14 +432,13 @@ impl Core {
         }
         let LogBounds { log_start, log_end, durable_end } = self.bounds;
         assert!(log_start <= log_end, "{}: log start beyond its end", self.id);
-        assert!(durable_end <= log_end, "{}: more is durable than there is", self.id);
+        assert!(durable_end <= log_end, "{}: durable end beyond the log", self.id);
         assert!(self.high_watermark <= log_end, "{}: high watermark beyond the log", self.id);
         assert!(self.high_watermark >= log_start, "{}: high watermark below the log", self.id);
-        if let State::Leader(leader) = &self.state {
-            leader.validate(self.me, &self.bounds);
-        }
-        if let State::Follower(follower) = &self.state {
-            follower.validate(&self.bounds, self.job);
+        match &self.state {
+            State::Leader(leader) => leader.validate(self.me, &self.bounds),
+            State::Follower(follower) => follower.stage.validate(&self.bounds, self.job),
+            State::Idle | State::Offline => {}
         }
     }
 }

@@ -4,11 +4,9 @@
 //! A stream has queues of the replicas that have something to send, not a list of all replicas. So
 //! the cost of a message depends on what changed, not on how many partitions the stream serves.
 
-mod service;
-
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use millrace_host::Mutex;
@@ -18,34 +16,42 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::core::message::StreamId;
+use crate::core::message::{MessageToFollower, StreamId};
 use crate::leader_connection::keep_alive_due;
-use crate::replica::{MessageToFollower, NextCatchUp, NextMessage, Replica, SendQueueKind};
+use crate::replica::{NextMessage, Replica, StreamKind};
 use crate::shared::Shared;
 use crate::wire;
-pub(crate) use service::routes;
 
 /// Most advances in one message.
-const MAX_SMALL: usize = 8192;
+const MAX_ADVANCES: usize = 8192;
 
-/// How many throttled replicas are asked at a time.
-const MAX_LOOKS: usize = 32;
+/// How many throttled replicas are checked before the sender waits again.
+const MAX_THROTTLE_CHECKS: usize = 32;
 
 /// A stream of a follower broker.
 pub(crate) struct FollowerStream {
-    peer: BrokerId,
-    broker_epoch: BrokerEpoch,
-    stream: StreamId,
-    shared: Arc<Shared>,
-    live: SendQueue,
-    catch_up: SendQueue,
+    pub(crate) peer: BrokerId,
+    pub(crate) broker_epoch: BrokerEpoch,
+    pub(crate) id: StreamId,
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) live: SendQueue,
+    pub(crate) catch_up: SendQueue,
     began: Instant,
     heard: Mutex<Option<Instant>>,
-    closed: CancellationToken,
+    pub(crate) closed: CancellationToken,
+}
+
+/// The queue of a stream into which a replica goes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum SendQueueKind {
+    Live,
+    Advance,
+    CatchUp,
 }
 
 /// What waits to be sent on one of the two calls of a stream.
-struct SendQueue {
+#[derive(Default)]
+pub(crate) struct SendQueue {
     queue: Mutex<QueuedReplicas>,
     not_empty: Notify,
     window_bytes: u64,
@@ -81,9 +87,9 @@ impl ThrottledReplicas {
         self.replicas.push_back(replica);
         self.checked += 1;
         self.earliest = self.earliest.into_iter().chain([retry_at]).min();
-        // Limits differ by partition, so one that must wait does not stand for all. But thousands
-        // need not be asked each time.
-        if self.retry_at.is_none() || self.checked >= MAX_LOOKS.min(self.replicas.len()) {
+        // Limits differ by partition, so other replicas may be allowed to send although this one is
+        // not. Checking thousands of them each time would cost too much.
+        if self.retry_at.is_none() || self.checked >= MAX_THROTTLE_CHECKS.min(self.replicas.len()) {
             self.retry_at = self.earliest.take();
             self.checked = 0;
         }
@@ -103,34 +109,56 @@ impl ThrottledReplicas {
 
 impl SendQueue {
     fn new(window_bytes: u64) -> SendQueue {
-        SendQueue {
-            queue: Mutex::default(),
-            not_empty: Notify::new(),
-            window_bytes,
-            sent_bytes: AtomicU64::new(0),
-            consumed_bytes: AtomicU64::new(0),
-        }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, QueuedReplicas> {
-        self.queue.lock()
+        SendQueue { window_bytes, ..SendQueue::default() }
     }
 
     /// The next replica with something to send. Throttled ones come last.
     fn next(&self, now: Instant) -> Option<Arc<Replica>> {
-        let mut queued = self.lock();
+        let mut queued = self.queue.lock();
         let next = queued.batches.pop_front();
         next.or_else(|| queued.throttled.next(now))
     }
 
-    /// A limit holds the replica's batches back until `retry_at`.
-    fn hold(&self, replica: Arc<Replica>, retry_at: Instant) {
-        self.lock().throttled.add(replica, retry_at);
+    /// Adds what a replica has to send to a message, and returns the bytes of its batches.
+    fn add(
+        &self,
+        message: &mut proto::LeaderMessage,
+        replica: Arc<Replica>,
+        next: NextMessage,
+    ) -> usize {
+        match next {
+            NextMessage::Throttled(retry_at) => self.queue.lock().throttled.add(replica, retry_at),
+            NextMessage::Advance(advance) => message.advances.push(advance),
+            NextMessage::Batches(append, more) => {
+                let bytes = append.batches.iter().map(|batch| batch.len()).sum();
+                message.appends.push(append);
+                self.sent_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+                if more {
+                    self.queue.lock().batches.push_back(replica);
+                }
+                return bytes;
+            }
+            NextMessage::Load(..) => unreachable!("batches are loaded before they are sent"),
+        }
+        0
     }
 
-    /// Has throttled replicas asked again now.
-    fn release_throttled(&self) {
-        let mut queued = self.lock();
+    /// Waits until a replica is queued, the window has room again, or something queued is due.
+    async fn changed(&self) {
+        let due = {
+            let queued = self.queue.lock();
+            let throttled = queued.throttled.retry_at.filter(|_| self.has_room());
+            queued.due.into_iter().chain(throttled).min()
+        };
+        match due {
+            Some(due) => _ = tokio::time::timeout_at(due, self.not_empty.notified()).await,
+            None => self.not_empty.notified().await,
+        }
+    }
+
+    /// Queues throttled replicas again, since their limits may have changed.
+    pub(crate) fn release_throttled(&self) {
+        let mut queued = self.queue.lock();
         let throttled = std::mem::take(&mut queued.throttled);
         if !throttled.replicas.is_empty() {
             queued.batches.extend(throttled.replicas);
@@ -145,7 +173,7 @@ impl SendQueue {
     }
 
     /// The follower has handled so many bytes since the call began.
-    fn consumed(&self, bytes: u64) {
+    pub(crate) fn consumed(&self, bytes: u64) {
         let had_room = self.has_room();
         self.consumed_bytes.fetch_max(bytes, Ordering::Relaxed);
         if !had_room && self.has_room() {
@@ -159,12 +187,12 @@ impl FollowerStream {
         shared: &Arc<Shared>,
         peer: BrokerId,
         broker_epoch: BrokerEpoch,
-        stream: StreamId,
+        id: StreamId,
     ) -> Arc<FollowerStream> {
         Arc::new(FollowerStream {
             peer,
             broker_epoch,
-            stream,
+            id,
             shared: shared.clone(),
             live: SendQueue::new(shared.settings.live_window_bytes),
             catch_up: SendQueue::new(shared.settings.catch_up_window_bytes),
@@ -174,25 +202,9 @@ impl FollowerStream {
         })
     }
 
-    pub(crate) fn peer(&self) -> BrokerId {
-        self.peer
-    }
-
-    pub(crate) fn stream(&self) -> StreamId {
-        self.stream
-    }
-
     /// Orders the streams of a follower: a stream with a larger value replaces this one.
-    pub(crate) fn age(&self) -> (BrokerEpoch, StreamId) {
-        (self.broker_epoch, self.stream)
-    }
-
-    pub(crate) fn close(&self) {
-        self.closed.cancel();
-    }
-
-    pub(crate) fn is_closed(&self) -> bool {
-        self.closed.is_cancelled()
+    pub(crate) fn key(&self) -> (BrokerEpoch, StreamId) {
+        (self.broker_epoch, self.id)
     }
 
     /// When the newest message was sent that the follower has answered. The time at which an answer
@@ -204,7 +216,7 @@ impl FollowerStream {
 
     /// The follower has answered the message that was sent `answers - 1` milliseconds after the
     /// stream began.
-    fn hear(&self, answers: u64) {
+    pub(crate) fn note_answer(&self, answers: u64) {
         let since = answers.checked_sub(1).map(Duration::from_millis);
         let asked = since.and_then(|since| self.began.checked_add(since));
         // The number comes from a peer, so it may be wrong.
@@ -217,17 +229,17 @@ impl FollowerStream {
 
     /// A replica has something for this follower.
     pub(crate) fn enqueue(&self, into: SendQueueKind, replica: Arc<Replica>) {
-        if self.is_closed() {
+        if self.closed.is_cancelled() {
             return;
         }
         match into {
-            SendQueueKind::Live => self.live.lock().batches.push_back(replica),
+            SendQueueKind::Live => self.live.queue.lock().batches.push_back(replica),
             SendQueueKind::CatchUp => {
-                self.catch_up.lock().batches.push_back(replica);
+                self.catch_up.queue.lock().batches.push_back(replica);
                 return self.catch_up.not_empty.notify_one();
             }
             SendQueueKind::Advance => {
-                let mut queued = self.live.lock();
+                let mut queued = self.live.queue.lock();
                 queued.advances.push_back(replica);
                 if queued.due.is_some() {
                     // The sender waits for that time already.
@@ -240,26 +252,17 @@ impl FollowerStream {
         self.live.not_empty.notify_one();
     }
 
-    /// Limits may have changed.
-    pub(crate) fn release_throttled(&self) {
-        self.live.release_throttled();
-        self.catch_up.release_throttled();
-    }
-
     pub(crate) fn reply(&self, id: PartitionId, reply: MessageToFollower) {
-        {
-            let mut queued = self.live.lock();
-            match reply {
-                MessageToFollower::Truncate(header, truncate)
-                    if (header.broker_epoch, header.stream) == self.age() =>
-                {
-                    queued.truncates.push(wire::from_truncate(id, &header, &truncate));
-                }
-                MessageToFollower::Refusal(stream, refuse) if stream == self.stream => {
-                    queued.refusals.push(wire::from_refuse(id, &refuse));
-                }
-                MessageToFollower::Truncate(..) | MessageToFollower::Refusal(..) => return,
+        match reply {
+            MessageToFollower::Truncate(to, truncate)
+                if (to.broker_epoch, to.stream) == self.key() =>
+            {
+                self.live.queue.lock().truncates.push(wire::from_truncate(id, &to, &truncate));
             }
+            MessageToFollower::Refusal(stream, refusal) if stream == self.id => {
+                self.live.queue.lock().refusals.push(wire::from_refuse(id, &refusal));
+            }
+            MessageToFollower::Truncate(..) | MessageToFollower::Refusal(..) => return,
         }
         self.live.not_empty.notify_one();
     }
@@ -268,34 +271,28 @@ impl FollowerStream {
         let age = self.shared.host.clock.now() - self.began;
         proto::LeaderMessage {
             broker_epoch: self.broker_epoch.0,
-            stream: self.stream.0,
+            stream: self.id.0,
             asked: u64::try_from(age.as_millis()).unwrap_or(u64::MAX - 1) + 1,
             ..Default::default()
         }
     }
 
     /// The next message of the `Follow` call; `None` when the stream has ended.
-    async fn next_live(self: &Arc<Self>) -> Option<proto::LeaderMessage> {
+    pub(crate) async fn next_live(self: &Arc<Self>) -> Option<proto::LeaderMessage> {
         let mut controller_reachable = self.shared.link.controller_reachable();
         let heartbeat = self.shared.settings.heartbeat();
         loop {
-            if self.is_closed() {
+            if self.closed.is_cancelled() {
                 return None;
             }
             let message = self.gather();
             if !is_empty(&message) {
                 return Some(message);
             }
-            let due = {
-                let queued = self.live.lock();
-                let throttled = queued.throttled.retry_at.filter(|_| self.live.has_room());
-                queued.due.into_iter().chain(throttled).min()
-            };
             tokio::select! {
                 biased;
                 () = self.closed.cancelled() => return None,
-                () = self.live.not_empty.notified() => {}
-                () = reached(due) => {}
+                () = self.live.changed() => {}
                 () = keep_alive_due(&mut controller_reachable, heartbeat) => return Some(self.empty_message()),
             }
         }
@@ -305,61 +302,38 @@ impl FollowerStream {
     fn gather(self: &Arc<Self>) -> proto::LeaderMessage {
         let mut message = self.empty_message();
         {
-            let mut queued = self.live.lock();
+            let mut queued = self.live.queue.lock();
             message.truncates = std::mem::take(&mut queued.truncates);
             message.refusals = std::mem::take(&mut queued.refusals);
         }
         let mut bytes = 0;
-        while bytes < self.shared.settings.message_bytes && self.live.has_room() {
-            let now = self.shared.host.clock.now();
-            let Some(replica) = self.live.next(now) else {
-                break;
-            };
+        while bytes < self.shared.settings.message_bytes
+            && message.advances.len() < MAX_ADVANCES
+            && self.live.has_room()
+            && let Some(replica) = self.live.next(self.shared.host.clock.now())
+        {
             bytes += self.add(&mut message, replica);
-            if message.advances.len() >= MAX_SMALL {
-                break;
-            }
         }
         self.gather_advances(&mut message);
         message
     }
 
     fn add(self: &Arc<Self>, message: &mut proto::LeaderMessage, replica: Arc<Replica>) -> usize {
-        match replica.next_live(self) {
-            NextMessage::Nothing => 0,
-            NextMessage::Throttled(retry_at) => {
-                self.live.hold(replica, retry_at);
-                0
-            }
-            NextMessage::Advance(advance) => {
-                message.advances.push(advance);
-                0
-            }
-            NextMessage::Batches { append, bytes, more } => {
-                message.appends.push(append);
-                self.live.sent_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
-                if more {
-                    self.live.lock().batches.push_back(replica);
-                }
-                bytes
-            }
-        }
+        let next = replica.next_message(self, StreamKind::Live);
+        next.map_or(0, |next| self.live.add(message, replica, next))
     }
 
     /// Adds new high watermarks, if there are batches to send them with or they are due.
     fn gather_advances(self: &Arc<Self>, message: &mut proto::LeaderMessage) {
-        let taken = {
-            let mut queued = self.live.lock();
-            let now = self.shared.host.clock.now();
-            let due = queued.due.is_some_and(|due| due <= now);
-            if !due && is_empty(message) {
-                return;
-            }
-            queued.due = None;
-            std::mem::take(&mut queued.advances)
-        };
+        let mut queued = self.live.queue.lock();
+        if is_empty(message) && queued.due.is_none_or(|due| due > self.shared.host.clock.now()) {
+            return;
+        }
+        queued.due = None;
+        let taken = std::mem::take(&mut queued.advances);
+        drop(queued);
         for replica in taken {
-            if message.advances.len() < MAX_SMALL {
+            if message.advances.len() < MAX_ADVANCES {
                 self.add(message, replica);
             } else {
                 self.enqueue(SendQueueKind::Advance, replica);
@@ -368,60 +342,29 @@ impl FollowerStream {
     }
 
     /// The next message of the `CatchUp` call: batches of one partition, read from the disk.
-    async fn next_catch_up(self: &Arc<Self>) -> Option<proto::LeaderMessage> {
-        loop {
-            if self.is_closed() {
-                return None;
-            }
-            let replica = if self.catch_up.has_room() {
-                self.catch_up.next(self.shared.host.clock.now())
-            } else {
-                None
-            };
+    pub(crate) async fn next_catch_up(self: &Arc<Self>) -> Option<proto::LeaderMessage> {
+        while !self.closed.is_cancelled() {
+            let now = self.shared.host.clock.now();
+            let replica = if self.catch_up.has_room() { self.catch_up.next(now) } else { None };
             let Some(replica) = replica else {
-                let throttled = self.catch_up.lock().throttled.retry_at;
-                let throttled = throttled.filter(|_| self.catch_up.has_room());
-                tokio::select! {
-                    biased;
-                    () = self.closed.cancelled() => return None,
-                    () = self.catch_up.not_empty.notified() => continue,
-                    () = reached(throttled) => continue,
-                }
+                self.closed.run_until_cancelled(self.catch_up.changed()).await;
+                continue;
             };
             let mut message = self.empty_message();
-            let next = match replica.next_catch_up(self) {
-                NextCatchUp::Nothing => continue,
-                NextCatchUp::Throttled(retry_at) => {
-                    self.catch_up.hold(replica, retry_at);
-                    continue;
-                }
-                NextCatchUp::Advance(advance) => NextMessage::Advance(advance),
-                NextCatchUp::Load { plan, header, offsets, from } => {
-                    let loaded = plan.load_verified(&self.shared.host.tasks).await;
-                    replica.loaded(self, &header, &offsets, from, loaded)
-                }
-            };
-            match next {
-                NextMessage::Nothing | NextMessage::Throttled(_) => continue,
-                NextMessage::Advance(advance) => message.advances.push(advance),
-                NextMessage::Batches { append, bytes, more } => {
-                    message.appends.push(append);
-                    self.catch_up.sent_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
-                    if more {
-                        self.catch_up.lock().batches.push_back(replica);
-                    }
-                }
+            let mut next = replica.next_message(self, StreamKind::CatchUp);
+            if let Some(NextMessage::Load(plan, outgoing)) = next {
+                let loaded = plan.load_verified(&self.shared.host.tasks).await;
+                next = replica.loaded(self, &outgoing, loaded);
             }
-            return Some(message);
+            let Some(next) = next else {
+                continue;
+            };
+            self.catch_up.add(&mut message, replica, next);
+            if !is_empty(&message) {
+                return Some(message);
+            }
         }
-    }
-}
-
-/// Waits until then; for ever without a time.
-async fn reached(moment: Option<Instant>) {
-    match moment {
-        Some(moment) => tokio::time::sleep_until(moment).await,
-        None => std::future::pending().await,
+        None
     }
 }
 

@@ -1,24 +1,23 @@
 //! The follower's end of a stream: there is one connection to each leader broker that this one
 //! follows.
 
-mod receive;
-
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures::StreamExt;
 use millrace_host::Mutex;
 use millrace_model::{BrokerEpoch, BrokerId, PartitionId, limits};
 use millrace_rpc::proto::replication as proto;
 use millrace_rpc::proto::replication::replication_server::SERVICE_NAME;
 use millrace_rpc::tonic::Status;
-use millrace_rpc::{ChannelPurpose, IncomingMessages, OutgoingMessages, encode_message};
+use millrace_rpc::{ChannelPurpose, IncomingMessages, encode_message};
 use tokio::sync::{Notify, watch};
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::core::message::{Ack, Join, Refusal, StreamId};
-use crate::replica::{MessageToLeader, Replica};
+use crate::core::message::{Ack, Join, MessageToLeader, Refusal, StreamId};
+use crate::replica::{Replica, handle_leader_message};
 use crate::shared::Shared;
 use crate::wire;
 
@@ -27,17 +26,19 @@ const FIRST_PAUSE: Duration = Duration::from_millis(5);
 const LONGEST_PAUSE: Duration = Duration::from_millis(200);
 
 /// How long opening a stream may take.
-const OPEN_PATIENCE: Duration = Duration::from_secs(3);
+const OPEN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The connection to a leader broker.
+#[derive(Default)]
 pub(crate) struct LeaderConnection {
-    leader: BrokerId,
-    followed: Mutex<BTreeMap<PartitionId, Weak<Replica>>>,
+    pub(crate) leader: BrokerId,
+    pub(crate) followed: Mutex<BTreeMap<PartitionId, Weak<Replica>>>,
     pending: Mutex<PendingMessages>,
     not_empty: Notify,
-    /// The number of the open stream; 0 if there is none.
-    stream: AtomicU64,
-    woken: Notify,
+    /// The open stream.
+    pub(crate) stream: Mutex<Option<StreamId>>,
+    /// Notified when the image or the followed replicas change, to open or close the stream.
+    pub(crate) needs_check: Notify,
 }
 
 /// Messages that wait to be sent. A newer one about a partition replaces the older.
@@ -51,64 +52,24 @@ struct PendingMessages {
 impl LeaderConnection {
     /// Makes a connection. It opens a stream once a replica follows the leader.
     pub(crate) fn start(shared: &Arc<Shared>, leader: BrokerId) -> Arc<LeaderConnection> {
-        let connection = Arc::new(LeaderConnection {
-            leader,
-            followed: Mutex::default(),
-            pending: Mutex::default(),
-            not_empty: Notify::new(),
-            stream: AtomicU64::new(0),
-            woken: Notify::new(),
-        });
+        let connection = Arc::new(LeaderConnection { leader, ..LeaderConnection::default() });
         let task = ConnectionTask { shared: shared.clone(), connection: connection.clone() };
-        let stopping = shared.stopping.clone();
-        let host = &shared.host;
-        host.spawn_essential(&host.tasks, "follower stream", async move {
-            let _ = stopping.run_until_cancelled(task.run()).await;
-        });
+        let task = shared.stopping.clone().run_until_cancelled_owned(task.run());
+        shared.host.spawn_essential(&shared.host.tasks, "follower stream", task);
         connection
-    }
-
-    pub(crate) fn leader(&self) -> BrokerId {
-        self.leader
-    }
-
-    pub(crate) fn add(&self, replica: &Arc<Replica>) {
-        self.followed.lock().insert(replica.id(), Arc::downgrade(replica));
-    }
-
-    pub(crate) fn remove(&self, id: PartitionId) {
-        self.followed.lock().remove(&id);
     }
 
     fn followed(&self) -> Vec<Arc<Replica>> {
         self.followed.lock().values().filter_map(Weak::upgrade).collect()
     }
 
-    /// The image or the followed replicas have changed: look again whether a stream is needed.
-    pub(crate) fn wake(&self) {
-        self.woken.notify_one();
-    }
-
-    /// The open stream.
-    pub(crate) fn stream(&self) -> Option<StreamId> {
-        match self.stream.load(Ordering::Acquire) {
-            0 => None,
-            stream => Some(StreamId(stream)),
-        }
-    }
-
     /// Queues messages at their connections, and wakes each connection once.
-    pub(crate) fn send_all(messages: Vec<(Arc<LeaderConnection>, PartitionId, MessageToLeader)>) {
-        let mut last: Option<Arc<LeaderConnection>> = None;
-        for (connection, id, message) in messages {
-            connection.queue(id, message);
-            if let Some(previous) = last.replace(connection.clone())
-                && !Arc::ptr_eq(&previous, &connection)
-            {
-                previous.not_empty.notify_one();
+    pub(crate) fn send_all(messages: &[(Arc<LeaderConnection>, PartitionId, MessageToLeader)]) {
+        for to_one_leader in messages.chunk_by(|one, next| Arc::ptr_eq(&one.0, &next.0)) {
+            let (connection, ..) = &to_one_leader[0];
+            for (_, id, message) in to_one_leader {
+                connection.queue(*id, *message);
             }
-        }
-        if let Some(connection) = last {
             connection.not_empty.notify_one();
         }
     }
@@ -117,18 +78,15 @@ impl LeaderConnection {
         let mut pending = self.pending.lock();
         match message {
             MessageToLeader::Join(join) => {
-                let newer = pending.joins.get(&id).is_none_or(|old| old.round < join.round);
-                if newer {
+                if pending.joins.get(&id).is_none_or(|old| old.header.round < join.header.round) {
                     pending.joins.insert(id, join);
                 }
             }
             MessageToLeader::Ack(stream, ack) => {
                 // Threads may arrive here in another order than that of their decisions.
-                let newer = pending.acks.get(&id).is_none_or(|(old_stream, old)| {
-                    (*old_stream, old.epoch, old.durable_end, old.synced)
-                        <= (stream, ack.epoch, ack.durable_end, ack.synced)
-                });
-                if newer {
+                let order =
+                    |(stream, ack): (_, Ack)| (stream, ack.epoch, ack.durable_end, ack.synced);
+                if pending.acks.get(&id).is_none_or(|old| order(*old) <= order((stream, ack))) {
                     pending.acks.insert(id, (stream, ack));
                 }
             }
@@ -141,7 +99,7 @@ impl LeaderConnection {
     /// Takes the messages for this stream, and drops those for older ones.
     fn take(&self, stream: StreamId) -> proto::FollowerMessage {
         let pending = std::mem::take(&mut *self.pending.lock());
-        let joins = pending.joins.iter().filter(|(_, join)| join.stream == stream);
+        let joins = pending.joins.iter().filter(|(_, join)| join.header.stream == stream);
         let acks = pending.acks.iter().filter(|(_, (of, _))| *of == stream);
         let refusals = pending.refusals.iter().filter(|(_, (of, _))| *of == stream);
         proto::FollowerMessage {
@@ -169,161 +127,155 @@ struct ConnectionTask {
     connection: Arc<LeaderConnection>,
 }
 
-/// The two calls of an open stream.
-struct OpenStream {
-    stream: StreamId,
-    live: IncomingMessages,
-    catch_up: IncomingMessages,
-    live_consumed: Arc<ReceiveProgress>,
-    catch_up_consumed: Arc<ReceiveProgress>,
-    /// Ends the outgoing halves.
-    closing: CancellationToken,
+/// One of the two calls of an open stream.
+struct OpenCall {
+    inbound: IncomingMessages,
+    progress: Arc<ReceiveProgress>,
+    /// Ends the outgoing half.
+    _closing: DropGuard,
 }
 
 impl ConnectionTask {
     async fn run(self) {
         let mut pause = FIRST_PAUSE;
         loop {
-            let own_epoch = self.shared.view().own_epoch;
-            let Some(own_epoch) = own_epoch.filter(|_| !self.connection.followed.lock().is_empty())
-            else {
-                self.connection.woken.notified().await;
+            let Some(own_epoch) = self.needed_in() else {
+                self.connection.needs_check.notified().await;
                 continue;
             };
-            let opened = tokio::time::timeout(OPEN_PATIENCE, self.open(own_epoch)).await;
-            match opened.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer in time"))) {
-                Ok(open) => {
-                    pause = FIRST_PAUSE;
-                    self.serve(open, own_epoch).await;
-                }
+            match self.serve(own_epoch).await {
+                Ok(()) => pause = FIRST_PAUSE,
                 Err(status) => {
                     tracing::debug!(leader = %self.connection.leader, %status, "cannot open a stream");
                 }
             }
             tokio::select! {
                 biased;
-                () = self.connection.woken.notified() => pause = FIRST_PAUSE,
+                () = self.connection.needs_check.notified() => pause = FIRST_PAUSE,
                 () = tokio::time::sleep(pause) => pause = (pause * 2).min(LONGEST_PAUSE),
             }
         }
     }
 
-    async fn open(&self, own_epoch: BrokerEpoch) -> Result<OpenStream, Status> {
-        let stream = StreamId(self.shared.next_stream());
-        let closing = CancellationToken::new();
-        let guard = closing.clone().drop_guard();
-        let (live_consumed, catch_up_consumed) = (Arc::default(), Arc::default());
-        let hello = proto::FollowerMessage {
-            hello: Some(proto::Hello { broker_epoch: own_epoch.0, stream: stream.0 }),
-            ..Default::default()
-        };
-        let heartbeat = self.shared.settings.heartbeat();
-        let controller_reachable = self.shared.link.controller_reachable();
-        let messages = |connection: Option<Arc<LeaderConnection>>,
-                        consumed: &Arc<ReceiveProgress>| {
-            outgoing(OutgoingMessagesState {
-                connection,
-                stream,
-                hello: Some(hello.clone()),
-                consumed: consumed.clone(),
-                heartbeat,
-                controller_reachable: controller_reachable.clone(),
-                closing: closing.clone(),
-            })
-        };
-        let live_messages = messages(Some(self.connection.clone()), &live_consumed);
-        let live = self.call(ChannelPurpose::Replication, "Follow", live_messages).await?;
-        let catch_up_messages = messages(None, &catch_up_consumed);
-        let catch_up = self.call(ChannelPurpose::CatchUp, "CatchUp", catch_up_messages).await?;
-        guard.disarm();
-        Ok(OpenStream { stream, live, catch_up, live_consumed, catch_up_consumed, closing })
+    /// This broker's epoch, if it is registered and follows a partition on the leader.
+    fn needed_in(&self) -> Option<BrokerEpoch> {
+        let own_epoch = self.shared.view.read().own_epoch;
+        own_epoch.filter(|_| !self.connection.followed.lock().is_empty())
     }
 
-    async fn call(
-        &self,
-        purpose: ChannelPurpose,
-        method: &str,
-        messages: OutgoingMessages,
-    ) -> Result<IncomingMessages, Status> {
-        let channel = self.shared.channels.channel(self.connection.leader, purpose);
-        let limit = limits::MAX_LEADER_MESSAGE_BYTES;
-        channel.open(SERVICE_NAME, method, messages, limit).await
-    }
-
-    /// Handles an open stream until it ends.
-    async fn serve(&self, open: OpenStream, own_epoch: BrokerEpoch) {
-        let stream = open.stream;
-        let _closing = open.closing.clone().drop_guard();
-        self.connection.stream.store(stream.0, Ordering::Release);
+    /// Opens a stream and handles it until it ends. Returns an error if it cannot be opened.
+    async fn serve(&self, own_epoch: BrokerEpoch) -> Result<(), Status> {
+        let leader = self.connection.leader;
+        let stream = StreamId(self.shared.next_stream.fetch_add(1, Ordering::Relaxed));
+        let hello = proto::Hello { broker_epoch: own_epoch.0, stream: stream.0 };
+        let opened = tokio::time::timeout(OPEN_TIMEOUT, async {
+            let live = self.open(ChannelPurpose::Replication, hello).await?;
+            self.open(ChannelPurpose::CatchUp, hello).await.map(|catch_up| (live, catch_up))
+        });
+        let (mut live, mut catch_up) =
+            opened.await.map_err(|_| Status::deadline_exceeded("no answer in time"))??;
+        *self.connection.stream.lock() = Some(stream);
         for replica in self.connection.followed() {
-            replica.attach(&self.connection, stream);
+            replica.act(|inner, log, _, fx| inner.core.attach(leader, stream, log, fx));
         }
         let ended = tokio::select! {
             biased;
-            () = self.no_longer_needed(own_epoch) => Status::cancelled("no longer needed"),
-            ended = self.receive(open.live, stream, &open.live_consumed) => ended,
-            ended = self.receive(open.catch_up, stream, &open.catch_up_consumed) => ended,
+            () = self.no_longer_needed(own_epoch) => Ok(()),
+            ended = self.receive(&mut live, stream) => ended,
+            ended = self.receive(&mut catch_up, stream) => ended,
         };
-        tracing::debug!(leader = %self.connection.leader, %ended, "a stream to a leader has ended");
-        self.connection.stream.store(0, Ordering::Release);
+        tracing::debug!(%leader, ?ended, "a stream to a leader has ended");
+        *self.connection.stream.lock() = None;
         for replica in self.connection.followed() {
-            replica.detach(stream);
+            replica.lock().core.detach(stream);
         }
+        Ok(())
+    }
+
+    async fn open(&self, purpose: ChannelPurpose, hello: proto::Hello) -> Result<OpenCall, Status> {
+        let is_live = purpose == ChannelPurpose::Replication;
+        let progress = Arc::<ReceiveProgress>::default();
+        let sender = CallSender {
+            connection: is_live.then(|| self.connection.clone()),
+            stream: StreamId(hello.stream),
+            progress: progress.clone(),
+            heartbeat: self.shared.settings.heartbeat(),
+            controller_reachable: self.shared.link.controller_reachable(),
+        };
+        let first = proto::FollowerMessage { hello: Some(hello), ..Default::default() };
+        let rest = futures::stream::unfold(sender, |mut sender| async {
+            Some((encode_message(&sender.next().await), sender))
+        });
+        let closed = CancellationToken::new();
+        let _closing = closed.clone().drop_guard();
+        let rest = rest.take_until(closed.cancelled_owned());
+        let messages = futures::stream::iter([encode_message(&first)]).chain(rest).boxed();
+        let method = if is_live { "Follow" } else { "CatchUp" };
+        let channel = self.shared.channels.channel(self.connection.leader, purpose);
+        let inbound =
+            channel.open(SERVICE_NAME, method, messages, limits::MAX_LEADER_MESSAGE_BYTES).await?;
+        Ok(OpenCall { inbound, progress, _closing })
     }
 
     /// Waits until this broker has another broker epoch, or follows nothing there any more.
     async fn no_longer_needed(&self, own_epoch: BrokerEpoch) {
         loop {
-            self.connection.woken.notified().await;
-            let same = self.shared.view().own_epoch == Some(own_epoch);
-            if !same || self.connection.followed.lock().is_empty() {
+            self.connection.needs_check.notified().await;
+            if self.needed_in() != Some(own_epoch) {
                 // So that the run loop does not pause.
-                return self.connection.wake();
+                return self.connection.needs_check.notify_one();
             }
         }
     }
 
-    async fn receive(
-        &self,
-        mut inbound: IncomingMessages,
-        stream: StreamId,
-        consumed: &ReceiveProgress,
-    ) -> Status {
+    async fn receive(&self, call: &mut OpenCall, stream: StreamId) -> Result<(), Status> {
+        let leader = self.connection.leader;
         let controller_reachable = self.shared.link.controller_reachable();
-        loop {
-            match inbound.next::<proto::LeaderMessage>().await {
-                Ok(Some(message)) => {
-                    consumed.asked.fetch_max(message.asked, Ordering::Relaxed);
-                    if !*controller_reachable.borrow() {
-                        // The leader may need this answer to keep serving.
-                        consumed.changed.notify_one();
-                    }
-                    let bytes =
-                        receive::handle_message(&self.shared, &self.connection, stream, message)
-                            .await;
-                    if bytes > 0 {
-                        consumed.bytes.fetch_add(bytes, Ordering::Relaxed);
-                        consumed.changed.notify_one();
-                    }
-                }
-                Ok(None) => return Status::cancelled("the leader has ended it"),
-                Err(status) => return status,
+        while let Some(message) = call.inbound.next::<proto::LeaderMessage>().await? {
+            call.progress.asked.fetch_max(message.asked, Ordering::Relaxed);
+            if !*controller_reachable.borrow() {
+                // The leader may need this answer to keep serving.
+                call.progress.changed.notify_one();
+            }
+            let bytes = handle_leader_message(&self.shared, leader, stream, message).await;
+            if bytes > 0 {
+                call.progress.bytes.fetch_add(bytes, Ordering::Relaxed);
+                call.progress.changed.notify_one();
             }
         }
+        Err(Status::cancelled("the leader has ended it"))
     }
 }
 
 /// The outgoing half of one call.
-struct OutgoingMessagesState {
+struct CallSender {
     /// Where messages come from; `None` for the `CatchUp` call, which has none.
     connection: Option<Arc<LeaderConnection>>,
     stream: StreamId,
-    hello: Option<proto::FollowerMessage>,
-    consumed: Arc<ReceiveProgress>,
+    progress: Arc<ReceiveProgress>,
     heartbeat: Duration,
     /// Whether the controller answers this broker.
     controller_reachable: watch::Receiver<bool>,
-    closing: CancellationToken,
+}
+
+impl CallSender {
+    async fn next(&mut self) -> proto::FollowerMessage {
+        let mut message = if let Some(connection) = &self.connection {
+            tokio::select! {
+                biased;
+                () = connection.not_empty.notified() => {}
+                () = self.progress.changed.notified() => {}
+                () = keep_alive_due(&mut self.controller_reachable, self.heartbeat) => {}
+            }
+            connection.take(self.stream)
+        } else {
+            self.progress.changed.notified().await;
+            proto::FollowerMessage::default()
+        };
+        message.consumed_bytes = self.progress.bytes.load(Ordering::Relaxed);
+        message.answers = self.progress.asked.load(Ordering::Relaxed);
+        message
+    }
 }
 
 /// Waits until a keep-alive is due. Keep-alives are sent only while the controller does not answer
@@ -335,33 +287,4 @@ pub(crate) async fn keep_alive_due(
     // An error means that the sender is gone, and the controller cannot be reached either.
     let _ = controller_reachable.wait_for(|controller_reachable| !*controller_reachable).await;
     tokio::time::sleep(heartbeat).await;
-}
-
-fn outgoing(state: OutgoingMessagesState) -> OutgoingMessages {
-    Box::pin(futures::stream::unfold(state, |mut state| async move {
-        if let Some(hello) = state.hello.take() {
-            return Some((encode_message(&hello), state));
-        }
-        match &state.connection {
-            Some(connection) => tokio::select! {
-                biased;
-                () = state.closing.cancelled() => return None,
-                () = connection.not_empty.notified() => {}
-                () = state.consumed.changed.notified() => {}
-                () = keep_alive_due(&mut state.controller_reachable, state.heartbeat) => {}
-            },
-            None => tokio::select! {
-                biased;
-                () = state.closing.cancelled() => return None,
-                () = state.consumed.changed.notified() => {}
-            },
-        }
-        let mut message = match &state.connection {
-            Some(connection) => connection.take(state.stream),
-            None => proto::FollowerMessage::default(),
-        };
-        message.consumed_bytes = state.consumed.bytes.load(Ordering::Relaxed);
-        message.answers = state.consumed.asked.load(Ordering::Relaxed);
-        Some((encode_message(&message), state))
-    }))
 }

@@ -2,12 +2,13 @@
 //!
 //! `PROTOCOL.md` beside this folder has the messages, the rules and the invariants.
 //!
-//! - [`core`] decides: one replica as a pure state machine.
+//! - `core` decides: one replica as a pure state machine.
 //! - [`Replica`] is a core and its log behind one short lock: appending, reading, waiting.
 //! - [`Replicas`] holds all replicas of a broker and passes images, durable records and time on.
 //! - `follower_stream` sends batches to a follower broker: new ones from memory, and what is no
 //!   longer there by a second call with a window of its own.
 //! - `leader_connection` receives batches from a leader broker.
+//! - `service` answers the gRPC calls of other brokers.
 //!
 //! **What must hold**
 //! - Only the core decides, and never while an await is pending.
@@ -16,7 +17,7 @@
 //! - This crate does not know the metadata. The server's reconciler assigns replicas to it.
 
 mod clock;
-pub mod core;
+mod core;
 mod failure;
 mod follower_stream;
 mod leader_connection;
@@ -25,16 +26,19 @@ mod options;
 mod remote_high_watermarks;
 mod replica;
 mod replicas;
+mod service;
 mod shared;
 mod throttle;
 mod waiting;
 mod wire;
 
-pub use core::{Assignment, FollowerState, Following, Leadership, PeerView, ReplicaState, Role};
+pub use core::{
+    Assignment, FollowerState, Following, IsrChange, Leadership, PeerView, ReplicaState, Role,
+};
 pub use failure::{AppendFailure, ReadFailure};
 pub use metrics::ReplicationMetrics;
 pub use options::{
-    AssignedReplica, ControllerLink, IsrChange, ReplicaOptions, ReplicaSettings, ThrottleRates,
+    AssignedReplica, ControllerLink, ReplicaOptions, ReplicaSettings, ThrottleRates,
     ThrottledTraffic,
 };
 pub use replica::{

@@ -31,8 +31,8 @@ pub struct ReplicationMetrics {
 impl ReplicationMetrics {
     pub(crate) fn of(shared: &Shared) -> ReplicationMetrics {
         let mut metrics = ReplicationMetrics {
-            isr_shrinks: shared.counters.isr_shrinks.load(Ordering::Relaxed),
-            isr_expands: shared.counters.isr_expands.load(Ordering::Relaxed),
+            isr_shrinks: shared.isr_shrinks.load(Ordering::Relaxed),
+            isr_expands: shared.isr_expands.load(Ordering::Relaxed),
             ..ReplicationMetrics::default()
         };
         let replicas = shared.replicas();

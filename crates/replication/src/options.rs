@@ -6,15 +6,13 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use millrace_host::Host;
-use millrace_model::{
-    BrokerEpoch, BrokerId, DirectoryId, LeaderEpoch, PartitionEpoch, PartitionId, TopicName,
-};
+use millrace_model::{BrokerId, DirectoryId, LeaderEpoch, PartitionId, TopicName};
 use millrace_rpc::PeerChannels;
 use millrace_storage::{LogSettings, Store};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::core::Assignment;
+use crate::core::{Assignment, IsrChange};
 
 /// What [`crate::Replicas::start`] needs.
 pub struct ReplicaOptions {
@@ -72,23 +70,7 @@ impl Default for ReplicaSettings {
     }
 }
 
-/// A leader's request to change an ISR (rules 5 and 10).
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct IsrChange {
-    /// Which partition.
-    pub id: PartitionId,
-    /// The leader epoch of the request.
-    pub leader_epoch: LeaderEpoch,
-    /// The partition epoch it is based on.
-    pub partition_epoch: PartitionEpoch,
-    /// The new ISR, each member with the broker epoch under which it caught up. If it is the ISR as
-    /// it is, the request only raises the partition epoch, which withdraws an earlier addition.
-    pub isr: Vec<(BrokerId, BrokerEpoch)>,
-    /// Every member has synced what the log held when the partition was changed to fsync.
-    pub confirms_fsync: bool,
-}
-
-/// The controller. The short methods must not block.
+/// Requests and reports to the controller. No method may block.
 pub trait ControllerLink: Send + Sync + 'static {
     /// Requests changes, and returns for each, in their order, whether it was granted. A change
     /// without an answer counts as refused, although it may still be granted.
@@ -97,22 +79,15 @@ pub trait ControllerLink: Send + Sync + 'static {
     fn metadata_fresh_at(&self) -> Instant;
     /// Whether the controller answers this broker. While it does, brokers send each other no
     /// keep-alives.
-    fn controller_reachable(&self) -> watch::Receiver<bool> {
-        watch::channel(false).1
-    }
+    fn controller_reachable(&self) -> watch::Receiver<bool>;
     /// The log of a replica is open in this directory. Reports it if the image shows another one.
-    fn opened(&self, id: PartitionId, directory: DirectoryId) {
-        let _ = (id, directory);
-    }
+    fn opened(&self, id: PartitionId, directory: DirectoryId);
     /// A log directory is short of space or slow, or no longer. Reports it, since other brokers
     /// should lead its partitions meanwhile.
-    fn condition_changed(&self) {}
+    fn condition_changed(&self);
     /// Reports a replica whose log is damaged on its disk. True if the controller has removed it
     /// from ISR and ELR, because another replica can lead.
-    fn replica_damaged(&self, id: PartitionId, epoch: LeaderEpoch) -> BoxFuture<'static, bool> {
-        let _ = (id, epoch);
-        Box::pin(std::future::ready(false))
-    }
+    fn replica_damaged(&self, id: PartitionId, epoch: LeaderEpoch) -> BoxFuture<'static, bool>;
     /// Reports a log directory that has failed.
     fn directory_failed(&self, directory: DirectoryId, why: &str);
 }
@@ -122,7 +97,7 @@ pub trait ControllerLink: Send + Sync + 'static {
 pub struct AssignedReplica {
     /// Which partition.
     pub id: PartitionId,
-    /// Of this topic.
+    /// The topic's name.
     pub topic: TopicName,
     /// The recorded log directory; `None` if this broker is to choose one.
     pub directory: Option<DirectoryId>,
@@ -138,7 +113,7 @@ pub struct AssignedReplica {
 /// limited.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ThrottledTraffic {
-    /// Whether that is all that this broker sends (`leader.replication.throttled.replicas`).
+    /// Whether traffic to all followers is limited (`leader.replication.throttled.replicas`).
     pub leading: bool,
     /// The followers to which it is limited (`follower.replication.throttled.replicas`).
     pub followers: Vec<BrokerId>,

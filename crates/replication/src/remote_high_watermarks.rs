@@ -20,32 +20,21 @@ pub(crate) async fn fetch(
     leader: BrokerId,
     ids: &[PartitionId],
 ) -> Vec<Option<Offset>> {
-    let mut high_watermarks = vec![None; ids.len()];
-    let asked = &ids[..ids.len().min(MAX_ENDS_ASKED)];
-    match ask(shared, leader, asked).await {
-        Ok(reply) => {
-            for (known, told) in high_watermarks.iter_mut().zip(reply.high_watermarks) {
-                *known = (told >= 0).then_some(Offset(told));
-            }
-        }
-        Err(error) => {
-            tracing::debug!(%leader, %error, "a leader did not answer with its high watermarks");
-        }
-    }
-    high_watermarks
+    let reply = ask(shared, leader, &ids[..ids.len().min(MAX_ENDS_ASKED)]).await;
+    let reply = reply.inspect_err(|error| {
+        tracing::debug!(%leader, %error, "a leader did not answer with its high watermarks");
+    });
+    let ends = reply.unwrap_or_default();
+    (0..ids.len()).map(|at| ends.get(at).copied().filter(|end| *end >= 0).map(Offset)).collect()
 }
 
-async fn ask(
-    shared: &Shared,
-    leader: BrokerId,
-    ids: &[PartitionId],
-) -> Result<proto::EndsReply, Status> {
+async fn ask(shared: &Shared, leader: BrokerId, ids: &[PartitionId]) -> Result<Vec<i64>, Status> {
     let request = proto::EndsRequest { partitions: ids.iter().map(|id| wire::name(*id)).collect() };
     let channel = shared.channels.channel(leader, ChannelPurpose::CatchUp);
     let limit = MAX_PEER_MESSAGE_BYTES;
     let mut answers = channel.open(SERVICE_NAME, METHOD, once(&request), limit).await?;
     let answer = answers.next::<proto::EndsReply>().await?;
-    answer.ok_or_else(|| Status::internal("the call ended without an answer"))
+    Ok(answer.ok_or_else(|| Status::internal("the call ended without an answer"))?.high_watermarks)
 }
 
 /// Answers a request for high watermarks.
@@ -59,16 +48,13 @@ pub(crate) async fn answer(
         return Err(Status::invalid_argument("too many partitions at once"));
     }
     let end = |name: &proto::PartitionName| {
-        let id = wire::partition(&name.topic, name.partition)?;
-        let replica = shared.replica(id)?;
-        let view = replica.offsets(None, false).ok()?;
-        Some(view.high_watermark.get())
+        let replica = shared.replica_named(&name.topic, name.partition)?;
+        Some(replica.offsets(None, false).ok()?.high_watermark.get())
     };
     let high_watermarks = partitions.iter().map(|name| end(name).unwrap_or(-1)).collect();
     Ok(once(&proto::EndsReply { high_watermarks }))
 }
 
 fn once(message: &impl prost::Message) -> OutgoingMessages {
-    let pieces = encode_message(message);
-    Box::pin(futures::stream::once(async { pieces }))
+    Box::pin(futures::stream::iter([encode_message(message)]))
 }

@@ -6,18 +6,18 @@
 mod actions;
 mod append;
 mod deleting;
-mod followed;
 mod follower_routes;
 mod jobs;
 mod read;
 mod readiness;
+mod receive;
 mod repair;
 
 use std::sync::{Arc, MutexGuard, OnceLock, Weak};
 
 use millrace_host::Mutex;
 use millrace_model::{DirectoryId, Durability, LeaderEpoch, Offset, PartitionId, TopicName};
-use millrace_storage::{Log, LogSettings};
+use millrace_storage::{Bounds, Log, LogSettings};
 use tokio::time::Instant;
 
 use crate::core::{ActiveTime, Core, Effects, LogBounds, LogView, ReplicaState};
@@ -25,18 +25,19 @@ use crate::leader_connection::LeaderConnection;
 use crate::options::{AssignedReplica, ThrottledTraffic};
 use crate::shared::Shared;
 use crate::waiting::{OffsetWaiters, Waiter, Wakeup};
-pub(crate) use actions::{Actions, MessageToFollower, MessageToLeader, SendQueueKind};
+pub(crate) use actions::Actions;
 pub use append::Acks;
 pub use deleting::DeleteFailure;
-pub(crate) use follower_routes::{FollowerRoute, NextCatchUp, NextMessage};
+pub(crate) use follower_routes::{FollowerRoute, NextMessage, StreamKind};
 pub use read::{FetchIsolation, OffsetsView, ReadRequest, ReadResult};
+pub(crate) use receive::handle_leader_message;
 
 /// One replica of one partition.
 pub struct Replica {
     id: PartitionId,
     topic: TopicName,
     /// The recorded log directory.
-    place: Option<DirectoryId>,
+    directory: Option<DirectoryId>,
     shared: Arc<Shared>,
     log: OnceLock<Arc<Log>>,
     inner: Mutex<Inner>,
@@ -52,7 +53,7 @@ pub(crate) struct Inner {
     /// One for each follower that has joined.
     follower_routes: Vec<FollowerRoute>,
     /// The traffic that is limited while followers are not in sync.
-    throttled: ThrottledTraffic,
+    pub(crate) throttled: ThrottledTraffic,
     /// Callers that wait for the high watermark.
     commits: OffsetWaiters,
     /// Callers that wait for this replica's durable end.
@@ -78,14 +79,11 @@ pub(crate) struct LogRef<'a> {
 
 impl LogView for LogRef<'_> {
     fn bounds(&self) -> LogBounds {
-        let Some(bounds) = self.log.map(|log| log.bounds()) else {
+        let Some(log) = self.log else {
             return LogBounds::default();
         };
-        LogBounds {
-            log_start: bounds.log_start,
-            log_end: bounds.log_end,
-            durable_end: bounds.durable_end,
-        }
+        let Bounds { log_start, log_end, durable_end } = log.bounds();
+        LogBounds { log_start, log_end, durable_end }
     }
 
     fn last_epoch(&self) -> LeaderEpoch {
@@ -117,7 +115,7 @@ impl LogView for LogRef<'_> {
 
 impl Replica {
     pub(crate) fn new(assigned: &AssignedReplica, shared: Arc<Shared>) -> Arc<Replica> {
-        let core = Core::new(assigned.id, shared.node, shared.rules, shared.view());
+        let core = Core::new(assigned.id, shared.node, shared.rules, shared.view.read().clone());
         let inner = Inner {
             core,
             settings: assigned.settings.clone(),
@@ -136,7 +134,7 @@ impl Replica {
         Arc::new(Replica {
             id: assigned.id,
             topic: assigned.topic.clone(),
-            place: assigned.directory,
+            directory: assigned.directory,
             shared,
             log: OnceLock::new(),
             inner: Mutex::new(inner),
@@ -177,7 +175,7 @@ impl Replica {
     pub fn watch(&self, waiter: &Waiter) {
         let watchers = &mut self.lock().watchers;
         watchers.retain(|watcher| watcher.strong_count() > 0);
-        watchers.push(Arc::downgrade(waiter.wakeup()));
+        watchers.push(Arc::downgrade(&waiter.0));
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, Inner> {
@@ -195,12 +193,11 @@ impl Replica {
         let mut inner = self.lock();
         let log = LogRef { log: self.log.get(), synced: inner.synced };
         let value = decision(&mut inner, &log, now, &mut fx);
-        if !fx.is_empty() {
-            self.note(&mut inner, fx, actions);
-        }
+        self.collect_effects(&mut inner, &mut fx, actions);
         if !inner.in_tick_list && inner.core.needs_tick(now) {
             inner.in_tick_list = true;
-            self.shared.tick_list.add(self.clone());
+            // The receiver is gone only when replication has stopped.
+            let _ = self.shared.tick_list.send(self.clone());
         }
         value
     }
@@ -208,9 +205,11 @@ impl Replica {
     /// A regular tick. False if the replica needs no further ones.
     pub(crate) fn tick(self: &Arc<Self>, actions: &mut Actions) -> bool {
         self.decide(actions, |inner, _, now, fx| {
-            inner.core.tick(now, fx);
-            inner.drop_cancelled();
-            inner.in_tick_list = inner.core.needs_tick(now) || !inner.has_no_waiters();
+            inner.core.ask_for_isr(now, fx);
+            inner.commits.drop_cancelled();
+            inner.durables.drop_cancelled();
+            let has_waiters = !inner.commits.is_empty() || !inner.durables.is_empty();
+            inner.in_tick_list = inner.core.needs_tick(now) || has_waiters;
             inner.in_tick_list
         })
     }
@@ -226,46 +225,27 @@ impl Replica {
         value
     }
 
-    /// More of the log is durable.
-    pub(crate) fn log_moved(self: &Arc<Self>, actions: &mut Actions) {
-        self.decide(actions, |inner, log, now, fx| inner.core.log_moved(log, now, fx));
-    }
-
-    /// The log start has moved, or is durable now.
-    pub(crate) fn start_moved(self: &Arc<Self>, actions: &mut Actions) {
-        self.decide(actions, |inner, log, now, fx| {
-            inner.core.log_moved(log, now, fx);
-            fx.low_watermark_moved = true;
-        });
-    }
-
-    /// Registers at the connection to its leader, and leaves that to a former leader.
+    /// Moves the replica from the connection to its former leader to that to its current one.
     pub(crate) fn update_leader_connection(self: &Arc<Self>) {
-        let connection = {
-            let mut inner = self.lock();
-            let wanted = inner.core.following().map(|(leader, _)| leader);
-            if inner.connection.as_ref().map(|connection| connection.leader()) != wanted {
-                if let Some(old) = inner.connection.take() {
-                    old.remove(self.id);
-                }
-                inner.connection = wanted.map(|leader| self.shared.leader_connection(leader));
-                if let Some(connection) = &inner.connection {
-                    connection.add(self);
-                }
-            }
-            inner.connection.clone()
-        };
-        if let Some(connection) = connection {
-            connection.wake();
-            if let Some(stream) = connection.stream() {
-                self.attach(&connection, stream);
-            }
+        let mut inner = self.lock();
+        let wanted = inner.core.following().map(|(leader, _)| leader);
+        if let Some(old) = inner.connection.take_if(|old| Some(old.leader) != wanted) {
+            old.followed.lock().remove(&self.id);
         }
-    }
-
-    /// Sets the traffic that is limited.
-    pub(crate) fn set_throttled(&self, throttled: ThrottledTraffic) {
-        self.lock().throttled = throttled;
+        let Some(leader) = wanted else {
+            return;
+        };
+        let connection = Arc::clone(inner.connection.get_or_insert_with(|| {
+            let connection = self.shared.leader_connection(leader);
+            connection.followed.lock().insert(self.id, Arc::downgrade(self));
+            connection
+        }));
+        drop(inner);
+        connection.needs_check.notify_one();
+        let stream = *connection.stream.lock();
+        if let Some(stream) = stream {
+            self.act(|inner, log, _, fx| inner.core.attach(leader, stream, log, fx));
+        }
     }
 
     /// Applies settings to the log.
@@ -298,13 +278,11 @@ impl Replica {
         let replica = self.clone();
         self.shared.host.tasks.spawn(async move {
             if let Err(error) = log.make_durable().await {
-                tracing::warn!(partition = %replica.id, %error, "cannot sync the log after a change to fsync");
+                tracing::warn!(partition = %replica.id, %error, "cannot sync the log after a change to fsync; check the disk");
                 return;
             }
             replica.lock().synced = log.durability() == Durability::Fsync;
-            let mut actions = Actions::default();
-            replica.log_moved(&mut actions);
-            actions.run(&replica.shared);
+            replica.act(|inner, log, now, fx| inner.core.log_moved(log, now, fx));
         });
     }
 }

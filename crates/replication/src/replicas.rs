@@ -8,17 +8,16 @@ use std::time::Duration;
 use millrace_model::{BrokerId, DirectoryId, LeaderEpoch, Offset, PartitionId};
 use millrace_rpc::Routes;
 use millrace_storage::StoreEvents;
-use tokio::sync::mpsc;
+use tokio::sync::mpsc::{self, UnboundedReceiver};
 use tokio::time::Instant;
 
 use crate::clock::ActiveClock;
-use crate::core::{Assignment, IsrOutcome, IsrRequest, Leadership, Rules, View};
-use crate::follower_stream;
+use crate::core::{Assignment, IsrChange, Leadership, View};
 use crate::metrics::ReplicationMetrics;
-use crate::options::{AssignedReplica, IsrChange, ReplicaOptions, ThrottleRates};
-use crate::remote_high_watermarks;
+use crate::options::{AssignedReplica, ReplicaOptions, ThrottleRates};
 use crate::replica::{Actions, Replica};
-use crate::shared::{Shared, SharedOptions};
+use crate::shared::Shared;
+use crate::{remote_high_watermarks, service};
 
 /// The brokers as the newest image shows them, and this one as the controller registered it.
 pub type ClusterView = View;
@@ -27,7 +26,7 @@ pub type ClusterView = View;
 const MAX_CHANGES: usize = 2000;
 
 /// How long to wait for the controller's answer before a request may be repeated.
-const CONTROLLER_PATIENCE: Duration = Duration::from_secs(2);
+const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// All replicas of one broker; cheap to clone.
 #[derive(Clone)]
@@ -39,52 +38,55 @@ pub struct Replicas(pub(crate) Arc<Shared>);
 #[derive(Default)]
 pub struct Events(OnceLock<Weak<Shared>>);
 
-impl StoreEvents for Events {
-    fn durable(&self, progress: &[(PartitionId, Offset)]) {
-        let Some(shared) = self.0.get().and_then(Weak::upgrade) else {
+impl Events {
+    fn shared(&self) -> Option<Arc<Shared>> {
+        self.0.get()?.upgrade()
+    }
+
+    fn logs_moved(&self, logs: impl Iterator<Item = PartitionId>, start_moved: bool) {
+        let Some(shared) = self.shared() else {
             return;
         };
         let mut actions = Actions::default();
-        for (id, _) in progress {
-            if let Some(replica) = shared.replica(*id) {
-                replica.log_moved(&mut actions);
-            }
+        for replica in logs.filter_map(|id| shared.replica(id)) {
+            replica.decide(&mut actions, |inner, log, now, fx| {
+                inner.core.log_moved(log, now, fx);
+                fx.low_watermark_moved |= start_moved;
+            });
         }
         actions.run(&shared);
+    }
+}
+
+impl StoreEvents for Events {
+    fn durable(&self, progress: &[(PartitionId, Offset)]) {
+        self.logs_moved(progress.iter().map(|(id, _)| *id), false);
     }
 
     fn start_moved(&self, logs: &[PartitionId]) {
-        let Some(shared) = self.0.get().and_then(Weak::upgrade) else {
-            return;
-        };
-        let mut actions = Actions::default();
-        for replica in logs.iter().filter_map(|id| shared.replica(*id)) {
-            replica.start_moved(&mut actions);
-        }
-        actions.run(&shared);
+        self.logs_moved(logs.iter().copied(), true);
     }
 
     fn relocated(&self, id: PartitionId, directory: DirectoryId) {
-        if let Some(shared) = self.0.get().and_then(Weak::upgrade) {
+        if let Some(shared) = self.shared() {
             shared.link.opened(id, directory);
         }
     }
 
     fn condition_changed(&self) {
-        if let Some(shared) = self.0.get().and_then(Weak::upgrade) {
+        if let Some(shared) = self.shared() {
             shared.link.condition_changed();
         }
     }
 
     fn damaged(&self, log: PartitionId) {
-        let shared = self.0.get().and_then(Weak::upgrade);
-        if let Some(replica) = shared.and_then(|shared| shared.replica(log)) {
-            replica.damaged();
+        if let Some(replica) = self.shared().and_then(|shared| shared.replica(log)) {
+            replica.start_repair();
         }
     }
 
     fn offline(&self, directory: DirectoryId, why: &str) {
-        let Some(shared) = self.0.get().and_then(Weak::upgrade) else {
+        let Some(shared) = self.shared() else {
             return;
         };
         tracing::error!(%directory, why, "a log directory has failed; its replicas are offline until the broker restarts");
@@ -101,28 +103,24 @@ impl Replicas {
     /// Starts without replicas; [`Replicas::update`] adds them. `events` are those of the store.
     pub fn start(options: ReplicaOptions, events: &Events) -> Replicas {
         let beat = beat(options.settings.session_timeout);
-        let rules = Rules {
-            lag_max: options.settings.lag_max,
-            session: options.settings.session_timeout,
-            ..Rules::default()
-        };
         let clock = ActiveClock::new(options.host.clock.clone(), beat);
-        let (requests, asked) = mpsc::unbounded_channel();
-        let shared = Shared::new(SharedOptions { options, rules, clock, requests });
+        let (isr_changes, requested) = mpsc::unbounded_channel();
+        let (tick_list, added) = mpsc::unbounded_channel();
+        let shared = Shared::new(options, clock, tick_list, isr_changes);
         if events.0.set(Arc::downgrade(&shared)).is_err() {
             tracing::error!("the events of the store belong to other replicas already");
         }
         let (host, stopping) = (&shared.host, || shared.stopping.clone());
-        let asking = stopping().run_until_cancelled_owned(ask(shared.clone(), asked));
+        let asking = stopping().run_until_cancelled_owned(alter_isrs(shared.clone(), requested));
         host.spawn_essential(&host.tasks, "ISR requests", asking);
-        let ticking = stopping().run_until_cancelled_owned(tick(shared.clone(), beat));
+        let ticking = stopping().run_until_cancelled_owned(tick(shared.clone(), beat, added));
         host.spawn_essential(&host.tasks, "replication clock", ticking);
         Replicas(shared)
     }
 
     /// The gRPC services for other brokers.
     pub fn routes(&self) -> Routes {
-        follower_stream::routes(&self.0)
+        service::routes(&self.0)
     }
 
     /// Takes over a new image: the brokers, the replicas of this broker that are new or changed,
@@ -134,23 +132,25 @@ impl Replicas {
         removed: Vec<PartitionId>,
     ) {
         let shared = &self.0;
-        if *shared.view() != view {
+        if **shared.view.read() != view {
             let view = Arc::new(view);
-            shared.set_view(view.clone());
+            *shared.view.write() = view.clone();
             let mut actions = Actions::default();
             for replica in shared.replicas() {
-                let view = view.clone();
                 replica.decide(&mut actions, |inner, log, now, fx| {
-                    inner.core.set_view(view, log, now, fx);
+                    inner.core.set_view(view.clone(), log, now, fx);
                 });
             }
             actions.run(shared);
-            for link in shared.leader_connections() {
-                link.wake();
+            for connection in shared.leader_connections() {
+                connection.needs_check.notify_one();
             }
         }
         for id in removed {
-            self.remove(id);
+            if let Some(replica) = shared.remove_replica(id) {
+                replica.stop();
+            }
+            shared.delete(id);
         }
         let any = !assigned.is_empty();
         for replica in assigned {
@@ -168,16 +168,17 @@ impl Replicas {
         }
     }
 
-    /// Has throttled replicas asked again, since their limits may have changed.
+    /// Queues throttled replicas again, since their limits may have changed.
     fn release_throttled(&self) {
-        for follower_stream in self.0.follower_streams() {
-            follower_stream.release_throttled();
+        for stream in self.0.follower_streams() {
+            stream.live.release_throttled();
+            stream.catch_up.release_throttled();
         }
     }
 
     fn assign(&self, assigned: AssignedReplica) {
         let replica = self.prepare(&assigned);
-        replica.set_throttled(assigned.throttled);
+        replica.lock().throttled = assigned.throttled;
         if let Assignment::Lead(lead) = &assigned.assignment {
             self.count_isr_change(&replica, lead);
             replica.assigned_leadership(lead.epoch);
@@ -185,21 +186,14 @@ impl Replicas {
         replica.act(|inner, log, now, fx| inner.core.assign(assigned.assignment, log, now, fx));
     }
 
-    fn remove(&self, id: PartitionId) {
-        match self.0.remove_replica(id) {
-            Some(replica) => replica.stop(true),
-            None => self.0.delete(id),
-        }
-    }
-
     fn prepare(&self, assigned: &AssignedReplica) -> Arc<Replica> {
-        let (replica, made) =
-            self.0.replica_or(assigned.id, || Replica::new(assigned, self.0.clone()));
-        if made {
-            replica.open();
-        } else {
+        if let Some(replica) = self.0.replica(assigned.id) {
             replica.reconfigure(&assigned.settings);
+            return replica;
         }
+        let replica = Replica::new(assigned, self.0.clone());
+        self.0.add_replica(replica.clone());
+        replica.open();
         replica
     }
 
@@ -207,11 +201,10 @@ impl Replicas {
         let inner = replica.lock();
         let (before, _) = inner.core.isr_and_min();
         if inner.core.epoch() == lead.epoch && before > 0 {
-            let counters = &self.0.counters;
             if lead.isr.len() < before {
-                counters.isr_shrinks.fetch_add(1, Ordering::Relaxed);
+                self.0.isr_shrinks.fetch_add(1, Ordering::Relaxed);
             } else if lead.isr.len() > before {
-                counters.isr_expands.fetch_add(1, Ordering::Relaxed);
+                self.0.isr_expands.fetch_add(1, Ordering::Relaxed);
             }
         }
     }
@@ -237,7 +230,7 @@ impl Replicas {
         patience: Duration,
         deadline: Instant,
     ) {
-        if let Ok(replica) = tokio::time::timeout_at(deadline, self.0.made(id)).await {
+        if let Ok(replica) = tokio::time::timeout_at(deadline, self.0.wait_for_replica(id)).await {
             replica.wait_until_serving(epoch, patience, deadline).await;
         }
     }
@@ -263,7 +256,7 @@ impl Replicas {
         self.0.stopping.cancel();
         for replica in self.0.replicas() {
             self.0.remove_replica(replica.id());
-            replica.stop(false);
+            replica.stop();
         }
     }
 }
@@ -274,42 +267,30 @@ fn beat(session: Duration) -> Duration {
 }
 
 /// Ticks the replicas that need it. While there are none, the task sleeps.
-async fn tick(shared: Arc<Shared>, beat: Duration) {
+async fn tick(shared: Arc<Shared>, beat: Duration, mut added: UnboundedReceiver<Arc<Replica>>) {
+    let mut replicas = Vec::new();
     loop {
-        shared.tick_list.any().await;
+        if replicas.is_empty() {
+            replicas.extend(added.recv().await);
+        }
         shared.clock.beat();
         tokio::time::sleep(beat).await;
         shared.clock.beat();
         let mut actions = Actions::default();
-        let mut replicas = shared.tick_list.take();
+        replicas.extend(std::iter::from_fn(|| added.try_recv().ok()));
         replicas.retain(|replica| replica.tick(&mut actions));
-        shared.tick_list.put_back(replicas);
         actions.run(&shared);
     }
 }
 
-/// Sends ISR changes to the controller, together if they come together.
-async fn ask(shared: Arc<Shared>, mut asked: mpsc::UnboundedReceiver<(Arc<Replica>, IsrRequest)>) {
-    loop {
-        let mut batch = Vec::new();
-        if asked.recv_many(&mut batch, MAX_CHANGES).await == 0 {
-            return;
-        }
+/// Sends ISR changes to the controller, all waiting ones in one request.
+async fn alter_isrs(shared: Arc<Shared>, mut queue: UnboundedReceiver<(Arc<Replica>, IsrChange)>) {
+    let mut batch = Vec::new();
+    while queue.recv_many(&mut batch, MAX_CHANGES).await > 0 {
         // Of each partition only the newest request counts.
-        let newest: BTreeMap<PartitionId, (Arc<Replica>, IsrRequest)> = batch
-            .into_iter()
-            .map(|(replica, request)| (replica.id(), (replica, request)))
-            .collect();
-        let changes: Vec<IsrChange> = newest
-            .iter()
-            .map(|(id, (_, request))| IsrChange {
-                id: *id,
-                leader_epoch: request.epoch,
-                partition_epoch: request.partition_epoch,
-                isr: request.isr.clone(),
-                confirms_fsync: request.confirms_fsync,
-            })
-            .collect();
+        let newest: BTreeMap<_, _> =
+            batch.drain(..).map(|(replica, change)| (change.id, (replica, change))).collect();
+        let changes: Vec<_> = newest.values().map(|(_, change)| change.clone()).collect();
         tracing::debug!(changes = changes.len(), "sending ISR changes to the controller");
         // If the controller's answers do not arrive, acknowledgements of followers may not arrive
         // either. The controller would remove them from the ISR, and later fence this leader, the
@@ -317,19 +298,15 @@ async fn ask(shared: Arc<Shared>, mut asked: mpsc::UnboundedReceiver<(Arc<Replic
         let controller_reachable = *shared.link.controller_reachable().borrow();
         let granted = if controller_reachable {
             let answer = shared.link.alter_partitions(changes);
-            let answer = tokio::time::timeout(CONTROLLER_PATIENCE, answer).await;
-            answer.unwrap_or_default()
+            tokio::time::timeout(CONTROLLER_TIMEOUT, answer).await.unwrap_or_default()
         } else {
             Vec::new()
         };
         let mut actions = Actions::default();
         for (place, (replica, request)) in newest.into_values().enumerate() {
-            let outcome = match granted.get(place) {
-                Some(true) => IsrOutcome::Accepted,
-                Some(false) | None => IsrOutcome::Refused,
-            };
+            let granted = granted.get(place) == Some(&true);
             replica.decide(&mut actions, |inner, _, now, fx| {
-                inner.core.isr_answered(&request, outcome, now, fx);
+                inner.core.isr_answered(&request, granted, now, fx);
             });
         }
         actions.run(&shared);

@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
 
 use millrace_host::{Host, Mutex, RwLock};
 use millrace_model::{BrokerId, PartitionId};
@@ -12,12 +13,15 @@ use tokio::sync::{Notify, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::clock::ActiveClock;
-use crate::core::{IsrRequest, Rules, View};
+use crate::core::{IsrChange, Rules, View};
 use crate::follower_stream::FollowerStream;
 use crate::leader_connection::LeaderConnection;
-use crate::options::{ControllerLink, ReplicaSettings};
+use crate::options::{ControllerLink, ReplicaOptions, ReplicaSettings};
 use crate::replica::Replica;
 use crate::throttle::Throttle;
+
+/// The delay before a refused or lost ISR change is requested again.
+const ISR_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Parts of the map of replicas, each with a lock of its own, so that partitions seldom wait for
 /// each other.
@@ -34,67 +38,21 @@ pub(crate) struct Shared {
     pub(crate) rules: Rules,
     pub(crate) clock: ActiveClock,
     pub(crate) stopping: CancellationToken,
-    pub(crate) counters: Counters,
-    pub(crate) tick_list: TickList,
+    pub(crate) isr_shrinks: AtomicU64,
+    pub(crate) isr_expands: AtomicU64,
+    /// Takes replicas that begin to need regular ticks. Each is in there at most once.
+    pub(crate) tick_list: mpsc::UnboundedSender<Arc<Replica>>,
     pub(crate) throttle: Throttle,
-    view: RwLock<Arc<View>>,
+    pub(crate) view: RwLock<Arc<View>>,
     shards: Vec<RwLock<BTreeMap<PartitionId, Arc<Replica>>>>,
     /// Notified when a replica was made.
     arrivals: Notify,
     follower_streams: Mutex<BTreeMap<BrokerId, Arc<FollowerStream>>>,
     leader_connections: Mutex<BTreeMap<BrokerId, Arc<LeaderConnection>>>,
-    next_stream: AtomicU64,
-    requests: mpsc::UnboundedSender<(Arc<Replica>, IsrRequest)>,
+    pub(crate) next_stream: AtomicU64,
+    /// Takes requests to the controller. A leadership has one at a time.
+    pub(crate) isr_changes: mpsc::UnboundedSender<(Arc<Replica>, IsrChange)>,
     deleting: watch::Sender<BTreeSet<PartitionId>>,
-}
-
-/// The replicas that need regular ticks: none on an idle broker.
-#[derive(Default)]
-pub(crate) struct TickList {
-    replicas: Mutex<Vec<Arc<Replica>>>,
-    first: Notify,
-}
-
-impl TickList {
-    pub(crate) fn add(&self, replica: Arc<Replica>) {
-        let mut replicas = self.replicas.lock();
-        replicas.push(replica);
-        if replicas.len() == 1 {
-            self.first.notify_one();
-        }
-    }
-
-    /// Resolves once there is one.
-    pub(crate) async fn any(&self) {
-        while self.replicas.lock().is_empty() {
-            self.first.notified().await;
-        }
-    }
-
-    /// Takes them all out.
-    pub(crate) fn take(&self) -> Vec<Arc<Replica>> {
-        std::mem::take(&mut self.replicas.lock())
-    }
-
-    /// Puts back those that need further ticks.
-    pub(crate) fn put_back(&self, still: Vec<Arc<Replica>>) {
-        self.replicas.lock().extend(still);
-    }
-}
-
-/// Counts since the start of the process.
-#[derive(Debug, Default)]
-pub(crate) struct Counters {
-    pub(crate) isr_shrinks: AtomicU64,
-    pub(crate) isr_expands: AtomicU64,
-}
-
-/// What [`Shared::new`] needs.
-pub(crate) struct SharedOptions {
-    pub(crate) options: crate::options::ReplicaOptions,
-    pub(crate) rules: Rules,
-    pub(crate) clock: ActiveClock,
-    pub(crate) requests: mpsc::UnboundedSender<(Arc<Replica>, IsrRequest)>,
 }
 
 fn shard(id: PartitionId) -> usize {
@@ -104,8 +62,13 @@ fn shard(id: PartitionId) -> usize {
 }
 
 impl Shared {
-    pub(crate) fn new(parts: SharedOptions) -> Arc<Shared> {
-        let SharedOptions { options, rules, clock, requests } = parts;
+    pub(crate) fn new(
+        options: ReplicaOptions,
+        clock: ActiveClock,
+        tick_list: mpsc::UnboundedSender<Arc<Replica>>,
+        isr_changes: mpsc::UnboundedSender<(Arc<Replica>, IsrChange)>,
+    ) -> Arc<Shared> {
+        let ReplicaSettings { lag_max, session_timeout: session, .. } = options.settings;
         Arc::new(Shared {
             node: options.node,
             host: options.host,
@@ -113,11 +76,12 @@ impl Shared {
             channels: options.channels,
             link: options.link,
             settings: options.settings,
-            rules,
+            rules: Rules { lag_max, session, isr_backoff: ISR_BACKOFF },
             clock,
             stopping: CancellationToken::new(),
-            counters: Counters::default(),
-            tick_list: TickList::default(),
+            isr_shrinks: AtomicU64::new(0),
+            isr_expands: AtomicU64::new(0),
+            tick_list,
             throttle: Throttle::default(),
             view: RwLock::default(),
             shards: (0..SHARDS).map(|_| RwLock::default()).collect(),
@@ -125,43 +89,28 @@ impl Shared {
             follower_streams: Mutex::default(),
             leader_connections: Mutex::default(),
             next_stream: AtomicU64::new(1),
-            requests,
+            isr_changes,
             deleting: watch::Sender::new(BTreeSet::new()),
         })
     }
 
-    pub(crate) fn view(&self) -> Arc<View> {
-        self.view.read().clone()
-    }
-
-    pub(crate) fn set_view(&self, view: Arc<View>) {
-        *self.view.write() = view;
-    }
-
     pub(crate) fn replica(&self, id: PartitionId) -> Option<Arc<Replica>> {
-        let shard = self.shards[shard(id)].read();
-        shard.get(&id).cloned()
+        self.shards[shard(id)].read().get(&id).cloned()
     }
 
-    /// The replica of this id, made if there is none, and whether it was.
-    pub(crate) fn replica_or(
-        &self,
-        id: PartitionId,
-        make: impl FnOnce() -> Arc<Replica>,
-    ) -> (Arc<Replica>, bool) {
-        let mut shard = self.shards[shard(id)].write();
-        if let Some(replica) = shard.get(&id) {
-            return (replica.clone(), false);
-        }
-        let replica = make();
-        shard.insert(id, replica.clone());
-        drop(shard);
+    /// The replica that a message names.
+    pub(crate) fn replica_named(&self, topic: &[u8], index: i32) -> Option<Arc<Replica>> {
+        self.replica(crate::wire::partition(topic, index)?)
+    }
+
+    /// Adds a new replica. Only [`crate::Replicas::update`] does so, one image at a time.
+    pub(crate) fn add_replica(&self, replica: Arc<Replica>) {
+        self.shards[shard(replica.id())].write().insert(replica.id(), replica);
         self.arrivals.notify_waiters();
-        (replica, true)
     }
 
     /// Waits until there is a replica of this id.
-    pub(crate) async fn made(&self, id: PartitionId) -> Arc<Replica> {
+    pub(crate) async fn wait_for_replica(&self, id: PartitionId) -> Arc<Replica> {
         loop {
             let mut arrival = std::pin::pin!(self.arrivals.notified());
             arrival.as_mut().enable();
@@ -173,16 +122,14 @@ impl Shared {
     }
 
     pub(crate) fn remove_replica(&self, id: PartitionId) -> Option<Arc<Replica>> {
-        let mut shard = self.shards[shard(id)].write();
-        shard.remove(&id)
+        self.shards[shard(id)].write().remove(&id)
     }
 
     /// All replicas.
     pub(crate) fn replicas(&self) -> Vec<Arc<Replica>> {
         let mut all = Vec::new();
         for shard in &self.shards {
-            let shard = shard.read();
-            all.extend(shard.values().cloned());
+            all.extend(shard.read().values().cloned());
         }
         all
     }
@@ -198,49 +145,31 @@ impl Shared {
     }
 
     /// Registers a follower's new stream and ends its older one. False if this one is the older.
-    pub(crate) fn open_follower_stream(&self, follower_stream: &Arc<FollowerStream>) -> bool {
-        let mut follower_streams = self.follower_streams.lock();
-        if let Some(old) = follower_streams.get(&follower_stream.peer()) {
-            if old.age() >= follower_stream.age() && !old.is_closed() {
+    pub(crate) fn open_follower_stream(&self, stream: &Arc<FollowerStream>) -> bool {
+        let mut streams = self.follower_streams.lock();
+        if let Some(old) = streams.get(&stream.peer) {
+            if old.key() >= stream.key() && !old.closed.is_cancelled() {
                 return false;
             }
-            old.close();
+            old.closed.cancel();
         }
-        follower_streams.insert(follower_stream.peer(), follower_stream.clone());
+        streams.insert(stream.peer, stream.clone());
         true
     }
 
-    pub(crate) fn close_follower_stream(&self, follower_stream: &Arc<FollowerStream>) {
-        follower_stream.close();
-        let mut follower_streams = self.follower_streams.lock();
-        if follower_streams
-            .get(&follower_stream.peer())
-            .is_some_and(|there| Arc::ptr_eq(there, follower_stream))
-        {
-            follower_streams.remove(&follower_stream.peer());
-        }
+    pub(crate) fn close_follower_stream(&self, stream: &Arc<FollowerStream>) {
+        stream.closed.cancel();
+        self.follower_streams.lock().retain(|_, open| !Arc::ptr_eq(open, stream));
     }
 
     /// The connection to a leader broker, made if there is none.
     pub(crate) fn leader_connection(self: &Arc<Self>, leader: BrokerId) -> Arc<LeaderConnection> {
-        let mut leader_connections = self.leader_connections.lock();
-        let connection = leader_connections
-            .entry(leader)
-            .or_insert_with(|| LeaderConnection::start(self, leader));
-        connection.clone()
+        let mut connections = self.leader_connections.lock();
+        connections.entry(leader).or_insert_with(|| LeaderConnection::start(self, leader)).clone()
     }
 
     pub(crate) fn leader_connections(&self) -> Vec<Arc<LeaderConnection>> {
         self.leader_connections.lock().values().cloned().collect()
-    }
-
-    pub(crate) fn next_stream(&self) -> u64 {
-        self.next_stream.fetch_add(1, Ordering::Relaxed)
-    }
-
-    pub(crate) fn ask_controller(&self, request: (Arc<Replica>, IsrRequest)) {
-        // The receiver is gone only when replication has stopped.
-        let _ = self.requests.send(request);
     }
 
     pub(crate) fn is_deleting(&self, id: PartitionId) -> bool {
@@ -248,24 +177,20 @@ impl Shared {
     }
 
     /// Waits while this partition's log is being deleted.
-    pub(crate) async fn deleted(&self, id: PartitionId) {
+    pub(crate) async fn wait_until_deleted(&self, id: PartitionId) {
         let mut deleting = self.deleting.subscribe();
         let _ = deleting.wait_for(|ids| !ids.contains(&id)).await;
     }
 
     /// Deletes a log in the background.
     pub(crate) fn delete(self: &Arc<Self>, id: PartitionId) {
-        self.deleting.send_modify(|ids| {
-            ids.insert(id);
-        });
+        self.deleting.send_if_modified(|ids| ids.insert(id));
         let shared = self.clone();
         self.host.tasks.spawn(async move {
             if let Err(error) = shared.store.delete(id).await {
-                tracing::warn!(partition = %id, %error, "cannot delete the log of a partition that has left this broker");
+                tracing::warn!(partition = %id, %error, "cannot delete the log of a partition that has left this broker; check the log directory");
             }
-            shared.deleting.send_modify(|ids| {
-                ids.remove(&id);
-            });
+            shared.deleting.send_if_modified(|ids| ids.remove(&id));
         });
     }
 }

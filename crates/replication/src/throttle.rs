@@ -5,7 +5,6 @@
 //! throttled partitions wait. ISR members, acknowledgements and other partitions do not.
 
 use std::collections::BTreeMap;
-use std::sync::MutexGuard;
 use std::time::Duration;
 
 use millrace_host::Mutex;
@@ -14,10 +13,10 @@ use tokio::time::Instant;
 
 use crate::options::{ThrottleRates, ThrottledTraffic};
 
-/// How much unused time may be made up for.
+/// An unused limit saves up at most the bytes of this much time.
 const BURST: Duration = Duration::from_millis(250);
 
-/// Traffic goes on once there is room for this much time, to save wake-ups.
+/// Throttled traffic waits until it may send the bytes of this much time, to save wake-ups.
 const QUANTUM: Duration = Duration::from_millis(50);
 
 /// A batch is sent whole, however small the limit. The wait for that is no longer than this: ten of
@@ -37,11 +36,9 @@ pub(crate) struct AppliedLimits {
 impl AppliedLimits {
     /// The limits for a follower that is not in sync; `None` if there are none.
     pub(crate) fn of(throttled: &ThrottledTraffic, follower: BrokerId) -> Option<AppliedLimits> {
-        let limited = AppliedLimits {
-            leading: throttled.leading,
-            follower: throttled.followers.contains(&follower).then_some(follower),
-        };
-        (limited.leading || limited.follower.is_some()).then_some(limited)
+        let leading = throttled.leading;
+        let follower = throttled.followers.contains(&follower).then_some(follower);
+        (leading || follower.is_some()).then_some(AppliedLimits { leading, follower })
     }
 }
 
@@ -51,28 +48,28 @@ pub(crate) struct Throttle(Mutex<Limits>);
 
 #[derive(Default)]
 struct Limits {
-    asked: ThrottleRates,
+    rates: ThrottleRates,
     leading: Option<Bucket>,
     followers: BTreeMap<BrokerId, Bucket>,
 }
 
 impl Throttle {
     /// Sets the limits. False if they are as before.
-    pub(crate) fn set(&self, asked: ThrottleRates, now: Instant) -> bool {
-        let mut limits = self.lock();
-        if limits.asked == asked {
+    pub(crate) fn set(&self, rates: ThrottleRates, now: Instant) -> bool {
+        let mut limits = self.0.lock();
+        if limits.rates == rates {
             return false;
         }
         let Limits { leading, followers, .. } = &mut *limits;
         let keep = |old: Option<Bucket>, rate: u64| match old {
             Some(old) if old.rate == rate => old,
-            _ => Bucket::new(rate, now),
+            _ => Bucket { rate, balance: 0, at: now },
         };
-        *leading = asked.leading.map(|rate| keep(leading.take(), rate));
+        *leading = rates.leading.map(|rate| keep(leading.take(), rate));
         let mut old = std::mem::take(followers);
-        let kept = asked.followers.iter();
+        let kept = rates.followers.iter();
         *followers = kept.map(|(id, rate)| (*id, keep(old.remove(id), *rate))).collect();
-        limits.asked = asked;
+        limits.rates = rates;
         true
     }
 
@@ -81,10 +78,9 @@ impl Throttle {
     /// # Errors
     /// When to ask again, if none may be.
     pub(crate) fn room(&self, limited: AppliedLimits, now: Instant) -> Result<u64, Instant> {
-        let mut limits = self.lock();
+        let mut limits = self.0.lock();
         let rooms = limits.buckets(limited).map(|bucket| bucket.room(now)).collect::<Vec<_>>();
-        let until = rooms.iter().filter_map(|room| room.err()).max();
-        match until {
+        match rooms.iter().filter_map(|room| room.err()).max() {
             Some(until) => Err(until),
             None => Ok(rooms.into_iter().flatten().min().unwrap_or(u64::MAX)),
         }
@@ -92,12 +88,7 @@ impl Throttle {
 
     /// So many bytes have been sent.
     pub(crate) fn spend(&self, limited: AppliedLimits, bytes: usize, now: Instant) {
-        let mut limits = self.lock();
-        limits.buckets(limited).for_each(|bucket| bucket.spend(bytes, now));
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Limits> {
-        self.0.lock()
+        self.0.lock().buckets(limited).for_each(|bucket| bucket.spend(bytes, now));
     }
 }
 
@@ -129,10 +120,6 @@ fn nanoseconds(time: Duration) -> i128 {
 }
 
 impl Bucket {
-    fn new(rate: u64, now: Instant) -> Bucket {
-        Bucket { rate, balance: 0, at: now }
-    }
-
     /// What this limit allows in that time.
     fn worth(&self, time: Duration) -> i128 {
         nanoseconds(time) * i128::from(self.rate.max(1))
@@ -180,12 +167,12 @@ mod tests {
 
     fn throttle(leading: Option<u64>, follower: Option<u64>) -> (Throttle, Instant) {
         let (throttle, now) = (Throttle::default(), Instant::now());
-        let asked = ThrottleRates {
+        let rates = ThrottleRates {
             leading,
             followers: follower.map(|rate| (FOLLOWER, rate)).into_iter().collect(),
         };
-        assert!(throttle.set(asked.clone(), now));
-        assert!(!throttle.set(asked, now));
+        assert!(throttle.set(rates.clone(), now));
+        assert!(!throttle.set(rates, now));
         (throttle, now)
     }
 

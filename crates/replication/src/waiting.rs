@@ -32,8 +32,8 @@ impl OffsetWaiters {
 
     /// Removes the callers that wait for `reached` or less.
     pub(crate) fn take_to(&mut self, reached: Offset, woken: &mut Vec<oneshot::Sender<()>>) {
-        while self.waiting.front().is_some_and(|(offset, _)| *offset <= reached) {
-            woken.extend(self.waiting.pop_front().map(|(_, sender)| sender));
+        while let Some((_, sender)) = self.waiting.pop_front_if(|(offset, _)| *offset <= reached) {
+            woken.push(sender);
         }
     }
 
@@ -55,7 +55,7 @@ impl OffsetWaiters {
 /// Waits until any of several partitions changes, for a long-polling Fetch.
 /// [`crate::Replica::watch`] registers it, and dropping it ends that.
 #[derive(Default)]
-pub struct Waiter(Arc<Wakeup>);
+pub struct Waiter(pub(crate) Arc<Wakeup>);
 
 /// The part of a waiter that replicas notify.
 #[derive(Default)]
@@ -85,10 +85,6 @@ impl Waiter {
             self.0.notify.notified().await;
         }
     }
-
-    pub(crate) fn wakeup(&self) -> &Arc<Wakeup> {
-        &self.0
-    }
 }
 
 #[cfg(test)]
@@ -111,8 +107,8 @@ mod tests {
     #[tokio::test]
     async fn a_wakeup_before_the_wait_counts() {
         let waiter = Waiter::new();
-        waiter.wakeup().wake();
-        waiter.wakeup().wake();
+        waiter.0.wake();
+        waiter.0.wake();
         waiter.woken().await;
         let again = tokio::time::timeout(std::time::Duration::from_millis(10), waiter.woken());
         assert!(again.await.is_err());

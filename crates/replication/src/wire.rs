@@ -4,22 +4,21 @@ mod pieces;
 
 use bytes::Bytes;
 use millrace_model::{BrokerEpoch, LeaderEpoch, Offset, PartitionId, TopicId, Uuid};
+use millrace_protocol::batch::BatchHeader;
 use millrace_rpc::proto::replication as proto;
 
 pub(crate) use pieces::pieces;
 
-use crate::core::message::{
-    Ack, Join, LeaderOffsets, MessageHeader, Refusal, RefusalReason, StreamId, Truncate,
-};
+use crate::core::Outgoing;
+use crate::core::message::{Ack, Join, MessageHeader, Refusal, RefusalReason, StreamId, Truncate};
 
 fn topic(id: PartitionId) -> Bytes {
     Bytes::copy_from_slice(&id.topic.0.0)
 }
 
 /// The partition of a message; `None` if the topic is no valid id.
-pub(crate) fn partition(topic: &Bytes, index: i32) -> Option<PartitionId> {
-    let topic: [u8; 16] = topic.as_ref().try_into().ok()?;
-    Some(PartitionId { topic: TopicId(Uuid(topic)), index })
+pub(crate) fn partition(topic: &[u8], index: i32) -> Option<PartitionId> {
+    Some(PartitionId { topic: TopicId(Uuid(topic.try_into().ok()?)), index })
 }
 
 /// The name of a partition in messages.
@@ -31,8 +30,8 @@ pub(crate) fn from_join(id: PartitionId, join: &Join) -> proto::Join {
     proto::Join {
         topic: topic(id),
         partition: id.index,
-        leader_epoch: join.epoch.0,
-        round: join.round,
+        leader_epoch: join.header.epoch.0,
+        round: join.header.round,
         log_start: join.log_start.0,
         log_end: join.log_end.0,
         last_epoch: join.last_epoch.0,
@@ -40,11 +39,9 @@ pub(crate) fn from_join(id: PartitionId, join: &Join) -> proto::Join {
 }
 
 pub(crate) fn to_join(join: &proto::Join, stream: StreamId, broker_epoch: BrokerEpoch) -> Join {
+    let epoch = LeaderEpoch(join.leader_epoch);
     Join {
-        stream,
-        broker_epoch,
-        epoch: LeaderEpoch(join.leader_epoch),
-        round: join.round,
+        header: MessageHeader { stream, broker_epoch, epoch, round: join.round },
         log_start: Offset(join.log_start),
         log_end: Offset(join.log_end),
         last_epoch: LeaderEpoch(join.last_epoch),
@@ -87,38 +84,28 @@ pub(crate) fn from_refuse(id: PartitionId, refuse: &Refusal) -> proto::Refuse {
     }
 }
 
-pub(crate) fn append(
-    id: PartitionId,
-    header: &MessageHeader,
-    offsets: &LeaderOffsets,
-    base: Offset,
-    batches: Vec<Bytes>,
-) -> proto::Append {
+pub(crate) fn append(id: PartitionId, next: &Outgoing, batches: Vec<Bytes>) -> proto::Append {
     proto::Append {
         topic: topic(id),
         partition: id.index,
-        leader_epoch: header.epoch.0,
-        round: header.round,
-        base: base.0,
+        leader_epoch: next.header.epoch.0,
+        round: next.header.round,
+        base: next.from.0,
         batches,
-        high_watermark: offsets.high_watermark.0,
-        log_start: offsets.log_start.0,
-        local_log_start: offsets.log_start.0,
+        high_watermark: next.offsets.high_watermark.0,
+        log_start: next.offsets.log_start.0,
+        local_log_start: next.offsets.log_start.0,
     }
 }
 
-pub(crate) fn advance(
-    id: PartitionId,
-    header: &MessageHeader,
-    offsets: &LeaderOffsets,
-) -> proto::Advance {
+pub(crate) fn advance(id: PartitionId, next: &Outgoing) -> proto::Advance {
     proto::Advance {
         topic: topic(id),
         partition: id.index,
-        leader_epoch: header.epoch.0,
-        round: header.round,
-        high_watermark: offsets.high_watermark.0,
-        log_start: offsets.log_start.0,
+        leader_epoch: next.header.epoch.0,
+        round: next.header.round,
+        high_watermark: next.offsets.high_watermark.0,
+        log_start: next.offsets.log_start.0,
     }
 }
 
@@ -146,28 +133,14 @@ pub(crate) fn to_truncate(truncate: &proto::Truncate) -> Truncate {
     }
 }
 
-/// The position of the length in a batch's header, and the bytes that the length does not count.
-const LENGTH_AT: usize = 8;
-const UNCOUNTED: usize = 12;
-/// The position of the last record's offset, relative to the first.
-const LAST_OFFSET_DELTA_AT: usize = 23;
-
 /// The offset behind these whole batches; `None` if there are none.
 pub(crate) fn end_of(parts: &[Bytes]) -> Option<Offset> {
-    let part = parts.iter().rfind(|part| !part.is_empty())?;
-    let mut at = 0;
+    let mut rest: &[u8] = parts.iter().rfind(|part| !part.is_empty())?;
     loop {
-        let head = part.get(at..)?;
-        let number = |at: usize| {
-            let bytes: Option<[u8; 4]> = head.get(at..at + 4)?.try_into().ok();
-            bytes.map(i32::from_be_bytes)
-        };
-        let size = usize::try_from(number(LENGTH_AT)?).ok()? + UNCOUNTED;
-        if at + size >= part.len() {
-            let base: [u8; 8] = head.get(..8)?.try_into().ok()?;
-            let last = i64::from_be_bytes(base) + i64::from(number(LAST_OFFSET_DELTA_AT)?);
-            return Some(Offset(last + 1));
+        let header = BatchHeader::parse(rest).ok()?;
+        if header.size >= rest.len() {
+            return Some(header.next_offset());
         }
-        at += size;
+        rest = &rest[header.size..];
     }
 }

@@ -1,11 +1,12 @@
 //! The follower side: rules 6 to 9.
 
-use millrace_model::{BrokerId, LeaderEpoch, Offset, PartitionEpoch, Planted};
+use millrace_model::{BrokerId, LeaderEpoch, Offset, Planted};
 
 use super::message::{
-    Ack, Join, LeaderOffsets, MessageHeader, Refusal, RefusalReason, StreamId, Truncate,
+    Ack, Join, LeaderOffsets, MessageHeader, MessageToLeader, Refusal, RefusalReason, StreamId,
+    Truncate,
 };
-use super::{Core, Effects, Following, Job, LogBounds, LogView, Omit, State};
+use super::{Core, Effects, Following, Job, LogBounds, LogView, State};
 
 /// What a follower has acknowledged: its durable end, whether that is synced, and its log start.
 pub(crate) type Acknowledged = (Offset, bool, Offset);
@@ -31,33 +32,16 @@ pub(crate) enum Stage {
 #[derive(Debug)]
 #[cfg_attr(test, derive(Clone))]
 pub(crate) struct Follower {
-    pub(crate) leader: Option<BrokerId>,
-    pub(crate) epoch: LeaderEpoch,
-    pub(crate) partition_epoch: PartitionEpoch,
-    pub(crate) in_isr_or_elr: bool,
-    /// Whether it has joined in this leader epoch, so that the leader may count on its log.
+    /// The leadership as the newest image shows it.
+    pub(crate) image: Following,
+    /// Whether it has joined in this leader epoch, so that the leader knows its log.
     pub(crate) joined: bool,
     pub(crate) stage: Stage,
 }
 
-impl Follower {
-    pub(crate) fn new(follow: Following) -> Follower {
-        Follower {
-            leader: follow.leader,
-            epoch: follow.epoch,
-            partition_epoch: follow.partition_epoch,
-            in_isr_or_elr: follow.in_isr_or_elr,
-            joined: false,
-            stage: Stage::Detached,
-        }
-    }
-
-    pub(crate) fn detach(&mut self) {
-        self.stage = Stage::Detached;
-    }
-
-    fn stream(&self) -> Option<StreamId> {
-        match self.stage {
+impl Stage {
+    fn stream(self) -> Option<StreamId> {
+        match self {
             Stage::Detached => None,
             Stage::Joining { stream, .. }
             | Stage::Following { stream, .. }
@@ -65,9 +49,9 @@ impl Follower {
         }
     }
 
-    pub(crate) fn validate(&self, bounds: &LogBounds, job: Option<Job>) {
-        if let Stage::Following { acked: Some((acked, ..)), .. } = self.stage {
-            assert!(acked <= bounds.log_end, "acknowledged what is not there");
+    pub(crate) fn validate(self, bounds: &LogBounds, job: Option<Job>) {
+        if let Stage::Following { acked: Some((acked, ..)), .. } = self {
+            assert!(acked <= bounds.log_end, "acknowledged offsets beyond the log end");
             assert!(job.is_none(), "a follower whose log is being changed acknowledges");
         }
     }
@@ -85,14 +69,13 @@ impl Core {
         let State::Follower(follower) = &self.state else {
             return;
         };
-        if follower.leader != Some(leader) || follower.stream() >= Some(stream) {
+        if follower.image.leader != Some(leader) || follower.stage.stream() >= Some(stream) {
             return;
         }
         if Planted::TruncateToHighWatermark.is_here() && self.job.is_none() {
             self.refresh_bounds(log);
             if self.high_watermark < self.bounds.log_end {
-                self.job = Some(Job::Cut(self.high_watermark.max(self.bounds.log_start)));
-                fx.job = self.job;
+                self.start_job(Job::Cut(self.high_watermark), fx);
             }
         }
         self.repair(log, fx);
@@ -106,37 +89,38 @@ impl Core {
 
     /// The stream has ended.
     pub fn detach(&mut self, stream: StreamId) {
-        if let State::Follower(follower) = &mut self.state
-            && follower.stream() == Some(stream)
-        {
-            follower.stage = Stage::Detached;
+        if self.stage().stream() == Some(stream) {
+            self.set_stage(Stage::Detached);
         }
     }
 
     /// Joins again by the same stream, after a refusal or a gap.
     pub fn retry_join(&mut self, log: &dyn LogView, fx: &mut Effects) {
-        let State::Follower(follower) = &self.state else {
-            return;
-        };
-        if let Stage::Joining { stream, acked } = follower.stage
-            && self.job.is_none()
-        {
+        if let (Stage::Joining { stream, acked }, None) = (self.stage(), self.job) {
             self.send_join(stream, acked, log, fx);
         }
     }
 
     pub(super) fn rejoin_after_cut(&mut self, log: &dyn LogView, fx: &mut Effects) {
-        if let State::Follower(follower) = &self.state
-            && let Stage::Truncating { stream } = follower.stage
-            && self.job.is_none()
-        {
+        if let (Stage::Truncating { stream }, None) = (self.stage(), self.job) {
             self.send_join(stream, None, log, fx);
         }
+    }
+
+    pub(super) fn start_job(&mut self, job: Job, fx: &mut Effects) {
+        self.job = Some(job);
+        fx.job = Some(job);
+    }
+
+    /// `Detached` on a replica that does not follow.
+    fn stage(&self) -> Stage {
+        if let State::Follower(follower) = &self.state { follower.stage } else { Stage::Detached }
     }
 
     fn set_stage(&mut self, stage: Stage) {
         if let State::Follower(follower) = &mut self.state {
             follower.stage = stage;
+            follower.joined |= matches!(stage, Stage::Joining { .. });
         }
     }
 
@@ -147,97 +131,74 @@ impl Core {
         log: &dyn LogView,
         fx: &mut Effects,
     ) {
-        let (Some((leader, epoch)), Some(broker_epoch)) = (self.following(), self.view.own_epoch)
-        else {
+        let Some((leader, epoch)) = self.following() else {
+            return;
+        };
+        let Some(broker_epoch) = self.view.own_epoch else {
             return;
         };
         self.rounds += 1;
         self.refresh_bounds(log);
         let LogBounds { log_start, log_end, .. } = self.bounds;
-        let last_epoch = log.last_epoch();
-        let round = self.rounds;
         self.set_stage(Stage::Joining { stream, acked });
-        if let State::Follower(follower) = &mut self.state {
-            follower.joined = true;
-        }
-        let join = Join { stream, broker_epoch, epoch, round, log_start, log_end, last_epoch };
-        fx.join = Some((leader, join));
+        let header = MessageHeader { stream, broker_epoch, epoch, round: self.rounds };
+        let join = Join { header, log_start, log_end, last_epoch: log.last_epoch() };
+        fx.to_leader = Some((leader, MessageToLeader::Join(join)));
     }
 
-    /// Whether to follow a message of a leader (rules 6 and 16).
-    pub(crate) fn obeys(&self, from: BrokerId, header: &MessageHeader) -> bool {
+    /// Whether a message of a leader answers this follower's newest join (rules 6 and 16). The
+    /// caller must drop any other message.
+    pub(crate) fn accepts(&self, from: BrokerId, header: &MessageHeader) -> bool {
         let State::Follower(follower) = &self.state else {
             return false;
         };
-        let stale = self.rules.omits(Omit::FollowerChecksEpoch);
-        let epoch = header.epoch == follower.epoch && follower.leader == Some(from);
-        let stream = Some(header.stream) == follower.stream();
-        let answers = stream && header.round == self.rounds;
-        let incarnation = Some(header.broker_epoch) == self.view.own_epoch;
-        // Within one process the round implies the epoch, so tests omit both together.
-        ((epoch && answers) || stale)
-            && (incarnation || self.rules.omits(Omit::FollowerChecksIncarnation))
-            && self.job.is_none()
+        let mut answers_join = self.following() == Some((from, header.epoch))
+            && (follower.stage.stream(), self.rounds) == (Some(header.stream), header.round);
+        let mut same_broker_epoch = Some(header.broker_epoch) == self.view.own_epoch;
+        answers_join |= Planted::FollowsStaleLeader.is_here();
+        same_broker_epoch |= Planted::FencedJoins.is_here();
+        answers_join && same_broker_epoch && self.job.is_none()
     }
 
-    /// Whether to append batches from `base` on. The caller does so under the same lock, and then
-    /// calls [`Core::followed`].
-    pub fn may_follow(
-        &mut self,
-        from: BrokerId,
-        header: &MessageHeader,
-        base: Offset,
-        fx: &mut Effects,
-    ) -> bool {
-        if !self.obeys(from, header) {
-            return false;
+    /// Whether to append the batches of an accepted message, which begin at `base`. The caller does
+    /// so under the same lock, and then calls [`Core::followed`].
+    pub fn may_append(&mut self, base: Offset, fx: &mut Effects) -> bool {
+        if Planted::AppendsAtAnyOffset.is_here() {
+            return true;
         }
-        let log_end = self.bounds.log_end;
-        if base > log_end && !self.rules.omits(Omit::BaseEqualsLogEnd) {
+        if base > self.bounds.log_end {
             // Batches in between are missing: join again, to agree on where to go on.
             self.join_later(fx);
         }
-        base == log_end || self.rules.omits(Omit::BaseEqualsLogEnd)
+        base == self.bounds.log_end
     }
 
     fn join_later(&mut self, fx: &mut Effects) {
-        if let State::Follower(follower) = &mut self.state
-            && let Stage::Following { stream, acked } | Stage::Joining { stream, acked } =
-                follower.stage
+        if let Stage::Following { stream, acked } | Stage::Joining { stream, acked } = self.stage()
         {
-            follower.stage = Stage::Joining { stream, acked };
+            self.set_stage(Stage::Joining { stream, acked });
             // This drops answers to the join before.
             self.rounds += 1;
             fx.retry_join = true;
         }
     }
 
-    /// The leader has sent its offsets, perhaps with batches, which are appended by now. So the
-    /// logs match: the follower acknowledges, and takes the high watermark over (rules 8 and 9).
-    pub fn followed(
-        &mut self,
-        from: BrokerId,
-        header: &MessageHeader,
-        offsets: LeaderOffsets,
-        log: &dyn LogView,
-        fx: &mut Effects,
-    ) {
-        if !self.obeys(from, header) {
-            return;
+    fn finish_joining(&mut self) {
+        if let Stage::Joining { stream, acked } = self.stage() {
+            self.set_stage(Stage::Following { stream, acked });
         }
-        let State::Follower(follower) = &mut self.state else {
-            return;
-        };
-        if let Stage::Joining { stream, acked } = follower.stage {
-            follower.stage = Stage::Following { stream, acked };
-        }
+    }
+
+    /// Applies the offsets of an accepted message, whose batches are appended by now. So the logs
+    /// match: the follower acknowledges, and takes the high watermark over (rules 8 and 9).
+    pub fn followed(&mut self, offsets: LeaderOffsets, log: &dyn LogView, fx: &mut Effects) {
+        self.finish_joining();
         self.refresh_bounds(log);
         let hint = offsets.high_watermark.min(self.bounds.log_end);
         if hint > self.high_watermark {
             self.high_watermark = hint;
             fx.high_watermark_moved = true;
         }
-        self.high_watermark = self.high_watermark.max(self.bounds.log_start);
         self.acknowledge(log, fx);
         self.validate();
     }
@@ -247,119 +208,87 @@ impl Core {
         let Some((leader, epoch)) = self.following() else {
             return;
         };
-        if let State::Follower(follower) = &self.state
-            && let Some(stream) = follower.stream()
-        {
-            fx.cannot_follow =
-                Some((leader, stream, Refusal { why: RefusalReason::Storage, epoch }));
+        if let Some(stream) = self.stage().stream() {
+            let refusal = Refusal { why: RefusalReason::Storage, epoch };
+            fx.to_leader = Some((leader, MessageToLeader::Refusal(stream, refusal)));
         }
         self.join_later(fx);
     }
 
     /// Acknowledges what is durable, once the logs are known to match (rule 8).
     pub(super) fn acknowledge(&mut self, log: &dyn LogView, fx: &mut Effects) {
-        let durable_only = !self.rules.omits(Omit::DurableOnlyAcks);
-        let any_stage = self.rules.omits(Omit::AnswerBeforeAck);
-        let LogBounds { durable_end, log_end, .. } = self.bounds;
         let Some(broker_epoch) = self.view.own_epoch else {
             return;
         };
-        let State::Follower(follower) = &mut self.state else {
-            return;
-        };
-        if any_stage && let Stage::Joining { stream, acked } = follower.stage {
-            follower.stage = Stage::Following { stream, acked };
+        if Planted::AckBeforeAnswer.is_here() {
+            self.finish_joining();
         }
-        let (Stage::Following { stream, acked }, Some(leader)) =
-            (&mut follower.stage, follower.leader)
-        else {
+        let Stage::Following { stream, acked } = self.stage() else {
             return;
         };
-        let durable_end = if durable_only { durable_end } else { log_end };
+        let Some((leader, epoch)) = self.following() else {
+            return;
+        };
+        let LogBounds { durable_end, log_end, .. } = self.bounds;
+        let durable_end = if Planted::AckFromMemory.is_here() { log_end } else { durable_end };
         let (synced, log_start) = (log.synced(), log.durable_log_start());
-        let said = |(end, was_synced, start): Acknowledged| {
-            end >= durable_end && was_synced == synced && start >= log_start
+        let is_outdated = |(end, was_synced, start): Acknowledged| {
+            end < durable_end || was_synced != synced || start < log_start
         };
-        if acked.is_some_and(said) {
-            return;
+        if acked.is_none_or(is_outdated) {
+            let acked = Some((durable_end, synced, log_start));
+            self.set_stage(Stage::Following { stream, acked });
+            let ack = Ack { broker_epoch, epoch, durable_end, synced, log_start };
+            fx.to_leader = Some((leader, MessageToLeader::Ack(stream, ack)));
         }
-        *acked = Some((durable_end, synced, log_start));
-        let epoch = follower.epoch;
-        fx.ack =
-            Some((leader, *stream, Ack { broker_epoch, epoch, durable_end, synced, log_start }));
     }
 
-    /// The logs diverge: truncate to the largest common point by leader epoch (rule 7).
-    pub fn truncate(
-        &mut self,
-        from: BrokerId,
-        header: &MessageHeader,
-        truncate: Truncate,
-        log: &dyn LogView,
-        fx: &mut Effects,
-    ) {
-        if !self.obeys(from, header) {
-            return;
-        }
-        let State::Follower(follower) = &self.state else {
-            return;
-        };
+    /// Applies an accepted `Truncate`: cuts to the largest common point by leader epoch (rule 7).
+    pub fn truncate(&mut self, truncate: Truncate, log: &dyn LogView, fx: &mut Effects) {
         // A join has one answer. Should a second one come, what was acknowledged must not be cut.
-        let (stream, acked, joining) = match follower.stage {
+        let (stream, acked, joining) = match self.stage() {
             Stage::Joining { stream, acked } => (stream, acked, true),
             Stage::Following { stream, acked } => (stream, acked, false),
             Stage::Detached | Stage::Truncating { .. } => return,
         };
         self.refresh_bounds(log);
-        let job = cut(&truncate, log);
-        let keeps = match job {
-            Job::Cut(to) | Job::Restart(to) => to,
-            Job::Open | Job::MakeDurable(_) => unreachable!("a cut is a cut"),
-        };
-        if let Some((acked, ..)) = acked
-            && keeps < acked
-        {
+        let common = common_end(&truncate, log);
+        let keeps = common.unwrap_or(truncate.log_start);
+        if let Some((acked, ..)) = acked.filter(|(acked, ..)| keeps < *acked) {
+            let (id, epoch) = (self.id, self.epoch());
             fx.fatal = Some(format!(
-                "{}: the leader demands to truncate the log to {keeps}, but {acked} was acknowledged in epoch {}",
-                self.id, header.epoch
+                "{id}: the leader demands to truncate the log to {keeps}, but {acked} was acknowledged in epoch {epoch}"
             ));
-            return;
+        } else if joining {
+            self.start_job(common.map_or(Job::Restart(keeps), Job::Cut), fx);
+            self.set_stage(Stage::Truncating { stream });
         }
-        if !joining {
-            return;
-        }
-        self.job = Some(job);
-        fx.job = Some(job);
-        self.set_stage(Stage::Truncating { stream });
     }
 
     /// The leader has refused a join. The follower joins again later, unless a new image arrives
     /// first.
     pub fn leader_refused(&mut self, from: BrokerId, stream: StreamId, fx: &mut Effects) {
-        if let State::Follower(follower) = &self.state
-            && follower.leader == Some(from)
-            && follower.stream() == Some(stream)
-        {
+        let is_leader = self.following().is_some_and(|(leader, _)| leader == from);
+        if is_leader && self.stage().stream() == Some(stream) {
             self.join_later(fx);
         }
     }
 }
 
-/// The job that removes what diverges from the leader's log.
-fn cut(truncate: &Truncate, log: &dyn LogView) -> Job {
-    let restart = Job::Restart(truncate.log_start);
+/// Up to where this log may equal the leader's; `None` if they have nothing in common.
+fn common_end(truncate: &Truncate, log: &dyn LogView) -> Option<Offset> {
     if truncate.epoch == LeaderEpoch::NONE {
-        return restart;
+        return None;
     }
     let bounds = log.bounds();
     let (epoch, end) = log.end_offset_for(truncate.epoch);
     if epoch == LeaderEpoch::NONE {
-        return restart;
+        return None;
     }
     let own = end.min(bounds.log_end);
     // If this log has only a smaller epoch than the leader named, the next join is about that one.
     let common = if epoch == truncate.epoch { own.min(truncate.end) } else { own };
-    if common < bounds.log_start { restart } else { Job::Cut(common) }
+    (common >= bounds.log_start).then_some(common)
 }
 
 #[cfg(test)]
@@ -367,9 +296,10 @@ mod tests {
     use std::sync::Arc;
     use std::time::Duration;
 
-    use millrace_model::{BrokerEpoch, PartitionId, TopicId, Uuid};
+    use millrace_model::{BrokerEpoch, PartitionEpoch, PartitionId, TopicId, Uuid};
 
     use super::*;
+    use crate::core::message::MessageToFollower;
     use crate::core::{Assignment, PeerView, Rules, View};
 
     struct Empty;
@@ -422,18 +352,22 @@ mod tests {
         let mut core = follower();
         let mut fx = Effects::default();
         let join = Join {
-            stream: StreamId(9),
-            broker_epoch: BrokerEpoch(12),
-            epoch: LeaderEpoch(4),
-            round: 1,
+            header: MessageHeader {
+                stream: StreamId(9),
+                broker_epoch: BrokerEpoch(12),
+                epoch: LeaderEpoch(4),
+                round: 1,
+            },
             log_start: Offset::ZERO,
             log_end: Offset::ZERO,
             last_epoch: LeaderEpoch::NONE,
         };
         core.join(BrokerId(2), join, &Empty, &mut fx);
-        let (to, stream, _) = fx.refuse.expect("a join gets an answer");
+        let Some((to, MessageToFollower::Refusal(stream, _))) = fx.to_follower else {
+            panic!("the join is not refused: {fx:?}");
+        };
         assert_eq!((to, stream), (BrokerId(2), StreamId(9)));
-        assert!(fx.cannot_follow.is_none());
+        assert!(fx.to_leader.is_none());
     }
 
     #[test]
@@ -441,9 +375,11 @@ mod tests {
         let mut core = follower();
         let mut fx = Effects::default();
         core.append_failed(&mut fx);
-        let (to, stream, _) = fx.cannot_follow.expect("the leader gets an answer");
+        let Some((to, MessageToLeader::Refusal(stream, _))) = fx.to_leader else {
+            panic!("the leader gets no refusal: {fx:?}");
+        };
         assert_eq!((to, stream), (BrokerId(2), StreamId(7)));
-        assert!(fx.refuse.is_none());
+        assert!(fx.to_follower.is_none());
         assert!(fx.retry_join);
     }
 }

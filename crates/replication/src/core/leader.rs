@@ -1,14 +1,14 @@
 //! The leader side: rules 1 to 5.
 
-use millrace_model::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch, Planted};
+use millrace_model::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, Planted};
 
 use super::isr::Request;
 use super::message::{
-    Ack, Join, LeaderOffsets, MessageHeader, Refusal, RefusalReason, StreamId, Truncate,
+    Ack, Join, LeaderOffsets, MessageHeader, MessageToFollower, Refusal, RefusalReason, StreamId,
+    Truncate,
 };
 use super::{
-    ActiveTime, Core, Effects, Job, Leadership, LogBounds, LogMatch, LogView, Omit, Progress,
-    State, View,
+    ActiveTime, Core, Effects, Job, Leadership, LogBounds, LogMatch, LogView, Progress, State, View,
 };
 
 /// The phase of a leadership.
@@ -24,16 +24,11 @@ pub(crate) enum Phase {
 #[derive(Debug)]
 #[cfg_attr(test, derive(Clone))]
 pub(crate) struct Leader {
-    pub(crate) epoch: LeaderEpoch,
-    pub(crate) partition_epoch: PartitionEpoch,
+    /// The leadership as the newest image shows it, with the committed ISR.
+    pub(crate) image: Leadership,
     /// The log end when the leadership began.
     pub(crate) epoch_start: Offset,
     pub(crate) phase: Phase,
-    pub(crate) replicas: Vec<BrokerId>,
-    /// The committed ISR: that of the image.
-    pub(crate) isr: Vec<BrokerId>,
-    pub(crate) elr: Vec<BrokerId>,
-    pub(crate) min_isr: usize,
     /// Brokers whose addition was requested at this partition epoch and may still be granted (rule
     /// 3).
     pub(crate) pending: Vec<BrokerId>,
@@ -44,67 +39,25 @@ pub(crate) struct Leader {
     pub(crate) followers: Vec<Progress>,
 }
 
-/// What to send to a follower next.
+/// What to send to a follower next: the offsets, and the batches of a range that may be empty.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Outgoing {
-    /// Nothing.
-    Nothing,
-    /// The batches from `from` on. Call `Core::sent` before they leave.
-    Batches {
-        /// For the message.
-        header: MessageHeader,
-        /// For the message.
-        offsets: LeaderOffsets,
-        /// The first offset that was not sent yet.
-        from: Offset,
-        /// The log end.
-        upper: Offset,
-    },
-    /// The follower has all batches, but not the newest high watermark and log start.
-    Advance {
-        /// For the message.
-        header: MessageHeader,
-        /// For the message.
-        offsets: LeaderOffsets,
-    },
+pub struct Outgoing {
+    pub header: MessageHeader,
+    pub offsets: LeaderOffsets,
+    /// The first offset that was not sent yet. Call [`Core::sent`] before batches are sent.
+    pub from: Offset,
+    /// The log end.
+    pub upper: Offset,
 }
 
 impl Leader {
-    fn new(lead: Leadership, log_end: Offset) -> Leader {
-        Leader {
-            epoch: lead.epoch,
-            partition_epoch: lead.partition_epoch,
-            epoch_start: log_end,
-            phase: Phase::Preparing,
-            replicas: lead.replicas,
-            isr: lead.isr,
-            elr: lead.elr,
-            min_isr: lead.min_isr,
-            pending: Vec::new(),
-            request: Request::None(ActiveTime::ZERO),
-            unconfirmed: lead.confirm_fsync.then_some(log_end),
-            followers: Vec::new(),
-        }
-    }
-
-    /// Takes over what an image shows of the followers. True if one of them was fenced or removed.
-    pub(crate) fn see_peers(&mut self, view: &View, forget: bool) -> bool {
-        let mut any_gone = false;
-        for follower in &mut self.followers {
-            let was_gone = follower.is_gone;
-            follower.see(view.brokers.get(&follower.id), forget);
-            any_gone |= follower.is_gone && !was_gone;
-        }
-        any_gone
-    }
-
-    fn keep_followers(&mut self, me: BrokerId, view: &View, log_end: Offset, now: ActiveTime) {
-        let replicas = &self.replicas;
+    fn track_followers(&mut self, me: BrokerId, view: &View, log_end: Offset, now: ActiveTime) {
+        let replicas = &self.image.replicas;
         self.followers.retain(|follower| replicas.contains(&follower.id));
         for id in replicas {
             if *id != me && self.followers.iter().all(|follower| follower.id != *id) {
                 let mut progress = Progress::new(*id, log_end, now);
-                progress.see(view.brokers.get(id), true);
+                progress.apply_view(view);
                 self.followers.push(progress);
             }
         }
@@ -114,56 +67,26 @@ impl Leader {
         self.followers.iter().find(|follower| follower.id == id)
     }
 
-    fn follower_mut(&mut self, id: BrokerId) -> Option<&mut Progress> {
+    pub(super) fn follower_mut(&mut self, id: BrokerId) -> Option<&mut Progress> {
         self.followers.iter_mut().find(|follower| follower.id == id)
     }
 
     /// The committed ISR and every broker whose addition may still be granted (rule 3).
     pub(crate) fn maximal_isr(&self) -> impl Iterator<Item = BrokerId> {
-        self.isr.iter().chain(&self.pending).copied()
-    }
-
-    /// Whether another replica could be elected (rule 1).
-    pub(crate) fn has_possible_successor(&self, me: BrokerId) -> bool {
-        self.isr.iter().chain(&self.elr).any(|id| *id != me)
-    }
-
-    /// Whether time alone can change something: a follower may lag for too long, a caller may give
-    /// up, or a request is due later.
-    pub(crate) fn needs_tick(
-        &self,
-        log_end: Offset,
-        high_watermark: Offset,
-        now: ActiveTime,
-    ) -> bool {
-        let waits = matches!(self.request, Request::None(from) if from > now);
-        let lacks = |follower: &Progress| follower.durable_end != Some(log_end);
-        let counts = |follower: &Progress| follower.may_join || self.isr.contains(&follower.id);
-        waits
-            || self.unconfirmed.is_some()
-            || high_watermark != log_end
-            || self.followers.iter().any(|f| lacks(f) && counts(f))
+        self.image.isr.iter().chain(&self.pending).copied()
     }
 
     pub(crate) fn validate(&self, me: BrokerId, bounds: &LogBounds) {
-        assert!(self.isr.contains(&me), "a leader outside its ISR");
+        assert!(self.image.isr.contains(&me), "a leader outside its ISR");
         assert!(self.epoch_start <= bounds.log_end, "a leader's log became shorter");
         for id in &self.pending {
-            assert!(!self.isr.contains(id), "an addition that was granted is still pending");
+            assert!(!self.image.isr.contains(id), "an addition that was granted is still pending");
         }
         for follower in &self.followers {
             if let LogMatch::Known { sent_end, .. } = follower.state {
-                assert!(sent_end <= bounds.log_end, "sent what is not there");
+                assert!(sent_end <= bounds.log_end, "sent offsets beyond the log end");
             }
         }
-    }
-}
-
-/// Has batches sent to a follower, unless that is queued already.
-fn push(follower: &mut Progress, fx: &mut Effects) {
-    if !follower.queued && follower.is_known() {
-        follower.queued = true;
-        fx.push.push(follower.id);
     }
 }
 
@@ -178,9 +101,17 @@ impl Core {
     ) {
         self.refresh_bounds(log);
         let log_end = self.bounds.log_end;
-        let mut leader = Leader::new(lead, log_end);
-        leader.keep_followers(self.me, &self.view, log_end, now);
-        let epoch = leader.epoch;
+        let mut leader = Leader {
+            epoch_start: log_end,
+            phase: Phase::Preparing,
+            pending: Vec::new(),
+            request: Request::None(ActiveTime::ZERO),
+            unconfirmed: lead.confirm_fsync.then_some(log_end),
+            followers: Vec::new(),
+            image: lead,
+        };
+        leader.track_followers(self.me, &self.view, log_end, now);
+        let epoch = leader.image.epoch;
         self.become_state(State::Leader(Box::new(leader)), fx);
         if self.epoch() == epoch {
             fx.start_epoch = Some(epoch);
@@ -199,7 +130,7 @@ impl Core {
         let State::Leader(leader) = &mut self.state else {
             return;
         };
-        if leader.epoch == epoch && leader.phase == Phase::Preparing {
+        if leader.image.epoch == epoch && leader.phase == Phase::Preparing {
             leader.phase = Phase::Serving;
             self.refresh_bounds(log);
             fx.role_changed = true;
@@ -210,117 +141,91 @@ impl Core {
 
     /// A newer image of the same leadership. The committed ISR follows the partition epoch (rule
     /// 3).
-    pub(super) fn leader_image(&mut self, lead: Leadership, now: ActiveTime, fx: &mut Effects) {
+    pub(super) fn update_leadership(
+        &mut self,
+        lead: Leadership,
+        now: ActiveTime,
+        fx: &mut Effects,
+    ) {
         let log_end = self.bounds.log_end;
         let State::Leader(leader) = &mut self.state else {
             return;
         };
-        if lead.partition_epoch > leader.partition_epoch {
+        leader.image.min_isr = lead.min_isr;
+        leader.unconfirmed = lead.confirm_fsync.then_some(leader.unconfirmed.unwrap_or(log_end));
+        if lead.partition_epoch > leader.image.partition_epoch {
+            leader.image = lead;
             // Requests of the older partition epoch cannot be granted any more.
-            leader.partition_epoch = lead.partition_epoch;
             leader.pending.clear();
             leader.request = Request::None(now);
-            leader.isr = lead.isr;
-            leader.elr = lead.elr;
-            leader.replicas = lead.replicas;
-            leader.keep_followers(self.me, &self.view, log_end, now);
+            leader.track_followers(self.me, &self.view, log_end, now);
         }
-        leader.min_isr = lead.min_isr;
-        let from = leader.unconfirmed.unwrap_or(log_end);
-        leader.unconfirmed = lead.confirm_fsync.then_some(from);
         self.move_high_watermark(fx);
         self.ask_for_isr(now, fx);
     }
 
-    pub(super) fn leader_log_moved(
-        &mut self,
-        before: LogBounds,
-        now: ActiveTime,
-        fx: &mut Effects,
-    ) {
-        let bounds = self.bounds;
+    pub(super) fn leader_log_moved(&mut self, old: LogBounds, now: ActiveTime, fx: &mut Effects) {
         let State::Leader(leader) = &mut self.state else {
             return;
         };
-        if bounds.log_end != before.log_end {
-            for follower in &mut leader.followers {
-                follower.leader_appended(before.log_end, now);
-                push(follower, fx);
+        let awaits_fsync = leader.unconfirmed.is_some();
+        for follower in &mut leader.followers {
+            if self.bounds.log_end != old.log_end {
+                follower.leader_appended(old.log_end, now);
+                follower.enqueue(fx);
+            } else if self.bounds.log_start != old.log_start {
+                follower.enqueue(fx);
             }
         }
-        if bounds.log_start != before.log_start {
-            for follower in &mut leader.followers {
-                push(follower, fx);
-            }
-        }
-        if bounds.durable_end != before.durable_end {
+        if self.bounds.durable_end != old.durable_end {
             self.move_high_watermark(fx);
         }
-        if matches!(&self.state, State::Leader(leader) if leader.unconfirmed.is_some()) {
+        if awaits_fsync {
             self.ask_for_isr(now, fx);
         }
     }
 
     /// A follower joins with its log (rule 2).
     pub fn join(&mut self, from: BrokerId, join: Join, log: &dyn LogView, fx: &mut Effects) {
-        let known = self.epoch();
-        let mut refuse = |why| {
-            fx.refuse = Some((from, join.stream, Refusal { why, epoch: known }));
+        let MessageHeader { stream, broker_epoch, epoch, round } = join.header;
+        let Some(follower) = self.state.progress(epoch, from) else {
+            return self.refuse(from, stream, RefusalReason::WrongEpoch, fx);
         };
-        let State::Leader(leader) = &mut self.state else {
-            return refuse(RefusalReason::WrongEpoch);
-        };
-        if join.epoch != leader.epoch {
-            return refuse(RefusalReason::WrongEpoch);
-        }
-        let Some(follower) = leader.follower_mut(from) else {
-            return refuse(RefusalReason::WrongEpoch);
-        };
-        if follower.broker_epoch != Some(join.broker_epoch) {
-            return refuse(RefusalReason::WrongIncarnation);
+        if follower.broker_epoch != Some(broker_epoch) {
+            return self.refuse(from, stream, RefusalReason::WrongIncarnation, fx);
         }
         // A newer join of the same process has arrived before this one.
-        if let LogMatch::Known { stream, round, .. } = follower.state
-            && (stream, round) >= (join.stream, join.round)
+        if let LogMatch::Known { stream: known_stream, round: known_round, .. } = follower.state
+            && (known_stream, known_round) >= (stream, round)
         {
             return;
         }
         follower.queued = false;
         follower.advance_queued = false;
-        match find_divergence(&join, log) {
-            Some(truncate) => {
-                follower.state = LogMatch::Diverged;
-                let Join { stream, broker_epoch, epoch, round, .. } = join;
-                fx.truncate =
-                    Some((from, MessageHeader { stream, broker_epoch, epoch, round }, truncate));
-            }
-            None => {
-                follower.state = LogMatch::Known {
-                    stream: join.stream,
-                    round: join.round,
-                    sent_end: join.log_end,
-                    answered: false,
-                };
-                push(follower, fx);
-            }
+        if let Some(truncate) = find_divergence(&join, log) {
+            follower.state = LogMatch::Diverged;
+            fx.to_follower = Some((from, MessageToFollower::Truncate(join.header, truncate)));
+        } else {
+            follower.state =
+                LogMatch::Known { stream, round, sent_end: join.log_end, answered: false };
+            follower.enqueue(fx);
         }
         self.validate();
+    }
+
+    fn refuse(&self, to: BrokerId, stream: StreamId, why: RefusalReason, fx: &mut Effects) {
+        let refusal = Refusal { why, epoch: self.epoch() };
+        fx.to_follower = Some((to, MessageToFollower::Refusal(stream, refusal)));
     }
 
     /// A follower acknowledges records (rules 2, 3 and 5).
     pub fn ack(&mut self, from: BrokerId, ack: Ack, now: ActiveTime, fx: &mut Effects) {
         let log_end = self.bounds.log_end;
-        let check_incarnation = !self.rules.omits(Omit::LeaderChecksAckIncarnation);
-        let State::Leader(leader) = &mut self.state else {
+        let Some(follower) = self.state.progress(ack.epoch, from) else {
             return;
         };
-        if ack.epoch != leader.epoch {
-            return;
-        }
-        let Some(follower) = leader.follower_mut(from) else {
-            return;
-        };
-        let current = follower.broker_epoch == Some(ack.broker_epoch) || !check_incarnation;
+        let mut current = follower.broker_epoch == Some(ack.broker_epoch);
+        current |= Planted::FencedJoins.is_here();
         if !current || !follower.is_known() || ack.durable_end > log_end {
             return;
         }
@@ -334,7 +239,7 @@ impl Core {
         let State::Leader(leader) = &self.state else {
             return;
         };
-        if !leader.isr.contains(&from) || leader.unconfirmed.is_some() {
+        if !leader.image.isr.contains(&from) || leader.unconfirmed.is_some() {
             self.ask_for_isr(now, fx);
         }
         self.validate();
@@ -342,10 +247,7 @@ impl Core {
 
     /// A follower has refused a message. It gets nothing until it joins again.
     pub fn follower_refused(&mut self, from: BrokerId, epoch: LeaderEpoch) {
-        if let State::Leader(leader) = &mut self.state
-            && leader.epoch == epoch
-            && let Some(follower) = leader.follower_mut(from)
-        {
+        if let Some(follower) = self.state.progress(epoch, from) {
             follower.state = LogMatch::Unknown;
             follower.queued = false;
         }
@@ -354,95 +256,67 @@ impl Core {
     /// The log does not hold what the follower needs next. The follower joins again, and begins its
     /// log anew (rule 9).
     pub fn out_of_range(&mut self, to: BrokerId, stream: StreamId, fx: &mut Effects) {
-        let epoch = self.epoch();
-        self.follower_refused(to, epoch);
-        fx.refuse = Some((to, stream, Refusal { why: RefusalReason::WrongEpoch, epoch }));
+        self.follower_refused(to, self.epoch());
+        self.refuse(to, stream, RefusalReason::WrongEpoch, fx);
     }
 
-    /// What to send next to a follower that [`Effects::push`] or [`Effects::advance`] named, by
-    /// this stream. The broker epoch goes with the stream's number, since each process numbers its
-    /// streams anew, and may open one before this leader's image shows the process.
-    pub fn next_for(&mut self, to: BrokerId, by: (BrokerEpoch, StreamId)) -> Outgoing {
-        let upper = self.bounds.log_end;
-        let offsets = self.offsets();
-        let State::Leader(leader) = &mut self.state else {
-            return Outgoing::Nothing;
+    /// What to send next to a follower on the stream `by`. The number alone does not identify a
+    /// stream: a restarted follower counts from the beginning, and may connect before this leader's
+    /// image shows its new broker epoch.
+    pub fn next_for(&mut self, to: BrokerId, by: (BrokerEpoch, StreamId)) -> Option<Outgoing> {
+        let (epoch, offsets, upper) = (self.epoch(), self.offsets(), self.bounds.log_end);
+        let follower = self.state.progress(epoch, to)?;
+        let broker_epoch = follower.broker_epoch?;
+        let LogMatch::Known { stream, round, sent_end, ref mut answered } = follower.state else {
+            return None;
         };
-        let epoch = leader.epoch;
-        let Some(follower) = leader.follower_mut(to) else {
-            return Outgoing::Nothing;
-        };
-        let LogMatch::Known { stream: known, round, sent_end, answered } = &mut follower.state
-        else {
-            return Outgoing::Nothing;
-        };
-        let (broker_epoch, stream) = by;
-        if follower.broker_epoch != Some(broker_epoch) || *known != stream {
-            return Outgoing::Nothing;
+        if (broker_epoch, stream) != by {
+            return None;
         }
         follower.advance_queued = false;
-        let header = MessageHeader { stream, broker_epoch, epoch, round: *round };
-        let tell = (offsets.high_watermark, offsets.log_start);
-        if *sent_end < upper {
-            // It stays queued until `sent` knows whether there is more.
-            follower.last_sent = tell;
-            follower.queued = true;
-            return Outgoing::Batches { header, offsets, from: *sent_end, upper };
-        }
-        follower.queued = false;
-        if !*answered || follower.last_sent != tell {
+        // With batches, the replica stays queued until `sent` knows whether there are more.
+        follower.queued = sent_end < upper;
+        if !follower.queued {
+            if *answered && follower.last_sent == Some(offsets) {
+                return None;
+            }
             *answered = true;
-            follower.last_sent = tell;
-            return Outgoing::Advance { header, offsets };
         }
-        Outgoing::Nothing
+        follower.last_sent = Some(offsets);
+        let header = MessageHeader { stream, broker_epoch, epoch, round };
+        Some(Outgoing { header, offsets, from: sent_end, upper })
     }
 
-    /// Batches up to `end` are about to be sent to a follower. False if they must not be, because
-    /// the leadership or the stream has changed since they were read. `more` tells whether to ask
-    /// again.
-    pub fn sent(
-        &mut self,
-        to: BrokerId,
-        header: MessageHeader,
-        end: Offset,
-        more: &mut bool,
-    ) -> bool {
-        let upper = self.bounds.log_end;
-        let last_sent = self.offsets();
-        let State::Leader(leader) = &mut self.state else {
-            return false;
-        };
-        if leader.epoch != header.epoch {
-            return false;
-        }
-        let Some(follower) = leader.follower_mut(to) else {
-            return false;
-        };
+    /// Notes that batches up to `end` are about to be sent, and returns whether there is more to
+    /// send. `None` if they must be dropped, because the leadership or the stream has changed since
+    /// they were read.
+    pub fn sent(&mut self, to: BrokerId, header: MessageHeader, end: Offset) -> Option<bool> {
+        let offsets = self.offsets();
+        let follower = self.state.progress(header.epoch, to)?;
         let LogMatch::Known { stream, round, sent_end, answered } = &mut follower.state else {
-            return false;
+            return None;
         };
         if (*stream, *round) != (header.stream, header.round) || end <= *sent_end {
-            return false;
+            return None;
         }
         *sent_end = end;
         *answered = true;
-        *more =
-            end < upper || follower.last_sent != (last_sent.high_watermark, last_sent.log_start);
-        follower.queued = *more;
-        true
+        follower.queued = end < self.bounds.log_end || follower.last_sent != Some(offsets);
+        Some(follower.queued)
     }
 
-    /// The broker epoch and the stream by which a follower joined, while its log is known to match.
-    pub fn stream_to(&self, id: BrokerId) -> Option<(BrokerEpoch, StreamId)> {
+    /// Whether [`Core::ask_for_isr`] must be called regularly, because time alone can change
+    /// something: a follower may lag for too long, a caller may give up, or a request is due later.
+    pub fn needs_tick(&self, now: ActiveTime) -> bool {
         let State::Leader(leader) = &self.state else {
-            return None;
+            return false;
         };
-        let follower = leader.follower(id)?;
-        match follower.state {
-            LogMatch::Known { stream, .. } => Some((follower.broker_epoch?, stream)),
-            LogMatch::Unknown | LogMatch::Diverged => None,
-        }
+        let lacks_records = |f: &Progress| f.durable_end != Some(self.bounds.log_end);
+        let counts = |f: &Progress| f.may_join || leader.image.isr.contains(&f.id);
+        matches!(leader.request, Request::None(from) if from > now)
+            || leader.unconfirmed.is_some()
+            || self.high_watermark != self.bounds.log_end
+            || leader.followers.iter().any(|f| lacks_records(f) && counts(f))
     }
 
     /// Whether the follower has acknowledged everything that was sent to it.
@@ -460,14 +334,8 @@ impl Core {
     /// `Partition.lowWatermarkIfLeader`). `None` on a broker that does not lead, and until every
     /// live replica has reported its log start.
     pub fn low_watermark(&self, log: &dyn LogView) -> Option<Offset> {
-        let State::Leader(leader) = &self.state else {
-            return None;
-        };
-        let mut lowest = log.durable_log_start();
-        for follower in leader.followers.iter().filter(|follower| !follower.is_gone) {
-            lowest = lowest.min(follower.log_start?);
-        }
-        Some(lowest)
+        let mut live = self.state.leader()?.followers.iter().filter(|follower| !follower.is_gone);
+        live.try_fold(log.durable_log_start(), |low, follower| Some(low.min(follower.log_start?)))
     }
 
     fn offsets(&self) -> LeaderOffsets {
@@ -476,12 +344,8 @@ impl Core {
 
     /// The leader epoch in which the replica takes requests (rule 1).
     pub fn serving(&self) -> Option<LeaderEpoch> {
-        match &self.state {
-            State::Leader(leader) if leader.phase == Phase::Serving && self.view.shows(self.me) => {
-                Some(leader.epoch)
-            }
-            _ => None,
-        }
+        let leader = self.state.leader()?;
+        (leader.phase == Phase::Serving && self.view.shows(self.me)).then_some(leader.image.epoch)
     }
 }
 
@@ -503,8 +367,8 @@ fn find_divergence(join: &Join, log: &dyn LogView) -> Option<Truncate> {
     if epoch == LeaderEpoch::NONE {
         return Some(restart);
     }
-    let is_beginning = epoch == join.last_epoch && join.log_end <= end;
-    (!is_beginning).then_some(Truncate { epoch, end, log_start })
+    let is_prefix = epoch == join.last_epoch && join.log_end <= end;
+    (!is_prefix).then_some(Truncate { epoch, end, log_start })
 }
 
 #[cfg(test)]
@@ -515,7 +379,7 @@ mod tests {
     use millrace_model::{PartitionId, TopicId, Uuid};
 
     use super::*;
-    use crate::core::{Assignment, IsrOutcome, PeerView, Rules};
+    use crate::core::{Assignment, PeerView, Rules};
 
     /// A log of so many records, all durable.
     struct Records(i64);
@@ -565,10 +429,12 @@ mod tests {
         core.assign(Assignment::Lead(lead), &log, now, &mut fx);
         core.job_done(Job::MakeDurable(LeaderEpoch(3)), &log, now, &mut fx);
         let join = Join {
-            stream: StreamId(7),
-            broker_epoch: BrokerEpoch(12),
-            epoch: LeaderEpoch(3),
-            round: 1,
+            header: MessageHeader {
+                stream: StreamId(7),
+                broker_epoch: BrokerEpoch(12),
+                epoch: LeaderEpoch(3),
+                round: 1,
+            },
             log_start: Offset::ZERO,
             log_end: Offset::ZERO,
             last_epoch: LeaderEpoch::NONE,
@@ -594,9 +460,9 @@ mod tests {
         let mut core = leader();
         core.log_moved(&Records(1), LATER, &mut Effects::default());
         let next = core.next_for(FOLLOWER, (BrokerEpoch(13), StreamId(7)));
-        assert_eq!(next, Outgoing::Nothing, "its log may be another one");
+        assert_eq!(next, None, "its log may be another one");
         let next = core.next_for(FOLLOWER, (BrokerEpoch(12), StreamId(7)));
-        assert!(matches!(next, Outgoing::Batches { .. }), "{next:?}");
+        assert!(next.is_some_and(|next| next.from < next.upper), "{next:?}");
     }
 
     #[test]
@@ -614,10 +480,10 @@ mod tests {
         let mut core = leader();
         core.log_moved(&Records(1), LATER, &mut Effects::default());
         let (late, mut fx) = (LATER * 100, Effects::default());
-        core.tick(late, &mut fx);
+        core.ask_for_isr(late, &mut fx);
         let request = fx.isr.expect("the silent follower should leave the ISR");
         acknowledge(&mut core, 1);
-        core.isr_answered(&request, IsrOutcome::Refused, late, &mut Effects::default());
+        core.isr_answered(&request, false, late, &mut Effects::default());
         assert!(core.needs_tick(late));
         assert!(!core.needs_tick(late + LATER * 100));
     }

@@ -7,7 +7,22 @@ use millrace_model::{BrokerEpoch, LeaderEpoch, Offset};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct StreamId(pub u64);
 
-/// What a follower checks every message of its leader by (rules 6 and 16).
+/// A message to a follower, other than batches and offsets.
+#[derive(Clone, Copy, Debug)]
+pub enum MessageToFollower {
+    Truncate(MessageHeader, Truncate),
+    Refusal(StreamId, Refusal),
+}
+
+/// A message to a leader.
+#[derive(Clone, Copy, Debug)]
+pub enum MessageToLeader {
+    Join(Join),
+    Ack(StreamId, Ack),
+    Refusal(StreamId, Refusal),
+}
+
+/// Identifies a join. A follower drops messages that do not answer its newest one (rules 6 and 16).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MessageHeader {
     /// The follower's stream.
@@ -16,21 +31,15 @@ pub struct MessageHeader {
     pub broker_epoch: BrokerEpoch,
     /// The leader epoch.
     pub epoch: LeaderEpoch,
-    /// The follower's newest join that the leader knows.
+    /// The number of the join, counted by the follower.
     pub round: u32,
 }
 
 /// Follower: "I follow you at this epoch; my log ends there."
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Join {
-    /// The follower's stream.
-    pub stream: StreamId,
-    /// The follower's broker epoch.
-    pub broker_epoch: BrokerEpoch,
-    /// The leader epoch it follows.
-    pub epoch: LeaderEpoch,
-    /// Counts the joins of this replica. Answers repeat it.
-    pub round: u32,
+    /// The leader repeats this in every answer.
+    pub header: MessageHeader,
     /// The first offset of its log.
     pub log_start: Offset,
     /// The offset its next record gets.

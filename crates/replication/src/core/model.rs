@@ -20,7 +20,8 @@ mod world;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use super::rules::Omit;
+use millrace_model::Planted;
+
 use controller::Lapse;
 use setup::Setup;
 use world::World;
@@ -63,7 +64,7 @@ fn check_safe(setup: Setup, seeds: u64) {
 fn check_noticed(setup: Setup) {
     let quiet = std::panic::take_hook();
     std::panic::set_hook(Box::new(|_| {}));
-    let found = walk(&setup, 0..60_000, 300);
+    let found = Planted::during(setup.planted, || walk(&setup, 0..60_000, 300));
     std::panic::set_hook(quiet);
     assert!(found.is_some(), "leaving this out goes unnoticed: {setup:?}");
 }
@@ -97,18 +98,18 @@ fn every_short_run_of_three_replicas_is_safe() {
 /// steps.
 #[test]
 fn a_search_of_all_short_runs_finds_what_is_left_out() {
-    let (core, controller) = (|omitted| (Some(omitted), None), |lapse| (None, Some(lapse)));
-    for ((omitted, lapse), min_isr, depth) in [
-        (core(Omit::LeaderInMinimum), 1, 3),
-        (core(Omit::ForgetOnNewIncarnation), 1, 4),
-        (core(Omit::WaitForConfirmedRemoval), 1, 4),
-        (core(Omit::MinIsrGate), 2, 4),
+    let (core, controller) = (|planted| (Some(planted), None), |lapse| (None, Some(lapse)));
+    for ((planted, lapse), min_isr, depth) in [
+        (core(Planted::LeaderNotCounted), 1, 3),
+        (core(Planted::KeepsAcksAfterRestart), 1, 4),
+        (core(Planted::RemovalNotConfirmed), 1, 4),
+        (core(Planted::CommitsBelowMinIsr), 2, 4),
         (controller(Lapse::SameEpochAfterRestart), 1, 4),
     ] {
-        let setup = Setup { omitted, lapse, ..Setup::new(2, min_isr) };
+        let setup = Setup { planted, lapse, ..Setup::new(2, min_isr) };
         let quiet = std::panic::take_hook();
         std::panic::set_hook(Box::new(|_| {}));
-        let found = exhaustive::explore(&setup, depth);
+        let found = Planted::during(setup.planted, || exhaustive::explore(&setup, depth));
         std::panic::set_hook(quiet);
         assert!(found.is_err(), "{setup:?}: {found:?}");
     }
@@ -134,11 +135,11 @@ fn damaged_disks_break_no_invariant() {
     }
 }
 
-/// A replica that was damaged and cut its log in a leadership that had heard of it before.
+/// A replica that was damaged and cut its log in a leadership in which it had joined before.
 #[test]
-fn mending_without_a_new_leadership_is_noticed() {
+fn repairing_without_a_new_leadership_is_noticed() {
     check_noticed(Setup {
-        omitted: Some(Omit::NewEpochToRepair),
+        planted: Some(Planted::RepairsInSameEpoch),
         lapse: Some(Lapse::SameEpochAfterDamage),
         damages: true,
         wipes: false,
@@ -149,26 +150,26 @@ fn mending_without_a_new_leadership_is_noticed() {
 /// A broker epoch that went unnoticed, of a follower whose disk was wiped.
 #[test]
 fn forgetting_nothing_of_an_older_incarnation_is_noticed() {
-    check_noticed(Setup { omitted: Some(Omit::ForgetOnNewIncarnation), ..Setup::new(2, 1) });
+    check_noticed(Setup { planted: Some(Planted::KeepsAcksAfterRestart), ..Setup::new(2, 1) });
 }
 
 #[test]
 fn leaving_a_step_of_the_core_out_is_noticed() {
-    for (omitted, replicas, min_isr) in [
-        (Omit::MinIsrGate, 2, 2),
-        (Omit::PendingAdditions, 2, 1),
-        (Omit::RejectionKeepsPending, 2, 1),
-        (Omit::LeaderInMinimum, 2, 1),
-        (Omit::DurableOnlyAcks, 2, 1),
-        (Omit::FollowerChecksEpoch, 3, 1),
-        (Omit::HighWatermarkToJoin, 2, 1),
-        (Omit::EpochStartToJoin, 2, 2),
-        (Omit::WaitForConfirmedRemoval, 2, 1),
-        (Omit::AnswerBeforeAck, 2, 1),
-        (Omit::BaseEqualsLogEnd, 2, 1),
+    for (planted, replicas, min_isr) in [
+        (Planted::CommitsBelowMinIsr, 2, 2),
+        (Planted::PendingNotCounted, 2, 1),
+        (Planted::RefusalClearsPending, 2, 1),
+        (Planted::LeaderNotCounted, 2, 1),
+        (Planted::AckFromMemory, 2, 1),
+        (Planted::FollowsStaleLeader, 3, 1),
+        (Planted::JoinsBelowHighWatermark, 2, 1),
+        (Planted::JoinsBelowEpochStart, 2, 2),
+        (Planted::RemovalNotConfirmed, 2, 1),
+        (Planted::AckBeforeAnswer, 2, 1),
+        (Planted::AppendsAtAnyOffset, 2, 1),
     ] {
         check_noticed(Setup {
-            omitted: Some(omitted),
+            planted: Some(planted),
             wipes: false,
             ..Setup::new(replicas, min_isr)
         });

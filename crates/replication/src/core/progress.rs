@@ -2,15 +2,16 @@
 
 use millrace_model::{BrokerEpoch, BrokerId, Offset, Planted};
 
-use super::message::StreamId;
-use super::{ActiveTime, PeerView, Rules};
+use super::message::{LeaderOffsets, StreamId};
+use super::{ActiveTime, Effects, Rules, View};
 
 /// How the follower's log relates to the leader's.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum LogMatch {
     /// Nothing is known: the follower has not joined under its current broker epoch.
+    #[default]
     Unknown,
-    /// The logs diverge. The follower was told where, and will join again.
+    /// The logs diverge. The follower will truncate its log and join again.
     Diverged,
     /// The follower's log is a prefix of the leader's.
     Known {
@@ -24,7 +25,7 @@ pub(crate) enum LogMatch {
 }
 
 /// One follower.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Progress {
     pub(crate) id: BrokerId,
     /// Its broker epoch in the leader's image.
@@ -43,7 +44,7 @@ pub(crate) struct Progress {
     /// Whether the controller has fenced it, or it is not registered.
     pub(crate) is_gone: bool,
     /// The high watermark and the log start that were sent to it last.
-    pub(crate) last_sent: (Offset, Offset),
+    pub(crate) last_sent: Option<LeaderOffsets>,
     /// Whether the replica waits in the follower's send queue already.
     pub(crate) queued: bool,
     /// Whether an advance waits there already.
@@ -59,44 +60,37 @@ pub(crate) struct Progress {
 
 impl Progress {
     pub(crate) fn new(id: BrokerId, log_end: Offset, now: ActiveTime) -> Progress {
-        Progress {
-            id,
-            broker_epoch: None,
-            may_join: false,
-            is_slow: false,
-            state: LogMatch::Unknown,
-            durable_end: None,
-            synced: false,
-            log_start: None,
-            is_gone: true,
-            last_sent: (Offset(-1), Offset(-1)),
-            queued: false,
-            advance_queued: false,
-            caught_up: now,
-            mark: (log_end, now),
-            moved: now,
+        Progress { id, caught_up: now, mark: (log_end, now), moved: now, ..Progress::default() }
+    }
+
+    /// Applies the follower's registration. Under a new broker epoch its log is unknown (rule 2).
+    pub(crate) fn apply_view(&mut self, view: &View) {
+        let peer = view.brokers.get(&self.id);
+        let broker_epoch = peer.map(|peer| peer.epoch);
+        let restarted = std::mem::replace(&mut self.broker_epoch, broker_epoch) != broker_epoch;
+        self.may_join = peer.is_some_and(|peer| !peer.fenced && !peer.shutting_down);
+        self.is_slow = peer.is_some_and(|peer| peer.slow);
+        self.is_gone = peer.is_none_or(|peer| peer.fenced);
+        self.may_join |= Planted::FencedJoins.is_here();
+        if Planted::FencedJoins.is_here() || Planted::KeepsAcksAfterRestart.is_here() {
+            return;
+        }
+        if restarted {
+            self.state = LogMatch::Unknown;
+            self.durable_end = None;
+            self.synced = false;
+            self.log_start = None;
+            self.queued = false;
+            self.advance_queued = false;
         }
     }
 
-    /// Takes over what the image shows. Under a new broker epoch nothing is known of the log (rule
-    /// 2).
-    pub(crate) fn see(&mut self, peer: Option<&PeerView>, forget: bool) {
-        let broker_epoch = peer.map(|peer| peer.epoch);
-        if broker_epoch != self.broker_epoch {
-            self.broker_epoch = broker_epoch;
-            if forget {
-                self.state = LogMatch::Unknown;
-                self.durable_end = None;
-                self.synced = false;
-                self.log_start = None;
-                self.queued = false;
-                self.advance_queued = false;
-            }
+    /// Puts the replica into the follower's send queue, unless it is there already.
+    pub(crate) fn enqueue(&mut self, fx: &mut Effects) {
+        if !self.queued && self.is_known() {
+            self.queued = true;
+            fx.push.push(self.id);
         }
-        self.may_join = peer.is_some_and(|peer| !peer.fenced && !peer.shutting_down)
-            || Planted::FencedJoins.is_here();
-        self.is_slow = peer.is_some_and(|peer| peer.slow);
-        self.is_gone = peer.is_none_or(|peer| peer.fenced);
     }
 
     pub(crate) fn is_known(&self) -> bool {

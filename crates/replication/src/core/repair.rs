@@ -6,9 +6,9 @@
 //! back into the ISR. So the replica truncates its log where the damage begins, before it joins,
 //! and fetches the rest again. The last member of an ISR keeps its log and serves what is intact.
 
-use millrace_model::{BrokerId, LeaderEpoch};
+use millrace_model::{BrokerId, LeaderEpoch, Planted};
 
-use super::{Assignment, Core, Effects, Following, Job, LogView, Omit, Role, State};
+use super::{Assignment, Core, Effects, Following, Job, LogView, Role, State};
 
 impl Core {
     /// Truncates a damaged log, if the replica need not keep it.
@@ -16,27 +16,25 @@ impl Core {
         let State::Follower(follower) = &self.state else {
             return;
         };
-        let unknown = !follower.joined || self.rules.omits(Omit::NewEpochToRepair);
-        let may = follower.leader.is_some() && !follower.in_isr_or_elr && unknown;
-        if !may || self.job.is_some() {
+        let mut unknown_to_leader = !follower.joined;
+        unknown_to_leader |= Planted::RepairsInSameEpoch.is_here();
+        let can_be_refetched = Assignment::Follow(follower.image).can_be_refetched();
+        if !can_be_refetched || !unknown_to_leader || self.job.is_some() {
             return;
         }
         if let Some(damaged) = log.damaged_from() {
-            let bounds = log.bounds();
-            let job = Job::Cut(damaged.max(bounds.log_start));
-            self.job = Some(job);
-            fx.job = Some(job);
+            self.start_job(Job::Cut(damaged.max(log.bounds().log_start)), fx);
         }
     }
 
     /// The leader epoch in which to report this log as damaged, if it is.
     pub fn needs_replacement(&self, log: &dyn LogView) -> Option<LeaderEpoch> {
-        let part = matches!(self.role(), Role::Leader { .. } | Role::Follower(Some(_)));
-        (part && self.job.is_none() && log.damaged_from().is_some()).then(|| self.epoch())
+        let has_leader = matches!(self.role(), Role::Leader { .. } | Role::Follower(Some(_)));
+        (has_leader && self.job.is_none() && log.damaged_from().is_some()).then(|| self.epoch())
     }
 
     /// The assignment of a replica whose log is not open yet.
-    pub fn asked_of_closed(&self) -> Option<&Assignment> {
+    pub fn assignment_before_open(&self) -> Option<&Assignment> {
         let current = self.view.shows(self.me);
         self.waiting.as_ref().filter(|_| current && self.job == Some(Job::Open))
     }
@@ -52,17 +50,14 @@ impl Assignment {
     /// have.
     pub fn others_may_have_more(&self, me: BrokerId) -> bool {
         match self {
-            Assignment::Lead(lead) => {
-                let mut members = lead.isr.iter().chain(&lead.elr);
-                members.any(|member| *member != me)
-            }
+            Assignment::Lead(lead) => lead.has_possible_successor(me),
             Assignment::Follow(follow) => follow.in_isr_or_elr,
         }
     }
 
     /// Its leader epoch.
     pub fn epoch(&self) -> LeaderEpoch {
-        self.age().0
+        self.epochs().0
     }
 }
 
@@ -74,7 +69,7 @@ mod tests {
     use millrace_model::{BrokerEpoch, Offset, PartitionEpoch, PartitionId, TopicId, Uuid};
 
     use super::*;
-    use crate::core::message::StreamId;
+    use crate::core::message::{MessageToLeader, StreamId};
     use crate::core::{Leadership, LogBounds, PeerView, Rules, View};
 
     /// A log of ten records, damaged from this offset on, if any.
@@ -123,7 +118,7 @@ mod tests {
             let mut follower = Follower(core);
             follower.sees(3, true, &SOUND);
             follower.0.attach(BrokerId(2), StreamId(7), &SOUND, &mut fx);
-            assert!(fx.join.is_some());
+            assert!(matches!(fx.to_leader, Some((_, MessageToLeader::Join(_)))));
             follower
         }
 
@@ -151,7 +146,7 @@ mod tests {
         assert_eq!(follower.sees(4, false, &DAMAGED), Some(Job::Cut(Offset(4))));
         let mut fx = Effects::default();
         follower.0.attach(BrokerId(2), StreamId(8), &DAMAGED, &mut fx);
-        assert!(fx.join.is_none(), "it joins when the log is truncated");
+        assert!(fx.to_leader.is_none(), "it joins when the log is truncated");
     }
 
     #[test]
@@ -182,6 +177,6 @@ mod tests {
         assert_eq!(follower.sees(4, true, &DAMAGED), None);
         let mut fx = Effects::default();
         follower.0.attach(BrokerId(2), StreamId(8), &DAMAGED, &mut fx);
-        assert!(fx.job.is_none() && fx.join.is_some());
+        assert!(fx.job.is_none() && matches!(fx.to_leader, Some((_, MessageToLeader::Join(_)))));
     }
 }

@@ -2,7 +2,7 @@
 
 use millrace_model::{BrokerId, LeaderEpoch, Offset, PartitionEpoch};
 
-use super::{ActiveTime, Core, State};
+use super::{ActiveTime, Core, LogBounds, Progress, State};
 
 /// The role of a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,39 +67,34 @@ pub struct ReplicaState {
 impl Core {
     /// The whole state.
     pub fn snapshot(&self, now: ActiveTime) -> ReplicaState {
-        let mut state = ReplicaState {
+        let LogBounds { log_start, log_end, durable_end } = self.bounds;
+        let leader = self.state.leader();
+        let image = leader.map(|leader| leader.image.clone()).unwrap_or_default();
+        let follower = |follower: &Progress| FollowerState {
+            broker: follower.id,
+            durable_end: follower.durable_end,
+            lag: log_end.0 - follower.durable_end.map_or(0, Offset::get),
+            behind_for: if follower.durable_end == Some(log_end) {
+                ActiveTime::ZERO
+            } else {
+                now.saturating_sub(follower.caught_up)
+            },
+            in_sync: self.is_in_sync(follower.id),
+        };
+        ReplicaState {
             role: self.role(),
             leader_epoch: self.epoch(),
-            log_start: self.bounds.log_start,
-            log_end: self.bounds.log_end,
-            durable_end: self.bounds.durable_end,
+            log_start,
+            log_end,
+            durable_end,
             high_watermark: self.high_watermark,
             last_stable: self.last_stable(),
-            partition_epoch: PartitionEpoch(-1),
-            replicas: Vec::new(),
-            isr: Vec::new(),
-            min_isr: 0,
-            followers: Vec::new(),
-        };
-        if let State::Leader(leader) = &self.state {
-            let follower = |follower: &super::Progress| FollowerState {
-                broker: follower.id,
-                durable_end: follower.durable_end,
-                lag: self.bounds.log_end.0 - follower.durable_end.map_or(0, Offset::get),
-                behind_for: if follower.durable_end == Some(self.bounds.log_end) {
-                    ActiveTime::ZERO
-                } else {
-                    now.saturating_sub(follower.caught_up)
-                },
-                in_sync: leader.isr.contains(&follower.id),
-            };
-            state.partition_epoch = leader.partition_epoch;
-            state.replicas.clone_from(&leader.replicas);
-            state.isr.clone_from(&leader.isr);
-            state.min_isr = leader.min_isr;
-            state.followers = leader.followers.iter().map(follower).collect();
+            partition_epoch: leader.map_or(PartitionEpoch(-1), |_| image.partition_epoch),
+            replicas: image.replicas,
+            isr: image.isr,
+            min_isr: image.min_isr,
+            followers: leader.iter().flat_map(|leader| &leader.followers).map(follower).collect(),
         }
-        state
     }
 
     /// Its role.
@@ -107,7 +102,7 @@ impl Core {
         match &self.state {
             State::Idle => Role::Idle,
             State::Leader(_) => Role::Leader { serving: self.serving().is_some() },
-            State::Follower(follower) => Role::Follower(follower.leader),
+            State::Follower(follower) => Role::Follower(follower.image.leader),
             State::Offline => Role::Offline,
         }
     }
@@ -120,42 +115,27 @@ impl Core {
     /// On a leader: whether the high watermark has reached the start of the epoch. Earlier leaders
     /// may have shown consumers everything before that.
     pub fn is_settled(&self) -> bool {
-        match &self.state {
-            State::Leader(leader) => self.high_watermark >= leader.epoch_start,
-            _ => true,
-        }
+        self.state.leader().is_none_or(|leader| self.high_watermark >= leader.epoch_start)
     }
 
     /// On a leader: the size of the committed ISR, and `min.insync.replicas`.
     pub fn isr_and_min(&self) -> (usize, usize) {
-        match &self.state {
-            State::Leader(leader) => (leader.isr.len(), leader.min_isr),
-            _ => (0, 0),
-        }
+        self.state.leader().map_or((0, 0), |leader| (leader.image.isr.len(), leader.image.min_isr))
     }
 
     /// On a leader: whether this follower is in the committed ISR.
     pub fn is_in_sync(&self, follower: BrokerId) -> bool {
-        match &self.state {
-            State::Leader(leader) => leader.isr.contains(&follower),
-            _ => false,
-        }
+        self.state.leader().is_some_and(|leader| leader.image.isr.contains(&follower))
     }
 
     /// On a leader: the other members of the committed ISR.
     pub fn others_in_sync(&self) -> impl Iterator<Item = BrokerId> {
-        let isr: &[BrokerId] = match &self.state {
-            State::Leader(leader) => &leader.isr,
-            _ => &[],
-        };
+        let isr: &[BrokerId] = self.state.leader().map_or(&[], |leader| &leader.image.isr);
         isr.iter().copied().filter(|id| *id != self.me)
     }
 
     /// On a leader: whether another replica could be elected (rule 1).
     pub fn has_possible_successor(&self) -> bool {
-        match &self.state {
-            State::Leader(leader) => leader.has_possible_successor(self.me),
-            _ => false,
-        }
+        self.state.leader().is_some_and(|leader| leader.image.has_possible_successor(self.me))
     }
 }

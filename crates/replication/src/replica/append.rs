@@ -6,7 +6,6 @@ use std::time::Duration;
 use millrace_model::{BrokerId, LeaderEpoch, Offset, Planted};
 use millrace_protocol::batch::UnvalidatedBatch;
 use millrace_storage::{AppendError, Appended, PreviousBatch};
-use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::{Inner, Replica};
@@ -27,14 +26,14 @@ pub enum Acks {
     All,
 }
 
-/// The state of a wait.
-enum AckStatus {
-    Ended(Result<(), AppendFailure>),
-    Waiting(oneshot::Receiver<()>),
+impl Acks {
+    fn waits_for_isr(self) -> bool {
+        if Planted::AckFromLeaderAlone.is_here() { false } else { self == Acks::All }
+    }
 }
 
 impl Replica {
-    /// Appends a client's batch, and tells where, and in which leadership. `previous` is what the
+    /// Appends a client's batch, and returns its offsets and leader epoch. `previous` is what the
     /// caller knows of the batch before it. It does not wait: call [`Replica::wait_committed`] for
     /// what the client asked for.
     ///
@@ -60,8 +59,7 @@ impl Replica {
         batch: UnvalidatedBatch,
         acks: Acks,
     ) -> Result<Appended, AppendFailure> {
-        let appended = self.append_when(Some(epoch), batch, acks, PreviousBatch::Unknown);
-        appended.map(|(appended, _)| appended)
+        Ok(self.append_when(Some(epoch), batch, acks, PreviousBatch::Unknown)?.0)
     }
 
     fn append_when(
@@ -71,8 +69,8 @@ impl Replica {
         acks: Acks,
         previous: PreviousBatch,
     ) -> Result<(Appended, LeaderEpoch), AppendFailure> {
-        // Outside of the lock, since a checksum takes longer than all that follows. A broker that
-        // may not append says so before it says what is wrong with the batch.
+        // The checksum takes longer than all that follows, so it is verified outside of the lock.
+        // An error about leadership takes precedence over an error about the batch.
         let wall = self.shared.host.clock.wall();
         let Some(opened) = self.open_log() else {
             return Err(self.lock().not_leading());
@@ -131,7 +129,7 @@ impl Replica {
     }
 
     /// Whether for a session this broker's metadata was stale, and no other ISR member answered.
-    /// Its callers are sent away then, to find another leader.
+    /// Its callers then get an error, so that they look for another leader.
     fn is_isolated(&self, inner: &Inner) -> bool {
         self.contact_lost(inner, inner.last_heard_of_any())
     }
@@ -141,7 +139,7 @@ impl Replica {
             && self.shared.host.clock.now() > self.contact_lost_at(followed)
     }
 
-    /// One session after the metadata was fresh, or `followed`.
+    /// One session after the later of `followed` and the last time that the metadata was fresh.
     fn contact_lost_at(&self, followed: Option<Instant>) -> Instant {
         let known = self.shared.link.metadata_fresh_at();
         followed.map_or(known, |followed| followed.max(known))
@@ -163,25 +161,30 @@ impl Replica {
     ) -> Result<(), AppendFailure> {
         let needed = last.next();
         // Nearly every wait ends before the first check.
-        let mut look = self.shared.host.clock.now() + self.shared.settings.session_timeout;
+        let mut next_check = self.shared.host.clock.now() + self.shared.settings.session_timeout;
         loop {
-            let status = self.lock().status(needed, epoch, acks);
-            let woken = match status {
-                AckStatus::Ended(outcome) => return outcome,
-                AckStatus::Waiting(woken) => woken,
+            let woken = {
+                let mut inner = self.lock();
+                if inner.is_acknowledged(needed, epoch, acks)? {
+                    return Ok(());
+                }
+                let queue =
+                    if acks.waits_for_isr() { &mut inner.commits } else { &mut inner.durables };
+                queue.wait_for(needed)
             };
-            if tokio::time::timeout_at(deadline.min(look), woken).await.is_ok() {
+            if tokio::time::timeout_at(deadline.min(next_check), woken).await.is_ok() {
                 continue;
             }
             let inner = self.lock();
-            if deadline <= look {
-                return inner.too_late(needed, epoch, acks);
+            if deadline <= next_check {
+                let in_time = inner.is_acknowledged(needed, epoch, acks)?;
+                return if in_time { Ok(()) } else { Err(inner.timed_out(acks)) };
             }
             if self.is_isolated(&inner) {
                 return Err(AppendFailure::NotLeader);
             }
             let until = self.contact_lost_at(inner.last_heard_of_any());
-            look = until.max(look) + LEAST_WAIT;
+            next_check = until.max(next_check) + LEAST_WAIT;
         }
     }
 }
@@ -189,9 +192,7 @@ impl Replica {
 impl Inner {
     /// When the newest message was sent that this follower has answered.
     fn last_heard(&self, follower: BrokerId) -> Option<Instant> {
-        let mut follower_routes = self.follower_routes.iter();
-        let route = follower_routes.find(|route| route.follower == follower);
-        route.and_then(|route| route.follower_stream.last_heard())
+        self.route(follower)?.stream.last_heard()
     }
 
     fn last_heard_of_any(&self) -> Option<Instant> {
@@ -206,62 +207,27 @@ impl Inner {
         }
     }
 
-    fn status(&mut self, needed: Offset, epoch: LeaderEpoch, acks: Acks) -> AckStatus {
-        if let Some(outcome) = self.outcome(needed, epoch, acks) {
-            return AckStatus::Ended(outcome);
-        }
-        AckStatus::Waiting(match acks {
-            Acks::All if Planted::AckFromLeaderAlone.is_here() => self.durables.wait_for(needed),
-            Acks::All => self.commits.wait_for(needed),
-            Acks::None | Acks::Leader => self.durables.wait_for(needed),
-        })
-    }
-
-    fn outcome(
+    fn is_acknowledged(
         &self,
         needed: Offset,
         epoch: LeaderEpoch,
         acks: Acks,
-    ) -> Option<Result<(), AppendFailure>> {
-        if acks == Acks::None {
-            return Some(Ok(()));
+    ) -> Result<bool, AppendFailure> {
+        let mut still_leads = self.core.serving() == Some(epoch);
+        still_leads |= Planted::NoEpochCheck.is_here();
+        match acks {
+            Acks::None => Ok(true),
+            _ if !still_leads => Err(self.not_leading()),
+            _ if acks.waits_for_isr() => Ok(self.core.high_watermark() >= needed),
+            _ => Ok(self.core.bounds().durable_end >= needed),
         }
-        if self.core.serving() != Some(epoch) && !Planted::NoEpochCheck.is_here() {
-            return Some(Err(self.not_leading()));
-        }
-        let reached = match acks {
-            Acks::All if Planted::AckFromLeaderAlone.is_here() => self.core.bounds().durable_end,
-            Acks::All => self.core.high_watermark(),
-            Acks::None | Acks::Leader => self.core.bounds().durable_end,
-        };
-        (reached >= needed).then_some(Ok(()))
     }
 
-    /// The result at the deadline.
-    fn too_late(
-        &self,
-        needed: Offset,
-        epoch: LeaderEpoch,
-        acks: Acks,
-    ) -> Result<(), AppendFailure> {
-        if let Some(outcome) = self.outcome(needed, epoch, acks) {
-            return outcome;
-        }
+    fn timed_out(&self, acks: Acks) -> AppendFailure {
         let (isr, min) = self.core.isr_and_min();
         if acks == Acks::All && isr < min {
-            return Err(AppendFailure::NotEnoughReplicasAfterAppend { isr, min });
+            return AppendFailure::NotEnoughReplicasAfterAppend { isr, min };
         }
-        Err(AppendFailure::TimedOut)
-    }
-
-    /// Whether no caller waits.
-    pub(crate) fn has_no_waiters(&self) -> bool {
-        self.commits.is_empty() && self.durables.is_empty()
-    }
-
-    /// Removes callers that have given up.
-    pub(crate) fn drop_cancelled(&mut self) {
-        self.commits.drop_cancelled();
-        self.durables.drop_cancelled();
+        AppendFailure::TimedOut
     }
 }

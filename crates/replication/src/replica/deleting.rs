@@ -49,9 +49,7 @@ impl Replica {
         loop {
             let low = {
                 let inner = self.lock();
-                if inner.core.serving().is_none() {
-                    return Err(inner.not_leading().into());
-                }
+                inner.core.serving().ok_or_else(|| inner.not_leading())?;
                 let log = LogRef { log: self.log.get(), synced: inner.synced };
                 inner.core.low_watermark(&log)
             };
@@ -66,9 +64,7 @@ impl Replica {
     /// Moves the log start of this replica, and returns the requested offset.
     fn advance_log_start(self: &Arc<Self>, to: Option<Offset>) -> Result<Offset, DeleteFailure> {
         self.act(|inner, log, now, fx| {
-            if inner.core.serving().is_none() {
-                return Err(inner.not_leading().into());
-            }
+            inner.core.serving().ok_or_else(|| inner.not_leading())?;
             let settings = self.log().settings();
             if settings.compact && !settings.delete {
                 return Err(DeleteFailure::Policy);

@@ -3,16 +3,16 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use millrace_model::{BrokerId, Offset};
+use millrace_host::log_limited;
+use millrace_model::BrokerId;
 use millrace_rpc::proto::replication as proto;
 use millrace_storage::{ReadError, ReadPlan};
 use tokio::time::Instant;
 
-use super::actions::SendQueueKind;
 use super::{Actions, Inner, Replica};
-use crate::core::message::{Ack, Join, LeaderOffsets, MessageHeader, Refusal};
-use crate::core::{Outgoing, Role};
-use crate::follower_stream::FollowerStream;
+use crate::core::message::{Ack, Join};
+use crate::core::{Effects, Outgoing, Role};
+use crate::follower_stream::{FollowerStream, SendQueueKind};
 use crate::throttle::AppliedLimits;
 use crate::wire;
 
@@ -30,58 +30,46 @@ pub(crate) enum StreamKind {
 
 /// The route to one follower.
 pub(crate) struct FollowerRoute {
-    pub(crate) follower: BrokerId,
-    pub(crate) follower_stream: Arc<FollowerStream>,
-    pub(crate) stream_kind: StreamKind,
+    pub(crate) stream: Arc<FollowerStream>,
+    pub(crate) kind: StreamKind,
 }
 
-/// What to send to a follower next by `Follow`.
+/// What to send to a follower next.
 pub(crate) enum NextMessage {
-    Nothing,
     /// Batches, but a limit holds them back until then at least.
     Throttled(Instant),
     Advance(proto::Advance),
-    Batches {
-        append: proto::Append,
-        bytes: usize,
-        more: bool,
-    },
-}
-
-/// What to send to a follower next by `CatchUp`.
-pub(crate) enum NextCatchUp {
-    Nothing,
-    /// As for [`NextMessage`].
-    Throttled(Instant),
-    Advance(proto::Advance),
-    Load {
-        plan: ReadPlan,
-        header: MessageHeader,
-        offsets: LeaderOffsets,
-        from: Offset,
-    },
+    /// Batches, and whether there is more to send.
+    Batches(proto::Append, bool),
+    /// Only on `CatchUp`: batches to read from the disk and pass to [`Replica::loaded`].
+    Load(ReadPlan, Outgoing),
 }
 
 impl Inner {
     pub(super) fn route(&self, follower: BrokerId) -> Option<&FollowerRoute> {
-        self.follower_routes.iter().find(|route| route.follower == follower)
+        self.follower_routes.iter().find(|route| route.stream.peer == follower)
     }
 
-    fn route_of(&mut self, follower_stream: &Arc<FollowerStream>) -> Option<&mut FollowerRoute> {
-        let mut follower_routes = self.follower_routes.iter_mut();
-        follower_routes.find(|route| Arc::ptr_eq(&route.follower_stream, follower_stream))
+    fn route_of(&mut self, stream: &Arc<FollowerStream>) -> Option<&mut FollowerRoute> {
+        self.follower_routes.iter_mut().find(|route| Arc::ptr_eq(&route.stream, stream))
     }
 
     /// The limits on traffic to a follower; none for an ISR member.
-    fn limited(&self, follower: BrokerId) -> Option<AppliedLimits> {
-        let limited = AppliedLimits::of(&self.throttled, follower)?;
-        (!self.core.is_in_sync(follower)).then_some(limited)
+    fn limits(&self, follower: BrokerId) -> Option<AppliedLimits> {
+        AppliedLimits::of(&self.throttled, follower).filter(|_| !self.core.is_in_sync(follower))
     }
 
-    pub(super) fn drop_routes_unless_leading(&mut self) {
-        if !matches!(self.core.role(), Role::Leader { .. }) {
-            self.follower_routes.clear();
+    /// Changes a draining route to `Follow` if everything sent is acknowledged. True if it did.
+    fn finish_draining(&mut self, stream: &Arc<FollowerStream>) -> bool {
+        let drained = self.core.has_acknowledged_all_sent(stream.peer);
+        let Some(route) = self.route_of(stream) else {
+            return false;
+        };
+        let goes_live = drained && route.kind == StreamKind::Draining;
+        if goes_live {
+            route.kind = StreamKind::Live;
         }
+        goes_live
     }
 }
 
@@ -89,115 +77,104 @@ impl Replica {
     /// A follower joins by this stream.
     pub(crate) fn join(
         self: &Arc<Self>,
-        follower_stream: &Arc<FollowerStream>,
+        by: &Arc<FollowerStream>,
         join: Join,
         actions: &mut Actions,
     ) {
         self.decide(actions, |inner, log, _, fx| {
-            let leads = matches!(inner.core.role(), Role::Leader { .. });
-            if leads {
-                inner.follower_routes.retain(|route| route.follower != follower_stream.peer());
-                inner.follower_routes.push(FollowerRoute {
-                    follower: follower_stream.peer(),
-                    follower_stream: follower_stream.clone(),
-                    stream_kind: StreamKind::Live,
-                });
+            if matches!(inner.core.role(), Role::Leader { .. }) {
+                inner.follower_routes.retain(|route| route.stream.peer != by.peer);
+                let route = FollowerRoute { stream: by.clone(), kind: StreamKind::Live };
+                inner.follower_routes.push(route);
             }
-            inner.core.join(follower_stream.peer(), join, log, fx);
+            inner.core.join(by.peer, join, log, fx);
         });
     }
 
     /// A follower acknowledges records.
-    pub(crate) fn ack(
-        self: &Arc<Self>,
-        follower_stream: &Arc<FollowerStream>,
-        ack: Ack,
-        actions: &mut Actions,
-    ) {
+    pub(crate) fn ack(self: &Arc<Self>, by: &Arc<FollowerStream>, ack: Ack, actions: &mut Actions) {
         let goes_live = self.decide(actions, |inner, _, now, fx| {
-            inner.core.ack(follower_stream.peer(), ack, now, fx);
-            let drained = inner.core.has_acknowledged_all_sent(follower_stream.peer());
-            match inner.route_of(follower_stream) {
-                Some(route) if route.stream_kind == StreamKind::Draining && drained => {
-                    route.stream_kind = StreamKind::Live;
-                    true
-                }
-                _ => false,
-            }
+            inner.core.ack(by.peer, ack, now, fx);
+            inner.finish_draining(by)
         });
         if goes_live {
-            actions.push(follower_stream.clone(), SendQueueKind::Live, self.clone());
+            actions.pushes.push((by.clone(), SendQueueKind::Live, self.clone()));
         }
     }
 
-    /// A follower has refused a message.
-    pub(crate) fn follower_refused(
+    /// What to send next on one call of a stream. If the batches belong on the other call, the
+    /// route changes to that one.
+    pub(crate) fn next_message(
         self: &Arc<Self>,
-        follower_stream: &Arc<FollowerStream>,
-        refuse: &Refusal,
-    ) {
-        tracing::warn!(partition = %self.id, follower = %follower_stream.peer(), ?refuse, "a follower cannot append; it gets nothing until it joins again");
-        let mut inner = self.lock();
-        inner.core.follower_refused(follower_stream.peer(), refuse.epoch);
-    }
-
-    /// What to send to a follower next by `Follow`.
-    pub(crate) fn next_live(
-        self: &Arc<Self>,
-        follower_stream: &Arc<FollowerStream>,
-    ) -> NextMessage {
-        let mut actions = Actions::default();
-        let next = self.decide(&mut actions, |inner, _, _, fx| {
-            let peer = follower_stream.peer();
-            match inner.route_of(follower_stream).map(|route| route.stream_kind) {
-                None => return NextMessage::Nothing,
-                Some(StreamKind::Live) => {}
-                Some(StreamKind::CatchUp | StreamKind::Draining) => return NextMessage::Nothing,
+        stream: &Arc<FollowerStream>,
+        call: StreamKind,
+    ) -> Option<NextMessage> {
+        let is_live = call == StreamKind::Live;
+        self.act(|inner, _, _, fx| {
+            let route = inner.route_of(stream)?;
+            if is_live && route.kind != StreamKind::Live {
+                return None;
             }
-            let (header, offsets, from, upper) =
-                match inner.core.next_for(peer, follower_stream.age()) {
-                    Outgoing::Nothing => return NextMessage::Nothing,
-                    Outgoing::Advance { header, offsets } => {
-                        return NextMessage::Advance(wire::advance(self.id, &header, &offsets));
-                    }
-                    Outgoing::Batches { header, offsets, from, upper } => {
-                        (header, offsets, from, upper)
-                    }
-                };
-            let most = match self.room(inner, peer) {
-                Ok(most) => most,
-                Err(until) => return NextMessage::Throttled(until),
+            let next = inner.core.next_for(stream.peer, stream.key())?;
+            if next.from >= next.upper {
+                return Some(NextMessage::Advance(wire::advance(self.id, &next)));
+            }
+            let max_bytes = match self.room(inner, stream.peer) {
+                Ok(max_bytes) => max_bytes,
+                Err(until) => return Some(NextMessage::Throttled(until)),
             };
-            match self.log().read(from, most, upper, true) {
-                Ok(plan) if !plan.needs_disk() => {
-                    let parts = plan.parts().to_vec();
-                    self.batches(inner, peer, &header, &offsets, from, parts)
+            match self.log().read(next.from, max_bytes, next.upper, true) {
+                Ok(plan) if plan.needs_disk() => {
+                    inner.route_of(stream)?.kind = StreamKind::CatchUp;
+                    if !is_live {
+                        return Some(NextMessage::Load(plan, next));
+                    }
+                    stream.enqueue(SendQueueKind::CatchUp, self.clone());
+                }
+                Ok(plan) if is_live => {
+                    return self.batches(inner, stream.peer, &next, plan.parts().to_vec());
                 }
                 Ok(_) => {
-                    if let Some(route) = inner.route_of(follower_stream) {
-                        route.stream_kind = StreamKind::CatchUp;
+                    inner.route_of(stream)?.kind = StreamKind::Draining;
+                    if inner.finish_draining(stream) {
+                        stream.enqueue(SendQueueKind::Live, self.clone());
                     }
-                    follower_stream.enqueue(SendQueueKind::CatchUp, self.clone());
-                    NextMessage::Nothing
                 }
-                Err(error) => {
-                    self.cannot_read(inner, follower_stream, &error, fx);
-                    NextMessage::Nothing
-                }
+                Err(error) => self.read_failed(inner, stream, &error, fx),
             }
-        });
-        actions.run(&self.shared);
-        next
+            None
+        })
+    }
+
+    /// Batches were read from the disk for a follower.
+    pub(crate) fn loaded(
+        self: &Arc<Self>,
+        stream: &Arc<FollowerStream>,
+        next: &Outgoing,
+        loaded: Result<Vec<Bytes>, ReadError>,
+    ) -> Option<NextMessage> {
+        self.act(|inner, _, _, fx| {
+            match loaded {
+                Ok(parts) if !parts.iter().all(Bytes::is_empty) => {
+                    return self.batches(inner, stream.peer, next, parts);
+                }
+                // The log has changed meanwhile, by compaction for instance: try again.
+                Ok(_) | Err(ReadError::Changed) => {
+                    stream.enqueue(SendQueueKind::CatchUp, self.clone())
+                }
+                Err(error) => self.read_failed(inner, stream, &error, fx),
+            }
+            None
+        })
     }
 
     /// How many bytes may be sent to a follower now, or when to ask again.
     fn room(&self, inner: &Inner, to: BrokerId) -> Result<usize, Instant> {
         let chunk = self.shared.settings.chunk_bytes;
-        let Some(limited) = inner.limited(to) else {
+        let Some(limits) = inner.limits(to) else {
             return Ok(chunk);
         };
-        let now = self.shared.host.clock.now();
-        let room = self.shared.throttle.room(limited, now)?;
+        let room = self.shared.throttle.room(limits, self.shared.host.clock.now())?;
         Ok(usize::try_from(room).unwrap_or(chunk).min(chunk))
     }
 
@@ -205,136 +182,34 @@ impl Replica {
         &self,
         inner: &mut Inner,
         to: BrokerId,
-        header: &MessageHeader,
-        offsets: &LeaderOffsets,
-        from: Offset,
+        next: &Outgoing,
         parts: Vec<Bytes>,
-    ) -> NextMessage {
-        let mut more = false;
+    ) -> Option<NextMessage> {
         let Some(end) = wire::end_of(&parts) else {
-            inner.core.follower_refused(to, header.epoch);
-            return NextMessage::Nothing;
+            inner.core.follower_refused(to, next.header.epoch);
+            return None;
         };
-        if !inner.core.sent(to, *header, end, &mut more) {
-            return NextMessage::Nothing;
+        let more = inner.core.sent(to, next.header, end)?;
+        if let Some(limits) = inner.limits(to) {
+            let bytes = parts.iter().map(Bytes::len).sum();
+            self.shared.throttle.spend(limits, bytes, self.shared.host.clock.now());
         }
-        let bytes = parts.iter().map(Bytes::len).sum();
-        if let Some(limited) = inner.limited(to) {
-            let now = self.shared.host.clock.now();
-            self.shared.throttle.spend(limited, bytes, now);
-        }
-        NextMessage::Batches {
-            bytes,
-            append: wire::append(self.id, header, offsets, from, parts),
-            more,
-        }
+        Some(NextMessage::Batches(wire::append(self.id, next, parts), more))
     }
 
-    fn cannot_read(
+    fn read_failed(
         &self,
         inner: &mut Inner,
-        follower_stream: &Arc<FollowerStream>,
+        to: &FollowerStream,
         error: &ReadError,
-        fx: &mut crate::core::Effects,
+        fx: &mut Effects,
     ) {
-        match error {
-            ReadError::Damaged { .. } => tracing::warn!(
-                partition = %self.id, follower = %follower_stream.peer(), %error,
-                "cannot send damaged records to a follower"
-            ),
-            _ => tracing::debug!(
-                partition = %self.id, follower = %follower_stream.peer(), %error,
-                "cannot read records for a follower; it joins again"
-            ),
+        let (partition, follower) = (self.id, to.peer);
+        if matches!(error, ReadError::Damaged { .. }) {
+            log_limited!(warn, partition, %partition, %follower, %error, "cannot send damaged records to a follower; check this broker's disk");
+        } else {
+            tracing::debug!(%partition, %follower, %error, "cannot read records for a follower; it joins again");
         }
-        inner.core.out_of_range(follower_stream.peer(), follower_stream.stream(), fx);
-    }
-
-    /// What to send to a follower next by `CatchUp`.
-    pub(crate) fn next_catch_up(
-        self: &Arc<Self>,
-        follower_stream: &Arc<FollowerStream>,
-    ) -> NextCatchUp {
-        let mut actions = Actions::default();
-        let next = self.decide(&mut actions, |inner, _, _, fx| {
-            let peer = follower_stream.peer();
-            if inner.route_of(follower_stream).is_none() {
-                return NextCatchUp::Nothing;
-            }
-            match inner.core.next_for(peer, follower_stream.age()) {
-                Outgoing::Nothing => NextCatchUp::Nothing,
-                Outgoing::Advance { header, offsets } => {
-                    NextCatchUp::Advance(wire::advance(self.id, &header, &offsets))
-                }
-                Outgoing::Batches { header, offsets, from, upper } => {
-                    let most = match self.room(inner, peer) {
-                        Ok(most) => most,
-                        Err(until) => return NextCatchUp::Throttled(until),
-                    };
-                    match self.log().read(from, most, upper, true) {
-                        Ok(plan) if plan.needs_disk() => {
-                            if let Some(route) = inner.route_of(follower_stream) {
-                                route.stream_kind = StreamKind::CatchUp;
-                            }
-                            NextCatchUp::Load { plan, header, offsets, from }
-                        }
-                        Ok(_) => {
-                            self.go_live(inner, follower_stream);
-                            NextCatchUp::Nothing
-                        }
-                        Err(error) => {
-                            self.cannot_read(inner, follower_stream, &error, fx);
-                            NextCatchUp::Nothing
-                        }
-                    }
-                }
-            }
-        });
-        actions.run(&self.shared);
-        next
-    }
-
-    /// Everything that the follower lacks is in memory: changes to `Follow`, once everything sent
-    /// is acknowledged.
-    fn go_live(self: &Arc<Self>, inner: &mut Inner, follower_stream: &Arc<FollowerStream>) {
-        let drained = inner.core.has_acknowledged_all_sent(follower_stream.peer());
-        let Some(route) = inner.route_of(follower_stream) else {
-            return;
-        };
-        route.stream_kind = if drained { StreamKind::Live } else { StreamKind::Draining };
-        if drained {
-            follower_stream.enqueue(SendQueueKind::Live, self.clone());
-        }
-    }
-
-    /// Batches were read from the disk for a follower.
-    pub(crate) fn loaded(
-        self: &Arc<Self>,
-        follower_stream: &Arc<FollowerStream>,
-        header: &MessageHeader,
-        offsets: &LeaderOffsets,
-        from: Offset,
-        loaded: Result<Vec<Bytes>, ReadError>,
-    ) -> NextMessage {
-        let mut actions = Actions::default();
-        let next = self.decide(&mut actions, |inner, _, _, fx| match loaded {
-            Ok(parts) if parts.iter().all(Bytes::is_empty) => {
-                // The log has changed meanwhile: try again.
-                follower_stream.enqueue(SendQueueKind::CatchUp, self.clone());
-                NextMessage::Nothing
-            }
-            Err(ReadError::Changed) => {
-                // Compaction has replaced the segment's files: try again.
-                follower_stream.enqueue(SendQueueKind::CatchUp, self.clone());
-                NextMessage::Nothing
-            }
-            Ok(parts) => self.batches(inner, follower_stream.peer(), header, offsets, from, parts),
-            Err(error) => {
-                self.cannot_read(inner, follower_stream, &error, fx);
-                NextMessage::Nothing
-            }
-        });
-        actions.run(&self.shared);
-        next
+        inner.core.out_of_range(follower, to.id, fx);
     }
 }

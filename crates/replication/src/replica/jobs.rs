@@ -26,7 +26,7 @@ impl Replica {
         }
         let replica = self.clone();
         self.shared.host.tasks.spawn(async move {
-            replica.shared.deleted(replica.id).await;
+            replica.shared.wait_until_deleted(replica.id).await;
             match replica.make_log().await {
                 Ok(Some(log)) if replica.is_current() => {
                     replica.wait_for_missing_records(&log).await;
@@ -45,10 +45,10 @@ impl Replica {
     /// until it is set aside as stray, if the topic was deleted while this broker was down.
     async fn make_log(self: &Arc<Self>) -> Result<Option<Arc<Log>>, StorageError> {
         let settings = self.lock().settings.clone();
-        let (mut is_logged, mut pause) = (false, Replica::first_pause());
+        let (mut is_logged, mut pause) = (false, super::repair::FIRST_PAUSE);
         while self.is_current() {
             let store = &self.shared.store;
-            let made = store.create_in(self.id, &self.topic, settings.clone(), self.place);
+            let made = store.create_in(self.id, &self.topic, settings.clone(), self.directory);
             match made.await {
                 Ok(log) => return Ok(Some(log)),
                 Err(StorageError::NoSpace) => tokio::time::sleep(RETRY).await,
@@ -57,7 +57,7 @@ impl Replica {
                         tracing::info!(partition = %self.id, %error, "waiting to create the log of a new replica");
                     }
                     match store.unusable(&self.topic, self.id.index) {
-                        Some(flaw) => self.recover_unusable_directory(flaw, &mut pause).await?,
+                        Some(why) => self.recover_unusable_directory(why, &mut pause).await?,
                         None => tokio::time::sleep(OCCUPIED_RETRY).await,
                     }
                 }
@@ -91,16 +91,15 @@ impl Replica {
         if self.log.set(log).is_err() {
             return;
         }
-        self.act(|inner, _, now, fx| {
-            let log = super::LogRef { log: self.log.get(), synced: false };
-            inner.core.opened(&log, checkpoint, now, fx);
+        self.act(|inner, log, now, fx| {
+            inner.core.opened(log, checkpoint, now, fx);
             if offline {
                 inner.core.fail(fx);
             }
         });
         self.shared.link.opened(self.id, directory);
         self.make_synced();
-        self.damaged();
+        self.start_repair();
     }
 
     pub(super) fn start_job(self: &Arc<Self>, job: Job) {
@@ -151,11 +150,8 @@ impl Replica {
     }
 
     /// The partition leaves this broker.
-    pub(crate) fn stop(self: &Arc<Self>, delete: bool) {
+    pub(crate) fn stop(self: &Arc<Self>) {
         self.act(|inner, _, _, fx| inner.core.stop(fx));
-        if delete {
-            self.shared.delete(self.id);
-        }
     }
 
     /// Joins again after a delay that grows with every failure.

@@ -1,10 +1,10 @@
-//! Reading, for all readers.
+//! Reading a replica's batches and offsets.
 
 use millrace_model::{LeaderEpoch, Offset, Planted};
 use millrace_storage::{Bounds, ReadError, ReadPlan};
 
-use super::{Inner, LogRef, Replica};
-use crate::core::{LogView, Role};
+use super::{Inner, Replica};
+use crate::core::Role;
 use crate::failure::ReadFailure;
 
 /// The limit up to which a reader sees records.
@@ -86,19 +86,17 @@ impl Replica {
     /// # Errors
     /// See [`ReadFailure`].
     pub fn read(&self, request: &ReadRequest) -> Result<ReadResult, ReadFailure> {
-        let (mut result, follows) = {
-            let inner = self.lock();
-            inner.check_reader(request.current_leader_epoch, request.allow_follower)?;
-            let follows = matches!(inner.core.role(), Role::Follower(_));
-            let result = ReadResult {
-                plan: ReadPlan::empty(),
-                high_watermark: inner.core.high_watermark(),
-                last_stable: inner.core.last_stable(),
-                log_start: inner.core.bounds().log_start,
-                diverging: None,
-            };
-            (result, follows)
+        let inner = self.lock();
+        inner.check_reader(request.current_leader_epoch, request.allow_follower)?;
+        let follows = matches!(inner.core.role(), Role::Follower(_));
+        let mut result = ReadResult {
+            plan: ReadPlan::empty(),
+            high_watermark: inner.core.high_watermark(),
+            last_stable: inner.core.last_stable(),
+            log_start: inner.core.bounds().log_start,
+            diverging: None,
         };
+        drop(inner);
         let log = self.log();
         if let Some(epoch) = request.last_fetched_epoch
             && let Some(known) = log.epoch_end_for_clients(epoch)
@@ -131,17 +129,13 @@ impl Replica {
     ) -> Result<OffsetsView, ReadFailure> {
         let inner = self.lock();
         inner.check_reader(current_leader_epoch, allow_follower)?;
-        let log = LogRef { log: self.log.get(), synced: inner.synced };
-        let bounds = log.bounds();
+        let Bounds { log_start, log_end, .. } = self.log().bounds();
         let leader_epoch = inner.core.epoch();
-        let log_start_epoch = match log.log {
-            Some(log) if bounds.log_start < bounds.log_end => log.epoch_at(bounds.log_start),
-            _ => leader_epoch,
-        };
+        let is_empty = log_start >= log_end;
         Ok(OffsetsView {
-            log_start: bounds.log_start,
-            log_start_epoch,
-            log_end: bounds.log_end,
+            log_start,
+            log_start_epoch: if is_empty { leader_epoch } else { self.log().epoch_at(log_start) },
+            log_end,
             high_watermark: inner.core.high_watermark(),
             last_stable: inner.core.last_stable(),
             leader_epoch,
@@ -160,8 +154,7 @@ impl Inner {
             Role::Leader { serving } => serving,
             Role::Follower(_) => allow_follower,
             Role::Offline => {
-                let why = "the log directory has failed".to_owned();
-                return Err(ReadFailure::Storage(why));
+                return Err(ReadFailure::Storage("the log directory has failed".into()));
             }
             Role::Idle => false,
         };

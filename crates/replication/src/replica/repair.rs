@@ -4,39 +4,34 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use millrace_host::log_limited;
 use millrace_model::{Durability, LeaderEpoch};
 use millrace_storage::{Log, OpenFailure, StorageError};
 
 use super::{LogRef, Replica};
-use crate::core::Assignment;
+use crate::core::{Assignment, Role};
 
 /// The delay before the damage is reported again. It grows while no other replica can take over.
-const FIRST_PAUSE: Duration = Duration::from_millis(500);
+pub(super) const FIRST_PAUSE: Duration = Duration::from_millis(500);
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 
 /// The longest such delay for a replica that neither leads nor follows meanwhile.
-const LONGEST_LOOK: Duration = Duration::from_secs(2);
+const LONGEST_IDLE_PAUSE: Duration = Duration::from_secs(2);
 
 impl Replica {
-    /// The log is damaged: starts a task that repairs it, unless there is one.
-    pub(crate) fn damaged(self: &Arc<Self>) {
+    /// If the log is damaged, starts a task that repairs it, unless one is running.
+    pub(crate) fn start_repair(self: &Arc<Self>) {
         let Some(log) = self.log.get() else { return };
         if log.damaged_from().is_none() || std::mem::replace(&mut self.lock().repairing, true) {
             return;
         }
-        let replica = self.clone();
         let stopping = self.shared.stopping.clone();
-        self.shared.host.tasks.spawn(async move {
-            let _ = stopping.run_until_cancelled(replica.repair_until_sound()).await;
-        });
+        self.shared.host.tasks.spawn(stopping.run_until_cancelled_owned(self.clone().repair()));
     }
 
-    async fn repair_until_sound(self: &Arc<Self>) {
+    async fn repair(self: Arc<Self>) {
         let mut pause = FIRST_PAUSE;
-        loop {
-            if !self.is_current() || !self.is_damaged() {
-                break;
-            }
+        while self.is_current() && self.is_damaged() {
             if let Some(epoch) = self.needs_replacement() {
                 self.report_damage(epoch).await;
             }
@@ -46,13 +41,13 @@ impl Replica {
         self.lock().repairing = false;
         // There may be new damage since the check.
         if self.is_current() && self.is_damaged() {
-            self.damaged();
+            self.start_repair();
         }
     }
 
     fn is_damaged(&self) -> bool {
         let damaged = self.log.get().and_then(|log| log.damaged_from());
-        damaged.is_some() && !self.lock().core.is_offline()
+        damaged.is_some() && self.lock().core.role() != Role::Offline
     }
 
     fn needs_replacement(&self) -> Option<LeaderEpoch> {
@@ -67,9 +62,9 @@ impl Replica {
         if replaced {
             tracing::warn!(%partition, %epoch, "this replica is damaged and has left the ISR; it will fetch its log again")
         } else {
-            tracing::warn!(
-                %partition, %epoch,
-                "this replica is damaged, and no other replica can take its place yet"
+            log_limited!(
+                warn, partition, %partition, %epoch,
+                "this replica is damaged, and no other replica can take its place yet; start the other brokers of the partition"
             )
         }
     }
@@ -78,30 +73,27 @@ impl Replica {
     /// fetched from a leader, and else reports the damage to the controller.
     pub(super) async fn recover_unusable_directory(
         self: &Arc<Self>,
-        flaw: OpenFailure,
+        failure: OpenFailure,
         pause: &mut Duration,
     ) -> Result<(), StorageError> {
-        let (asked, durability) = {
-            let inner = self.lock();
-            let part = inner.core.asked_of_closed().cloned();
-            (part, inner.settings.durability)
-        };
-        let Some(part) = asked else {
+        let assigned = self.lock().core.assignment_before_open().cloned();
+        let Some(assignment) = assigned else {
             tokio::time::sleep(FIRST_PAUSE).await;
             return Ok(());
         };
         // A leader whose log was lost in a power cut begins anew, if it had acknowledged nothing as
         // durable.
-        let promised = match flaw {
+        let promised = match failure {
             OpenFailure::NeverSynced => false,
-            OpenFailure::MissingTopicId => durability == Durability::Fsync,
+            OpenFailure::MissingTopicId => self.lock().settings.durability == Durability::Fsync,
             OpenFailure::Damaged => true,
         };
-        if part.can_be_refetched() || (matches!(part, Assignment::Lead(_)) && !promised) {
+        if assignment.can_be_refetched() || (matches!(assignment, Assignment::Lead(_)) && !promised)
+        {
             let store = &self.shared.store;
             return store.rename_failed_to_stray(&self.topic, self.id.index).await;
         }
-        self.report_damage(part.epoch()).await;
+        self.report_damage(assignment.epoch()).await;
         tokio::time::sleep(*pause).await;
         *pause = (*pause * 2).min(LONGEST_PAUSE);
         Ok(())
@@ -123,23 +115,18 @@ impl Replica {
              and remove replication-offset-checkpoint from the log directory"
         );
         while self.is_current() && !log.is_offline() {
-            let asked = self.lock().core.asked_of_closed().cloned();
-            let Some(part) = asked else {
+            let assigned = self.lock().core.assignment_before_open().cloned();
+            let Some(assignment) = assigned else {
                 tokio::time::sleep(FIRST_PAUSE).await;
                 continue;
             };
-            if !part.others_may_have_more(self.shared.node) {
+            if !assignment.others_may_have_more(self.shared.node) {
                 break;
             }
-            self.report_damage(part.epoch()).await;
+            self.report_damage(assignment.epoch()).await;
             tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(LONGEST_LOOK);
+            pause = (pause * 2).min(LONGEST_IDLE_PAUSE);
         }
         log.accept_missing_records();
-    }
-
-    /// The first pause for [`Replica::recover_unusable_directory`].
-    pub(super) fn first_pause() -> Duration {
-        FIRST_PAUSE
     }
 }

@@ -11,19 +11,19 @@ const APPENDS: u32 = 3;
 const BATCHES: u32 = 6;
 
 /// One append: its other fields, encoded, its batches, and its whole length.
-struct Part {
+struct EncodedAppend {
     head: Vec<u8>,
     batches: Vec<Bytes>,
     len: usize,
 }
 
-impl Part {
-    fn of(mut append: proto::Append) -> Part {
+impl EncodedAppend {
+    fn of(mut append: proto::Append) -> EncodedAppend {
         let batches = std::mem::take(&mut append.batches);
         let head = append.encode_to_vec();
         let inner = batches.iter().map(|batch| field_len(BATCHES, batch.len()));
         let len = head.len() + inner.sum::<usize>();
-        Part { head, batches, len }
+        EncodedAppend { head, batches, len }
     }
 
     fn write(self, writer: &mut PieceWriter) {
@@ -49,7 +49,7 @@ fn begin(writer: &mut PieceWriter, tag: u32, len: usize) {
 /// Encodes the message like the generated code, except for the order of the fields.
 pub(crate) fn pieces(mut message: proto::LeaderMessage) -> Vec<Bytes> {
     let appends = std::mem::take(&mut message.appends);
-    let appends: Vec<Part> = appends.into_iter().map(Part::of).collect();
+    let appends: Vec<EncodedAppend> = appends.into_iter().map(EncodedAppend::of).collect();
     let inner = appends.iter().map(|part| field_len(APPENDS, part.len));
     let mut writer = PieceWriter::new(message.encoded_len() + inner.sum::<usize>());
     message.encode_raw(writer.buffer());

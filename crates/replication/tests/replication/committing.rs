@@ -146,7 +146,7 @@ fn a_silent_follower_leaves_the_isr_and_comes_back() {
 
 /// Its process lives, answers the controller and receives everything; only its disk takes nothing.
 #[test]
-fn a_follower_whose_disk_stands_still_holds_nobody_up_for_longer_than_a_session() {
+fn a_follower_whose_disk_stands_still_delays_producers_for_at_most_a_session() {
     run(async {
         let setup = with_session(Duration::from_millis(300));
         let cluster = Cluster::started(setup, 3).await;
@@ -167,10 +167,10 @@ fn a_follower_whose_disk_stands_still_holds_nobody_up_for_longer_than_a_session(
     });
 }
 
-/// It must not be left as the only member of the ISR, or nobody could be elected in its place; and
-/// whoever waits for it would wait in vain.
+/// It must not remain the only ISR member, or no other broker could be elected. Its callers would
+/// wait in vain.
 #[test]
-fn a_leader_that_hears_nobody_sends_callers_away_and_asks_for_no_removal() {
+fn an_isolated_leader_sends_callers_away_and_asks_for_no_removal() {
     run(async {
         let session_timeout = Duration::from_millis(200);
         let setup = with_session(session_timeout);
@@ -205,7 +205,7 @@ fn a_leader_that_hears_nobody_sends_callers_away_and_asks_for_no_removal() {
 /// The follower that is not heard may be the leader by now: what the leader alone acknowledges
 /// would be lost. What all must have is not acknowledged in vain.
 #[test]
-fn a_leader_that_hears_not_everybody_acknowledges_nothing_on_its_own() {
+fn a_leader_that_cannot_reach_one_follower_acknowledges_nothing_on_its_own() {
     run(async {
         let session_timeout = Duration::from_millis(200);
         let setup = with_session(session_timeout);
@@ -220,7 +220,7 @@ fn a_leader_that_hears_not_everybody_acknowledges_nothing_on_its_own() {
         let outcome = cluster.produce(1, 0, batch(b"alone"), Acks::Leader).await;
         assert!(matches!(outcome, Err(AppendFailure::NotLeader)), "{outcome:?}");
         let all = cluster.produce(1, 0, batch(b"second"), Acks::All);
-        // Whoever waits for all is not sent away when a session is over.
+        // An acks=all producer is not sent away when a session is over.
         let (all, ()) = futures::join!(all, async {
             tokio::time::sleep(2 * session_timeout).await;
             cluster.release(3, 1);

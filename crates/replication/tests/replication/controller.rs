@@ -209,7 +209,7 @@ impl Controller {
         });
     }
 
-    /// The broker leaves every ISR, and leads nothing any more where somebody else can.
+    /// The broker leaves every ISR, and leads nothing any more where another broker can.
     pub fn fence(&self, broker: i32) {
         let broker = BrokerId(broker);
         self.change(|image| {
@@ -258,6 +258,14 @@ impl ControllerLink for Link {
 
     fn controller_reachable(&self) -> watch::Receiver<bool> {
         self.0.lock().controller_reachable.subscribe()
+    }
+
+    fn opened(&self, _: PartitionId, _: DirectoryId) {}
+
+    fn condition_changed(&self) {}
+
+    fn replica_damaged(&self, _: PartitionId, _: LeaderEpoch) -> BoxFuture<'static, bool> {
+        Box::pin(std::future::ready(false))
     }
 
     fn directory_failed(&self, directory: DirectoryId, why: &str) {

@@ -125,7 +125,7 @@ fn a_batch_repeated_at_the_next_leader_is_known_there() {
             assert!(!appended.duplicate);
             firsts.push(appended.first);
         }
-        // The last one reaches the next leader, and nobody is told that it is committed.
+        // The last one reaches the next leader, and is not acknowledged.
         cluster.hold(3, 1);
         let (unanswered, _) =
             cluster.replica(1, 0).append(send(3), Acks::All, PreviousBatch::Unknown).unwrap();

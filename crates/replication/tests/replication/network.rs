@@ -38,7 +38,7 @@ struct Wire {
 enum State {
     #[default]
     Open,
-    /// Nothing gets through, and nobody is told.
+    /// Nothing gets through, and neither side gets an error.
     Held,
     Cut,
 }
@@ -121,7 +121,7 @@ struct Gated {
 }
 
 impl Gated {
-    /// Whether bytes may pass; whoever waits is woken when that changes.
+    /// Whether bytes may pass; a waiting task is woken when that changes.
     fn passes(&self, waker: &AtomicWaker, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         waker.register(cx.waker());
         match *self.wire.state.lock().unwrap() {

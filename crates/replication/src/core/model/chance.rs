@@ -13,7 +13,7 @@ pub(super) enum Chance {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Action {
     Crash,
-    /// Of a disk, or of whoever tells of it.
+    /// A disk is damaged, or its broker reports that.
     Damage,
     Produce,
     Deliver,

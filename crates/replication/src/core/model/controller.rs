@@ -2,7 +2,7 @@
 
 use millrace_model::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch};
 
-use crate::core::IsrRequest;
+use crate::core::IsrChange;
 
 /// A rule that a test leaves out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -167,10 +167,10 @@ impl Image {
         &mut self,
         from: BrokerId,
         broker_epoch: BrokerEpoch,
-        request: &IsrRequest,
+        request: &IsrChange,
         lapse: Option<Lapse>,
     ) -> bool {
-        let current = request.epoch == self.epoch
+        let current = request.leader_epoch == self.epoch
             && (request.partition_epoch == self.partition_epoch
                 || lapse == Some(Lapse::PartitionEpochUnchecked));
         let leads = self.leader == Some(from) && self.brokers[index(from)].epoch == broker_epoch;

@@ -109,7 +109,7 @@ fn retrace(setup: &Setup, path: &[Step], violation: &str) -> String {
 }
 
 impl World {
-    /// A cluster at work: everybody follows, and one record is committed everywhere.
+    /// A cluster at work: all followers have joined, and one record is committed everywhere.
     fn at_work(setup: Setup) -> World {
         let mut world = World::new(setup, 0);
         for round in 0..12 {
@@ -132,10 +132,10 @@ impl World {
         }
         assert_eq!(world.committed.len(), 1, "the record is committed");
         let all = world.nodes.iter().all(|node| {
-            let core = node.core.as_ref().expect("nobody crashed");
+            let core = node.core.as_ref().expect("no node has crashed");
             core.high_watermark() == Offset(1)
         });
-        assert!(all, "and everybody knows");
+        assert!(all, "every node has the high watermark");
         world
     }
 

@@ -32,7 +32,7 @@ fn one_leader_an_epoch(world: &World) -> Result<(), String> {
         ));
     }
     let leading = |id: usize| match &world.nodes[id].core.as_ref()?.state {
-        State::Leader(leader) => Some(leader.epoch),
+        State::Leader(leader) => Some(leader.image.epoch),
         _ => None,
     };
     for id in 0..world.nodes.len() {
@@ -54,12 +54,12 @@ fn note_commits(world: &mut World) -> Result<(), String> {
         };
         let hw = core.high_watermark().0 as usize;
         let entries = node.disk.entries[..hw].to_vec();
-        let before = node.committed_in.filter(|c| c.0 == leader.epoch);
+        let before = node.committed_in.filter(|c| c.0 == leader.image.epoch);
         let before = before.map_or(0, |c| c.1);
         if hw < before {
             return Err(format!(
                 "the high watermark of node {id} in epoch {} went from {before} back to {hw}",
-                leader.epoch
+                leader.image.epoch
             ));
         }
         let fresh = hw > before;
@@ -74,12 +74,12 @@ fn note_commits(world: &mut World) -> Result<(), String> {
                 if disk.durable < hw || disk.entries[..hw] != entries[..] {
                     return Err(format!(
                         "node {id} counts {hw} as committed in epoch {}, {member} lacks it",
-                        leader.epoch
+                        leader.image.epoch
                     ));
                 }
             }
         }
-        let epoch = leader.epoch;
+        let epoch = leader.image.epoch;
         world.nodes[id].committed_in = Some((epoch, hw));
         for (offset, entry) in entries.into_iter().enumerate() {
             match world.committed.get_mut(offset) {
@@ -105,10 +105,10 @@ fn committed_is_for_ever(world: &World) -> Result<(), String> {
         };
         for (offset, committed) in world.committed.iter().enumerate() {
             let there = node.disk.entries.get(offset) == Some(&committed.entry);
-            if leader.epoch >= committed.by && !there {
+            if leader.image.epoch >= committed.by && !there {
                 return Err(format!(
                     "node {id} leads epoch {} without offset {offset}, committed in epoch {}",
-                    leader.epoch, committed.by
+                    leader.image.epoch, committed.by
                 ));
             }
         }

@@ -1,14 +1,18 @@
 //! What is walked through or searched.
 
+use std::time::Duration;
+
+use millrace_model::Planted;
+
 use super::controller::Lapse;
-use crate::core::rules::Omit;
+use crate::core::Rules;
 
 /// What is walked through.
 #[derive(Clone, Debug)]
 pub(super) struct Setup {
     pub(super) replicas: i32,
     pub(super) min_isr: usize,
-    pub(super) omitted: Option<Omit>,
+    pub(super) planted: Option<Planted>,
     pub(super) lapse: Option<Lapse>,
     /// Whether a crash may lose the whole disk.
     pub(super) wipes: bool,
@@ -23,11 +27,22 @@ impl Setup {
         Setup {
             replicas,
             min_isr,
-            omitted: None,
+            planted: None,
             lapse: None,
             wipes: true,
             crash_share: 3,
             damages: false,
+        }
+    }
+}
+
+/// The time limits of the core's tests.
+impl Default for Rules {
+    fn default() -> Rules {
+        Rules {
+            lag_max: Duration::from_secs(30),
+            session: Duration::from_secs(1),
+            isr_backoff: Duration::from_millis(100),
         }
     }
 }

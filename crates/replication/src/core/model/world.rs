@@ -11,9 +11,11 @@ use super::controller::{Image, index};
 use super::disk::{Disk, Entry};
 use super::invariants::{self, Committed};
 use super::setup::Setup;
-use crate::core::message::{Ack, Join, LeaderOffsets, MessageHeader, StreamId, Truncate};
+use crate::core::message::{
+    Ack, Join, LeaderOffsets, MessageHeader, MessageToFollower, MessageToLeader, StreamId, Truncate,
+};
 use crate::core::{
-    ActiveTime, Assignment, Core, Effects, Following, IsrOutcome, IsrRequest, Job, Leadership,
+    ActiveTime, Assignment, Core, Effects, Following, IsrChange, Job, Leadership, LogMatch,
     Outgoing, PeerView, Rules, View,
 };
 
@@ -39,8 +41,8 @@ pub(super) enum Message {
     Advance(MessageHeader, LeaderOffsets),
     Truncate(MessageHeader, Truncate),
     Refusal(StreamId),
-    IsrRequest(BrokerEpoch, IsrRequest),
-    IsrReply(IsrRequest, bool),
+    IsrChange(BrokerEpoch, IsrChange),
+    IsrReply(IsrChange, bool),
     Damaged(BrokerEpoch, LeaderEpoch),
 }
 
@@ -175,27 +177,25 @@ impl World {
         }
         node.jobs.extend(fx.job);
         let epoch = node.epoch;
-        if let Some((to, header, truncate)) = fx.truncate {
-            self.bag.push((me, to, Message::Truncate(header, truncate)));
-        }
-        if let Some((to, stream, _)) = fx.refuse {
-            self.bag.push((me, to, Message::Refusal(stream)));
-        }
-        if let Some((to, join)) = fx.join {
-            self.bag.push((me, to, Message::Join(join)));
-        }
-        if let Some((to, _, ack)) = fx.ack {
-            self.bag.push((me, to, Message::Ack(ack)));
+        self.bag.extend(fx.to_follower.map(|(to, message)| match message {
+            MessageToFollower::Truncate(header, truncate) => {
+                (me, to, Message::Truncate(header, truncate))
+            }
+            MessageToFollower::Refusal(stream, _) => (me, to, Message::Refusal(stream)),
+        }));
+        match fx.to_leader {
+            Some((to, MessageToLeader::Join(join))) => self.bag.push((me, to, Message::Join(join))),
+            Some((to, MessageToLeader::Ack(_, ack))) => self.bag.push((me, to, Message::Ack(ack))),
+            Some((_, MessageToLeader::Refusal(..))) | None => {}
         }
         if let Some(request) = fx.isr {
-            self.bag.push((me, CONTROLLER, Message::IsrRequest(epoch, request)));
+            self.bag.push((me, CONTROLLER, Message::IsrChange(epoch, request)));
         }
         self.fatal = self.fatal.take().or(fx.fatal);
     }
 
     fn start(&mut self, id: usize) {
-        let rules =
-            Rules { omitted: self.setup.omitted, isr_backoff: Duration::ZERO, ..Rules::default() };
+        let rules = Rules { isr_backoff: Duration::ZERO, ..Rules::default() };
         let partition = PartitionId { topic: Default::default(), index: 0 };
         let core = Core::new(partition, BrokerId(id as i32), rules, Arc::default());
         self.nodes[id].core = Some(core);
@@ -352,7 +352,7 @@ impl World {
         let span = spans[self.below(spans.len())];
         self.now += Duration::from_millis(span);
         self.note(|_| format!("{span} ms later node {id} looks around"));
-        self.with_core(id, |core, _, now, fx| core.tick(now, fx));
+        self.with_core(id, |core, _, now, fx| core.ask_for_isr(now, fx));
     }
 
     fn crash(&mut self, id: usize) {
@@ -422,22 +422,21 @@ impl World {
         if to == me {
             return;
         }
-        let Some(stream) = self.nodes[id].core.as_ref().and_then(|core| core.stream_to(to)) else {
+        let Some(stream) = self.nodes[id].core.as_ref().and_then(|core| stream_to(core, to)) else {
             return;
         };
         let take = 1 + self.below(3);
         let mut out = None;
         self.with_core(id, |core, disk, _, _| match core.next_for(to, stream) {
-            Outgoing::Nothing => {}
-            Outgoing::Advance { header, offsets } => {
+            None => {}
+            Some(Outgoing { header, offsets, from, upper }) if from >= upper => {
                 out = Some(Message::Advance(header, offsets));
             }
-            Outgoing::Batches { header, offsets, from, upper } => {
+            Some(Outgoing { header, offsets, from, upper }) => {
                 let from = from.0 as usize;
                 let readable = disk.damaged.unwrap_or(usize::MAX);
                 let end = (upper.0 as usize).min(from + take).min(readable);
-                let mut more = false;
-                if end > from && core.sent(to, header, Offset(end as i64), &mut more) {
+                if end > from && core.sent(to, header, Offset(end as i64)).is_some() {
                     let entries = disk.entries[from..end].to_vec();
                     out = Some(Message::Append(header, from, entries, offsets));
                 }
@@ -480,7 +479,7 @@ impl World {
                 |image: &mut Image| image.replace_damaged(from, broker_epoch, epoch, lapse);
             return self.change(replace_damaged, what, index(from));
         }
-        let Message::IsrRequest(broker_epoch, request) = message else {
+        let Message::IsrChange(broker_epoch, request) = message else {
             return;
         };
         let mut image = self.images.last().expect("there is a first image").clone();
@@ -506,21 +505,31 @@ fn receive(
     match message {
         Message::Join(join) => core.join(from, join, disk, fx),
         Message::Ack(ack) => core.ack(from, ack, now, fx),
-        Message::Append(header, base, entries, offsets) => {
-            if core.may_follow(from, &header, Offset(base as i64), fx) {
+        Message::Append(header, ..)
+        | Message::Advance(header, _)
+        | Message::Truncate(header, _)
+            if !core.accepts(from, &header) => {}
+        Message::Append(_, base, entries, offsets) => {
+            if core.may_append(Offset(base as i64), fx) {
                 disk.entries.extend(entries);
-                core.followed(from, &header, offsets, disk, fx);
+                core.followed(offsets, disk, fx);
             }
         }
-        Message::Advance(header, offsets) => core.followed(from, &header, offsets, disk, fx),
-        Message::Truncate(header, truncate) => core.truncate(from, &header, truncate, disk, fx),
+        Message::Advance(_, offsets) => core.followed(offsets, disk, fx),
+        Message::Truncate(_, truncate) => core.truncate(truncate, disk, fx),
         Message::Refusal(stream) => core.leader_refused(from, stream, fx),
         Message::IsrReply(request, granted) => {
-            let outcome = if granted { IsrOutcome::Accepted } else { IsrOutcome::Refused };
-            core.isr_answered(&request, outcome, now, fx);
+            core.isr_answered(&request, granted, now, fx);
         }
-        Message::IsrRequest(..) | Message::Damaged(..) => {
+        Message::IsrChange(..) | Message::Damaged(..) => {
             unreachable!("only the controller gets these")
         }
     }
+}
+
+/// The broker epoch and the stream by which a follower joined, while its log is known to match.
+fn stream_to(core: &Core, id: BrokerId) -> Option<(BrokerEpoch, StreamId)> {
+    let follower = core.state.leader()?.follower(id)?;
+    let LogMatch::Known { stream, .. } = follower.state else { return None };
+    Some((follower.broker_epoch?, stream))
 }

@@ -1,0 +1,111 @@
+//! Distributes the messages of a leader to their replicas.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use millrace_host::log_limited;
+use millrace_model::{BrokerEpoch, BrokerId, LeaderEpoch, Offset};
+use millrace_rpc::proto::replication as proto;
+
+use super::{Actions, Replica};
+use crate::core::message::{LeaderOffsets, MessageHeader, StreamId};
+use crate::shared::Shared;
+use crate::wire;
+
+/// Handles a message, and returns the bytes of its batches once their logs have room for more.
+pub(crate) async fn handle_leader_message(
+    shared: &Arc<Shared>,
+    leader: BrokerId,
+    stream: StreamId,
+    message: proto::LeaderMessage,
+) -> u64 {
+    if message.stream != stream.0 {
+        return 0;
+    }
+    let broker_epoch = BrokerEpoch(message.broker_epoch);
+    let header =
+        |epoch, round| MessageHeader { stream, broker_epoch, epoch: LeaderEpoch(epoch), round };
+    let offsets =
+        |high, start| LeaderOffsets { high_watermark: Offset(high), log_start: Offset(start) };
+    let mut actions = Actions::default();
+    // Appends come before advances: a high watermark may cover batches of the same message, and a
+    // follower takes over no more than its log holds.
+    let mut bytes = 0;
+    let mut full_logs = Vec::new();
+    for append in message.appends {
+        bytes += append.batches.iter().map(|batch| batch.len() as u64).sum::<u64>();
+        let Some(replica) = shared.replica_named(&append.topic, append.partition) else {
+            continue;
+        };
+        let header = header(append.leader_epoch, append.round);
+        let offsets = offsets(append.high_watermark, append.log_start);
+        let batches = Some((Offset(append.base), append.batches));
+        replica.follow(leader, &header, offsets, batches, &mut actions);
+        full_logs.extend(replica.open_log().filter(|log| !log.has_room()).cloned());
+    }
+    for advance in &message.advances {
+        if let Some(replica) = shared.replica_named(&advance.topic, advance.partition) {
+            let header = header(advance.leader_epoch, advance.round);
+            let offsets = offsets(advance.high_watermark, advance.log_start);
+            replica.follow(leader, &header, offsets, None, &mut actions);
+        }
+    }
+    for truncate in &message.truncates {
+        if let Some(replica) = shared.replica_named(&truncate.topic, truncate.partition) {
+            replica.decide(&mut actions, |inner, log, _, fx| {
+                if inner.core.accepts(leader, &header(truncate.leader_epoch, truncate.round)) {
+                    inner.core.truncate(wire::to_truncate(truncate), log, fx);
+                }
+            });
+        }
+    }
+    for replica in
+        message.refusals.iter().filter_map(|r| shared.replica_named(&r.topic, r.partition))
+    {
+        replica
+            .decide(&mut actions, |inner, _, _, fx| inner.core.leader_refused(leader, stream, fx));
+    }
+    actions.run(shared);
+    for log in full_logs {
+        log.wait_for_queue_capacity().await;
+    }
+    bytes
+}
+
+impl Replica {
+    /// Appends the leader's batches, if any, and takes its offsets over (rules 8 and 9).
+    fn follow(
+        self: &Arc<Self>,
+        leader: BrokerId,
+        header: &MessageHeader,
+        offsets: LeaderOffsets,
+        batches: Option<(Offset, Vec<Bytes>)>,
+        actions: &mut Actions,
+    ) {
+        self.decide(actions, |inner, log, _, fx| {
+            if !inner.core.accepts(leader, header) {
+                return;
+            }
+            if let Some((base, batches)) = batches {
+                if !inner.core.may_append(base, fx) {
+                    return;
+                }
+                let appended = batches.into_iter().try_fold(base, |base, batch| {
+                    self.log().append_as_follower(base, batch).map(|bounds| bounds.log_end)
+                });
+                if let Err(error) = appended {
+                    log_limited!(
+                        warn, self.id, partition = %self.id, %error,
+                        "cannot append batches of the leader; asking for them again"
+                    );
+                    return inner.core.append_failed(fx);
+                }
+            }
+            if offsets.log_start > inner.core.bounds().log_start {
+                self.log().advance_log_start(offsets.log_start);
+            }
+            inner.failed_joins = 0;
+            inner.core.followed(offsets, log, fx);
+        });
+    }
+}

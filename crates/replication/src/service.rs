@@ -1,0 +1,150 @@
+//! The gRPC service that other brokers call.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use millrace_host::log_limited;
+use millrace_model::{BrokerEpoch, LeaderEpoch, limits};
+use millrace_rpc::proto::replication as proto;
+use millrace_rpc::proto::replication::replication_server::SERVICE_NAME;
+use millrace_rpc::tonic::Status;
+use millrace_rpc::{IncomingCall, IncomingMessages, OutgoingMessages, Routes, StreamingService};
+
+use crate::core::message::{MessageToFollower, Refusal, RefusalReason, StreamId};
+use crate::follower_stream::FollowerStream;
+use crate::remote_high_watermarks;
+use crate::replica::Actions;
+use crate::shared::Shared;
+use crate::wire;
+
+/// How long a follower may take to send its first message on a call.
+const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The services to serve.
+pub(crate) fn routes(shared: &Arc<Shared>) -> Routes {
+    millrace_rpc::streaming_routes(Service(shared.clone()))
+}
+
+#[derive(Clone)]
+struct Service(Arc<Shared>);
+
+/// Reads the first message of a call, which identifies the stream.
+async fn read_hello(call: &mut IncomingCall) -> Result<(BrokerEpoch, StreamId), Status> {
+    let first = call.messages.next::<proto::FollowerMessage>();
+    let first = tokio::time::timeout(HELLO_TIMEOUT, first).await;
+    let first = first.map_err(|_| Status::deadline_exceeded("no hello in time"))??;
+    let hello = first.and_then(|message| message.hello);
+    let hello = hello.ok_or_else(|| Status::invalid_argument("the call began without hello"))?;
+    Ok((BrokerEpoch(hello.broker_epoch), StreamId(hello.stream)))
+}
+
+impl StreamingService for Service {
+    const SERVICE: &'static str = SERVICE_NAME;
+    const MAX_MESSAGE_BYTES: usize = limits::MAX_PEER_MESSAGE_BYTES;
+
+    async fn answer(self, call: IncomingCall) -> Result<OutgoingMessages, Status> {
+        match call.method.as_str() {
+            "Follow" => self.follow(call).await,
+            "CatchUp" => self.catch_up(call).await,
+            remote_high_watermarks::METHOD => {
+                let answer = remote_high_watermarks::answer(&self.0, call.messages);
+                let answer = tokio::time::timeout(HELLO_TIMEOUT, answer).await;
+                answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no question in time")))
+            }
+            other => Err(Status::unimplemented(format!("there is no call {other}"))),
+        }
+    }
+}
+
+impl Service {
+    async fn follow(&self, mut call: IncomingCall) -> Result<OutgoingMessages, Status> {
+        let (broker_epoch, id) = read_hello(&mut call).await?;
+        let stream = FollowerStream::new(&self.0, call.peer.node, broker_epoch, id);
+        if self.0.stopping.is_cancelled() || !self.0.open_follower_stream(&stream) {
+            return Err(Status::aborted("a newer stream of this broker is open"));
+        }
+        tracing::debug!(follower = %stream.peer, stream = ?id, "a follower broker has opened its stream");
+        let receiving = receive(stream.clone(), call.messages);
+        self.0.host.tasks.spawn(self.0.stopping.clone().run_until_cancelled_owned(receiving));
+        Ok(Box::pin(futures::stream::unfold(CloseOnDrop(stream), |stream| async {
+            Some((wire::pieces(stream.0.next_live().await?), stream))
+        })))
+    }
+
+    async fn catch_up(&self, mut call: IncomingCall) -> Result<OutgoingMessages, Status> {
+        let key = read_hello(&mut call).await?;
+        let stream = self.0.follower_stream(call.peer.node).filter(|stream| stream.key() == key);
+        let stream = stream.ok_or_else(|| Status::aborted("no live stream of this number"))?;
+        let sending = CloseOnDrop(stream.clone());
+        self.0.host.tasks.spawn(async move {
+            while let Ok(Some(message)) = call.messages.next::<proto::FollowerMessage>().await {
+                stream.note_answer(message.answers);
+                stream.catch_up.consumed(message.consumed_bytes);
+            }
+            stream.closed.cancel();
+        });
+        Ok(Box::pin(futures::stream::unfold(sending, |stream| async {
+            Some((wire::pieces(stream.0.next_catch_up().await?), stream))
+        })))
+    }
+}
+
+/// Ends the stream when one of its calls ends.
+struct CloseOnDrop(Arc<FollowerStream>);
+
+impl Drop for CloseOnDrop {
+    fn drop(&mut self) {
+        self.0.shared.close_follower_stream(&self.0);
+    }
+}
+
+async fn receive(stream: Arc<FollowerStream>, mut inbound: IncomingMessages) {
+    let ended = loop {
+        tokio::select! {
+            biased;
+            () = stream.closed.cancelled() => break None,
+            message = inbound.next() => match message {
+                Ok(Some(message)) => handle_message(&stream, message),
+                ended => break ended.err(),
+            },
+        }
+    };
+    tracing::debug!(follower = %stream.peer, ?ended, "a follower broker's stream has ended");
+    stream.shared.close_follower_stream(&stream);
+}
+
+fn handle_message(stream: &Arc<FollowerStream>, message: proto::FollowerMessage) {
+    let shared = &stream.shared;
+    stream.note_answer(message.answers);
+    stream.live.consumed(message.consumed_bytes);
+    let mut actions = Actions::default();
+    for ack in &message.acks {
+        if let Some(replica) = shared.replica_named(&ack.topic, ack.partition) {
+            replica.ack(stream, wire::to_ack(ack, stream.broker_epoch), &mut actions);
+        }
+    }
+    // Refusals come before joins: a follower refuses, and then joins again.
+    for refusal in &message.refusals {
+        if let Some(replica) = shared.replica_named(&refusal.topic, refusal.partition) {
+            log_limited!(
+                warn, replica.id(), partition = %replica.id(), follower = %stream.peer,
+                "a follower cannot append and gets nothing until it joins again; see its log"
+            );
+            replica.lock().core.follower_refused(stream.peer, LeaderEpoch(refusal.leader_epoch));
+        }
+    }
+    for join in &message.joins {
+        let Some(id) = wire::partition(&join.topic, join.partition) else {
+            continue;
+        };
+        let join = wire::to_join(join, stream.id, stream.broker_epoch);
+        if let Some(replica) = shared.replica(id) {
+            replica.join(stream, join, &mut actions);
+        } else {
+            let refusal =
+                Refusal { why: RefusalReason::UnknownPartition, epoch: join.header.epoch };
+            stream.reply(id, MessageToFollower::Refusal(stream.id, refusal));
+        }
+    }
+    actions.run(shared);
+}
