@@ -92,7 +92,7 @@ pub struct Config {
     pub advertised_listeners: Vec<Endpoint>,
     /// `inter.broker.listener.name`.
     pub inter_broker_listener: String,
-    /// `controller.listener.names`.
+    /// `controller.listener.names`, in upper case like all names of listeners.
     pub controller_listeners: Vec<String>,
     /// `controller.quorum.voters`; empty where the quorum is found by its bootstrap servers.
     pub quorum_voters: Vec<QuorumVoter>,

@@ -18,7 +18,7 @@ pub(super) struct Listeners {
 /// Reads and checks them, in Kafka's words where Kafka checks the same.
 pub(super) fn read(settings: &Settings, roles: &[Role]) -> Result<Listeners, ConfigError> {
     let protocols = protocols(settings)?;
-    let controller = settings.list("controller.listener.names");
+    let controller = split_list(&settings.text("controller.listener.names").to_ascii_uppercase());
     let bound = parse_all(settings.text("listeners"), &protocols)?;
     refuse_shared_ports(settings.text("listeners"), &bound)?;
     let inter_broker = inter_broker(settings)?;

@@ -86,6 +86,12 @@ fn what_is_not_said_is_derived() {
 }
 
 #[test]
+fn a_controller_listener_may_be_named_in_lower_case() {
+    let (config, _) = load(&format!("{BASE}{LISTENERS}").replace("CONTROLLER", "controller"));
+    assert_eq!(config.controller_listeners, [config.listeners[1].name.as_str()]);
+}
+
+#[test]
 fn the_command_line_goes_before_the_environment_and_that_before_the_file() {
     let mut sources = Sources::of_file(&format!("{BASE}{LISTENERS}num.partitions=2\n"))
         .expect("the syntax is right");
