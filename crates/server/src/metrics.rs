@@ -1,4 +1,4 @@
-//! What is counted for operators; each function is named after what happened.
+//! Prometheus metrics. Each function is named after what happened.
 //!
 //! Names begin with `millrace_` and end in their unit. Handles are kept, so that counting on the
 //! data path looks nothing up.
@@ -6,9 +6,6 @@
 mod gauges;
 mod groups;
 
-use std::fmt::Write;
-use std::sync::Mutex;
-use std::sync::atomic::{AtomicI64, AtomicU64};
 use std::time::Duration;
 
 use millrace_protocol::api::ApiKey;
@@ -17,84 +14,60 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
-use prometheus_client::registry::{Registry, Unit};
+use prometheus_client::registry::{Metric, Registry, Unit};
 
 use gauges::Gauges;
 pub use gauges::Snapshot;
 pub use groups::{GroupLag, GroupMetrics, GroupSnapshot};
 
 type Labels = [(&'static str, String); 1];
-type Count = Counter<u64, AtomicU64>;
-type Level = Gauge<i64, AtomicI64>;
 
 /// The metrics of one broker.
 pub struct Metrics {
-    registry: Mutex<Registry>,
+    registry: Registry,
     requests: Vec<Option<RequestMetrics>>,
-    malformed_requests: Count,
-    connections: Family<Labels, Level>,
-    connections_refused: Family<Labels, Count>,
-    received_bytes: Count,
-    sent_bytes: Count,
-    produced_bytes: Count,
-    produced_batches: Count,
-    fetched_bytes: Count,
+    malformed_requests: Counter,
+    connections: Family<Labels, Gauge>,
+    connections_refused: Family<Labels, Counter>,
+    received_bytes: Counter,
+    sent_bytes: Counter,
+    produced_bytes: Counter,
+    produced_batches: Counter,
+    fetched_bytes: Counter,
     gauges: Gauges,
     /// Groups of consumers.
     pub groups: GroupMetrics,
 }
 
 struct RequestMetrics {
-    count: Count,
+    count: Counter,
     duration: Histogram,
 }
 
 impl Metrics {
     /// All metrics at zero; `served` are the APIs that may be counted.
     pub fn new(served: impl Iterator<Item = ApiKey>) -> Metrics {
-        let mut registry = Registry::default();
-        let requests = register_requests(&mut registry, served);
-        let mut count = |name: &str, help: &str| {
-            let counter = Count::default();
-            registry.register(name, help, counter.clone());
-            counter
-        };
-        let malformed_requests = count(
-            "millrace_malformed_requests",
-            "Requests that were no requests; their connections were closed",
-        );
-        let received_bytes = count("millrace_received_bytes", "Bytes of requests");
-        let sent_bytes = count("millrace_sent_bytes", "Bytes of answers");
-        let produced_bytes = count("millrace_produced_bytes", "Bytes of batches appended");
-        let produced_batches = count("millrace_produced_batches", "Sets of batches appended");
-        let fetched_bytes = count("millrace_fetched_bytes", "Bytes of batches read by consumers");
-        let connections = Family::default();
-        let connections_refused = Family::default();
-        registry.register(
-            "millrace_connections",
-            "Open connections by listener",
-            connections.clone(),
-        );
-        registry.register(
-            "millrace_connections_refused",
-            "Connections closed at once because there were too many",
-            connections_refused.clone(),
-        );
-        let gauges = Gauges::register(&mut registry);
-        let groups = GroupMetrics::register(&mut registry);
+        let mut registry = MetricRegistry(Registry::default());
         Metrics {
-            registry: Mutex::new(registry),
-            requests,
-            malformed_requests,
-            connections,
-            connections_refused,
-            received_bytes,
-            sent_bytes,
-            produced_bytes,
-            produced_batches,
-            fetched_bytes,
-            gauges,
-            groups,
+            requests: register_requests(&mut registry.0, served),
+            malformed_requests: registry.add(
+                "millrace_malformed_requests",
+                "Requests that could not be parsed; their connections were closed",
+            ),
+            received_bytes: registry.add("millrace_received_bytes", "Bytes of requests"),
+            sent_bytes: registry.add("millrace_sent_bytes", "Bytes of answers"),
+            produced_bytes: registry.add("millrace_produced_bytes", "Bytes of batches appended"),
+            produced_batches: registry.add("millrace_produced_batches", "Sets of batches appended"),
+            fetched_bytes: registry
+                .add("millrace_fetched_bytes", "Bytes of batches read by consumers"),
+            connections: registry.add("millrace_connections", "Open connections by listener"),
+            connections_refused: registry.add(
+                "millrace_connections_refused",
+                "Connections closed at once because there were too many",
+            ),
+            gauges: Gauges::register(&mut registry),
+            groups: GroupMetrics::register(&mut registry),
+            registry: registry.0,
         }
     }
 
@@ -103,12 +76,12 @@ impl Metrics {
         self.connections.get_or_create(&by_listener(listener)).inc();
     }
 
-    /// A connection ended, however it did.
+    /// A connection ended, for any reason.
     pub fn connection_closed(&self, listener: &str) {
         self.connections.get_or_create(&by_listener(listener)).dec();
     }
 
-    /// A connection was one too many.
+    /// A connection was refused because a limit was reached.
     pub fn connection_refused(&self, listener: &str) {
         self.connections_refused.get_or_create(&by_listener(listener)).inc();
     }
@@ -118,7 +91,7 @@ impl Metrics {
         self.received_bytes.inc_by(bytes as u64);
     }
 
-    /// A request was no request.
+    /// A request could not be parsed.
     pub fn request_malformed(&self) {
         self.malformed_requests.inc();
     }
@@ -147,13 +120,22 @@ impl Metrics {
     pub fn render(&self, now: &Snapshot) -> String {
         self.gauges.set(now);
         let mut text = String::new();
-        let registry = self.registry.lock();
-        let registry = registry.unwrap_or_else(std::sync::PoisonError::into_inner);
-        if encode(&mut text, &registry).is_err() {
+        if encode(&mut text, &self.registry).is_err() {
             // Writing to a string cannot fail; a metric that cannot be written is left out.
-            let _ = writeln!(text, "# EOF");
+            text.push_str("# EOF\n");
         }
         text
+    }
+}
+
+/// Creates and registers a metric in one step. Metrics are served in the order of registration.
+struct MetricRegistry(Registry);
+
+impl MetricRegistry {
+    fn add<M: Metric + Clone + Default>(&mut self, name: &str, help: &str) -> M {
+        let metric = M::default();
+        self.0.register(name, help, metric.clone());
+        metric
     }
 }
 
@@ -169,7 +151,7 @@ fn register_requests(
     registry: &mut Registry,
     served: impl Iterator<Item = ApiKey>,
 ) -> Vec<Option<RequestMetrics>> {
-    let counts = Family::<Labels, Count>::default();
+    let counts = Family::<Labels, Counter>::default();
     let durations = Family::<Labels, Histogram>::new_with_constructor(|| {
         // 100 microseconds to 26 seconds.
         Histogram::new(exponential_buckets(0.0001, 4.0, 10))

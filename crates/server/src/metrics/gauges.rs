@@ -1,4 +1,4 @@
-//! What is looked up when the metrics are asked for. A new gauge is one more row.
+//! Metrics that are computed at each scrape. A new gauge is one more row.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -8,9 +8,8 @@ use std::time::Duration;
 use millrace_metadata::{Image, Partition};
 use millrace_model::{BrokerId, PartitionId};
 use millrace_storage::{DirectoryHealth, DirectoryState, ScrubStats};
-use prometheus_client::registry::Registry;
 
-use super::{Count, Level};
+use super::{Counter, Gauge, MetricRegistry};
 
 /// A node at one moment.
 pub struct Snapshot {
@@ -20,7 +19,7 @@ pub struct Snapshot {
     pub image: Arc<Image>,
     /// Brokers that do not answer, though no controller has fenced them.
     pub unreachable: BTreeSet<BrokerId>,
-    /// The time since it heard from a controller that a majority answers.
+    /// The time since its last contact with a controller that has a majority.
     pub since_controller: Duration,
     /// Whether it is the active controller.
     pub is_active_controller: bool,
@@ -30,7 +29,7 @@ pub struct Snapshot {
     pub records_bytes: usize,
     /// Its log directories; none on a node that is only a controller.
     pub directories: Vec<DirectoryState>,
-    /// What the search for damaged batches has found.
+    /// The results of the search for damaged batches.
     pub scrubbed: ScrubStats,
 }
 
@@ -67,7 +66,7 @@ const GAUGES: &[Row] = &[
     }),
     (
         "millrace_controller_silence_seconds",
-        "Seconds since this node heard from a controller that a majority of the controllers answers",
+        "Seconds since this node's last contact with a controller that has a majority",
         |now| now.since_controller.as_secs(),
     ),
     ("millrace_image_version", "The newest metadata this node has applied", |now| {
@@ -104,7 +103,7 @@ const GAUGES: &[Row] = &[
     }),
 ];
 
-/// What only grows while the node runs.
+/// Values that only grow while the node runs.
 const COUNTERS: &[Row] = &[
     ("millrace_scrubbed_bytes", "Bytes of closed segments read to find damage", |now| {
         now.scrubbed.bytes
@@ -151,24 +150,14 @@ impl Snapshot {
 
 /// The tables above as metrics.
 pub(super) struct Gauges {
-    gauges: Vec<(Level, &'static Row)>,
-    counters: Vec<(Count, &'static Row)>,
+    gauges: Vec<(Gauge, &'static Row)>,
+    counters: Vec<(Counter, &'static Row)>,
 }
 
 impl Gauges {
-    pub(super) fn register(registry: &mut Registry) -> Gauges {
-        let mut gauges = Vec::new();
-        for row in GAUGES {
-            let gauge = Level::default();
-            registry.register(row.0, row.1, gauge.clone());
-            gauges.push((gauge, row));
-        }
-        let mut counters = Vec::new();
-        for row in COUNTERS {
-            let counter = Count::default();
-            registry.register(row.0, row.1, counter.clone());
-            counters.push((counter, row));
-        }
+    pub(super) fn register(registry: &mut MetricRegistry) -> Gauges {
+        let gauges = GAUGES.iter().map(|row| (registry.add(row.0, row.1), row)).collect();
+        let counters = COUNTERS.iter().map(|row| (registry.add(row.0, row.1), row)).collect();
         Gauges { gauges, counters }
     }
 

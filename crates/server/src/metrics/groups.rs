@@ -1,47 +1,46 @@
-//! Metrics of the groups that this broker coordinates; looked up when metrics are asked for.
+//! Metrics of the groups that this broker coordinates; computed at each scrape.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 
 use millrace_coordinator::group::{GroupCounters, GroupStateCounts};
+use millrace_host::Mutex;
 use millrace_model::LeaderEpoch;
 use prometheus_client::metrics::family::Family;
-use prometheus_client::registry::Registry;
 
-use super::{Count, Level};
+use super::{Counter, Gauge, MetricRegistry};
 
 type StateLabels = [(&'static str, &'static str); 2];
 type PartitionLabels = [(&'static str, String); 3];
 
-/// What groups there are, and how far they have come.
+/// Numbers of groups, their committed offsets and their lags.
 #[derive(Default)]
 pub struct GroupMetrics {
-    groups: Family<StateLabels, Level>,
-    offsets: Level,
-    committed: Family<PartitionLabels, Level>,
-    lags: Family<PartitionLabels, Level>,
-    commits: Count,
-    expirations: Count,
-    deletions: Count,
-    classic_rebalances: Count,
-    consumer_rebalances: Count,
-    /// What each shard had counted at the last look. Shards come and go with leaderships.
+    groups: Family<StateLabels, Gauge>,
+    offsets: Gauge,
+    committed: Family<PartitionLabels, Gauge>,
+    lags: Family<PartitionLabels, Gauge>,
+    commits: Counter,
+    expirations: Counter,
+    deletions: Counter,
+    classic_rebalances: Counter,
+    consumer_rebalances: Counter,
+    /// Each shard's counters at the last scrape. Shards come and go with leaderships.
     counted: Mutex<BTreeMap<Shard, GroupCounters>>,
 }
 
-/// A partition and the leadership its shard was loaded in.
+/// A partition and the leader epoch its shard was loaded in.
 type Shard = (i32, LeaderEpoch);
 
-/// How groups are at one moment.
+/// The state of the groups at one moment.
 #[derive(Default)]
 pub struct GroupSnapshot {
-    /// What each shard has counted, and its groups by state.
+    /// Each shard's counters, and its groups by state.
     pub shards: Vec<(Shard, GroupCounters, GroupStateCounts)>,
     /// Committed offsets, as many as are shown.
     pub lags: Vec<GroupLag>,
 }
 
-/// How far a group has come with a partition.
+/// A group's position in a partition.
 pub struct GroupLag {
     /// The group.
     pub group: String,
@@ -49,60 +48,46 @@ pub struct GroupLag {
     pub topic: String,
     /// The partition.
     pub partition: i32,
-    /// What the group has committed.
+    /// The committed offset.
     pub offset: i64,
-    /// How many records it has not read; none where that could not be learned.
+    /// Records between that offset and the high watermark; `None` if the latter is unknown.
     pub lag: Option<i64>,
 }
 
 impl GroupMetrics {
     /// All at zero.
-    pub(super) fn register(registry: &mut Registry) -> GroupMetrics {
-        let metrics = GroupMetrics::default();
-        registry.register(
-            "millrace_groups",
-            "Groups that this broker coordinates, by type and state",
-            metrics.groups.clone(),
-        );
-        registry.register(
-            "millrace_group_offsets",
-            "Offsets that groups of this broker have committed",
-            metrics.offsets.clone(),
-        );
-        registry.register(
-            "millrace_group_committed_offset",
-            "The offset that a group has committed, by partition",
-            metrics.committed.clone(),
-        );
-        registry.register(
-            "millrace_group_lag_records",
-            "Records of a partition that a group has not committed yet",
-            metrics.lags.clone(),
-        );
-        let mut count = |name: &str, help: &str, counter: &Count| {
-            registry.register(name, help, counter.clone());
-        };
-        count("millrace_group_offset_commits", "Offsets committed", &metrics.commits);
-        count(
-            "millrace_group_offset_expirations",
-            "Offsets that were too old to be kept",
-            &metrics.expirations,
-        );
-        count("millrace_group_offset_deletions", "Offsets deleted on request", &metrics.deletions);
-        count(
-            "millrace_group_classic_rebalances",
-            "Rebalances of classic groups that were completed",
-            &metrics.classic_rebalances,
-        );
-        count(
-            "millrace_group_consumer_rebalances",
-            "New target assignments of consumer groups",
-            &metrics.consumer_rebalances,
-        );
-        metrics
+    pub(super) fn register(registry: &mut MetricRegistry) -> GroupMetrics {
+        GroupMetrics {
+            groups: registry
+                .add("millrace_groups", "Groups that this broker coordinates, by type and state"),
+            offsets: registry
+                .add("millrace_group_offsets", "Offsets that groups of this broker have committed"),
+            committed: registry.add(
+                "millrace_group_committed_offset",
+                "The offset that a group has committed, by partition",
+            ),
+            lags: registry.add(
+                "millrace_group_lag_records",
+                "Records of a partition that a group has not committed yet",
+            ),
+            commits: registry.add("millrace_group_offset_commits", "Offsets committed"),
+            expirations: registry
+                .add("millrace_group_offset_expirations", "Offsets that were too old to be kept"),
+            deletions: registry
+                .add("millrace_group_offset_deletions", "Offsets deleted on request"),
+            classic_rebalances: registry.add(
+                "millrace_group_classic_rebalances",
+                "Rebalances of classic groups that were completed",
+            ),
+            consumer_rebalances: registry.add(
+                "millrace_group_consumer_rebalances",
+                "New target assignments of consumer groups",
+            ),
+            counted: Mutex::default(),
+        }
     }
 
-    /// Takes over how groups are now.
+    /// Updates the metrics from a snapshot.
     pub fn set(&self, now: GroupSnapshot) {
         let mut offsets = 0;
         self.groups.clear();
@@ -110,21 +95,17 @@ impl GroupMetrics {
             offsets += states.offsets;
             for (kind, state, groups) in by_state(states) {
                 let labels = [("type", kind), ("state", state)];
-                self.groups.get_or_create(&labels).inc_by(as_level(groups));
+                self.groups.get_or_create(&labels).inc_by(as_gauge(groups));
             }
         }
-        self.offsets.set(as_level(offsets));
+        self.offsets.set(as_gauge(offsets));
         self.count(&now.shards);
         self.committed.clear();
         self.lags.clear();
-        for lag in now.lags {
-            let labels = [
-                ("group", lag.group),
-                ("topic", lag.topic),
-                ("partition", lag.partition.to_string()),
-            ];
-            self.committed.get_or_create(&labels).set(lag.offset);
-            if let Some(records) = lag.lag {
+        for GroupLag { group, topic, partition, offset, lag } in now.lags {
+            let labels = [("group", group), ("topic", topic), ("partition", partition.to_string())];
+            self.committed.get_or_create(&labels).set(offset);
+            if let Some(records) = lag {
                 self.lags.get_or_create(&labels).set(records);
             }
         }
@@ -132,13 +113,11 @@ impl GroupMetrics {
 
     /// Adds what shards have counted since the last time.
     fn count(&self, shards: &[(Shard, GroupCounters, GroupStateCounts)]) {
-        let mut counted = self.counted.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counted = self.counted.lock();
         let before = std::mem::take(&mut *counted);
         for (shard, now, _) in shards {
             let was = before.get(shard).copied().unwrap_or_default();
-            let add = |counter: &Count, now: u64, was: u64| {
-                counter.inc_by(now.saturating_sub(was));
-            };
+            let add = |counter: &Counter, now: u64, was| counter.inc_by(now.saturating_sub(was));
             add(&self.commits, now.offset_commits, was.offset_commits);
             add(&self.expirations, now.offset_expirations, was.offset_expirations);
             add(&self.deletions, now.offset_deletions, was.offset_deletions);
@@ -162,7 +141,7 @@ fn by_state(states: &GroupStateCounts) -> [(&'static str, &'static str, u64); 8]
     ]
 }
 
-fn as_level(number: u64) -> i64 {
+fn as_gauge(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }
 
@@ -171,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_shard_that_comes_back_is_counted_on() {
+    fn counters_continue_when_a_shard_is_loaded_again() {
         let metrics = GroupMetrics::default();
         let snapshot = |epoch, commits| GroupSnapshot {
             shards: vec![(
