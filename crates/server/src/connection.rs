@@ -26,7 +26,7 @@ use frames::{Frame, FrameError, FrameReader};
 use memory::{MemoryBudget, MemoryReservation};
 pub use output::ResponseSegment;
 
-/// What answers the requests of a connection.
+/// Answers the requests of a connection.
 pub trait RequestService: Send + 'static {
     /// Begins the request in `frame`.
     ///
@@ -35,9 +35,9 @@ pub trait RequestService: Send + 'static {
     fn begin(&mut self, frame: bytes::BytesMut) -> Result<DispatchedRequest, RequestError>;
 }
 
-/// How a request goes on.
+/// How a request is ordered among the others of its connection.
 pub enum DispatchedRequest {
-    /// What must happen in order is done. The answer may wait beside those of other requests.
+    /// The part that must run in order is done. Later requests may begin before the answer is ready.
     Pipelined(BoxFuture<'static, Result<Reply, RequestError>>),
     /// Not begun yet. It runs alone.
     Barrier(BoxFuture<'static, Result<Reply, RequestError>>),
@@ -45,13 +45,13 @@ pub enum DispatchedRequest {
     Blocked(BoxFuture<'static, Result<DispatchedRequest, RequestError>>),
 }
 
-/// What goes back to the client.
+/// The reply to a request.
 pub enum Reply {
     /// These bytes, length and header included.
     Segments(Vec<ResponseSegment>),
     /// Nothing: the client does not expect an answer (acks=0).
     Nothing,
-    /// Nothing, and the connection is closed: a client that expects no answer learns of errors so.
+    /// Nothing, and the connection is closed: the only way to report an error with acks=0.
     Close,
 }
 
@@ -66,7 +66,7 @@ pub struct ConnectionLimits {
     pub memory: Arc<MemoryBudget>,
     /// Memory for records in the answers of all connections.
     pub records_memory: Arc<MemoryBudget>,
-    /// Where reads wait for a disk.
+    /// The runtime of the connection and of its disk reads.
     pub tasks: Tasks,
 }
 
@@ -102,13 +102,13 @@ pub enum CloseReason {
 /// Why a request gets no answer of its own API; the connection is closed, as Kafka does.
 #[derive(Debug, thiserror::Error)]
 pub enum RequestError {
-    /// The bytes are no such request.
+    /// The frame is not a valid request.
     #[error("malformed request: {0}")]
     Malformed(String),
     /// The frame has no header.
     #[error(transparent)]
     Header(#[from] millrace_protocol::header::HeaderError),
-    /// The body is no such request.
+    /// The body cannot be decoded.
     #[error("malformed request: {0}")]
     Decode(#[from] DecodeError),
     /// No such API here, or not in this version.
@@ -214,8 +214,8 @@ impl<S: RequestService> Connection<S> {
         Ok(())
     }
 
-    /// Writes this answer, together with later ones that are ready. Records are written first, so that
-    /// no more of them are read for a client that does not take them.
+    /// Writes this answer, together with later ones that are ready. Gathering ends at an answer with
+    /// records, so that no more records are read for a client that has stalled.
     async fn answer(&mut self, reply: Reply) -> Result<(), CloseReason> {
         let mut segments = VecDeque::new();
         let mut next = Some(reply);
@@ -228,19 +228,13 @@ impl<S: RequestService> Connection<S> {
             }
             let has_records =
                 segments.iter().any(|segment| matches!(segment, ResponseSegment::Records(_)));
-            if !closing && !has_records && segments.len() < MAX_GATHERED_SEGMENTS {
-                next = if self.pending.is_empty() {
-                    None
-                } else {
-                    next_reply(&mut self.pending).now_or_never().transpose()?
-                };
+            let has_room = !has_records && segments.len() < MAX_GATHERED_SEGMENTS;
+            if has_room && !closing && !self.pending.is_empty() {
+                next = next_reply(&mut self.pending).now_or_never().transpose()?;
             }
         }
         output::write_segments(&mut self.stream, segments, &self.limits).await?;
-        if closing {
-            return Err(CloseReason::Unanswerable);
-        }
-        Ok(())
+        if closing { Err(CloseReason::Unanswerable) } else { Ok(()) }
     }
 }
 

@@ -2,7 +2,9 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use axum::Router;
@@ -17,9 +19,6 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 
-use std::pin::Pin;
-use std::task::{Context, Poll};
-
 /// The node that the listener reports on.
 pub trait Health: Send + Sync + 'static {
     /// `Ok` with warnings if clients are served, else the reason why they are not.
@@ -28,10 +27,10 @@ pub trait Health: Send + Sync + 'static {
     fn metrics(&self) -> BoxFuture<'_, String>;
 }
 
-/// Serves until told to stop.
+/// Serves until `stopping` is cancelled.
 pub async fn serve(listener: BoxListener, health: Arc<dyn Health>, stopping: CancellationToken) {
     let routes = Router::new()
-        .route("/live", get(live))
+        .route("/live", get(async || "live\n"))
         .route("/ready", get(ready))
         .route("/metrics", get(metrics))
         .with_state(health);
@@ -39,12 +38,8 @@ pub async fn serve(listener: BoxListener, health: Arc<dyn Health>, stopping: Can
         LimitedListener { listener, permits: Arc::new(Semaphore::new(MAX_HTTP_CONNECTIONS)) };
     let serving = axum::serve(listener, routes).with_graceful_shutdown(stopping.cancelled_owned());
     if let Err(error) = serving.await {
-        tracing::warn!(%error, "the HTTP listener ended");
+        tracing::warn!(%error, "the HTTP listener failed; restart the node to restore it");
     }
-}
-
-async fn live() -> &'static str {
-    "live\n"
 }
 
 async fn ready(State(health): State<Arc<dyn Health>>) -> (StatusCode, String) {
@@ -79,8 +74,7 @@ impl axum::serve::Listener for LimitedListener {
             match self.listener.accept().await {
                 Ok(stream) => {
                     if let Ok(address) = stream.peer_address() {
-                        let _permit = permit;
-                        return (LimitedStream { stream, _permit }, address);
+                        return (LimitedStream { stream, _permit: permit }, address);
                     }
                 }
                 Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,

@@ -7,14 +7,9 @@ use millrace_quorum::Quorum;
 use tokio::sync::Mutex;
 
 /// The ids this broker may still give to producers.
+#[derive(Default)]
 pub struct ProducerIds {
     block: Mutex<Range<i64>>,
-}
-
-impl Default for ProducerIds {
-    fn default() -> ProducerIds {
-        ProducerIds { block: Mutex::new(0..0) }
-    }
 }
 
 impl ProducerIds {

@@ -10,7 +10,7 @@ use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::Poll;
+use std::task::{Poll, ready};
 
 use bytes::{BufMut, BytesMut};
 use millrace_host::BoxStream;
@@ -99,11 +99,6 @@ impl FrameReader {
         self.ready.pop_front()
     }
 
-    /// Whether a whole frame waits to be taken.
-    pub fn has_frame(&self) -> bool {
-        !self.ready.is_empty()
-    }
-
     /// Whether a frame has begun and is not whole yet.
     pub fn is_within_frame(&self) -> bool {
         self.length_received > 0
@@ -123,14 +118,9 @@ impl FrameReader {
         poll_fn(|cx| {
             SCRATCH.with_borrow_mut(|scratch| {
                 let mut buffer = ReadBuf::new(scratch);
-                match Pin::new(&mut *stream).poll_read(cx, &mut buffer) {
-                    Poll::Pending => Poll::Pending,
-                    Poll::Ready(Err(error)) => Poll::Ready(Err(error.into())),
-                    Poll::Ready(Ok(())) => {
-                        let received = buffer.filled();
-                        Poll::Ready(self.feed(received).map(|()| !received.is_empty()))
-                    }
-                }
+                ready!(Pin::new(&mut *stream).poll_read(cx, &mut buffer))?;
+                let received = buffer.filled();
+                Poll::Ready(self.feed(received).map(|()| !received.is_empty()))
             })
         })
         .await
@@ -169,13 +159,9 @@ impl FrameReader {
             .ok()
             .filter(|expected| *expected <= limit)
             .ok_or(FrameError::Length { length, limit })?;
-        self.body = Some(PartialFrame {
-            frame: Frame {
-                bytes: BytesMut::new(),
-                reservation: MemoryReservation::empty(&self.memory),
-            },
-            expected,
-        });
+        let reservation = MemoryReservation::empty(&self.memory);
+        let frame = Frame { bytes: BytesMut::new(), reservation };
+        self.body = Some(PartialFrame { frame, expected });
         self.complete_body();
         Ok(())
     }
@@ -217,7 +203,7 @@ mod tests {
             for body in &bodies {
                 assert_eq!(reader.next_frame().unwrap().bytes, body[..], "pieces of {piece}");
             }
-            assert!(!reader.has_frame() && !reader.is_within_frame());
+            assert!(reader.next_frame().is_none() && !reader.is_within_frame());
         }
     }
 

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::sync::Notify;
 
 /// Counts the bytes that are held for one purpose.
+#[derive(Default)]
 pub struct MemoryBudget {
     used_bytes: AtomicUsize,
     limit_bytes: usize,
@@ -16,11 +17,7 @@ pub struct MemoryBudget {
 impl MemoryBudget {
     /// A budget of `limit_bytes`. It may be overrun by the last reservation.
     pub fn new(limit_bytes: usize) -> Arc<MemoryBudget> {
-        Arc::new(MemoryBudget {
-            used_bytes: AtomicUsize::new(0),
-            limit_bytes,
-            freed: Notify::new(),
-        })
+        Arc::new(MemoryBudget { limit_bytes, ..MemoryBudget::default() })
     }
 
     /// Bytes in use.
@@ -57,7 +54,7 @@ pub struct MemoryReservation {
 }
 
 impl MemoryReservation {
-    /// A share of nothing yet.
+    /// A share of zero bytes.
     pub fn empty(memory: &Arc<MemoryBudget>) -> MemoryReservation {
         MemoryReservation { memory: memory.clone(), bytes: 0 }
     }

@@ -18,7 +18,7 @@ use super::records::ResponseRecords;
 pub enum ResponseSegment {
     /// In memory until it is sent.
     Bytes(Bytes),
-    /// In memory as long as the client takes it.
+    /// In memory unless the client stalls.
     Records(ResponseRecords),
 }
 
@@ -54,8 +54,8 @@ impl ResponseSegment {
     }
 }
 
-/// Writes all of `segments`. From time to time it looks whether the client is slow; then records
-/// give their memory back.
+/// Writes all of `segments`. If the client stalls or memory is short, the memory of unsent records
+/// is released.
 ///
 /// # Errors
 /// `TimedOut` if the client takes nothing for `connections.max.idle.ms`, as in Kafka.
@@ -153,7 +153,7 @@ fn advance(segments: &mut VecDeque<ResponseSegment>, mut written: usize) {
     }
 }
 
-/// Has all records give their memory back.
+/// Releases the memory of all unsent records.
 ///
 /// # Errors
 /// If the log no longer holds them, and other clients need the memory.

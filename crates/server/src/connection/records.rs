@@ -28,7 +28,7 @@ pub struct ResponseRecords {
     /// Where the bytes in memory came from.
     source: Source,
     reservation: MemoryReservation,
-    /// What follows the bytes in memory.
+    /// The pieces that follow the bytes in memory.
     stored: VecDeque<StoredPiece>,
     stored_bytes: usize,
 }
@@ -113,7 +113,7 @@ impl ResponseRecords {
         }
     }
 
-    /// Gives the memory back, but for a few bytes: once the socket takes these, the client is back.
+    /// Releases the memory except for a few bytes. Writing these shows when the client reads again.
     /// Does nothing while the files do not hold the same bytes.
     pub async fn release(&mut self) {
         let Some(mut ranges) = self.locate().await else {
