@@ -10,7 +10,6 @@ mod controller_client;
 mod directory_failures;
 mod forward;
 mod health;
-mod listeners;
 mod logs;
 mod quorum;
 mod start;
@@ -23,13 +22,8 @@ use std::time::Duration;
 use millrace_model::BrokerEpoch;
 use millrace_quorum::ControllerSession;
 use millrace_rpc::PeerServer;
-use tokio::sync::watch;
-use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
-use crate::Config;
 use crate::node::Node;
-use millrace_host::Host;
 
 /// Why a node did not start, as one sentence for the operator.
 #[derive(Debug, thiserror::Error)]
@@ -49,33 +43,14 @@ const DRAIN_LIMIT: Duration = Duration::from_secs(2);
 /// A running node.
 pub struct Broker {
     node: Arc<Node>,
-    session: Option<Arc<ControllerSession>>,
     peers: Vec<PeerServer>,
     /// The port of each listener.
     ports: BTreeMap<String, u16>,
     http_port: Option<u16>,
-    /// Whether clients are served.
-    serving: watch::Receiver<bool>,
-    /// Ends listeners and connections.
-    closing: CancellationToken,
-    /// Ends the tasks that follow the metadata.
-    stopping: CancellationToken,
-    connections: TaskTracker,
-    /// Why the node cannot go on, if so.
-    failed: watch::Receiver<Option<String>>,
 }
 
 impl Broker {
-    /// Starts a node; it then finds its cluster by itself.
-    ///
-    /// # Errors
-    /// If it can never work as it is configured: a port is taken, a directory is another cluster's
-    /// or not usable.
-    pub async fn start(config: Config, host: Host) -> Result<Broker, StartError> {
-        start::start(config, host).await
-    }
-
-    /// What request handlers share.
+    /// The state that request handlers share.
     pub fn node(&self) -> &Arc<Node> {
         &self.node
     }
@@ -96,28 +71,22 @@ impl Broker {
     /// # Errors
     /// If the node failed before.
     pub async fn ready(&self) -> Result<(), StartError> {
-        let mut serving = self.serving.clone();
-        let mut failed = self.failed.clone();
+        let mut serving = self.node.lifecycle.serving.subscribe();
         tokio::select! {
             biased;
-            why = failed.wait_for(Option::is_some) => Err(start_error(why.ok().as_deref())),
-            served = serving.wait_for(|serving| *serving) => match served {
-                Ok(_) => Ok(()),
-                Err(_) => Err(StartError("the node stopped before it was ready".to_owned())),
-            },
+            error = self.wait() => Err(error),
+            _ = serving.wait_for(|serving| *serving) => Ok(()),
         }
     }
 
-    /// Returns when the node cannot go on.
+    /// Returns when the node has failed and must stop.
     pub async fn wait(&self) -> StartError {
-        let mut failed = self.failed.clone();
-        match failed.wait_for(Option::is_some).await {
-            Ok(why) => start_error(Some(&why)),
-            Err(_) => StartError("the node stopped".to_owned()),
-        }
+        let mut failed = self.node.lifecycle.failed.subscribe();
+        let why = failed.wait_for(Option::is_some).await.expect("the node holds the sender");
+        StartError(why.clone().unwrap_or_default())
     }
 
-    /// Has the controller move this broker's leaderships to other brokers. Gives up if there is no
+    /// Asks the controller to move this broker's leaderships away. Gives up if there is no
     /// controller, as when all brokers stop together.
     async fn transfer_leadership(&self, session: &ControllerSession) {
         let clock = &self.node.host.clock;
@@ -135,41 +104,36 @@ impl Broker {
         tracing::warn!(why, "stopping while this broker still leads partitions");
     }
 
-    /// Hands over what this broker leads, ends its connections, and closes everything in order.
+    /// Hands over this broker's leaderships, ends its connections, and closes its logs.
     pub async fn stop(self) {
-        let mut epoch = BrokerEpoch(-1);
-        if let Some(session) = &self.session {
-            epoch = session.epoch().unwrap_or(epoch);
-            if self.node.config().controlled_shutdown && session.epoch().is_some() {
-                self.transfer_leadership(session).await;
-            }
+        let lifecycle = &self.node.lifecycle;
+        let epoch = self.node.session().and_then(|session| session.epoch());
+        if let Some(session) = self.node.session()
+            && epoch.is_some()
+            && self.node.config().settings.get("controlled.shutdown.enable")
+        {
+            self.transfer_leadership(session).await;
         }
         // Another controller takes over before this one ends, so that no election is needed.
         self.node.quorum.resign().await;
-        // Waiting group members are told to look for another coordinator.
+        // Waiting group members get NOT_COORDINATOR and look for the new coordinator.
         if let Some(broker) = self.node.broker.get() {
             broker.groups.stop();
         }
-        self.closing.cancel();
-        self.connections.close();
+        lifecycle.closing.cancel();
+        lifecycle.connections.close();
         // Other nodes do not close their connections by themselves.
         for peers in &self.peers {
             peers.stop();
         }
-        let _ = tokio::time::timeout(DRAIN_LIMIT, self.connections.wait()).await;
-        self.stopping.cancel();
+        let _ = tokio::time::timeout(DRAIN_LIMIT, lifecycle.connections.wait()).await;
+        lifecycle.stopping.cancel();
         if let Some(broker) = self.node.broker.get() {
             broker.replicas.stop();
-            if let Err(error) = broker.store.close(epoch).await {
+            if let Err(error) = broker.store.close(epoch.unwrap_or(BrokerEpoch(-1))).await {
                 tracing::error!(%error, "cannot close the logs; the next start will recover them");
             }
         }
-        drop(self.session);
         self.node.quorum.stop().await;
     }
-}
-
-fn start_error(why: Option<&Option<String>>) -> StartError {
-    let why = why.and_then(Option::as_ref);
-    StartError(why.cloned().unwrap_or_else(|| "the node stopped".to_owned()))
 }

@@ -29,8 +29,7 @@ mod service;
 #[cfg(test)]
 mod tests;
 
-pub use driver::DriverOptions;
 pub use groups::{GroupShardMetrics, Groups};
-pub use kind::{CoordinatorKind, EncodedRecord};
+pub use kind::{CoordinatorKind, DriverOptions, EncodedRecord};
 pub use log::{CoordinatorLog, LeadershipLost, LogOffsets, LogReadError, ReplicaLog};
-pub use service::{Coordinator, CoordinatorParts};
+pub use service::Coordinator;

@@ -15,9 +15,10 @@ use std::path::{Path, PathBuf};
 
 use millrace_host::{Disk, Host};
 use millrace_model::{DirectoryId, Planted, Uuid};
+use millrace_quorum::Place;
 use millrace_storage::{MetaProperties, StorageError};
 
-use crate::Config;
+use crate::config::{Config, ConfigError, refuse};
 pub use bootstrap::{Bootstrap, InitialController};
 pub use open::{Formatted, open};
 
@@ -40,116 +41,22 @@ pub struct FormatOptions {
     pub release_version: Option<String>,
 }
 
-/// Why formatting is refused, in one line.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct FormatError(pub String);
-
-fn refuse<T>(why: impl Into<String>) -> Result<T, FormatError> {
-    Err(FormatError(why.into()))
-}
-
 /// Formats the directories of `config`. Returns the lines to print. Waits for the disk.
 ///
 /// # Errors
-/// One sentence; nothing was written then, unless the disk refused in between.
+/// If the options or a directory are refused, nothing is written. After a disk error, some
+/// directories may be formatted.
 pub fn format(
     config: &Config,
     options: &FormatOptions,
     host: &Host,
-) -> Result<Vec<String>, FormatError> {
+) -> Result<Vec<String>, ConfigError> {
     check_options(config, options)?;
-    let level = features::metadata_level(options)?;
-    let finalized = features::finalized(level, options, config)?;
-    let controllers = controllers(config, options, host)?;
-    let bootstrap = Bootstrap { features: finalized, controllers };
-    format_with(config, options, &bootstrap, host)
-}
-
-/// The directories of a node: its log directories, then the metadata directory.
-fn directories(config: &Config) -> Vec<PathBuf> {
-    let logs = config.log_dirs.iter();
-    let logs = logs.filter(|path| config.is_broker && **path != config.metadata_log_dir);
-    logs.chain([&config.metadata_log_dir]).cloned().collect()
-}
-
-fn check_options(config: &Config, options: &FormatOptions) -> Result<(), FormatError> {
-    if options.cluster_id.is_empty() {
-        return refuse("The cluster ID must not be empty.");
-    }
-    if options.standalone && !config.is_controller {
-        return refuse("You can only use --standalone on a controller.");
-    }
-    let dynamic = options.standalone || options.initial_controllers.is_some();
-    if !config.quorum_voters.is_empty() {
-        if dynamic {
-            return refuse(
-                "You cannot specify controller.quorum.voters and format the node with \
-                 --initial-controllers or --standalone. If you want to use dynamic quorum, please \
-                 remove controller.quorum.voters and specify controller.quorum.bootstrap.servers \
-                 instead.",
-            );
-        }
-    } else if config.is_controller
-        && !dynamic
-        && !options.no_initial_controllers
-        && !is_its_own_bootstrap(config)
-    {
-        return refuse(
-            "Because controller.quorum.voters is not set on this controller, you must specify one \
-             of the following: --standalone, --initial-controllers, or --no-initial-controllers.",
-        );
-    }
-    Ok(())
-}
-
-fn controllers(
-    config: &Config,
-    options: &FormatOptions,
-    host: &Host,
-) -> Result<Vec<InitialController>, FormatError> {
-    if let Some(text) = &options.initial_controllers {
-        return bootstrap::parse_controllers(text);
-    }
-    let alone = config.is_controller && config.quorum_voters.is_empty();
-    if options.standalone
-        || alone && !options.no_initial_controllers && is_its_own_bootstrap(config)
-    {
-        return Ok(vec![bootstrap::this_controller(config, new_directory(config, host))?]);
-    }
-    Ok(Vec::new())
-}
-
-/// Whether this controller is its only bootstrap server. Then it is the whole quorum, also without
-/// `--standalone`, which Kafka demands.
-fn is_its_own_bootstrap(config: &Config) -> bool {
-    let [(host, port)] = config.quorum_bootstrap_servers.as_slice() else {
-        return false;
-    };
-    let mut advertised = config.advertised_listeners.iter();
-    advertised.any(|own| {
-        config.is_controller_listener(&own.name) && own.host == *host && own.port == *port
-    })
-}
-
-fn new_directory(config: &Config, host: &Host) -> DirectoryId {
-    if Planted::WipedDiskCounts.is_here() {
-        let id = u8::try_from(config.node_id.get()).unwrap_or(u8::MAX);
-        return DirectoryId(Uuid([id; 16]));
-    }
-    DirectoryId(host.random.uuid())
-}
-
-fn format_with(
-    config: &Config,
-    options: &FormatOptions,
-    bootstrap: &Bootstrap,
-    host: &Host,
-) -> Result<Vec<String>, FormatError> {
-    let disk = &*host.disk;
+    let features = features::finalized(options, config)?;
+    let bootstrap = Bootstrap { features, controllers: controllers(config, options, host)? };
     let mut empty = Vec::new();
     for path in directories(config) {
-        match read_identity(disk, &path)? {
+        match read_identity(&*host.disk, &path)? {
             None => empty.push(path),
             Some(found) if options.ignore_formatted => {
                 check_identity(config, &options.cluster_id, &path, &found)?;
@@ -166,40 +73,93 @@ fn format_with(
     if empty.is_empty() {
         return Ok(vec!["All of the log directories are already formatted.".to_owned()]);
     }
-    let mut lines = vec![features::describe(&bootstrap.features)];
-    let version = features::release_name(bootstrap.metadata_level());
+    let level = bootstrap.metadata_level();
+    let mut lines = vec![features::describe(&bootstrap.features, level)];
+    let version = features::release_name(level);
+    let own = bootstrap.controllers.iter().find(|controller| controller.id == config.node_id);
     for path in empty {
-        let what = format_one(config, options, bootstrap, &path, host)?;
-        lines
-            .push(format!("Formatting {what} {} with metadata.version {version}.", path.display()));
+        let new = new_directory(config, host);
+        let (kind, directory) = match own {
+            _ if path != config.metadata_log_dir => ("data", new),
+            Some(own) => ("dynamic metadata voter", own.directory),
+            None if bootstrap.controllers.is_empty() => ("metadata", new),
+            None => ("dynamic metadata", new),
+        };
+        write_identity(config, &options.cluster_id, &path, directory, &bootstrap, host)?;
+        let path = path.display();
+        lines.push(format!("Formatting {kind} directory {path} with metadata.version {version}."));
     }
     Ok(lines)
 }
 
-/// Formats one directory. Returns its kind, as the output names it.
-fn format_one(
+/// The directories of a node: its log directories, then the metadata directory.
+fn directories(config: &Config) -> Vec<PathBuf> {
+    let logs = config.log_dirs.iter();
+    let logs = logs.filter(|path| config.is_broker && **path != config.metadata_log_dir);
+    logs.chain([&config.metadata_log_dir]).cloned().collect()
+}
+
+fn check_options(config: &Config, options: &FormatOptions) -> Result<(), ConfigError> {
+    if options.cluster_id.is_empty() {
+        return refuse("The cluster ID must not be empty.");
+    }
+    if options.standalone && !config.is_controller {
+        return refuse("You can only use --standalone on a controller.");
+    }
+    let dynamic = options.standalone || options.initial_controllers.is_some();
+    if dynamic && !config.quorum_voters.is_empty() {
+        return refuse(
+            "You cannot specify controller.quorum.voters and format the node with \
+             --initial-controllers or --standalone. If you want to use dynamic quorum, please \
+             remove controller.quorum.voters and specify controller.quorum.bootstrap.servers \
+             instead.",
+        );
+    }
+    if !dynamic && needs_initial_controllers(config, options) && !is_its_own_bootstrap(config) {
+        return refuse(
+            "Because controller.quorum.voters is not set on this controller, you must specify one \
+             of the following: --standalone, --initial-controllers, or --no-initial-controllers.",
+        );
+    }
+    Ok(())
+}
+
+fn controllers(
     config: &Config,
     options: &FormatOptions,
-    bootstrap: &Bootstrap,
-    path: &Path,
     host: &Host,
-) -> Result<&'static str, FormatError> {
-    let mut directory = new_directory(config, host);
-    let mut what = "data directory";
-    if path == config.metadata_log_dir {
-        let controllers = &bootstrap.controllers;
-        let own = controllers.iter().find(|c| c.id == config.node_id);
-        what = match own {
-            Some(own) => {
-                directory = own.directory;
-                "dynamic metadata voter directory"
-            }
-            None if controllers.is_empty() => "metadata directory",
-            None => "dynamic metadata directory",
-        };
+) -> Result<Vec<InitialController>, ConfigError> {
+    if let Some(text) = &options.initial_controllers {
+        return bootstrap::parse_controllers(text);
     }
-    write_identity(config, &options.cluster_id, path, directory, bootstrap, host)?;
-    Ok(what)
+    if options.standalone
+        || needs_initial_controllers(config, options) && is_its_own_bootstrap(config)
+    {
+        return Ok(vec![bootstrap::this_controller(config, new_directory(config, host))?]);
+    }
+    Ok(Vec::new())
+}
+
+/// Whether this node is a controller that neither has static voters nor joins an existing quorum.
+fn needs_initial_controllers(config: &Config, options: &FormatOptions) -> bool {
+    config.is_controller && config.quorum_voters.is_empty() && !options.no_initial_controllers
+}
+
+/// Whether this controller is its only bootstrap server. Then it is the whole quorum, also without
+/// `--standalone`, which Kafka demands.
+fn is_its_own_bootstrap(config: &Config) -> bool {
+    config.advertised_listeners.iter().any(|own| {
+        let place = Place { host: own.host.clone(), port: own.port };
+        config.is_controller_listener(&own.name) && config.quorum_bootstrap_servers == [place]
+    })
+}
+
+fn new_directory(config: &Config, host: &Host) -> DirectoryId {
+    if Planted::WipedDiskCounts.is_here() {
+        let id = u8::try_from(config.node_id.get()).unwrap_or(u8::MAX);
+        return DirectoryId(Uuid([id; 16]));
+    }
+    DirectoryId(host.random.uuid())
 }
 
 /// Writes the files of a formatted directory, `meta.properties` last: after a crash in between the
@@ -211,10 +171,10 @@ fn write_identity(
     directory: DirectoryId,
     bootstrap: &Bootstrap,
     host: &Host,
-) -> Result<(), FormatError> {
+) -> Result<(), ConfigError> {
     let disk = &*host.disk;
     let cannot = |error: String| {
-        FormatError(format!("Error while writing meta.properties file {}: {error}", path.display()))
+        ConfigError(format!("Error while writing meta.properties file {}: {error}", path.display()))
     };
     disk.create_directories(path).map_err(|error| cannot(error.to_string()))?;
     if path == config.metadata_log_dir {
@@ -228,8 +188,8 @@ fn write_identity(
     identity.write(disk, path).map_err(|error| cannot(error.to_string()))
 }
 
-fn read_identity(disk: &dyn Disk, path: &Path) -> Result<Option<MetaProperties>, FormatError> {
-    MetaProperties::read(disk, path).map_err(|error| FormatError(cannot_read(path, &error)))
+fn read_identity(disk: &dyn Disk, path: &Path) -> Result<Option<MetaProperties>, ConfigError> {
+    MetaProperties::read(disk, path).map_err(|error| ConfigError(cannot_read(path, &error)))
 }
 
 fn cannot_read(path: &Path, error: &StorageError) -> String {
@@ -242,7 +202,7 @@ fn check_identity(
     cluster_id: &str,
     path: &Path,
     found: &MetaProperties,
-) -> Result<(), FormatError> {
+) -> Result<(), ConfigError> {
     let file = path.join("meta.properties");
     let file = file.display();
     if found.cluster_id != cluster_id {
@@ -260,9 +220,4 @@ fn check_identity(
         ));
     }
     Ok(())
-}
-
-/// A new cluster id, as `random-uuid` prints it.
-pub fn random_cluster_id(host: &Host) -> Uuid {
-    host.random.uuid()
 }

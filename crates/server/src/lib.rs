@@ -1,12 +1,13 @@
 //! The broker: the only crate that knows both Kafka's clients and the cluster.
 //!
-//! - [`api`]: the table of Kafka APIs, one file each, and what a handler is given;
+//! - [`api`]: the table of Kafka APIs, and a handler for each;
 //! - [`config`]: every property Kafka knows, as one table;
 //! - [`connection`], [`listener`]: from sockets to requests and back;
-//! - [`mod@format`]: a directory learns which cluster and node it belongs to;
-//! - [`http`], [`metrics`]: what operators look at;
-//! - [`node`]: what the handlers of one broker share;
-//! - [`reconcile`]: from images of the cluster to what the replicas here shall do;
+//! - [`mod@format`]: writes into each directory which cluster and node it belongs to;
+//! - [`coordinator`]: runs the group coordinator on the partitions of its topic;
+//! - [`http`], [`metrics`]: health checks and Prometheus metrics;
+//! - [`node`]: the state that handlers and tasks share;
+//! - [`reconcile`]: turns images of the cluster into assignments of this broker's replicas;
 //! - [`broker`]: how a node starts and ends.
 
 pub mod api;

@@ -2,32 +2,26 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use millrace_host::{BoxListener, BoxStream, Tasks};
+use millrace_host::{BoxListener, BoxStream, Host, Mutex, Tasks, log_limited};
 use millrace_rpc::{PeerServer, PrefixedStream, is_peer_connection};
 use tokio::io::AsyncReadExt;
-use tokio::sync::watch;
-use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
-use crate::api::{Caller, ListenerKind};
-use crate::config::Config;
-use crate::connection::{
-    self, CloseReason, ConnectionLimits, DispatchedRequest, RequestError, RequestService,
-};
-use crate::metrics::Metrics;
+use crate::api::{Caller, ClientService, ListenerKind};
+use crate::config::Limits;
+use crate::connection::{self, CloseReason, ConnectionLimits, RequestError};
+use crate::node::Node;
 
 /// Pause after a failed accept, for instance when the process has too many open files.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
 /// The connections of all listeners of a broker, counted by address.
+#[derive(Default)]
 pub struct ConnectionQuotas {
-    /// Holds `max.connections`, `max.connections.per.ip` and its overrides, which may change.
-    config: watch::Receiver<Arc<Config>>,
     open: Mutex<OpenConnections>,
 }
 
@@ -38,22 +32,14 @@ struct OpenConnections {
 }
 
 impl ConnectionQuotas {
-    /// Limits without any connection yet.
-    pub fn new(config: watch::Receiver<Arc<Config>>) -> Arc<ConnectionQuotas> {
-        Arc::new(ConnectionQuotas { config, open: Mutex::default() })
-    }
-
     /// Counts a new connection of `address`; `None` if there are too many.
-    fn try_acquire(self: &Arc<Self>, address: IpAddr) -> Option<ConnectionPermit> {
+    fn try_acquire(self: &Arc<Self>, address: IpAddr, limits: &Limits) -> Option<ConnectionPermit> {
         let address = address.to_canonical();
-        let (max, max_of_one) = {
-            let limits = &self.config.borrow().limits;
-            let own = limits.connections_per_ip_overrides.get(&address).copied();
-            (limits.connections, own.unwrap_or(limits.connections_per_ip))
-        };
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let overridden = limits.connections_per_ip_overrides.get(&address).copied();
+        let max_of_address = overridden.unwrap_or(limits.connections_per_ip);
+        let mut open = self.open.lock();
         let of_address = open.by_address.get(&address).copied().unwrap_or(0);
-        if of_address >= max_of_one || open.total >= max {
+        if of_address >= max_of_address || open.total >= limits.connections {
             return None;
         }
         open.total += 1;
@@ -70,7 +56,7 @@ struct ConnectionPermit {
 
 impl Drop for ConnectionPermit {
     fn drop(&mut self) {
-        let mut open = self.quotas.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = self.quotas.open.lock();
         open.total -= 1;
         if let Some(of_address) = open.by_address.get_mut(&self.address) {
             *of_address -= 1;
@@ -81,183 +67,183 @@ impl Drop for ConnectionPermit {
     }
 }
 
-/// Makes the service of one connection; cheap to clone.
-pub type ServiceFactory = Arc<dyn Fn(Caller) -> Box<dyn RequestService> + Send + Sync>;
+/// A bound socket whose connections are not accepted yet.
+pub struct BoundListener {
+    /// The listener's name, for instance `PLAINTEXT`.
+    pub name: Arc<str>,
+    /// The actual port.
+    pub port: u16,
+    /// The socket.
+    pub socket: BoxListener,
+    /// The runtime that the socket belongs to.
+    tasks: Tasks,
+}
 
-impl RequestService for Box<dyn RequestService> {
-    fn begin(&mut self, frame: bytes::BytesMut) -> Result<DispatchedRequest, RequestError> {
-        (**self).begin(frame)
+impl BoundListener {
+    /// Binds a socket on `tasks`, the runtime that will accept its connections.
+    ///
+    /// # Errors
+    /// A message for the operator.
+    pub async fn bind(
+        host: &Host,
+        tasks: &Tasks,
+        name: &str,
+        (address, port): (&str, u16),
+    ) -> Result<BoundListener, String> {
+        let cannot = |why| format!("cannot listen at {address}:{port} for listener {name}: {why}");
+        let (network, address) = (host.network.clone(), address.to_owned());
+        let bound = tasks.spawn(async move { network.listen(&address, port).await }).await;
+        let socket = bound.map_err(|error| error.to_string())?.map_err(cannot)?;
+        let port = socket.local_address().map_err(cannot)?.port();
+        Ok(BoundListener { name: name.into(), port, socket, tasks: tasks.clone() })
+    }
+
+    /// Accepts connections until the node closes. `peers` serves those of other nodes.
+    pub fn start(self, node: &Arc<Node>, peers: &PeerServer, quotas: &Arc<ConnectionQuotas>) {
+        let config = node.config();
+        let for_controllers = config.is_controller_listener(&self.name);
+        let for_peers = for_controllers || *self.name == config.inter_broker_listener;
+        let acceptor = Arc::new(Acceptor {
+            node: node.clone(),
+            name: self.name,
+            kind: if for_controllers { ListenerKind::Controller } else { ListenerKind::Broker },
+            peers: for_peers.then(|| peers.clone()),
+            limits: ConnectionLimits {
+                max_frame_bytes: config.limits.request_bytes,
+                max_idle: config.limits.idle,
+                memory: node.request_memory.clone(),
+                records_memory: node.records_memory.clone(),
+                tasks: self.tasks.clone(),
+            },
+            quotas: quotas.clone(),
+        });
+        node.host.spawn_essential(&self.tasks, "listener", acceptor.run(self.socket));
     }
 }
 
-/// One listener's connections.
-#[derive(Clone)]
-pub struct Acceptor {
-    /// Its name, for instance `PLAINTEXT`.
-    pub name: Arc<str>,
-    /// For clients and brokers, or for controllers.
-    pub kind: ListenerKind,
-    /// Serves other nodes, if this listener is for them.
-    pub peers: Option<PeerServer>,
-    /// Where the requests of other nodes run.
-    pub peer_tasks: Tasks,
-    /// Where the requests of clients run.
-    pub tasks: Tasks,
-    /// Answers the requests of clients.
-    pub services: ServiceFactory,
-    /// Whether clients are served yet. Until then they wait.
-    pub clients: watch::Receiver<bool>,
-    /// Limits on each connection.
-    pub limits: ConnectionLimits,
-    /// Limits on the number of connections.
-    pub quotas: Arc<ConnectionQuotas>,
-    /// What is counted for operators.
-    pub metrics: Arc<Metrics>,
-    /// Ends every connection when cancelled.
-    pub stopping: CancellationToken,
-    /// The connections that are open.
-    pub open: TaskTracker,
+/// Serves the connections of one listener.
+struct Acceptor {
+    node: Arc<Node>,
+    name: Arc<str>,
+    kind: ListenerKind,
+    /// Serves other nodes, if they may use this listener.
+    peers: Option<PeerServer>,
+    limits: ConnectionLimits,
+    quotas: Arc<ConnectionQuotas>,
 }
 
 impl Acceptor {
-    /// Accepts until told to stop.
-    pub async fn run(self, mut listener: BoxListener) {
+    async fn run(self: Arc<Self>, mut socket: BoxListener) {
         loop {
             let accepted = tokio::select! {
                 biased;
-                () = self.stopping.cancelled() => return,
-                accepted = listener.accept() => accepted,
+                () = self.node.lifecycle.closing.cancelled() => return,
+                accepted = socket.accept() => accepted,
             };
             match accepted {
                 Ok(stream) => self.accept(stream),
                 Err(error) => {
-                    tracing::warn!(listener = %self.name, %error, "cannot accept a connection");
+                    log_limited!(warn, self.name, listener = %self.name, %error,
+                        "cannot accept a connection; check the limit of open files");
                     tokio::time::sleep(ACCEPT_RETRY).await;
                 }
             }
         }
     }
 
-    fn accept(&self, stream: BoxStream) {
-        let Ok(address) = stream.peer_address() else {
+    fn accept(self: &Arc<Self>, stream: BoxStream) {
+        let Ok(address) = stream.peer_address() else { return };
+        let Some(permit) = self.quotas.try_acquire(address.ip(), &self.node.config().limits) else {
+            self.node.metrics.connection_refused(&self.name);
+            tracing::debug!(listener = %self.name, %address,
+                "refused a connection: max.connections or max.connections.per.ip is reached");
             return;
         };
-        let Some(permit) = self.quotas.try_acquire(address.ip()) else {
-            self.metrics.connection_refused(&self.name);
-            tracing::debug!(listener = %self.name, %address, "refused a connection: max.connections or max.connections.per.ip is reached");
-            return;
+        let acceptor = self.clone();
+        self.limits.tasks.spawn(self.node.lifecycle.connections.track_future(async move {
+            let listener = &acceptor.name;
+            acceptor.node.metrics.connection_opened(listener);
+            match acceptor.serve(stream, address).await {
+                CloseReason::ByClient => {}
+                CloseReason::Request(error @ RequestError::Encode(_)) => {
+                    log_limited!(error, listener, %listener, %address, %error,
+                        "closed a connection because of a bug in the broker; please report it");
+                }
+                ended => tracing::debug!(%listener, %address, %ended, "a connection ended"),
+            }
+            acceptor.node.metrics.connection_closed(listener);
+            drop(permit);
+        }));
+    }
+
+    /// Serves another node or a client. The first bytes show which of them has connected.
+    async fn serve(&self, mut stream: BoxStream, address: SocketAddr) -> CloseReason {
+        let closing = &self.node.lifecycle.closing;
+        let mut first = [0; 4];
+        tokio::select! {
+            biased;
+            read = stream.read_exact(&mut first) => if let Err(error) = read {
+                let is_closed = error.kind() == io::ErrorKind::UnexpectedEof;
+                return if is_closed { CloseReason::ByClient } else { error.into() };
+            },
+            () = closing.cancelled() => return CloseReason::Stopping,
+            () = connection::idle_timeout(self.limits.max_idle) => return CloseReason::Idle,
         };
-        let mut acceptor = self.clone();
+        if let Some(peers) = self.peers.as_ref().filter(|_| is_peer_connection(first)) {
+            let stream = PrefixedStream::new(Bytes::copy_from_slice(&first), stream);
+            let (peers, tasks) = (peers.clone(), self.limits.tasks.clone());
+            let serving = async move { peers.serve(Box::new(stream), &tasks).await };
+            let _ = self.limits.tasks.spawn(serving).await;
+            return CloseReason::ByClient;
+        }
+        // Clients of a broker wait until it is unfenced. A controller answers at once.
+        let mut serving = self.node.lifecycle.serving.subscribe();
+        tokio::select! {
+            biased;
+            _ = serving.wait_for(|serving| *serving || self.kind == ListenerKind::Controller) => {}
+            () = closing.cancelled() => return CloseReason::Stopping,
+        };
         let caller = Caller {
             client_id: None,
-            principal: ANONYMOUS.into(),
+            principal: "User:ANONYMOUS".into(),
             address,
             listener: self.name.clone(),
             listener_kind: self.kind,
             forwarded: false,
         };
-        let task = self.open.track_future(async move {
-            acceptor.metrics.connection_opened(&acceptor.name);
-            if let Err(ended) = acceptor.serve(stream, caller).await {
-                let listener = &acceptor.name;
-                match ended {
-                    // A bug in the broker. The client sees only that the connection is closed.
-                    CloseReason::Request(RequestError::Encode(_)) => {
-                        tracing::error!(%listener, %address, %ended, "closed a connection");
-                    }
-                    _ => tracing::debug!(%listener, %address, %ended, "a connection ended"),
-                }
-            }
-            acceptor.metrics.connection_closed(&acceptor.name);
-            drop(permit);
-        });
-        self.tasks.spawn(task);
+        let service = ClientService::new(self.node.clone(), caller);
+        connection::serve(stream, &first, service, self.limits.clone(), closing.clone()).await
     }
-
-    /// Tells by the first bytes whether a node or a client has connected, and serves it.
-    async fn serve(&mut self, mut stream: BoxStream, caller: Caller) -> Result<(), CloseReason> {
-        let mut first = [0; 4];
-        tokio::select! {
-            biased;
-            read = stream.read_exact(&mut first) => match read {
-                Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(()),
-                read => read?,
-            },
-            () = self.stopping.cancelled() => return Err(CloseReason::Stopping),
-            () = connection::idle_timeout(self.limits.max_idle) => return Err(CloseReason::Idle),
-        };
-        if let Some(peers) = &self.peers
-            && is_peer_connection(first)
-        {
-            let stream = PrefixedStream::new(Bytes::copy_from_slice(&first), stream);
-            let (peers, tasks) = (peers.clone(), self.peer_tasks.clone());
-            let serving = async move { peers.serve(Box::new(stream), &tasks).await };
-            let _ = self.peer_tasks.spawn(serving).await;
-            return Ok(());
-        }
-        tokio::select! {
-            biased;
-            ready = self.clients.wait_for(|ready| *ready) => if ready.is_err() {
-                return Err(CloseReason::Stopping);
-            },
-            () = self.stopping.cancelled() => return Err(CloseReason::Stopping),
-        };
-        let service = (self.services)(caller);
-        let (limits, stopping) = (self.limits.clone(), self.stopping.clone());
-        match connection::serve(stream, &first, service, limits, stopping).await {
-            CloseReason::ByClient => Ok(()),
-            ended => Err(ended),
-        }
-    }
-}
-
-/// Who a client is on a listener without authentication.
-const ANONYMOUS: &str = "User:ANONYMOUS";
-
-/// Listens for `name` at `host:port`.
-///
-/// # Errors
-/// A message for the operator.
-pub async fn bind(
-    network: &dyn millrace_host::Network,
-    name: &str,
-    host: &str,
-    port: u16,
-) -> Result<BoxListener, String> {
-    let listening = network.listen(host, port).await;
-    listening
-        .map_err(|error| format!("cannot listen at {host}:{port} for listener {name}: {error}"))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn config(limits: &str) -> Arc<Config> {
+    fn parse(limits: &str) -> Limits {
         let text = format!(
             "process.roles=broker,controller\nnode.id=1\nlisteners=PLAINTEXT://:0,CONTROLLER://:0\n\
              controller.listener.names=CONTROLLER\ncontroller.quorum.voters=1@localhost:1\n{limits}"
         );
-        Arc::new(Config::parse(&text).unwrap())
+        crate::Config::parse(&text).unwrap().limits
     }
 
     #[test]
     fn connections_are_counted_in_all_and_by_address() {
-        let (settings, config_of_now) =
-            watch::channel(config("max.connections=3\nmax.connections.per.ip=2\n"));
-        let quotas = ConnectionQuotas::new(config_of_now);
+        let limits = parse("max.connections=3\nmax.connections.per.ip=2\n");
+        let quotas = Arc::new(ConnectionQuotas::default());
         let (one, other): (IpAddr, IpAddr) = ([10, 0, 0, 1].into(), [10, 0, 0, 2].into());
-        let first = quotas.try_acquire(one).unwrap();
-        let _second = quotas.try_acquire(one).unwrap();
-        assert!(quotas.try_acquire(one).is_none());
-        let _third = quotas.try_acquire(other).unwrap();
-        assert!(quotas.try_acquire(other).is_none());
+        let first = quotas.try_acquire(one, &limits).unwrap();
+        let _second = quotas.try_acquire(one, &limits).unwrap();
+        assert!(quotas.try_acquire(one, &limits).is_none());
+        let _third = quotas.try_acquire(other, &limits).unwrap();
+        assert!(quotas.try_acquire(other, &limits).is_none());
         drop(first);
-        let fourth = quotas.try_acquire(other);
+        let fourth = quotas.try_acquire(other, &limits);
         assert!(fourth.is_some());
         let text = "max.connections.per.ip=2\nmax.connections.per.ip.overrides=10.0.0.2:3\n";
-        settings.send_replace(config(text));
-        let _fifth = quotas.try_acquire(other).unwrap();
-        assert!(quotas.try_acquire(other).is_none());
+        let limits = parse(text);
+        let _fifth = quotas.try_acquire(other, &limits).unwrap();
+        assert!(quotas.try_acquire(other, &limits).is_none());
     }
 }

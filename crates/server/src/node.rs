@@ -1,4 +1,4 @@
-//! What the request handlers of one node share.
+//! The state that the request handlers and tasks of one node share.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
@@ -10,6 +10,8 @@ use millrace_quorum::{ControllerSession, Quorum};
 use millrace_replication::Replicas;
 use millrace_storage::Store;
 use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 
 use crate::Config;
 use crate::api::fetch::FetchSessionCache;
@@ -38,7 +40,23 @@ pub struct Node {
     pub request_memory: Arc<MemoryBudget>,
     /// Memory for records in the answers of all connections.
     pub records_memory: Arc<MemoryBudget>,
-    pub(crate) config: watch::Receiver<Arc<Config>>,
+    pub(crate) config: watch::Sender<Arc<Config>>,
+    pub(crate) lifecycle: Lifecycle,
+}
+
+/// How far a node has come with its start and its stop.
+#[derive(Default)]
+pub(crate) struct Lifecycle {
+    /// Whether clients are served.
+    pub serving: watch::Sender<bool>,
+    /// Why the node must stop, once it has failed.
+    pub failed: watch::Sender<Option<String>>,
+    /// Ends listeners and connections.
+    pub closing: CancellationToken,
+    /// Ends the tasks that follow the metadata.
+    pub stopping: CancellationToken,
+    /// The open connections.
+    pub connections: TaskTracker,
 }
 
 /// The parts of a node that only a broker has.
@@ -73,8 +91,22 @@ impl Node {
     /// Brokers that miss heartbeats but are not fenced yet. Clients are not sent to them
     /// ([`ControllerSession::unresponsive_brokers`]).
     pub fn unreachable_brokers(&self) -> BTreeSet<BrokerId> {
-        let session = self.broker.get().and_then(|broker| broker.session.get());
-        session.map(|session| session.unresponsive_brokers()).unwrap_or_default()
+        self.session().map(|session| session.unresponsive_brokers()).unwrap_or_default()
+    }
+
+    /// The session with the controller; `None` until a broker begins to register.
+    pub(crate) fn session(&self) -> Option<&Arc<ControllerSession>> {
+        self.broker.get()?.session.get()
+    }
+
+    /// Runs an essential task on the control thread until the node stops.
+    pub(crate) fn spawn(
+        &self,
+        name: &'static str,
+        task: impl Future<Output = ()> + Send + 'static,
+    ) {
+        let task = self.lifecycle.stopping.clone().run_until_cancelled_owned(task);
+        self.host.spawn_essential(&self.host.control, name, task);
     }
 
     /// The parts that only a broker has. Listeners of controllers serve no API that needs them.

@@ -3,217 +3,126 @@
 //! One task compares each image with the one before and tells `replication` which partitions to lead,
 //! follow or stop, at which epochs and with which settings. An image from a snapshot is handled alike.
 //!
-//! Images count from the first one that holds this broker's own registration. A start applies older
-//! images first. A partition that left this broker in one of those may have come back since, and its
-//! log may be needed. Logs that the first counted image does not name are set aside, not deleted.
+//! A starting node replays old images. A partition that left this broker in one of them may have come
+//! back since, so the task skips all images before the one with this broker's current registration.
+//! Logs that this image does not assign to the broker are renamed to `-stray`, not deleted.
 
 mod throttles;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use millrace_metadata::{Delta, Image, Partition, Resource, ResourceKind, UNASSIGNED_DIRECTORY};
 use millrace_model::{BrokerEpoch, BrokerId, Durability, PartitionId, TopicId};
-use millrace_quorum::{BrokerStatus, Quorum};
+use millrace_quorum::BrokerStatus;
 use millrace_replication::{
-    AssignedReplica, Assignment, ClusterView, Following, Leadership, PeerView, Replicas,
+    AssignedReplica, Assignment, ClusterView, Following, Leadership, PeerView,
 };
 use millrace_rpc::{PeerChannels, PeerListener};
-use millrace_storage::Store;
 use tokio::sync::watch;
-use tokio_util::sync::CancellationToken;
 
-use crate::config::{Config, cleaner_options, leader_rate, log_settings, move_rate};
-use crate::coordinator::{Coordinator, Groups};
+use crate::config::{configs_of, log_settings, rate, reconfigure_store};
+use crate::node::Node;
 
-/// Keeps the replicas of this broker as the newest image wants them.
+/// Keeps the replicas of this broker in line with the newest image.
 pub struct Reconciler {
     /// This broker.
-    pub id: BrokerId,
-    /// The settings of this moment.
-    pub config: Arc<Config>,
-    /// New images.
-    pub images: watch::Receiver<Arc<Image>>,
-    /// This broker's registration.
-    pub session: watch::Receiver<BrokerStatus>,
-    /// What leads and follows.
-    pub replicas: Replicas,
-    /// Coordinates the groups whose partitions this broker leads.
-    pub groups: Arc<Coordinator<Groups>>,
-    /// The logs.
-    pub store: Store,
-    /// The controller.
-    pub quorum: Quorum,
-    /// Where the peers are.
+    pub node: Arc<Node>,
+    /// Connections to other brokers, which need their addresses.
     pub channels: PeerChannels,
-    /// Where changed settings are told.
-    pub settings: watch::Sender<Arc<Config>>,
-}
-
-/// What was done so far.
-struct AppliedState {
-    image: Arc<Image>,
-    own_epoch: Option<BrokerEpoch>,
-    /// Whether there was an image that counts.
-    initialized: bool,
 }
 
 impl Reconciler {
-    /// Follows the images until told to stop.
-    pub async fn run(mut self, stopping: CancellationToken) {
-        let mut applied =
-            AppliedState { image: Arc::new(Image::default()), own_epoch: None, initialized: false };
+    /// Follows the images and this broker's registration until the node stops.
+    pub async fn run(self, mut status: watch::Receiver<BrokerStatus>) {
+        let mut images = self.node.quorum.images();
+        let mut applied: Option<(Arc<Image>, Option<BrokerEpoch>)> = None;
         loop {
-            let image = self.images.borrow_and_update().clone();
-            let own_epoch = self.session.borrow_and_update().epoch;
-            self.apply(&mut applied, image, own_epoch).await;
+            let image = images.borrow_and_update().clone();
+            let own_epoch = status.borrow_and_update().epoch;
+            if let Some((applied_image, applied_epoch)) = &applied {
+                let delta = Delta::between(applied_image, &image);
+                if !delta.is_empty() || *applied_epoch != own_epoch {
+                    self.apply(&delta, &image, own_epoch);
+                    applied = Some((image, own_epoch));
+                }
+            } else if image.broker(self.node.id).is_some_and(|own| Some(own.epoch) == own_epoch) {
+                self.apply(&Delta::between(&Image::default(), &image), &image, own_epoch);
+                self.rename_stray_logs(&image).await;
+                applied = Some((image, own_epoch));
+            }
             tokio::select! {
                 biased;
-                () = stopping.cancelled() => return,
-                changed = self.images.changed() => if changed.is_err() { return },
-                changed = self.session.changed() => if changed.is_err() { return },
+                () = self.node.lifecycle.stopping.cancelled() => return,
+                changed = images.changed() => if changed.is_err() { return },
+                changed = status.changed() => if changed.is_err() { return },
             }
         }
     }
 
-    async fn apply(
-        &mut self,
-        applied: &mut AppliedState,
-        image: Arc<Image>,
-        own_epoch: Option<BrokerEpoch>,
-    ) {
-        let is_own = |epoch| image.broker(self.id).is_some_and(|own| own.epoch == epoch);
-        let is_first = !applied.initialized;
-        if is_first && !own_epoch.is_some_and(is_own) {
-            return;
-        }
-        let delta = Delta::between(&applied.image, &image);
-        if delta.is_empty() && applied.own_epoch == own_epoch {
-            return;
-        }
-        self.update_peer_addresses(&delta);
-        if broker_configs_changed(&delta, self.id) {
-            self.apply_dynamic_configs(&image);
-        }
-        let (assigned, removed) = self.assignments(&delta, &image);
-        let limits =
-            throttles::replication_throttles(&image, self.id, leader_rate(&self.config.settings));
-        self.replicas.throttle(limits);
-        self.replicas.update(cluster_view(&image, own_epoch), assigned, removed);
-        self.groups.update(&image, &delta);
-        if is_first {
-            self.rename_stray_logs(&image).await;
-            applied.initialized = true;
-        }
-        applied.image = image;
-        applied.own_epoch = own_epoch;
-    }
-
-    /// Takes over what was set for this broker and for all brokers.
-    fn apply_dynamic_configs(&mut self, image: &Image) {
-        match self.config.at_image(image) {
-            Ok(config) => {
-                for (name, here, holds) in config.settings.overruled() {
-                    tracing::warn!(
-                        "{name}={here} of this node's properties does not hold: it is {holds} for \
-                         the whole cluster; change that by kafka-configs.sh --entity-type brokers \
-                         --entity-default"
-                    );
-                }
-                self.store.set_cleaner(cleaner_options(&config.settings));
-                self.store.set_move_rate(move_rate(&config.settings));
-                self.store.set_scrub_rate(config.scrub_bytes_per_second);
-                self.store.set_producer_expiration(config.producer_expiration);
-                self.config = Arc::new(config);
-                self.settings.send_replace(self.config.clone());
-            }
-            Err(error) => {
-                tracing::error!(%error, "the changed settings of this broker are not valid and have no effect")
+    fn apply(&self, delta: &Delta, image: &Arc<Image>, own_epoch: Option<BrokerEpoch>) {
+        apply_dynamic_settings(&self.node, delta, image);
+        let (broker, config) = (self.node.broker(), self.node.config());
+        for peer in delta.brokers.iter().filter_map(|change| change.after.as_ref()) {
+            if let Some(at) = peer.listener(&config.inter_broker_listener) {
+                self.channels.set_address(peer.id, PeerListener::Broker, &at.host, at.port);
             }
         }
+        let (assigned, removed) = self.changes(delta, image);
+        let leader_rate = rate(config.settings.get("leader.replication.throttled.rate"));
+        broker.replicas.throttle(throttles::replication_throttles(
+            image,
+            self.node.id,
+            leader_rate,
+        ));
+        broker.replicas.update(cluster_view(image, own_epoch), assigned, removed);
+        broker.groups.update(&config, image, delta);
     }
 
-    /// Tells where brokers are that came or moved.
-    fn update_peer_addresses(&self, delta: &Delta) {
-        for change in &delta.brokers {
-            let listener = change
-                .after
-                .as_ref()
-                .and_then(|broker| broker.listener(&self.config.inter_broker_listener));
-            if let Some(at) = listener {
-                self.channels.set_address(change.id, PeerListener::Broker, &at.host, at.port);
-            }
-        }
-    }
-
-    /// The replicas of this broker that are new or changed, or whose settings changed, and those that
-    /// are gone.
-    fn assignments(
-        &self,
-        delta: &Delta,
-        image: &Image,
-    ) -> (Vec<AssignedReplica>, Vec<PartitionId>) {
-        let (mut assigned, mut removed) = (Vec::new(), Vec::new());
+    /// This broker's replicas whose assignment or settings changed, and those that it no longer has.
+    fn changes(&self, delta: &Delta, image: &Image) -> (Vec<AssignedReplica>, Vec<PartitionId>) {
+        let changed = delta.partitions.iter().map(|change| change.id);
+        let changed = changed.chain(self.partitions_with_changed_configs(delta, image));
         let mut seen = BTreeSet::new();
-        for change in &delta.partitions {
-            seen.insert(change.id);
-            let was_here = change.before.as_ref().is_some_and(|p| self.has_replica(p));
-            match &change.after {
-                Some(partition) if self.has_replica(partition) => {
-                    assigned.extend(self.assignment(image, change.id, partition));
-                }
-                _ if was_here => removed.push(change.id),
-                _ => {}
-            }
-        }
-        for id in self.partitions_with_changed_configs(delta, image) {
-            if let Some(partition) = image.partition(id)
-                && self.has_replica(partition)
-                && !seen.contains(&id)
-            {
-                assigned.extend(self.assignment(image, id, partition));
-            }
-        }
-        (assigned, removed)
+        let assigned =
+            changed.filter(|id| seen.insert(*id)).filter_map(|id| self.assignment(image, id));
+        let removed = delta.partitions.iter().filter(|change| {
+            self.has_replica(change.before.as_ref()) && !self.has_replica(change.after.as_ref())
+        });
+        (assigned.collect(), removed.map(|change| change.id).collect())
     }
 
-    fn has_replica(&self, partition: &Partition) -> bool {
-        partition.replicas.contains(&self.id)
+    fn has_replica(&self, partition: Option<&Arc<Partition>>) -> bool {
+        partition.is_some_and(|partition| partition.replicas.contains(&self.node.id))
     }
 
     /// The partitions of this broker whose settings may have changed.
     fn partitions_with_changed_configs(&self, delta: &Delta, image: &Image) -> Vec<PartitionId> {
-        if broker_configs_changed(delta, self.id) {
-            return image.hosted_by(self.id).map(|(id, _)| id).collect();
+        if broker_configs_changed(delta, self.node.id) {
+            return image.hosted_by(self.node.id).map(|(id, _)| id).collect();
         }
-        let topics = delta
-            .configs
-            .iter()
-            .filter(|resource| resource.kind == ResourceKind::Topic)
-            .filter_map(|resource| image.topic_named(&resource.name));
+        let topics = delta.configs.iter().filter(|resource| resource.kind == ResourceKind::Topic);
+        let topics = topics.filter_map(|resource| image.topic_named(&resource.name));
         let ids: BTreeSet<TopicId> = topics.map(|topic| topic.id).collect();
         let partitions = ids.into_iter().flat_map(|id| image.partitions_of(id));
         partitions.map(|(id, _)| id).collect()
     }
 
-    fn assignment(
-        &self,
-        image: &Image,
-        id: PartitionId,
-        partition: &Partition,
-    ) -> Option<AssignedReplica> {
+    /// The role and settings of this broker's replica of a partition, if it has one.
+    fn assignment(&self, image: &Image, id: PartitionId) -> Option<AssignedReplica> {
+        let partition =
+            image.partition(id).filter(|partition| self.has_replica(Some(partition)))?;
         let topic = &image.topic(id.topic)?.name;
-        let own = image.configs_of(&Resource::topic(topic));
-        let own = own.map_or(&*NO_OVERRIDES, Arc::as_ref);
-        let mut settings = log_settings(&self.config.settings, own);
+        let own = configs_of(image, &Resource::topic(topic));
+        let mut settings = log_settings(&self.node.config().settings, own);
         if image.configured_durability(topic) == Durability::Fsync {
-            // What the controller counts on holds, whatever else is set.
+            // The controller assumes that this topic is synced, so no broker setting may weaken that.
             settings.durability = Durability::Fsync;
         }
-        let directory = partition.directory(self.id);
+        let directory = partition.directory(self.node.id);
         let directory = directory.filter(|id| *id != UNASSIGNED_DIRECTORY);
         let (epoch, partition_epoch) = (partition.leader_epoch, partition.partition_epoch);
-        let assignment = if partition.leader == Some(self.id) {
+        let assignment = if partition.leader == Some(self.node.id) {
             let fsync = settings.durability == Durability::Fsync;
             Assignment::Lead(Leadership {
                 epoch,
@@ -230,48 +139,63 @@ impl Reconciler {
                 leader: partition.leader,
                 epoch,
                 partition_epoch,
-                in_isr_or_elr: members.iter().any(|members| members.contains(&self.id)),
+                in_isr_or_elr: members.iter().any(|members| members.contains(&self.node.id)),
             })
         };
-        let throttled = throttles::throttled_replicas(own, self.id, id.index, partition);
+        let throttled = throttles::throttled_replicas(own, self.node.id, id.index, partition);
         let topic = topic.clone();
         Some(AssignedReplica { id, topic, directory, settings, throttled, assignment })
     }
 
-    /// Sets aside what lies on the disks and belongs to no partition of this broker.
+    /// Renames the logs on disk that the image does not assign to this broker.
     async fn rename_stray_logs(&self, image: &Image) {
-        let open = self.store.logs().into_iter().map(|log| log.id());
-        for id in open.chain(self.store.unopened()) {
-            if image.partition(id).is_some_and(|partition| self.has_replica(partition)) {
+        let store = &self.node.broker().store;
+        let open = store.logs().into_iter().map(|log| log.id());
+        for id in open.chain(store.unopened()) {
+            if self.has_replica(image.partition(id)) {
                 continue;
             }
-            tracing::warn!(partition = %id, "this log belongs to no partition of this broker: renaming it to -stray");
-            if let Err(error) = self.store.rename_to_stray(id).await {
-                tracing::error!(partition = %id, %error, "cannot rename a log that belongs to no partition of this broker");
+            tracing::warn!(partition = %id,
+                "renaming a log that is not assigned to this broker to -stray; delete it if unneeded");
+            if let Err(error) = store.rename_to_stray(id).await {
+                tracing::error!(partition = %id, %error, "cannot rename a stray log");
             }
         }
-        // What cannot be opened waits for its replica, if there is one.
-        for (topic, index) in self.store.failed_partitions() {
+        // A log that failed to open is kept if this broker still has a replica of its partition.
+        for (topic, index) in store.failed_partitions() {
             let named = image.topic_named(topic.as_str()).map(|topic| topic.id);
             let partition = named.and_then(|topic| image.partition(PartitionId { topic, index }));
-            if partition.is_some_and(|partition| self.has_replica(partition)) {
+            if self.has_replica(partition) {
                 continue;
             }
-            if let Err(error) = self.store.rename_failed_to_stray(&topic, index).await {
-                tracing::error!(%topic, index, %error, "cannot rename a log that belongs to no partition of this broker");
+            if let Err(error) = store.rename_failed_to_stray(&topic, index).await {
+                tracing::error!(%topic, index, %error, "cannot rename a stray log");
             }
         }
     }
 }
 
-static NO_OVERRIDES: std::sync::LazyLock<BTreeMap<String, String>> =
-    std::sync::LazyLock::new(BTreeMap::new);
+/// Applies the dynamic settings of this node and of all brokers, if `delta` changes them.
+pub(crate) fn apply_dynamic_settings(node: &Node, delta: &Delta, image: &Image) {
+    if !broker_configs_changed(delta, node.id) {
+        return;
+    }
+    match node.config().at_image(image) {
+        Ok(config) => {
+            if let Some(broker) = node.broker.get() {
+                config.settings.warn_about_overruled();
+                reconfigure_store(&broker.store, &config.settings);
+            }
+            node.config.send_replace(Arc::new(config));
+        }
+        Err(error) => tracing::error!(%error,
+            "this node ignores its changed settings; correct them with kafka-configs.sh"),
+    }
+}
 
 /// Whether settings of this broker, or of all brokers, changed.
-pub(crate) fn broker_configs_changed(delta: &Delta, id: BrokerId) -> bool {
-    let (own, all) = (Resource::broker(id), Resource::cluster());
-    let mut changed = delta.configs.iter();
-    changed.any(|resource| *resource == own || *resource == all)
+fn broker_configs_changed(delta: &Delta, id: BrokerId) -> bool {
+    delta.configs.contains(&Resource::broker(id)) || delta.configs.contains(&Resource::cluster())
 }
 
 fn cluster_view(image: &Image, own_epoch: Option<BrokerEpoch>) -> ClusterView {

@@ -8,7 +8,6 @@ use millrace_model::{BrokerId, DirectoryId, PartitionId};
 use millrace_quorum::Quorum;
 use tokio::sync::mpsc;
 
-use super::start::NodeSignals;
 use crate::node::Node;
 
 /// Most assignments in one request (Kafka's `MAX_ASSIGNMENTS_PER_REQUEST`).
@@ -17,22 +16,20 @@ const MAX_ASSIGNMENTS: usize = 2250;
 /// How long to wait after an attempt that failed.
 const RETRY: Duration = Duration::from_millis(500);
 
-/// What is to be told; cheap to clone.
+/// The queue of assignments to report; cheap to clone.
 #[derive(Clone)]
 pub(super) struct DirectoryAssignments(mpsc::UnboundedSender<(PartitionId, DirectoryId)>);
 
 impl DirectoryAssignments {
-    /// Starts telling, as long as the node runs.
-    pub(super) fn start(node: &Node, signals: &NodeSignals) -> DirectoryAssignments {
+    /// Starts the task that reports to the controller until the node stops.
+    pub(super) fn start(node: &Node) -> DirectoryAssignments {
         let (sender, receiver) = mpsc::unbounded_channel();
         let reporting = report_assignments(node.id, node.quorum.clone(), receiver);
-        let stopping = signals.stopping.clone();
-        let reporting = stopping.run_until_cancelled_owned(reporting);
-        node.host.spawn_essential(&node.host.control, "directory assignments", reporting);
+        node.spawn("directory assignments", reporting);
         DirectoryAssignments(sender)
     }
 
-    /// A replica is in this directory. What is queued is bounded by the replicas of this broker
+    /// Reports the directory of a replica. The queue is bounded by the replicas of this broker
     /// and the failures of its directories.
     pub(super) fn report(&self, id: PartitionId, directory: DirectoryId) {
         // The receiver ends only with the node.
@@ -68,13 +65,9 @@ async fn report_assignments(
             continue;
         }
         match quorum.assign_directories(batch.clone()).await {
-            Ok(_) => {
-                for (id, _) in batch {
-                    waiting.remove(&id);
-                }
-            }
+            Ok(_) => batch.iter().for_each(|(id, _)| _ = waiting.remove(id)),
             Err(error) => {
-                tracing::debug!(%error, "the controller did not take the directories of replicas; trying again");
+                tracing::debug!(%error, "cannot report the directories of replicas; retrying");
                 tokio::time::sleep(RETRY).await;
             }
         }

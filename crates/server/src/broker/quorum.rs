@@ -1,155 +1,95 @@
-//! Starts this node's part in the metadata quorum.
+//! The options with which this node takes part in the metadata quorum.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_metadata::{ControllerRegistration, FeatureRange, Listener, config_names};
-use millrace_quorum::{
-    Balance, Bootstrap, ForwardHandler, Place, Quorum, QuorumOptions, Timing, Voter,
-};
+use millrace_quorum::{Balance, Bootstrap, ForwardHandler, Place, QuorumOptions, Timing, Voter};
 
-use super::StartError;
 use super::start::NodeResources;
-use crate::config::{Config, Endpoint};
+use crate::config::Endpoint;
 
 /// The number of PLAINTEXT among Kafka's security protocols.
 const PLAINTEXT: i16 = 0;
 
-/// Starts it; it finds the others by itself.
-///
-/// # Errors
-/// If the metadata on disk is damaged or another cluster's.
-pub(super) async fn start(
+/// Settings of replication that a new cluster takes from its first controller, for all brokers.
+const BOOTSTRAP_SETTINGS: [&str; 4] = [
+    config_names::MIN_INSYNC_REPLICAS,
+    config_names::UNCLEAN_LEADER_ELECTION,
+    config_names::DURABILITY,
+    config_names::LOG_FLUSH_INTERVAL_MESSAGES,
+];
+
+pub(super) fn options(
     resources: &NodeResources,
     forward: Arc<dyn ForwardHandler>,
-) -> Result<Quorum, StartError> {
-    let config = &resources.config;
-    let servers = config.quorum_bootstrap_servers.iter();
-    let options = QuorumOptions {
+) -> QuorumOptions {
+    let (config, settings) = (&resources.config, &resources.config.settings);
+    let given = |name: &str| Some((name.to_owned(), settings.given(name)?.to_owned()));
+    let entries_per_checkpoint = settings.get("millrace.metadata.entries.between.snapshots");
+    let listeners = advertised(resources, |name| {
+        if config.is_controller {
+            config.is_controller_listener(name)
+        } else {
+            name == config.inter_broker_listener
+        }
+    });
+    let place = listeners.first().map(|first| Place { host: first.host.clone(), port: first.port });
+    QuorumOptions {
         voters: voters(resources),
-        bootstrap_servers: servers
-            .map(|(host, port)| Place { host: host.clone(), port: *port })
-            .collect(),
+        bootstrap_servers: config.quorum_bootstrap_servers.clone(),
         is_controller: config.is_controller,
-        place: advertised_address(resources),
+        place: place.expect("the checks of the listeners require one for the node's role"),
         metadata_dir: config.metadata_log_dir.clone(),
         host: resources.host.clone(),
         channels: resources.channels.clone(),
-        timing: Timing {
-            entries_per_checkpoint: config.metadata_snapshot_entries,
-            ..Timing::default()
-        },
+        timing: Timing { entries_per_checkpoint, ..Timing::default() },
         session_timeout: config.session_timeout,
-        heartbeat_interval: config.heartbeat_interval,
-        balance: config.leader_rebalance_interval.map(|interval| balance(config, interval)),
-        bootstrap: bootstrap(resources),
-        registration: config.is_controller.then(|| registration(resources)),
+        heartbeat_interval: settings.millis("broker.heartbeat.interval.ms"),
+        balance: settings.get::<bool>("auto.leader.rebalance.enable").then(|| Balance {
+            interval: Duration::from_secs(settings.get("leader.imbalance.check.interval.seconds")),
+            percentage: settings.optional("leader.imbalance.per.broker.percentage").unwrap_or(10),
+        }),
+        bootstrap: Bootstrap {
+            features: resources.directories.bootstrap.features.clone(),
+            settings: BOOTSTRAP_SETTINGS.into_iter().filter_map(given).collect(),
+        },
+        registration: config.is_controller.then(|| ControllerRegistration {
+            id: config.node_id,
+            incarnation: resources.identity.incarnation,
+            listeners,
+            features: FeatureRange::supported(),
+            unknown: Default::default(),
+        }),
         forward,
-    };
-    let started = Quorum::start(options).await;
-    started.map_err(|error| StartError(error.to_string()))
+    }
 }
 
 /// The voters that the configuration names, else those the quorum was formatted with.
 fn voters(resources: &NodeResources) -> Vec<Voter> {
-    let configured = resources.config.quorum_voters.iter().map(|voter| Voter {
-        id: voter.id,
-        place: Place { host: voter.host.clone(), port: voter.port },
-        directory: None,
-    });
-    let formatted = &resources.directories.bootstrap.controllers;
-    let formatted = formatted.iter().map(|controller| Voter {
+    let configured = &resources.config.quorum_voters;
+    let formatted = resources.directories.bootstrap.controllers.iter().map(|controller| Voter {
         id: controller.id,
         place: Place { host: controller.host.clone(), port: controller.port },
         directory: Some(controller.directory),
     });
-    if resources.config.quorum_voters.is_empty() {
-        formatted.collect()
-    } else {
-        configured.collect()
-    }
+    if configured.is_empty() { formatted.collect() } else { configured.clone() }
 }
 
-fn balance(config: &Config, interval: Duration) -> Balance {
-    let percentage = config.settings.value("leader.imbalance.per.broker.percentage");
-    Balance { interval, percentage: percentage.and_then(|text| text.parse().ok()).unwrap_or(10) }
-}
-
-/// What a new cluster begins with: the features it was formatted with, and the settings of
-/// replication that must hold for all brokers alike.
-fn bootstrap(resources: &NodeResources) -> Bootstrap {
-    let settings = &resources.config.settings;
-    let names = [
-        config_names::MIN_INSYNC_REPLICAS,
-        config_names::UNCLEAN_LEADER_ELECTION,
-        config_names::DURABILITY,
-        config_names::LOG_FLUSH_INTERVAL_MESSAGES,
-    ];
-    let given = names.into_iter().filter_map(|name| {
-        let (value, _) = settings.given(name)?;
-        Some((name.to_owned(), value.to_owned()))
-    });
-    Bootstrap {
-        features: resources.directories.bootstrap.features.clone(),
-        settings: given.collect(),
-    }
-}
-
-/// Where the others of the quorum reach this node.
-fn advertised_address(resources: &NodeResources) -> Place {
-    let config = &resources.config;
-    let is_controllers = |e: &&Endpoint| config.controller_listeners.contains(&e.name);
-    let of_brokers = |e: &&Endpoint| e.name == config.inter_broker_listener;
-    let mut all = config.advertised_listeners.iter();
-    let endpoint =
-        if config.is_controller { all.find(is_controllers) } else { all.find(of_brokers) };
-    let name = endpoint.map(|e| e.name.as_str()).unwrap_or_default();
-    let host = endpoint.map(|e| e.host.as_str()).unwrap_or_default();
-    let port = endpoint.map_or(0, |endpoint| match endpoint.port {
-        0 => bound_port(resources, name),
-        port => port,
-    });
-    Place { host: connectable_host(host), port }
-}
-
-fn bound_port(resources: &NodeResources, listener: &str) -> u16 {
-    let bound = resources.bound.iter().find(|bound| bound.name == listener);
-    bound.map_or(0, |bound| bound.port)
-}
-
-/// A host that others can connect to; an address of all interfaces is reached as this machine.
-pub(super) fn connectable_host(host: &str) -> String {
-    match host {
-        "" | "0.0.0.0" | "::" => "localhost".to_owned(),
-        host => host.to_owned(),
-    }
-}
-
-fn registration(resources: &NodeResources) -> ControllerRegistration {
-    let config = &resources.config;
-    let listeners = config
-        .advertised_listeners
-        .iter()
-        .filter(|endpoint| config.controller_listeners.contains(&endpoint.name))
-        .map(|endpoint| advertised_listener(endpoint, advertised_address(resources).port));
-    ControllerRegistration {
-        id: config.node_id,
-        incarnation: resources.identity.incarnation,
-        listeners: listeners.collect(),
-        features: FeatureRange::supported(),
-        unknown: Default::default(),
-    }
-}
-
-/// A listener as the image knows it; `port` stands for one that the system chose.
-pub(super) fn advertised_listener(endpoint: &Endpoint, port: u16) -> Listener {
-    Listener {
+/// The advertised listeners whose name is `wanted`, with the actual port in place of 0.
+pub(super) fn advertised(
+    resources: &NodeResources,
+    wanted: impl Fn(&str) -> bool,
+) -> Vec<Listener> {
+    let listener = |endpoint: &Endpoint| Listener {
         name: endpoint.name.clone(),
-        host: connectable_host(&endpoint.host),
+        host: endpoint.connectable_host(),
         port: match endpoint.port {
-            0 => port,
+            0 => resources.ports.get(&endpoint.name).copied().unwrap_or(0),
             port => port,
         },
         security_protocol: PLAINTEXT,
-    }
+    };
+    let endpoints = resources.config.advertised_listeners.iter();
+    endpoints.filter(|endpoint| wanted(&endpoint.name)).map(listener).collect()
 }

@@ -1,28 +1,25 @@
 //! Starts the parts of a node in their order.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use millrace_host::Host;
 use millrace_model::Incarnation;
 use millrace_model::limits::{MAX_RECORDS_BYTES_IN_FLIGHT, MAX_REQUEST_BYTES_IN_FLIGHT};
-use millrace_quorum::{ControllerSession, Quorum};
+use millrace_quorum::Quorum;
 use millrace_rpc::{NodeIdentity, PeerChannels, PeerServer};
 use tokio::sync::watch;
-use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
 use super::forward::ForwardedRequestHandler;
 use super::health::NodeHealth;
-use super::listeners::{self, BoundListener, ListenerContext};
 use super::{Broker, StartError, logs, quorum, watchers};
-use crate::api::{API_TABLE, ListenerKind};
-use crate::config::Config;
+use crate::api::API_TABLE;
 use crate::connection::memory::MemoryBudget;
 use crate::format::{self, Formatted};
-use crate::http;
-use crate::listener::ConnectionQuotas;
+use crate::listener::BoundListener;
 use crate::metrics::Metrics;
-use crate::node::Node;
+use crate::node::{Lifecycle, Node};
+use crate::{Config, http};
 
 /// The resources that the parts of a starting node share.
 pub(super) struct NodeResources {
@@ -31,133 +28,100 @@ pub(super) struct NodeResources {
     pub(super) directories: Formatted,
     pub(super) identity: NodeIdentity,
     pub(super) channels: PeerChannels,
-    pub(super) bound: Vec<BoundListener>,
+    /// The actual port of each listener.
+    pub(super) ports: BTreeMap<String, u16>,
 }
 
-/// Tokens and channels between the parts of a running node.
-pub(super) struct NodeSignals {
-    pub(super) closing: CancellationToken,
-    pub(super) stopping: CancellationToken,
-    pub(super) connections: TaskTracker,
-    pub(super) serving: watch::Sender<bool>,
-    pub(super) failed: watch::Sender<Option<String>>,
-    pub(super) settings: watch::Sender<Arc<Config>>,
-    /// Set once the broker has begun to register.
-    pub(super) session: Arc<OnceLock<Arc<ControllerSession>>>,
-}
+impl Broker {
+    /// Starts a node. It joins its cluster in the background.
+    ///
+    /// # Errors
+    /// If the node cannot work as it is configured: a port is taken, or a directory is unusable or
+    /// belongs to another cluster.
+    pub async fn start(config: Config, host: Host) -> Result<Broker, StartError> {
+        let opening = (config.clone(), host.clone());
+        let opened = host.control.blocking(move || format::open(&opening.0, &opening.1));
+        let directories = opened.await.map_err(|error| StartError(error.0))?;
+        let (bound, http) = bind(&config, &host).await.map_err(StartError)?;
+        let identity = NodeIdentity {
+            cluster_id: Arc::from(directories.cluster_id.as_str()),
+            node: config.node_id,
+            directory: directories.metadata_directory,
+            incarnation: Incarnation(host.random.uuid()),
+        };
+        let channels = PeerChannels::new(identity.clone(), host.clone());
+        let ports = bound.iter().map(|bound| (bound.name.to_string(), bound.port)).collect();
+        let (of_controllers, of_brokers): (Vec<_>, Vec<_>) =
+            bound.into_iter().partition(|bound| config.is_controller_listener(&bound.name));
+        let resources = NodeResources { config, host, directories, identity, channels, ports };
+        let node = join_quorum(&resources).await?;
 
-/// Starts a node; see [`Broker::start`].
-pub(super) async fn start(config: Config, host: Host) -> Result<Broker, StartError> {
-    let opening = (config.clone(), host.clone());
-    let opened = host.control.blocking(move || format::open(&opening.0, &opening.1));
-    let directories = opened.await.map_err(|error| StartError(error.to_string()))?;
-    let bound = listeners::bind_all(&config, &host).await?;
-    let http = listeners::bind_http(&config, &host).await?;
-    let identity = NodeIdentity {
-        cluster_id: Arc::from(directories.cluster_id.as_str()),
-        node: config.node_id,
-        directory: directories.metadata_directory,
-        incarnation: Incarnation(host.random.uuid()),
-    };
-    let resources = NodeResources {
-        channels: PeerChannels::new(identity.clone(), host.clone()),
-        config,
-        host,
-        directories,
-        identity,
-        bound,
-    };
-    let mut broker = run(resources).await?;
-    if let Some((listener, port)) = http {
-        let health =
-            Arc::new(NodeHealth { node: broker.node.clone(), serving: broker.serving.clone() });
-        broker.http_port = Some(port);
-        let serving = http::serve(listener, health, broker.stopping.clone());
-        let host = &broker.node.host;
-        host.spawn_essential(&host.control, "HTTP listener", serving);
-    }
-    Ok(broker)
-}
-
-async fn run(mut resources: NodeResources) -> Result<Broker, StartError> {
-    let forwarding = Arc::new(ForwardedRequestHandler::default());
-    let quorum = quorum::start(&resources, forwarding.clone()).await?;
-    let (settings, config) = watch::channel(Arc::new(resources.config.clone()));
-    let signals = NodeSignals {
-        closing: CancellationToken::new(),
-        stopping: CancellationToken::new(),
-        connections: TaskTracker::new(),
-        serving: watch::Sender::new(false),
-        failed: watch::Sender::new(None),
-        settings,
-        session: Arc::new(OnceLock::new()),
-    };
-    let node = Arc::new(node(&resources, quorum, config));
-    // This is the only place that sets it.
-    let _ = forwarding.node.set(Arc::downgrade(&node));
-    watchers::watch_quorum(&node, &signals);
-    let serving = ListenerContext {
-        node: node.clone(),
-        closing: signals.closing.clone(),
-        connections: signals.connections.clone(),
-        clients: signals.serving.subscribe(),
-    };
-    let quotas = ConnectionQuotas::new(node.config.clone());
-    let ports = listeners::ports(&resources.bound);
-    let (of_controllers, of_brokers): (Vec<_>, Vec<_>) = std::mem::take(&mut resources.bound)
-        .into_iter()
-        .partition(|bound| bound.kind == ListenerKind::Controller);
-    let mut peers = vec![PeerServer::new(resources.identity.clone(), node.quorum.routes())];
-    for bound in of_controllers {
-        serving.accept(bound, &peers[0], &quotas);
-    }
-    let mut session = None;
-    if resources.config.is_broker {
-        let opened = logs::open(&resources, &node, &signals).await?;
-        let server = PeerServer::new(resources.identity.clone(), opened.routes);
-        for bound in of_brokers {
-            serving.accept(bound, &server, &quotas);
+        let quotas = Arc::default();
+        let serve = |listeners: Vec<BoundListener>, routes| {
+            let peers = PeerServer::new(resources.identity.clone(), routes);
+            listeners.into_iter().for_each(|listener| listener.start(&node, &peers, &quotas));
+            peers
+        };
+        let mut peers = vec![serve(of_controllers, node.quorum.routes())];
+        if resources.config.is_broker {
+            let clean_shutdown = logs::open(&resources, &node).await?;
+            // Only one of two merged routers may have a fallback.
+            let replication = node.broker().replicas.routes().into_axum_router().reset_fallback();
+            let routes = replication.merge(node.quorum.routes().into_axum_router());
+            peers.push(serve(of_brokers, routes.into()));
+            watchers::register(&resources, &node, clean_shutdown);
+        } else {
+            node.spawn("dynamic settings", watchers::follow_dynamic_settings(node.clone()));
+            node.spawn("readiness", watchers::serve_when_quorum_formed(node.clone()));
         }
-        peers.push(server);
-        let registered =
-            watchers::register(&resources, &node, &signals, &ports, opened.clean_shutdown);
-        session = Some(registered);
-    } else {
-        watchers::apply_dynamic_settings(&node, &signals);
-        watchers::serve_when_quorum_formed(&node, &signals);
+
+        let http_port = http.as_ref().map(|http| http.port);
+        if let Some(http) = http {
+            let serving = node.lifecycle.serving.subscribe();
+            let health = Arc::new(NodeHealth { node: node.clone(), serving });
+            let task = http::serve(http.socket, health, node.lifecycle.stopping.clone());
+            node.host.spawn_essential(&node.host.control, "HTTP listener", task);
+        }
+        Ok(Broker { node, peers, ports: resources.ports, http_port })
     }
-    Ok(Broker {
-        node,
-        session,
-        peers,
-        ports,
-        http_port: None,
-        serving: signals.serving.subscribe(),
-        closing: signals.closing,
-        stopping: signals.stopping,
-        connections: signals.connections,
-        failed: signals.failed.subscribe(),
-    })
 }
 
-fn node(resources: &NodeResources, quorum: Quorum, config: watch::Receiver<Arc<Config>>) -> Node {
-    Node {
+/// Binds the Kafka listeners, and the HTTP listener if there is one.
+async fn bind(
+    config: &Config,
+    host: &Host,
+) -> Result<(Vec<BoundListener>, Option<BoundListener>), String> {
+    let mut bound = Vec::new();
+    for endpoint in &config.listeners {
+        let name = &endpoint.name;
+        let tasks = if config.is_controller_listener(name) { &host.control } else { &host.tasks };
+        bound.push(BoundListener::bind(host, tasks, name, (&endpoint.host, endpoint.port)).await?);
+    }
+    let Some((address, port)) = &config.http_listener else { return Ok((bound, None)) };
+    let http = BoundListener::bind(host, &host.control, "millrace.http.listener", (address, *port));
+    Ok((bound, Some(http.await?)))
+}
+
+/// Starts the metadata quorum and builds the node around it.
+async fn join_quorum(resources: &NodeResources) -> Result<Arc<Node>, StartError> {
+    let forwarding = Arc::new(ForwardedRequestHandler::default());
+    let quorum = Quorum::start(quorum::options(resources, forwarding.clone())).await;
+    let request_bytes = resources.config.settings.optional("queued.max.request.bytes");
+    let node = Arc::new(Node {
         id: resources.config.node_id,
         cluster_id: resources.identity.cluster_id.clone(),
         incarnation: resources.identity.incarnation,
         host: resources.host.clone(),
-        quorum,
+        quorum: quorum.map_err(|error| StartError(error.to_string()))?,
         broker: OnceLock::new(),
         metrics: Arc::new(Metrics::new(API_TABLE.iter().map(|api| api.key))),
-        request_memory: MemoryBudget::new(queued_bytes(&resources.config)),
+        request_memory: MemoryBudget::new(request_bytes.unwrap_or(MAX_REQUEST_BYTES_IN_FLIGHT)),
         records_memory: MemoryBudget::new(MAX_RECORDS_BYTES_IN_FLIGHT),
-        config,
-    }
-}
-
-/// `queued.max.request.bytes`, or Millrace's own limit if it is not set.
-fn queued_bytes(config: &Config) -> usize {
-    let given = config.settings.value("queued.max.request.bytes");
-    let given = given.and_then(|text| text.parse::<usize>().ok());
-    given.unwrap_or(MAX_REQUEST_BYTES_IN_FLIGHT)
+        config: watch::Sender::new(Arc::new(resources.config.clone())),
+        lifecycle: Lifecycle::default(),
+    });
+    // This is the only place that sets it.
+    let _ = forwarding.node.set(Arc::downgrade(&node));
+    node.spawn("quorum watch", watchers::watch_quorum(node.clone()));
+    Ok(node)
 }

@@ -1,31 +1,11 @@
 //! Settings as DescribeConfigs and CreateTopics answer them: the value that holds, its source and
 //! the values it overrides (Kafka classes `ConfigHelper`, `DynamicBrokerConfig`).
 
-use std::collections::BTreeMap;
+use millrace_host::properties::Properties;
 
-use super::settings::{Origin, Settings, row_of};
+use super::settings::{CLUSTER_WIDE, Settings, Source, row_of};
 use super::table::{Property, Scope, Update, properties, property};
-use super::topic::{self, TopicOverrides};
-
-/// Where a value comes from (`DescribeConfigsResponse.ConfigSource`), by its number on the wire.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[repr(i8)]
-pub enum Source {
-    /// Set for the topic.
-    Topic = 1,
-    /// Set for this broker while it runs.
-    DynamicBroker = 2,
-    /// Set for all brokers while they run.
-    DynamicDefault = 3,
-    /// In server.properties, the environment or the command line.
-    Static = 4,
-    /// In the table.
-    Default = 5,
-    /// Set for the client metrics subscription.
-    ClientMetrics = 7,
-    /// Set for the group.
-    Group = 8,
-}
+use super::topic;
 
 /// One place that has a value.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,192 +40,123 @@ pub struct Described {
 }
 
 /// All settings of a topic.
-pub fn topic(broker: &Settings, own: &TopicOverrides) -> Vec<Described> {
+pub fn topic(broker: &Settings, own: &Properties) -> Vec<Described> {
     let rows = properties(Scope::Topic).filter(|row| !row.internal || own.contains_key(row.name));
-    rows.map(|row| {
-        let synonyms = with_own(row, own, Source::Topic, |synonyms| {
-            broker_synonyms_of_topic(broker, row, synonyms);
-        });
+    let describe = |row: &Property| {
+        // Kafka leaves out the values that come before the first one of the nearest synonym.
+        let inherited = broker_synonyms(broker, &row.synonyms).into_iter();
+        let inherited = inherited.skip_while(|synonym| synonym.name != row.synonyms[0]);
+        let synonyms = own_value(row, own, Source::Topic).into_iter().chain(inherited);
         Described { value: topic::value(broker, own, row.name), ..described(row, synonyms) }
-    })
-    .collect()
+    };
+    rows.map(describe).collect()
 }
 
 /// All settings of a group.
-pub fn group(broker: &Settings, own: &BTreeMap<String, String>) -> Vec<Described> {
-    let rows = properties(Scope::Group).map(|row| {
-        let synonyms = with_own(row, own, Source::Group, |synonyms| {
-            for name in &row.synonyms {
-                broker_synonyms(broker, name, synonyms);
-            }
-        });
-        let value = synonyms.first().and_then(|first| first.value.clone());
-        Described {
-            value: value.or_else(|| row.default.map(str::to_owned)),
-            ..described(row, synonyms)
-        }
-    });
-    rows.collect()
+pub fn group(broker: &Settings, own: &Properties) -> Vec<Described> {
+    let describe = |row: &Property| {
+        let inherited = row.synonyms.iter().flat_map(|name| broker_synonyms(broker, &[name]));
+        described(row, own_value(row, own, Source::Group).into_iter().chain(inherited))
+    };
+    properties(Scope::Group).map(describe).collect()
 }
 
 /// All settings of a client metrics subscription.
-pub fn client_metrics(own: &BTreeMap<String, String>) -> Vec<Described> {
-    let rows = properties(Scope::ClientMetrics).map(|row| {
-        let synonyms = with_own(row, own, Source::ClientMetrics, |_| {});
-        let value = own.get(row.name).cloned();
-        Described {
-            value: value.or_else(|| row.default.map(str::to_owned)),
-            ..described(row, synonyms)
-        }
-    });
-    rows.collect()
+pub fn client_metrics(own: &Properties) -> Vec<Described> {
+    let rows = properties(Scope::ClientMetrics);
+    rows.map(|row| described(row, own_value(row, own, Source::ClientMetrics))).collect()
 }
 
 /// All settings of this broker.
 pub fn broker(settings: &Settings) -> Vec<Described> {
-    let known = properties(Scope::Broker).filter(|row| {
-        let given = settings.given(row.name).is_some();
-        given || (!row.internal && row.update != Update::DynamicOnly)
+    let rows = properties(Scope::Broker).filter(|row| {
+        settings.given(row.name).is_some() || (!row.internal && row.update != Update::DynamicOnly)
     });
-    let mut entries: Vec<Described> = known
-        .map(|row| {
-            let mut synonyms = Vec::new();
-            broker_synonyms(settings, row.name, &mut synonyms);
-            if row.update == Update::DynamicOnly || row.of_plugin {
-                // Kafka's table of what stands in files does not know these, nor their defaults.
-                synonyms.retain(|synonym| synonym.source != Source::Default);
-            }
-            let value = if topic::is_of_the_cluster(row.name) {
-                settings.cluster_value(row.name)
-            } else {
-                settings.value(row.name)
-            };
-            let value = value.map(str::to_owned);
-            Described {
-                value: value.filter(|_| !row.is_sensitive()),
-                read_only: row.update == Update::ReadOnly,
-                ..described(row, synonyms)
-            }
-        })
-        .collect();
-    let others = settings.names().filter(|name| property(Scope::Broker, name).is_none());
-    entries.extend(others.map(|name| without_row(settings, name)));
-    entries
+    let known = rows.map(|row| {
+        let mut synonyms = broker_synonyms(settings, &[row.name]);
+        if row.update == Update::DynamicOnly || row.of_plugin {
+            // Kafka's table of static settings has neither these properties nor their defaults.
+            synonyms.retain(|synonym| synonym.source != Source::Default);
+        }
+        let mut entry = described(row, synonyms);
+        if CLUSTER_WIDE.contains(&row.name) {
+            entry.value = settings.cluster_value(row.name).map(str::to_owned);
+        }
+        entry
+    });
+    let others =
+        settings.names().into_iter().filter(|name| property(Scope::Broker, name).is_none());
+    known.chain(others.map(|name| without_row(settings, name))).collect()
 }
 
 /// The settings that the cluster has for all brokers.
-pub fn all_brokers(set: &BTreeMap<String, String>) -> Vec<Described> {
-    let rows = set.iter().filter_map(|(name, value)| {
-        let row = property(Scope::Broker, name)?;
-        let value = Some(value.clone()).filter(|_| !row.is_sensitive());
-        let synonym =
-            Synonym { name: name.clone(), value: value.clone(), source: Source::DynamicDefault };
-        Some(Described {
-            value,
-            read_only: row.update == Update::ReadOnly,
-            ..described(row, vec![synonym])
-        })
-    });
-    rows.collect()
+pub fn all_brokers(set: &Properties) -> Vec<Described> {
+    let rows = set.keys().filter_map(|name| property(Scope::Broker, name));
+    rows.map(|row| described(row, own_value(row, set, Source::DynamicDefault))).collect()
 }
 
-fn described(row: &Property, synonyms: Vec<Synonym>) -> Described {
-    Described {
+/// A setting whose value is that of the first synonym, else the default.
+fn described(row: &Property, synonyms: impl IntoIterator<Item = Synonym>) -> Described {
+    let synonyms = Vec::from_iter(synonyms);
+    let first = synonyms.first();
+    hide_secret(Described {
         name: row.name.to_owned(),
-        value: None,
-        read_only: false,
-        source: synonyms.first().map_or(Source::Default, |first| first.source),
+        value: first.map_or(row.default, |first| first.value.as_deref()).map(str::to_owned),
+        read_only: row.scope == Scope::Broker && row.update == Update::ReadOnly,
+        source: first.map_or(Source::Default, |first| first.source),
         sensitive: row.is_sensitive(),
         synonyms,
-        kind: if row.of_plugin { 0 } else { row.kind.code() },
+        kind: if row.of_plugin { 0 } else { row.kind as i8 },
         documentation: row.documentation,
-    }
+    })
 }
 
 /// A setting that has no row of its own: it is for one listener, or unknown, and may be a secret.
 fn without_row(settings: &Settings, name: &str) -> Described {
     let row = row_of(name);
-    let sensitive = row.is_none_or(Property::is_sensitive);
-    let mut synonyms = Vec::new();
-    for name in [Some(name), row.map(|row| row.name)].into_iter().flatten() {
-        broker_synonyms(settings, name, &mut synonyms);
-    }
-    for synonym in synonyms.iter_mut().filter(|_| sensitive) {
-        synonym.value = None;
-    }
-    Described {
+    let mut synonyms = broker_synonyms(settings, &[name]);
+    synonyms.extend(broker_synonyms(settings, row.map(|row| row.name).as_slice()));
+    hide_secret(Described {
         name: name.to_owned(),
         value: synonyms.first().and_then(|first| first.value.clone()),
         read_only: true,
         source: synonyms.first().map_or(Source::Static, |first| first.source),
-        sensitive,
+        sensitive: row.is_none_or(Property::is_sensitive),
         synonyms,
-        kind: row.map_or(0, |row| row.kind.code()),
+        kind: row.map_or(0, |row| row.kind as i8),
         documentation: row.map_or("", |row| row.documentation),
+    })
+}
+
+fn hide_secret(mut entry: Described) -> Described {
+    if entry.sensitive {
+        entry.value = None;
+        entry.synonyms.iter_mut().for_each(|synonym| synonym.value = None);
     }
+    entry
 }
 
-fn with_own(
-    row: &Property,
-    own: &BTreeMap<String, String>,
-    source: Source,
-    rest: impl FnOnce(&mut Vec<Synonym>),
-) -> Vec<Synonym> {
-    let own = own.get(row.name).map(|value| Synonym {
-        name: row.name.to_owned(),
-        value: Some(value.clone()),
-        source,
-    });
-    let mut synonyms: Vec<Synonym> = own.into_iter().collect();
-    rest(&mut synonyms);
-    synonyms
+fn own_value(row: &Property, own: &Properties, source: Source) -> Option<Synonym> {
+    Some(Synonym { name: row.name.to_owned(), value: Some(own.get(row.name)?.clone()), source })
 }
 
-const PLACES: [(Origin, Source); 4] = [
-    (Origin::DynamicBroker, Source::DynamicBroker),
-    (Origin::DynamicDefault, Source::DynamicDefault),
-    (Origin::Static, Source::Static),
-    (Origin::Default, Source::Default),
-];
-
-/// The value of `name` at one place. Where a setting holds for the whole cluster, the value in
-/// server.properties has no effect: it is listed only below the cluster's own.
-fn value_at<'a>(settings: &'a Settings, origin: Origin, name: &str) -> Option<&'a str> {
-    let without_effect = origin == Origin::Static
-        && topic::is_of_the_cluster(name)
-        && settings.at(Origin::DynamicDefault, name).is_none();
-    settings.at(origin, name).filter(|_| !without_effect)
-}
-
-/// The places that have a value for `name`; Kafka leaves out those before the first of that name.
-fn broker_synonyms(settings: &Settings, name: &str, synonyms: &mut Vec<Synonym>) {
-    let sensitive = property(Scope::Broker, name).is_some_and(Property::is_sensitive);
-    for (origin, source) in PLACES {
-        if let Some(value) = value_at(settings, origin, name) {
-            synonyms.push(Synonym {
-                name: name.to_owned(),
-                value: (!sensitive).then(|| value.to_owned()),
-                source,
-            });
-        }
-    }
-}
-
-/// For a topic the broker's names are tried in order at each place; what stands before the first
-/// value of the nearest name is left out, as Kafka does.
-fn broker_synonyms_of_topic(settings: &Settings, row: &Property, synonyms: &mut Vec<Synonym>) {
+/// The broker's values for `names`, ordered by source and then like `names`.
+fn broker_synonyms(settings: &Settings, names: &[&str]) -> Vec<Synonym> {
     let mut found = Vec::new();
-    for (origin, source) in PLACES {
-        for name in &row.synonyms {
-            if let Some(value) = value_at(settings, origin, name) {
+    for source in [Source::DynamicBroker, Source::DynamicDefault, Source::Static, Source::Default] {
+        for &name in names {
+            // The static value of a cluster-wide setting has no effect, so it must not come first.
+            let is_hidden = source == Source::Static
+                && CLUSTER_WIDE.contains(&name)
+                && settings.at(Source::DynamicDefault, name).is_none();
+            if let Some(value) = settings.at(source, name).filter(|_| !is_hidden) {
                 found.push(Synonym {
-                    name: (*name).to_owned(),
+                    name: name.to_owned(),
                     value: Some(value.to_owned()),
                     source,
                 });
             }
         }
     }
-    let nearest = row.synonyms.first().copied().unwrap_or_default();
-    synonyms.extend(found.into_iter().skip_while(|synonym| synonym.name != nearest));
+    found
 }

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-/// Where properties stand; the later style is Bitnami's.
+/// The prefixes of properties. The second is Bitnami's, and takes precedence.
 const STYLES: [&str; 2] = ["KAFKA_", "KAFKA_CFG_"];
 const IMAGE_DEFAULTS: &str = "MILLRACE_DEFAULT_";
 const CLUSTER_IDS: [&str; 2] = ["CLUSTER_ID", "KAFKA_KRAFT_CLUSTER_ID"];
@@ -32,7 +32,7 @@ const NO_PROPERTIES: &[&str] = &[
     "KAFKA_VERSION",
 ];
 
-/// What the environment says about a node.
+/// A node's settings from the environment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Environment {
     /// Properties by name.
@@ -45,7 +45,7 @@ pub struct Environment {
     pub variables: BTreeMap<String, String>,
 }
 
-/// Picks out of `variables` what concerns a node.
+/// Extracts a node's settings from `variables`.
 pub fn read(variables: impl Iterator<Item = (String, String)>) -> Environment {
     let variables: BTreeMap<String, String> = variables.collect();
     let properties = |prefix: &str| {

@@ -1,18 +1,13 @@
 //! The settings of the group coordinator and of its internal topic.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use millrace_coordinator::group::{self, GroupSettings, MigrationPolicy};
 use millrace_metadata::{Image, Resource, ResourceKind};
-use millrace_model::TopicName;
-use millrace_protocol::compression::Compression;
 
-use super::settings::Settings;
-use super::{ConfigError, error, topic};
-use crate::api::internal::GROUP_OFFSETS;
+use super::{ConfigError, Settings, configs_of, refuse, topic};
 
-/// `offsets.*`: how the topic of offsets is made, written and read.
+/// How the topic of committed offsets is created.
 #[derive(Clone, Debug)]
 pub struct OffsetsTopic {
     /// `offsets.topic.num.partitions`.
@@ -21,60 +16,41 @@ pub struct OffsetsTopic {
     pub replication_factor: i16,
     /// `offsets.topic.segment.bytes`.
     pub segment_bytes: i64,
-    /// `offsets.topic.compression.codec`.
-    pub compression: Compression,
-    /// `offsets.commit.timeout.ms`.
-    pub commit_timeout: Duration,
-    /// `offsets.load.buffer.size`.
-    pub load_bytes: usize,
 }
 
 impl OffsetsTopic {
-    pub(super) fn of(settings: &Settings) -> OffsetsTopic {
-        let codec = u8::try_from(settings.number("offsets.topic.compression.codec")).ok();
-        OffsetsTopic {
-            partitions: super::number(settings, "offsets.topic.num.partitions"),
-            replication_factor: super::number(settings, "offsets.topic.replication.factor"),
-            segment_bytes: settings.number("offsets.topic.segment.bytes"),
-            compression: codec
-                .and_then(|id| Compression::from_id(id).ok())
-                .unwrap_or(Compression::None),
-            commit_timeout: super::millis(settings, "offsets.commit.timeout.ms"),
-            load_bytes: super::number(settings, "offsets.load.buffer.size"),
-        }
-    }
+    /// The name of the topic.
+    pub const NAME: &str = "__consumer_offsets";
 }
 
 /// The settings of groups: the broker's, and those that single groups have in the image.
 pub fn group_settings(given: &Settings, image: &Image) -> group::Settings {
-    let int = |name: &str| i32::try_from(given.number(name)).unwrap_or(i32::MAX);
-    let size = |name: &str| usize::try_from(given.number(name)).unwrap_or(0);
-    let protocols = given.list("group.coordinator.rebalance.protocols");
-    let consumer = protocols.iter().any(|name| name == "consumer");
-    let minutes = given.number("offsets.retention.minutes");
+    let consumer = given.list("group.coordinator.rebalance.protocols").contains(&"consumer");
+    let minutes: i64 = given.get("offsets.retention.minutes");
+    let offsets_topic = Resource { kind: ResourceKind::Topic, name: OffsetsTopic::NAME.to_owned() };
+    let topic_configs = configs_of(image, &offsets_topic);
     group::Settings {
-        min_session_timeout_ms: int("group.min.session.timeout.ms"),
-        max_session_timeout_ms: int("group.max.session.timeout.ms"),
-        initial_rebalance_delay_ms: int("group.initial.rebalance.delay.ms"),
-        max_size: size("group.max.size"),
-        consumer_session_timeout_ms: int("group.consumer.session.timeout.ms"),
-        consumer_heartbeat_interval_ms: int("group.consumer.heartbeat.interval.ms"),
-        consumer_max_size: size("group.consumer.max.size"),
-        consumer_assignors: assignors(given),
+        min_session_timeout_ms: given.get("group.min.session.timeout.ms"),
+        max_session_timeout_ms: given.get("group.max.session.timeout.ms"),
+        initial_rebalance_delay_ms: given.get("group.initial.rebalance.delay.ms"),
+        max_size: given.get("group.max.size"),
+        consumer_session_timeout_ms: given.get("group.consumer.session.timeout.ms"),
+        consumer_heartbeat_interval_ms: given.get("group.consumer.heartbeat.interval.ms"),
+        consumer_max_size: given.get("group.consumer.max.size"),
+        consumer_assignors: assignors(given).map(str::to_owned).collect(),
         consumer_migration: migration(given.text("group.consumer.migration.policy")),
-        consumer_regex_refresh_interval_ms: given
-            .number("group.consumer.regex.refresh.interval.ms"),
-        consumer_assignment_interval_ms: int("group.consumer.assignment.interval.ms"),
+        consumer_regex_refresh_interval_ms: given.get("group.consumer.regex.refresh.interval.ms"),
+        consumer_assignment_interval_ms: given.get("group.consumer.assignment.interval.ms"),
         consumer_protocol: consumer && image.feature("group.version") >= 1,
-        offset_metadata_max_bytes: size("offset.metadata.max.bytes"),
+        offset_metadata_max_bytes: given.get("offset.metadata.max.bytes"),
         offsets_retention_ms: minutes.saturating_mul(60_000),
-        offsets_retention_check_interval_ms: given.number("offsets.retention.check.interval.ms"),
-        max_batch_bytes: max_batch_bytes(given, image),
+        offsets_retention_check_interval_ms: given.get("offsets.retention.check.interval.ms"),
+        max_batch_bytes: topic::number(given, topic_configs, "max.message.bytes"),
         groups: of_single_groups(image),
     }
 }
 
-/// The settings of consumer groups that have bounds beside them: what of a group, what of a broker.
+/// Settings of consumer groups that `group.consumer.min.*` and `group.consumer.max.*` bound.
 const BOUNDED: [&str; 3] =
     ["heartbeat.interval.ms", "session.timeout.ms", "assignment.interval.ms"];
 
@@ -82,11 +58,10 @@ const BOUNDED: [&str; 3] =
 /// `GroupCoordinatorConfig`), in its words.
 pub(super) fn check_broker(given: &Settings) -> Result<(), ConfigError> {
     let at_least = |more: &str, less: &str| {
-        if given.number(more) < given.number(less) {
-            error(format!("{more} must be greater than or equal to {less}"))
-        } else {
-            Ok(())
+        if given.get::<i64>(more) < given.get(less) {
+            return refuse(format!("{more} must be greater than or equal to {less}"));
         }
+        Ok(())
     };
     for name in BOUNDED {
         let of = |bound: &str| format!("group.consumer.{bound}{name}");
@@ -97,20 +72,18 @@ pub(super) fn check_broker(given: &Settings) -> Result<(), ConfigError> {
     at_least("group.max.session.timeout.ms", "group.min.session.timeout.ms")?;
     let (beat, session) =
         ("group.consumer.heartbeat.interval.ms", "group.consumer.session.timeout.ms");
-    if given.number(beat) >= given.number(session) {
-        return error(format!("{beat} must be less than {session}"));
+    if given.get::<i64>(beat) >= given.get(session) {
+        return refuse(format!("{beat} must be less than {session}"));
     }
-    let protocols = given.list("group.coordinator.rebalance.protocols");
-    if !protocols.iter().any(|name| name == "classic") {
-        return error("Disabling the 'classic' protocol is not supported.");
+    if !given.list("group.coordinator.rebalance.protocols").contains(&"classic") {
+        return refuse("Disabling the 'classic' protocol is not supported.");
     }
-    let known = |name: &String| ASSIGNORS.iter().any(|(short, _)| short == name);
-    match assignors(given).iter().find(|name| !known(name)) {
-        Some(name) => {
-            error(format!("group.consumer.assignors names {name}; there are uniform and range"))
-        }
-        None => Ok(()),
+    if let Some(name) = assignors(given).find(|name| !["uniform", "range"].contains(name)) {
+        return refuse(format!(
+            "group.consumer.assignors names {name}; there are uniform and range"
+        ));
     }
+    Ok(())
 }
 
 /// Checks the settings of one group together, in the words of Kafka's `GroupConfig`.
@@ -121,49 +94,31 @@ pub fn check_group(given: &Settings, own: &BTreeMap<String, String>) -> Result<(
     let of_group = |name: &str| {
         let set = own.get(&format!("consumer.{name}"));
         let set = set.and_then(|value| value.parse::<i64>().ok());
-        set.unwrap_or_else(|| given.number(&format!("group.consumer.{name}")))
+        set.unwrap_or_else(|| given.get(&format!("group.consumer.{name}")))
     };
     for name in BOUNDED {
-        let value = of_group(name);
-        let bound = |kind: &str| format!("group.consumer.{kind}.{name}");
-        if value < given.number(&bound("min")) {
-            let least = bound("min");
-            return Err(format!("consumer.{name} must be greater than or equal to {least}"));
+        let [min, max] = ["min", "max"].map(|bound| format!("group.consumer.{bound}.{name}"));
+        if of_group(name) < given.get(&min) {
+            return Err(format!("consumer.{name} must be greater than or equal to {min}"));
         }
-        if value > given.number(&bound("max")) {
-            let most = bound("max");
-            return Err(format!("consumer.{name} must be less than or equal to {most}"));
+        if of_group(name) > given.get(&max) {
+            return Err(format!("consumer.{name} must be less than or equal to {max}"));
         }
     }
-    if of_group("session.timeout.ms") <= of_group("heartbeat.interval.ms") {
-        Err("consumer.session.timeout.ms must be greater than consumer.heartbeat.interval.ms"
-            .to_owned())
-    } else {
-        Ok(())
+    let (session, heartbeat) = ("session.timeout.ms", "heartbeat.interval.ms");
+    if of_group(session) <= of_group(heartbeat) {
+        return Err(format!("consumer.{session} must be greater than consumer.{heartbeat}"));
     }
+    Ok(())
 }
 
-/// The assignors of brokers, by name and by Kafka's class.
-const ASSIGNORS: [(&str, &str); 2] = [
-    ("uniform", "org.apache.kafka.coordinator.group.assignor.UniformAssignor"),
-    ("range", "org.apache.kafka.coordinator.group.assignor.RangeAssignor"),
-];
-
-fn assignors(given: &Settings) -> Vec<String> {
-    let named = given.list("group.consumer.assignors").into_iter();
-    let short = named.map(|name| {
-        let known = ASSIGNORS.iter().find(|(_, class)| *class == name);
-        known.map_or(name, |(short, _)| (*short).to_owned())
-    });
-    short.collect()
-}
-
-fn max_batch_bytes(given: &Settings, image: &Image) -> usize {
-    let name = TopicName::new(GROUP_OFFSETS).expect("the name of Kafka's own topic is valid");
-    let own = image.configs_of(&Resource::topic(&name));
-    let own = own.map(|own| (**own).clone()).unwrap_or_default();
-    let limit = topic::value(given, &own, "max.message.bytes");
-    limit.and_then(|text| text.parse().ok()).unwrap_or(0)
+/// `group.consumer.assignors`, with short names in place of Kafka's classes.
+fn assignors(given: &Settings) -> impl Iterator<Item = &str> {
+    given.list("group.consumer.assignors").into_iter().map(|name| match name {
+        "org.apache.kafka.coordinator.group.assignor.UniformAssignor" => "uniform",
+        "org.apache.kafka.coordinator.group.assignor.RangeAssignor" => "range",
+        name => name,
+    })
 }
 
 fn migration(policy: &str) -> MigrationPolicy {

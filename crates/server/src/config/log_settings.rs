@@ -1,14 +1,13 @@
-//! The settings of a topic's logs, as storage takes them.
-
-use std::str::FromStr;
-use std::time::Duration;
+//! The settings of the store and of a topic's logs, in the types of `storage`.
 
 use millrace_model::Durability;
 use millrace_protocol::compression::Compression;
-use millrace_storage::{CleanerOptions, LogSettings, TimestampType, TopicCompression};
+use millrace_storage::{
+    CleanerOptions, LogSettings, Store, StoreOptions, TimestampType, TopicCompression,
+};
 
-use super::settings::Settings;
 use super::topic::{self, TopicOverrides};
+use super::{Config, Settings};
 
 /// The least memory for keys that a thread needs, as in Kafka.
 const MIN_DEDUPE_BYTES: u64 = 1 << 20;
@@ -16,15 +15,13 @@ const MIN_DEDUPE_BYTES: u64 = 1 << 20;
 /// The settings of the logs of a topic that has `own` values.
 pub fn log_settings(broker: &Settings, own: &TopicOverrides) -> LogSettings {
     let value = |name: &str| topic::value(broker, own, name).unwrap_or_default();
-    let long = |name: &str| i64::from_str(&value(name)).unwrap_or_default();
-    let size = |name: &str| u64::from_str(&value(name)).unwrap_or_default();
+    let long = |name: &str| topic::number::<i64>(broker, own, name);
+    let size = |name: &str| topic::number::<u64>(broker, own, name);
     let policies = value("cleanup.policy");
     let has_policy = |name: &str| policies.split(',').any(|policy| policy == name);
-    let internal = own.get("internal.segment.bytes");
+    let internal = own.get("internal.segment.bytes").and_then(|text| text.parse().ok());
     LogSettings {
-        segment_bytes: internal
-            .and_then(|v| v.parse().ok())
-            .unwrap_or_else(|| size("segment.bytes")),
+        segment_bytes: internal.unwrap_or_else(|| size("segment.bytes")),
         segment_ms: long("segment.ms"),
         segment_jitter_ms: long("segment.jitter.ms"),
         index_interval_bytes: size("index.interval.bytes"),
@@ -37,7 +34,7 @@ pub fn log_settings(broker: &Settings, own: &TopicOverrides) -> LogSettings {
         },
         timestamp_before_max_ms: long("message.timestamp.before.max.ms"),
         timestamp_after_max_ms: long("message.timestamp.after.max.ms"),
-        compression: packing(&value),
+        compression: compression(&value),
         preallocate: value("preallocate") == "true",
         delete: has_policy("delete"),
         compact: has_policy("compact"),
@@ -52,7 +49,7 @@ pub fn log_settings(broker: &Settings, own: &TopicOverrides) -> LogSettings {
 }
 
 /// The compression by the broker; `None` leaves it to producers.
-fn packing(value: &dyn Fn(&str) -> String) -> Option<TopicCompression> {
+fn compression(value: &dyn Fn(&str) -> String) -> Option<TopicCompression> {
     let codec = match value("compression.type").as_str() {
         "uncompressed" => Compression::None,
         name => Compression::from_name(name)?,
@@ -67,33 +64,52 @@ fn packing(value: &dyn Fn(&str) -> String) -> Option<TopicCompression> {
     Some(TopicCompression { codec, level })
 }
 
-/// How this broker compacts logs.
-pub fn cleaner_options(broker: &Settings) -> CleanerOptions {
-    let number = |name: &str| broker.number(name);
-    let double = |name: &str| broker.text(name).parse().unwrap_or(f64::MAX);
-    let threads = usize::try_from(number("log.cleaner.threads")).unwrap_or(1);
-    let buffer = u64::try_from(number("log.cleaner.dedupe.buffer.size")).unwrap_or(0);
-    CleanerOptions {
-        enabled: broker.boolean("log.cleaner.enable"),
-        threads,
-        dedupe_buffer_bytes: buffer.max(MIN_DEDUPE_BYTES * threads as u64),
-        load_factor: double("log.cleaner.io.buffer.load.factor"),
-        io_buffer_bytes: usize::try_from(number("log.cleaner.io.buffer.size")).unwrap_or(0),
-        max_bytes_per_second: double("log.cleaner.io.max.bytes.per.second"),
-        backoff: Duration::from_millis(
-            u64::try_from(number("log.cleaner.backoff.ms")).unwrap_or(0),
-        ),
+/// Fills this broker's settings into `base`.
+pub fn store_options(config: &Config, base: StoreOptions) -> StoreOptions {
+    let broker = &config.settings;
+    let recovery_points = broker.millis("log.flush.offset.checkpoint.interval.ms");
+    let log_starts = broker.millis("log.flush.start.offset.checkpoint.interval.ms");
+    StoreOptions {
+        followed_cache_bytes: broker.get("millrace.followed.cache.bytes"),
+        tail_budget_bytes: broker.optional("millrace.tail.bytes").unwrap_or(usize::MAX),
+        max_open_files: broker.get("millrace.open.files"),
+        recovery_threads: broker.get("num.recovery.threads.per.data.dir"),
+        max_concurrent_moves: config.moves_at_a_time,
+        recovery_checkpoint_interval: recovery_points.min(log_starts),
+        high_watermark_checkpoint_interval: broker
+            .millis("replica.high.watermark.checkpoint.interval.ms"),
+        reserve_bytes: broker.optional("millrace.disk.reserve.bytes"),
+        retention_check_interval: broker.millis("log.retention.check.interval.ms"),
+        initial_task_delay: broker.millis("log.initial.task.delay.ms"),
+        cleaner: cleaner_options(broker),
+        producer_expiration: broker.millis("producer.id.expiration.ms"),
+        scrub_bytes_per_second: broker.get("millrace.scrub.bytes.per.second"),
+        scrub_interval: broker.millis("millrace.scrub.interval.ms"),
+        default_settings: log_settings(broker, &TopicOverrides::new()),
+        ..base
     }
 }
 
-/// Bytes a second for moves between log directories; `None` is no limit.
-pub fn move_rate(broker: &Settings) -> Option<u64> {
-    rate(broker.number("replica.alter.log.dirs.io.max.bytes.per.second"))
+/// Applies the settings that may change while the store is open.
+pub fn reconfigure_store(store: &Store, broker: &Settings) {
+    store.set_cleaner(cleaner_options(broker));
+    store.set_move_rate(rate(broker.get("replica.alter.log.dirs.io.max.bytes.per.second")));
+    store.set_scrub_rate(broker.get("millrace.scrub.bytes.per.second"));
+    store.set_producer_expiration(broker.millis("producer.id.expiration.ms"));
 }
 
-/// Bytes a second that a throttled leader may send; `None` is no limit.
-pub fn leader_rate(broker: &Settings) -> Option<u64> {
-    rate(broker.number("leader.replication.throttled.rate"))
+fn cleaner_options(broker: &Settings) -> CleanerOptions {
+    let threads: usize = broker.get("log.cleaner.threads");
+    let buffer: u64 = broker.get("log.cleaner.dedupe.buffer.size");
+    CleanerOptions {
+        enabled: broker.get("log.cleaner.enable"),
+        threads,
+        dedupe_buffer_bytes: buffer.max(MIN_DEDUPE_BYTES * threads as u64),
+        load_factor: broker.get("log.cleaner.io.buffer.load.factor"),
+        io_buffer_bytes: broker.get("log.cleaner.io.buffer.size"),
+        max_bytes_per_second: broker.get("log.cleaner.io.max.bytes.per.second"),
+        backoff: broker.millis("log.cleaner.backoff.ms"),
+    }
 }
 
 /// A setting of bytes a second; `None` where it limits nothing.
@@ -102,11 +118,7 @@ pub fn rate(setting: i64) -> Option<u64> {
     limit.map(|limit| limit.max(1))
 }
 
-#[allow(
-    clippy::cast_possible_truncation,
-    clippy::cast_sign_loss,
-    reason = "the table keeps the ratio between 0 and 1"
-)]
+/// The table keeps the ratio between 0 and 1, so the result fits.
 fn parts_per_million(ratio: &str) -> u32 {
     (ratio.parse().unwrap_or(0.5_f64) * 1e6).round() as u32
 }

@@ -1,6 +1,6 @@
-//! Values that stand elsewhere: `${provider:path:key}` in a value is replaced by what a provider of
+//! Config providers: `${provider:path:key}` in a value is replaced by what a provider of
 //! `config.providers` has for it (KIP-297, Kafka's `ConfigTransformer`). Kafka keeps the text as it is
-//! where a provider has no such value; here the start ends, for it would be taken for a password.
+//! where a provider has no such value; here the start ends, since the text could become a password.
 
 use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
@@ -9,8 +9,8 @@ use millrace_host::properties::{self, Properties};
 use millrace_model::limits::MAX_PROPERTIES_FILE_BYTES;
 use regex::Regex;
 
-use super::ConfigError;
 use super::valid::split_list;
+use super::{ConfigError, refuse};
 
 const PROVIDERS: &str = "config.providers";
 
@@ -26,13 +26,12 @@ pub(super) fn is_parameter(name: &str) -> bool {
 /// # Errors
 /// Names the property, the reference and what is wrong with it.
 pub(super) fn resolve(
-    given: &mut BTreeMap<String, String>,
-    variables: &BTreeMap<String, String>,
+    given: &mut Properties,
+    variables: &Properties,
 ) -> Result<Vec<String>, ConfigError> {
     let mut providers = BTreeMap::new();
     for name in split_list(given.get(PROVIDERS).map_or("", String::as_str)) {
-        let provider = Provider::configured(&name, given, variables)?;
-        providers.insert(name, provider);
+        providers.insert(name.to_owned(), Provider::configured(name, given, variables)?);
     }
     let mut unresolved = Vec::new();
     for (name, value) in given.iter_mut().filter(|(name, _)| !name.starts_with(PROVIDERS)) {
@@ -93,15 +92,15 @@ enum Provider<'a> {
     /// The content of a file, whose name is the key.
     Directory { allowed: AllowedPaths },
     /// An environment variable.
-    Environment { allowed: Option<Regex>, variables: &'a BTreeMap<String, String> },
+    Environment { allowed: Option<Regex>, variables: &'a Properties },
 }
 
 impl<'a> Provider<'a> {
     /// The provider `name` with its class and its parameters.
     fn configured(
         name: &str,
-        given: &BTreeMap<String, String>,
-        variables: &'a BTreeMap<String, String>,
+        given: &Properties,
+        variables: &'a Properties,
     ) -> Result<Provider<'a>, ConfigError> {
         let class_name = format!("{PROVIDERS}.{name}.class");
         let parameter = |parameter: &str| {
@@ -110,9 +109,7 @@ impl<'a> Provider<'a> {
             (name, value.map(String::as_str))
         };
         let Some(class) = given.get(&class_name) else {
-            return Err(ConfigError(format!(
-                "{PROVIDERS} has {name}, but {class_name} is not set."
-            )));
+            return refuse(format!("{PROVIDERS} has {name}, but {class_name} is not set."));
         };
         Ok(match class.trim().rsplit('.').next().unwrap_or_default() {
             "FileConfigProvider" => Provider::File {
@@ -131,11 +128,11 @@ impl<'a> Provider<'a> {
                 Provider::Environment { allowed, variables }
             }
             _ => {
-                return Err(ConfigError(format!(
+                return refuse(format!(
                     "Invalid value {class} for configuration {class_name}: Millrace has \
                      FileConfigProvider, DirectoryConfigProvider and EnvVarConfigProvider of \
                      org.apache.kafka.common.config.provider"
-                )));
+                ));
             }
         })
     }
@@ -185,10 +182,10 @@ impl AllowedPaths {
             split_list(paths.unwrap_or_default()).iter().map(|path| normalize(path)).collect();
         match paths.iter().find(|path| !path.is_absolute()) {
             None => Ok(AllowedPaths(paths)),
-            Some(path) => Err(ConfigError(format!(
+            Some(path) => refuse(format!(
                 "Invalid value for configuration {name}: Path {} is not absolute",
                 path.display()
-            ))),
+            )),
         }
     }
 

@@ -1,38 +1,53 @@
 //! The values of a broker's settings: those of its start, and those that the cluster changed since.
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, LazyLock};
+use std::collections::{BTreeMap, BTreeSet};
+use std::str::FromStr;
+use std::sync::Arc;
+use std::time::Duration;
 
-use millrace_metadata::{Image, Resource};
+use millrace_host::properties::Properties;
+use millrace_metadata::{Image, Resource, config_names};
 use millrace_model::BrokerId;
 
 use super::sources::Sources;
 use super::table::{self, Property, Scope, property};
-use super::topic::is_of_the_cluster;
 use super::unsupported::Unsupported;
-use super::{ConfigError, listeners, providers};
+use super::{ConfigError, listeners, providers, refuse};
 
-static NOTHING: LazyLock<BTreeMap<String, String>> = LazyLock::new(BTreeMap::new);
+/// Settings that the controller decides replication by. They hold for a topic or for the whole
+/// cluster, never for one broker.
+pub(super) const CLUSTER_WIDE: [&str; 3] = [
+    config_names::MIN_INSYNC_REPLICAS,
+    config_names::UNCLEAN_LEADER_ELECTION,
+    config_names::DURABILITY,
+];
 
-/// The places that may have a value. The first one that has it holds.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Origin {
-    /// Changed while running, for this broker.
-    DynamicBroker,
-    /// Changed while running, for all brokers.
-    DynamicDefault,
-    /// server.properties, environment or command line.
-    Static,
-    /// The table.
-    Default,
+/// Where a value comes from (`DescribeConfigsResponse.ConfigSource`), by its number on the wire.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(i8)]
+pub enum Source {
+    /// Set for the topic.
+    Topic = 1,
+    /// Set for this broker while it runs.
+    DynamicBroker = 2,
+    /// Set for all brokers while they run.
+    DynamicDefault = 3,
+    /// In server.properties, the environment or the command line.
+    Static = 4,
+    /// In the table.
+    Default = 5,
+    /// Set for the client metrics subscription.
+    ClientMetrics = 7,
+    /// Set for the group.
+    Group = 8,
 }
 
 /// A broker's values in canonical form; cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct Settings {
-    fixed: Arc<BTreeMap<String, String>>,
-    dynamic_default: Arc<BTreeMap<String, String>>,
-    dynamic_own: Arc<BTreeMap<String, String>>,
+    fixed: Arc<Properties>,
+    dynamic_default: Arc<Properties>,
+    dynamic_own: Arc<Properties>,
 }
 
 impl Settings {
@@ -45,7 +60,7 @@ impl Settings {
         for (name, value) in given {
             let row = row_of(&name);
             let value = match row {
-                Some(row) => row.check(Some(&value)).map_err(ConfigError)?.unwrap_or_default(),
+                Some(row) => row.check(Some(&value)).map_err(ConfigError)?,
                 None => value,
             };
             unsupported.check(&name, row, &value);
@@ -63,11 +78,7 @@ impl Settings {
     /// The settings with those that the cluster has for all brokers and for this one. The controller
     /// checked them when they were set.
     #[must_use]
-    pub fn with_dynamic(
-        &self,
-        for_all: &BTreeMap<String, String>,
-        for_this: &BTreeMap<String, String>,
-    ) -> Settings {
+    pub fn with_dynamic(&self, for_all: &Properties, for_this: &Properties) -> Settings {
         Settings {
             fixed: self.fixed.clone(),
             dynamic_default: Arc::new(canonical(for_all)),
@@ -78,63 +89,57 @@ impl Settings {
     /// The settings with those that `image` has for all brokers and, if `id` is given, for that one.
     #[must_use]
     pub fn at_image(&self, image: &Image, id: Option<BrokerId>) -> Settings {
-        let set = |resource| {
-            let set = image.configs_of(&resource);
-            set.map_or(&*NOTHING, Arc::as_ref)
-        };
-        let own = id.map(Resource::broker);
-        self.with_dynamic(set(Resource::cluster()), own.map_or(&*NOTHING, set))
+        let own = id.map(|id| configs_of(image, &Resource::broker(id)));
+        self.with_dynamic(configs_of(image, &Resource::cluster()), own.unwrap_or(&NO_CONFIGS))
     }
 
-    /// The value given for `name` and its place; `None` if only the table has one.
-    pub fn given(&self, name: &str) -> Option<(&str, Origin)> {
-        [Origin::DynamicBroker, Origin::DynamicDefault, Origin::Static]
-            .into_iter()
-            .find_map(|origin| Some((self.at(origin, name)?, origin)))
+    /// The value given for `name`; `None` if only the table has one.
+    pub fn given(&self, name: &str) -> Option<&str> {
+        let sources = [Source::DynamicBroker, Source::DynamicDefault, Source::Static];
+        sources.into_iter().find_map(|source| self.at(source, name))
     }
 
-    /// The value `name` has at one place.
-    pub fn at(&self, origin: Origin, name: &str) -> Option<&str> {
-        match origin {
-            Origin::DynamicBroker => self.dynamic_own.get(name).map(String::as_str),
-            Origin::DynamicDefault => self.dynamic_default.get(name).map(String::as_str),
-            Origin::Static => self.fixed.get(name).map(String::as_str),
-            Origin::Default => property(Scope::Broker, name)?.default,
+    /// The value `name` has in one source.
+    pub fn at(&self, source: Source, name: &str) -> Option<&str> {
+        match source {
+            Source::DynamicBroker => self.dynamic_own.get(name).map(String::as_str),
+            Source::DynamicDefault => self.dynamic_default.get(name).map(String::as_str),
+            Source::Static => self.fixed.get(name).map(String::as_str),
+            Source::Default => property(Scope::Broker, name)?.default,
+            Source::Topic | Source::Group | Source::ClientMetrics => None,
         }
     }
 
     /// The value that holds for the whole cluster. Settings of replication come only from here or from
     /// a topic, because the controller decides by them.
     pub(super) fn cluster_value(&self, name: &str) -> Option<&str> {
-        let default = self.at(Origin::Default, name);
-        self.at(Origin::DynamicDefault, name).or(default)
+        let default = self.at(Source::Default, name);
+        self.at(Source::DynamicDefault, name).or(default)
     }
 
-    /// Settings of the whole cluster for which server.properties has another value: the name, that
-    /// value, and the one that holds.
-    pub fn overruled(&self) -> Vec<(&str, &str, &str)> {
-        let names = self.fixed.iter().filter(|(name, _)| is_of_the_cluster(name));
-        let overruled = names.filter_map(|(name, value)| {
-            let holds = self.cluster_value(name).unwrap_or_default();
-            (value != holds).then_some((name.as_str(), value.as_str(), holds))
-        });
-        overruled.collect()
+    /// Warns about cluster-wide settings for which server.properties has another value.
+    pub fn warn_about_overruled(&self) {
+        for name in CLUSTER_WIDE {
+            let effective = self.cluster_value(name).unwrap_or_default();
+            if let Some(value) = self.fixed.get(name).filter(|value| *value != effective) {
+                tracing::warn!(
+                    "{name}={value} in this node's properties is ignored: the whole cluster uses \
+                     {effective}; change it with kafka-configs.sh --entity-type brokers \
+                     --entity-default"
+                );
+            }
+        }
     }
 
     /// The value that holds; `None` is Kafka's null.
     pub fn value(&self, name: &str) -> Option<&str> {
-        match self.given(name) {
-            Some((value, _)) => Some(value),
-            None => self.at(Origin::Default, name),
-        }
+        self.given(name).or_else(|| self.at(Source::Default, name))
     }
 
     /// All names with a value at any place.
-    pub fn names(&self) -> impl Iterator<Item = &str> {
+    pub fn names(&self) -> BTreeSet<&String> {
         let maps = [&self.fixed, &self.dynamic_default, &self.dynamic_own];
-        let names: std::collections::BTreeSet<&str> =
-            maps.into_iter().flat_map(|map| map.keys().map(String::as_str)).collect();
-        names.into_iter()
+        maps.into_iter().flat_map(|map| map.keys()).collect()
     }
 
     /// The value of a property that is required or has a default.
@@ -142,27 +147,39 @@ impl Settings {
         self.value(name).unwrap_or_default()
     }
 
-    /// The value of a property whose row has a whole number.
-    pub(super) fn number(&self, name: &str) -> i64 {
-        self.text(name).parse().unwrap_or_default()
+    /// The value as a `T`; `None` if it is null or does not fit, as -1 for an unsigned type.
+    pub(crate) fn optional<T: FromStr>(&self, name: &str) -> Option<T> {
+        self.value(name)?.parse().ok()
     }
 
-    /// The value of a property whose row has a boolean.
-    pub(super) fn boolean(&self, name: &str) -> bool {
-        self.text(name) == "true"
+    /// The value of a number or boolean that is required or has a default.
+    pub(crate) fn get<T: FromStr + Default>(&self, name: &str) -> T {
+        self.optional(name).unwrap_or_default()
+    }
+
+    /// The value of a property in milliseconds.
+    pub(crate) fn millis(&self, name: &str) -> Duration {
+        Duration::from_millis(self.get(name))
     }
 
     /// The elements of a list.
-    pub(super) fn list(&self, name: &str) -> Vec<String> {
+    pub(super) fn list(&self, name: &str) -> Vec<&str> {
         super::valid::split_list(self.text(name))
     }
 }
 
+static NO_CONFIGS: Properties = Properties::new();
+
+/// The dynamic settings of exactly this resource; empty if it has none.
+pub fn configs_of<'a>(image: &'a Image, resource: &Resource) -> &'a Properties {
+    image.configs_of(resource).map_or(&NO_CONFIGS, Arc::as_ref)
+}
+
 /// The values in canonical form, without invalid ones.
-fn canonical(values: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+fn canonical(values: &Properties) -> Properties {
     let canonical = values.iter().filter_map(|(name, value)| {
         let value = match property(Scope::Broker, name) {
-            Some(row) => row.check(Some(value)).ok()??,
+            Some(row) => row.check(Some(value)).ok()?,
             None => value.clone(),
         };
         Some((name.clone(), value))
@@ -170,27 +187,22 @@ fn canonical(values: &BTreeMap<String, String>) -> BTreeMap<String, String> {
     canonical.collect()
 }
 
-fn require_values(given: &BTreeMap<String, String>) -> Result<(), ConfigError> {
+fn require_values(given: &Properties) -> Result<(), ConfigError> {
     let first = ["process.roles", "node.id"];
     let rest = table::properties(Scope::Broker).filter(|row| row.required).map(|row| row.name);
     match first.into_iter().chain(rest).find(|name| !given.contains_key(*name)) {
         None => Ok(()),
-        Some(name) => Err(ConfigError(format!(
-            "Missing required configuration \"{name}\" which has no default value."
-        ))),
+        Some(name) => {
+            refuse(format!("Missing required configuration \"{name}\" which has no default value."))
+        }
     }
 }
 
 /// The row of a broker property, also where it is meant for one listener (`listener.name.x.`).
 pub(super) fn row_of(name: &str) -> Option<&'static Property> {
-    if let Some(row) = property(Scope::Broker, name) {
-        return Some(row);
-    }
-    let (_, of_listener) = name.strip_prefix("listener.name.")?.split_once('.')?;
-    if let Some(row) = property(Scope::Broker, of_listener) {
-        return Some(row);
-    }
+    let of_listener = || Some(name.strip_prefix("listener.name.")?.split_once('.')?.1);
     // With the SASL mechanism between: listener.name.x.plain.sasl.jaas.config.
-    let (_, of_mechanism) = of_listener.split_once('.')?;
-    property(Scope::Broker, of_mechanism)
+    let of_mechanism = || Some(of_listener()?.split_once('.')?.1);
+    let names = [Some(name), of_listener(), of_mechanism()];
+    names.into_iter().find_map(|name| property(Scope::Broker, name?))
 }

@@ -23,9 +23,9 @@ const DEFAULT_CLUSTER_ID: &str = "5L6g3nShT-eMCtK--X86sw";
 pub struct Sources {
     /// The lines of server.properties.
     pub file: Properties,
-    /// The environment, which goes before the file.
+    /// The environment, which overrides the file.
     pub environment: Environment,
-    /// `--override name=value`, which goes before both.
+    /// `--override name=value`, which overrides both.
     pub overrides: Properties,
     /// The cluster of directories that are formatted at this start, if no cluster id is given.
     pub default_cluster_id: Option<String>,
@@ -48,7 +48,7 @@ impl Sources {
     pub fn with_file(path: &Path, environment: Environment) -> Result<Sources, ConfigError> {
         let file = properties::read_file(path);
         let mut file = file.map_err(|error| ConfigError(error.to_string()))?;
-        // The image's defaults used to be KAFKA_ variables: data already lie where these say.
+        // The image's defaults override the file: existing containers keep their data in those paths.
         file.extend(environment.defaults.clone());
         Ok(Sources { file, environment, ..Sources::default() })
     }
@@ -66,14 +66,13 @@ impl Sources {
         let mut file = Properties::new();
         for path in mounted {
             match properties::read_file(path) {
-                Ok(properties) if properties.is_empty() => {}
-                Ok(properties) => {
-                    file = properties;
-                    break;
-                }
+                Ok(properties) => file = properties,
                 Err(PropertiesFileError::Unreadable { error, .. })
                     if error.kind() == ErrorKind::NotFound => {}
                 Err(error) => return Err(ConfigError(error.to_string())),
+            }
+            if !file.is_empty() {
+                break;
             }
         }
         let describes_node = ["process.roles", "zookeeper.connect"]
@@ -85,8 +84,7 @@ impl Sources {
             environment.defaults = defaults.into_iter().chain(environment.defaults).collect();
         }
         let cluster_id = environment.variables.get("KAFKA_CLUSTER_ID").filter(|id| !id.is_empty());
-        let default_cluster_id =
-            cluster_id.cloned().or_else(|| Some(DEFAULT_CLUSTER_ID.to_owned()));
+        let default_cluster_id = Some(cluster_id.map_or(DEFAULT_CLUSTER_ID, |id| id).to_owned());
         Ok(Sources { file, environment, default_cluster_id, is_default_node, ..Sources::default() })
     }
 
@@ -108,11 +106,9 @@ impl Sources {
         }
     }
 
-    /// The value of each property, from the source that goes before the others.
+    /// The value of each property, from the source with the highest precedence.
     pub(super) fn merged(&self) -> Properties {
-        let pairs = self.in_order().into_iter().flatten();
-        let mut given: Properties =
-            pairs.map(|(name, value)| (name.clone(), value.clone())).collect();
+        let mut given: Properties = self.in_order().into_iter().flat_map(Clone::clone).collect();
         // `broker.id` is the old name of `node.id`.
         if let Some(id) = given.get("broker.id").cloned() {
             given.entry("node.id".to_owned()).or_insert(id);

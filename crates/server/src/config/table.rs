@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-use super::valid::{Kind, Valid};
+use super::valid::{self, Kind, invalid};
 
 /// The kind of thing that a property configures.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -65,8 +65,8 @@ pub struct Property {
     pub default: Option<&'static str>,
     /// Whether a value must be given.
     pub required: bool,
-    /// The accepted values.
-    pub valid: Valid,
+    /// The accepted values, in the table's words.
+    pub valid: &'static str,
     /// When it may change.
     pub update: Update,
     /// The broker properties that stand in for an unset topic or group property, nearest first.
@@ -82,24 +82,32 @@ pub struct Property {
 }
 
 impl Property {
-    /// Checks `value` and writes it in canonical form; the texts are Kafka's `ConfigDef`.
-    pub fn check(&self, value: Option<&str>) -> Result<Option<String>, String> {
-        let parsed = match value {
-            Some(text) => Some(self.kind.parse(self.name, text)?),
-            None => None,
-        };
-        self.valid.check(self.name, parsed.as_ref())?;
-        Ok(parsed.map(|value| value.to_string()))
+    /// Checks `value` and returns its canonical form, which is empty for null. The messages are those
+    /// of Kafka's `ConfigDef`.
+    pub fn check(&self, value: Option<&str>) -> Result<String, String> {
+        let canonical =
+            |text| self.kind.canonical(text).map_err(|why| invalid(self.name, text, why));
+        let value = value.map(str::trim).map(canonical).transpose()?;
+        valid::check(self.valid, self.name, value.as_deref())?;
+        Ok(value.unwrap_or_default())
     }
 
     /// Whether `value`, in canonical form, is the default.
     pub fn is_default(&self, value: &str) -> bool {
-        match self.default {
-            Some(default) => {
-                self.check(Some(default)).is_ok_and(|canonical| canonical.as_deref() == Some(value))
-            }
-            None => false,
+        self.default.is_some() && self.check(self.default).is_ok_and(|default| default == value)
+    }
+
+    /// Refuses a value, in canonical form, that would be stored and ignored. The message calls the
+    /// property `what`.
+    pub(super) fn check_effect(&self, what: &str, value: &str) -> Result<(), String> {
+        if self.effect == Effect::Enforced || self.is_default(value) {
+            return Ok(());
         }
+        let (name, default) = (self.name, self.default.unwrap_or("null"));
+        Err(format!(
+            "The {what} {name}={value} has no effect in Millrace yet; only its default {default} \
+             is accepted."
+        ))
     }
 
     /// Whether its value is a secret.
@@ -146,7 +154,7 @@ fn parse_row(line: &'static str) -> Property {
             text => Some(text),
         },
         required: default == "(required)",
-        valid: Valid::from_words(valid),
+        valid,
         update: match update {
             "per-broker" => Update::PerBroker,
             "cluster-wide" => Update::ClusterWide,

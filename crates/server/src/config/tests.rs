@@ -113,7 +113,8 @@ fn values_change_while_it_runs() {
     let own = BTreeMap::from([("max.connections".to_owned(), "5".to_owned())]);
     let none = BTreeMap::new();
     let connections = |for_all, for_this| {
-        let config = config.with_dynamic(for_all, for_this).expect("right");
+        let config =
+            Config::from_settings(config.settings.with_dynamic(for_all, for_this)).expect("right");
         config.limits.connections
     };
     assert_eq!(connections(&all, &none), 7);
@@ -161,7 +162,8 @@ fn topics_are_checked_together() {
 fn a_topic_is_described_with_its_synonyms() {
     let (config, _) = load(&format!("{BASE}{LISTENERS}log.segment.bytes=3000000\n"));
     let all = BTreeMap::from([("min.insync.replicas".to_owned(), "2".to_owned())]);
-    let config = config.with_dynamic(&all, &BTreeMap::new()).expect("right");
+    let config =
+        Config::from_settings(config.settings.with_dynamic(&all, &BTreeMap::new())).expect("right");
     let own = BTreeMap::from([("segment.ms".to_owned(), "1000".to_owned())]);
     let described = describe::topic(&config.settings, &own);
     let show = |name: &str| {

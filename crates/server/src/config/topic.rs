@@ -3,55 +3,42 @@
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
-use millrace_metadata::config_names;
-
-use super::settings::{Origin, Settings};
-use super::table::{Effect, Scope, property};
+use super::settings::{CLUSTER_WIDE, Settings, Source};
+use super::table::{Scope, property};
 
 /// A topic's own values by name, in canonical form.
 pub type TopicOverrides = BTreeMap<String, String>;
-
-/// Settings that the controller decides replication by. They hold for a topic or for the whole
-/// cluster, never for one broker.
-const OF_THE_CLUSTER: &[&str] = &[
-    config_names::MIN_INSYNC_REPLICAS,
-    config_names::UNCLEAN_LEADER_ELECTION,
-    config_names::DURABILITY,
-];
-
-/// Whether a broker's property only holds for the whole cluster.
-pub(super) fn is_of_the_cluster(name: &str) -> bool {
-    OF_THE_CLUSTER.contains(&name)
-}
 
 /// The value of a topic's setting: its own, else what the broker has for it, else the table's.
 pub fn value(broker: &Settings, own: &TopicOverrides, name: &str) -> Option<String> {
     if let Some(value) = own.get(name) {
         let row = property(Scope::Topic, name);
-        let canonical = row.and_then(|row| row.check(Some(value)).ok().flatten());
+        let canonical = row.and_then(|row| row.check(Some(value)).ok());
         return canonical.or_else(|| Some(value.clone()));
     }
-    if is_of_the_cluster(name) {
+    if CLUSTER_WIDE.contains(&name) {
         return broker.cluster_value(name).map(str::to_owned);
     }
     let row = property(Scope::Topic, name)?;
-    from_broker(broker, &row.synonyms).or_else(|| row.default.map(str::to_owned))
+    // The first synonym that was given, else the first that has a default.
+    let synonyms = || row.synonyms.iter();
+    let given = synonyms().filter_map(|name| Some((name, broker.given(name)?)));
+    let defaults = synonyms().filter_map(|name| Some((name, broker.at(Source::Default, name)?)));
+    let inherited = given.chain(defaults).next().map(|(name, value)| in_topics_unit(name, value));
+    inherited.or_else(|| row.default.map(str::to_owned))
 }
 
-/// The broker's value for a topic's setting, in the topic's unit: of the first synonym that was given,
-/// else of the first that has a default.
-fn from_broker(broker: &Settings, synonyms: &[&str]) -> Option<String> {
-    let given = |name: &&&str| broker.given(name).map(|(value, _)| in_topics_unit(name, value));
-    let default = |name: &&&str| {
-        let value = broker.at(Origin::Default, name)?;
-        Some(in_topics_unit(name, value))
-    };
-    let mut found = synonyms.iter().filter_map(|name| given(&name));
-    found.next().or_else(|| synonyms.iter().find_map(|name| default(&name)))
+/// The value of a topic's numeric setting.
+pub(super) fn number<T: FromStr + Default>(
+    broker: &Settings,
+    own: &TopicOverrides,
+    name: &str,
+) -> T {
+    value(broker, own, name).and_then(|text| text.parse().ok()).unwrap_or_default()
 }
 
 /// Hours and minutes of brokers are milliseconds of topics (`ConfigSynonym`).
-pub(super) fn in_topics_unit(broker_name: &str, value: &str) -> String {
+fn in_topics_unit(broker_name: &str, value: &str) -> String {
     let factor: i64 = match broker_name.rsplit('.').next() {
         Some("hours") => 3_600_000,
         Some("minutes") => 60_000,
@@ -73,43 +60,29 @@ pub fn check_topic(
     broker: &Settings,
     overrides: &BTreeMap<String, Option<String>>,
 ) -> Result<TopicOverrides, String> {
-    let nulls: Vec<&str> = overrides
-        .iter()
-        .filter(|(_, value)| value.is_none())
-        .map(|(name, _)| name.as_str())
-        .collect();
+    let nulls = overrides.iter().filter(|(_, value)| value.is_none());
+    let nulls: Vec<&str> = nulls.map(|(name, _)| name.as_str()).collect();
     if !nulls.is_empty() {
         return Err(format!("Null value not supported for topic configs: {}", nulls.join(",")));
     }
+    let row = |name: &str| {
+        property(Scope::Topic, name).ok_or_else(|| format!("Unknown topic config name: {name}"))
+    };
     let mut canonical = TopicOverrides::new();
     for (name, value) in overrides {
-        let Some(row) = property(Scope::Topic, name) else {
-            return Err(format!("Unknown topic config name: {name}"));
-        };
-        let value = row.check(value.as_deref())?.unwrap_or_default();
-        canonical.insert(name.clone(), value);
+        canonical.insert(name.clone(), row(name)?.check(value.as_deref())?);
     }
     check_together(broker, &canonical)?;
     for (name, value) in &canonical {
-        let row = property(Scope::Topic, name).expect("the loop above found it");
-        if row.effect != Effect::Enforced && !row.is_default(value) {
-            return Err(format!(
-                "The topic config {name}={value} has no effect in Millrace yet; only its default \
-                 {} is accepted.",
-                row.default.unwrap_or("null")
-            ));
-        }
+        row(name)?.check_effect("topic config", value)?;
     }
     Ok(canonical)
 }
 
 /// Refuses values that contradict each other.
 fn check_together(broker: &Settings, own: &TopicOverrides) -> Result<(), String> {
-    let long = |name: &str| {
-        let value = value(broker, own, name).unwrap_or_default();
-        i64::from_str(&value).unwrap_or_default()
-    };
-    let (shortest, longest) = (long("min.compaction.lag.ms"), long("max.compaction.lag.ms"));
+    let shortest: i64 = number(broker, own, "min.compaction.lag.ms");
+    let longest: i64 = number(broker, own, "max.compaction.lag.ms");
     if shortest > longest {
         return Err(format!(
             "conflict topic config setting min.compaction.lag.ms ({shortest}) > \

@@ -6,7 +6,7 @@ use super::sources::Sources;
 use super::table::{Effect, Property};
 use super::{ConfigError, providers};
 
-/// Beginnings of names that protect connections in some container images, or that are misspelled.
+/// Prefixes of security settings that are not in the table: those of container images, and typos.
 const SECURITY: &[&str] = &[
     "certificate.password",
     "client.passwords",
@@ -20,13 +20,13 @@ const SECURITY: &[&str] = &[
     "tls.",
 ];
 
-/// What was found so far. Settings are named as the user wrote them.
+/// The unsupported settings found so far, named as the user wrote them.
 pub(super) struct Unsupported<'a> {
     sources: &'a Sources,
     warnings: Vec<String>,
     /// Settings of ZooKeeper in a node that has no `process.roles`.
     zookeeper: Vec<String>,
-    /// Settings of features that are not there.
+    /// Settings of features that Millrace does not have.
     features: Vec<String>,
 }
 

@@ -1,43 +1,32 @@
 //! The types of values and the bounds on them, with the words of Kafka's `ConfigDef`.
 
-use std::fmt;
+use std::collections::BTreeSet;
+use std::str::FromStr;
 
-/// The type of a property's value (`ConfigDef.Type`).
+use millrace_model::BrokerId;
+use millrace_quorum::{Place, Voter};
+
+/// The type of a property's value (`ConfigDef.Type`), with its number in DescribeConfigs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// true or false.
-    Boolean,
+    Boolean = 1,
     /// Any text.
-    String,
+    String = 2,
     /// 16 bits.
-    Short,
+    Short = 4,
     /// 32 bits.
-    Int,
+    Int = 3,
     /// 64 bits.
-    Long,
+    Long = 5,
     /// A number with a fraction.
-    Double,
+    Double = 6,
     /// Texts between commas.
-    List,
+    List = 7,
     /// The name of a Java class.
-    Class,
+    Class = 8,
     /// A text that is never shown.
-    Password,
-}
-
-/// A value of one of the types; written in canonical form by `Display`.
-#[derive(Clone, Debug, PartialEq)]
-pub enum Value {
-    /// true or false.
-    Boolean(bool),
-    /// Any text.
-    Text(String),
-    /// A whole number.
-    Number(i64),
-    /// A number with a fraction.
-    Double(f64),
-    /// Texts between commas.
-    List(Vec<String>),
+    Password = 9,
 }
 
 impl Kind {
@@ -56,66 +45,27 @@ impl Kind {
         }
     }
 
-    /// The number of the type in DescribeConfigs (`ConfigEntry.ConfigType`).
-    pub fn code(self) -> i8 {
-        match self {
-            Kind::Boolean => 1,
-            Kind::String => 2,
-            Kind::Int => 3,
-            Kind::Short => 4,
-            Kind::Long => 5,
-            Kind::Double => 6,
-            Kind::List => 7,
-            Kind::Class => 8,
-            Kind::Password => 9,
+    /// The canonical form of `text`, or the reason why it is not of this type.
+    pub(super) fn canonical(self, text: &str) -> Result<String, &'static str> {
+        fn reprint<T: FromStr + ToString>(text: &str) -> Option<String> {
+            text.parse().ok().as_ref().map(T::to_string)
         }
-    }
-
-    /// Reads `text` as the value of the property `name`.
-    pub fn parse(self, name: &str, text: &str) -> Result<Value, String> {
-        let text = text.trim();
-        let number_of = |kind: &str| {
-            format!("Invalid value {text} for configuration {name}: Not a number of type {kind}")
-        };
-        let whole = |lowest: i64, highest: i64, kind: &str| match text.parse::<i64>() {
-            Ok(number) if (lowest..=highest).contains(&number) => Ok(Value::Number(number)),
-            _ => Err(number_of(kind)),
-        };
         match self {
-            Kind::Boolean if text.eq_ignore_ascii_case("true") => Ok(Value::Boolean(true)),
-            Kind::Boolean if text.eq_ignore_ascii_case("false") => Ok(Value::Boolean(false)),
-            Kind::Boolean => Err(format!(
-                "Invalid value {text} for configuration {name}: Expected value to be either true \
-                 or false"
-            )),
-            Kind::String | Kind::Class | Kind::Password => Ok(Value::Text(text.to_owned())),
-            Kind::Short => whole(i16::MIN.into(), i16::MAX.into(), "SHORT"),
-            Kind::Int => whole(i32::MIN.into(), i32::MAX.into(), "INT"),
-            Kind::Long => whole(i64::MIN, i64::MAX, "LONG"),
-            Kind::Double => text.parse().map(Value::Double).map_err(|_| number_of("DOUBLE")),
-            Kind::List => Ok(Value::List(split_list(text))),
+            Kind::Boolean => reprint::<bool>(&text.to_ascii_lowercase())
+                .ok_or("Expected value to be either true or false"),
+            Kind::String | Kind::Class | Kind::Password => Ok(text.to_owned()),
+            Kind::Short => reprint::<i16>(text).ok_or("Not a number of type SHORT"),
+            Kind::Int => reprint::<i32>(text).ok_or("Not a number of type INT"),
+            Kind::Long => reprint::<i64>(text).ok_or("Not a number of type LONG"),
+            Kind::Double => text.parse().ok().map(java_double).ok_or("Not a number of type DOUBLE"),
+            Kind::List => Ok(split_list(text).join(",")),
         }
     }
 }
 
 /// The elements of a list; empty ones are kept, as Kafka does, so that they can be refused.
-pub fn split_list(text: &str) -> Vec<String> {
-    if text.trim().is_empty() {
-        return Vec::new();
-    }
-    text.split(',').map(|part| part.trim().to_owned()).collect()
-}
-
-impl fmt::Display for Value {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Value::Boolean(value) => value.fmt(f),
-            Value::Text(text) => f.write_str(text),
-            Value::Number(number) => number.fmt(f),
-            Value::Double(number) => f.write_str(&java_double(*number)),
-            Value::List(parts) => f.write_str(&parts.join(",")),
-        }
-    }
+pub fn split_list(text: &str) -> Vec<&str> {
+    if text.trim().is_empty() { Vec::new() } else { text.split(',').map(str::trim).collect() }
 }
 
 /// A number as Java's `Double.toString` writes it.
@@ -130,200 +80,85 @@ fn java_double(number: f64) -> String {
     }
 }
 
-/// The values that a property accepts.
-#[derive(Clone, Debug, PartialEq)]
-pub enum Valid {
-    /// All of its type.
-    Any,
-    /// Numbers between two bounds; the texts are the bounds as Kafka prints them.
-    Range {
-        /// The smallest value accepted.
-        lowest: String,
-        /// The largest value accepted.
-        highest: Option<String>,
-    },
-    /// -1, or numbers between two bounds.
-    RangeOrMinusOne(i64, i64),
-    /// Some texts.
-    OneOf(Vec<String>),
-    /// Some texts, in upper or lower case.
-    OneOfAnyCase(Vec<String>),
-    /// Lists without an element twice.
-    List {
-        /// The elements accepted; all if there are none here.
-        of: Vec<String>,
-        /// Whether a list without elements is accepted.
-        may_be_empty: bool,
-    },
-    /// Anything but null.
-    NotNull,
-    /// Anything but the empty text.
-    NotEmpty,
-    /// `*`, or nothing, or `partition:broker` between commas.
-    ThrottledReplicas,
-    /// `id@host:port` between commas.
-    Voters,
-    /// `host:port` between commas.
-    Servers,
-    /// `earliest`, `latest` or `by_duration:` and an ISO 8601 duration.
-    OffsetReset,
+/// Kafka's message for a value that it refuses.
+pub(super) fn invalid(name: &str, value: &str, why: &str) -> String {
+    format!("Invalid value {value} for configuration {name}: {why}")
 }
 
-impl Valid {
-    pub(super) fn from_words(words: &str) -> Valid {
-        let inner = |text: &str, opening: &str| -> Vec<String> {
-            let rest = text.strip_prefix(opening).unwrap_or_default();
-            split_list(rest.split(')').next().unwrap_or_default())
-        };
-        match words {
-            "" => Valid::Any,
-            "not null" => Valid::NotNull,
-            "non-empty" => Valid::NotEmpty,
-            "* or empty or list of partition:broker" => Valid::ThrottledReplicas,
-            "list of id@host:port" => Valid::Voters,
-            "list of host:port" => Valid::Servers,
-            "[1,...,9] or -1" => Valid::RangeOrMinusOne(1, 9),
-            "one of(latest,earliest,by_duration:PnDTnHnMn.nS)" => Valid::OffsetReset,
-            _ if words.starts_with("one of(") && words.ends_with("any case") => {
-                Valid::OneOfAnyCase(inner(words, "one of("))
-            }
-            _ if words.starts_with("one of(") => Valid::OneOf(inner(words, "one of(")),
-            _ if words.starts_with("list") => Valid::List {
-                of: inner(words, "list of("),
-                may_be_empty: words.contains("may be empty"),
-            },
-            _ => {
-                let bounds = words.trim_start_matches('[').trim_end_matches(']');
-                let mut bounds = bounds.split(",...").map(|b| b.trim_matches(','));
-                let lowest = bounds.next().unwrap_or_default().to_owned();
-                let highest = bounds.next().filter(|b| !b.is_empty());
-                Valid::Range { lowest, highest: highest.map(str::to_owned) }
-            }
+/// Checks a value in canonical form against `rule`, the column `valid` of the property `name`.
+pub(super) fn check(rule: &str, name: &str, value: Option<&str>) -> Result<(), String> {
+    let require = |holds: bool, why: &str| {
+        if holds { Ok(()) } else { Err(invalid(name, value.unwrap_or("null"), why)) }
+    };
+    let choices = split_list(rule.split(['(', ')']).nth(1).unwrap_or_default());
+    match (rule, value) {
+        ("not null", _) => require(value.is_some(), "entry must be non null"),
+        (_, None) if rule.starts_with("one of") => check_one_of(name, &choices, "null"),
+        ("", _) | (_, None) => Ok(()),
+        ("non-empty", Some(text)) => require(!text.is_empty(), "String must be non-empty"),
+        ("* or empty or list of partition:broker", Some(text)) => check_throttled(name, text),
+        ("list of id@host:port", Some(text)) => {
+            split_list(text).into_iter().try_for_each(|entry| parse_voter(entry).map(drop))
         }
-    }
-
-    /// Checks the value of the property `name`.
-    pub fn check(&self, name: &str, value: Option<&Value>) -> Result<(), String> {
-        let Some(value) = value else {
-            return self.check_null(name);
-        };
-        let invalid =
-            |why: &str| Err(format!("Invalid value {value} for configuration {name}: {why}"));
-        match (self, value) {
-            (Valid::Range { lowest, highest }, value) => {
-                let number = as_double(value);
-                if number < bound(lowest) {
-                    return invalid(&format!("Value must be at least {lowest}"));
-                }
-                match highest {
-                    Some(highest) if number > bound(highest) => {
-                        invalid(&format!("Value must be no more than {highest}"))
-                    }
-                    _ => Ok(()),
-                }
-            }
-            (Valid::RangeOrMinusOne(lowest, highest), Value::Number(number)) => {
-                if *number == -1 || (lowest..=highest).contains(&number) {
-                    return Ok(());
-                }
-                invalid(&format!("Value must be between {lowest} and {highest} or equal to -1"))
-            }
-            (Valid::OneOf(texts), Value::Text(text)) => check_one_of(name, texts, text),
-            (Valid::OneOfAnyCase(texts), Value::Text(text)) => {
-                if texts.iter().any(|known| known.eq_ignore_ascii_case(text)) {
-                    return Ok(());
-                }
-                invalid(&format!("String must be one of (case insensitive): {}", texts.join(", ")))
-            }
-            (Valid::List { of, may_be_empty }, Value::List(parts)) => {
-                check_list(name, of, *may_be_empty, parts)
-            }
-            (Valid::NotEmpty, Value::Text(text)) if text.is_empty() => {
-                invalid("String must be non-empty")
-            }
-            (Valid::ThrottledReplicas, Value::List(parts)) => check_throttled(name, parts),
-            (Valid::Voters, Value::List(parts)) => check_voters(name, parts),
-            (Valid::Servers, Value::List(parts)) => check_servers(name, parts),
-            (Valid::OffsetReset, Value::Text(text)) => check_offset_reset(name, text),
-            _ => Ok(()),
-        }
-    }
-
-    fn check_null(&self, name: &str) -> Result<(), String> {
-        match self {
-            Valid::NotNull => {
-                Err(format!("Invalid value null for configuration {name}: entry must be non null"))
-            }
-            Valid::OneOf(texts) => Err(format!(
-                "Invalid value null for configuration {name}: String must be one of: {}",
-                texts.join(", ")
-            )),
-            _ => Ok(()),
-        }
+        ("list of host:port", Some(text)) => check_servers(name, text),
+        ("[1,...,9] or -1", Some(text)) => require(
+            matches!(text.parse(), Ok(-1 | 1..=9)),
+            "Value must be between 1 and 9 or equal to -1",
+        ),
+        (_, Some(text)) if rule.contains("by_duration") => check_offset_reset(name, text),
+        (_, Some(text)) if rule.ends_with("any case") => require(
+            choices.iter().any(|choice| choice.eq_ignore_ascii_case(text)),
+            &format!("String must be one of (case insensitive): {}", choices.join(", ")),
+        ),
+        (_, Some(text)) if rule.starts_with("one of") => check_one_of(name, &choices, text),
+        (_, Some("")) if rule.contains("may be empty") => Ok(()),
+        (_, Some(text)) if rule.starts_with("list") => check_list(name, &choices, text),
+        (range, Some(text)) => check_range(range, text).map_err(|why| invalid(name, text, &why)),
     }
 }
 
-#[expect(clippy::cast_precision_loss, reason = "bounds are far below 2^53 or met exactly")]
-fn as_double(value: &Value) -> f64 {
-    match value {
-        Value::Number(number) => *number as f64,
-        Value::Double(number) => *number,
-        _ => f64::NAN,
+/// `range` is `[lowest,...]` or `[lowest,...,highest]`.
+fn check_range(range: &str, text: &str) -> Result<(), String> {
+    let number = text.parse().unwrap_or(f64::NAN);
+    let bound = |text: &str| text.parse::<f64>().expect("properties.tsv holds numbers as bounds");
+    match split_list(range.trim_matches(['[', ']']))[..] {
+        [min, ..] if number < bound(min) => Err(format!("Value must be at least {min}")),
+        [_, _, max] if number > bound(max) => Err(format!("Value must be no more than {max}")),
+        _ => Ok(()),
     }
 }
 
-fn bound(text: &str) -> f64 {
-    text.parse().expect("properties.tsv holds numbers as bounds")
-}
-
-fn check_one_of(name: &str, texts: &[String], text: &str) -> Result<(), String> {
-    if texts.iter().any(|known| known == text) {
+fn check_one_of(name: &str, choices: &[&str], text: &str) -> Result<(), String> {
+    if choices.contains(&text) {
         return Ok(());
     }
-    Err(format!(
-        "Invalid value {text} for configuration {name}: String must be one of: {}",
-        texts.join(", ")
-    ))
+    Err(invalid(name, text, &format!("String must be one of: {}", choices.join(", "))))
 }
 
-fn check_list(
-    name: &str,
-    of: &[String],
-    may_be_empty: bool,
-    parts: &[String],
-) -> Result<(), String> {
-    if parts.is_empty() && !may_be_empty {
-        let values = if of.is_empty() {
-            "any non-empty value".to_owned()
-        } else {
-            format!("[{}]", of.join(", "))
-        };
-        return Err(format!(
-            "Configuration '{name}' must not be empty. Valid values include: {values}"
-        ));
+/// Requires distinct elements, at least one. Without `choices` an element may be any text.
+fn check_list(name: &str, choices: &[&str], text: &str) -> Result<(), String> {
+    let refuse = |why: &str| Err(format!("Configuration '{name}' {why}"));
+    let parts = split_list(text);
+    if parts.is_empty() {
+        let listed = format!("[{}]", choices.join(", "));
+        let values = if choices.is_empty() { "any non-empty value" } else { &listed };
+        return refuse(&format!("must not be empty. Valid values include: {values}"));
     }
-    let distinct: std::collections::BTreeSet<&String> = parts.iter().collect();
-    if distinct.len() != parts.len() {
-        return Err(format!("Configuration '{name}' values must not be duplicated."));
+    if BTreeSet::from_iter(&parts).len() != parts.len() {
+        return refuse("values must not be duplicated.");
     }
-    for part in parts {
-        if part.is_empty() {
-            return Err(format!("Configuration '{name}' values must not be empty."));
-        }
-        if !of.is_empty() {
-            check_one_of(name, of, part)?;
-        }
-    }
-    Ok(())
+    parts.into_iter().try_for_each(|part| match part {
+        "" => refuse("values must not be empty."),
+        _ if choices.is_empty() => Ok(()),
+        _ => check_one_of(name, choices, part),
+    })
 }
 
-fn check_throttled(name: &str, parts: &[String]) -> Result<(), String> {
+fn check_throttled(name: &str, text: &str) -> Result<(), String> {
+    let parts = split_list(text);
     let is_number = |text: &str| !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
-    let is_replica = |part: &String| {
-        part.split_once(':')
-            .is_some_and(|(partition, broker)| is_number(partition) && is_number(broker))
-    };
-    if parts.iter().all(is_replica) || (parts.len() == 1 && parts[0] == "*") {
+    let is_replica = |(partition, broker)| is_number(partition) && is_number(broker);
+    if text == "*" || parts.iter().all(|part| part.split_once(':').is_some_and(is_replica)) {
         return Ok(());
     }
     Err(format!(
@@ -333,26 +168,20 @@ fn check_throttled(name: &str, parts: &[String]) -> Result<(), String> {
     ))
 }
 
-fn check_voters(name: &str, parts: &[String]) -> Result<(), String> {
-    let form = "Each entry should be in the form `{id}@{host}:{port}`.";
-    for part in parts {
-        let Some((id, address)) = part.split_once('@') else {
-            return Err(format!("Invalid configuration value for {name}. {form}"));
-        };
-        if id.parse::<i32>().is_err() {
-            return Err(format!("Failed to parse voter ID as an integer from {id}"));
-        }
-        if split_address(address).is_none() {
-            return Err(format!(
-                "Failed to parse host name from entry {part} for the configuration {name}. {form}"
-            ));
-        }
-    }
-    Ok(())
+/// Reads an entry of `controller.quorum.voters`.
+pub(super) fn parse_voter(entry: &str) -> Result<Voter, String> {
+    let hint = "controller.quorum.voters. Each entry should be in the form `{id}@{host}:{port}`.";
+    let (id, address) =
+        entry.split_once('@').ok_or_else(|| format!("Invalid configuration value for {hint}"))?;
+    let id = id.parse().map_err(|_| format!("Failed to parse voter ID as an integer from {id}"))?;
+    let place = parse_place(address).ok_or_else(|| {
+        format!("Failed to parse host name from entry {entry} for the configuration {hint}")
+    })?;
+    Ok(Voter { id: BrokerId(id), place, directory: None })
 }
 
-fn check_servers(name: &str, parts: &[String]) -> Result<(), String> {
-    match parts.iter().find(|part| split_address(part).is_none()) {
+fn check_servers(name: &str, text: &str) -> Result<(), String> {
+    match split_list(text).iter().find(|part| parse_place(part).is_none()) {
         None => Ok(()),
         Some(part) => Err(format!(
             "Failed to parse host name from {part} for the configuration {name}. Each entry should \
@@ -361,21 +190,25 @@ fn check_servers(name: &str, parts: &[String]) -> Result<(), String> {
     }
 }
 
-/// `host:port` with a host, which may be an IPv6 address in brackets.
-pub fn split_address(text: &str) -> Option<(String, u16)> {
+/// Reads `host:port`. The host may be empty, or an IPv6 address in brackets.
+pub(super) fn split_address(text: &str) -> Option<(String, u16)> {
     let (host, port) = text.rsplit_once(':')?;
     let host = host.strip_prefix('[').and_then(|h| h.strip_suffix(']')).unwrap_or(host);
-    if host.is_empty() {
-        return None;
-    }
     Some((host.to_owned(), port.parse().ok()?))
+}
+
+/// Reads `host:port` with a host that is not empty.
+pub(crate) fn parse_place(text: &str) -> Option<Place> {
+    split_address(text)
+        .filter(|(host, _)| !host.is_empty())
+        .map(|(host, port)| Place { host, port })
 }
 
 fn check_offset_reset(name: &str, text: &str) -> Result<(), String> {
     let lower = text.to_ascii_lowercase();
-    let is_duration = lower
-        .strip_prefix("by_duration:p")
-        .is_some_and(|rest| !rest.is_empty() && rest.bytes().all(is_duration_character));
+    let duration = lower.strip_prefix("by_duration:p").unwrap_or_default();
+    let is_duration = !duration.is_empty()
+        && duration.chars().all(|c| c.is_ascii_digit() || "dthms.".contains(c));
     if lower == "earliest" || lower == "latest" || is_duration {
         return Ok(());
     }
@@ -384,10 +217,6 @@ fn check_offset_reset(name: &str, text: &str) -> Result<(), String> {
          {name}. The value must be either 'earliest', 'latest' or of the format \
          'by_duration:<PnDTnHnMn.nS>'."
     ))
-}
-
-fn is_duration_character(byte: u8) -> bool {
-    byte.is_ascii_digit() || matches!(byte, b'd' | b't' | b'h' | b'm' | b's' | b'.')
 }
 
 #[cfg(test)]
@@ -407,7 +236,7 @@ mod tests {
             };
             let row = property(scope, fields[1]).expect(fields[1]);
             let answer = match row.check((fields[2] != "null").then_some(fields[2])) {
-                Ok(value) => format!("ok {}", value.unwrap_or_default()),
+                Ok(value) => format!("ok {value}"),
                 Err(why) => why,
             };
             assert_eq!(answer, fields[3], "{line}");

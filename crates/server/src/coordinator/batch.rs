@@ -57,7 +57,7 @@ impl<Record, Response> PendingBatch<Record, Response> {
         }
     }
 
-    /// Whether a batch of at most `limit` bytes has room for so many `more`.
+    /// Whether a batch of at most `limit` bytes has room for `more` bytes.
     pub(super) fn has_room(&self, more: usize, limit: usize) -> bool {
         self.is_empty() || HEADER_BYTES + self.bytes + more <= limit
     }

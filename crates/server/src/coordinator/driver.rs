@@ -6,34 +6,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_coordinator::{Input, Now, RecordOrigin, ReplyTo, Shard};
-use millrace_host::Clock;
-use millrace_model::{ErrorCode, Offset, ProducerEpoch, ProducerId, Timestamp};
-use millrace_protocol::compression::Compression;
+use millrace_host::{Clock, log_limited};
+use millrace_model::{ErrorCode, Offset, Timestamp};
 use millrace_replication::AppendFailure;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::batch::PendingBatch;
-use super::kind::{CoordinatorKind, EncodedRecord};
+use super::kind::{CoordinatorKind, DriverOptions, EncodedRecord};
 use super::log::{CoordinatorLog, LeadershipLost};
 use crate::api::errors::code_of_append;
 
-/// The longest sleep.
+/// An idle driver wakes up at least this often.
 const MAX_SLEEP: Duration = Duration::from_secs(60);
 
 /// How often a driver checks whether this broker is still cut off.
 const CUT_OFF_RECHECK_INTERVAL: Duration = Duration::from_millis(50);
-
-/// Settings of a driver.
-#[derive(Clone, Copy, Debug)]
-pub struct DriverOptions {
-    /// How long an answer waits for the high watermark (`offsets.commit.timeout.ms`).
-    pub commit_timeout: Duration,
-    /// How batches are packed (`offsets.topic.compression.codec`).
-    pub compression: Compression,
-    /// Bytes read at once when loading (`offsets.load.buffer.size`).
-    pub load_bytes: usize,
-}
 
 /// The answer to a caller; errors are those of the log, and NOT_COORDINATOR.
 pub(super) type Answer<K> = Result<<K as CoordinatorKind>::Response, ErrorCode>;
@@ -44,22 +32,23 @@ pub(super) struct QueuedRequest<K: CoordinatorKind> {
     pub(super) reply: oneshot::Sender<Answer<K>>,
 }
 
-/// The parts of a driver.
-pub(super) struct DriverParts<K: CoordinatorKind, J> {
-    pub(super) kind: Arc<K>,
-    pub(super) partition: i32,
-    pub(super) log: Arc<J>,
-    pub(super) clock: Clock,
-    pub(super) options: DriverOptions,
+/// The result of trying to decide a request in the caller's task.
+pub(super) enum InlineResult<K: CoordinatorKind> {
+    /// The request is answered.
+    Answered(Answer<K>),
+    /// The request is decided, and the answer waits for a commit.
+    Pending(oneshot::Receiver<Answer<K>>),
+    /// The request must go through the driver's queue.
+    MustQueue(K::Request),
 }
 
 /// Runs the shard of one partition in one leader epoch.
-pub(super) struct Driver<K: CoordinatorKind, J> {
+pub(super) struct Driver<K: CoordinatorKind, L> {
     pub(super) kind: Arc<K>,
     pub(super) partition: i32,
-    pub(super) log: Arc<J>,
+    pub(super) log: Arc<L>,
     pub(super) clock: Clock,
-    /// Where the shard's steady clock began.
+    /// The zero of the shard's steady clock.
     started_at: Instant,
     pub(super) options: DriverOptions,
     pub(super) shard: K::Shard,
@@ -76,7 +65,7 @@ pub(super) struct Driver<K: CoordinatorKind, J> {
     /// When the driver's task wakes up if nothing happens.
     wakes_at: Instant,
     /// Whether this broker no longer leads the partition.
-    is_over: bool,
+    is_closed: bool,
 }
 
 /// Answers that wait for the high watermark.
@@ -87,17 +76,17 @@ struct UncommittedReplies<Response> {
     replies: Vec<(ReplyTo, Response)>,
 }
 
-impl<K: CoordinatorKind, J: CoordinatorLog> Driver<K, J> {
-    pub(super) fn new(parts: DriverParts<K, J>) -> Driver<K, J> {
+impl<K: CoordinatorKind, L: CoordinatorLog> Driver<K, L> {
+    pub(super) fn new(kind: Arc<K>, partition: i32, log: L, clock: Clock) -> Self {
         Driver {
-            shard: parts.kind.shard(parts.partition),
-            kind: parts.kind,
-            started_at: parts.clock.now(),
-            wakes_at: parts.clock.now(),
-            partition: parts.partition,
-            log: parts.log,
-            clock: parts.clock,
-            options: parts.options,
+            shard: K::Shard::default(),
+            options: kind.options(),
+            kind,
+            started_at: clock.now(),
+            wakes_at: clock.now(),
+            partition,
+            log: Arc::new(log),
+            clock,
             log_end: Offset::ZERO,
             callers: BTreeMap::new(),
             inline_caller: None,
@@ -105,13 +94,13 @@ impl<K: CoordinatorKind, J: CoordinatorLog> Driver<K, J> {
             pending: PendingBatch::default(),
             uncommitted_replies: VecDeque::new(),
             high_watermark: None,
-            is_over: false,
+            is_closed: false,
         }
     }
 
     /// Ends the driver: waiting and later requests get NOT_COORDINATOR.
     pub(super) fn close(&mut self) {
-        self.is_over = true;
+        self.is_closed = true;
         self.callers.clear();
     }
 
@@ -128,25 +117,22 @@ impl<K: CoordinatorKind, J: CoordinatorLog> Driver<K, J> {
 
     /// Decides in the caller's task. Returns the answer, or a receiver for it if it must wait for a
     /// commit.
-    pub(super) fn decide_inline(
-        &mut self,
-        request: K::Request,
-    ) -> Result<Answer<K>, oneshot::Receiver<Answer<K>>> {
-        if self.is_over || self.answer_committed().is_err() {
-            return Ok(Err(ErrorCode::NotCoordinator));
+    pub(super) fn decide_inline(&mut self, request: K::Request) -> InlineResult<K> {
+        if self.is_closed || self.answer_committed().is_err() {
+            return InlineResult::Answered(Err(ErrorCode::NotCoordinator));
         }
-        debug_assert!(self.pending.is_empty(), "what was decided is appended");
+        debug_assert!(self.pending.is_empty(), "earlier decisions have been appended");
         let reply_to = self.next_caller();
         self.inline_caller = Some((reply_to, None));
         let conflict_key = self.kind.conflict_key(&request);
         self.decide(conflict_key, Input::Request { reply_to, request });
         self.flush();
         match self.inline_caller.take() {
-            Some((_, Some(answer))) => Ok(answer),
+            Some((_, Some(answer))) => InlineResult::Answered(answer),
             _ => {
                 let (reply, answer) = oneshot::channel();
                 self.callers.insert(reply_to, reply);
-                Err(answer)
+                InlineResult::Pending(answer)
             }
         }
     }
@@ -174,20 +160,16 @@ impl<K: CoordinatorKind, J: CoordinatorLog> Driver<K, J> {
 
     /// Handles the requests of the queue.
     pub(super) fn handle_requests(&mut self, requests: &mut Vec<QueuedRequest<K>>) {
-        for call in requests.drain(..) {
-            self.handle_request(call);
+        for QueuedRequest { request, reply } in requests.drain(..) {
+            let conflict_key = self.kind.conflict_key(&request);
+            if self.pending.conflicts_with(conflict_key) {
+                self.flush();
+            }
+            let reply_to = self.next_caller();
+            self.callers.insert(reply_to, reply);
+            self.decide(conflict_key, Input::Request { reply_to, request });
         }
         self.flush();
-    }
-
-    fn handle_request(&mut self, QueuedRequest { request, reply }: QueuedRequest<K>) {
-        let conflict_key = self.kind.conflict_key(&request);
-        if self.pending.conflicts_with(conflict_key) {
-            self.flush();
-        }
-        let reply_to = self.next_caller();
-        self.callers.insert(reply_to, reply);
-        self.decide(conflict_key, Input::Request { reply_to, request });
     }
 
     /// The time for the shard's decisions.
@@ -228,39 +210,25 @@ impl<K: CoordinatorKind, J: CoordinatorLog> Driver<K, J> {
         let encoded: Vec<EncodedRecord> = match encoded.collect() {
             Ok(encoded) => encoded,
             Err(why) => {
-                tracing::error!(
-                    topic = self.kind.topic(),
-                    why,
-                    "cannot encode a coordinator's record; the request fails"
-                );
+                log_limited!(error, K::TOPIC, topic = K::TOPIC, %why,
+                    "cannot encode a coordinator's record; the request fails");
                 return self.refuse(effects.replies, ErrorCode::UnknownServerError);
             }
         };
-        let producer = effects.producer;
+        let bytes = encoded.iter().map(EncodedRecord::size).sum();
         let records = effects.records.into_iter().zip(encoded);
         if effects.atomic {
-            self.add_atomic(conflict_key, producer, records.collect(), effects.replies);
+            if !self.pending.has_room(bytes, self.log.max_batch_bytes()) {
+                self.flush();
+            }
+            self.pending.producer = effects.producer;
+            self.pending.add(conflict_key, records, effects.replies);
         } else {
             self.add_divisible(conflict_key, records, effects.replies);
         }
-        if producer.is_some() {
+        if effects.producer.is_some() {
             self.flush();
         }
-    }
-
-    fn add_atomic(
-        &mut self,
-        conflict_key: Option<i32>,
-        producer: Option<(ProducerId, ProducerEpoch)>,
-        records: Vec<(K::Record, EncodedRecord)>,
-        replies: Vec<(ReplyTo, K::Response)>,
-    ) {
-        let bytes = records.iter().map(|(_, encoded)| encoded.size()).sum();
-        if !self.pending.has_room(bytes, self.log.max_batch_bytes()) {
-            self.flush();
-        }
-        self.pending.producer = producer;
-        self.pending.add(conflict_key, records, replies);
     }
 
     /// Adds records that may be in several batches; the answers wait for the last one.
@@ -294,14 +262,12 @@ impl<K: CoordinatorKind, J: CoordinatorLog> Driver<K, J> {
         }
         let pending = std::mem::take(&mut self.pending);
         let batch = pending.batch(self.options.compression, self.clock.wall());
-        let appended = match batch {
-            Ok(batch) => self.log.append(batch),
-            Err(error) => {
-                tracing::error!(%error, "cannot build a batch of a coordinator's records; the requests fail");
-                Err(AppendFailure::Offline)
-            }
-        };
-        match appended {
+        let batch = batch.map_err(|error| {
+            log_limited!(error, K::TOPIC, topic = K::TOPIC, %error,
+                "cannot build a batch of a coordinator's records; the requests fail");
+            AppendFailure::Offline
+        });
+        match batch.and_then(|batch| self.log.append(batch)) {
             Ok(end) => {
                 let count = i64::try_from(pending.records.len()).unwrap_or(i64::MAX);
                 let producer = pending.producer.map(|(id, _)| id);
@@ -313,8 +279,8 @@ impl<K: CoordinatorKind, J: CoordinatorLog> Driver<K, J> {
                 Ok(())
             }
             Err(failure) => {
-                let topic = self.kind.topic();
-                tracing::info!(topic, partition = self.partition, %failure, "the log refused a coordinator's records; clients try again");
+                log_limited!(info, self.partition, topic = K::TOPIC, partition = self.partition,
+                    %failure, "the log refused a coordinator's records; clients will retry");
                 let code = code_of_append(&failure);
                 self.refuse(pending.replies, code);
                 Err(code)
@@ -348,14 +314,12 @@ impl<K: CoordinatorKind, J: CoordinatorLog> Driver<K, J> {
         let offsets = self.log.offsets()?;
         self.high_watermark = (!offsets.is_cut_off).then_some(offsets.high_watermark);
         let now = self.clock.now();
-        while let Some(first) = self.uncommitted_replies.front() {
-            let committed = Some(first.end) <= self.high_watermark;
-            if !committed && first.deadline > now {
-                break;
-            }
-            let Some(first) = self.uncommitted_replies.pop_front() else {
-                break;
-            };
+        let high_watermark = self.high_watermark;
+        let is_due = |first: &mut UncommittedReplies<_>| {
+            Some(first.end) <= high_watermark || first.deadline <= now
+        };
+        while let Some(first) = self.uncommitted_replies.pop_front_if(is_due) {
+            let committed = Some(first.end) <= high_watermark;
             for (to, response) in first.replies {
                 let late = Err(ErrorCode::RequestTimedOut);
                 self.answer(to, if committed { Ok(response) } else { late });

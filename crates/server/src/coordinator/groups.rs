@@ -1,33 +1,34 @@
 //! The group coordinator: shards of groups over `__consumer_offsets`.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 use millrace_coordinator::group::{
     ClusterEvent, ClusterView, GroupCounters, GroupStateCounts, Record, RecordError, Request,
     Response, Settings, Topic, Topics,
 };
 use millrace_coordinator::{GroupShard, Shard};
-use millrace_metadata::{Delta, Image};
+use millrace_host::{RwLock, log_limited};
+use millrace_metadata::{Broker, Delta, Image, Partition};
 use millrace_model::{PartitionId, TopicId, TopicName};
+use millrace_protocol::compression::Compression;
 use millrace_protocol::hash::java_string_hash;
 
-use super::kind::{CoordinatorKind, EncodedRecord};
-use crate::Config;
-use crate::api::internal::GROUP_OFFSETS;
-use crate::config::group_settings;
+use super::kind::{CoordinatorKind, DriverOptions, EncodedRecord};
+use crate::config::{Config, OffsetsTopic, group_settings};
 
 /// The group coordinator.
 pub struct Groups {
     cluster: RwLock<Arc<ClusterSnapshot>>,
-    /// `millrace.metrics.group.lags`.
-    shown_lags: AtomicUsize,
 }
 
 /// The topics and settings that a decision uses.
+#[derive(Clone)]
 pub struct ClusterSnapshot {
-    topics: ImageTopics,
+    image: Arc<Image>,
+    /// The version of the image in which topics changed last.
+    topics_version: u64,
     settings: Arc<Settings>,
+    config: Arc<Config>,
 }
 
 /// Metrics of the groups of one partition.
@@ -40,48 +41,29 @@ pub struct GroupShardMetrics {
     pub offsets: Vec<(String, String, i32, i64)>,
 }
 
-/// The topics of an image.
-struct ImageTopics {
-    image: Arc<Image>,
-    /// The version of the image in which topics changed last.
-    version: u64,
-}
-
 impl Groups {
     /// The coordinator of a broker that has no image of the cluster yet.
-    pub fn new(config: &Config) -> Groups {
+    pub fn new(config: Arc<Config>) -> Groups {
         let image = Arc::new(Image::default());
-        Groups {
-            shown_lags: AtomicUsize::new(config.shown_group_lags),
-            cluster: RwLock::new(Arc::new(ClusterSnapshot {
-                settings: Arc::new(group_settings(&config.settings, &image)),
-                topics: ImageTopics { image, version: 0 },
-            })),
-        }
+        let settings = Arc::new(group_settings(&config.settings, &image));
+        let cluster = ClusterSnapshot { image, topics_version: 0, settings, config };
+        Groups { cluster: RwLock::new(Arc::new(cluster)) }
     }
 }
 
 /// Whether a change of the image concerns topics as groups see them.
 fn changes_topics(delta: &Delta) -> bool {
-    let moved = delta.partitions.iter().any(|partition| {
-        let replicas = |side: &Option<Arc<millrace_metadata::Partition>>| {
-            side.as_ref().map(|partition| partition.replicas.clone())
-        };
-        replicas(&partition.before) != replicas(&partition.after)
-    });
-    let rack = |side: &Option<Arc<millrace_metadata::Broker>>| {
-        side.as_ref().and_then(|broker| broker.rack.clone())
-    };
-    let mut brokers = delta.brokers.iter();
-    moved
-        || !delta.topics_created.is_empty()
+    let replicas = |side: &Option<Arc<Partition>>| Some(side.as_ref()?.replicas.clone());
+    let rack = |side: &Option<Arc<Broker>>| side.as_ref()?.rack.clone();
+    !delta.topics_created.is_empty()
         || !delta.topics_deleted.is_empty()
-        || brokers.any(|broker| rack(&broker.before) != rack(&broker.after))
+        || delta.partitions.iter().any(|change| replicas(&change.before) != replicas(&change.after))
+        || delta.brokers.iter().any(|change| rack(&change.before) != rack(&change.after))
 }
 
-impl Topics for ImageTopics {
+impl Topics for ClusterSnapshot {
     fn version(&self) -> u64 {
-        self.version
+        self.topics_version
     }
 
     fn by_name(&self, name: &str) -> Option<Topic> {
@@ -124,37 +106,37 @@ impl CoordinatorKind for Groups {
     type ClusterSnapshot = ClusterSnapshot;
     type Metrics = GroupShardMetrics;
 
-    fn topic(&self) -> &'static str {
-        GROUP_OFFSETS
-    }
+    const TOPIC: &str = OffsetsTopic::NAME;
 
-    fn shard(&self, _partition: i32) -> GroupShard {
-        GroupShard::default()
+    fn options(&self) -> DriverOptions {
+        let settings = &self.cluster().config.settings;
+        let codec = Compression::from_id(settings.get("offsets.topic.compression.codec"));
+        DriverOptions {
+            commit_timeout: settings.millis("offsets.commit.timeout.ms"),
+            compression: codec.unwrap_or(Compression::None),
+            load_bytes: settings.get("offsets.load.buffer.size"),
+        }
     }
 
     fn cluster(&self) -> Arc<ClusterSnapshot> {
-        let cluster = self.cluster.read().unwrap_or_else(PoisonError::into_inner);
-        cluster.clone()
+        self.cluster.read().clone()
     }
 
     fn view<'a>(&self, cluster: &'a ClusterSnapshot) -> <GroupShard as Shard>::ClusterView<'a> {
-        ClusterView { topics: &cluster.topics, settings: &cluster.settings }
+        ClusterView { topics: cluster, settings: &cluster.settings }
     }
 
-    fn update(&self, config: &Config, image: &Arc<Image>, delta: &Delta) {
-        self.shown_lags.store(config.shown_group_lags, Ordering::Relaxed);
-        let mut cluster = self.cluster.write().unwrap_or_else(PoisonError::into_inner);
-        let version =
-            if changes_topics(delta) { image.version().get() } else { cluster.topics.version };
-        let settings = if delta.configs.is_empty() && delta.features.is_empty() {
-            cluster.settings.clone()
-        } else {
-            Arc::new(group_settings(&config.settings, image))
-        };
-        *cluster = Arc::new(ClusterSnapshot {
-            settings,
-            topics: ImageTopics { image: image.clone(), version },
-        });
+    fn update(&self, config: &Arc<Config>, image: &Arc<Image>, delta: &Delta) {
+        let mut cluster = self.cluster.write();
+        let cluster = Arc::make_mut(&mut cluster);
+        cluster.image = image.clone();
+        cluster.config = config.clone();
+        if changes_topics(delta) {
+            cluster.topics_version = image.version().get();
+        }
+        if !delta.configs.is_empty() || !delta.features.is_empty() {
+            cluster.settings = Arc::new(group_settings(&config.settings, image));
+        }
     }
 
     fn cluster_events(&self, delta: &Delta) -> Vec<ClusterEvent> {
@@ -164,17 +146,12 @@ impl CoordinatorKind for Groups {
     }
 
     fn collect_metrics(&self, shard: &GroupShard) -> GroupShardMetrics {
-        let shown = self.shown_lags.load(Ordering::Relaxed);
-        let offsets = shard.offsets().take(shown);
-        GroupShardMetrics {
-            counters: shard.counters(),
-            states: shard.states(),
-            offsets: offsets
-                .map(|(group, topic, index, committed)| {
-                    (group.to_owned(), topic.to_owned(), index, committed.offset.get())
-                })
-                .collect(),
-        }
+        let offsets = shard.offsets().take(self.cluster().config.shown_group_lags);
+        let offsets = offsets.map(|(group, topic, index, committed)| {
+            (group.to_owned(), topic.to_owned(), index, committed.offset.get())
+        });
+        let offsets = offsets.collect();
+        GroupShardMetrics { counters: shard.counters(), states: shard.states(), offsets }
     }
 
     fn conflict_key(&self, request: &Request) -> Option<i32> {
@@ -197,10 +174,8 @@ impl CoordinatorKind for Groups {
         match Record::decode(key, value) {
             Ok(record) => Ok(Some(record)),
             Err(RecordError::Unknown(kind)) => {
-                tracing::warn!(
-                    kind,
-                    "skipping a record of an unknown type in __consumer_offsets, written by a newer version"
-                );
+                log_limited!(warn, kind, %kind,
+                    "skipping a record in __consumer_offsets that only a newer version can read");
                 Ok(None)
             }
             Err(error) => Err(error.to_string()),

@@ -9,42 +9,48 @@
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 use millrace_coordinator::Input;
-use millrace_model::ErrorCode;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::driver::{Answer, Driver, QueuedRequest};
+use super::driver::{Driver, InlineResult, QueuedRequest};
 use super::kind::CoordinatorKind;
 use super::log::CoordinatorLog;
 
 /// The most decisions that are taken before their records are appended.
 const MAX_DECISIONS_IN_BATCH: usize = 512;
 
-/// A driver, shared by its task and callers; empty until the shard is loaded.
-pub(super) struct ShardHandle<K: CoordinatorKind, J> {
-    driver: OnceLock<Mutex<Driver<K, J>>>,
+/// Requests that wait for one driver; further callers wait for a place in the queue.
+const MAX_QUEUED_REQUESTS: usize = 1024;
+
+/// A driver and its queues, shared by its task and callers.
+pub(super) struct ShardHandle<K: CoordinatorKind, L> {
+    /// Set once the shard is loaded. A panic may leave the shard half changed, so it poisons the lock.
+    driver: OnceLock<Mutex<Driver<K, L>>>,
     /// Notified when the driver must act earlier than its task has planned.
     wakeup: Notify,
+    pub(super) requests: mpsc::Sender<QueuedRequest<K>>,
+    /// Not bounded: commands come only with new images and metric scrapes.
+    pub(super) commands: mpsc::UnboundedSender<Command<K>>,
 }
 
-/// The result of trying to decide a request in the caller's task.
-pub(super) enum InlineResult<K: CoordinatorKind> {
-    /// It is answered.
-    Answered(Answer<K>),
-    /// It is decided, and the answer waits for a commit.
-    Pending(oneshot::Receiver<Answer<K>>),
-    /// The driver is busy: the request must go through the queue.
-    MustQueue(K::Request),
-}
-
-impl<K: CoordinatorKind, J> Default for ShardHandle<K, J> {
-    fn default() -> Self {
-        ShardHandle { driver: OnceLock::new(), wakeup: Notify::new() }
+impl<K: CoordinatorKind, L: CoordinatorLog> ShardHandle<K, L> {
+    /// Returns the handle of `driver`, the task that runs it, and a guard whose drop ends the task.
+    pub(super) fn new(driver: Driver<K, L>) -> (Arc<Self>, impl Future<Output = ()>, DropGuard) {
+        let (request_sender, requests) = mpsc::channel(MAX_QUEUED_REQUESTS);
+        let (command_sender, commands) = mpsc::unbounded_channel();
+        let handle = Arc::new(ShardHandle {
+            driver: OnceLock::new(),
+            wakeup: Notify::new(),
+            requests: request_sender,
+            commands: command_sender,
+        });
+        let (log, stopping) = (driver.log.clone(), CancellationToken::new());
+        let guard = stopping.clone().drop_guard();
+        let task = DriverTask { handle: handle.clone(), log, requests, commands, stopping };
+        (handle, task.run(driver), guard)
     }
-}
 
-impl<K: CoordinatorKind, J: CoordinatorLog> ShardHandle<K, J> {
     /// Whether the shard is loaded.
     pub(super) fn is_loaded(&self) -> bool {
         self.driver.get().is_some()
@@ -62,14 +68,11 @@ impl<K: CoordinatorKind, J: CoordinatorLog> ShardHandle<K, J> {
         if driver.needs_earlier_wakeup() {
             self.wakeup.notify_one();
         }
-        match decided {
-            Ok(answer) => InlineResult::Answered(answer),
-            Err(answer) => InlineResult::Pending(answer),
-        }
+        decided
     }
 
     /// The driver; none before it is loaded, and none after a decision has panicked.
-    fn lock(&self) -> Option<MutexGuard<'_, Driver<K, J>>> {
+    fn lock(&self) -> Option<MutexGuard<'_, Driver<K, L>>> {
         self.driver.get()?.lock().ok()
     }
 }
@@ -82,44 +85,37 @@ pub(super) enum Command<K: CoordinatorKind> {
     CollectMetrics(oneshot::Sender<K::Metrics>),
 }
 
-/// The queues that a driver's task reads.
-pub(super) struct Mailbox<K: CoordinatorKind> {
-    pub(super) requests: mpsc::Receiver<QueuedRequest<K>>,
-    /// Not bounded: commands come only with new images and metric scrapes.
-    pub(super) commands: mpsc::UnboundedReceiver<Command<K>>,
-}
-
 /// The task of a driver. When it ends, waiting requests get NOT_COORDINATOR.
-pub(super) struct DriverTask<K: CoordinatorKind, J: CoordinatorLog> {
-    pub(super) handle: Arc<ShardHandle<K, J>>,
-    pub(super) log: Arc<J>,
-    pub(super) mailbox: Mailbox<K>,
-    pub(super) stopping: CancellationToken,
+struct DriverTask<K: CoordinatorKind, L: CoordinatorLog> {
+    handle: Arc<ShardHandle<K, L>>,
+    log: Arc<L>,
+    requests: mpsc::Receiver<QueuedRequest<K>>,
+    commands: mpsc::UnboundedReceiver<Command<K>>,
+    stopping: CancellationToken,
 }
 
 enum DriverEvent<K: CoordinatorKind> {
-    RequestsArrived,
-    CommandArrived(Command<K>),
+    Requests,
+    Command(Command<K>),
     LogChanged,
     TimerDue,
     Stopped,
 }
 
-impl<K: CoordinatorKind, J: CoordinatorLog> DriverTask<K, J> {
+impl<K: CoordinatorKind, L: CoordinatorLog> DriverTask<K, L> {
     /// Loads the shard, and runs the driver until this broker no longer leads the partition.
-    pub(super) async fn run(mut self, mut driver: Driver<K, J>) {
-        let stopping = self.stopping.clone();
-        if stopping.run_until_cancelled(driver.load()).await != Some(Ok(())) {
+    async fn run(mut self, mut driver: Driver<K, L>) {
+        if self.stopping.run_until_cancelled(driver.load()).await != Some(Ok(())) {
             return;
         }
         driver.decide_exclusively(Input::Loaded);
-        let (topic, partition) = (driver.kind.topic(), driver.partition);
+        let (topic, partition) = (K::TOPIC, driver.partition);
         // Only this task sets it.
         let _ = self.handle.driver.set(Mutex::new(driver));
         let mut inbox = Vec::new();
         while let Some(until) = self.schedule_wakeup() {
             let event = self.next(until, &mut inbox).await;
-            if matches!(event, DriverEvent::RequestsArrived) {
+            if matches!(event, DriverEvent::Requests) {
                 self.log.wait_for_queue_capacity().await;
             }
             if !self.handle_event(event, &mut inbox) {
@@ -142,11 +138,9 @@ impl<K: CoordinatorKind, J: CoordinatorLog> DriverTask<K, J> {
             () = self.stopping.cancelled() => DriverEvent::Stopped,
             () = self.log.wait_for_change() => DriverEvent::LogChanged,
             () = self.handle.wakeup.notified() => DriverEvent::TimerDue,
-            Some(command) = self.mailbox.commands.recv() => DriverEvent::CommandArrived(command),
-            requests = self.mailbox.requests.recv_many(inbox, MAX_DECISIONS_IN_BATCH) => match requests {
-                0 => DriverEvent::Stopped,
-                _ => DriverEvent::RequestsArrived,
-            },
+            Some(command) = self.commands.recv() => DriverEvent::Command(command),
+            // The handle holds a sender, so the queue stays open.
+            _ = self.requests.recv_many(inbox, MAX_DECISIONS_IN_BATCH) => DriverEvent::Requests,
             () = tokio::time::sleep_until(until) => DriverEvent::TimerDue,
         }
     }
@@ -161,11 +155,11 @@ impl<K: CoordinatorKind, J: CoordinatorLog> DriverTask<K, J> {
             return false;
         }
         match event {
-            DriverEvent::RequestsArrived => driver.handle_requests(inbox),
-            DriverEvent::CommandArrived(Command::ClusterEvent(event)) => {
+            DriverEvent::Requests => driver.handle_requests(inbox),
+            DriverEvent::Command(Command::ClusterEvent(event)) => {
                 driver.decide_exclusively(Input::ClusterEvent(event))
             }
-            DriverEvent::CommandArrived(Command::CollectMetrics(reply)) => {
+            DriverEvent::Command(Command::CollectMetrics(reply)) => {
                 // The request for metrics may have been cancelled.
                 let _ = reply.send(driver.kind.collect_metrics(&driver.shard));
             }
@@ -177,7 +171,7 @@ impl<K: CoordinatorKind, J: CoordinatorLog> DriverTask<K, J> {
     }
 }
 
-impl<K: CoordinatorKind, J: CoordinatorLog> Drop for DriverTask<K, J> {
+impl<K: CoordinatorKind, L: CoordinatorLog> Drop for DriverTask<K, L> {
     fn drop(&mut self) {
         if let Some(driver) = self.handle.driver.get() {
             // This runs after a panic too, so that no request waits for ever.
@@ -185,11 +179,4 @@ impl<K: CoordinatorKind, J: CoordinatorLog> Drop for DriverTask<K, J> {
             driver.close();
         }
     }
-}
-
-/// Waits for an answer; NOT_COORDINATOR if the driver has ended.
-pub(super) async fn await_answer<K: CoordinatorKind>(
-    answer: oneshot::Receiver<Answer<K>>,
-) -> Answer<K> {
-    answer.await.unwrap_or(Err(ErrorCode::NotCoordinator))
 }

@@ -1,10 +1,12 @@
 //! What the driver needs to know about one kind of coordinator.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use millrace_coordinator::Shard;
 use millrace_metadata::{Delta, Image};
+use millrace_protocol::compression::Compression;
 
 use crate::Config;
 
@@ -16,7 +18,8 @@ pub trait CoordinatorKind: Send + Sync + 'static {
             Response = Self::Response,
             Record = Self::Record,
             ClusterEvent = Self::ClusterEvent,
-        > + Send
+        > + Default
+        + Send
         + 'static;
     /// A caller's request.
     type Request: Send + 'static;
@@ -32,10 +35,10 @@ pub trait CoordinatorKind: Send + Sync + 'static {
     type Metrics: Send + 'static;
 
     /// The internal topic.
-    fn topic(&self) -> &'static str;
+    const TOPIC: &'static str;
 
-    /// An empty shard.
-    fn shard(&self, partition: i32) -> Self::Shard;
+    /// The settings of this kind's drivers.
+    fn options(&self) -> DriverOptions;
 
     /// The newest snapshot of the cluster.
     fn cluster(&self) -> Arc<Self::ClusterSnapshot>;
@@ -46,8 +49,8 @@ pub trait CoordinatorKind: Send + Sync + 'static {
         cluster: &'a Self::ClusterSnapshot,
     ) -> <Self::Shard as Shard>::ClusterView<'a>;
 
-    /// Takes over a new image, before the shards learn of it.
-    fn update(&self, config: &Config, image: &Arc<Image>, delta: &Delta);
+    /// Updates the snapshot from a new image, before the shards get its events.
+    fn update(&self, config: &Arc<Config>, image: &Arc<Image>, delta: &Delta);
 
     /// The events of a change of the cluster, for every shard.
     fn cluster_events(&self, delta: &Delta) -> Vec<Self::ClusterEvent>;
@@ -78,12 +81,23 @@ pub trait CoordinatorKind: Send + Sync + 'static {
     fn decode(&self, key: &[u8], value: Option<&[u8]>) -> Result<Option<Self::Record>, String>;
 }
 
-/// Key and value of a record; no value removes what the key names.
+/// Settings of a driver.
+#[derive(Clone, Copy, Debug)]
+pub struct DriverOptions {
+    /// How long an answer waits for the high watermark (`offsets.commit.timeout.ms`).
+    pub commit_timeout: Duration,
+    /// How batches are compressed (`offsets.topic.compression.codec`).
+    pub compression: Compression,
+    /// Bytes read at once when loading (`offsets.load.buffer.size`).
+    pub load_bytes: usize,
+}
+
+/// Key and value of a record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EncodedRecord {
-    /// What it is about.
+    /// The key, by which the log is compacted.
     pub key: Bytes,
-    /// What is remembered of it.
+    /// The value; `None` is a tombstone.
     pub value: Option<Bytes>,
 }
 

@@ -1,9 +1,12 @@
 //! Loads a shard: replays all records of the log in order, piece by piece.
 
+use std::error::Error;
+use std::fmt::Display;
+
 use millrace_coordinator::{RecordOrigin, Shard, TransactionMarker};
 use millrace_model::limits::MAX_DECOMPRESSED_BATCH_BYTES;
 use millrace_model::{Offset, ProducerId};
-use millrace_protocol::batch::{ControlType, RawBatch, batches};
+use millrace_protocol::batch::{BatchError, ControlType, RawBatch, batches};
 
 use super::driver::Driver;
 use super::kind::CoordinatorKind;
@@ -20,7 +23,7 @@ struct LoadProgress {
     bytes_since_yield: usize,
 }
 
-impl<K: CoordinatorKind, J: CoordinatorLog> Driver<K, J> {
+impl<K: CoordinatorKind, L: CoordinatorLog> Driver<K, L> {
     /// Waits until this broker leads the partition, and replays the log up to its end at that time.
     /// No other broker appends after that.
     pub(super) async fn load(&mut self) -> Result<(), LeadershipLost> {
@@ -39,21 +42,16 @@ impl<K: CoordinatorKind, J: CoordinatorLog> Driver<K, J> {
                     continue;
                 }
                 Err(LogReadError::LeadershipLost) => return Err(LeadershipLost),
-                Err(LogReadError::Unreadable(why)) => return self.load_failed(&why),
+                Err(LogReadError::Unreadable(why)) => return Err(self.load_failed(&why)),
             };
             if chunks.is_empty() {
                 break;
             }
             for chunk in chunks {
                 for batch in batches(&chunk) {
-                    let replayed = match batch {
-                        Ok(batch) => self.replay(&batch, &mut progress),
-                        Err(error) => Err(error.to_string()),
-                    };
-                    match replayed {
-                        Ok(next) => at = at.max(next),
-                        Err(why) => return self.load_failed(&why),
-                    }
+                    let next =
+                        self.replay(batch, &mut progress).map_err(|why| self.load_failed(&why))?;
+                    at = at.max(next);
                     if progress.bytes_since_yield >= MAX_BYTES_BEFORE_YIELD {
                         progress.bytes_since_yield = 0;
                         tokio::task::yield_now().await;
@@ -63,7 +61,7 @@ impl<K: CoordinatorKind, J: CoordinatorLog> Driver<K, J> {
         }
         self.log_end = offsets.log_end;
         tracing::info!(
-            topic = self.kind.topic(),
+            topic = K::TOPIC,
             partition = self.partition,
             records = progress.records,
             bytes = progress.bytes,
@@ -73,23 +71,22 @@ impl<K: CoordinatorKind, J: CoordinatorLog> Driver<K, J> {
         Ok(())
     }
 
-    /// Replays a batch; returns the offset behind it.
+    /// Replays a batch; returns the offset after it.
     fn replay(
         &mut self,
-        batch: &RawBatch<'_>,
+        batch: Result<RawBatch<'_>, BatchError>,
         progress: &mut LoadProgress,
-    ) -> Result<Offset, String> {
-        let error_text = |error: millrace_protocol::batch::BatchError| error.to_string();
-        let header = batch.header().map_err(error_text)?;
-        let next = header.next_offset();
+    ) -> Result<Offset, Box<dyn Error>> {
+        let batch = batch?;
+        let header = batch.header()?;
         progress.bytes += header.size;
         progress.bytes_since_yield += header.size;
         let producer = header.is_transactional().then_some(header.producer_id);
-        let records = batch.records(MAX_DECOMPRESSED_BATCH_BYTES).map_err(error_text)?;
+        let records = batch.records(MAX_DECOMPRESSED_BATCH_BYTES)?;
         for record in records.iter() {
-            let record = record.map_err(error_text)?;
+            let record = record?;
             let Some(key) = record.key else {
-                return Err(format!("the record at offset {} has no key", record.offset));
+                return Err(format!("the record at offset {} has no key", record.offset).into());
             };
             if header.is_control() {
                 self.replay_control(key, header.producer_id);
@@ -104,7 +101,7 @@ impl<K: CoordinatorKind, J: CoordinatorLog> Driver<K, J> {
                 progress.records += 1;
             }
         }
-        Ok(next)
+        Ok(header.next_offset())
     }
 
     fn replay_control(&mut self, key: &[u8], producer: ProducerId) {
@@ -117,14 +114,10 @@ impl<K: CoordinatorKind, J: CoordinatorLog> Driver<K, J> {
         self.shard.replay_marker(TransactionMarker { producer, committed });
     }
 
-    fn load_failed(&self, why: &str) -> Result<(), LeadershipLost> {
-        let (topic, partition) = (self.kind.topic(), self.partition);
-        tracing::error!(
-            topic,
-            partition,
-            why,
-            "cannot load a coordinator's partition; its groups have no coordinator until another broker leads it"
-        );
-        Err(LeadershipLost)
+    fn load_failed(&self, why: &dyn Display) -> LeadershipLost {
+        tracing::error!(topic = K::TOPIC, partition = self.partition, %why,
+            "cannot load a coordinator's partition; its groups have no coordinator until you move \
+             its leadership to another broker");
+        LeadershipLost
     }
 }

@@ -1,6 +1,5 @@
 //! The partition of an internal topic, as the driver of its coordinator sees it.
 
-use std::future::Future;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};

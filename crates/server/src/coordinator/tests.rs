@@ -8,23 +8,21 @@ use std::time::Duration;
 
 use millrace_host::Clock;
 use millrace_model::{ErrorCode, Timestamp};
-use millrace_protocol::compression::Compression;
 use millrace_replication::AppendFailure;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::DropGuard;
 
-use super::driver::{Answer, Driver, DriverOptions, DriverParts, QueuedRequest};
-use super::handle::{Command, DriverTask, InlineResult, Mailbox, ShardHandle};
+use super::driver::{Answer, Driver, InlineResult, QueuedRequest};
+use super::handle::{Command, ShardHandle};
 use fake_log::FakeLog;
 use sums::{SumRequest, Sums};
 
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 struct RunningDriver {
-    requests: mpsc::Sender<QueuedRequest<Sums>>,
-    commands: mpsc::UnboundedSender<Command<Sums>>,
+    _running: DropGuard,
     handle: Arc<ShardHandle<Sums, Arc<FakeLog>>>,
     driver: JoinHandle<()>,
 }
@@ -32,37 +30,19 @@ struct RunningDriver {
 type PendingAnswer = oneshot::Receiver<Answer<Sums>>;
 
 fn start(log: &Arc<FakeLog>) -> RunningDriver {
-    let (requests, called) = mpsc::channel(1000);
-    let (commands, ordered) = mpsc::unbounded_channel();
-    let handle = Arc::new(ShardHandle::default());
-    let log = Arc::new(log.clone());
     let began = Instant::now();
     let wall = move || Timestamp(i64::try_from(began.elapsed().as_millis()).unwrap());
-    let driver = Driver::new(DriverParts {
-        kind: Arc::new(Sums::default()),
-        partition: 0,
-        log: log.clone(),
-        clock: Clock::with_wall_clock(wall),
-        options: DriverOptions {
-            commit_timeout: COMMIT_TIMEOUT,
-            compression: Compression::None,
-            load_bytes: 100,
-        },
-    });
-    let task = DriverTask {
-        handle: handle.clone(),
-        log,
-        mailbox: Mailbox { requests: called, commands: ordered },
-        stopping: CancellationToken::new(),
-    };
-    RunningDriver { requests, commands, handle, driver: tokio::spawn(task.run(driver)) }
+    let driver =
+        Driver::new(Arc::new(Sums::default()), 0, log.clone(), Clock::with_wall_clock(wall));
+    let (handle, task, _running) = ShardHandle::new(driver);
+    RunningDriver { _running, handle, driver: tokio::spawn(task) }
 }
 
 impl RunningDriver {
     fn send(&self, request: SumRequest) -> PendingAnswer {
         let (reply, answer) = oneshot::channel();
         let call = QueuedRequest { request, reply };
-        assert!(self.requests.try_send(call).is_ok());
+        assert!(self.handle.requests.try_send(call).is_ok());
         answer
     }
 
@@ -244,7 +224,7 @@ async fn a_waiting_request_is_refused_when_the_leadership_ends() {
     running.driver.await.unwrap();
     assert!(uncommitted.await.is_err());
     assert!(kept.await.is_err());
-    assert!(running.requests.is_closed());
+    assert!(running.handle.requests.is_closed());
 }
 
 #[tokio::test(start_paused = true)]
@@ -286,11 +266,11 @@ async fn deadlines_and_cluster_events_reach_the_shard() {
     let waiting = running.send(SumRequest::WaitUntil(Timestamp(90_000)));
     assert_eq!(waiting.await.unwrap(), Ok(-1));
     assert_eq!(began.elapsed(), Duration::from_secs(90));
-    assert!(running.commands.send(Command::ClusterEvent(7)).is_ok());
+    assert!(running.handle.commands.send(Command::ClusterEvent(7)).is_ok());
     settle().await;
     assert_eq!(running.ask(SumRequest::Get(7)).await, Ok(7));
     let (reply, measured) = oneshot::channel();
-    assert!(running.commands.send(Command::CollectMetrics(reply)).is_ok());
+    assert!(running.handle.commands.send(Command::CollectMetrics(reply)).is_ok());
     assert_eq!(measured.await, Ok(1));
 }
 

@@ -8,15 +8,15 @@ use millrace_host::disk::{read_file, replace_file};
 use millrace_host::{Disk, properties};
 use millrace_metadata::feature_names;
 use millrace_model::{BrokerId, DirectoryId};
+use millrace_quorum::Place;
 
-use super::{FormatError, features, refuse};
+use super::{ConfigError, features, refuse};
 use crate::Config;
-use crate::config::valid::split_address;
+use crate::config::valid::parse_place;
 
 const FILE: &str = "bootstrap.properties";
 
-/// No such file is longer.
-const LONGEST: u64 = 1 << 20;
+const MAX_FILE_BYTES: u64 = 1 << 20;
 
 /// The first features and controllers of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -70,18 +70,16 @@ impl Bootstrap {
         replace_file(disk, &directory.join(FILE), Bytes::from(text))
     }
 
-    /// Reads the file, if there is one.
-    pub(super) fn read(
-        disk: &dyn Disk,
-        directory: &Path,
-    ) -> Result<Option<Bootstrap>, FormatError> {
+    /// Reads the file. A directory without one has the default features.
+    pub(super) fn read(disk: &dyn Disk, directory: &Path) -> Result<Bootstrap, ConfigError> {
         let path = directory.join(FILE);
         if !disk.exists(&path) {
-            return Ok(None);
+            return Ok(Bootstrap::unwritten());
         }
         let broken =
-            |why: String| FormatError(format!("The file {} is broken: {why}", path.display()));
-        let bytes = read_file(disk, &path, LONGEST).map_err(|error| broken(error.to_string()))?;
+            |why: String| ConfigError(format!("The file {} is broken: {why}", path.display()));
+        let bytes =
+            read_file(disk, &path, MAX_FILE_BYTES).map_err(|error| broken(error.to_string()))?;
         let written = properties::parse(&bytes).map_err(|error| broken(error.to_string()))?;
         let of = |name: &str| written.get(name).cloned().unwrap_or_default();
         if of("version") != "1" {
@@ -94,7 +92,7 @@ impl Bootstrap {
                 .and_then(|(name, level)| Some((name.to_owned(), level.parse().ok()?)));
             features.push(parsed.ok_or_else(|| broken(format!("no feature: {entry}")))?);
         }
-        Ok(Some(Bootstrap { features, controllers: parse_controllers(&of("controllers"))? }))
+        Ok(Bootstrap { features, controllers: parse_controllers(&of("controllers"))? })
     }
 }
 
@@ -107,7 +105,7 @@ impl InitialController {
 }
 
 /// Reads `id@host:port:directory` between commas (Kafka class `DynamicVoters`).
-pub(super) fn parse_controllers(text: &str) -> Result<Vec<InitialController>, FormatError> {
+pub(super) fn parse_controllers(text: &str) -> Result<Vec<InitialController>, ConfigError> {
     let mut controllers: Vec<InitialController> = Vec::new();
     for entry in text.split(',').map(str::trim).filter(|e| !e.is_empty()) {
         let controller = parse_controller(entry)?;
@@ -119,18 +117,15 @@ pub(super) fn parse_controllers(text: &str) -> Result<Vec<InitialController>, Fo
     Ok(controllers)
 }
 
-fn parse_controller(entry: &str) -> Result<InitialController, FormatError> {
+fn parse_controller(entry: &str) -> Result<InitialController, ConfigError> {
     let Some((id, rest)) = entry.split_once('@') else {
         return refuse("No @ found in dynamic voter string.");
     };
     let Ok(id) = id.parse::<i32>() else {
         return refuse(format!("Failed to parse node id in dynamic voter string {entry}."));
     };
-    let parsed = rest.rsplit_once(':').and_then(|(address, directory)| {
-        let (host, port) = split_address(address)?;
-        Some((host, port, directory))
-    });
-    let Some((host, port, directory)) = parsed else {
+    let (address, directory) = rest.rsplit_once(':').unwrap_or_default();
+    let Some(Place { host, port }) = parse_place(address) else {
         return refuse("No colon following port could be found.");
     };
     let Ok(directory) = directory.parse() else {
@@ -143,23 +138,11 @@ fn parse_controller(entry: &str) -> Result<InitialController, FormatError> {
 pub(super) fn this_controller(
     config: &Config,
     directory: DirectoryId,
-) -> Result<InitialController, FormatError> {
-    let endpoint = config
-        .controller_listeners
-        .iter()
-        .find_map(|name| {
-            let mut advertised = config.advertised_listeners.iter();
-            advertised.find(|endpoint| endpoint.name.eq_ignore_ascii_case(name))
-        })
-        .ok_or_else(|| FormatError("There is no controller listener.".to_owned()))?;
-    let host = match endpoint.host.as_str() {
-        "" | "0.0.0.0" | "::" => "localhost",
-        host => host,
+) -> Result<InitialController, ConfigError> {
+    let advertised = |name: &String| config.advertised_listeners.iter().find(|e| e.name == *name);
+    let Some(endpoint) = config.controller_listeners.iter().find_map(advertised) else {
+        return refuse("There is no controller listener.");
     };
-    Ok(InitialController {
-        id: config.node_id,
-        host: host.to_owned(),
-        port: endpoint.port,
-        directory,
-    })
+    let (host, port) = (endpoint.connectable_host(), endpoint.port);
+    Ok(InitialController { id: config.node_id, host, port, directory })
 }

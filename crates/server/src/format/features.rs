@@ -1,8 +1,10 @@
 //! The features a cluster begins with, from `--release-version` and `--feature`.
 
+use std::collections::BTreeMap;
+
 use millrace_metadata::{SUPPORTED_FEATURES, feature_names};
 
-use super::{FormatError, FormatOptions, refuse};
+use super::{ConfigError, FormatOptions, refuse};
 use crate::Config;
 
 /// Names of the metadata versions from level 7 on (Kafka class `MetadataVersion`).
@@ -34,23 +36,16 @@ pub(super) fn latest_level() -> i16 {
     row.map_or(FIRST_LEVEL, |row| row.2)
 }
 
-/// The level that `--release-version` names; `4.1` means the last of its levels.
+/// The level that `--release-version` names. `4.1` and `4.1.2` mean the last level of 4.1.
 fn level_of(release: &str) -> Option<i16> {
-    let family = format!("{release}-");
-    let full = release.splitn(3, '.').take(2).collect::<Vec<_>>().join(".");
-    let of_patch = format!("{full}-");
-    let place = RELEASES.iter().rposition(|name| {
-        *name == release || name.starts_with(&family) || {
-            // 4.1.2 is of the family 4.1, as Kafka reads it.
-            !release.contains('-') && name.starts_with(&of_patch)
-        }
-    })?;
-    i16::try_from(place).ok().map(|place| place + FIRST_LEVEL)
+    let family = release.split('.').take(2).collect::<Vec<_>>().join(".") + "-";
+    let is_meant =
+        |name: &&str| *name == release || !release.contains('-') && name.starts_with(&family);
+    Some(FIRST_LEVEL + i16::try_from(RELEASES.iter().rposition(is_meant)?).ok()?)
 }
 
 /// `metadata.version` to begin with.
-pub(super) fn metadata_level(options: &FormatOptions) -> Result<i16, FormatError> {
-    let wanted = parse(&options.features)?;
+fn metadata_level(options: &FormatOptions, wanted: &[(String, i16)]) -> Result<i16, ConfigError> {
     let by_feature = wanted.iter().find(|(name, _)| name == feature_names::METADATA_VERSION);
     match (&options.release_version, by_feature) {
         (Some(_), Some(_)) => refuse(
@@ -73,33 +68,30 @@ pub(super) fn metadata_level(options: &FormatOptions) -> Result<i16, FormatError
 
 /// All features to begin with, those at 0 left out.
 pub(super) fn finalized(
-    metadata_level: i16,
     options: &FormatOptions,
     config: &Config,
-) -> Result<Vec<(String, i16)>, FormatError> {
-    let mut levels = defaults(metadata_level);
-    for (name, level) in parse(&options.features)? {
+) -> Result<Vec<(String, i16)>, ConfigError> {
+    let wanted = options.features.iter().map(|text| parse(text)).collect::<Result<Vec<_>, _>>()?;
+    let mut levels = BTreeMap::from_iter(defaults(metadata_level(options, &wanted)?));
+    for (name, level) in wanted {
         if name == KRAFT {
             check_kraft_version(level, config)?;
             continue;
         }
         let Some(row) = SUPPORTED_FEATURES.iter().find(|row| row.0 == name) else {
-            return refuse(format!(
-                "Unsupported feature: {name}. Supported features are: {}",
-                supported_names().join(", ")
-            ));
+            let mut names =
+                Vec::from_iter(SUPPORTED_FEATURES.iter().map(|row| row.0).chain([KRAFT]));
+            names.retain(|name| *name != feature_names::METADATA_VERSION);
+            names.sort_unstable();
+            let names = names.join(", ");
+            return refuse(format!("Unsupported feature: {name}. Supported features are: {names}"));
         };
         if !(row.1..=row.2).contains(&level) {
             return refuse(format!("No feature:{name} with feature level {level}"));
         }
-        match levels.iter_mut().find(|(known, _)| *known == name) {
-            Some(known) => known.1 = level,
-            None => levels.push((name, level)),
-        }
+        levels.insert(name, level);
     }
-    levels.retain(|(_, level)| *level > 0);
-    levels.sort();
-    Ok(levels)
+    Ok(levels.into_iter().filter(|(_, level)| *level > 0).collect())
 }
 
 /// The first features of a cluster at this metadata level, without options.
@@ -113,19 +105,8 @@ pub(super) fn defaults(metadata_level: i16) -> Vec<(String, i16)> {
     ]
 }
 
-fn supported_names() -> Vec<&'static str> {
-    let mut names: Vec<&str> = SUPPORTED_FEATURES
-        .iter()
-        .map(|row| row.0)
-        .filter(|name| *name != feature_names::METADATA_VERSION)
-        .chain([KRAFT])
-        .collect();
-    names.sort_unstable();
-    names
-}
-
 /// Our quorum can always change its members; the level only has to fit how it is configured.
-fn check_kraft_version(level: i16, config: &Config) -> Result<(), FormatError> {
+fn check_kraft_version(level: i16, config: &Config) -> Result<(), ConfigError> {
     let dynamic = config.quorum_voters.is_empty();
     match level {
         0 if dynamic => refuse(
@@ -142,42 +123,24 @@ fn check_kraft_version(level: i16, config: &Config) -> Result<(), FormatError> {
     }
 }
 
-fn parse(features: &[String]) -> Result<Vec<(String, i16)>, FormatError> {
-    let parse_one = |text: &String| {
-        let Some((name, level)) = text.split_once('=') else {
-            return refuse(format!(
-                "Can't parse feature=level string {text}: equals sign not found."
-            ));
-        };
-        match level.trim().parse() {
-            Ok(level) => Ok((name.trim().to_owned(), level)),
-            Err(_) => refuse(format!(
-                "Can't parse feature=level string {text}: unable to parse {level} as a short."
-            )),
-        }
-    };
-    features.iter().map(parse_one).collect()
+fn parse(text: &str) -> Result<(String, i16), ConfigError> {
+    let cannot = |why: &str| ConfigError(format!("Can't parse feature=level string {text}: {why}"));
+    let (name, level) = text.split_once('=').ok_or_else(|| cannot("equals sign not found."))?;
+    let not_a_short = |_| cannot(&format!("unable to parse {level} as a short."));
+    Ok((name.trim().to_owned(), level.trim().parse().map_err(not_a_short)?))
 }
 
-/// The first line that stock formatting prints.
-pub(super) fn describe(levels: &[(String, i16)]) -> String {
-    let is_metadata = |name: &str| name == feature_names::METADATA_VERSION;
-    let mut sorted: Vec<&(String, i16)> = levels.iter().collect();
-    sorted.sort_by_key(|(name, _)| (!is_metadata(name), name.clone()));
-    let records: Vec<String> = sorted
-        .iter()
-        .map(|(name, level)| {
-            format!(
-                "ApiMessageAndVersion(FeatureLevelRecord(name='{name}', featureLevel={level}) at \
-                 version 0)"
-            )
-        })
-        .collect();
-    let level = levels.iter().find(|(name, _)| is_metadata(name));
+/// The first line that Kafka's tool prints. `levels` are sorted by name.
+pub(super) fn describe(levels: &[(String, i16)], metadata_level: i16) -> String {
+    let mut levels = levels.to_vec();
+    levels.sort_by_key(|(name, _)| name != feature_names::METADATA_VERSION);
+    let records = levels.iter().map(|(name, level)| {
+        let record = format!("FeatureLevelRecord(name='{name}', featureLevel={level})");
+        format!("ApiMessageAndVersion({record} at version 0)")
+    });
     format!(
-        "Bootstrap metadata: BootstrapMetadata(records=[{}], metadataVersionLevel={}, \
-         source=format command)",
-        records.join(", "),
-        level.map_or(0, |(_, level)| *level)
+        "Bootstrap metadata: BootstrapMetadata(records=[{}], \
+         metadataVersionLevel={metadata_level}, source=format command)",
+        Vec::from_iter(records).join(", ")
     )
 }

@@ -7,7 +7,7 @@ use millrace_model::DirectoryId;
 use millrace_storage::{LogDirectory, MetaProperties};
 
 use super::{
-    Bootstrap, FormatError, FormatOptions, cannot_read, check_identity, directories, format,
+    Bootstrap, ConfigError, FormatOptions, cannot_read, check_identity, directories, format,
     new_directory, read_identity, refuse, write_identity,
 };
 use crate::Config;
@@ -33,96 +33,59 @@ pub struct Formatted {
 /// # Errors
 /// The cluster id is unknown, a directory belongs to another cluster or node, or the metadata
 /// directory cannot be used.
-pub fn open(config: &Config, host: &Host) -> Result<Formatted, FormatError> {
+pub fn open(config: &Config, host: &Host) -> Result<Formatted, ConfigError> {
     let disk = &*host.disk;
-    let mut usable = Usable { config: config.clone(), without: Vec::new() };
-    let mut known: Option<String> = None;
+    let metadata_dir = config.metadata_log_dir.display();
+    // The configuration without the unusable directories.
+    let mut usable = config.clone();
+    let mut unusable = Vec::new();
+    let mut leave_out = |path: PathBuf, why: String| {
+        if path == config.metadata_log_dir {
+            return refuse(format!(
+                "Encountered I/O error in metadata log directory {metadata_dir}. Cannot continue: \
+                 {why}"
+            ));
+        }
+        usable.log_dirs.retain(|dir| *dir != path);
+        unusable.push((path, why));
+        Ok(())
+    };
+    let mut cluster_id = config.cluster_id.clone();
     let mut empty = Vec::new();
     for path in directories(config) {
         match MetaProperties::read(disk, &path) {
             Ok(Some(found)) => {
-                let wanted = config.cluster_id.clone().or(known);
-                let wanted = wanted.unwrap_or_else(|| found.cluster_id.clone());
-                check_identity(config, &wanted, &path, &found)?;
-                known = Some(wanted);
+                let expected = cluster_id.get_or_insert_with(|| found.cluster_id.clone());
+                check_identity(config, expected, &path, &found)?;
             }
             Ok(None) => empty.push(path),
-            Err(error) if error.is_disk_failure() => usable.leave_out(path, error.to_string())?,
+            Err(error) if error.is_disk_failure() => leave_out(path, error.to_string())?,
             Err(error) => return refuse(cannot_read(&path, &error)),
         }
     }
     if !empty.is_empty() {
-        let given = || config.cluster_id.clone().or_else(|| config.default_cluster_id.clone());
-        let cluster = known.or_else(given);
-        for path in empty.into_iter().filter(|_| cluster.is_some()) {
-            if let Err(error) = disk.create_directories(&path) {
-                usable.leave_out(path, error.to_string())?;
-            }
-        }
-        format_missing(&usable.config, cluster, host)?;
-    }
-    let mut formatted = read_all(&usable.config, host)?;
-    formatted.unusable = usable.without;
-    Ok(formatted)
-}
-
-/// The directories that can be used, of those of a configuration.
-struct Usable {
-    /// The configuration without the others.
-    config: Config,
-    without: Vec<(PathBuf, String)>,
-}
-
-impl Usable {
-    /// Leaves out a directory, unless it holds the metadata.
-    fn leave_out(&mut self, path: PathBuf, why: String) -> Result<(), FormatError> {
-        if path == self.config.metadata_log_dir {
+        let Some(cluster_id) = cluster_id.or_else(|| config.default_cluster_id.clone()) else {
             return refuse(format!(
-                "Encountered I/O error in metadata log directory {}. Cannot continue: {why}",
-                path.display()
+                "The directory {metadata_dir} is not formatted; run: millrace format -t CLUSTER_ID \
+                 -c server.properties"
             ));
+        };
+        for path in empty {
+            disk.create_directories(&path).or_else(|error| leave_out(path, error.to_string()))?;
         }
-        self.config.log_dirs.retain(|dir| *dir != path);
-        self.without.push((path, why));
-        Ok(())
+        let options = FormatOptions { cluster_id, ignore_formatted: true, ..Default::default() };
+        for line in format(&usable, &options, host)? {
+            tracing::info!("{line}");
+        }
     }
-}
-
-fn format_missing(
-    config: &Config,
-    cluster: Option<String>,
-    host: &Host,
-) -> Result<(), FormatError> {
-    let Some(cluster_id) = cluster else {
-        return refuse(format!(
-            "The directory {} is not formatted; run: millrace format -t CLUSTER_ID -c \
-             server.properties",
-            config.metadata_log_dir.display()
-        ));
-    };
-    let options = FormatOptions { cluster_id, ignore_formatted: true, ..FormatOptions::default() };
-    for line in format(config, &options, host)? {
-        tracing::info!("{line}");
-    }
-    Ok(())
-}
-
-fn read_all(config: &Config, host: &Host) -> Result<Formatted, FormatError> {
-    let metadata = read_or_refuse(config, &config.metadata_log_dir, host)?;
+    let (cluster_id, metadata_directory) = read_or_refuse(config, &config.metadata_log_dir, host)?;
     let mut log_directories = Vec::new();
-    for path in config.log_dirs.iter().filter(|_| config.is_broker) {
-        let (_, id) = read_or_refuse(config, path, host)?;
-        let path = path.clone();
+    for path in usable.log_dirs.into_iter().filter(|_| config.is_broker) {
+        let (_, id) = read_or_refuse(config, &path, host)?;
         log_directories.push(LogDirectory { path, id });
     }
-    let bootstrap = Bootstrap::read(&*host.disk, &config.metadata_log_dir)?;
-    Ok(Formatted {
-        cluster_id: metadata.0,
-        metadata_directory: metadata.1,
-        log_directories,
-        unusable: Vec::new(),
-        bootstrap: bootstrap.unwrap_or_else(Bootstrap::unwritten),
-    })
+    let bootstrap = Bootstrap::read(disk, &config.metadata_log_dir)?;
+    Ok(Formatted { cluster_id, metadata_directory, log_directories, unusable, bootstrap })
 }
 
 /// The cluster and the identity of a directory. A directory that Kafka before 3.7 formatted gets its
@@ -131,7 +94,7 @@ fn read_or_refuse(
     config: &Config,
     path: &Path,
     host: &Host,
-) -> Result<(String, DirectoryId), FormatError> {
+) -> Result<(String, DirectoryId), ConfigError> {
     let Some(found) = read_identity(&*host.disk, path)? else {
         return refuse(format!("The directory {} is not formatted.", path.display()));
     };

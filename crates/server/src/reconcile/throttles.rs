@@ -1,16 +1,15 @@
-//! What limits replication: the settings that `kafka-reassign-partitions.sh --throttle` makes
-//! (KIP-73), as replication is told of them.
+//! Replication throttles (KIP-73), from the settings of `kafka-reassign-partitions.sh --throttle`.
 //!
-//! A follower's limit is kept by those who send to it. Each of them sees in the same image who else
-//! sends throttled partitions to that follower, and takes its share of the limit.
+//! Leaders push records, so they enforce a follower's rate limit. Each leader counts in the image
+//! the leaders that send throttled partitions to that follower, and takes an equal share.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use millrace_metadata::{Image, Partition, Resource, ResourceKind};
+use millrace_metadata::{Image, Partition, Resource};
 use millrace_model::{BrokerId, TopicId};
 use millrace_replication::{ThrottleRates, ThrottledTraffic};
 
-use crate::config::rate;
+use crate::config::{configs_of, rate};
 
 const THROTTLED_LEADER_REPLICAS: &str = "leader.replication.throttled.replicas";
 const THROTTLED_FOLLOWER_REPLICAS: &str = "follower.replication.throttled.replicas";
@@ -19,7 +18,7 @@ const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
 /// A topic's settings.
 type TopicConfigs = BTreeMap<String, String>;
 
-/// What a list of `partition:broker`, or `*`, names.
+/// The replicas in a list of `partition:broker`, or all for `*`.
 #[derive(Debug)]
 enum ThrottledReplicaList {
     All,
@@ -47,53 +46,44 @@ impl ThrottledReplicaList {
     }
 }
 
-/// Whose traffic of a partition is limited, where `me` leads it.
+/// The replicas of a partition that are throttled while `me` leads it.
 pub(super) fn throttled_replicas(
     settings: &TopicConfigs,
     me: BrokerId,
     index: i32,
     partition: &Partition,
 ) -> ThrottledTraffic {
-    if !settings.contains_key(THROTTLED_LEADER_REPLICAS)
-        && !settings.contains_key(THROTTLED_FOLLOWER_REPLICAS)
-    {
-        return ThrottledTraffic::default();
-    }
-    let (leaders, followers) = (
-        ThrottledReplicaList::parse(settings, THROTTLED_LEADER_REPLICAS),
-        ThrottledReplicaList::parse(settings, THROTTLED_FOLLOWER_REPLICAS),
-    );
+    let leaders = ThrottledReplicaList::parse(settings, THROTTLED_LEADER_REPLICAS);
+    let followers = ThrottledReplicaList::parse(settings, THROTTLED_FOLLOWER_REPLICAS);
     let named = partition.replicas.iter().copied();
     let named = named.filter(|id| *id != me && followers.contains(index, *id));
     ThrottledTraffic { leading: leaders.contains(index, me), followers: named.collect() }
 }
 
-/// The limits that `me` keeps.
+/// The rate limits that `me` enforces as a leader.
 pub(super) fn replication_throttles(
     image: &Image,
     me: BrokerId,
     leading: Option<u64>,
 ) -> ThrottleRates {
-    let limited = image.brokers().filter_map(|broker| {
-        let limit = follower_rate(image, broker.id)?;
-        (broker.id != me).then_some((broker.id, limit))
-    });
+    let others = image.brokers().map(|broker| broker.id).filter(|id| *id != me);
     let mut lists = BTreeMap::new();
-    let shares = limited.map(|(id, limit)| {
+    let shares = others.filter_map(|id| {
+        let limit = follower_rate(image, id)?;
         let mut senders = throttled_leaders_of(image, id, &mut lists);
         senders.insert(me);
-        (id, (limit / senders.len() as u64).max(1))
+        Some((id, (limit / senders.len() as u64).max(1)))
     });
     ThrottleRates { leading, followers: shares.collect() }
 }
 
 fn follower_rate(image: &Image, broker: BrokerId) -> Option<u64> {
-    let given = |resource: &Resource| image.configs_of(resource)?.get(FOLLOWER_RATE).cloned();
+    let given = |resource: &Resource| image.config(resource, FOLLOWER_RATE);
     let given = given(&Resource::broker(broker)).or_else(|| given(&Resource::cluster()));
     rate(given?.parse().ok()?)
 }
 
-/// Who leads partitions that `follower` is throttled for at this moment.
+/// The leaders of the partitions in which `follower` is throttled and outside the ISR.
 fn throttled_leaders_of(
     image: &Image,
     follower: BrokerId,
@@ -105,13 +95,8 @@ fn throttled_leaders_of(
         let leader = partition.leader?;
         let list = lists.entry(id.topic).or_insert_with(|| {
             let topic = image.topic(id.topic).expect("a partition has a topic");
-            let settings = image
-                .configs_of(&Resource { kind: ResourceKind::Topic, name: topic.name.to_string() });
-            let none = TopicConfigs::new();
-            ThrottledReplicaList::parse(
-                settings.map_or(&none, |own| &**own),
-                THROTTLED_FOLLOWER_REPLICAS,
-            )
+            let settings = configs_of(image, &Resource::topic(&topic.name));
+            ThrottledReplicaList::parse(settings, THROTTLED_FOLLOWER_REPLICAS)
         });
         list.contains(id.index, follower).then_some(leader)
     });
@@ -208,7 +193,7 @@ mod tests {
         let followers = |me: i32| replication_throttles(&image, BrokerId(me), None).followers;
         assert_eq!(followers(1), [(BrokerId(4), 450)].into());
         assert_eq!(followers(2), [(BrokerId(4), 450)].into());
-        // Who sends nothing yet would have to share.
+        // A leader that sends nothing yet counts itself too.
         assert_eq!(followers(3), [(BrokerId(4), 300)].into());
         assert_eq!(followers(4), [].into());
         let all = image_of(vec![limit(&Resource::cluster())]);

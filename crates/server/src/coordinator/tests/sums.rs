@@ -7,9 +7,10 @@ use bytes::Bytes;
 use millrace_coordinator::{Effects, Input, Now, RecordOrigin, ReplyTo, Shard, TransactionMarker};
 use millrace_metadata::{Delta, Image};
 use millrace_model::{ProducerEpoch, ProducerId, Timestamp};
+use millrace_protocol::compression::Compression;
 
 use crate::Config;
-use crate::coordinator::{CoordinatorKind, EncodedRecord};
+use crate::coordinator::{CoordinatorKind, DriverOptions, EncodedRecord};
 
 /// A subject whose records cannot be read again.
 pub const BROKEN: i32 = 666;
@@ -115,12 +116,14 @@ impl CoordinatorKind for Sums {
     type ClusterSnapshot = ();
     type Metrics = usize;
 
-    fn topic(&self) -> &'static str {
-        "__sums"
-    }
+    const TOPIC: &str = "__sums";
 
-    fn shard(&self, _partition: i32) -> SumShard {
-        SumShard::default()
+    fn options(&self) -> DriverOptions {
+        DriverOptions {
+            commit_timeout: super::COMMIT_TIMEOUT,
+            compression: Compression::None,
+            load_bytes: 100,
+        }
     }
 
     fn cluster(&self) -> Arc<()> {
@@ -129,7 +132,7 @@ impl CoordinatorKind for Sums {
 
     fn view(&self, _world: &()) {}
 
-    fn update(&self, _config: &Config, _image: &Arc<Image>, _delta: &Delta) {}
+    fn update(&self, _config: &Arc<Config>, _image: &Arc<Image>, _delta: &Delta) {}
 
     fn cluster_events(&self, _delta: &Delta) -> Vec<i64> {
         Vec::new()
