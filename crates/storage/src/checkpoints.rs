@@ -14,7 +14,6 @@ use millrace_model::{Offset, PartitionId, TopicName};
 
 use crate::directory::{Closed, Directory, StoreContext};
 use crate::error::{IoContext, StorageError};
-use crate::lock;
 use crate::log::{Log, LogMode};
 use crate::names::{FileKind, PARTITION_METADATA};
 use crate::segment;
@@ -82,7 +81,7 @@ fn change(
     name: (TopicName, i32),
     change: impl FnOnce(&mut LogCheckpoint) -> Result<(), StorageError>,
 ) -> Result<(), StorageError> {
-    let mut written = lock(&directory.checkpoints);
+    let mut written = directory.checkpoints.lock();
     let before = written.get(&name).copied().unwrap_or_default();
     let mut log = before;
     change(&mut log)?;
@@ -97,7 +96,7 @@ fn change(
 /// The offset up to which a log was compacted.
 pub(crate) fn cleaned_to(log: &Log) -> Option<Offset> {
     let directory = log.directory();
-    let checkpoints = lock(&directory.checkpoints);
+    let checkpoints = directory.checkpoints.lock();
     checkpoints.get(&key(log))?.cleaned
 }
 
@@ -147,7 +146,7 @@ pub(crate) fn restart_at(
 /// kept until the log is one of that directory.
 pub(crate) fn adopt(context: &StoreContext, log: &Log, to: &Directory) -> Result<(), StorageError> {
     let cleaned = cleaned_to(log);
-    lock(&to.kept).insert(key(log), Closed::Damaged);
+    to.kept.lock().insert(key(log), Closed::Damaged);
     change(context, to, key(log), |noted| {
         let state = log.state();
         *noted = LogCheckpoint {
@@ -192,10 +191,10 @@ pub(crate) fn write(
         // files must be recent, to find batches with a wrong epoch.
         epoch_files::write(context, directory, logs)?;
     }
-    let mut written = lock(&directory.checkpoints);
+    let mut written = directory.checkpoints.lock();
     let mut next = written.clone();
     {
-        let kept = lock(&directory.kept);
+        let kept = directory.kept.lock();
         let gone = next.iter_mut().filter(|(name, _)| !kept.contains_key(*name));
         gone.for_each(|(_, noted)| which.clear(noted));
     }

@@ -15,15 +15,15 @@ mod transactions;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 
+use millrace_host::Mutex;
 use millrace_model::{Offset, Timestamp};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
 use crate::checkpoints;
 use crate::error::StorageError;
-use crate::lock;
 use crate::log::Log;
 use crate::settings::CleanerOptions;
 use crate::store::StoreInner;
@@ -53,12 +53,12 @@ impl LogCleaner {
     }
 
     fn options(&self) -> Arc<CleanerOptions> {
-        lock(&self.options).clone()
+        self.options.lock().clone()
     }
 
     /// Applies other options.
     pub(crate) fn set(&self, options: CleanerOptions) {
-        *lock(&self.options) = Arc::new(options);
+        *self.options.lock() = Arc::new(options);
         self.changed.notify_waiters();
     }
 }
@@ -67,7 +67,7 @@ impl LogCleaner {
 pub(crate) fn start(inner: &Arc<StoreInner>) {
     let cleaners = &inner.cleaners;
     let options = cleaners.options();
-    let mut running = lock(&cleaners.running);
+    let mut running = cleaners.running.lock();
     while options.enabled && *running < options.threads {
         let host = &inner.context.host;
         host.spawn_essential(&host.tasks, "log cleaner", run(Arc::downgrade(inner), *running));
@@ -84,7 +84,7 @@ async fn run(store: Weak<StoreInner>, place: usize) {
         }
         if place >= options.threads {
             // The task with the largest number ends first, so that the numbers have no gaps.
-            let mut running = lock(&inner.cleaners.running);
+            let mut running = inner.cleaners.running.lock();
             if *running == place + 1 {
                 *running -= 1;
                 return;
@@ -113,7 +113,7 @@ async fn clean_dirtiest(inner: &Arc<StoreInner>, options: &Arc<CleanerOptions>) 
         return false;
     };
     let cleaned = clean(inner, options, &log, range, now).await;
-    lock(&inner.cleaners.in_progress).remove(&log.number);
+    inner.cleaners.in_progress.lock().remove(&log.number);
     match cleaned {
         Ok(end) if end > range.first_dirty => true,
         Ok(_) => {
@@ -243,8 +243,8 @@ impl StoreInner {
             let numbers = &self.cleaners;
             if !settings.compact
                 || log.damaged_from().is_some()
-                || lock(&numbers.in_progress).contains(&log.number)
-                || lock(&numbers.uncleanable).contains(&log.number)
+                || numbers.in_progress.lock().contains(&log.number)
+                || numbers.uncleanable.lock().contains(&log.number)
             {
                 continue;
             }
@@ -265,11 +265,11 @@ impl StoreInner {
             }
         }
         let (log, range) = dirtiest?;
-        lock(&self.cleaners.in_progress).insert(log.number).then_some((log, range))
+        self.cleaners.in_progress.lock().insert(log.number).then_some((log, range))
     }
 
     fn give_up(&self, log: &Log, why: &str) {
         tracing::error!(partition = %log.id(), topic = %log.topic(), why, "cannot compact a log; it grows until the broker is restarted");
-        lock(&self.cleaners.uncleanable).insert(log.number);
+        self.cleaners.uncleanable.lock().insert(log.number);
     }
 }

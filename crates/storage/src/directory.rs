@@ -3,16 +3,15 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
-use millrace_host::{DiskDirectory, Host};
+use millrace_host::{DiskDirectory, Host, Mutex};
 use millrace_model::limits::SLOW_SYNC;
 use millrace_model::{DirectoryId, Timestamp, TopicName};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::error::StorageError;
-use crate::lock;
 use crate::names::SOUND;
 use crate::open_files::OpenFiles;
 use crate::settings::StoreEvents;
@@ -48,7 +47,7 @@ impl StoreContext {
     /// The time by which retention decides.
     pub(crate) fn trusted_now(&self) -> Timestamp {
         let clock = &self.host.clock;
-        lock(&self.trusted_clock).read(clock.wall(), clock.now())
+        self.trusted_clock.lock().read(clock.wall(), clock.now())
     }
 }
 
@@ -141,7 +140,7 @@ impl Directory {
 
     /// Why no log can be made at this path, which exists.
     pub(crate) fn occupied(&self, path: PathBuf, name: &(TopicName, i32)) -> StorageError {
-        match lock(&self.kept).get(name) {
+        match self.kept.lock().get(name) {
             Some(Closed::NoRoom) => StorageError::NoSpace,
             Some(Closed::Damaged) | None => {
                 let why = "it belongs to another topic or is damaged".to_owned();
@@ -160,7 +159,7 @@ impl Directory {
             DirectoryHealth::Offline(why.clone())
         } else if self.is_full() {
             DirectoryHealth::LowSpace
-        } else if lock(&self.sync_health).slow {
+        } else if self.sync_health.lock().slow {
             DirectoryHealth::SlowSync
         } else {
             DirectoryHealth::Healthy
@@ -178,7 +177,7 @@ impl Directory {
     /// Reports the condition of the directory if it has changed.
     pub(crate) fn report_health(&self, context: &StoreContext) {
         let health = self.health();
-        if std::mem::replace(&mut *lock(&self.reported), health.clone()) == health {
+        if std::mem::replace(&mut *self.reported.lock(), health.clone()) == health {
             return;
         }
         let directory = self.path.display();
@@ -210,7 +209,7 @@ impl Directory {
     /// Remembers a new log, whose directory must be synced before its first batch is durable; `flag`
     /// is true until then.
     pub(crate) fn note_unsynced_log(&self, flag: &Arc<AtomicBool>) {
-        let mut unsynced = lock(&self.unsynced_logs);
+        let mut unsynced = self.unsynced_logs.lock();
         if unsynced.len().is_power_of_two() {
             unsynced.retain(|log| log.strong_count() > 0);
         }
@@ -231,7 +230,7 @@ impl Directory {
 
     /// Releases the lock, so that another process can use the directory.
     pub(crate) fn unlock(&self) {
-        lock(&self.guard).take();
+        self.guard.lock().take();
     }
 
     /// A group commit ended whose first waiter has waited since `since`.
@@ -252,7 +251,7 @@ impl Directory {
     ) {
         let now = context.host.clock.now();
         let changed = {
-            let mut sync_health = lock(&self.sync_health);
+            let mut sync_health = self.sync_health.lock();
             let was_slow = sync_health.slow;
             note(&mut sync_health, now);
             sync_health.slow != was_slow

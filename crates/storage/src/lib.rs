@@ -55,8 +55,6 @@ mod trusted_clock;
 mod verify;
 mod writer;
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
 pub use directory::DirectoryHealth;
 pub use error::{AppendError, FailedLog, OpenFailure, ReadError, StorageError};
 pub use log::{Appended, Bounds, Log, TimestampLookup};
@@ -69,8 +67,3 @@ pub use settings::{
 };
 pub use store::moving::{FutureLog, MoveRefusal};
 pub use store::{DirectoryState, RecoveryReport, ScrubStats, Store};
-
-/// Locks a mutex, also after a panic elsewhere: our locks guard no state that is changed in steps.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}

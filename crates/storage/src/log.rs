@@ -11,10 +11,10 @@ mod state;
 
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, Weak};
+use std::sync::{Arc, MutexGuard, Weak};
 
 use bytes::Bytes;
-use millrace_host::Worker;
+use millrace_host::{Mutex, RwLock, Worker};
 use millrace_model::{
     DirectoryId, Durability, LeaderEpoch, Offset, PartitionId, Planted, Timestamp, TopicName,
 };
@@ -22,11 +22,11 @@ use tokio::sync::oneshot;
 
 use crate::directory::{Directory, StoreContext};
 use crate::error::{ReadError, StorageError};
+use crate::names;
 use crate::producers::ProducerInfo;
 use crate::read_plan::ReadPlan;
 use crate::settings::LogSettings;
 use crate::writer::{Job, Reply};
-use crate::{lock, names};
 
 pub(crate) use disk_read::DiskRead;
 pub use lookup::TimestampLookup;
@@ -107,19 +107,17 @@ impl Log {
     }
 
     pub(crate) fn state(&self) -> MutexGuard<'_, LogState> {
-        lock(&self.state)
+        self.state.lock()
     }
 
     pub(crate) fn place(&self) -> Arc<Place> {
-        let place = self.place.read();
-        place.unwrap_or_else(PoisonError::into_inner).clone()
+        self.place.read().clone()
     }
 
     /// Moves the log to `directory`. The caller has stopped all changes of the log.
     pub(crate) fn relocated(&self, directory: Arc<Directory>, writer: Worker<Job>) {
         let files = self.context.next_log.fetch_add(1, Ordering::Relaxed);
-        let mut place = self.place.write().unwrap_or_else(PoisonError::into_inner);
-        *place = Arc::new(Place { directory, writer, files });
+        *self.place.write() = Arc::new(Place { directory, writer, files });
     }
 
     pub(crate) fn directory(&self) -> Arc<Directory> {

@@ -3,13 +3,12 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use millrace_host::disk::OpenMode;
-use millrace_host::{Disk, DiskFile};
+use millrace_host::{Disk, DiskFile, Mutex};
 use millrace_model::Offset;
 
-use crate::lock;
 use crate::names::FileKind;
 
 /// One file of one log of this run.
@@ -64,7 +63,7 @@ impl OpenFiles {
 
     /// The file, if it is open.
     pub(crate) fn get(&self, key: FileKey) -> Option<Arc<dyn DiskFile>> {
-        lock(&self.open).touch(key)
+        self.open.lock().touch(key)
     }
 
     /// The file; opens it if necessary, which may wait for the disk.
@@ -79,7 +78,7 @@ impl OpenFiles {
             return Ok(file);
         }
         let file = disk.open(path, mode)?;
-        let mut open = lock(&self.open);
+        let mut open = self.open.lock();
         if let Some(other) = open.touch(key) {
             return Ok(other);
         }
@@ -96,7 +95,7 @@ impl OpenFiles {
 
     /// Closes a segment's files.
     pub(crate) fn forget_segment(&self, log: u64, base: Offset) {
-        let mut open = lock(&self.open);
+        let mut open = self.open.lock();
         for kind in FileKind::ALL {
             open.remove(FileKey { log, base, kind });
         }
@@ -104,7 +103,7 @@ impl OpenFiles {
 
     /// Closes all files of a log.
     pub(crate) fn forget_log(&self, log: u64) {
-        let mut open = lock(&self.open);
+        let mut open = self.open.lock();
         let first = FileKey { log, base: Offset(i64::MIN), kind: FileKind::Log };
         let last = FileKey { log, base: Offset(i64::MAX), kind: FileKind::Snapshot };
         let keys: Vec<FileKey> = open.files.range(first..=last).map(|(key, _)| *key).collect();
@@ -115,7 +114,7 @@ impl OpenFiles {
 
     /// How many files are open.
     pub(crate) fn len(&self) -> usize {
-        lock(&self.open).files.len()
+        self.open.lock().files.len()
     }
 }
 

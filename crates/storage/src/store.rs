@@ -11,12 +11,12 @@ pub(crate) mod scrub;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use millrace_host::disk::{OpenMode, Space};
-use millrace_host::{Host, Worker};
+use millrace_host::{Host, Mutex, RwLock, Worker};
 use millrace_model::{BrokerEpoch, DirectoryId, Offset, PartitionId, TopicName};
 use tokio::sync::{Notify, oneshot};
 
@@ -24,7 +24,6 @@ use crate::checkpoints::{self, CheckpointKinds};
 use crate::cleaner::{self, LogCleaner};
 use crate::directory::{Directory, DirectoryHealth, StoreContext};
 use crate::error::{FailedLog, IoContext, StorageError};
-use crate::lock;
 use crate::log::{Log, LogMode, LogState, jitter};
 use crate::names::{
     self, CLEAN_SHUTDOWN, DELETED_DIRECTORY, FileKind, PARTITION_METADATA, STRAY_DIRECTORY,
@@ -150,12 +149,12 @@ impl Store {
 
     /// The log of a partition.
     pub fn log(&self, id: PartitionId) -> Option<Arc<Log>> {
-        self.0.logs().get(&id).cloned()
+        self.0.logs.read().get(&id).cloned()
     }
 
     /// All logs, in the order of their ids.
     pub fn logs(&self) -> Vec<Arc<Log>> {
-        self.0.logs().values().cloned().collect()
+        self.0.logs.read().values().cloned().collect()
     }
 
     /// Applies other options of compaction. Kafka needs a restart to enable or disable it, and so
@@ -286,9 +285,9 @@ impl Store {
         let delay_ms = log.settings().file_delete_delay_ms;
         let delay = Duration::from_millis(u64::try_from(delay_ms).unwrap_or(0));
         let directory = log.directory().clone();
-        if !delay.is_zero() && !directory.is_full() && lock(&directory.trash).takes_more() {
+        if !delay.is_zero() && !directory.is_full() && directory.trash.lock().takes_more() {
             let due = self.0.context.host.clock.now() + delay;
-            lock(&directory.trash).add(due, path, trash::Kind::Directory);
+            directory.trash.lock().add(due, path, trash::Kind::Directory);
             return Ok(());
         }
         remove.await
@@ -307,7 +306,7 @@ impl Store {
         id: PartitionId,
         suffix: &'static str,
     ) -> Result<Option<PathBuf>, StorageError> {
-        let Some(log) = self.0.logs_mut().remove(&id) else {
+        let Some(log) = self.0.logs.write().remove(&id) else {
             return self.retire_if_awaiting_space(id, suffix).await;
         };
         log.state().mode = LogMode::Deleted;
@@ -353,23 +352,15 @@ impl Store {
 }
 
 impl StoreInner {
-    fn logs(&self) -> RwLockReadGuard<'_, BTreeMap<PartitionId, Arc<Log>>> {
-        self.logs.read().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn logs_mut(&self) -> RwLockWriteGuard<'_, BTreeMap<PartitionId, Arc<Log>>> {
-        self.logs.write().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Every log.
     pub(crate) fn all_logs(&self) -> Vec<Arc<Log>> {
-        self.logs().values().cloned().collect()
+        self.logs.read().values().cloned().collect()
     }
 
     /// The logs in one directory.
     fn logs_of(&self, directory: &Arc<Directory>) -> Vec<Arc<Log>> {
         let is_there = |log: &&Arc<Log>| Arc::ptr_eq(&log.directory(), directory);
-        self.logs().values().filter(is_there).cloned().collect()
+        self.logs.read().values().filter(is_there).cloned().collect()
     }
 
     /// The worker that makes logs.
@@ -391,7 +382,7 @@ impl StoreInner {
         settings: LogSettings,
         place: Option<DirectoryId>,
     ) -> Result<Arc<Log>, StorageError> {
-        if let Some(log) = self.logs().get(&id) {
+        if let Some(log) = self.logs.read().get(&id) {
             return Ok(log.clone());
         }
         if self.closed.load(Ordering::SeqCst) {
@@ -424,7 +415,7 @@ impl StoreInner {
         directory.mark_high_watermarks_changed();
         let log = Log::new(id, topic, directory, self.context.clone(), writer, state);
         log.directory().note_unsynced_log(&log.state().directory_unsynced);
-        self.logs_mut().insert(id, log.clone());
+        self.logs.write().insert(id, log.clone());
         Ok(log)
     }
 
@@ -461,7 +452,7 @@ impl StoreInner {
         let usable = || self.working();
         let mut crowd: BTreeMap<DirectoryId, usize> = BTreeMap::new();
         if usable().nth(1).is_some() {
-            for log in self.logs().values() {
+            for log in self.logs.read().values() {
                 *crowd.entry(log.directory_id()).or_default() += 1;
             }
         }
@@ -508,7 +499,7 @@ impl StoreInner {
         epoch: BrokerEpoch,
     ) -> Result<(), StorageError> {
         checkpoints::write(&self.context, directory, logs, CheckpointKinds::ALL)?;
-        if !lock(&directory.kept).is_empty() {
+        if !directory.kept.lock().is_empty() {
             // The next start must scan the damaged logs again.
             return Ok(());
         }

@@ -10,7 +10,6 @@ use millrace_host::disk::OpenMode;
 
 use crate::directory::{Directory, StoreContext};
 use crate::error::{IoContext, StorageError};
-use crate::lock;
 use crate::log::Log;
 use crate::names::LEADER_EPOCHS;
 use crate::text_files;
@@ -26,7 +25,7 @@ pub(crate) fn write(
     logs: &[Arc<Log>],
 ) -> Result<(), StorageError> {
     // Callers rely on all files, also on those that another thread is writing.
-    let _writing = lock(&directory.writing_epochs);
+    let _writing = directory.writing_epochs.lock();
     let changed: Vec<&Arc<Log>> = logs.iter().filter(|log| log.state().epochs.changed).collect();
     if changed.is_empty() {
         return Ok(());

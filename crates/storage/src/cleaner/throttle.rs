@@ -1,11 +1,10 @@
 //! Limits the disk throughput of compaction (`log.cleaner.io.max.bytes.per.second`).
 
-use std::sync::Mutex;
 use std::time::Duration;
 
+use millrace_host::Mutex;
 use tokio::time::Instant;
 
-use crate::lock;
 use crate::settings::CleanerOptions;
 
 /// Shorter pauses are added up.
@@ -29,7 +28,7 @@ impl Throttle {
     #[allow(clippy::cast_precision_loss, reason = "a rate need not be exact")]
     fn charge(&self, bytes: u64, rate: f64, now: Instant) -> Option<Instant> {
         let cost = Duration::try_from_secs_f64(bytes as f64 / rate.max(1.0)).ok()?;
-        let mut paid = lock(&self.paid);
+        let mut paid = self.paid.lock();
         let until = paid.unwrap_or(now).max(now) + cost;
         *paid = Some(until);
         (until.saturating_duration_since(now) >= SHORTEST_PAUSE).then_some(until)

@@ -1,14 +1,12 @@
 //! Logs the progress of a start after a crash.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use millrace_host::{Clock, Host};
+use millrace_host::{Clock, Host, Mutex};
 use tokio::time::Instant;
-
-use crate::lock;
 
 /// Time between two messages.
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -73,7 +71,7 @@ impl RecoveryProgress {
 
     fn log_progress_if_due(&self) {
         let now = self.clock.now();
-        let mut told = lock(&self.told);
+        let mut told = self.told.lock();
         if now < *told + INTERVAL {
             return;
         }

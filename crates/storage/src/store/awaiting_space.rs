@@ -14,7 +14,6 @@ use super::recovery::{Opened, Opening};
 use super::{Open, Store, StoreInner};
 use crate::directory::{Closed, Directory};
 use crate::error::{IoContext, StorageError};
-use crate::lock;
 use crate::log::Log;
 use crate::log_loader::progress::RecoveryProgress;
 use crate::names;
@@ -57,7 +56,7 @@ impl LogsAwaitingSpace {
 impl Directory {
     /// A log was opened or renamed and no longer waits.
     fn stop_awaiting_space(&self, named: &PartitionDirectory, unopened: &LogsAwaitingSpace) {
-        lock(&self.kept).remove(&named.key());
+        self.kept.lock().remove(&named.key());
         let awaits = !unopened.logs.is_empty();
         self.has_logs_awaiting_space.store(awaits, Ordering::Relaxed);
         self.mark_high_watermarks_changed();
@@ -71,7 +70,7 @@ impl StoreInner {
         if !directory.has_logs_awaiting_space.load(Ordering::Relaxed) {
             return;
         }
-        let mut unopened = lock(&open.awaiting_space);
+        let mut unopened = open.awaiting_space.lock();
         let free_bytes = directory.free_bytes.load(Ordering::Relaxed);
         if !unopened.may_try(now, free_bytes) {
             return;
@@ -94,7 +93,7 @@ impl StoreInner {
                 Err(error) => {
                     tracing::error!(path = %path.display(), %error, "cannot open a partition; its directory stays as it is until another replica has the data");
                     directory.stop_awaiting_space(&waiting.named, &unopened);
-                    lock(&directory.kept).insert(waiting.named.key(), Closed::Damaged);
+                    directory.kept.lock().insert(waiting.named.key(), Closed::Damaged);
                 }
             }
         }
@@ -126,7 +125,7 @@ impl StoreInner {
             open.writer.clone(),
             recovered.state,
         );
-        let mut logs = self.logs_mut();
+        let mut logs = self.logs.write();
         if let Some(other) = logs.get(&id) {
             let why = format!("the partition is in {} already", other.path().display());
             return Err(StorageError::corrupt(&log.path(), why));
@@ -141,7 +140,7 @@ impl Store {
     pub fn unopened(&self) -> Vec<PartitionId> {
         let mut ids = Vec::new();
         for open in self.0.working() {
-            let unopened = lock(&open.awaiting_space);
+            let unopened = open.awaiting_space.lock();
             ids.extend(unopened.logs.iter().filter_map(|waiting| waiting.id));
         }
         ids
@@ -171,7 +170,7 @@ impl StoreInner {
     ) -> Result<Option<PathBuf>, StorageError> {
         for open in self.working() {
             let directory = &open.directory;
-            let mut unopened = lock(&open.awaiting_space);
+            let mut unopened = open.awaiting_space.lock();
             let found = unopened.logs.iter().position(|log| log.id == Some(id));
             let Some(place) = found else { continue };
             let named = &unopened.logs[place].named;

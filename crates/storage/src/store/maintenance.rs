@@ -12,7 +12,6 @@ use super::{Open, StoreInner};
 use crate::checkpoints::{self, CheckpointKinds};
 use crate::directory::Directory;
 use crate::error::StorageError;
-use crate::lock;
 use crate::log::Log;
 use crate::names::LOCK;
 use crate::space;
@@ -95,7 +94,7 @@ pub(super) async fn run(store: Weak<StoreInner>) {
             next = if open.directory.is_full() {
                 next.min(now + TICK)
             } else {
-                next.min(lock(&open.directory.trash).next_due().unwrap_or(next))
+                next.min(open.directory.trash.lock().next_due().unwrap_or(next))
             };
         }
     }
@@ -118,9 +117,9 @@ async fn tick(inner: &Arc<StoreInner>, work: Work, now: Instant) {
             continue;
         }
         let doomed = if open.directory.is_full() {
-            lock(&open.directory.trash).take_all()
+            open.directory.trash.lock().take_all()
         } else {
-            lock(&open.directory.trash).take_due(now)
+            open.directory.trash.lock().take_due(now)
         };
         if !doomed.is_empty() {
             let (context, directory) = (inner.context.clone(), open.directory.clone());

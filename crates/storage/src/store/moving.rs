@@ -6,12 +6,12 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use millrace_host::disk::OpenMode;
-use millrace_host::{Disk, Worker};
+use millrace_host::{Disk, Mutex, Worker};
 use millrace_model::{DirectoryId, PartitionId};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
@@ -20,7 +20,6 @@ use super::{Store, StoreInner};
 use crate::directory::Directory;
 use crate::error::{IoContext, StorageError};
 use crate::file_copy::{CopiedLengths, FileCopy};
-use crate::lock;
 use crate::log::Log;
 use crate::names::{self, FUTURE_DIRECTORY, FileKind};
 use crate::writer::{Job, Relocation};
@@ -99,7 +98,7 @@ impl Moves {
     }
 
     fn ended(&self, id: PartitionId, moving: &Arc<LogMove>) {
-        let mut moves = lock(&self.known);
+        let mut moves = self.known.lock();
         if moves.get(&id).is_some_and(|known| Arc::ptr_eq(known, moving)) {
             moves.remove(&id);
         }
@@ -107,7 +106,7 @@ impl Moves {
 
     /// Cancels the move of a log, if there is one.
     pub(crate) fn cancel(&self, id: PartitionId) {
-        if let Some(moving) = lock(&self.known).remove(&id) {
+        if let Some(moving) = self.known.lock().remove(&id) {
             moving.cancelled.store(true, Ordering::Relaxed);
         }
     }
@@ -134,7 +133,7 @@ impl Store {
         if log.is_offline() {
             return Err(MoveRefusal::Offline);
         }
-        let mut moves = lock(&self.0.moves.known);
+        let mut moves = self.0.moves.known.lock();
         if moves.get(&id).is_some_and(|known| Arc::ptr_eq(&known.to, &to.directory)) {
             return Ok(());
         }
@@ -174,7 +173,7 @@ impl Store {
 
     /// The logs that are being moved.
     pub fn futures(&self) -> Vec<FutureLog> {
-        let moves = lock(&self.0.moves.known);
+        let moves = self.0.moves.known.lock();
         let future = |(id, moving): (&PartitionId, &Arc<LogMove>)| {
             let size_bytes = moving.copied.load(Ordering::Relaxed);
             let all = self.log(*id).map_or(size_bytes, |log| log.size_bytes());
@@ -319,7 +318,7 @@ async fn pause(inner: &StoreInner, moving: &LogMove, bytes: u64) {
         let rate = inner.moves.rate.load(Ordering::Relaxed) as f64;
         let now = inner.context.host.clock.now();
         let wait = {
-            let mut debt = lock(&inner.moves.debt);
+            let mut debt = inner.moves.debt.lock();
             let paid = now.saturating_duration_since(debt.at).as_secs_f64() * rate;
             debt.bytes = (debt.bytes - paid).max(0.0) + std::mem::take(&mut more);
             debt.at = now;

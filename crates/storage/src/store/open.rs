@@ -4,24 +4,22 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
-use std::sync::{Arc, Mutex, OnceLock, RwLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use millrace_host::Disk;
+use millrace_host::{Disk, Mutex, RwLock};
 use millrace_model::{BrokerEpoch, DirectoryId, PartitionId, TopicName};
 use tokio::sync::Notify;
 
 use super::moving::Moves;
 use super::recovery::{self, RecoveredLogs};
-use super::scrub;
 use super::{
     FailedDirectory, FailedPartition, LogsAwaitingSpace, Open, RecoveryReport, Store, StoreInner,
-    maintenance,
+    maintenance, scrub,
 };
 use crate::cleaner::{self, LogCleaner};
 use crate::directory::{Closed, Directory, ScrubCounters, StoreContext};
 use crate::error::{FailedLog, IoContext, StorageError};
-use crate::lock;
 use crate::log::Log;
 use crate::names::{
     self, CLEAN_SHUTDOWN, CLUSTER_METADATA, DELETED_DIRECTORY, FUTURE_DIRECTORY, LOCK, SOUND,
@@ -207,7 +205,7 @@ impl Opening {
         let renaming = move || disk.rename(&from, &aside).doing("renaming", &from);
         if let Err(error) = context.host.tasks.blocking(renaming).await {
             let key = (other.topic().clone(), id.index);
-            lock(&other.directory().kept).insert(key, Closed::Damaged);
+            other.directory().kept.lock().insert(key, Closed::Damaged);
             self.report.failed.push(FailedLog {
                 id: Some(id),
                 path: other.path(),

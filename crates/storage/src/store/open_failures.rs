@@ -7,7 +7,6 @@ use millrace_model::TopicName;
 
 use super::{Store, StoreInner, recovery};
 use crate::error::{OpenFailure, StorageError};
-use crate::lock;
 
 /// A partition directory that failed to open.
 pub(super) struct FailedPartition {
@@ -18,13 +17,13 @@ pub(super) struct FailedPartition {
 impl Store {
     /// Why the directory of this partition failed to open; `None` if it did not.
     pub fn unusable(&self, topic: &TopicName, index: i32) -> Option<OpenFailure> {
-        let unusable = lock(&self.0.unusable);
+        let unusable = self.0.unusable.lock();
         unusable.get(&(topic.clone(), index)).map(|found| found.flaw)
     }
 
     /// The partitions whose directories failed to open.
     pub fn failed_partitions(&self) -> Vec<(TopicName, i32)> {
-        lock(&self.0.unusable).keys().cloned().collect()
+        self.0.unusable.lock().keys().cloned().collect()
     }
 
     /// Renames the directory of a partition that failed to open with `-stray`, if there is one. Its
@@ -42,15 +41,15 @@ impl Store {
 
 impl StoreInner {
     fn rename_failed_to_stray(&self, key: &(TopicName, i32)) -> Result<(), StorageError> {
-        let Some(path) = lock(&self.unusable).get(key).map(|found| found.path.clone()) else {
+        let Some(path) = self.unusable.lock().get(key).map(|found| found.path.clone()) else {
             return Ok(());
         };
         let mut directories = self.directories.iter();
         if let Some(open) = directories.find(|open| path.parent() == Some(&open.directory.path)) {
             recovery::set_aside(&self.context, &open.directory, &path, key)?;
-            lock(&open.directory.kept).remove(key);
+            open.directory.kept.lock().remove(key);
         }
-        lock(&self.unusable).remove(key);
+        self.unusable.lock().remove(key);
         Ok(())
     }
 }

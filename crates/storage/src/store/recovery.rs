@@ -2,18 +2,17 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex};
 
-use millrace_host::Disk;
 use millrace_host::disk::OpenMode;
+use millrace_host::{Disk, Mutex};
 use millrace_model::{Offset, PartitionId, TopicName};
 
 use super::awaiting_space::AwaitingLog;
 use super::open::{Found, PartitionDirectory};
 use crate::directory::{Closed, Directory, StoreContext};
 use crate::error::{FailedLog, IoContext, OpenFailure, StorageError};
-use crate::lock;
 use crate::log::LogState;
 use crate::log_loader::progress::RecoveryProgress;
 use crate::log_loader::{self, LoadParams};
@@ -74,9 +73,9 @@ pub(super) async fn all(
     for thread in threads {
         thread.await.expect("recovery does not panic");
     }
-    let mut gathered = std::mem::take(&mut *lock(&work.gathered));
+    let mut gathered = std::mem::take(&mut *work.gathered.lock());
     gathered.logs.sort_by_key(|(id, ..)| *id);
-    *lock(&directory.kept) = std::mem::take(&mut gathered.kept);
+    *directory.kept.lock() = std::mem::take(&mut gathered.kept);
     directory.has_logs_awaiting_space.store(!gathered.waiting.is_empty(), Ordering::Relaxed);
     let (settled, all_opened) = (directory.clone(), gathered.failed.is_empty());
     let (settling, scanned) = (context.clone(), gathered.scanned > 0);
@@ -134,7 +133,7 @@ impl From<StorageError> for Failure {
 impl Work {
     fn open_each(&self) {
         loop {
-            let next = lock(&self.left).pop_front();
+            let next = self.left.lock().pop_front();
             let Some(named) = next.filter(|_| !self.directory.is_offline()) else {
                 return;
             };
@@ -158,7 +157,7 @@ impl Work {
 
     /// Measures the bytes to scan, for the progress messages.
     fn measure(&self) {
-        let partitions: Vec<PartitionDirectory> = lock(&self.left).iter().cloned().collect();
+        let partitions: Vec<PartitionDirectory> = self.left.lock().iter().cloned().collect();
         let disk = self.context.host.disk.as_ref();
         let mut bytes = 0;
         for named in partitions {
@@ -178,7 +177,7 @@ impl Work {
     }
 
     fn gather(&self, named: PartitionDirectory, opened: Result<Opened, Failure>) {
-        let mut gathered = lock(&self.gathered);
+        let mut gathered = self.gathered.lock();
         match opened {
             Ok(Opened::Nothing) => {}
             Ok(Opened::Log(id, recovered)) => {
@@ -206,7 +205,7 @@ impl Work {
 }
 
 fn checkpoint_of(directory: &Directory, key: &(TopicName, i32)) -> LogCheckpoint {
-    lock(&directory.checkpoints).get(key).copied().unwrap_or_default()
+    directory.checkpoints.lock().get(key).copied().unwrap_or_default()
 }
 
 /// What is needed to open a partition directory.

@@ -15,7 +15,6 @@ use super::{Evictable, Writer};
 use crate::checkpoints;
 use crate::error::{IoContext, StorageError};
 use crate::index::MAX_UNWRITTEN_ENTRIES;
-use crate::lock;
 use crate::log::{Log, PendingWrite, Waiter};
 use crate::names::{self, FileKind};
 use crate::segment;
@@ -166,7 +165,7 @@ impl Writer {
         }
         // Logs are made by the hundred, and their first batches come one by one. One sync covers
         // all logs that were made before.
-        let unsynced = std::mem::take(&mut *lock(&self.directory.unsynced_logs));
+        let unsynced = std::mem::take(&mut *self.directory.unsynced_logs.lock());
         if unsynced.len() * 2 >= SYNC_ALL_FROM && self.directory.can_sync_all {
             let root = &self.directory.path;
             self.directory.root.sync_filesystem().doing("syncing", root)?;

@@ -45,7 +45,7 @@ impl Writer {
         }
         drop(state);
         let key = (log.topic().clone(), log.id().index);
-        crate::lock(&wanted.to.kept).remove(&key);
+        wanted.to.kept.lock().remove(&key);
         if done.is_ok() {
             wanted.to.mark_high_watermarks_changed();
             self.directory.mark_high_watermarks_changed();
@@ -111,7 +111,7 @@ impl Writer {
     fn trash_directory(&self, log: &Log, aside: PathBuf) {
         let delay = u64::try_from(log.settings().file_delete_delay_ms).unwrap_or(0);
         let due = self.context.host.clock.now() + std::time::Duration::from_millis(delay);
-        let mut trash = crate::lock(&self.directory.trash);
+        let mut trash = self.directory.trash.lock();
         trash.add(due, aside, trash::Kind::Directory);
         drop(trash);
         self.context.maintenance_wakeup.notify_one();

@@ -13,7 +13,6 @@ use millrace_model::Offset;
 use super::Writer;
 use crate::checkpoints;
 use crate::error::{IoContext, StorageError};
-use crate::lock;
 use crate::log::{Log, LogMode};
 use crate::names::{self, FileKind};
 use crate::segment;
@@ -82,7 +81,7 @@ impl Writer {
         }
         let (disk, directory) = (self.context.host.disk.as_ref(), log.path());
         let delay = Duration::from_millis(u64::try_from(delay_ms).unwrap_or(0));
-        let waits = !self.directory.is_full() && lock(&self.directory.trash).takes_more();
+        let waits = !self.directory.is_full() && self.directory.trash.lock().takes_more();
         for kind in kinds {
             let path = directory.join(names::file(base, *kind));
             if !waits {
@@ -92,7 +91,7 @@ impl Writer {
             let aside = directory.join(names::deleted_file(base, *kind));
             if trash::set_aside(disk, &path, &aside)? {
                 let due = self.context.host.clock.now() + delay;
-                lock(&self.directory.trash).add(due, aside, trash::Kind::File);
+                self.directory.trash.lock().add(due, aside, trash::Kind::File);
             }
         }
         if waits && delay.is_zero() {
