@@ -45,6 +45,16 @@ impl BatchPlace {
         BatchPlace { expected, limit: Offset(i64::MAX), dense: false }
     }
 
+    /// Checks the offsets and the epoch of a batch, and moves behind it.
+    pub(crate) fn advance(&mut self, header: &Header, knows_epoch: bool) -> Result<(), String> {
+        self.check(header)?;
+        if !knows_epoch {
+            return Err(format!("the epoch of the batch at {} is wrong", header.base_offset));
+        }
+        self.expected = header.next_offset();
+        Ok(())
+    }
+
     /// Checks the offsets of a batch. The error says why they do not fit.
     pub(crate) fn check(&self, header: &Header) -> Result<(), String> {
         let (base, expected) = (header.base_offset, self.expected);
@@ -71,14 +81,10 @@ pub(crate) fn verify(
         if header.size > rest.len() {
             return Err(format!("a batch of {} bytes has only {}", header.size, rest.len()));
         }
-        place.check(&header)?;
         if !crc_matches(rest) {
             return Err(format!("the checksum of the batch at {} is wrong", header.base_offset));
         }
-        if !knows_epoch(&header) {
-            return Err(format!("the epoch of the batch at {} is wrong", header.base_offset));
-        }
-        place.expected = header.next_offset();
+        place.advance(&header, knows_epoch(&header))?;
         rest = &rest[header.size..];
     }
     Ok(())
@@ -107,10 +113,9 @@ pub(crate) fn records(batch: &[u8]) -> Result<RecordSet<'_>, String> {
 pub(crate) fn control_marker(batch: &[u8]) -> Option<i32> {
     let records = records(batch).ok()?;
     let record = records.iter().next()?.ok()?;
-    match ControlType::of_key(record.key?)? {
-        ControlType::Abort | ControlType::Commit => {}
-        _ => return None,
-    }
+    let (ControlType::Abort | ControlType::Commit) = ControlType::of_key(record.key?)? else {
+        return None;
+    };
     // The value begins with its version.
     let epoch = record.value?.get(2..6)?;
     Some(i32::from_be_bytes(epoch.try_into().ok()?))
@@ -119,9 +124,6 @@ pub(crate) fn control_marker(batch: &[u8]) -> Option<i32> {
 /// Offset and timestamp of each record of a batch.
 pub(crate) fn record_times(batch: &[u8]) -> Result<Vec<(Offset, Timestamp)>, String> {
     let records = records(batch)?;
-    let times = records.iter().map(|record| match record {
-        Ok(record) => Ok((record.offset, record.timestamp)),
-        Err(error) => Err(error.to_string()),
-    });
-    times.collect()
+    let times = records.iter().map(|record| record.map(|record| (record.offset, record.timestamp)));
+    times.collect::<Result<_, _>>().map_err(|error| error.to_string())
 }

@@ -17,20 +17,19 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
-use millrace_host::Mutex;
+use millrace_host::{Mutex, log_limited};
 use millrace_model::{Offset, Timestamp};
-use tokio::sync::{Notify, oneshot};
-use tokio::time::Instant;
+use tokio::sync::Notify;
 
 use crate::checkpoints;
 use crate::error::StorageError;
 use crate::log::Log;
 use crate::settings::CleanerOptions;
 use crate::store::StoreInner;
-use crate::writer::{Job, Replacement};
+use crate::writer::Job;
 use backoff::CleanerBackoff;
 use cleanable_range::Range;
-use cleaning::{Cleaning, CleaningError, Step};
+use cleaning::{Cleaning, Step};
 use offset_map::OffsetMap;
 use throttle::Throttle;
 
@@ -52,10 +51,6 @@ impl LogCleaner {
         Arc::new(LogCleaner { options: Mutex::new(Arc::new(options)), ..LogCleaner::default() })
     }
 
-    fn options(&self) -> Arc<CleanerOptions> {
-        self.options.lock().clone()
-    }
-
     /// Applies other options.
     pub(crate) fn set(&self, options: CleanerOptions) {
         *self.options.lock() = Arc::new(options);
@@ -66,7 +61,7 @@ impl LogCleaner {
 /// Starts the missing cleaner tasks.
 pub(crate) fn start(inner: &Arc<StoreInner>) {
     let cleaners = &inner.cleaners;
-    let options = cleaners.options();
+    let options = cleaners.options.lock().clone();
     let mut running = cleaners.running.lock();
     while options.enabled && *running < options.threads {
         let host = &inner.context.host;
@@ -77,11 +72,8 @@ pub(crate) fn start(inner: &Arc<StoreInner>) {
 
 async fn run(store: Weak<StoreInner>, place: usize) {
     loop {
-        let Some(inner) = store.upgrade() else { return };
-        let options = inner.cleaners.options();
-        if inner.closed.load(Ordering::SeqCst) {
-            return;
-        }
+        let Some(inner) = StoreInner::if_open(&store) else { return };
+        let options = inner.cleaners.options.lock().clone();
         if place >= options.threads {
             // The task with the largest number ends first, so that the numbers have no gaps.
             let mut running = inner.cleaners.running.lock();
@@ -91,7 +83,9 @@ async fn run(store: Weak<StoreInner>, place: usize) {
             }
         }
         let worked = place < options.threads && clean_dirtiest(&inner, &options).await;
-        retain_compacted(&inner).await;
+        // Old segments of compacted logs are deleted without waiting for the next retention check.
+        let now = inner.context.trusted_now();
+        inner.blocking(move |store| store.retain(now, |log| log.settings().compact)).await;
         if worked {
             continue;
         }
@@ -107,37 +101,32 @@ async fn run(store: Weak<StoreInner>, place: usize) {
 
 /// Compacts the log that needs it most. Returns false if no log does.
 async fn clean_dirtiest(inner: &Arc<StoreInner>, options: &Arc<CleanerOptions>) -> bool {
-    let (worker, tasks) = (inner.clone(), inner.context.host.tasks.clone());
     let now = inner.context.trusted_now();
-    let Some((log, range)) = tasks.blocking(move || worker.claim_dirtiest(now)).await else {
+    let Some((log, range)) = inner.blocking(move |store| store.claim_dirtiest(now)).await else {
         return false;
     };
     let cleaned = clean(inner, options, &log, range, now).await;
     inner.cleaners.in_progress.lock().remove(&log.number);
     match cleaned {
-        Ok(end) if end > range.first_dirty => true,
-        Ok(_) => {
-            let why = "more keys in one batch than memory is granted for";
-            inner.give_up(&log, why);
-            false
+        Ok(end) if end > range.first_dirty => return true,
+        Ok(_) => inner.give_up(&log, "the keys of one batch exceed log.cleaner.dedupe.buffer.size"),
+        // The log was changed, closed or deleted meanwhile.
+        Err(StorageError::Busy | StorageError::Deleted | StorageError::Offline(_)) => {}
+        Err(error) if error.is_missing_file() => {}
+        Err(StorageError::NoSpace) => {
+            log_limited!(warn, log.id(), partition = %log.id(), "not enough disk space to compact a log; trying again later");
         }
-        Err(CleaningError::Changed | CleaningError::Failed(StorageError::Busy)) => false,
-        Err(CleaningError::Failed(StorageError::NoSpace)) => {
-            tracing::warn!(partition = %log.id(), "not enough disk space to compact a log; trying again later");
-            false
-        }
-        Err(CleaningError::Failed(error)) => {
+        Err(error) => {
             if matches!(error, StorageError::Io { .. }) {
-                log.directory().fail(&inner.context, error.to_string());
+                log.directory().fail(&error);
             }
-            if log.damaged_from().is_some() {
-                // Compaction continues when the log has been repaired.
-                return false;
+            // A damaged log is compacted again when it has been repaired.
+            if log.damaged_from().is_none() {
+                inner.give_up(&log, &error.to_string());
             }
-            inner.give_up(&log, &error.to_string());
-            false
         }
     }
+    false
 }
 
 async fn clean(
@@ -146,55 +135,40 @@ async fn clean(
     log: &Arc<Log>,
     range: Range,
     now: Timestamp,
-) -> Result<Offset, CleaningError> {
+) -> Result<Offset, StorageError> {
     let context = &inner.context;
     let threads = options.threads.max(1) as u64;
     let memory = options.dedupe_buffer_bytes / threads;
     let keys = range.upper.get().saturating_sub(range.first_dirty.get());
     let secret = (context.host.random.u64(), context.host.random.u64());
     let map = OffsetMap::new(memory, options.load_factor, keys.unsigned_abs(), secret);
-    let bite = (options.io_buffer_bytes as u64 / threads).max(1);
+    let step_bytes = (options.io_buffer_bytes as u64 / threads).max(1);
     let mut cleaning = Cleaning::begin(log.clone(), range, map, now);
-    let mut courtesy = CleanerBackoff::default();
+    let mut backoff = CleanerBackoff::default();
     let end = loop {
         if inner.closed.load(Ordering::SeqCst) {
             cleaning.abandon();
-            return Err(CleaningError::Changed);
+            return Err(StorageError::Busy);
         }
-        let bite = courtesy.bite(bite, context.host.clock.now());
-        let stepped = move || {
-            let step = cleaning.step(bite);
-            (cleaning, step)
-        };
         let began = context.host.clock.now();
-        let (back, step) = context.host.tasks.blocking(stepped).await;
-        cleaning = back;
+        let bytes = backoff.step_bytes(step_bytes, began);
+        let step;
+        (step, cleaning) =
+            context.host.tasks.blocking(move || (cleaning.step(bytes), cleaning)).await;
         // Time in which the task yielded needs no further pause.
-        let began = began + cleaning.take_yielded_time();
-        yield_thread(inner, &mut courtesy, began).await;
-        match step {
-            Ok(Step::Moved(bytes)) => {
+        let ended = context.host.clock.now();
+        let took = (ended - began).saturating_sub(std::mem::take(&mut cleaning.yielded_time));
+        if let Some(pause) = backoff.pause(took, context.writes.load(Ordering::Relaxed), ended) {
+            tokio::time::sleep(pause).await;
+        }
+        match step.inspect_err(|_| cleaning.abandon())? {
+            Step::Moved(bytes) => {
                 inner.cleaners.throttle.pause(bytes, options, context.host.clock.now()).await;
             }
-            Ok(Step::Replace(segment, replaced)) => {
-                let (reply, done) = oneshot::channel();
-                log.submit(Job::Replace {
-                    wanted: Box::new(Replacement {
-                        log: log.clone(),
-                        segment: *segment,
-                        replaced,
-                        generation: cleaning.generation(),
-                    }),
-                    reply,
-                });
-                let gone = || Err(StorageError::Offline(log.directory().reason()));
-                cleaning.replaced(done.await.unwrap_or_else(|_| gone())?);
+            Step::Replace(new) => {
+                cleaning.generation = log.ask(|reply| Job::Replace(new, reply)).await?
             }
-            Ok(Step::Done(end)) => break end,
-            Err(stopped) => {
-                cleaning.abandon();
-                return Err(stopped);
-            }
+            Step::Done(end) => break end,
         }
     };
     let stats = cleaning.stats;
@@ -203,35 +177,9 @@ async fn clean(
         keys = stats.keys, read_bytes = stats.read_bytes, left_bytes = stats.left_bytes,
         "compacted a log"
     );
-    note_cleaned(inner, log, end).await?;
+    let log = log.clone();
+    context.host.tasks.blocking(move || checkpoints::note_cleaned(&log, end)).await?;
     Ok(end)
-}
-
-async fn yield_thread(inner: &StoreInner, courtesy: &mut CleanerBackoff, began: Instant) {
-    let (context, now) = (&inner.context, inner.context.host.clock.now());
-    let writes = context.writes.load(Ordering::Relaxed);
-    let took = now.saturating_duration_since(began);
-    if let Some(pause) = courtesy.pause(took, writes, now) {
-        tokio::time::sleep(pause).await;
-    }
-}
-
-async fn note_cleaned(
-    inner: &Arc<StoreInner>,
-    log: &Arc<Log>,
-    end: Offset,
-) -> Result<(), CleaningError> {
-    let (context, noted) = (inner.context.clone(), log.clone());
-    let tasks = &inner.context.host.tasks;
-    let written = tasks.blocking(move || checkpoints::note_cleaned(&context, &noted, end));
-    Ok(written.await?)
-}
-
-/// Deletes old segments of compacted logs, without waiting for the next retention check.
-async fn retain_compacted(inner: &Arc<StoreInner>) {
-    let (worker, now) = (inner.clone(), inner.context.trusted_now());
-    let tasks = &inner.context.host.tasks;
-    tasks.blocking(move || worker.retain(now, |log| log.settings().compact)).await;
 }
 
 impl StoreInner {
@@ -240,16 +188,14 @@ impl StoreInner {
         let mut dirtiest: Option<(Arc<Log>, Range)> = None;
         for log in self.all_logs() {
             let settings = log.settings();
-            let numbers = &self.cleaners;
             if !settings.compact
                 || log.damaged_from().is_some()
-                || numbers.in_progress.lock().contains(&log.number)
-                || numbers.uncleanable.lock().contains(&log.number)
+                || self.cleaners.in_progress.lock().contains(&log.number)
+                || self.cleaners.uncleanable.lock().contains(&log.number)
             {
                 continue;
             }
-            let cleaned = checkpoints::cleaned_to(&log);
-            match cleanable_range::of(&log, cleaned, now) {
+            match cleanable_range::of(&log, now) {
                 Ok(Some(range)) if range.is_due(settings.min_cleanable_ppm) => {
                     let is_dirtier = |(_, best): &(_, Range)| range.ratio > best.ratio;
                     if dirtiest.as_ref().is_none_or(is_dirtier) {
@@ -258,9 +204,7 @@ impl StoreInner {
                 }
                 Ok(_) => {}
                 Err(error) if error.is_missing_file() => {}
-                Err(error @ StorageError::Io { .. }) => {
-                    log.directory().fail(&self.context, error.to_string());
-                }
+                Err(error @ StorageError::Io { .. }) => log.directory().fail(&error),
                 Err(error) => self.give_up(&log, &error.to_string()),
             }
         }

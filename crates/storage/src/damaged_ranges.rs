@@ -8,7 +8,7 @@ use millrace_model::Offset;
 
 /// Largest number of ranges for one log. Beyond it, the last range reaches to the end of its
 /// segment.
-const MAX_RUNS: usize = 256;
+const MAX_RANGES: usize = 256;
 
 /// A range of offsets that cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,54 +31,51 @@ pub(crate) struct DamagedRanges(Vec<DamagedRange>);
 impl DamagedRanges {
     /// The first damaged offset.
     pub(crate) fn first(&self) -> Option<Offset> {
-        self.0.first().map(|run| run.from)
+        self.0.first().map(|range| range.from)
     }
 
     /// The first range that ends after `offset`.
     pub(crate) fn from(&self, offset: Offset) -> Option<&DamagedRange> {
-        self.0.iter().find(|run| run.to > offset)
+        self.0.iter().find(|range| range.to > offset)
     }
 
     /// The first position for a search for `offset` in a segment, behind earlier damage.
     pub(crate) fn search_from(&self, segment: Offset, offset: Offset) -> u64 {
-        let before = |run: &&DamagedRange| run.segment == segment && run.to <= offset;
-        self.0.iter().rfind(before).map_or(0, |run| run.resume)
+        let before = |range: &&DamagedRange| range.segment == segment && range.to <= offset;
+        self.0.iter().rfind(before).map_or(0, |range| range.resume)
     }
 
     /// The range that begins at `offset`.
     pub(crate) fn beginning_at(&self, offset: Offset) -> Option<&DamagedRange> {
-        self.0.iter().find(|run| run.from == offset)
+        self.0.iter().find(|range| range.from == offset)
     }
 
     /// Replaces the ranges of one segment. Returns true if there is new damage.
     pub(crate) fn set(&mut self, segment: Offset, found: Vec<DamagedRange>) -> bool {
-        let is_news = found.iter().any(|run| !self.0.contains(run));
+        let is_new = found.iter().any(|range| !self.0.contains(range));
         self.forget_segment(segment);
         self.0.extend(found);
-        self.0.sort_by_key(|run| run.from);
-        if let Some(last) = self.0.get(MAX_RUNS..).and_then(<[DamagedRange]>::last) {
-            let (to, resume) = (last.to, last.resume);
-            self.0.truncate(MAX_RUNS);
-            if let Some(last) = self.0.last_mut() {
-                (last.to, last.resume) = (to, resume);
-            }
+        self.0.sort_by_key(|range| range.from);
+        if let Some([kept, .., last]) = self.0.get_mut(MAX_RANGES - 1..) {
+            (kept.to, kept.resume) = (last.to, last.resume);
         }
-        is_news
+        self.0.truncate(MAX_RANGES);
+        is_new
     }
 
-    /// The segment got other files.
+    /// Forgets the ranges of a segment whose files were replaced.
     pub(crate) fn forget_segment(&mut self, segment: Offset) {
-        self.0.retain(|run| run.segment != segment);
+        self.0.retain(|range| range.segment != segment);
     }
 
     /// The log begins at `start` now.
     pub(crate) fn forget_before(&mut self, start: Offset) {
-        self.0.retain(|run| run.to > start);
+        self.0.retain(|range| range.to > start);
     }
 
     /// The log ends at `end` now.
     pub(crate) fn forget_from(&mut self, end: Offset) {
-        self.0.retain(|run| run.from < end);
+        self.0.retain(|range| range.from < end);
     }
 }
 
@@ -86,7 +83,7 @@ impl DamagedRanges {
 mod tests {
     use super::*;
 
-    fn run(from: i64, to: i64, segment: i64) -> DamagedRange {
+    fn range(from: i64, to: i64, segment: i64) -> DamagedRange {
         DamagedRange {
             from: Offset(from),
             to: Offset(to),
@@ -99,12 +96,12 @@ mod tests {
     #[test]
     fn damaged_ranges_are_kept_until_they_are_deleted() {
         let mut damages = DamagedRanges::default();
-        assert!(damages.set(Offset(100), vec![run(120, 130, 100)]));
-        assert!(damages.set(Offset(0), vec![run(10, 20, 0)]));
-        assert!(!damages.set(Offset(0), vec![run(10, 20, 0)]), "no news");
+        assert!(damages.set(Offset(100), vec![range(120, 130, 100)]));
+        assert!(damages.set(Offset(0), vec![range(10, 20, 0)]));
+        assert!(!damages.set(Offset(0), vec![range(10, 20, 0)]), "no news");
         assert_eq!(damages.first(), Some(Offset(10)));
-        assert_eq!(damages.from(Offset(19)), Some(&run(10, 20, 0)));
-        assert_eq!(damages.from(Offset(20)), Some(&run(120, 130, 100)));
+        assert_eq!(damages.from(Offset(19)), Some(&range(10, 20, 0)));
+        assert_eq!(damages.from(Offset(20)), Some(&range(120, 130, 100)));
         assert_eq!(damages.from(Offset(130)), None);
         assert!(damages.beginning_at(Offset(120)).is_some());
         damages.forget_before(Offset(15));
@@ -118,9 +115,9 @@ mod tests {
     #[test]
     fn many_ranges_become_one() {
         let mut damages = DamagedRanges::default();
-        let many = (0..1000).map(|n| run(n * 10, n * 10 + 1, 0)).collect();
+        let many = (0..1000).map(|n| range(n * 10, n * 10 + 1, 0)).collect();
         damages.set(Offset(0), many);
-        assert_eq!(damages.0.len(), MAX_RUNS);
+        assert_eq!(damages.0.len(), MAX_RANGES);
         assert_eq!(damages.from(Offset(5000)).unwrap().to, Offset(9991));
     }
 }

@@ -1,49 +1,53 @@
 //! What the logs of one directory share, and what the logs of one store share.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::fmt::Display;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
 
 use millrace_host::{DiskDirectory, Host, Mutex};
 use millrace_model::limits::SLOW_SYNC;
-use millrace_model::{DirectoryId, Timestamp, TopicName};
+use millrace_model::{DirectoryId, Timestamp};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::error::StorageError;
-use crate::names::SOUND;
+use crate::error::{IoContext, StorageError};
+use crate::files::Folder;
+use crate::names::{self, SOUND};
 use crate::open_files::OpenFiles;
-use crate::settings::StoreEvents;
+use crate::settings::StoreOptions;
 use crate::sync_health::SyncHealth;
-use crate::text_files::Checkpoints;
+use crate::text_files::{Checkpoints, LogCheckpoint, LogName};
 use crate::trash::Trash;
 use crate::trusted_clock::TrustedClock;
 
 /// State that all logs of a store share.
 pub(crate) struct StoreContext {
     pub(crate) host: Host,
-    pub(crate) events: Arc<dyn StoreEvents>,
+    pub(crate) options: StoreOptions,
     pub(crate) handles: OpenFiles,
     /// Bytes in the tails of all logs.
     pub(crate) tail_bytes: AtomicUsize,
-    pub(crate) tail_budget_bytes: usize,
-    pub(crate) followed_cache_bytes: u64,
     /// `producer.id.expiration.ms`.
-    pub(crate) producer_expiration_ms: AtomicU64,
+    pub(crate) producer_expiration: Mutex<Duration>,
     pub(crate) next_log: AtomicU64,
-    pub(crate) reserve_bytes: Option<u64>,
     /// Retention deletes records by this clock.
     pub(crate) trusted_clock: Mutex<TrustedClock>,
     /// Number of writes of appended batches since the start.
     pub(crate) writes: AtomicU64,
     /// Counters of the scrub.
-    pub(crate) scrubbed: ScrubCounters,
+    pub(crate) scrubbed: Mutex<ScrubStats>,
     /// Wakes the maintenance task: a log start must become durable, or a full disk must be watched.
     pub(crate) maintenance_wakeup: Notify,
 }
 
 impl StoreContext {
+    pub(crate) fn folder(&self, path: impl Into<PathBuf>) -> Folder {
+        Folder { disk: self.host.disk.clone(), path: path.into() }
+    }
+
     /// The time by which retention decides.
     pub(crate) fn trusted_now(&self) -> Timestamp {
         let clock = &self.host.clock;
@@ -51,16 +55,21 @@ impl StoreContext {
     }
 }
 
-/// Totals of the scrub since the start.
-#[derive(Debug, Default)]
-pub(crate) struct ScrubCounters {
-    pub(crate) bytes: AtomicU64,
-    pub(crate) passes: AtomicU64,
-    pub(crate) damages: AtomicU64,
+/// What the scrub has read and found.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ScrubStats {
+    /// Bytes checked since the start.
+    pub bytes: u64,
+    /// Completed passes since the start.
+    pub passes: u64,
+    /// Number of times that new damage was found since the start, also by reads.
+    pub damages: u64,
+    /// Number of logs that are damaged now.
+    pub damaged_logs: u64,
 }
 
-/// The condition of a log directory. One that is not healthy leads no partition while another replica
-/// can.
+/// The condition of a log directory. A replica in an unhealthy directory does not lead while
+/// another replica can.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum DirectoryHealth {
     /// Nothing is wrong.
@@ -80,11 +89,12 @@ pub(crate) enum Closed {
     /// Its files are damaged.
     Damaged,
     /// Opening it needs to write, and the disk was full.
-    NoRoom,
+    NoSpace,
 }
 
 /// One log directory in use.
 pub(crate) struct Directory {
+    pub(crate) context: Arc<StoreContext>,
     pub(crate) path: PathBuf,
     pub(crate) id: DirectoryId,
     pub(crate) root: Arc<dyn DiskDirectory>,
@@ -113,7 +123,7 @@ pub(crate) struct Directory {
     /// The content of the checkpoint files; locked while they are written.
     pub(crate) checkpoints: Mutex<Checkpoints>,
     /// Logs that could not be opened. Checkpoints keep their entries.
-    pub(crate) kept: Mutex<BTreeMap<(TopicName, i32), Closed>>,
+    pub(crate) kept: Mutex<BTreeMap<LogName, Closed>>,
     /// Logs could not be opened for lack of space.
     pub(crate) has_logs_awaiting_space: AtomicBool,
     /// Logs made in this run whose directories may not be synced.
@@ -139,9 +149,9 @@ impl Directory {
     }
 
     /// Why no log can be made at this path, which exists.
-    pub(crate) fn occupied(&self, path: PathBuf, name: &(TopicName, i32)) -> StorageError {
+    pub(crate) fn occupied(&self, path: PathBuf, name: &LogName) -> StorageError {
         match self.kept.lock().get(name) {
-            Some(Closed::NoRoom) => StorageError::NoSpace,
+            Some(Closed::NoSpace) => StorageError::NoSpace,
             Some(Closed::Damaged) | None => {
                 let why = "it belongs to another topic or is damaged".to_owned();
                 StorageError::Occupied { path, why }
@@ -152,6 +162,46 @@ impl Directory {
     /// Why it is offline.
     pub(crate) fn reason(&self) -> String {
         self.offline.get().cloned().unwrap_or_default()
+    }
+
+    /// Fails if the directory is offline.
+    pub(crate) fn check_online(&self) -> Result<(), StorageError> {
+        self.offline.get().map_or(Ok(()), |why| Err(StorageError::Offline(why.clone())))
+    }
+
+    /// The result of a job that the directory's writer dropped without a reply.
+    pub(crate) fn writer_gone<T>(&self) -> Result<T, StorageError> {
+        Err(StorageError::Offline(self.reason()))
+    }
+
+    /// Syncs the names in the directory.
+    pub(crate) fn sync_names(&self) -> Result<(), StorageError> {
+        self.root.sync().doing("syncing", &self.path)
+    }
+
+    /// Syncs the whole file system.
+    pub(crate) fn sync_all(&self) -> Result<(), StorageError> {
+        self.root.sync_filesystem().doing("syncing", &self.path)
+    }
+
+    /// The entries of a log in the checkpoint files.
+    pub(crate) fn checkpoint_of(&self, name: &LogName) -> LogCheckpoint {
+        self.checkpoints.lock().get(name).copied().unwrap_or_default()
+    }
+
+    /// A new, unique path for the folder of a log that is out of use.
+    pub(crate) fn retired_path(&self, (topic, index): &LogName, suffix: &str) -> PathBuf {
+        self.path.join(names::retired(topic, *index, self.context.host.random.uuid(), suffix))
+    }
+
+    /// Renames the folder of a log, without a sync. Returns the new path.
+    pub(crate) fn rename(&self, from: &Path, to: PathBuf) -> Result<PathBuf, StorageError> {
+        self.context.host.disk.rename(from, &to).doing("renaming", from).map(|()| to)
+    }
+
+    /// Takes the directory offline if `result` is an error.
+    pub(crate) fn fail_on_error(&self, result: Result<(), StorageError>) {
+        result.unwrap_or_else(|error| self.fail(error));
     }
 
     pub(crate) fn health(&self) -> DirectoryHealth {
@@ -167,15 +217,15 @@ impl Directory {
     }
 
     /// A write found no space.
-    pub(crate) fn note_full(&self, context: &StoreContext) {
+    pub(crate) fn note_full(&self) {
         if !self.full.swap(true, Ordering::Relaxed) {
-            context.maintenance_wakeup.notify_one();
-            self.report_health(context);
+            self.context.maintenance_wakeup.notify_one();
+            self.report_health();
         }
     }
 
     /// Reports the condition of the directory if it has changed.
-    pub(crate) fn report_health(&self, context: &StoreContext) {
+    pub(crate) fn report_health(&self) {
         let health = self.health();
         if std::mem::replace(&mut *self.reported.lock(), health.clone()) == health {
             return;
@@ -195,7 +245,7 @@ impl Directory {
             }
             DirectoryHealth::Offline(_) => return,
         }
-        context.events.condition_changed();
+        self.context.options.events.condition_changed();
     }
 
     /// The next checkpoint must write high watermarks.
@@ -206,8 +256,8 @@ impl Directory {
         }
     }
 
-    /// Remembers a new log, whose directory must be synced before its first batch is durable; `flag`
-    /// is true until then.
+    /// Remembers a new log, whose directory must be synced before its first batch is durable.
+    /// `flag` is true until then.
     pub(crate) fn note_unsynced_log(&self, flag: &Arc<AtomicBool>) {
         let mut unsynced = self.unsynced_logs.lock();
         if unsynced.len().is_power_of_two() {
@@ -217,13 +267,13 @@ impl Directory {
     }
 
     /// Takes the directory offline and reports that once. May wait for the disk.
-    pub(crate) fn fail(&self, context: &StoreContext, why: String) {
-        if self.offline.set(why).is_ok() {
+    pub(crate) fn fail(&self, why: impl Display) {
+        if self.offline.set(why.to_string()).is_ok() {
             // Not synced: the file matters only as long as the page cache lives.
-            let _ = context.host.disk.remove_file(&self.path.join(SOUND));
+            let _ = self.context.host.disk.remove_file(&self.path.join(SOUND));
             let why = self.reason();
             tracing::error!(directory = %self.path.display(), why, "log directory failed and is offline; replace or repair the disk and restart the broker");
-            context.events.offline(self.id, &why);
+            self.context.options.events.offline(self.id, &why);
             self.room.notify_waiters();
         }
     }
@@ -234,30 +284,24 @@ impl Directory {
     }
 
     /// A group commit ended whose first waiter has waited since `since`.
-    pub(crate) fn synced(&self, context: &StoreContext, since: Instant) {
-        self.update_sync_health(context, |sync_health, now| sync_health.synced(since, now));
+    pub(crate) fn synced(&self, since: Instant) {
+        self.update_sync_health(|sync_health, now| sync_health.synced(since, now));
     }
 
     /// Checks whether writes are stuck, or whether the directory has recovered.
-    pub(crate) fn check_syncs(&self, context: &StoreContext) {
+    pub(crate) fn check_syncs(&self) {
         let waits = self.queued_bytes.load(Ordering::Relaxed) > 0 && !self.is_full();
-        self.update_sync_health(context, |sync_health, now| sync_health.look(waits, now));
+        self.update_sync_health(|sync_health, now| sync_health.check(waits, now));
     }
 
-    fn update_sync_health(
-        &self,
-        context: &StoreContext,
-        note: impl FnOnce(&mut SyncHealth, Instant),
-    ) {
-        let now = context.host.clock.now();
-        let changed = {
-            let mut sync_health = self.sync_health.lock();
-            let was_slow = sync_health.slow;
-            note(&mut sync_health, now);
-            sync_health.slow != was_slow
-        };
-        if changed {
-            self.report_health(context);
+    fn update_sync_health(&self, note: impl FnOnce(&mut SyncHealth, Instant)) {
+        let now = self.context.host.clock.now();
+        let mut sync_health = self.sync_health.lock();
+        let was_slow = sync_health.slow;
+        note(&mut sync_health, now);
+        if sync_health.slow != was_slow {
+            drop(sync_health);
+            self.report_health();
         }
     }
 }

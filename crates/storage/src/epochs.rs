@@ -2,6 +2,8 @@
 
 use millrace_model::{LeaderEpoch, Offset};
 
+use crate::batch::Header;
+
 /// The leader epochs of one log with their first offsets. Both rise.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Epochs {
@@ -42,11 +44,10 @@ impl Epochs {
             self.entries.pop();
             self.changed = true;
         }
-        if self.entries.last().is_some_and(|(last, _)| *last == epoch) {
-            return;
+        if self.last() != epoch {
+            self.entries.push((epoch, start));
+            self.changed = true;
         }
-        self.entries.push((epoch, start));
-        self.changed = true;
     }
 
     /// The largest epoch that is not above `epoch`, and its end: the start of the next epoch, or
@@ -71,10 +72,7 @@ impl Epochs {
     /// The epoch of the record at `offset`.
     pub(crate) fn epoch_at(&self, offset: Offset) -> LeaderEpoch {
         let after = self.entries.partition_point(|(_, start)| *start <= offset);
-        match after.checked_sub(1) {
-            Some(place) => self.entries[place].0,
-            None => LeaderEpoch::NONE,
-        }
+        self.entries[..after].last().map_or(LeaderEpoch::NONE, |(epoch, _)| *epoch)
     }
 
     /// Whether the record at `offset` can be of `epoch`. Offsets before the first entry can be of
@@ -97,9 +95,7 @@ impl Epochs {
     /// `start` there.
     pub(crate) fn truncate_from_start(&mut self, start: Offset) {
         let after = self.entries.partition_point(|(_, begin)| *begin <= start);
-        let Some(floor) = after.checked_sub(1) else {
-            return;
-        };
+        let Some(floor) = after.checked_sub(1) else { return };
         if floor > 0 || self.entries[floor].1 < start {
             self.entries.drain(..floor);
             self.entries[0].1 = start;
@@ -121,29 +117,31 @@ impl Epochs {
 /// wrong.
 #[derive(Debug, Default)]
 pub(crate) struct RecoveredEpochs {
-    noted: Epochs,
+    in_file: Epochs,
     epochs: Epochs,
     doubtful: Option<(LeaderEpoch, Offset)>,
 }
 
 impl RecoveredEpochs {
     /// Begins with the epochs of the file.
-    pub(crate) fn from_file(noted: Epochs) -> RecoveredEpochs {
-        RecoveredEpochs { epochs: noted.clone(), noted, doubtful: None }
+    pub(crate) fn from_file(entries: Vec<(LeaderEpoch, Offset)>) -> RecoveredEpochs {
+        let in_file = Epochs::from_file(entries);
+        RecoveredEpochs { epochs: in_file.clone(), in_file, doubtful: None }
     }
 
     /// Begins without a usable file.
     pub(crate) fn without_file() -> RecoveredEpochs {
-        let mut learned = RecoveredEpochs::default();
-        learned.epochs.changed = true;
-        learned
+        let mut recovered = RecoveredEpochs::default();
+        recovered.epochs.changed = true;
+        recovered
     }
 
     /// Adds a batch. Batches come in the order of their offsets.
-    pub(crate) fn claim(&mut self, epoch: LeaderEpoch, offset: Offset) {
-        let agrees = self.noted.agree(offset, epoch);
+    pub(crate) fn claim(&mut self, header: &Header) {
+        let (epoch, offset) = (header.leader_epoch, header.base_offset);
+        let agrees = self.in_file.agree(offset, epoch);
         if let Some((claimed, start)) = self.doubtful.take() {
-            let epoch = if agrees { self.noted.epoch_at(start) } else { claimed };
+            let epoch = if agrees { self.in_file.epoch_at(start) } else { claimed };
             self.epochs.assign(epoch, start);
         }
         if agrees {

@@ -145,22 +145,21 @@ pub enum ReadError {
     #[error("the log was deleted")]
     Deleted,
     /// The disk returned an error, or bytes that were never written (KAFKA_STORAGE_ERROR).
-    #[error("{0}")]
-    Storage(StorageError),
-}
-
-/// Whether the file system or a quota has no space left.
-pub(crate) fn is_full(error: &io::Error) -> bool {
-    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+    #[error(transparent)]
+    Storage(#[from] StorageError),
 }
 
 impl StorageError {
     /// An error of the disk, with the operation and the file.
     pub(crate) fn io(what: &str, path: &Path, source: io::Error) -> StorageError {
-        if is_full(&source) {
+        if matches!(source.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) {
             return StorageError::NoSpace;
         }
         StorageError::Io { what: format!("{what} {}", path.display()), source: Arc::new(source) }
+    }
+
+    pub(crate) fn closed() -> StorageError {
+        StorageError::Offline("the store is closed".to_owned())
     }
 
     pub(crate) fn corrupt(path: &Path, why: impl Into<String>) -> StorageError {
@@ -169,11 +168,8 @@ impl StorageError {
 
     /// Whether the disk itself failed. Unreadable content is no failure of the disk.
     pub fn is_disk_failure(&self) -> bool {
-        let of_content = |kind| {
-            let unreadable = [io::ErrorKind::InvalidData, io::ErrorKind::UnexpectedEof];
-            unreadable.contains(&kind)
-        };
-        matches!(self, StorageError::Io { source, .. } if !of_content(source.kind()))
+        let of_content = [io::ErrorKind::InvalidData, io::ErrorKind::UnexpectedEof];
+        matches!(self, StorageError::Io { source, .. } if !of_content.contains(&source.kind()))
     }
 
     pub(crate) fn is_missing_file(&self) -> bool {
@@ -190,6 +186,18 @@ pub(crate) trait IoContext<T> {
 impl<T> IoContext<T> for io::Result<T> {
     fn doing(self, what: &str, path: &Path) -> Result<T, StorageError> {
         self.map_err(|error| StorageError::io(what, path, error))
+    }
+}
+
+/// For operations on files that need not exist.
+pub(crate) trait IfExists<T> {
+    /// Turns the error for a missing file into `None`.
+    fn if_exists(self) -> Result<Option<T>, StorageError>;
+}
+
+impl<T> IfExists<T> for Result<T, StorageError> {
+    fn if_exists(self) -> Result<Option<T>, StorageError> {
+        self.map(Some).or_else(|error| if error.is_missing_file() { Ok(None) } else { Err(error) })
     }
 }
 
@@ -213,7 +221,7 @@ pub struct FailedLog {
     pub id: Option<PartitionId>,
     /// The directory. It is not changed.
     pub path: PathBuf,
-    /// The kind of failure; `None` if the disk did not answer or was full.
+    /// The kind of failure; `None` if the disk returned an error or was full.
     pub flaw: Option<OpenFailure>,
     /// The error.
     pub why: String,

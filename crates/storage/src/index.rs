@@ -7,20 +7,16 @@
 //! the indexes anew.
 
 use std::io;
-use std::path::Path;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use millrace_host::DiskFile;
 use millrace_host::disk::OpenMode;
-use millrace_host::{Disk, DiskFile};
 use millrace_model::{Offset, Timestamp};
 
-use crate::error::{IoContext, StorageError};
+use crate::error::{IfExists, StorageError};
+use crate::files::Folder;
 use crate::names::{self, FileKind};
 
-/// Bytes of an entry of `.index`.
-pub(crate) const OFFSET_ENTRY_BYTES: u64 = 8;
-/// Bytes of an entry of `.timeindex`.
-pub(crate) const TIME_ENTRY_BYTES: u64 = 12;
 /// Entries that stay in memory before they are written: 2 MiB of batches, 4 KiB of index.
 pub(crate) const MAX_UNWRITTEN_ENTRIES: usize = 512;
 
@@ -41,6 +37,42 @@ pub(crate) struct TimeEntry {
     pub(crate) offset: u32,
 }
 
+/// An entry of an index file.
+pub(crate) trait IndexEntry: Copy {
+    const KIND: FileKind;
+    const BYTES: u64;
+    fn encode(self, out: &mut BytesMut);
+    fn decode(bytes: &[u8]) -> Self;
+}
+
+impl IndexEntry for OffsetEntry {
+    const KIND: FileKind = FileKind::Index;
+    const BYTES: u64 = 8;
+
+    fn encode(self, out: &mut BytesMut) {
+        out.put_u32(self.offset);
+        out.put_u32(self.position);
+    }
+
+    fn decode(mut bytes: &[u8]) -> Self {
+        OffsetEntry { offset: bytes.get_u32(), position: bytes.get_u32() }
+    }
+}
+
+impl IndexEntry for TimeEntry {
+    const KIND: FileKind = FileKind::TimeIndex;
+    const BYTES: u64 = 12;
+
+    fn encode(self, out: &mut BytesMut) {
+        out.put_i64(self.timestamp.get());
+        out.put_u32(self.offset);
+    }
+
+    fn decode(mut bytes: &[u8]) -> Self {
+        TimeEntry { timestamp: Timestamp(bytes.get_i64()), offset: bytes.get_u32() }
+    }
+}
+
 /// The state of a segment's indexes in memory.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SegmentIndex {
@@ -59,14 +91,13 @@ pub(crate) struct SegmentIndex {
 }
 
 impl SegmentIndex {
-    /// Entries of `.index`, written or not.
-    pub(crate) fn offset_entries(&self) -> u64 {
-        self.written_offsets + self.offsets.len() as u64
-    }
-
-    /// Entries of `.timeindex`, written or not.
-    pub(crate) fn time_entries(&self) -> u64 {
-        self.written_times + self.times.len() as u64
+    /// Writes the unwritten entries behind those in the files.
+    pub(crate) fn write(&self, folder: &Folder, base: Offset) -> Result<(), StorageError> {
+        let at = self.written_offsets * OffsetEntry::BYTES;
+        folder.write_from(&names::file(base, FileKind::Index), at, encode(&self.offsets))?;
+        let at = self.written_times * TimeEntry::BYTES;
+        folder.write_from(&names::file(base, FileKind::TimeIndex), at, encode(&self.times))?;
+        Ok(())
     }
 
     /// Moves the oldest unwritten entries to the written ones.
@@ -82,8 +113,8 @@ impl SegmentIndex {
     /// Whether an index of at most `max_bytes` is full. As in Kafka, the time index keeps one place
     /// for the entry at the end of the segment.
     pub(crate) fn is_full(&self, max_bytes: u64) -> bool {
-        self.offset_entries() >= max_bytes / OFFSET_ENTRY_BYTES
-            || self.time_entries() + 1 >= max_bytes / TIME_ENTRY_BYTES
+        self.written_offsets + self.offsets.len() as u64 >= max_bytes / OffsetEntry::BYTES
+            || self.written_times + self.times.len() as u64 + 1 >= max_bytes / TimeEntry::BYTES
     }
 
     /// Adds the largest timestamp so far, unless the newest entry has it.
@@ -108,131 +139,75 @@ impl SegmentIndex {
     }
 }
 
-/// Writes entries behind those in the files, and removes what follows them there.
-pub(crate) fn write_files(
-    disk: &dyn Disk,
-    directory: &Path,
+/// The entries as they stand in a file.
+pub(crate) fn encode<E: IndexEntry>(entries: &[E]) -> Bytes {
+    let mut bytes = BytesMut::with_capacity(entries.len() * E::BYTES as usize);
+    entries.iter().for_each(|entry| entry.encode(&mut bytes));
+    bytes.freeze()
+}
+
+/// Reads one entry.
+pub(crate) fn entry<E: IndexEntry>(file: &dyn DiskFile, place: u64) -> io::Result<E> {
+    // Time entries are the larger ones.
+    let bytes = &mut [0; TimeEntry::BYTES as usize][..E::BYTES as usize];
+    if file.read_at(bytes, place * E::BYTES)? < bytes.len() {
+        return Err(io::ErrorKind::UnexpectedEof.into());
+    }
+    Ok(E::decode(bytes))
+}
+
+/// The number of whole entries in an index of a segment, and the last entry. A time index that
+/// ends within an entry has no last one.
+pub(crate) fn last<E: IndexEntry>(
+    folder: &Folder,
     base: Offset,
-    index: &SegmentIndex,
+) -> Result<(u64, Option<E>), StorageError> {
+    let Some(file) = folder.reader(base, E::KIND).if_exists()? else { return Ok((0, None)) };
+    let len = file.len()?;
+    let is_torn = E::KIND == FileKind::TimeIndex && len % E::BYTES != 0;
+    let last = (len / E::BYTES).checked_sub(1).filter(|_| !is_torn);
+    Ok((len / E::BYTES, file.read(|file| last.map(|last| entry(file, last)).transpose())?))
+}
+
+/// Truncates an index of a segment to the entries for which `keep` holds.
+pub(crate) fn truncate<E: IndexEntry>(
+    folder: &Folder,
+    base: Offset,
+    keep: impl Fn(E) -> bool,
 ) -> Result<(), StorageError> {
-    let write = |kind: FileKind, at: u64, entries: Bytes| -> Result<(), StorageError> {
-        let path = directory.join(names::file(base, kind));
-        let file = disk.open(&path, OpenMode::Create).doing("opening", &path)?;
-        if at == 0 {
-            file.set_len(0).doing("emptying", &path)?;
-        }
-        if !entries.is_empty() {
-            file.write_at(&[entries], at).doing("writing", &path)?;
-        }
-        Ok(())
-    };
-    let at = index.written_offsets * OFFSET_ENTRY_BYTES;
-    write(FileKind::Index, at, encode_offsets(&index.offsets))?;
-    let at = index.written_times * TIME_ENTRY_BYTES;
-    write(FileKind::TimeIndex, at, encode_times(&index.times))
+    let file = folder.open(&names::file(base, E::KIND), OpenMode::ReadWrite);
+    let Some(file) = file.if_exists()? else { return Ok(()) };
+    let (kept, _) = file.read(|file| floor(file, ALL_IN_FILE, keep))?;
+    file.set_len(kept * E::BYTES)
 }
 
-pub(crate) fn encode_offsets(entries: &[OffsetEntry]) -> Bytes {
-    let mut bytes = BytesMut::with_capacity(entries.len() * 8);
-    for entry in entries {
-        bytes.put_u32(entry.offset);
-        bytes.put_u32(entry.position);
-    }
-    bytes.freeze()
+/// The position in a segment where the search for a relative offset begins, by the first `entries`
+/// of its `.index`.
+pub(crate) fn position_for(file: &dyn DiskFile, entries: u64, offset: u32) -> io::Result<u64> {
+    let (_, found) = floor(file, entries, |entry: OffsetEntry| entry.offset <= offset)?;
+    Ok(found.map_or(0, |entry| entry.position.into()))
 }
 
-pub(crate) fn encode_times(entries: &[TimeEntry]) -> Bytes {
-    let mut bytes = BytesMut::with_capacity(entries.len() * 12);
-    for entry in entries {
-        bytes.put_i64(entry.timestamp.get());
-        bytes.put_u32(entry.offset);
-    }
-    bytes.freeze()
-}
-
-/// Reads one entry of `.index`.
-pub(crate) fn offset_entry(file: &dyn DiskFile, place: u64) -> io::Result<OffsetEntry> {
-    let mut bytes = [0; 8];
-    read_exactly(file, &mut bytes, place * OFFSET_ENTRY_BYTES)?;
-    let number = u64::from_be_bytes(bytes);
-    Ok(OffsetEntry { offset: (number >> 32) as u32, position: number as u32 })
-}
-
-/// Reads one entry of `.timeindex`.
-pub(crate) fn time_entry(file: &dyn DiskFile, place: u64) -> io::Result<TimeEntry> {
-    let mut bytes = [0; 12];
-    read_exactly(file, &mut bytes, place * TIME_ENTRY_BYTES)?;
-    let number = u128::from_be_bytes({
-        let mut wide = [0; 16];
-        wide[4..].copy_from_slice(&bytes);
-        wide
-    });
-    Ok(TimeEntry { timestamp: Timestamp((number >> 32) as i64), offset: number as u32 })
-}
-
-fn read_exactly(file: &dyn DiskFile, buf: &mut [u8], offset: u64) -> io::Result<()> {
-    if file.read_at(buf, offset)? == buf.len() {
-        Ok(())
-    } else {
-        Err(io::ErrorKind::UnexpectedEof.into())
-    }
-}
-
-/// The last of the first `entries` entries for which `before` holds, by binary search.
-fn floor<E: Copy>(
+/// Binary search in the first `entries` of a file. Returns the number of entries for which `before`
+/// holds, and the last of them.
+pub(crate) fn floor<E: IndexEntry>(
+    file: &dyn DiskFile,
     entries: u64,
-    read: impl Fn(u64) -> io::Result<E>,
     before: impl Fn(E) -> bool,
-) -> io::Result<Option<(u64, E)>> {
-    let (mut low, mut high) = (0, entries);
+) -> io::Result<(u64, Option<E>)> {
+    let (mut low, mut high) = (0, entries.min(file.len()? / E::BYTES));
     let mut found = None;
     while low < high {
         let middle = low + (high - low) / 2;
-        let entry = read(middle)?;
+        let entry = entry(file, middle)?;
         if before(entry) {
-            found = Some((middle, entry));
+            found = Some(entry);
             low = middle + 1;
         } else {
             high = middle;
         }
     }
-    Ok(found)
-}
-
-/// The last entry of `.index` at or below a relative offset, and its place.
-pub(crate) fn offset_floor(
-    file: &dyn DiskFile,
-    entries: u64,
-    offset: u32,
-) -> io::Result<Option<(u64, OffsetEntry)>> {
-    floor(entries, |place| offset_entry(file, place), |entry| entry.offset <= offset)
-}
-
-/// The last entry of `.index` below a position, and its place.
-pub(crate) fn position_floor(
-    file: &dyn DiskFile,
-    entries: u64,
-    position: u64,
-) -> io::Result<Option<(u64, OffsetEntry)>> {
-    floor(entries, |place| offset_entry(file, place), |entry| u64::from(entry.position) < position)
-}
-
-/// The last entry of `.timeindex` at or below a timestamp, and its place.
-pub(crate) fn time_floor(
-    file: &dyn DiskFile,
-    entries: u64,
-    timestamp: Timestamp,
-) -> io::Result<Option<(u64, TimeEntry)>> {
-    floor(entries, |place| time_entry(file, place), |entry| entry.timestamp <= timestamp)
-}
-
-/// The last entry of `.timeindex` below a relative offset, and its place.
-pub(crate) fn time_floor_by_offset(
-    file: &dyn DiskFile,
-    entries: u64,
-    offset: u32,
-) -> io::Result<Option<(u64, TimeEntry)>> {
-    floor(entries, |place| time_entry(file, place), |entry| entry.offset < offset)
+    Ok((low, found))
 }
 
 /// The offset relative to `base`; `None` if it does not fit in an index.
@@ -244,7 +219,7 @@ pub(crate) fn relative(base: Offset, offset: Offset) -> Option<u32> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use millrace_host::disk::RealDisk;
+    use millrace_host::disk::{Disk, RealDisk};
 
     #[test]
     fn files_are_searched_like_memory() {
@@ -252,31 +227,27 @@ mod tests {
         let offsets: Vec<OffsetEntry> =
             (1..50).map(|n| OffsetEntry { offset: n * 10 + 9, position: n * 1000 }).collect();
         let file = RealDisk.open(&dir.path().join("i"), OpenMode::Create).unwrap();
-        file.write_at(&[encode_offsets(&offsets)], 0).unwrap();
+        file.write_at(&[encode(&offsets)], 0).unwrap();
         let waiting = SegmentIndex { offsets: offsets.clone(), ..SegmentIndex::default() };
         for offset in 0..600 {
-            let found = offset_floor(file.as_ref(), 49, offset).unwrap();
-            assert_eq!(
-                found.map(|(_, entry)| entry),
-                waiting.unwritten_offset_floor(offset),
-                "{offset}"
-            );
+            let found = floor(file.as_ref(), 49, |e: OffsetEntry| e.offset <= offset).unwrap();
+            assert_eq!(found.1, waiting.unwritten_offset_floor(offset), "{offset}");
         }
-        let (place, entry) = position_floor(file.as_ref(), 49, 2001).unwrap().unwrap();
-        assert_eq!((place, entry.position), (1, 2000));
+        let (count, entry) = floor(file.as_ref(), 49, |e: OffsetEntry| e.position < 2001).unwrap();
+        assert_eq!((count, entry.unwrap().position), (2, 2000));
 
         let times: Vec<TimeEntry> = (1..50)
             .map(|n| TimeEntry { timestamp: Timestamp(n << 35), offset: n as u32 })
             .collect();
         let file = RealDisk.open(&dir.path().join("t"), OpenMode::Create).unwrap();
-        file.write_at(&[encode_times(&times)], 0).unwrap();
+        file.write_at(&[encode(&times)], 0).unwrap();
         let waiting = SegmentIndex { times: times.clone(), ..SegmentIndex::default() };
         for n in 0..60 {
             let time = Timestamp((n << 35) + 1);
-            let found = time_floor(file.as_ref(), 49, time).unwrap();
-            assert_eq!(found.map(|(_, entry)| entry), waiting.unwritten_time_floor(time));
+            let found = floor(file.as_ref(), 49, |e: TimeEntry| e.timestamp <= time).unwrap();
+            assert_eq!(found.1, waiting.unwritten_time_floor(time));
         }
-        let (_, entry) = time_floor_by_offset(file.as_ref(), 49, 7).unwrap().unwrap();
-        assert_eq!(entry.offset, 6);
+        let (_, entry) = floor(file.as_ref(), 49, |e: TimeEntry| e.offset < 7).unwrap();
+        assert_eq!(entry.unwrap().offset, 6);
     }
 }

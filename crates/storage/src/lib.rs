@@ -34,6 +34,7 @@ mod directory;
 mod epochs;
 mod error;
 mod file_copy;
+mod files;
 mod index;
 mod log;
 mod log_loader;
@@ -55,7 +56,7 @@ mod trusted_clock;
 mod verify;
 mod writer;
 
-pub use directory::DirectoryHealth;
+pub use directory::{DirectoryHealth, ScrubStats};
 pub use error::{AppendError, FailedLog, OpenFailure, ReadError, StorageError};
 pub use log::{Appended, Bounds, Log, TimestampLookup};
 pub use meta::MetaProperties;
@@ -66,4 +67,4 @@ pub use settings::{
     TopicCompression,
 };
 pub use store::moving::{FutureLog, MoveRefusal};
-pub use store::{DirectoryState, RecoveryReport, ScrubStats, Store};
+pub use store::{DirectoryState, RecoveryReport, Store};

@@ -1,6 +1,6 @@
 //! One replica of one partition, as the rest of the broker sees it.
 //!
-//! Everything here that is not async is short and never waits for a disk.
+//! Every public method that is not async is short and never waits for a disk.
 
 mod append;
 mod disk_read;
@@ -13,7 +13,6 @@ use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, MutexGuard, Weak};
 
-use bytes::Bytes;
 use millrace_host::{Mutex, RwLock, Worker};
 use millrace_model::{
     DirectoryId, Durability, LeaderEpoch, Offset, PartitionId, Planted, Timestamp, TopicName,
@@ -22,15 +21,18 @@ use tokio::sync::oneshot;
 
 use crate::directory::{Directory, StoreContext};
 use crate::error::{ReadError, StorageError};
+use crate::files::Folder;
+use crate::index::ALL_IN_FILE;
 use crate::names;
 use crate::producers::ProducerInfo;
 use crate::read_plan::ReadPlan;
 use crate::settings::LogSettings;
+use crate::text_files::LogName;
 use crate::writer::{Job, Reply};
 
-pub(crate) use disk_read::DiskRead;
+pub(crate) use disk_read::{DiskRead, SegmentSearch};
 pub use lookup::TimestampLookup;
-pub(crate) use state::{LogMode, LogState, PendingWrite, ReadHint, Waiter, jitter};
+pub(crate) use state::{LogMode, LogState, PendingWork, PendingWrite, ReadHint, Waiter};
 
 /// Bytes that may wait to be written in one directory before [`Log::wait_for_queue_capacity`] holds
 /// up callers: about a second of a disk's work, and far less than a broker's memory.
@@ -75,7 +77,7 @@ pub struct Log {
     me: Weak<Log>,
 }
 
-/// Where the files of a log are, and who writes them. It changes when the log moves to another
+/// Where the files of a log are, and their writer. It changes when the log moves to another
 /// directory; no write is pending then.
 pub(crate) struct Place {
     pub(crate) directory: Arc<Directory>,
@@ -89,21 +91,14 @@ impl Log {
         id: PartitionId,
         topic: TopicName,
         directory: Arc<Directory>,
-        context: Arc<StoreContext>,
         writer: Worker<Job>,
         state: LogState,
     ) -> Arc<Log> {
+        let context = directory.context.clone();
         let number = context.next_log.fetch_add(1, Ordering::Relaxed);
-        let place = Place { directory, writer, files: number };
-        Arc::new_cyclic(|me| Log {
-            id,
-            topic,
-            number,
-            context,
-            place: RwLock::new(Arc::new(place)),
-            state: Mutex::new(state),
-            me: me.clone(),
-        })
+        let place = RwLock::new(Arc::new(Place { directory, writer, files: number }));
+        let state = Mutex::new(state);
+        Arc::new_cyclic(|me| Log { id, topic, number, context, place, state, me: me.clone() })
     }
 
     pub(crate) fn state(&self) -> MutexGuard<'_, LogState> {
@@ -127,6 +122,24 @@ impl Log {
     /// The directory with the log's files.
     pub(crate) fn path(&self) -> PathBuf {
         self.directory().path.join(names::partition(&self.topic, self.id.index))
+    }
+
+    pub(crate) fn folder(&self) -> Folder {
+        self.context.folder(self.path())
+    }
+
+    pub(crate) fn name(&self) -> LogName {
+        (self.topic.clone(), self.id.index)
+    }
+
+    /// Submits a job to the writer and waits for the result.
+    pub(crate) async fn ask<T>(
+        &self,
+        job: impl FnOnce(Reply<T>) -> Job,
+    ) -> Result<T, StorageError> {
+        let (reply, done) = oneshot::channel();
+        self.submit(job(reply));
+        done.await.unwrap_or_else(|_| self.directory().writer_gone())
     }
 
     fn arc(&self) -> Arc<Log> {
@@ -184,8 +197,8 @@ impl Log {
     }
 
     /// The end offset of the largest epoch in the log that is not above `epoch`; `NONE` and the log
-    /// start if there is none (KIP-101, KIP-279). Replicas ask this, and restart their log in the
-    /// latter case. [`Log::epoch_end_for_clients`] answers clients.
+    /// start if there is none (KIP-101, KIP-279). A follower that gets `NONE` restarts its log.
+    /// Clients get [`Log::epoch_end_for_clients`] instead.
     pub fn end_offset_for(&self, epoch: LeaderEpoch) -> (LeaderEpoch, Offset) {
         let state = self.state();
         let found = state.end_offset_for(epoch);
@@ -264,17 +277,13 @@ impl Log {
     /// Moves the log start forward, at most to the log end. Segments before it are deleted in the
     /// background. Does nothing during a truncation or a restart, which sets the log start itself.
     pub fn advance_log_start(&self, to: Offset) {
-        let removed = {
-            let mut state = self.state();
-            if state.mode != LogMode::Open {
-                return;
-            }
-            match state.advance_log_start(to) {
-                None => return,
-                Some(removed) => removed,
-            }
-        };
-        self.start_moved(removed);
+        let mut state = self.state();
+        if state.mode == LogMode::Open
+            && let Some(removed) = state.advance_log_start(to)
+        {
+            drop(state);
+            self.start_moved(removed);
+        }
     }
 
     /// The log start after a power cut is not before this offset.
@@ -293,7 +302,7 @@ impl Log {
         upper: Offset,
         at_least_one: bool,
     ) -> Result<ReadPlan, ReadError> {
-        if self.directory().is_offline() {
+        if self.is_offline() {
             return Err(ReadError::Offline);
         }
         let state = self.state();
@@ -311,13 +320,11 @@ impl Log {
             return Ok(ReadPlan::empty());
         }
         if state.tail.start().is_some_and(|start| start <= from) {
-            let read = state.tail.read(from, upper, max_bytes, at_least_one);
-            return Ok(ReadPlan::of(read.parts));
+            return Ok(ReadPlan::of(state.tail.read(from, upper, max_bytes, at_least_one)));
         }
         let upper = match state.damages.from(from) {
             Some(run) if run.from <= from => {
-                let (from, to) = (run.from, run.to);
-                return Err(ReadError::Damaged { from, to });
+                return Err(ReadError::Damaged { from: run.from, to: run.to });
             }
             Some(run) => upper.min(run.from),
             None => upper,
@@ -325,8 +332,8 @@ impl Log {
         let generation = state.generation;
         let hint = state.hint(from);
         let log = self.arc();
-        let cold = DiskRead { log, from, max_bytes, upper, at_least_one, generation, hint };
-        Ok(ReadPlan::cold(cold))
+        let read = DiskRead { log, from, max_bytes, upper, at_least_one, generation, hint };
+        Ok(ReadPlan::on_disk(read))
     }
 
     /// Whether an append finds room in the queue; see [`Log::wait_for_queue_capacity`].
@@ -368,7 +375,7 @@ impl Log {
             self.queue(&mut state);
             done
         };
-        done.await.unwrap_or_else(|_| Err(self.gone()))
+        done.await.unwrap_or_else(|_| self.directory().writer_gone())
     }
 
     /// Truncates the log to `to`, or to the start of the batch that holds `to`. The truncation is
@@ -378,12 +385,12 @@ impl Log {
         if to >= self.bounds().log_end {
             return self.check_changeable(&self.state());
         }
-        self.change(|reply| Job::Truncate { log: self.arc(), to, reply }).await
+        self.change(|reply| Job::Truncate(self.arc(), to, reply)).await
     }
 
     /// Deletes all records. The empty log then begins at `at`. Durable when this returns.
     pub async fn restart_at(&self, at: Offset) -> Result<(), StorageError> {
-        self.change(|reply| Job::Restart { log: self.arc(), at, reply }).await
+        self.change(|reply| Job::Restart(self.arc(), at, reply)).await
     }
 
     /// Has the writer do a job during which the log is in [`LogMode::Changing`].
@@ -398,26 +405,33 @@ impl Log {
             state.mode = LogMode::Changing;
             self.submit(job(reply));
         }
-        done.await.unwrap_or_else(|_| Err(self.gone()))
+        done.await.unwrap_or_else(|_| self.directory().writer_gone())
     }
 
     fn check_changeable(&self, state: &LogState) -> Result<(), StorageError> {
-        if self.directory().is_offline() {
-            return Err(self.gone());
-        }
+        self.directory().check_online()?;
         match state.mode {
             LogMode::Open => Ok(()),
             LogMode::Changing => Err(StorageError::Busy),
-            LogMode::Closed => Err(StorageError::Offline("the store is closed".to_owned())),
+            LogMode::Closed => Err(StorageError::closed()),
             LogMode::Deleted => Err(StorageError::Deleted),
         }
     }
 
-    fn gone(&self) -> StorageError {
-        StorageError::Offline(self.directory().reason())
+    /// Writes the unwritten index entries of a segment; only the writer calls this. The files exist
+    /// afterwards, even if they are empty. Does nothing if the segment is gone.
+    pub(crate) fn write_index(&self, base: Offset) -> Result<(), StorageError> {
+        let index = self.state().segment_mut(base).map(|segment| segment.index.clone());
+        if let Some(index) = index.filter(|index| index.written_offsets != ALL_IN_FILE) {
+            index.write(&self.folder(), base)?;
+            if let Some(segment) = self.state().segment_mut(base) {
+                segment.index.mark_written(index.offsets.len(), index.times.len());
+            }
+        }
+        Ok(())
     }
 
-    /// Tells the writer that the log has work for it.
+    /// Submits a write job for the log, unless the writer has one.
     fn queue(&self, state: &mut LogState) {
         if !state.pending.queued {
             state.pending.queued = true;
@@ -429,10 +443,5 @@ impl Log {
     /// The durability that the log's settings demand.
     pub fn durability(&self) -> Durability {
         self.state().settings.durability
-    }
-
-    fn count_queued_bytes(&self, bytes: &Bytes) {
-        self.context.tail_bytes.fetch_add(bytes.len(), Ordering::Relaxed);
-        self.directory().queued_bytes.fetch_add(bytes.len(), Ordering::Relaxed);
     }
 }

@@ -10,48 +10,51 @@ pub(crate) mod progress;
 mod swaps;
 
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::io;
 use std::sync::Arc;
 
 use millrace_host::disk::{self, OpenMode};
-use millrace_host::{Disk, Random};
+use millrace_host::{DiskFile, log_limited};
 use millrace_model::{Offset, Timestamp};
 
-use crate::batch;
+use crate::batch::{self, Header};
 use crate::damaged_ranges::DamagedRanges;
-use crate::epochs::{Epochs, RecoveredEpochs};
+use crate::directory::Directory;
+use crate::epochs::RecoveredEpochs;
 use crate::error::{IoContext, StorageError};
-use crate::index::{self, ALL_IN_FILE};
-use crate::log::{LogState, jitter};
+use crate::files::Folder;
+use crate::index::ALL_IN_FILE;
+use crate::log::LogState;
 use crate::names::{self, FileKind, LEADER_EPOCHS, LOG_STARTS, RECOVERY_POINTS};
 use crate::producers::{self, ProducerStates};
 use crate::scan::{Scanner, Step};
 use crate::segment::{self, RebuiltSegment, Segment};
 use crate::settings::LogSettings;
-use crate::text_files;
-use crate::trash::remove_file;
+use crate::text_files::{self, LogCheckpoint};
 use progress::RecoveryProgress;
 
 /// Largest leader epoch file that is read: some 3,000,000 epochs.
 const MAX_EPOCHS_BYTES: u64 = 64 << 20;
 
-/// Progress is logged each time this number of bytes was scanned.
+/// Progress is counted each time this number of bytes was scanned.
 const PROGRESS_BYTES: u64 = 4 << 20;
 
-/// What is known of a log before its directory is opened.
+/// What all logs of one directory are opened with.
 pub(crate) struct LoadParams {
-    /// The store was closed cleanly.
+    pub(crate) directory: Arc<Directory>,
+    /// The directory was closed cleanly.
     pub(crate) clean: bool,
-    /// Files may have bytes that are in the page cache only.
-    pub(crate) maybe_unsynced: bool,
-    pub(crate) recovery_point: Offset,
-    pub(crate) log_start: Offset,
-    pub(crate) high_watermark: Offset,
     pub(crate) settings: Arc<LogSettings>,
-    pub(crate) now: Timestamp,
-    pub(crate) random: Random,
-    /// Counts the scanned bytes.
-    pub(crate) progress: Arc<RecoveryProgress>,
+    pub(crate) progress: RecoveryProgress,
+}
+
+impl LoadParams {
+    /// For opening this number of logs.
+    pub(crate) fn new(directory: Arc<Directory>, clean: bool, logs: usize) -> LoadParams {
+        let settings = Arc::new(directory.context.options.default_settings.clone());
+        let progress = RecoveryProgress::new(&directory.context.host, &directory.path, logs);
+        LoadParams { directory, clean, settings, progress }
+    }
 }
 
 /// A log that was opened.
@@ -63,12 +66,21 @@ pub(crate) struct LoadedLog {
     pub(crate) cut_bytes: u64,
 }
 
-/// The state of one opening.
+/// Opens one log.
 struct LogLoader<'a> {
-    disk: &'a dyn Disk,
-    directory: &'a Path,
-    known: &'a LoadParams,
+    folder: &'a Folder,
+    params: &'a LoadParams,
+    recovery_point: Offset,
+    high_watermark: Offset,
+    now: Timestamp,
+    /// The files in the folder.
     names: BTreeSet<String>,
+    found: LoadedSegments,
+}
+
+/// The segments that are loaded so far, and what was found in them.
+#[derive(Default)]
+struct LoadedSegments {
     segments: Vec<Segment>,
     end: Offset,
     epochs: RecoveredEpochs,
@@ -80,64 +92,43 @@ struct LogLoader<'a> {
 
 /// Opens a partition's directory.
 pub(crate) fn open(
-    disk: &dyn Disk,
-    directory: &Path,
-    known: &LoadParams,
+    folder: &Folder,
+    params: &LoadParams,
+    checkpoint: LogCheckpoint,
 ) -> Result<LoadedLog, StorageError> {
-    let mut recovery = LogLoader {
-        disk,
-        directory,
-        known,
-        names: BTreeSet::new(),
-        segments: Vec::new(),
-        end: known.log_start,
-        epochs: RecoveredEpochs::default(),
-        scanned: Vec::new(),
-        sparse: false,
-        cut_bytes: 0,
-        damages: DamagedRanges::default(),
+    let mut loader = LogLoader {
+        folder,
+        params,
+        recovery_point: checkpoint.recovery_point.unwrap_or_default(),
+        high_watermark: checkpoint.high_watermark.unwrap_or_default(),
+        now: params.directory.context.host.clock.wall(),
+        names: folder.list()?.into_iter().collect(),
+        found: LoadedSegments::default(),
     };
-    recovery.list()?;
-    let bases = recovery.bases();
-    recovery.read_epochs(!bases.is_empty())?;
-    recovery.open_segments(&bases)?;
-    recovery.finish()
+    loader.complete_swaps()?;
+    let bases = names::bases(&loader.names, FileKind::Log);
+    let is_orphan =
+        |(base, kind)| kind != FileKind::Snapshot && bases.binary_search(&base).is_err();
+    loader.remove_where(|name| names::parse_file(name).is_some_and(is_orphan))?;
+    loader.read_epochs(&bases)?;
+    let log_start = checkpoint.log_start.unwrap_or_default();
+    loader.found.end = bases.first().copied().unwrap_or(log_start);
+    loader.open_segments(&bases)?;
+    loader.finish(log_start)
 }
 
 impl LogLoader<'_> {
-    /// Lists the files and removes those that a crash or a compaction left behind.
-    fn list(&mut self) -> Result<(), StorageError> {
-        for entry in self.disk.list(self.directory).doing("listing", self.directory)? {
-            let name = entry.name;
-            self.names.insert(name);
-        }
-        swaps::complete(self.disk, self.directory, &mut self.names)?;
-        let files: Vec<(Offset, FileKind)> =
-            self.names.iter().filter_map(|name| names::parse_file(name)).collect();
-        for (base, kind) in files {
-            let of_segment = !matches!(kind, FileKind::Log | FileKind::Snapshot);
-            if of_segment && !self.has(base, FileKind::Log) {
-                self.remove(base, kind)?;
-            }
-        }
-        Ok(())
+    fn remove(&mut self, name: &str) -> Result<(), StorageError> {
+        if self.names.remove(name) { self.folder.remove(name) } else { Ok(()) }
     }
 
-    fn has(&self, base: Offset, kind: FileKind) -> bool {
-        self.names.contains(&names::file(base, kind))
+    fn remove_where(&mut self, which: impl Fn(&str) -> bool) -> Result<(), StorageError> {
+        let mut names = self.names.extract_if(.., |name| which(name));
+        names.try_for_each(|name| self.folder.remove(&name))
     }
 
-    fn remove(&mut self, base: Offset, kind: FileKind) -> Result<(), StorageError> {
-        let name = names::file(base, kind);
-        if self.names.remove(&name) {
-            remove_file(self.disk, &self.directory.join(name))?;
-        }
-        Ok(())
-    }
-
-    fn bases(&self) -> Vec<Offset> {
-        let files = self.names.iter().filter_map(|name| names::parse_file(name));
-        files.filter(|(_, kind)| *kind == FileKind::Log).map(|(base, _)| base).collect()
+    fn jitter_ms(&self) -> i64 {
+        self.params.settings.jitter_ms(&self.params.directory.context.host.random)
     }
 
     fn next_base(&self, base: Offset) -> Option<Offset> {
@@ -147,116 +138,92 @@ impl LogLoader<'_> {
         files.find(|(_, kind)| *kind == FileKind::Log).map(|(next, _)| next)
     }
 
-    fn read_epochs(&mut self, any_segment: bool) -> Result<(), StorageError> {
-        let path = self.directory.join(LEADER_EPOCHS);
-        let text = match text_files::read_text(self.disk, &path, MAX_EPOCHS_BYTES) {
+    fn read_epochs(&mut self, bases: &[Offset]) -> Result<(), StorageError> {
+        let path = self.folder.path.join(LEADER_EPOCHS);
+        let text = match text_files::read_text(self.folder.disk.as_ref(), &path, MAX_EPOCHS_BYTES) {
             // Decoding refuses an empty text.
             Err(StorageError::Corrupt { .. }) => Some(String::new()),
             text => text?,
         };
         match text.as_deref().map(text_files::decode_epochs) {
-            Some(Ok(entries)) => {
-                self.epochs = RecoveredEpochs::from_file(Epochs::from_file(entries))
-            }
-            None if !any_segment => {}
+            Some(Ok(entries)) => self.found.epochs = RecoveredEpochs::from_file(entries),
+            None if bases.is_empty() => {}
             other => {
                 // The batches have the epochs too.
                 if let Some(Err(why)) = other {
                     tracing::warn!(path = %path.display(), why, "leader epoch file is damaged; reading the epochs from the batches");
                 }
-                self.epochs = RecoveredEpochs::without_file();
-                for base in self.bases() {
-                    self.note_epochs(base)?;
+                self.found.epochs = RecoveredEpochs::without_file();
+                for base in bases {
+                    let claim = |header: &Header| self.found.epochs.claim(header);
+                    let file = self.folder.reader(*base, FileKind::Log)?;
+                    file.read(|file| Scanner::headers(file, 0, file.len()?).for_each(claim))?;
                 }
             }
         }
         Ok(())
     }
 
-    fn note_epochs(&mut self, base: Offset) -> Result<(), StorageError> {
-        let path = self.directory.join(names::file(base, FileKind::Log));
-        let file = self.disk.open(&path, OpenMode::Read).doing("opening", &path)?;
-        let end = file.len().doing("reading", &path)?;
-        let mut scanner = Scanner::heads(file.as_ref(), 0, end);
-        while let Step::Batch(_, header) = scanner.next_header().doing("reading", &path)? {
-            self.epochs.claim(header.leader_epoch, header.base_offset);
-        }
-        Ok(())
-    }
-
     fn open_segments(&mut self, bases: &[Offset]) -> Result<(), StorageError> {
-        let point = self.known.recovery_point;
-        let first_scanned = if self.known.clean {
-            bases.len()
-        } else {
-            bases.partition_point(|base| *base <= point).saturating_sub(1)
-        };
-        self.end = bases.first().copied().unwrap_or(self.known.log_start);
+        let point = self.recovery_point;
+        let first_scanned = if self.params.clean { bases.len() } else { floor(bases, point) };
         for (place, base) in bases.iter().enumerate() {
-            let is_last = place + 1 == bases.len();
-            let whole = if place < first_scanned {
-                self.trust(*base, is_last)?;
-                true
-            } else {
-                self.scan(*base, place > first_scanned)?
-            };
-            if !whole {
+            if place < first_scanned {
+                self.trust(*base, place + 1 == bases.len())?;
+            } else if !self.scan(*base, place > first_scanned)? {
                 self.drop_from(&bases[place + 1..])?;
                 break;
             }
         }
-        if self.end < point {
+        if self.found.end < point {
             let why = format!(
                 "it ends at offset {}, but {RECOVERY_POINTS} says that it was durable up to {point}",
-                self.end
+                self.found.end
             );
-            return Err(StorageError::corrupt(self.directory, why));
+            return Err(StorageError::corrupt(&self.folder.path, why));
         }
         Ok(())
     }
 
     fn size(&self, base: Offset) -> Result<u64, StorageError> {
-        let path = self.directory.join(names::file(base, FileKind::Log));
-        let file = self.disk.open(&path, OpenMode::Read).doing("opening", &path)?;
-        if self.known.maybe_unsynced {
-            file.sync_data().and_then(|()| file.drop_cache()).doing("syncing", &path)?;
+        let file = self.folder.reader(base, FileKind::Log)?;
+        if self.params.directory.maybe_unsynced {
+            file.sync()?;
+            file.handle.drop_cache().doing("syncing", &file.path)?;
         }
-        file.len().doing("reading", &path)
+        file.len()
     }
 
     /// Uses a segment as it is, unless an index is missing or contradicts it.
     fn trust(&mut self, base: Offset, is_last: bool) -> Result<(), StorageError> {
         let size = self.size(base)?;
-        let complete = self.has(base, FileKind::Index) && self.has(base, FileKind::TimeIndex);
-        if size > 0 && !complete {
+        let has = |kind| self.names.contains(&names::file(base, kind));
+        if size > 0 && !(has(FileKind::Index) && has(FileKind::TimeIndex)) {
             return self.rebuild_loaded(base, size);
         }
-        let mut segment = Segment::new(base, self.known.now, 0);
+        let mut segment = Segment::new(base, self.now, 0);
         if is_last {
-            let jitter_ms = jitter(&self.known.random, &self.known.settings);
-            let (disk, now) = (self.disk, self.known.now);
-            let loaded = segment::load_active(disk, self.directory, base, size, now, jitter_ms)?;
-            if loaded.torn.is_some() {
-                return self.rebuild_loaded(base, size);
+            segment.jitter_ms = self.jitter_ms();
+            match segment.load(self.folder, size)? {
+                Some(end) => self.found.end = self.found.end.max(end),
+                None => return self.rebuild_loaded(base, size),
             }
-            segment = loaded.segment;
-            self.end = self.end.max(loaded.end);
         } else {
             (segment.size, segment.written) = (size, size);
             segment.index.written_offsets = ALL_IN_FILE;
             segment.index.written_times = ALL_IN_FILE;
             segment.max_timestamp = None;
         }
-        self.segments.push(segment);
+        self.found.segments.push(segment);
         Ok(())
     }
 
     fn rebuild_loaded(&mut self, base: Offset, size: u64) -> Result<(), StorageError> {
-        tracing::warn!(directory = %self.directory.display(), %base, "an index is missing or damaged; making it anew from the batches");
+        tracing::warn!(directory = %self.folder.path.display(), %base, "an index is missing or damaged; making it anew from the batches");
         let rebuilt = self.rebuild(base, size, Offset(i64::MAX))?;
         if let Some((bytes, why)) = rebuilt.torn {
             let why = format!("{why}, {bytes} bytes before the end of segment {base}");
-            return Err(StorageError::corrupt(self.directory, why));
+            return Err(StorageError::corrupt(&self.folder.path, why));
         }
         self.keep(rebuilt)
     }
@@ -269,73 +236,69 @@ impl LogLoader<'_> {
         size: u64,
         durable: Offset,
     ) -> Result<RebuiltSegment, StorageError> {
-        let path = self.directory.join(names::file(base, FileKind::Log));
-        let file = self.disk.open(&path, OpenMode::Read).doing("opening", &path)?;
-        let below = self.next_base(base);
-        let (epochs, known) = (&mut self.epochs, self.known);
-        let how = segment::RebuildParams {
+        let params = segment::RebuildParams {
             base,
             size,
-            interval_bytes: known.settings.index_interval_bytes,
-            now: known.now,
+            interval_bytes: self.params.settings.index_interval_bytes,
+            now: self.now,
             durable,
-            below,
-            committed: known.high_watermark,
+            below: self.next_base(base),
+            committed: self.high_watermark,
         };
-        let mut unsaid = 0;
-        let rebuilt = segment::rebuild(file.as_ref(), &how, |header| {
-            epochs.claim(header.leader_epoch, header.base_offset);
-            unsaid += header.size as u64;
-            if unsaid >= PROGRESS_BYTES {
-                known.progress.read(std::mem::take(&mut unsaid));
+        let file = self.folder.reader(base, FileKind::Log)?;
+        let mut uncounted = 0;
+        let rebuilt = segment::rebuild(file.handle.as_ref(), &params, |header| {
+            self.found.epochs.claim(header);
+            uncounted += header.size as u64;
+            if uncounted >= PROGRESS_BYTES {
+                self.params.progress.advance(0, std::mem::take(&mut uncounted));
             }
         });
-        known.progress.read(unsaid);
-        rebuilt.doing("reading", &path)
+        self.params.progress.advance(0, uncounted);
+        rebuilt.doing("reading", &file.path)
     }
 
     fn keep(&mut self, rebuilt: RebuiltSegment) -> Result<(), StorageError> {
         let mut segment = rebuilt.segment;
-        let path = self.directory.display();
-        for run in &rebuilt.damaged {
-            tracing::error!(directory = %path, from = %run.from, to = %run.to, "a batch is damaged");
+        let path = self.folder.path.display();
+        for range in &rebuilt.damaged {
+            log_limited!(error, path, directory = %path, from = %range.from, to = %range.to, "a batch is damaged and must be fetched from another replica; check the disk");
         }
-        self.damages.set(segment.base, rebuilt.damaged);
-        segment.write_index(self.disk, self.directory)?;
-        segment.jitter_ms = jitter(&self.known.random, &self.known.settings);
-        self.scanned.push(segment.base);
-        self.end = self.end.max(rebuilt.end);
-        self.segments.push(segment);
+        self.found.damages.set(segment.base, rebuilt.damaged);
+        segment.write_index(self.folder)?;
+        segment.jitter_ms = self.jitter_ms();
+        self.found.scanned.push(segment.base);
+        self.found.end = self.found.end.max(rebuilt.end);
+        self.found.segments.push(segment);
         Ok(())
     }
 
     /// Scans a segment that may have a torn end. Returns false if the log ends in it or before it.
     fn scan(&mut self, base: Offset, follows_scanned: bool) -> Result<bool, StorageError> {
-        if follows_scanned && base != self.end && !self.sparse {
+        if follows_scanned && base != self.found.end && !self.found.sparse {
             let why = "the end of the segment before it is lost";
-            tracing::warn!(directory = %self.directory.display(), %base, why, "truncating a log after a crash");
+            tracing::warn!(directory = %self.folder.path.display(), %base, why, "truncating a log after a crash");
             self.drop_from(&[base])?;
             return Ok(false);
         }
         let size = self.size(base)?;
-        let rebuilt = self.rebuild(base, size, self.known.recovery_point)?;
-        self.sparse |= rebuilt.sparse;
+        let rebuilt = self.rebuild(base, size, self.recovery_point)?;
+        self.found.sparse |= rebuilt.sparse;
         let Some((bytes, why)) = rebuilt.torn.clone() else {
             self.keep(rebuilt)?;
             return Ok(true);
         };
-        if rebuilt.end < self.known.recovery_point {
+        if rebuilt.end < self.recovery_point {
             let why = format!(
                 "{why} at offset {}, but everything up to {} was durable",
-                rebuilt.end, self.known.recovery_point
+                rebuilt.end, self.recovery_point
             );
-            return Err(StorageError::corrupt(self.directory, why));
+            return Err(StorageError::corrupt(&self.folder.path, why));
         }
-        let path = self.directory.join(names::file(base, FileKind::Log));
-        tracing::warn!(path = %path.display(), bytes, why, "truncating a torn end after a crash");
-        let file = self.disk.open(&path, OpenMode::ReadWrite).doing("opening", &path)?;
-        file.set_len(rebuilt.segment.size).doing("cutting", &path)?;
-        self.cut_bytes += bytes;
+        let file = self.folder.open(&names::file(base, FileKind::Log), OpenMode::ReadWrite)?;
+        tracing::warn!(path = %file.path.display(), bytes, why, "truncating a torn end after a crash");
+        file.set_len(rebuilt.segment.size)?;
+        self.found.cut_bytes += bytes;
         self.keep(rebuilt)?;
         Ok(false)
     }
@@ -343,108 +306,84 @@ impl LogLoader<'_> {
     /// Removes these segments, the newest first.
     fn drop_from(&mut self, bases: &[Offset]) -> Result<(), StorageError> {
         for base in bases.iter().rev() {
-            self.cut_bytes += self.size(*base)?;
+            self.found.cut_bytes += self.size(*base)?;
             for kind in FileKind::ALL {
-                self.remove(*base, kind)?;
+                self.remove(&names::file(*base, kind))?;
             }
         }
         Ok(())
     }
 
-    fn finish(mut self) -> Result<LoadedLog, StorageError> {
-        let known = self.known;
-        let jitter_ms = jitter(&known.random, &known.settings);
-        let mut epochs = std::mem::take(&mut self.epochs).known();
-        let mut log_start = known.log_start;
-        if known.clean && log_start > self.end {
+    fn finish(mut self, mut log_start: Offset) -> Result<LoadedLog, StorageError> {
+        let jitter_ms = self.jitter_ms();
+        let mut epochs = std::mem::take(&mut self.found.epochs).known();
+        if self.params.clean && log_start > self.found.end {
             tracing::error!(
-                directory = %self.directory.display(), %log_start, end = %self.end,
+                directory = %self.folder.path.display(), %log_start, end = %self.found.end,
                 "ignoring {LOG_STARTS}, which says that this log begins behind its end"
             );
             log_start = Offset::ZERO;
         }
-        if self.end < log_start || self.segments.is_empty() {
+        if self.found.end < log_start || self.found.segments.is_empty() {
             // All segments lie before the log start, or there are none.
-            let bases: Vec<Offset> = self.segments.iter().map(|segment| segment.base).collect();
+            let bases: Vec<Offset> =
+                self.found.segments.iter().map(|segment| segment.base).collect();
             self.drop_from(&bases)?;
-            self.segments = vec![Segment::new(log_start, known.now, jitter_ms)];
-            self.end = log_start;
+            self.found.segments = vec![Segment::new(log_start, self.now, jitter_ms)];
+            self.found.end = log_start;
             epochs.clear();
         }
-        let snapshots: Vec<Offset> = self
-            .names
-            .iter()
-            .filter_map(|name| names::parse_file(name))
-            .filter(|(offset, kind)| *kind == FileKind::Snapshot && *offset > self.end)
-            .map(|(offset, _)| offset)
-            .collect();
-        for offset in snapshots {
-            self.remove(offset, FileKind::Snapshot)?;
-        }
-        let log_start = self.segments[0].base.max(log_start);
-        epochs.truncate_from_end(self.end);
+        let LoadedSegments { segments, end, scanned, cut_bytes, mut damages, .. } =
+            std::mem::take(&mut self.found);
+        let is_beyond = |(offset, kind)| kind == FileKind::Snapshot && offset > end;
+        self.remove_where(|name| names::parse_file(name).is_some_and(is_beyond))?;
+        let log_start = segments[0].base.max(log_start);
+        epochs.truncate_from_end(end);
         epochs.truncate_from_start(log_start);
-        let sizes: Vec<(Offset, u64)> =
-            self.segments.iter().map(|segment| (segment.base, segment.size)).collect();
-        let (producers, snapshot_end) =
-            load_producers(self.disk, self.directory, &sizes, log_start, self.end, known.now)?;
-        let active = self.segments.last().map_or(self.end, |active| active.base);
-        let (settings, random) = (known.settings.clone(), known.random.clone());
-        let mut state = LogState::new(settings, self.segments, log_start, self.end, random);
-        state.high_watermark = known.high_watermark.max(log_start).min(self.end);
-        state.missing_records_end =
-            (known.high_watermark > self.end).then_some(known.high_watermark);
+        damages.forget_before(log_start);
+        let mut state = LogState::new(self.params.settings.clone(), segments, log_start, end);
+        (state.producers, state.snapshot_end) =
+            load_producers(self.folder, &state.segments, log_start, end, self.now)?;
+        state.high_watermark = self.high_watermark.max(log_start).min(end);
+        state.missing_records_end = (self.high_watermark > end).then_some(self.high_watermark);
         state.epochs = epochs;
-        state.producers = producers;
-        state.snapshot_end = snapshot_end;
-        state.damages = self.damages;
-        state.damages.forget_before(log_start);
-        let scanned = self.scanned.len();
-        state.unsynced_closed_segments = self.scanned;
-        state.unsynced_closed_segments.retain(|base| *base != active);
-        Ok(LoadedLog { state, scanned, cut_bytes: self.cut_bytes })
+        state.damages = damages;
+        let closed = scanned.iter().filter(|base| **base != state.active().base);
+        state.unsynced_closed_segments = closed.copied().collect();
+        Ok(LoadedLog { state, scanned: scanned.len(), cut_bytes })
     }
 }
 
 /// The bytes that must be scanned after a crash: all segments from the one with the recovery point
 /// on.
-pub(crate) fn unflushed_bytes(
-    disk: &dyn Disk,
-    directory: &Path,
-    point: Offset,
-) -> Result<u64, StorageError> {
-    let entries = disk.list(directory).doing("listing", directory)?;
-    let files = entries.iter().filter_map(|e| names::parse_file(&e.name));
-    let logs = files.filter(|(_, kind)| *kind == FileKind::Log);
-    let bases: Vec<Offset> = logs.map(|(base, _)| base).collect();
-    let first = bases.partition_point(|base| *base <= point);
-    let mut bytes = 0;
-    for base in &bases[first.saturating_sub(1)..] {
-        let file = segment::open(disk, directory, *base, FileKind::Log, OpenMode::Read)?;
-        bytes += file.len().doing("reading", directory)?;
-    }
-    Ok(bytes)
+pub(crate) fn unflushed_bytes(folder: &Folder, point: Offset) -> Result<u64, StorageError> {
+    let bases = names::bases(&folder.list()?, FileKind::Log);
+    let unflushed = bases.iter().skip(floor(&bases, point));
+    unflushed.map(|base| folder.reader(*base, FileKind::Log)?.len()).sum()
+}
+
+/// The index in `bases` of the segment that holds `offset`.
+fn floor(bases: &[Offset], offset: Offset) -> usize {
+    bases.partition_point(|base| *base <= offset).saturating_sub(1)
 }
 
 /// The producers of a log at `end`: those of the newest usable snapshot, updated by the batches
-/// behind it. Also returns the offset of the snapshot, -1 if there is none. `segments` are bases
-/// and sizes.
+/// behind it. Also returns the offset of the snapshot, -1 if there is none.
 pub(crate) fn load_producers(
-    disk: &dyn Disk,
-    directory: &Path,
-    segments: &[(Offset, u64)],
+    folder: &Folder,
+    segments: &[Segment],
     log_start: Offset,
     end: Offset,
     now: Timestamp,
 ) -> Result<(ProducerStates, Offset), StorageError> {
-    let first = segments.first().map_or(log_start, |(first, _)| *first);
-    let (mut producers, snapshot) = newest_snapshot(disk, directory, first, end)?;
+    let (mut producers, snapshot) = newest_snapshot(folder, segments[0].base, end)?;
     producers.loaded_at = now;
     let from = snapshot.unwrap_or(log_start);
-    for (place, (base, size)) in segments.iter().enumerate() {
-        let next = segments.get(place + 1).map_or(end, |(next, _)| *next);
-        if next > from && *size > 0 {
-            note_producers(disk, directory, *base, *size, from, &mut producers)?;
+    for (place, segment) in segments.iter().enumerate() {
+        if segments.get(place + 1).map_or(end, |next| next.base) > from && segment.size > 0 {
+            let file = folder.reader(segment.base, FileKind::Log)?;
+            let start = segment::index_floor(folder, segment.base, from)?;
+            file.read(|file| note_producers(file, start, segment.size, from, &mut producers))?;
         }
     }
     Ok((producers, snapshot.unwrap_or(Offset(-1))))
@@ -453,30 +392,24 @@ pub(crate) fn load_producers(
 /// The newest readable snapshot between `first` and `end`. Damaged ones are removed, and those
 /// before `first`: the batches that followed them are gone.
 fn newest_snapshot(
-    disk: &dyn Disk,
-    directory: &Path,
+    folder: &Folder,
     first: Offset,
     end: Offset,
 ) -> Result<(ProducerStates, Option<Offset>), StorageError> {
-    let entries = disk.list(directory).doing("listing", directory)?;
-    let snapshots = entries.iter().rev().filter_map(|entry| names::parse_file(&entry.name));
-    for (offset, kind) in snapshots {
-        if kind != FileKind::Snapshot || offset > end {
-            continue;
-        }
-        let path = directory.join(names::file(offset, kind));
-        if offset < first {
-            remove_file(disk, &path)?;
-            continue;
-        }
-        let content = disk::read_file(disk, &path, producers::MAX_SNAPSHOT_BYTES);
-        match producers::decode(&content.doing("reading", &path)?) {
-            Ok(producers) => return Ok((producers, Some(offset))),
-            Err(why) => {
-                tracing::warn!(path = %path.display(), why, "removing a damaged producer snapshot; reading the producers from the batches");
-                remove_file(disk, &path)?;
+    let snapshots = names::bases(&folder.list()?, FileKind::Snapshot);
+    for offset in snapshots.into_iter().rev().filter(|offset| *offset <= end) {
+        let name = names::file(offset, FileKind::Snapshot);
+        if offset >= first {
+            let path = folder.path.join(&name);
+            let content = disk::read_file(&*folder.disk, &path, producers::MAX_SNAPSHOT_BYTES);
+            match producers::decode(&content.doing("reading", &path)?) {
+                Ok(producers) => return Ok((producers, Some(offset))),
+                Err(why) => {
+                    tracing::warn!(path = %path.display(), why, "removing a damaged producer snapshot; reading the producers from the batches");
+                }
             }
         }
+        folder.remove(&name)?;
     }
     Ok((ProducerStates::default(), None))
 }
@@ -484,40 +417,22 @@ fn newest_snapshot(
 /// Records the producers of a segment's batches from the one that holds `from` on. A log may begin
 /// within a batch.
 fn note_producers(
-    disk: &dyn Disk,
-    directory: &Path,
-    base: Offset,
+    file: &dyn DiskFile,
+    start: u64,
     size: u64,
     from: Offset,
     producers: &mut ProducerStates,
-) -> Result<(), StorageError> {
-    let path = directory.join(names::file(base, FileKind::Log));
-    let file = disk.open(&path, OpenMode::Read).doing("opening", &path)?;
-    let mut start = 0;
-    if let Some(offset) = index::relative(base, from)
-        && let Some(file) = segment::open_if_exists(disk, directory, base, FileKind::Index)?
-    {
-        let found = file.len().and_then(|len| {
-            index::offset_floor(file.as_ref(), len / index::OFFSET_ENTRY_BYTES, offset)
-        });
-        start = found.doing("searching", &path)?.map_or(0, |(_, entry)| entry.position.into());
-    }
+) -> io::Result<()> {
     // A damaged index must not hide a batch.
-    let found = segment::seek_from_index(file.as_ref(), start, size, from);
-    let Some((start, _)) = found.doing("searching", &path)? else {
+    let Some((start, _)) = segment::seek_from_index(file, start, size, from)? else {
         return Ok(());
     };
-    let mut scanner = Scanner::heads(file.as_ref(), start, size);
-    while let Step::Batch(position, header) = scanner.next_header().doing("reading", &path)? {
-        if header.next_offset() <= from || !header.has_producer_id() {
-            continue;
+    let mut scanner = Scanner::headers(file, start, size);
+    while let Step::Batch(position, header) = scanner.next_header()? {
+        if header.next_offset() > from && header.has_producer_id() {
+            let control = header.is_control().then(|| scanner.batch(position, &header));
+            producers.note(&header, control.transpose()?.and_then(batch::control_marker), None);
         }
-        let mut marker = None;
-        if header.is_control() {
-            let bytes = scanner.batch(position, &header).doing("reading", &path)?;
-            marker = batch::control_marker(bytes);
-        }
-        producers.note(&header, marker, None);
     }
     Ok(())
 }

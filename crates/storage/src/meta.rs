@@ -1,4 +1,4 @@
-//! `meta.properties`: whose directory this is (Kafka class `MetaProperties`, version 1).
+//! `meta.properties`: the cluster and node of a directory (Kafka class `MetaProperties`, version 1).
 
 use std::path::Path;
 
@@ -24,12 +24,9 @@ impl MetaProperties {
     /// Reads the file in `directory`; `None` if the directory was never formatted.
     pub fn read(disk: &dyn Disk, directory: &Path) -> Result<Option<MetaProperties>, StorageError> {
         let path = directory.join(META_PROPERTIES);
-        match text_files::read_identity(disk, &path)? {
-            None => Ok(None),
-            Some(text) => MetaProperties::decode(&text)
-                .map(Some)
-                .map_err(|why| StorageError::corrupt(&path, why)),
-        }
+        let text = text_files::read_identity(disk, &path)?;
+        let decoded = text.as_deref().map(MetaProperties::decode).transpose();
+        decoded.map_err(|why| StorageError::corrupt(&path, why))
     }
 
     /// Writes the file into `directory`, durably.
@@ -49,7 +46,7 @@ impl MetaProperties {
         text + &checksum + "\n"
     }
 
-    /// Understands the file's content, also that of version 0, which says `broker.id`.
+    /// Parses the file's content, also that of version 0, which has `broker.id`.
     pub fn decode(text: &str) -> Result<MetaProperties, String> {
         let text = text_files::verify_text(text)
             .map_err(|why| format!("{why}; if it was edited by hand, remove its last line"))?;
@@ -61,16 +58,10 @@ impl MetaProperties {
             Some(other) => return Err(format!("version '{other}' is unknown")),
         };
         let node_id = node.parse().map_err(|_| format!("'{node}' is no node id"))?;
-        let directory_id = match property("directory.id") {
-            None => None,
-            Some(id) => Some(id.parse().map_err(|_| format!("'{id}' is no directory id"))?),
-        };
-        let cluster_id = property("cluster.id").ok_or("cluster.id is missing")?;
-        Ok(MetaProperties {
-            cluster_id: cluster_id.to_owned(),
-            node_id: BrokerId(node_id),
-            directory_id,
-        })
+        let parse_id = |id: &str| id.parse().map_err(|_| format!("'{id}' is no directory id"));
+        let directory_id = property("directory.id").map(parse_id).transpose()?;
+        let cluster_id = property("cluster.id").ok_or("cluster.id is missing")?.to_owned();
+        Ok(MetaProperties { cluster_id, node_id: BrokerId(node_id), directory_id })
     }
 }
 

@@ -2,6 +2,8 @@
 
 use millrace_model::{Offset, TopicName, Uuid};
 
+use crate::text_files::LogName;
+
 /// Longest file name of the usual file systems.
 const MAX_NAME_LENGTH: usize = 255;
 /// Digits of an offset in a file name.
@@ -38,6 +40,10 @@ pub(crate) const DELETED_DIRECTORY: &str = "-delete";
 pub(crate) const FUTURE_DIRECTORY: &str = "-future";
 /// Suffix of partition directories that belong to no partition of the cluster.
 pub(crate) const STRAY_DIRECTORY: &str = "-stray";
+/// Suffix of the files of a compacted segment while they are written.
+pub(crate) const CLEANED_SUFFIX: &str = ".cleaned";
+/// Suffix of the files of a compacted segment while they replace the old ones.
+pub(crate) const SWAP: &str = ".swap";
 
 /// The kinds of files that belong to a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -55,13 +61,8 @@ pub(crate) enum FileKind {
 }
 
 impl FileKind {
-    pub(crate) const ALL: [FileKind; 5] = [
-        FileKind::Log,
-        FileKind::Index,
-        FileKind::TimeIndex,
-        FileKind::TxnIndex,
-        FileKind::Snapshot,
-    ];
+    pub(crate) const ALL: [FileKind; 5] =
+        [Self::Log, Self::Index, Self::TimeIndex, Self::TxnIndex, Self::Snapshot];
 
     fn suffix(self) -> &'static str {
         match self {
@@ -79,9 +80,20 @@ pub(crate) fn file(base: Offset, kind: FileKind) -> String {
     format!("{:020}{}", base.get(), kind.suffix())
 }
 
-/// The name of a segment's file until it is removed.
-pub(crate) fn deleted_file(base: Offset, kind: FileKind) -> String {
-    format!("{}.deleted", file(base, kind))
+/// The name of a segment's file with a suffix such as [`SWAP`].
+pub(crate) fn suffixed(base: Offset, kind: FileKind, suffix: &str) -> String {
+    file(base, kind) + suffix
+}
+
+/// The offsets in the names of the files of one kind.
+pub(crate) fn bases<'a>(all: impl IntoIterator<Item = &'a String>, kind: FileKind) -> Vec<Offset> {
+    let files = all.into_iter().filter_map(|name| parse_file(name));
+    files.filter(|(_, found)| *found == kind).map(|(base, _)| base).collect()
+}
+
+/// Whether a file is deleted or incomplete, so that a start removes it.
+pub(crate) fn is_leftover(name: &str) -> bool {
+    [".deleted", CLEANED_SUFFIX, ".tmp"].iter().any(|suffix| name.ends_with(suffix))
 }
 
 /// The segment and kind of a file name; `None` for any other name.
@@ -100,7 +112,7 @@ pub(crate) fn partition(topic: &TopicName, index: i32) -> String {
 }
 
 /// The topic and partition of a directory name; `None` for any other name.
-pub(crate) fn parse_partition(name: &str) -> Option<(TopicName, i32)> {
+pub(crate) fn parse_partition(name: &str) -> Option<LogName> {
     let (topic, index) = name.rsplit_once('-')?;
     if index.is_empty() || !index.bytes().all(|digit| digit.is_ascii_digit()) {
         return None;

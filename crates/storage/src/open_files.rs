@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::ops::RangeInclusive;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -23,17 +24,17 @@ pub(crate) struct FileKey {
 /// The open files of a store.
 pub(crate) struct OpenFiles {
     limit: usize,
-    open: Mutex<Open>,
+    open: Mutex<Cache>,
 }
 
 #[derive(Default)]
-struct Open {
+struct Cache {
     files: BTreeMap<FileKey, (Arc<dyn DiskFile>, u64)>,
     by_age: BTreeMap<u64, FileKey>,
     now: u64,
 }
 
-impl Open {
+impl Cache {
     fn touch(&mut self, key: FileKey) -> Option<Arc<dyn DiskFile>> {
         self.now += 1;
         let (file, used) = self.files.get_mut(&key)?;
@@ -42,23 +43,11 @@ impl Open {
         self.by_age.insert(self.now, key);
         Some(file.clone())
     }
-
-    fn remove(&mut self, key: FileKey) {
-        if let Some((_, used)) = self.files.remove(&key) {
-            self.by_age.remove(&used);
-        }
-    }
 }
 
 impl OpenFiles {
     pub(crate) fn new(limit: usize) -> OpenFiles {
-        let limit = limit.max(1);
-        OpenFiles { limit, open: Mutex::default() }
-    }
-
-    /// The largest number of open files.
-    pub(crate) fn limit(&self) -> usize {
-        self.limit
+        OpenFiles { limit: limit.max(1), open: Mutex::default() }
     }
 
     /// The file, if it is open.
@@ -93,22 +82,13 @@ impl OpenFiles {
         Ok(file)
     }
 
-    /// Closes a segment's files.
-    pub(crate) fn forget_segment(&self, log: u64, base: Offset) {
-        let mut open = self.open.lock();
-        for kind in FileKind::ALL {
-            open.remove(FileKey { log, base, kind });
-        }
-    }
-
-    /// Closes all files of a log.
-    pub(crate) fn forget_log(&self, log: u64) {
-        let mut open = self.open.lock();
-        let first = FileKey { log, base: Offset(i64::MIN), kind: FileKind::Log };
-        let last = FileKey { log, base: Offset(i64::MAX), kind: FileKind::Snapshot };
-        let keys: Vec<FileKey> = open.files.range(first..=last).map(|(key, _)| *key).collect();
-        for key in keys {
-            open.remove(key);
+    /// Closes the files of the segments of a log with these bases.
+    pub(crate) fn close(&self, log: u64, bases: RangeInclusive<Offset>) {
+        let Cache { files, by_age, .. } = &mut *self.open.lock();
+        let first = FileKey { log, base: *bases.start(), kind: FileKind::Log };
+        let last = FileKey { log, base: *bases.end(), kind: FileKind::Snapshot };
+        for (_, (_, used)) in files.extract_if(first..=last, |_, _| true) {
+            by_age.remove(&used);
         }
     }
 
@@ -138,7 +118,7 @@ mod tests {
         open(3);
         assert!(handles.get(key(2)).is_none());
         assert!(handles.get(key(1)).is_some());
-        handles.forget_log(1);
+        handles.close(1, Offset(0)..=Offset(3));
         assert_eq!(handles.len(), 0);
     }
 }

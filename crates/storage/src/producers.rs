@@ -182,7 +182,7 @@ pub(crate) enum SequenceCheck {
         first: Offset,
         /// Its last offset, or a later one before the remembered batches.
         last: Offset,
-        /// When it was appended, about.
+        /// Its timestamp, or that of the oldest remembered batch.
         timestamp: Timestamp,
     },
 }
@@ -196,20 +196,14 @@ pub(crate) struct ProducerStates {
 }
 
 impl ProducerStates {
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (&ProducerId, &ProducerState)> {
-        self.by_id.iter()
-    }
-
-    pub(crate) fn len(&self) -> usize {
-        self.by_id.len()
+    /// The last offset and the epoch of each producer.
+    pub(crate) fn last_batches(&self) -> BTreeMap<ProducerId, (Option<Offset>, ProducerEpoch)> {
+        let last = |producer: &ProducerState| producer.batches().last().map(|it| it.last_offset);
+        self.by_id.iter().map(|(id, producer)| (*id, (last(producer), producer.epoch))).collect()
     }
 
     pub(crate) fn clear(&mut self) {
         self.by_id.clear();
-    }
-
-    fn insert(&mut self, id: ProducerId, producer: ProducerState) {
-        self.by_id.insert(id, producer);
     }
 
     pub(crate) fn describe(&self) -> Vec<ProducerInfo> {
@@ -250,33 +244,28 @@ impl ProducerStates {
             )));
         }
         let first = header.base_sequence;
-        if epoch > producer.epoch {
-            if first == Sequence(0) || producer.epoch == ProducerEpoch::NONE {
-                return Ok(SequenceCheck::Append);
-            }
-            if previous == PreviousBatch::Sent {
-                return Err(AppendError::PreviousBatchMissing);
-            }
-            return Err(AppendError::OutOfOrderSequence(format!(
+        let (last, current) = (producer.last_sequence(), producer.epoch);
+        let is_next = if epoch > current {
+            first == Sequence(0) || current == ProducerEpoch::NONE
+        } else {
+            first.get() == last.get().checked_add(1).unwrap_or(0)
+        };
+        if is_next {
+            Ok(SequenceCheck::Append)
+        } else if previous == PreviousBatch::Sent {
+            Err(AppendError::PreviousBatchMissing)
+        } else if epoch > current {
+            Err(AppendError::OutOfOrderSequence(format!(
                 "Invalid sequence number for new epoch of producer {id} in partition \
-                 {partition}: {epoch} (request epoch), {first} (seq. number), {} (current \
-                 producer epoch)",
-                producer.epoch
-            )));
+                 {partition}: {epoch} (request epoch), {first} (seq. number), {current} (current \
+                 producer epoch)"
+            )))
+        } else {
+            Err(AppendError::OutOfOrderSequence(format!(
+                "Out of order sequence number for producer {id} in partition {partition}: {first} \
+                 (incoming seq. number), {last} (current end sequence number)"
+            )))
         }
-        let last = producer.last_sequence();
-        if i64::from(first.get()) == i64::from(last.get()) + 1
-            || (first == Sequence(0) && last == Sequence(i32::MAX))
-        {
-            return Ok(SequenceCheck::Append);
-        }
-        if previous == PreviousBatch::Sent {
-            return Err(AppendError::PreviousBatchMissing);
-        }
-        Err(AppendError::OutOfOrderSequence(format!(
-            "Out of order sequence number for producer {id} in partition {partition}: {first} \
-             (incoming seq. number), {last} (current end sequence number)"
-        )))
     }
 
     /// Records a batch of the log; `header` has its final offsets. `marker` is the coordinator
@@ -291,10 +280,8 @@ impl ProducerStates {
         if !header.has_producer_id() {
             return;
         }
-        let producer = self
-            .by_id
-            .entry(header.producer_id)
-            .or_insert_with(|| ProducerState::new(header.producer_epoch));
+        let new = || ProducerState::new(header.producer_epoch);
+        let producer = self.by_id.entry(header.producer_id).or_insert_with(new);
         producer.set_epoch(header.producer_epoch);
         producer.appended_at = appended_at;
         if header.is_control() {
@@ -319,8 +306,7 @@ impl ProducerStates {
 
     /// The first offset of the oldest transaction that is open.
     pub(crate) fn first_open_transaction(&self) -> Option<Offset> {
-        let starts = self.by_id.values().filter_map(|p| p.transaction_start);
-        starts.min()
+        self.by_id.values().filter_map(|producer| producer.transaction_start).min()
     }
 
     /// Forgets producers that have not written for `span` and have no open transaction.
@@ -332,11 +318,11 @@ impl ProducerStates {
     pub(crate) fn expire(&mut self, now: Timestamp, span: Duration) {
         let may_retry = self.loaded_at.after(span.min(PRODUCER_RETRY_SPAN)) > now;
         let expired = |producer: &ProducerState| {
-            let silent = match producer.appended_at {
+            let idle = match producer.appended_at {
                 Some(at) => at.after(span) <= now,
                 None => !may_retry && producer.last_timestamp.after(span) <= now,
             };
-            silent && producer.transaction_start.is_none()
+            idle && producer.transaction_start.is_none()
         };
         self.by_id.retain(|_, producer| !expired(producer));
     }

@@ -1,4 +1,4 @@
-//! What a read will give, before it is read.
+//! Planned reads. A log plans a read under its lock; the caller loads the bytes without the lock.
 
 use std::io;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use millrace_host::{DiskFile, Tasks};
 use crate::error::ReadError;
 use crate::log::DiskRead;
 
-/// A stretch of a segment file. It stays readable after the segment was deleted or compacted, as
+/// A range of a segment file. It stays readable after the segment was deleted or compacted, as
 /// long as it is held.
 #[derive(Clone)]
 pub struct FileRange {
@@ -38,14 +38,14 @@ impl FileRange {
         first
     }
 
-    /// Reads the range: at once if it is in the page cache, else off the threads that serve sockets.
+    /// Reads the range: at once if it is in the page cache, else on a blocking thread.
     ///
     /// # Errors
     /// If the disk fails, or the file has become shorter.
     pub async fn read(&self, tasks: &Tasks) -> io::Result<Bytes> {
         let mut buffer = vec![0; self.len];
-        if matches!(self.file.read_at_nowait(&mut buffer, self.position), Ok(read) if read == self.len)
-        {
+        let cached = self.file.read_at_nowait(&mut buffer, self.position);
+        if cached.is_ok_and(|read| read == self.len) {
             return Ok(buffer.into());
         }
         let FileRange { file, position, len } = self.clone();
@@ -59,86 +59,67 @@ impl FileRange {
     }
 }
 
-/// Batches that a [`crate::Log`] found in memory, or the promise to find them on disk.
-pub struct ReadPlan(Kind);
-
-enum Kind {
-    Parts(Vec<Bytes>),
-    DiskRead(Box<DiskRead>),
+/// Batches that a [`crate::Log`] found in memory, or a read that will find them on disk.
+pub struct ReadPlan {
+    /// Empty if there is a disk read.
+    parts: Vec<Bytes>,
+    disk_read: Option<Box<DiskRead>>,
 }
 
 impl ReadPlan {
     /// Nothing to read.
     pub fn empty() -> ReadPlan {
-        ReadPlan(Kind::Parts(Vec::new()))
+        ReadPlan::of(Vec::new())
     }
 
     pub(crate) fn of(parts: Vec<Bytes>) -> ReadPlan {
-        ReadPlan(Kind::Parts(parts))
+        ReadPlan { parts, disk_read: None }
     }
 
-    pub(crate) fn cold(cold: DiskRead) -> ReadPlan {
-        ReadPlan(Kind::DiskRead(Box::new(cold)))
+    pub(crate) fn on_disk(read: DiskRead) -> ReadPlan {
+        ReadPlan { parts: Vec::new(), disk_read: Some(Box::new(read)) }
     }
 
     /// Whether there is nothing to read.
     pub fn is_empty(&self) -> bool {
-        matches!(&self.0, Kind::Parts(parts) if parts.is_empty())
+        self.parts.is_empty() && !self.needs_disk()
     }
 
-    /// Whether the disk must be asked before more is known.
+    /// Whether the batches must be read from disk.
     pub fn needs_disk(&self) -> bool {
-        matches!(self.0, Kind::DiskRead(_))
+        self.disk_read.is_some()
     }
 
-    /// How many bytes it will give; for a cold plan, how many at most, one larger batch excepted.
+    /// Bytes of the batches. For a disk read this is the limit, which a single batch may exceed.
     pub fn len(&self) -> usize {
-        match &self.0 {
-            Kind::Parts(parts) => parts.iter().map(Bytes::len).sum(),
-            Kind::DiskRead(cold) => cold.max_bytes,
-        }
+        let in_memory = self.parts.iter().map(Bytes::len).sum();
+        self.disk_read.as_ref().map_or(in_memory, |read| read.max_bytes)
     }
 
-    /// What is in memory; nothing of a cold plan.
+    /// The batches that are in memory; none if the plan needs the disk.
     pub fn parts(&self) -> &[Bytes] {
-        match &self.0 {
-            Kind::Parts(parts) => parts,
-            Kind::DiskRead(_) => &[],
-        }
+        &self.parts
     }
 
-    /// As [`ReadPlan::load`], for whoever is not to be given anything damaged: checksums and offsets
-    /// of what comes from a disk are looked at.
+    /// Like [`ReadPlan::load`], but verifies checksums, offsets and epochs of batches from disk.
     ///
     /// # Errors
-    /// [`ReadError::Damaged`] where the disk holds something else than was written; the log's owner
-    /// is told so.
+    /// [`ReadError::Damaged`] if the disk returns other bytes than were written. The store reports
+    /// new damage through [`crate::StoreEvents::damaged`].
     pub async fn load_verified(self, tasks: &Tasks) -> Result<Vec<Bytes>, ReadError> {
-        let Kind::DiskRead(cold) = self.0 else {
-            return self.load(tasks).await;
-        };
-        let cached = cold.load_from_page_cache();
-        if let Some(bytes) = &cached
-            && cold.is_sound(bytes)
-        {
-            return Ok(cached.into_iter().collect());
+        let Some(read) = self.disk_read else { return Ok(self.parts) };
+        match read.load_from_page_cache() {
+            Some(bytes) if read.is_intact(&bytes) => Ok(vec![bytes]),
+            cached => tasks.blocking(move || read.load_verified(cached)).await.map(Vec::from_iter),
         }
-        let bytes = tasks.blocking(move || cold.load_verified(cached)).await?;
-        Ok(bytes.into_iter().collect())
     }
 
-    /// Reads everything: at once what is in memory or in the page cache, else off the threads that
-    /// serve sockets.
+    /// Returns the batches: at once from memory or the page cache, else from a blocking thread.
     pub async fn load(self, tasks: &Tasks) -> Result<Vec<Bytes>, ReadError> {
-        match self.0 {
-            Kind::DiskRead(cold) => {
-                if let Some(bytes) = cold.load_from_page_cache() {
-                    return Ok(vec![bytes]);
-                }
-                let bytes = tasks.blocking(move || cold.load()).await?;
-                Ok(bytes.into_iter().collect())
-            }
-            Kind::Parts(parts) => Ok(parts),
+        let Some(read) = self.disk_read else { return Ok(self.parts) };
+        match read.load_from_page_cache() {
+            Some(bytes) => Ok(vec![bytes]),
+            None => tasks.blocking(move || read.load()).await.map(Vec::from_iter),
         }
     }
 }

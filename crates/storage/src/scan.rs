@@ -28,8 +28,8 @@ pub(crate) enum Step {
 /// Bytes that one scan has read and the next one of the same file can use.
 #[derive(Debug, Default)]
 pub(crate) struct ReadBuffer {
-    buffer: Vec<u8>,
-    buffer_at: u64,
+    bytes: Vec<u8>,
+    position: u64,
 }
 
 /// A scan of one file.
@@ -38,38 +38,35 @@ pub(crate) struct Scanner<'a> {
     position: u64,
     end: u64,
     chunk: usize,
-    buffer: Vec<u8>,
-    buffer_at: u64,
+    pub(crate) buffer: ReadBuffer,
 }
 
 impl<'a> Scanner<'a> {
     /// Scans headers from `position`, where a batch begins, to `end`.
-    pub(crate) fn heads(file: &'a dyn DiskFile, position: u64, end: u64) -> Scanner<'a> {
-        let (buffer, buffer_at) = (Vec::new(), position);
-        Scanner { file, position, end, chunk: HEADERS_BUFFER_BYTES, buffer, buffer_at }
+    pub(crate) fn headers(file: &'a dyn DiskFile, position: u64, end: u64) -> Scanner<'a> {
+        Scanner { file, position, end, chunk: HEADERS_BUFFER_BYTES, buffer: ReadBuffer::default() }
     }
 
     /// Scans whole batches from `position` on and verifies their checksums.
     pub(crate) fn whole(file: &'a dyn DiskFile, position: u64, end: u64) -> Scanner<'a> {
-        Scanner { chunk: WHOLE_BUFFER_BYTES, ..Scanner::heads(file, position, end) }
+        Scanner { chunk: WHOLE_BUFFER_BYTES, ..Scanner::headers(file, position, end) }
     }
 
-    /// Scans whole batches from `position` on, in short reads. `window` is the buffer of an earlier
-    /// scan of this file.
-    pub(crate) fn resume(
-        file: &'a dyn DiskFile,
-        position: u64,
-        end: u64,
-        window: ReadBuffer,
-    ) -> Scanner<'a> {
-        let ReadBuffer { buffer, buffer_at } = window;
-        Scanner { chunk: WINDOW_BYTES, buffer, buffer_at, ..Scanner::heads(file, position, end) }
+    /// Scans whole batches from `at` on, in short reads. `buffer` is that of an earlier scan of this
+    /// file.
+    pub(crate) fn resume(file: &'a dyn DiskFile, at: u64, end: u64, buffer: ReadBuffer) -> Self {
+        Scanner { file, position: at, end, chunk: WINDOW_BYTES, buffer }
     }
 
-    /// The buffer for the next scan.
-    pub(crate) fn into_read_buffer(self) -> ReadBuffer {
-        let (buffer, buffer_at) = (self.buffer, self.buffer_at);
-        ReadBuffer { buffer, buffer_at }
+    /// Calls `visit` for each remaining header. If bytes follow that are no batch, returns why.
+    pub(crate) fn for_each(mut self, mut visit: impl FnMut(&Header)) -> io::Result<Option<String>> {
+        loop {
+            match self.next_header()? {
+                Step::Batch(_, header) => visit(&header),
+                Step::End => return Ok(None),
+                Step::Torn(why) => return Ok(Some(why)),
+            }
+        }
     }
 
     /// The position of the next batch.
@@ -79,18 +76,16 @@ impl<'a> Scanner<'a> {
 
     /// Reads `len` bytes at `at`; fewer if the file ends early.
     fn bytes(&mut self, at: u64, len: usize) -> io::Result<&[u8]> {
-        let inside =
-            at >= self.buffer_at && at + len as u64 <= self.buffer_at + self.buffer.len() as u64;
-        if !inside {
+        let ReadBuffer { bytes, position } = &mut self.buffer;
+        if at < *position || at + len as u64 > *position + bytes.len() as u64 {
             let rest = usize::try_from(self.end - at).unwrap_or(usize::MAX);
-            self.buffer.resize(self.chunk.max(len).min(rest), 0);
-            let read = self.file.read_at(&mut self.buffer, at)?;
-            self.buffer.truncate(read);
-            self.buffer_at = at;
+            bytes.resize(self.chunk.max(len).min(rest), 0);
+            let read = self.file.read_at(bytes, at)?;
+            bytes.truncate(read);
+            *position = at;
         }
-        let start = (at - self.buffer_at) as usize;
-        let stop = (start + len).min(self.buffer.len());
-        Ok(&self.buffer[start..stop])
+        let start = (at - *position) as usize;
+        Ok(&bytes[start..bytes.len().min(start + len)])
     }
 
     /// The next batch by its header. Its checksum is not verified.
@@ -118,8 +113,8 @@ impl<'a> Scanner<'a> {
     /// The next batch. A wrong checksum counts as torn.
     pub(crate) fn next_verified(&mut self) -> io::Result<Step> {
         let position = self.position;
-        let (step, sound) = self.next_checked()?;
-        if sound {
+        let (step, intact) = self.next_checked()?;
+        if intact {
             return Ok(step);
         }
         self.position = position;
@@ -129,13 +124,11 @@ impl<'a> Scanner<'a> {
     /// The next batch, and whether its checksum is right.
     pub(crate) fn next_checked(&mut self) -> io::Result<(Step, bool)> {
         let step = self.next_header()?;
-        let Step::Batch(position, header) = &step else {
-            return Ok((step, true));
-        };
+        let Step::Batch(position, header) = &step else { return Ok((step, true)) };
         let bytes = self.bytes(*position, header.size)?;
-        let sound = batch::crc_matches(bytes) || Planted::TornTailKept.is_here();
-        let sound = sound && bytes.len() == header.size;
-        Ok((step, sound))
+        let intact = batch::crc_matches(bytes) || Planted::TornTailKept.is_here();
+        let intact = intact && bytes.len() == header.size;
+        Ok((step, intact))
     }
 
     /// The bytes of the batch that was returned last.

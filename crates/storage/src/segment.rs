@@ -1,16 +1,16 @@
-//! One segment of a log: its state in memory, and how it is loaded from disk.
+//! One segment of a log: its state in memory, and params it is loaded from disk.
 
-use std::path::Path;
+use std::io;
 
-use millrace_host::disk::OpenMode;
-use millrace_host::{Disk, DiskFile};
+use millrace_host::{DiskFile, Host};
 use millrace_model::{Offset, Timestamp};
 
 use crate::batch::{BatchPlace, Header};
 use crate::damaged_ranges::DamagedRange;
-use crate::error::{IoContext, StorageError};
+use crate::error::{IfExists, IoContext, StorageError};
+use crate::files::{Folder, NamedFile};
 use crate::index::{self, OffsetEntry, SegmentIndex, TimeEntry};
-use crate::names::{self, FileKind};
+use crate::names::FileKind;
 use crate::scan::{Scanner, Step};
 use crate::settings::LogSettings;
 
@@ -18,7 +18,7 @@ use crate::settings::LogSettings;
 const MAX_SEGMENT_BYTES: u64 = i32::MAX as u64;
 
 /// A segment. The last one of a log is active; the others are closed.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Segment {
     pub(crate) base: Offset,
     /// Bytes, including those that are not written yet.
@@ -43,17 +43,13 @@ pub(crate) struct Segment {
 impl Segment {
     /// An empty segment.
     pub(crate) fn new(base: Offset, now: Timestamp, jitter_ms: i64) -> Segment {
-        Segment {
-            base,
-            size: 0,
-            written: 0,
-            index: SegmentIndex::default(),
-            first_timestamp: None,
-            max_timestamp: Some((Timestamp::NONE, base)),
-            created: now,
-            jitter_ms,
-            sparse: false,
-        }
+        let max_timestamp = Some((Timestamp::NONE, base));
+        Segment { base, max_timestamp, created: now, jitter_ms, ..Segment::default() }
+    }
+
+    /// An empty segment that becomes active now.
+    pub(crate) fn active(base: Offset, settings: &LogSettings, host: &Host) -> Segment {
+        Segment::new(base, host.clock.wall(), settings.jitter_ms(&host.random))
     }
 
     /// Whether a batch must go into a new segment (Kafka method `LogSegment.shouldRoll`).
@@ -79,14 +75,10 @@ impl Segment {
             || index::relative(self.base, batch.last_offset()).is_none()
     }
 
-    /// Takes a batch in and returns its position (Kafka method `LogSegment.append`).
+    /// Adds a batch and returns its position (Kafka method `LogSegment.append`).
     pub(crate) fn add(&mut self, batch: &Header, interval_bytes: u64) -> u64 {
         let position = self.size;
-        let newest = self.max_timestamp.map_or(Timestamp::NONE, |(timestamp, _)| timestamp);
-        // A batch that compaction emptied has no record of that time any more.
-        if batch.record_count > 0 && batch.max_timestamp > newest {
-            self.max_timestamp = Some((batch.max_timestamp, batch.last_offset()));
-        }
+        self.note_timestamp(batch);
         if self.size == 0 {
             self.first_timestamp = Some(batch.max_timestamp);
         }
@@ -104,14 +96,58 @@ impl Segment {
     }
 
     /// Writes the index entries that are in memory.
-    pub(crate) fn write_index(
-        &mut self,
-        disk: &dyn Disk,
-        directory: &Path,
-    ) -> Result<(), StorageError> {
-        index::write_files(disk, directory, self.base, &self.index)?;
+    pub(crate) fn write_index(&mut self, folder: &Folder) -> Result<(), StorageError> {
+        self.index.write(folder, self.base)?;
         self.index.mark_written(self.index.offsets.len(), self.index.times.len());
         Ok(())
+    }
+
+    /// Loads a file of `size` bytes with complete indexes into this empty segment. Only reads the
+    /// batches behind the last index entry. Returns the offset that follows the last batch; `None`
+    /// if indexes and batches do not fit together.
+    pub(crate) fn load(
+        &mut self,
+        folder: &Folder,
+        size: u64,
+    ) -> Result<Option<Offset>, StorageError> {
+        let base = self.base;
+        (self.size, self.written) = (size, size);
+        (self.index.written_times, self.index.last_time) = index::last(folder, base)?;
+        let (entries, last_entry) = index::last::<OffsetEntry>(folder, base)?;
+        let start = last_entry.map_or(0, |entry| u64::from(entry.position));
+        self.index.written_offsets = entries;
+        self.index.bytes_since_entry = size.saturating_sub(start);
+        let file = folder.reader(base, FileKind::Log)?;
+        self.first_timestamp = first_timestamp(&file, size)?;
+        if let Some(last) = self.index.last_time {
+            let offset = base.plus(last.offset.into());
+            self.max_timestamp = Some((last.timestamp, offset));
+            let from = index_floor(folder, base, offset)?;
+            match timestamp_at(file.handle.as_ref(), from, size, offset) {
+                Ok(found) if found == Some(last.timestamp) => {}
+                Err(error) if error.kind() != io::ErrorKind::InvalidData => {
+                    return Err(StorageError::io("searching", &file.path, error));
+                }
+                _ => return Ok(None),
+            }
+        }
+        if start >= size {
+            return Ok((size == 0).then_some(base));
+        }
+        let mut end = base;
+        let torn = Scanner::headers(file.handle.as_ref(), start, size).for_each(|header| {
+            end = header.next_offset();
+            self.note_timestamp(header);
+        });
+        Ok(torn.doing("reading", &file.path)?.is_none().then_some(end))
+    }
+
+    fn note_timestamp(&mut self, batch: &Header) {
+        let newest = self.max_timestamp.map_or(Timestamp::NONE, |(timestamp, _)| timestamp);
+        // A batch that compaction emptied has no record of that time any more.
+        if batch.record_count > 0 && batch.max_timestamp > newest {
+            self.max_timestamp = Some((batch.max_timestamp, batch.last_offset()));
+        }
     }
 
     /// Adds the largest timestamp so far to the time index.
@@ -124,179 +160,42 @@ impl Segment {
     }
 }
 
-/// Opens a file of a segment.
-pub(crate) fn open(
-    disk: &dyn Disk,
-    directory: &Path,
-    base: Offset,
-    kind: FileKind,
-    mode: OpenMode,
-) -> Result<std::sync::Arc<dyn DiskFile>, StorageError> {
-    let path = directory.join(names::file(base, kind));
-    disk.open(&path, mode).doing("opening", &path)
-}
-
-/// Opens a file of a segment; `None` if it does not exist.
-pub(crate) fn open_if_exists(
-    disk: &dyn Disk,
-    directory: &Path,
-    base: Offset,
-    kind: FileKind,
-) -> Result<Option<std::sync::Arc<dyn DiskFile>>, StorageError> {
-    match open(disk, directory, base, kind, OpenMode::Read) {
-        Ok(file) => Ok(Some(file)),
-        Err(error) if error.is_missing_file() => Ok(None),
-        Err(error) => Err(error),
-    }
-}
-
-/// The newest entry of a segment's time index.
-pub(crate) fn last_time(
-    disk: &dyn Disk,
-    directory: &Path,
-    base: Offset,
-) -> Result<Option<TimeEntry>, StorageError> {
-    let path = directory.join(names::file(base, FileKind::TimeIndex));
-    let Some(file) = open_if_exists(disk, directory, base, FileKind::TimeIndex)? else {
-        return Ok(None);
-    };
-    let len = file.len().doing("reading", &path)?;
-    if len % index::TIME_ENTRY_BYTES != 0 {
-        // The last entry is incomplete.
-        return Ok(None);
-    }
-    match (len / index::TIME_ENTRY_BYTES).checked_sub(1) {
-        None => Ok(None),
-        Some(last) => index::time_entry(file.as_ref(), last).doing("reading", &path).map(Some),
-    }
-}
-
-/// A segment that was loaded from disk and can be appended to.
-pub(crate) struct LoadedSegment {
-    pub(crate) segment: Segment,
-    /// The offset that follows its last batch.
-    pub(crate) end: Offset,
-    /// Why the bytes behind the last batch are no batch, if there are any.
-    pub(crate) torn: Option<String>,
-}
-
-/// Loads a segment of `size` bytes with complete indexes. Only reads the batches behind the last
-/// index entry.
-pub(crate) fn load_active(
-    disk: &dyn Disk,
-    directory: &Path,
-    base: Offset,
+/// The largest timestamp of the first batch in a segment's file of `size` bytes.
+pub(crate) fn first_timestamp(
+    file: &NamedFile,
     size: u64,
-    now: Timestamp,
-    jitter_ms: i64,
-) -> Result<LoadedSegment, StorageError> {
-    let mut segment = Segment::new(base, now, jitter_ms);
-    (segment.size, segment.written) = (size, size);
-    segment.index.last_time = last_time(disk, directory, base)?;
-    if let Some(last) = segment.index.last_time {
-        let offset = base.plus(i64::from(last.offset));
-        segment.max_timestamp = Some((last.timestamp, offset));
-    }
-    segment.index.written_times =
-        entries(disk, directory, base, FileKind::TimeIndex, index::TIME_ENTRY_BYTES)?;
-    segment.index.written_offsets =
-        entries(disk, directory, base, FileKind::Index, index::OFFSET_ENTRY_BYTES)?;
-    let mut start = 0;
-    if let Some(last) = segment.index.written_offsets.checked_sub(1) {
-        let path = directory.join(names::file(base, FileKind::Index));
-        let file = open(disk, directory, base, FileKind::Index, OpenMode::Read)?;
-        let entry = index::offset_entry(file.as_ref(), last).doing("reading", &path)?;
-        start = u64::from(entry.position);
-    }
-    segment.index.bytes_since_entry = size.saturating_sub(start);
-    let path = directory.join(names::file(base, FileKind::Log));
-    let file = open(disk, directory, base, FileKind::Log, OpenMode::Read)?;
-    let first = Scanner::heads(file.as_ref(), 0, size).next_header().doing("reading", &path)?;
-    if let Step::Batch(_, first) = first {
-        segment.first_timestamp = Some(first.max_timestamp);
-    }
-    if let Some(last) = segment.index.last_time
-        && !confirms(disk, directory, &segment, last)?
-    {
-        let torn = Some("its time index contradicts it".to_owned());
-        let end = base;
-        return Ok(LoadedSegment { segment, end, torn });
-    }
-    let (end, torn) = load_rest(&mut segment, file.as_ref(), start).doing("reading", &path)?;
-    Ok(LoadedSegment { segment, end, torn })
-}
-
-/// Whether the batches of a segment confirm an entry of its time index.
-fn confirms(
-    disk: &dyn Disk,
-    directory: &Path,
-    segment: &Segment,
-    entry: TimeEntry,
-) -> Result<bool, StorageError> {
-    let base = segment.base;
-    let path = directory.join(names::file(base, FileKind::Log));
-    let file = open(disk, directory, base, FileKind::Log, OpenMode::Read)?;
-    let entries = segment.index.written_offsets;
-    let mut start = 0;
-    if entries > 0 {
-        let index = open(disk, directory, base, FileKind::Index, OpenMode::Read)?;
-        let floor = index::offset_floor(index.as_ref(), entries, entry.offset);
-        let floor = floor.doing("searching", &path)?;
-        start = floor.map_or(0, |(_, found)| u64::from(found.position));
-    }
-    let target = base.plus(i64::from(entry.offset));
-    match seek_from_index(file.as_ref(), start, segment.size, target) {
-        Ok(found) => Ok(found.is_some_and(|(_, header)| {
-            header.base_offset <= target && header.max_timestamp == entry.timestamp
-        })),
-        Err(error) if error.kind() == std::io::ErrorKind::InvalidData => Ok(false),
-        Err(error) => Err(StorageError::io("searching", &path, error)),
+) -> Result<Option<Timestamp>, StorageError> {
+    match file.read(|file| Scanner::headers(file, 0, size).next_header())? {
+        Step::Batch(_, header) => Ok(Some(header.max_timestamp)),
+        Step::End | Step::Torn(_) => Ok(None),
     }
 }
 
-fn entries(
-    disk: &dyn Disk,
-    directory: &Path,
+/// The position in a segment's file where the search for `from` begins, by the index file.
+pub(crate) fn index_floor(
+    folder: &Folder,
     base: Offset,
-    kind: FileKind,
-    entry_bytes: u64,
+    from: Offset,
 ) -> Result<u64, StorageError> {
-    let path = directory.join(names::file(base, kind));
-    match open_if_exists(disk, directory, base, kind)? {
-        None => Ok(0),
-        Some(file) => Ok(file.len().doing("reading", &path)? / entry_bytes),
-    }
+    let Some(offset) = index::relative(base, from) else { return Ok(0) };
+    let Some(file) = folder.reader(base, FileKind::Index).if_exists()? else { return Ok(0) };
+    file.read(|file| index::position_for(file, index::ALL_IN_FILE, offset))
 }
 
-/// Reads the headers from `start` on, for the end of the segment and its largest timestamp.
-fn load_rest(
-    segment: &mut Segment,
+/// The largest timestamp of the batch that holds `target`, to check an entry of the time index.
+/// Searches like [`seek_from_index`].
+pub(crate) fn timestamp_at(
     file: &dyn DiskFile,
-    start: u64,
-) -> std::io::Result<(Offset, Option<String>)> {
-    let mut end = segment.base;
-    if start >= segment.size {
-        let torn = (segment.size > 0).then(|| "its index points behind its end".to_owned());
-        return Ok((end, torn));
-    }
-    let mut scanner = Scanner::heads(file, start, segment.size);
-    loop {
-        match scanner.next_header()? {
-            Step::End => return Ok((end, None)),
-            Step::Torn(why) => return Ok((end, Some(why))),
-            Step::Batch(_, header) => {
-                end = header.next_offset();
-                let newest = segment.max_timestamp.map_or(Timestamp::NONE, |(time, _)| time);
-                if header.record_count > 0 && header.max_timestamp > newest {
-                    segment.max_timestamp = Some((header.max_timestamp, header.last_offset()));
-                }
-            }
-        }
-    }
+    position: u64,
+    end: u64,
+    target: Offset,
+) -> io::Result<Option<Timestamp>> {
+    let found = seek_from_index(file, position, end, target)?.map(|(_, header)| header);
+    Ok(found.filter(|header| header.base_offset <= target).map(|header| header.max_timestamp))
 }
 
 /// The result of [`rebuild`].
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct RebuiltSegment {
     /// The segment. All its index entries are in memory.
     pub(crate) segment: Segment,
@@ -331,7 +230,7 @@ pub(crate) struct RebuildParams {
 struct PendingBatch {
     position: u64,
     header: Header,
-    sound: bool,
+    intact: bool,
 }
 
 impl RebuildParams {
@@ -348,8 +247,8 @@ impl RebuildParams {
 impl RebuiltSegment {
     /// Adds the next batch.
     fn add(&mut self, batch: PendingBatch, interval_bytes: u64, visit: &mut impl FnMut(&Header)) {
-        let PendingBatch { position, mut header, sound } = batch;
-        if !sound {
+        let PendingBatch { position, mut header, intact } = batch;
+        if !intact {
             self.damaged.push(DamagedRange {
                 from: self.end,
                 to: header.next_offset(),
@@ -364,7 +263,7 @@ impl RebuiltSegment {
             header.base_offset > self.end || header.record_count != header.last_offset_delta + 1;
         self.end = header.next_offset();
         self.segment.add(&header, interval_bytes);
-        if sound {
+        if intact {
             visit(&header);
         }
     }
@@ -374,52 +273,50 @@ impl RebuiltSegment {
 /// intact batch (Kafka method `LogSegment.recover`).
 pub(crate) fn rebuild(
     file: &dyn DiskFile,
-    how: &RebuildParams,
+    params: &RebuildParams,
     mut visit: impl FnMut(&Header),
-) -> std::io::Result<RebuiltSegment> {
-    let mut scanner = Scanner::whole(file, 0, how.size);
-    let mut rebuilt = RebuiltSegment {
-        segment: Segment::new(how.base, how.now, 0),
-        end: how.base,
-        torn: None,
-        sparse: false,
-        damaged: Vec::new(),
-    };
+) -> io::Result<RebuiltSegment> {
+    let mut scanner = Scanner::whole(file, 0, params.size);
+    let segment = Segment::new(params.base, params.now, 0);
+    let mut rebuilt = RebuiltSegment { segment, end: params.base, ..RebuiltSegment::default() };
     let misplaced = |header: &Header| format!("offset {} comes out of order", header.base_offset);
     let mut behind_gap: Option<PendingBatch> = None;
     let torn = loop {
-        let (next, sound) = scanner.next_checked()?;
+        let (next, intact) = scanner.next_checked()?;
         if let Some(batch) = behind_gap.take() {
             let end = batch.header.next_offset();
             if matches!(&next, Step::Batch(_, next) if next.base_offset < end) {
                 break Some(misplaced(&batch.header));
             }
-            rebuilt.add(batch, how.interval_bytes, &mut visit);
+            rebuilt.add(batch, params.interval_bytes, &mut visit);
         }
         let (position, header) = match next {
             Step::End => break None,
             Step::Torn(why) => break Some(why),
             Step::Batch(position, header) => (position, header),
         };
-        if how.is_misplaced(&header, rebuilt.end) {
+        if params.is_misplaced(&header, rebuilt.end) {
             break Some(misplaced(&header));
         }
-        if !sound && header.next_offset() > how.durable {
+        if !intact && header.next_offset() > params.durable {
             break Some("a checksum does not match".to_owned());
         }
-        let batch = PendingBatch { position, header, sound };
+        let batch = PendingBatch { position, header, intact };
         if header.base_offset > rebuilt.end {
             behind_gap = Some(batch);
         } else {
-            rebuilt.add(batch, how.interval_bytes, &mut visit);
+            rebuilt.add(batch, params.interval_bytes, &mut visit);
         }
     };
     let segment = &mut rebuilt.segment;
     segment.written = segment.size;
     segment.add_time();
-    rebuilt.torn = torn.map(|why| (how.size - segment.size, why));
+    rebuilt.torn = torn.map(|why| (params.size - segment.size, why));
     Ok(rebuilt)
 }
+
+/// The position and the header of a batch.
+type BatchAt = (u64, Header);
 
 /// Like [`seek`], from a position that an index gave. If the batches there contradict the index,
 /// the search begins at the start of the file.
@@ -428,18 +325,18 @@ pub(crate) fn seek_from_index(
     position: u64,
     end: u64,
     target: Offset,
-) -> std::io::Result<Option<(u64, Header)>> {
+) -> io::Result<Option<BatchAt>> {
     let found = if position < end {
         seek(file, position, end, target)
     } else {
-        Err(std::io::ErrorKind::InvalidData.into())
+        Err(io::ErrorKind::InvalidData.into())
     };
-    let lied = match &found {
+    let index_is_wrong = match &found {
         Ok(Some((at, header))) => *at == position && header.base_offset > target,
         Ok(None) => false,
-        Err(error) => error.kind() == std::io::ErrorKind::InvalidData,
+        Err(error) => error.kind() == io::ErrorKind::InvalidData,
     };
-    if position == 0 || !lied {
+    if position == 0 || !index_is_wrong {
         return found;
     }
     seek(file, 0, end, target)
@@ -449,9 +346,9 @@ pub(crate) fn seek_from_index(
 pub(crate) fn largest_time(
     file: &dyn DiskFile,
     end: u64,
-) -> std::io::Result<Option<(Timestamp, Offset)>> {
+) -> io::Result<Option<(Timestamp, Offset)>> {
     let mut largest: Option<(Timestamp, Offset)> = None;
-    let mut scanner = Scanner::heads(file, 0, end);
+    let mut scanner = Scanner::headers(file, 0, end);
     while let Step::Batch(_, header) = scanner.next_header()? {
         let newer = largest.is_none_or(|(time, _)| header.max_timestamp > time);
         if header.record_count > 0 && newer {
@@ -461,14 +358,9 @@ pub(crate) fn largest_time(
     Ok(largest)
 }
 
-/// The first batch that ends after `target`. The search reads headers from `position` to `end`.
-pub(crate) fn seek(
-    file: &dyn DiskFile,
-    position: u64,
-    end: u64,
-    target: Offset,
-) -> std::io::Result<Option<(u64, Header)>> {
-    let mut scanner = Scanner::heads(file, position, end);
+/// The first batch that ends after `target`. The search reads headers from `at` to `end`.
+fn seek(file: &dyn DiskFile, at: u64, end: u64, target: Offset) -> io::Result<Option<BatchAt>> {
+    let mut scanner = Scanner::headers(file, at, end);
     loop {
         match scanner.next_header()? {
             Step::Batch(at, header) if header.last_offset() >= target => {
@@ -478,7 +370,7 @@ pub(crate) fn seek(
             Step::End => return Ok(None),
             Step::Torn(why) => {
                 let what = format!("at position {}: {why}", scanner.position());
-                return Err(std::io::Error::new(std::io::ErrorKind::InvalidData, what));
+                return Err(io::Error::new(io::ErrorKind::InvalidData, what));
             }
         }
     }

@@ -4,11 +4,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use millrace_host::Host;
-pub use millrace_protocol::batch::TimestampType;
+use millrace_host::{Host, Random};
+use millrace_model::{DirectoryId, Durability, Offset, PartitionId};
 use millrace_protocol::compression::Compression;
 
-use millrace_model::{DirectoryId, Durability, Offset, PartitionId};
+pub use millrace_protocol::batch::TimestampType;
 
 /// The settings of one topic that its logs obey; Kafka's names and defaults (class `LogConfig`).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,6 +71,16 @@ pub struct TopicCompression {
 }
 
 impl LogSettings {
+    pub(crate) fn file_delete_delay(&self) -> Duration {
+        Duration::from_millis(u64::try_from(self.file_delete_delay_ms).unwrap_or(0))
+    }
+
+    /// A random time to subtract from `segment.ms`, so that not all logs roll at once.
+    pub(crate) fn jitter_ms(&self, random: &Random) -> i64 {
+        let most = self.segment_jitter_ms.min(self.max_segment_ms());
+        if most > 0 { random.range(0..most.cast_unsigned()).cast_signed() } else { 0 }
+    }
+
     /// The longest time that a segment spans. A compacted log closes segments earlier, so that it
     /// can compact them in time (Kafka method `LogConfig.maxSegmentMs`).
     pub(crate) fn max_segment_ms(&self) -> i64 {
@@ -161,7 +171,7 @@ pub trait StoreEvents: Send + Sync + 'static {
     fn start_moved(&self, _logs: &[PartitionId]) {}
     /// A log has moved to another directory.
     fn relocated(&self, _id: PartitionId, _directory: DirectoryId) {}
-    /// The [`crate::DirectoryHealth`] of a directory changed, but for a failure.
+    /// The [`crate::DirectoryHealth`] of a directory changed. A failure calls `offline` instead.
     fn condition_changed(&self) {}
     /// New damage was found in a log; see [`crate::Log::damaged_from`].
     fn damaged(&self, _log: PartitionId) {}

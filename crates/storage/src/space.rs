@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 
 use millrace_host::disk::Space;
 
-use crate::directory::{Directory, StoreContext};
+use crate::directory::Directory;
 
 /// The default reserve is this part of the file system.
 const AUTOMATIC_SHARE: u64 = 50;
@@ -22,19 +22,20 @@ fn reserve(setting: Option<u64>, total_bytes: u64) -> u64 {
 }
 
 /// Measures the free space and decides whether appends are accepted; may wait for the disk.
-pub(crate) fn look(context: &StoreContext, directory: &Directory) {
+pub(crate) fn measure(directory: &Directory) {
+    let context = &directory.context;
     let space = match context.host.disk.space(&directory.path) {
         Ok(space) => space,
         Err(error) if error.kind() == ErrorKind::Interrupted => return,
         Err(error) => {
-            let why = format!("looking for room in {}: {error}", directory.path.display());
-            return directory.fail(context, why);
+            let why = format!("measuring the free space of {}: {error}", directory.path.display());
+            return directory.fail(why);
         }
     };
-    let reserve = reserve(context.reserve_bytes, space.total_bytes);
+    let reserve = reserve(context.options.reserve_bytes, space.total_bytes);
     let queued = directory.queued_bytes.load(Ordering::Relaxed) as u64;
     let was_low = directory.low.load(Ordering::Relaxed);
-    let is_low = judge(&space, reserve, queued, was_low);
+    let is_low = is_short(&space, reserve, queued, was_low);
     directory.free_bytes.store(space.free_bytes, Ordering::Relaxed);
     if is_low == was_low {
         return;
@@ -43,12 +44,12 @@ pub(crate) fn look(context: &StoreContext, directory: &Directory) {
     if is_low {
         context.maintenance_wakeup.notify_one();
     }
-    directory.report_health(context);
+    directory.report_health();
 }
 
 /// Whether too little space is free. Queued bytes count as used. Once space is low, a quarter more
 /// than the reserve must be free, so that the state does not change with each batch.
-fn judge(space: &Space, reserve: u64, queued: u64, was_low: bool) -> bool {
+fn is_short(space: &Space, reserve: u64, queued: u64, was_low: bool) -> bool {
     let wanted = if was_low { reserve.saturating_add(reserve / 4) } else { reserve };
     space.free_bytes < wanted.saturating_add(queued)
 }
@@ -65,7 +66,7 @@ mod tests {
         let low = |free_bytes, queued, was_low| {
             let total_bytes = 1_000;
             let space = Space { free_bytes, total_bytes };
-            judge(&space, 100, queued, was_low)
+            is_short(&space, 100, queued, was_low)
         };
         assert!(!low(100, 0, false) && low(99, 0, false) && low(110, 11, false));
         assert!(low(124, 0, true) && !low(125, 0, true));

@@ -14,7 +14,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use bytes::Bytes;
 use millrace_host::disk::{OpenMode, Space};
 use millrace_host::{Host, Mutex, RwLock, Worker};
 use millrace_model::{BrokerEpoch, DirectoryId, Offset, PartitionId, TopicName};
@@ -22,19 +21,19 @@ use tokio::sync::{Notify, oneshot};
 
 use crate::checkpoints::{self, CheckpointKinds};
 use crate::cleaner::{self, LogCleaner};
-use crate::directory::{Directory, DirectoryHealth, StoreContext};
+use crate::directory::{Directory, DirectoryHealth, ScrubStats, StoreContext};
 use crate::error::{FailedLog, IoContext, StorageError};
-use crate::log::{Log, LogMode, LogState, jitter};
+use crate::files::Folder;
+use crate::log::{Log, LogMode, LogState};
 use crate::names::{
     self, CLEAN_SHUTDOWN, DELETED_DIRECTORY, FileKind, PARTITION_METADATA, STRAY_DIRECTORY,
 };
-use crate::segment::{self, Segment};
+use crate::segment::Segment;
 use crate::settings::{CleanerOptions, LogSettings, StoreOptions};
-use crate::text_files;
+use crate::text_files::{self, LogName};
 use crate::trash;
 use crate::writer::{Job, Reply};
 use awaiting_space::LogsAwaitingSpace;
-use open_failures::FailedPartition;
 
 /// All logs of one broker; cheap to clone.
 #[derive(Clone)]
@@ -42,7 +41,7 @@ pub struct Store(Arc<StoreInner>);
 
 /// A directory with its writer.
 #[derive(Clone)]
-pub(crate) struct Open {
+struct OpenDirectory {
     directory: Arc<Directory>,
     writer: Worker<Job>,
     awaiting_space: Arc<Mutex<LogsAwaitingSpace>>,
@@ -51,10 +50,9 @@ pub(crate) struct Open {
 pub(crate) struct StoreInner {
     pub(crate) cleaners: Arc<LogCleaner>,
     pub(crate) context: Arc<StoreContext>,
-    options: StoreOptions,
-    directories: Vec<Open>,
+    directories: Vec<OpenDirectory>,
     /// Directories that could not be used from the start.
-    lost: Vec<FailedDirectory>,
+    lost: Vec<DirectoryState>,
     pub(crate) moves: moving::Moves,
     logs: RwLock<BTreeMap<PartitionId, Arc<Log>>>,
     /// Makes the directories of new logs, one after the other. Logs are made by the hundred, and
@@ -66,15 +64,7 @@ pub(crate) struct StoreInner {
     /// Notified when the scrub rate changes.
     scrub_changed: Notify,
     /// Partition directories that could not be opened.
-    unusable: Mutex<BTreeMap<(TopicName, i32), FailedPartition>>,
-}
-
-/// A directory that could not be used from the start.
-#[derive(Clone, Debug)]
-struct FailedDirectory {
-    id: DirectoryId,
-    path: PathBuf,
-    why: String,
+    unusable: Mutex<BTreeMap<LogName, FailedLog>>,
 }
 
 /// A log to make.
@@ -102,19 +92,6 @@ pub struct RecoveryReport {
     pub failed: Vec<FailedLog>,
     /// Log directories that cannot be used, and why.
     pub offline: Vec<(PathBuf, String)>,
-}
-
-/// What the scrub has read and found.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ScrubStats {
-    /// Bytes checked since the start.
-    pub bytes: u64,
-    /// Completed passes since the start.
-    pub passes: u64,
-    /// Number of times that new damage was found since the start, also by reads.
-    pub damages: u64,
-    /// Number of logs that are damaged now.
-    pub damaged_logs: u64,
 }
 
 /// The state of one log directory.
@@ -154,11 +131,10 @@ impl Store {
 
     /// All logs, in the order of their ids.
     pub fn logs(&self) -> Vec<Arc<Log>> {
-        self.0.logs.read().values().cloned().collect()
+        self.0.all_logs()
     }
 
-    /// Applies other options of compaction. Kafka needs a restart to enable or disable it, and so
-    /// do we.
+    /// Applies other options of compaction. As in Kafka, enabling or disabling it needs a restart.
     pub fn set_cleaner(&self, options: CleanerOptions) {
         self.0.cleaners.set(options);
         cleaner::start(&self.0);
@@ -174,57 +150,36 @@ impl Store {
 
     /// Changes `producer.id.expiration.ms`, from the next checkpoint on.
     pub fn set_producer_expiration(&self, span: Duration) {
-        let expiration = &self.0.context.producer_expiration_ms;
-        expiration.store(open::millis(span), Ordering::Relaxed);
+        *self.0.context.producer_expiration.lock() = span;
     }
 
     /// What the scrub has read and found.
     pub fn scrubbed(&self) -> ScrubStats {
-        let counters = &self.0.context.scrubbed;
-        let logs = self.0.all_logs();
-        let damaged = logs.iter().filter(|log| log.damaged_from().is_some());
-        ScrubStats {
-            bytes: counters.bytes.load(Ordering::Relaxed),
-            passes: counters.passes.load(Ordering::Relaxed),
-            damages: counters.damages.load(Ordering::Relaxed),
-            damaged_logs: damaged.count() as u64,
-        }
+        let damaged = self.logs().iter().filter(|log| log.damaged_from().is_some()).count();
+        ScrubStats { damaged_logs: damaged as u64, ..*self.0.context.scrubbed.lock() }
     }
 
     /// The log directories.
     pub fn directories(&self) -> Vec<DirectoryState> {
-        let state = |open: &Open| DirectoryState {
+        let state = |open: &OpenDirectory| DirectoryState {
             id: open.directory.id,
             path: open.directory.path.clone(),
             health: open.directory.health(),
             free_bytes: open.directory.free_bytes.load(Ordering::Relaxed),
         };
-        let lost = |lost: &FailedDirectory| DirectoryState {
-            id: lost.id,
-            path: lost.path.clone(),
-            health: DirectoryHealth::Offline(lost.why.clone()),
-            free_bytes: 0,
-        };
-        let used = self.0.directories.iter().map(state);
-        used.chain(self.0.lost.iter().map(lost)).collect()
+        self.0.directories.iter().map(state).chain(self.0.lost.iter().cloned()).collect()
     }
 
     /// Space on a directory's file system; may wait for the disk.
     pub async fn space(&self, id: DirectoryId) -> Result<Space, StorageError> {
         let open = self.0.directories.iter().find(|open| open.directory.id == id);
         let open = open.ok_or_else(|| StorageError::Offline(format!("{id} is unknown")))?;
-        let (directory, context) = (open.directory.clone(), self.0.context.clone());
-        let tasks = &self.0.context.host.tasks;
-        tasks
-            .blocking(move || {
-                let path = &directory.path;
-                let space = context.host.disk.space(path).doing("measuring", path);
-                if let Err(error) = &space {
-                    directory.fail(&context, error.to_string());
-                }
-                space
-            })
-            .await
+        let directory = open.directory.clone();
+        let measure = move |store: &StoreInner| {
+            let space = store.context.host.disk.space(&directory.path);
+            space.doing("measuring", &directory.path).inspect_err(|error| directory.fail(error))
+        };
+        self.0.blocking(measure).await
     }
 
     /// Bytes in the tails of all logs.
@@ -262,8 +217,7 @@ impl Store {
         }
         let (reply, made) = oneshot::channel();
         self.0.maker.submit(CreateLog { id, topic: topic.clone(), settings, place, reply });
-        let gone = || Err(StorageError::Offline("the store is closed".to_owned()));
-        made.await.unwrap_or_else(|_| gone())
+        made.await.unwrap_or_else(|_| Err(StorageError::closed()))
     }
 
     /// Deletes a log, if there is one. It cannot be used any more; its files are removed after
@@ -271,26 +225,18 @@ impl Store {
     pub async fn delete(&self, id: PartitionId) -> Result<(), StorageError> {
         self.0.moves.cancel(id);
         let log = self.log(id);
-        let Some(path) = self.retire(id, DELETED_DIRECTORY).await? else {
-            return Ok(());
-        };
-        let disk = self.0.context.host.disk.clone();
-        let doomed = [(path.clone(), trash::Kind::Directory)];
-        let tasks = &self.0.context.host.tasks;
-        let remove = tasks.blocking(move || trash::remove(disk.as_ref(), &doomed));
-        let Some(log) = log else {
-            // The log was not open, for lack of space.
-            return remove.await;
-        };
-        let delay_ms = log.settings().file_delete_delay_ms;
-        let delay = Duration::from_millis(u64::try_from(delay_ms).unwrap_or(0));
-        let directory = log.directory().clone();
-        if !delay.is_zero() && !directory.is_full() && directory.trash.lock().takes_more() {
-            let due = self.0.context.host.clock.now() + delay;
-            directory.trash.lock().add(due, path, trash::Kind::Directory);
-            return Ok(());
+        let Some(path) = self.retire(id, DELETED_DIRECTORY).await? else { return Ok(()) };
+        // A log that waited for space was not open. It is removed at once.
+        if let Some(log) = log {
+            let (directory, delay) = (log.directory(), log.settings().file_delete_delay());
+            let mut trash = directory.trash.lock();
+            if !delay.is_zero() && !directory.is_full() && trash.takes_more() {
+                trash.add(self.0.context.host.clock.now() + delay, path, trash::Kind::Directory);
+                return Ok(());
+            }
         }
-        remove.await
+        let items = [(path, trash::Kind::Directory)];
+        self.0.blocking(move |store| trash::remove(&*store.context.host.disk, &items)).await
     }
 
     /// Closes a log and renames its directory with `-stray`. The files stay.
@@ -307,19 +253,17 @@ impl Store {
         suffix: &'static str,
     ) -> Result<Option<PathBuf>, StorageError> {
         let Some(log) = self.0.logs.write().remove(&id) else {
-            return self.retire_if_awaiting_space(id, suffix).await;
+            if !self.0.directories.iter().any(|open| open.directory.awaits_space()) {
+                return Ok(None);
+            }
+            return self.0.blocking(move |store| store.retire_awaiting_space(id, suffix)).await;
         };
         log.state().mode = LogMode::Deleted;
         log.directory().mark_high_watermarks_changed();
-        if log.is_offline() {
-            return Err(StorageError::Offline(log.directory().reason()));
-        }
+        log.directory().check_online()?;
         let unique = self.0.context.host.random.uuid();
         let name = names::retired(log.topic(), id.index, unique, suffix);
-        let (reply, done) = oneshot::channel();
-        log.submit(Job::Retire { log: log.clone(), name, reply });
-        let gone = || Err(StorageError::Offline(log.directory().reason()));
-        done.await.unwrap_or_else(|_| gone()).map(Some)
+        log.ask(|reply| Job::Retire(log.clone(), name, reply)).await.map(Some)
     }
 
     /// Closes all logs cleanly: writes and syncs what is queued, completes indexes and snapshots,
@@ -333,16 +277,14 @@ impl Store {
         for open in &self.0.directories {
             let logs = self.0.logs_of(&open.directory);
             let (reply, done) = oneshot::channel();
-            open.writer.submit(Job::Close { logs: logs.clone(), reply });
-            let gone = || Err(StorageError::Offline(open.directory.reason()));
-            let mut closed = done.await.unwrap_or_else(|_| gone());
+            open.writer.submit(Job::Close(logs.clone(), reply));
+            let mut closed = done.await.unwrap_or_else(|_| open.directory.writer_gone());
             if closed.is_ok() {
-                let (inner, directory) = (self.0.clone(), open.directory.clone());
-                let tasks = &self.0.context.host.tasks;
-                closed = tasks.blocking(move || inner.mark_closed(&directory, &logs, epoch)).await;
+                let directory = open.directory.clone();
+                closed = self.0.blocking(move |_| mark_closed(&directory, &logs, epoch)).await;
             }
             if let Err(error @ (StorageError::Io { .. } | StorageError::Corrupt { .. })) = &closed {
-                open.directory.fail(&self.0.context, error.to_string());
+                open.directory.fail(error);
             }
             open.directory.unlock();
             first_error = first_error.and(closed);
@@ -352,7 +294,20 @@ impl Store {
 }
 
 impl StoreInner {
-    /// Every log.
+    /// The store, unless it was closed or dropped.
+    pub(crate) fn if_open(store: &Weak<StoreInner>) -> Option<Arc<StoreInner>> {
+        store.upgrade().filter(|store| !store.closed.load(Ordering::SeqCst))
+    }
+
+    /// Runs `work` on a thread that may wait for the disk.
+    pub(crate) async fn blocking<T: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl FnOnce(&StoreInner) -> T + Send + 'static,
+    ) -> T {
+        let store = self.clone();
+        self.context.host.tasks.blocking(move || work(&store)).await
+    }
+
     pub(crate) fn all_logs(&self) -> Vec<Arc<Log>> {
         self.logs.read().values().cloned().collect()
     }
@@ -369,24 +324,19 @@ impl StoreInner {
             // If the store is gone, the callers see that the reply channel is closed.
             let Some(inner) = store.upgrade() else { return };
             for job in jobs {
-                let made = inner.create(job.id, job.topic, job.settings, job.place);
+                let made = inner.create(&job);
                 let _ = job.reply.send(made);
             }
         })
     }
 
-    fn create(
-        &self,
-        id: PartitionId,
-        topic: TopicName,
-        settings: LogSettings,
-        place: Option<DirectoryId>,
-    ) -> Result<Arc<Log>, StorageError> {
+    fn create(&self, job: &CreateLog) -> Result<Arc<Log>, StorageError> {
+        let (id, topic) = (job.id, job.topic.clone());
         if let Some(log) = self.logs.read().get(&id) {
             return Ok(log.clone());
         }
         if self.closed.load(Ordering::SeqCst) {
-            return Err(StorageError::Offline("the store is closed".to_owned()));
+            return Err(StorageError::closed());
         }
         let name = names::partition(&topic, id.index);
         let disk = self.context.host.disk.as_ref();
@@ -396,40 +346,31 @@ impl StoreInner {
                 return Err(open.directory.occupied(path, &(topic, id.index)));
             }
         }
-        let open = self.directory_for(place)?;
-        checkpoints::forget(&self.context, &open.directory, &(topic.clone(), id.index))?;
-        let state = match self.make(open, id, &name, settings) {
-            Ok(state) => state,
-            Err(error) => {
-                // Removes what was made so far.
-                let _ = disk.remove_directory(&open.directory.path.join(&name));
-                if let StorageError::Io { .. } = error {
-                    // As in Kafka: a disk that fails here is not trusted with the other logs
-                    // either.
-                    open.directory.fail(&self.context, error.to_string());
-                }
-                return Err(error);
+        let open = self.directory_for(job.place)?;
+        checkpoints::forget(&open.directory, &(topic.clone(), id.index))?;
+        let folder = self.context.folder(open.directory.path.join(&name));
+        let state = self.make(&folder, job).inspect_err(|error| {
+            let _ = disk.remove_directory(&folder.path);
+            if let StorageError::Io { .. } = error {
+                // As in Kafka: a disk that fails here is not trusted with the other logs either.
+                open.directory.fail(error);
             }
-        };
-        let (directory, writer) = (open.directory.clone(), open.writer.clone());
-        directory.mark_high_watermarks_changed();
-        let log = Log::new(id, topic, directory, self.context.clone(), writer, state);
-        log.directory().note_unsynced_log(&log.state().directory_unsynced);
+        })?;
+        open.directory.mark_high_watermarks_changed();
+        open.directory.note_unsynced_log(&state.directory_unsynced);
+        let log = Log::new(id, topic, open.directory.clone(), open.writer.clone(), state);
         self.logs.write().insert(id, log.clone());
         Ok(log)
     }
 
     /// The directories that have not failed.
-    fn working(&self) -> impl Iterator<Item = &Open> {
-        let directories = self.directories.iter();
-        directories.filter(|open| !open.directory.is_offline())
+    fn working(&self) -> impl Iterator<Item = &OpenDirectory> {
+        self.directories.iter().filter(|open| !open.directory.is_offline())
     }
 
     /// The directory for a new log that belongs in `place`.
-    fn directory_for(&self, place: Option<DirectoryId>) -> Result<&Open, StorageError> {
-        let Some(place) = place else {
-            return self.least_loaded_directory();
-        };
+    fn directory_for(&self, place: Option<DirectoryId>) -> Result<&OpenDirectory, StorageError> {
+        let Some(place) = place else { return self.least_loaded_directory() };
         if let Some(open) = self.working().find(|open| open.directory.id == place) {
             return Ok(open);
         }
@@ -439,72 +380,51 @@ impl StoreInner {
         let failed: Vec<_> = failed.chain(self.lost.iter().map(|lost| &lost.path)).collect();
         if failed.is_empty() {
             // No directory has failed, so the disk of `place` was replaced.
-            self.least_loaded_directory()
-        } else {
-            Err(StorageError::Offline(format!(
-                "the log is in directory {place}, and {failed:?} have failed"
-            )))
+            return self.least_loaded_directory();
         }
+        let why = format!("the log is in directory {place}, and {failed:?} have failed");
+        Err(StorageError::Offline(why))
     }
 
     /// The working directory with the fewest logs; one with free space if possible.
-    fn least_loaded_directory(&self) -> Result<&Open, StorageError> {
-        let usable = || self.working();
-        let mut crowd: BTreeMap<DirectoryId, usize> = BTreeMap::new();
-        if usable().nth(1).is_some() {
+    fn least_loaded_directory(&self) -> Result<&OpenDirectory, StorageError> {
+        let mut logs: BTreeMap<DirectoryId, usize> = BTreeMap::new();
+        if self.working().nth(1).is_some() {
             for log in self.logs.read().values() {
-                *crowd.entry(log.directory_id()).or_default() += 1;
+                *logs.entry(log.directory_id()).or_default() += 1;
             }
         }
-        let merit = |open: &&Open| {
-            let logs = crowd.get(&open.directory.id).copied().unwrap_or(0);
-            (open.directory.is_full(), logs)
-        };
-        usable()
-            .min_by_key(merit)
-            .ok_or_else(|| StorageError::NoDirectory("all are offline".to_owned()))
+        let load = |open: &&OpenDirectory| (open.directory.is_full(), logs.get(&open.directory.id));
+        let least = self.working().min_by_key(load);
+        least.ok_or_else(|| StorageError::NoDirectory("all are offline".to_owned()))
     }
 
     /// Makes the files of a new log.
-    fn make(
-        &self,
-        open: &Open,
-        id: PartitionId,
-        name: &str,
-        settings: LogSettings,
-    ) -> Result<LogState, StorageError> {
-        let (disk, path) = (self.context.host.disk.as_ref(), open.directory.path.join(name));
-        disk.create_directories(&path).doing("making", &path)?;
-        let identity = path.join(PARTITION_METADATA);
-        let content = Bytes::from(text_files::encode_partition_metadata(id.topic));
-        disk.open(&identity, OpenMode::CreateNew)
-            .and_then(|file| file.write_at(&[content], 0))
-            .doing("writing", &identity)?;
-        segment::open(disk, &path, Offset::ZERO, FileKind::Log, OpenMode::CreateNew)?;
-        let random = self.context.host.random.clone();
-        let jitter_ms = jitter(&random, &settings);
-        let first = Segment::new(Offset::ZERO, self.context.host.clock.wall(), jitter_ms);
-        let settings = Arc::new(settings);
-        let mut state = LogState::new(settings, vec![first], Offset::ZERO, Offset::ZERO, random);
+    fn make(&self, folder: &Folder, job: &CreateLog) -> Result<LogState, StorageError> {
+        folder.disk.create_directories(&folder.path).doing("making", &folder.path)?;
+        let identity = text_files::encode_partition_metadata(job.id.topic);
+        folder.open(PARTITION_METADATA, OpenMode::CreateNew)?.write_at(identity.into(), 0)?;
+        folder.open(&names::file(Offset::ZERO, FileKind::Log), OpenMode::CreateNew)?;
+        let settings = Arc::new(job.settings.clone());
+        let first = Segment::active(Offset::ZERO, &settings, &self.context.host);
+        let mut state = LogState::new(settings, vec![first], Offset::ZERO, Offset::ZERO);
         state.directory_unsynced.store(true, Ordering::Relaxed);
         state.unsynced_dir_entries = true;
         Ok(state)
     }
+}
 
-    /// Writes the last checkpoints and the marker of a clean shutdown.
-    fn mark_closed(
-        &self,
-        directory: &Directory,
-        logs: &[Arc<Log>],
-        epoch: BrokerEpoch,
-    ) -> Result<(), StorageError> {
-        checkpoints::write(&self.context, directory, logs, CheckpointKinds::ALL)?;
-        if !directory.kept.lock().is_empty() {
-            // The next start must scan the damaged logs again.
-            return Ok(());
-        }
-        let path = directory.path.join(CLEAN_SHUTDOWN);
-        let text = text_files::encode_clean_shutdown(epoch);
-        text_files::replace(self.context.host.disk.as_ref(), &path, text)
+/// Writes the last checkpoints and the marker of a clean shutdown.
+fn mark_closed(
+    directory: &Directory,
+    logs: &[Arc<Log>],
+    epoch: BrokerEpoch,
+) -> Result<(), StorageError> {
+    checkpoints::write(directory, logs, CheckpointKinds::ALL)?;
+    if !directory.kept.lock().is_empty() {
+        // The next start must scan the damaged logs again.
+        return Ok(());
     }
+    let text = text_files::encode_clean_shutdown(epoch);
+    text_files::replace(&*directory.context.host.disk, &directory.path.join(CLEAN_SHUTDOWN), text)
 }

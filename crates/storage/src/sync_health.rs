@@ -41,7 +41,7 @@ impl SyncHealth {
     }
 
     /// Checks by the clock. `waits` tells whether batches wait to be written.
-    pub(crate) fn look(&mut self, waits: bool, now: Instant) {
+    pub(crate) fn check(&mut self, waits: bool, now: Instant) {
         self.stuck = match self.stuck {
             Some((at, ended)) if waits && ended == self.ended => Some((at, ended)),
             _ => waits.then_some((now, self.ended)),
@@ -70,7 +70,7 @@ mod tests {
             let since = now;
             now += Duration::from_millis(*wait);
             sync_health.synced(since, now);
-            sync_health.look(false, now);
+            sync_health.check(false, now);
             now += GAP;
         }
         sync_health.slow
@@ -98,16 +98,16 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_directory_that_writes_nothing_any_more_is_slow() {
         let (mut sync_health, now) = (SyncHealth::default(), Instant::now());
-        sync_health.look(true, now);
+        sync_health.check(true, now);
         sync_health.synced(now, now + GAP);
-        sync_health.look(true, now + GAP);
-        sync_health.look(true, now + SLOW_AFTER);
+        sync_health.check(true, now + GAP);
+        sync_health.check(true, now + SLOW_AFTER);
         assert!(!sync_health.slow, "one has ended meanwhile");
-        sync_health.look(true, now + SLOW_AFTER + GAP);
+        sync_health.check(true, now + SLOW_AFTER + GAP);
         assert!(sync_health.slow);
-        sync_health.look(true, now + 10 * QUICK_AFTER);
+        sync_health.check(true, now + 10 * QUICK_AFTER);
         assert!(sync_health.slow, "it still writes nothing");
-        sync_health.look(false, now + 11 * QUICK_AFTER);
+        sync_health.check(false, now + 11 * QUICK_AFTER);
         assert!(!sync_health.slow, "no batch has waited since");
     }
 }

@@ -24,13 +24,6 @@ pub(crate) struct Tail {
     entries: VecDeque<Entry>,
 }
 
-/// The result of a read.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct TailRead {
-    pub(crate) parts: Vec<Bytes>,
-    pub(crate) len: usize,
-}
-
 impl Tail {
     pub(crate) fn push(&mut self, base: Offset, end: Offset, bytes: Bytes) {
         self.entries.push_back(Entry { base, end, bytes });
@@ -44,11 +37,8 @@ impl Tail {
     /// Evicts entries that end at or before `end`. Returns the number of freed bytes.
     pub(crate) fn evict_to(&mut self, end: Offset) -> usize {
         let mut freed = 0;
-        while let Some(entry) = self.entries.front()
-            && entry.end <= end
-        {
+        while let Some(entry) = self.entries.pop_front_if(|entry| entry.end <= end) {
             freed += entry.bytes.len();
-            self.entries.pop_front();
         }
         if self.entries.is_empty() && self.entries.capacity() > 64 {
             self.entries = VecDeque::new();
@@ -59,11 +49,7 @@ impl Tail {
     /// Removes everything from `end` on, where a batch begins. Returns the number of freed bytes.
     pub(crate) fn truncate(&mut self, end: Offset) -> usize {
         let mut freed = 0;
-        while let Some(mut entry) = self.entries.pop_back() {
-            if entry.end <= end {
-                self.entries.push_back(entry);
-                break;
-            }
+        while let Some(mut entry) = self.entries.pop_back_if(|entry| entry.end > end) {
             let keep = batch::whole_batches(&entry.bytes)
                 .find(|(_, header)| header.next_offset() > end)
                 .map_or(entry.bytes.len(), |(position, _)| position);
@@ -80,9 +66,7 @@ impl Tail {
 
     /// Removes everything. Returns the number of freed bytes.
     pub(crate) fn clear(&mut self) -> usize {
-        let freed = self.entries.iter().map(|entry| entry.bytes.len()).sum();
-        self.entries = VecDeque::new();
-        freed
+        std::mem::take(&mut self.entries).iter().map(|entry| entry.bytes.len()).sum()
     }
 
     /// Whole batches from the one that holds `from` up to `upper`, at most `max_bytes`. With
@@ -93,30 +77,27 @@ impl Tail {
         upper: Offset,
         max_bytes: usize,
         at_least_one: bool,
-    ) -> TailRead {
-        let mut read = TailRead::default();
+    ) -> Vec<Bytes> {
+        let (mut parts, mut len) = (Vec::new(), 0);
         let first = self.entries.partition_point(|entry| entry.end <= from);
-        for entry in self.entries.range(first..) {
-            if entry.base >= upper {
-                break;
-            }
-            let room = max_bytes - read.len.min(max_bytes);
+        for entry in self.entries.range(first..).take_while(|entry| entry.base < upper) {
+            let room = max_bytes - len.min(max_bytes);
             let whole = entry.base >= from && entry.end <= upper && entry.bytes.len() <= room;
             let part = if whole {
                 entry.bytes.clone()
             } else {
-                let forced = at_least_one && read.len == 0;
+                let forced = at_least_one && len == 0;
                 entry.bytes.slice(cut(&entry.bytes, from, upper, room, forced).range)
             };
             if !part.is_empty() {
-                read.len += part.len();
-                read.parts.push(part);
+                len += part.len();
+                parts.push(part);
             }
             if !whole && entry.end > from {
                 break;
             }
         }
-        read
+        parts
     }
 }
 

@@ -9,14 +9,14 @@
 //! there. A file without it, as Kafka writes it, is valid too.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::path::Path;
 
 use bytes::Bytes;
 use millrace_host::{Disk, disk};
 use millrace_model::{BrokerEpoch, LeaderEpoch, Offset, TopicId, TopicName};
 
-use crate::error::{IoContext, StorageError};
+use crate::error::{IfExists, IoContext, StorageError};
+use crate::files::Folder;
 use crate::names::{CLEANED, HIGH_WATERMARKS, LOG_STARTS, RECOVERY_POINTS};
 
 /// Largest checkpoint that is read: some 250,000 partitions with names of ordinary length.
@@ -27,7 +27,7 @@ const MAX_IDENTITY_BYTES: u64 = 64 << 10;
 /// and one for each bit.
 const CHECKSUM_CHARS: usize = 1 + 32;
 
-/// What the checkpoint files of a directory say of one log.
+/// The entries of one log in the checkpoint files of its directory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct LogCheckpoint {
     /// Everything before it is synced.
@@ -39,7 +39,7 @@ pub(crate) struct LogCheckpoint {
     pub(crate) cleaned: Option<Offset>,
 }
 
-/// The name of a log: its topic's and its partition.
+/// The name of a log: topic and partition.
 pub(crate) type LogName = (TopicName, i32);
 
 /// The checkpoints of a directory's logs.
@@ -57,37 +57,29 @@ const FILES: [(&str, Field); 4] = [
 
 /// Reads the checkpoints of a directory. A damaged file counts as empty, as in Kafka: the start then
 /// scans more of the logs than it would have to.
-pub(crate) fn read_checkpoints(
-    disk: &dyn Disk,
-    directory: &Path,
-) -> Result<Checkpoints, StorageError> {
+pub(crate) fn read_checkpoints(folder: &Folder) -> Result<Checkpoints, StorageError> {
     let mut checkpoints = Checkpoints::new();
     for (name, field) in FILES {
-        let path = directory.join(name);
-        let offsets = match read_text(disk, &path, MAX_CHECKPOINT_BYTES) {
+        let path = folder.path.join(name);
+        let offsets = match read_text(folder.disk.as_ref(), &path, MAX_CHECKPOINT_BYTES) {
             Ok(None) => continue,
             Ok(Some(text)) => decode_offsets(&text),
             Err(StorageError::Corrupt { why, .. }) => Err(why),
             Err(error) => return Err(error),
         };
-        match offsets {
-            Ok(offsets) => {
-                for (log, offset) in offsets {
-                    *field(checkpoints.entry(log).or_default()) = Some(offset);
-                }
-            }
-            Err(why) => {
-                tracing::error!(file = %path.display(), why, "ignoring a damaged checkpoint file; it will be written again");
-            }
+        let offsets = offsets.inspect_err(|why| {
+            tracing::error!(file = %path.display(), why, "ignoring a damaged checkpoint file; it will be written again");
+});
+        for (log, offset) in offsets.unwrap_or_default() {
+            *field(checkpoints.entry(log).or_default()) = Some(offset);
         }
     }
     Ok(checkpoints)
 }
 
-/// Writes those files that say something else than `next`; `written` is what they hold.
+/// Writes the files whose entries differ from `next`; `written` is what they hold.
 pub(crate) fn write_checkpoints(
-    disk: &dyn Disk,
-    directory: &Path,
+    folder: &Folder,
     written: &mut Checkpoints,
     next: &Checkpoints,
 ) -> Result<(), StorageError> {
@@ -95,7 +87,8 @@ pub(crate) fn write_checkpoints(
         if entries_of(written, field).eq(entries_of(next, field)) {
             continue;
         }
-        replace(disk, &directory.join(name), encode_offsets(entries_of(next, field)))?;
+        let text = encode_offsets(entries_of(next, field));
+        replace(folder.disk.as_ref(), &folder.path.join(name), text)?;
         for log in written.values_mut() {
             *field(log) = None;
         }
@@ -107,7 +100,7 @@ pub(crate) fn write_checkpoints(
     Ok(())
 }
 
-/// What one file says, by topic name and partition.
+/// The entries of one file, by topic name and partition.
 fn entries_of(checkpoints: &Checkpoints, field: Field) -> impl Iterator<Item = (&LogName, Offset)> {
     checkpoints.iter().filter_map(move |(name, log)| Some((name, (*field(&mut { *log }))?)))
 }
@@ -210,7 +203,7 @@ pub(crate) fn encode_clean_shutdown(epoch: BrokerEpoch) -> String {
     format!("{{\"version\":0,\"brokerEpoch\":{epoch}}}")
 }
 
-/// The broker epoch of a clean-shutdown marker; `None` where it is not said.
+/// The broker epoch of a clean-shutdown marker; `None` if it has none.
 pub(crate) fn decode_clean_shutdown(text: &str) -> Option<BrokerEpoch> {
     let (_, rest) = text.split_once("\"brokerEpoch\"")?;
     let number = rest.trim_start().strip_prefix(':')?.trim_start();
@@ -224,14 +217,9 @@ pub(crate) fn read_text(
     path: &Path,
     limit: u64,
 ) -> Result<Option<String>, StorageError> {
-    match disk::read_file(disk, path, limit) {
-        Ok(content) => match String::from_utf8(content) {
-            Ok(text) => Ok(Some(text)),
-            Err(_) => Err(StorageError::corrupt(path, "it is not UTF-8")),
-        },
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(StorageError::io("reading", path, error)),
-    }
+    let content = disk::read_file(disk, path, limit).doing("reading", path).if_exists()?;
+    let text = content.map(String::from_utf8).transpose();
+    text.map_err(|_| StorageError::corrupt(path, "it is not UTF-8"))
 }
 
 pub(crate) fn read_identity(disk: &dyn Disk, path: &Path) -> Result<Option<String>, StorageError> {

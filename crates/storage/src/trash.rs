@@ -2,13 +2,12 @@
 //! take them back, and are then removed. A full disk removes them at once.
 
 use std::collections::BTreeMap;
-use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use millrace_host::Disk;
 use tokio::time::Instant;
 
-use crate::error::{IoContext, StorageError};
+use crate::error::{IfExists, IoContext, StorageError};
 
 /// Largest number of renamed files and directories in one log directory; further ones are removed
 /// at once.
@@ -46,53 +45,27 @@ impl Trash {
         self.waiting.insert((due, path), kind);
     }
 
-    /// Takes out what must be removed now.
-    pub(crate) fn take_due(&mut self, now: Instant) -> Vec<TrashItem> {
+    /// Takes out what is due. If the disk is full, everything is due.
+    pub(crate) fn take_due(&mut self, now: Instant, is_full: bool) -> Vec<TrashItem> {
         let mut due = Vec::new();
         while let Some(first) = self.waiting.first_entry()
-            && first.key().0 <= now
+            && (is_full || first.key().0 <= now)
         {
             let ((_, path), kind) = first.remove_entry();
             due.push((path, kind));
         }
         due
     }
-
-    /// Takes out everything.
-    pub(crate) fn take_all(&mut self) -> Vec<TrashItem> {
-        let all = std::mem::take(&mut self.waiting).into_iter();
-        all.map(|((_, path), kind)| (path, kind)).collect()
-    }
 }
 
 /// Removes files and directories. A missing one is no error.
-pub(crate) fn remove(disk: &dyn Disk, doomed: &[TrashItem]) -> Result<(), StorageError> {
-    for (path, kind) in doomed {
+pub(crate) fn remove(disk: &dyn Disk, items: &[TrashItem]) -> Result<(), StorageError> {
+    for (path, kind) in items {
         let removed = match kind {
             Kind::File => disk.remove_file(path),
             Kind::Directory => disk.remove_directory(path),
         };
-        unless_missing(removed).doing("removing", path)?;
+        removed.doing("removing", path).if_exists()?;
     }
     Ok(())
-}
-
-/// Removes a file. A missing one is no error.
-pub(crate) fn remove_file(disk: &dyn Disk, path: &Path) -> Result<(), StorageError> {
-    unless_missing(disk.remove_file(path)).doing("removing", path)
-}
-
-/// Renames a file. Returns false if it does not exist.
-pub(crate) fn set_aside(disk: &dyn Disk, path: &Path, to: &Path) -> Result<bool, StorageError> {
-    match disk.rename(path, to) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
-        other => other.doing("renaming", path).map(|()| true),
-    }
-}
-
-fn unless_missing(done: io::Result<()>) -> io::Result<()> {
-    match done {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        other => other,
-    }
 }

@@ -9,36 +9,41 @@ use std::time::Duration;
 use millrace_model::Timestamp;
 use tokio::time::Instant;
 
-/// Larger jumps ahead are not believed at once. Time servers correct less, and deleting a minute
+/// Larger jumps ahead are not trusted at once. Time servers correct less, and deleting a minute
 /// early does no harm.
 const TOLERATED: Duration = Duration::from_secs(60);
 
-/// How long a clock must keep to a jump ahead before it is believed.
+/// How long a clock must keep to a jump ahead before it is trusted.
 const PROBATION: Duration = Duration::from_secs(24 * 3600);
 
 /// The trusted time.
 #[derive(Debug, Default)]
 pub(crate) struct TrustedClock {
     /// The largest trusted time, and when it was read.
-    line: Option<(Timestamp, Instant)>,
+    trusted: Option<(Timestamp, Instant)>,
     ahead_since: Option<Instant>,
 }
 
 impl TrustedClock {
     /// The time for retention, from both clocks. Must be called every few seconds.
     pub(crate) fn read(&mut self, wall: Timestamp, now: Instant) -> Timestamp {
-        let line = match self.line {
+        let trusted = match self.trusted {
             None => wall,
-            Some((line, at)) => {
-                let expected = line.after(now.saturating_duration_since(at));
-                self.judge(wall, expected, now)
+            Some((trusted, at)) => {
+                let expected = trusted.after(now.saturating_duration_since(at));
+                self.accept_or_ignore(wall, expected, now)
             }
         };
-        self.line = Some((line, now));
-        line.min(wall)
+        self.trusted = Some((trusted, now));
+        trusted.min(wall)
     }
 
-    fn judge(&mut self, wall: Timestamp, expected: Timestamp, now: Instant) -> Timestamp {
+    fn accept_or_ignore(
+        &mut self,
+        wall: Timestamp,
+        expected: Timestamp,
+        now: Instant,
+    ) -> Timestamp {
         if wall <= expected.after(TOLERATED) {
             self.ahead_since = None;
             return expected.max(wall);

@@ -4,34 +4,30 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use millrace_host::DiskFile;
 use millrace_host::disk::OpenMode;
+use millrace_host::{DiskFile, log_limited};
 use millrace_model::Offset;
 
 use crate::batch::{self, BatchPlace, Header};
 use crate::damaged_ranges::DamagedRange;
 use crate::error::StorageError;
-use crate::index;
+use crate::index::{self, IndexEntry, OffsetEntry};
 use crate::log::{Log, LogMode, LogState};
 use crate::names::{self, FileKind};
 use crate::scan::{Scanner, Step};
-use crate::segment;
 
 /// Bytes of one step when a whole segment is verified at once.
-const BITE_BYTES: u64 = 4 << 20;
+const STEP_BYTES: u64 = 4 << 20;
 
 /// The result of one step.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum VerifyProgress {
     /// So many bytes were read. There are more.
     More(u64),
-    /// So many bytes were read. The segment is done.
+    /// So many bytes were read. The segment is done, or it was replaced or deleted.
     Done(u64),
-    /// The segment has other files now, or is gone.
-    Changed,
 }
 
 /// Verifies one segment, step by step.
@@ -48,7 +44,7 @@ pub(crate) struct SegmentVerifier {
     /// offset.
     gap: Option<Place>,
     found: Vec<DamagedRange>,
-    /// The last range ends where the next fitting batch begins.
+    /// The end of the last damaged range is not known yet. It is the next batch that fits.
     open: bool,
 }
 
@@ -62,8 +58,7 @@ impl SegmentVerifier {
     /// Verifies the segment with this base; `None` if it does not exist or is empty.
     pub(crate) fn of(log: &Arc<Log>, segment: Offset) -> Option<SegmentVerifier> {
         let state = log.state();
-        let place = state.segments.binary_search_by_key(&segment, |s| s.base);
-        let place = place.ok()?;
+        let place = state.segments.binary_search_by_key(&segment, |s| s.base).ok()?;
         let next = state.segments.get(place + 1);
         let size = state.segments[place].written;
         let usable = size > 0 && matches!(state.mode, LogMode::Open | LogMode::Changing);
@@ -89,28 +84,23 @@ impl SegmentVerifier {
 
     /// Reads about so many bytes; may wait for the disk. Damage is recorded in the log when the
     /// segment is done.
-    pub(crate) fn bite(&mut self, bytes: u64) -> Result<VerifyProgress, StorageError> {
+    pub(crate) fn step(&mut self, bytes: u64) -> Result<VerifyProgress, StorageError> {
         let from = self.at;
         let walked = self.open().and_then(|file| self.walk(&file, bytes));
-        if !self.is_current(&self.log.state()) {
-            return Ok(VerifyProgress::Changed);
+        let is_missing = matches!(&walked, Err(error) if error.kind() == io::ErrorKind::NotFound);
+        if is_missing || !self.is_current(&self.log.state()) {
+            return Ok(VerifyProgress::Done(0));
         }
-        match walked {
-            Ok(()) => {}
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                return Ok(VerifyProgress::Changed);
-            }
-            Err(error) => return Err(self.log.handle_read_error(error)),
-        }
+        walked.map_err(|error| self.log.handle_read_error(error))?;
         let read = self.at.saturating_sub(from);
         if self.at < self.size {
             return Ok(VerifyProgress::More(read));
         }
-        self.note();
+        self.record_damage();
         Ok(VerifyProgress::Done(read))
     }
 
-    /// Like [`SegmentVerifier::bite`], but leaves the page cache as it was.
+    /// Like [`SegmentVerifier::step`], but leaves the page cache as it was.
     pub(crate) fn verify_next_keeping_cache(
         &mut self,
         bytes: u64,
@@ -118,12 +108,12 @@ impl SegmentVerifier {
         let from = self.at;
         let needs_disk = |file: &Arc<dyn DiskFile>| file.read_at_nowait(&mut [0], from).is_err();
         let cold = self.open().ok().filter(needs_disk);
-        let bite = self.bite(bytes);
+        let progress = self.step(bytes);
         if let Some(file) = cold {
             // Only an optimization, so an error does not matter.
             let _ = file.drop_cache_range(from, self.at.saturating_sub(from));
         }
-        bite
+        progress
     }
 
     fn open(&self) -> io::Result<Arc<dyn DiskFile>> {
@@ -137,19 +127,15 @@ impl SegmentVerifier {
         let mut scanner = Scanner::whole(file.as_ref(), self.at, self.size);
         while self.at < until.min(self.size) {
             match scanner.next_verified()? {
-                Step::Batch(position, header) if self.fits(&header) => {
-                    self.pass(position, &header);
-                }
-                Step::Batch(position, header) => {
-                    self.misfit(position, &header);
-                    self.at = position + header.size as u64;
-                }
-                Step::End => self.at = self.size,
+                Step::Batch(position, header) if self.fits(&header) => self.pass(position, &header),
+                Step::Batch(position, header) => self.add_misplaced(position, &header),
+                Step::End => break,
                 Step::Torn(why) => {
                     self.skip(file.as_ref(), &why)?;
                     scanner = Scanner::whole(file.as_ref(), self.at, self.size);
                 }
             }
+            self.at = scanner.position();
         }
         Ok(())
     }
@@ -165,11 +151,10 @@ impl SegmentVerifier {
         self.gap = (begins > offset).then_some(Place { offset, position });
         self.close(begins, position);
         self.expected = header.next_offset();
-        self.at = position + header.size as u64;
     }
 
     /// This batch or the one before it has a wrong offset.
-    fn misfit(&mut self, position: u64, header: &Header) {
+    fn add_misplaced(&mut self, position: u64, header: &Header) {
         let in_order = |from: Offset| header.base_offset >= from && header.base_offset < self.next;
         if let Some(gap) = self.gap.take()
             && header.base_offset < self.expected
@@ -196,19 +181,14 @@ impl SegmentVerifier {
         }
     }
 
-    /// Continues at the next intact batch, behind bytes that are none.
+    /// Continues at the next intact batch, behind bytes that are no valid batch.
     fn skip(&mut self, file: &dyn DiskFile, why: &str) -> io::Result<()> {
         let (offset, position) = (self.expected, self.at);
         self.gap = None;
-        let behind = self.behind(file, position)?;
-        let indexed = match behind {
-            Some(_) => None,
-            None => self.by_index(file, position)?,
-        };
-        let (at, to) = behind.or(indexed).unwrap_or((self.size, self.next));
-        tracing::warn!(
-            directory = %self.log.path().display(), segment = %self.segment, position, %offset, why,
-            "a batch is damaged"
+        let (at, to) = self.next_intact(file)?.unwrap_or((self.size, self.next));
+        log_limited!(
+            warn, self.log.id(), directory = %self.log.path().display(), segment = %self.segment,
+            position, %offset, why, "a batch is damaged; check the disk"
         );
         self.add(Place { offset, position }, to, at);
         self.open = false;
@@ -216,54 +196,35 @@ impl SegmentVerifier {
         Ok(())
     }
 
-    /// The next intact batch, if the length of the batch at `position` can be believed.
-    fn behind(&self, file: &dyn DiskFile, position: u64) -> io::Result<Option<(u64, Offset)>> {
-        let mut scanner = Scanner::heads(file, position, self.size);
-        let Step::Batch(_, header) = scanner.next_header()? else {
-            return Ok(None);
-        };
-        let at = position + header.size as u64;
-        if at < self.size { self.sound_at(file, at) } else { Ok(None) }
-    }
-
-    /// The next intact batch that an index entry points at.
-    fn by_index(&self, file: &dyn DiskFile, position: u64) -> io::Result<Option<(u64, Offset)>> {
-        let waiting = {
-            let mut state = self.log.state();
-            let segment = state.segment_mut(self.segment);
-            segment.map_or_else(Vec::new, |segment| segment.index.offsets.clone())
-        };
-        let (disk, path) = (&self.log.context.host.disk, self.log.path());
-        let index = segment::open_if_exists(disk.as_ref(), &path, self.segment, FileKind::Index);
-        if let Ok(Some(index)) = index {
-            let entries = index.len()? / index::OFFSET_ENTRY_BYTES;
-            let floor = index::position_floor(index.as_ref(), entries, position + 1)?;
-            for place in floor.map_or(0, |(place, _)| place + 1)..entries {
-                let at = u64::from(index::offset_entry(index.as_ref(), place)?.position);
-                if let Some(found) = self.candidate(file, position, at)? {
+    /// The position and offset of the next intact batch behind the damaged one. Tries the length of
+    /// the damaged batch first, then the entries of the index.
+    fn next_intact(&self, file: &dyn DiskFile) -> io::Result<Option<(u64, Offset)>> {
+        if let Step::Batch(at, header) = Scanner::headers(file, self.at, self.size).next_header()?
+            && let Some(found) = self.intact_at(file, at + header.size as u64)?
+        {
+            return Ok(Some(found));
+        }
+        let unwritten = self.log.state().segment_mut(self.segment).map(|s| s.index.offsets.clone());
+        if let Ok(index) = self.log.folder().reader(self.segment, FileKind::Index) {
+            let index = index.handle.as_ref();
+            let entries = index.len()? / OffsetEntry::BYTES;
+            let is_before = |entry: OffsetEntry| u64::from(entry.position) <= self.at;
+            for place in index::floor(index, entries, is_before)?.0..entries {
+                let entry: OffsetEntry = index::entry(index, place)?;
+                if let Some(found) = self.intact_at(file, entry.position.into())? {
                     return Ok(Some(found));
                 }
             }
         }
-        for entry in waiting {
-            if let Some(found) = self.candidate(file, position, entry.position.into())? {
-                return Ok(Some(found));
-            }
+        let mut positions = unwritten.iter().flatten().map(|entry| entry.position.into());
+        positions.find_map(|at| self.intact_at(file, at).transpose()).transpose()
+    }
+
+    /// The position and the offset of the batch at `at`, if it is intact and behind the damage.
+    fn intact_at(&self, file: &dyn DiskFile, at: u64) -> io::Result<Option<(u64, Offset)>> {
+        if at <= self.at {
+            return Ok(None);
         }
-        Ok(None)
-    }
-
-    fn candidate(
-        &self,
-        file: &dyn DiskFile,
-        damaged: u64,
-        at: u64,
-    ) -> io::Result<Option<(u64, Offset)>> {
-        if at > damaged && at < self.size { self.sound_at(file, at) } else { Ok(None) }
-    }
-
-    /// The position and the offset of an intact batch at `at`.
-    fn sound_at(&self, file: &dyn DiskFile, at: u64) -> io::Result<Option<(u64, Offset)>> {
         match Scanner::whole(file, at, self.size).next_verified()? {
             Step::Batch(_, header) if self.fits(&header) => Ok(Some((at, header.base_offset))),
             _ => Ok(None),
@@ -290,24 +251,21 @@ impl SegmentVerifier {
         });
     }
 
-    fn note(&mut self) {
+    fn record_damage(&mut self) {
         self.close(self.next, self.size);
-        let found = std::mem::take(&mut self.found);
-        let (is_news, first) = {
-            let mut state = self.log.state();
-            let log_start = state.log_start;
-            let is_news = state.damages.set(self.segment, found);
-            state.damages.forget_before(log_start);
-            (is_news, state.damages.first())
-        };
-        if let (true, Some(first)) = (is_news, first) {
-            let log = &self.log;
+        let log = &self.log;
+        let mut state = log.state();
+        let log_start = state.log_start;
+        let is_new = state.damages.set(self.segment, std::mem::take(&mut self.found));
+        state.damages.forget_before(log_start);
+        if is_new && let Some(first) = state.damages.first() {
+            drop(state);
             tracing::error!(
                 partition = %log.id(), topic = %log.topic(), segment = %self.segment, %first,
-                "a log is damaged on its disk"
+                "a log is damaged on its disk and must be fetched from another replica; check the disk"
             );
-            log.context.scrubbed.damages.fetch_add(1, Ordering::Relaxed);
-            log.context.events.damaged(log.id());
+            log.context.scrubbed.lock().damages += 1;
+            log.context.options.events.damaged(log.id());
         }
     }
 }
@@ -319,16 +277,14 @@ impl Log {
     }
 
     /// Verifies a whole segment and records damage; may wait for the disk for long.
-    pub(crate) fn examine(self: &Arc<Log>, segment: Offset) -> Result<(), StorageError> {
-        let Some(mut examination) = SegmentVerifier::of(self, segment) else {
-            return Ok(());
-        };
-        while let VerifyProgress::More(_) = examination.bite(BITE_BYTES)? {}
+    pub(crate) fn verify_segment(self: &Arc<Log>, segment: Offset) -> Result<(), StorageError> {
+        let Some(mut verifier) = SegmentVerifier::of(self, segment) else { return Ok(()) };
+        while let VerifyProgress::More(_) = verifier.step(STEP_BYTES)? {}
         Ok(())
     }
 
     /// Whether batches that were read from `from` on are intact. If `dense`, there may be no gaps.
-    pub(crate) fn is_sound(&self, from: Offset, batches: &Bytes, dense: bool) -> bool {
+    pub(crate) fn is_intact(&self, from: Offset, batches: &Bytes, dense: bool) -> bool {
         let Some((_, first)) = batch::whole_batches(batches).next() else {
             return batches.is_empty();
         };

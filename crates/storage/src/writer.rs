@@ -9,12 +9,12 @@ mod close;
 mod commit;
 mod control;
 mod follower_cache;
-mod index_files;
 mod relocate;
 mod remove;
 mod replace;
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -29,13 +29,16 @@ use crate::directory::{Directory, StoreContext};
 use crate::error::StorageError;
 use crate::log::{Log, LogMode};
 use crate::space;
-
 use follower_cache::FollowerCacheTrimmer;
+
 pub(crate) use relocate::Relocation;
-pub(crate) use replace::{Replacement, cleaned_path, remove_cleaned};
+pub(crate) use replace::{Replacement, remove_cleaned};
 
 /// Time between two measurements of free space.
 const SPACE_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The bases of all segments.
+const ALL_SEGMENTS: RangeInclusive<Offset> = Offset(i64::MIN)..=Offset(i64::MAX);
 
 /// Receives the result of a job.
 pub(crate) type Reply<T> = oneshot::Sender<Result<T, StorageError>>;
@@ -48,61 +51,22 @@ pub(crate) enum Job {
     Retry,
     /// Evict old batches from the tails.
     Age,
-    /// Truncate a log, which is in `LogMode::Changing`.
-    Truncate {
-        /// The log.
-        log: Arc<Log>,
-        /// The new log end.
-        to: Offset,
-        /// Answered when the truncation is durable.
-        reply: Reply<()>,
-    },
-    /// Delete all records of a log, which is in `LogMode::Changing`.
-    Restart {
-        /// The log.
-        log: Arc<Log>,
-        /// The new log start and log end.
-        at: Offset,
-        /// Answered when that is durable.
-        reply: Reply<()>,
-    },
-    /// Remove the files of segments before the log start.
-    Remove {
-        /// The log.
-        log: Arc<Log>,
-        /// The segments.
-        bases: Vec<Offset>,
-    },
-    /// Replace segments by a compacted one.
-    Replace {
-        /// The new segment and the old ones.
-        wanted: Box<Replacement>,
-        /// Answered with the log's new generation, or `Busy` if the log changed meanwhile.
-        reply: Reply<u64>,
-    },
-    /// Move a log, which is in `LogMode::Changing`, to another directory.
-    Relocate {
-        /// The log and its new directory.
-        wanted: Box<Relocation>,
-        /// Answered when the move is durable, or `Busy` if the log changed while it was copied.
-        reply: Reply<()>,
-    },
-    /// Rename the directory of a log, which is in `LogMode::Deleted`.
-    Retire {
-        /// The log.
-        log: Arc<Log>,
-        /// The new name.
-        name: String,
-        /// Answered with the new path.
-        reply: Reply<PathBuf>,
-    },
-    /// Write and sync everything, and complete all files.
-    Close {
-        /// All logs of the directory.
-        logs: Vec<Arc<Log>>,
-        /// Answered when that is done.
-        reply: Reply<()>,
-    },
+    /// Truncate a log, which is in `LogMode::Changing`, to this end, durably.
+    Truncate(Arc<Log>, Offset, Reply<()>),
+    /// Delete all records of a log, which is in `LogMode::Changing`, and begin it at this offset.
+    Restart(Arc<Log>, Offset, Reply<()>),
+    /// Remove the files of these segments, which lie before the log start.
+    Remove(Arc<Log>, Vec<Offset>),
+    /// Replace segments by a compacted one. The reply is the log's new generation, or `Busy` if the
+    /// log changed meanwhile.
+    Replace(Box<Replacement>, Reply<u64>),
+    /// Move a log, which is in `LogMode::Changing`, to another directory, durably. The reply is
+    /// `Busy` if the log changed while it was copied.
+    Relocate(Box<Relocation>, Reply<()>),
+    /// Give the folder of a log, which is in `LogMode::Deleted`, this name. The reply is its path.
+    Retire(Arc<Log>, String, Reply<PathBuf>),
+    /// Write, complete and sync the files of all logs of the directory.
+    Close(Vec<Arc<Log>>, Reply<()>),
 }
 
 impl Job {
@@ -110,12 +74,12 @@ impl Job {
     fn subject(&self) -> Option<&Arc<Log>> {
         match self {
             Job::Write(log)
-            | Job::Truncate { log, .. }
-            | Job::Restart { log, .. }
-            | Job::Remove { log, .. }
-            | Job::Retire { log, .. } => Some(log),
-            Job::Relocate { wanted, .. } => Some(&wanted.log),
-            Job::Retry | Job::Age | Job::Replace { .. } | Job::Close { .. } => None,
+            | Job::Truncate(log, ..)
+            | Job::Restart(log, ..)
+            | Job::Remove(log, ..)
+            | Job::Retire(log, ..) => Some(log),
+            Job::Relocate(wanted, ..) => Some(&wanted.log),
+            Job::Retry | Job::Age | Job::Replace(..) | Job::Close(..) => None,
         }
     }
 }
@@ -136,7 +100,7 @@ pub(crate) struct Writer {
     busy: bool,
     checked_space_at: Option<Instant>,
     /// Keeps replicated batches from filling the page cache.
-    behind: FollowerCacheTrimmer,
+    follower_cache: FollowerCacheTrimmer,
     /// Batches that may leave the tails, oldest first.
     evictable: VecDeque<Evictable>,
 }
@@ -150,9 +114,10 @@ struct Evictable {
 }
 
 impl Writer {
-    pub(crate) fn new(context: Arc<StoreContext>, directory: Arc<Directory>) -> Writer {
+    pub(crate) fn new(directory: Arc<Directory>) -> Writer {
+        let context = directory.context.clone();
         let (dirty, stalled, unremoved, evictable) = Default::default();
-        let behind = FollowerCacheTrimmer::new(context.followed_cache_bytes);
+        let follower_cache = FollowerCacheTrimmer::new(context.options.followed_cache_bytes);
         Writer {
             context,
             directory,
@@ -161,7 +126,7 @@ impl Writer {
             unremoved,
             busy: false,
             checked_space_at: None,
-            behind,
+            follower_cache,
             evictable,
         }
     }
@@ -172,7 +137,7 @@ impl Writer {
         let mut group = BTreeMap::new();
         for job in jobs {
             if let Some(log) = job.subject().cloned()
-                && !self.is_own(&log)
+                && !Arc::ptr_eq(&log.directory(), &self.directory)
             {
                 // The log has moved to another directory since.
                 log.submit(job);
@@ -199,7 +164,7 @@ impl Writer {
         self.commit(group);
         if self.stalled.is_empty() && self.unremoved.is_empty() {
             self.directory.full.store(false, Ordering::Relaxed);
-            self.directory.report_health(&self.context);
+            self.directory.report_health();
         }
         self.check_space();
         self.busy = false;
@@ -211,72 +176,60 @@ impl Writer {
         let due = self.checked_space_at.is_none_or(|at| now >= at + SPACE_INTERVAL);
         if due && !self.directory.is_offline() {
             self.checked_space_at = Some(now);
-            space::look(&self.context, &self.directory);
+            space::measure(&self.directory);
         }
     }
 
     fn control(&mut self, job: Job) {
         match job {
             Job::Write(_) | Job::Retry | Job::Age => {}
-            Job::Truncate { log, to, reply } => {
+            Job::Truncate(log, to, reply) => {
                 let done = self.may_change(&log).and_then(|()| self.truncate(&log, to));
                 self.finish_change(&log, done, reply);
             }
-            Job::Restart { log, at, reply } => {
+            Job::Restart(log, at, reply) => {
                 let done = self.may_change(&log).and_then(|()| self.restart(&log, at));
                 self.finish_change(&log, done, reply);
             }
-            Job::Remove { log, bases } => self.remove(&log, bases),
-            Job::Replace { wanted, reply } => {
+            Job::Remove(log, bases) => self.remove(&log, bases),
+            Job::Replace(wanted, reply) => {
                 let done = self.replace(*wanted);
                 if let Err(error @ (StorageError::Io { .. } | StorageError::Corrupt { .. })) = &done
                 {
-                    self.directory.fail(&self.context, error.to_string());
+                    self.directory.fail(error);
                 }
                 let _ = reply.send(done);
             }
-            Job::Relocate { wanted, reply } => {
-                let _ = reply.send(self.relocate(&wanted));
-            }
-            Job::Retire { log, name, reply } => {
-                let _ = reply.send(self.retire(&log, &name));
-            }
-            Job::Close { logs, reply } => {
-                let _ = reply.send(self.close(&logs));
-            }
+            Job::Relocate(wanted, reply) => _ = reply.send(self.relocate(&wanted)),
+            Job::Retire(log, name, reply) => _ = reply.send(self.retire(&log, &name)),
+            Job::Close(logs, reply) => _ = reply.send(self.close(&logs)),
         }
-    }
-
-    fn is_own(&self, log: &Log) -> bool {
-        Arc::ptr_eq(&log.directory(), &self.directory)
     }
 
     /// Whether a change may begin; the store may have been closed since it was requested.
     fn may_change(&self, log: &Log) -> Result<(), StorageError> {
-        if self.directory.is_offline() {
-            return Err(StorageError::Offline(self.directory.reason()));
-        }
+        self.directory.check_online()?;
         match log.state().mode {
             LogMode::Changing => Ok(()),
             LogMode::Deleted => Err(StorageError::Deleted),
-            LogMode::Open | LogMode::Closed => {
-                Err(StorageError::Offline("the store is closed".to_owned()))
-            }
+            LogMode::Open | LogMode::Closed => Err(StorageError::closed()),
         }
     }
 
     /// Ends a change of a log. If the change failed half-way, files and memory differ, so the
     /// directory goes offline.
     fn finish_change(&self, log: &Log, done: Result<(), StorageError>, reply: Reply<()>) {
-        let harmless = |error: &StorageError| {
-            let closed = matches!(error, StorageError::Offline(_) | StorageError::Deleted);
-            closed || matches!(error, StorageError::NoSpace)
-        };
-        if let Err(error) = &done
-            && !harmless(error)
-        {
-            self.directory.fail(&self.context, error.to_string());
+        use StorageError::{Deleted, NoSpace, Offline};
+        match &done {
+            Ok(()) | Err(Offline(_) | Deleted | NoSpace) => {}
+            Err(error) => self.directory.fail(error),
         }
+        self.reopen(log);
+        let _ = reply.send(done);
+    }
+
+    /// Allows appends again after a change.
+    fn reopen(&self, log: &Log) {
         let mut state = log.state();
         if state.mode == LogMode::Changing {
             state.mode = LogMode::Open;
@@ -284,8 +237,12 @@ impl Writer {
         if !self.directory.is_offline() {
             state.validate();
         }
-        drop(state);
-        let _ = reply.send(done);
+    }
+
+    /// Closes the files of the segments with these bases, synced or not.
+    fn close_files(&mut self, log: &Log, bases: RangeInclusive<Offset>) {
+        self.dirty.extract_if(dirty_keys(log, &bases), |_, _| true).for_each(drop);
+        self.context.handles.close(log.place().files, bases);
     }
 }
 
@@ -293,8 +250,12 @@ impl Drop for Writer {
     /// A writer that panicked writes nothing more, so its directory must refuse appends.
     fn drop(&mut self) {
         if self.busy {
-            let why = "its writer came upon a broken invariant";
-            self.directory.fail(&self.context, why.to_owned());
+            self.directory.fail("its writer panicked");
         }
     }
+}
+
+/// The keys in [`Writer::dirty`] of the segments of a log with these bases.
+fn dirty_keys(log: &Log, bases: &RangeInclusive<Offset>) -> RangeInclusive<(u64, Offset)> {
+    (log.number, *bases.start())..=(log.number, *bases.end())
 }

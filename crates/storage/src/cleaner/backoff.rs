@@ -13,7 +13,7 @@ use tokio::time::Instant;
 const LINGER: Duration = Duration::from_millis(100);
 
 /// The usual amount of work between two pauses.
-const BITE_BYTES: u64 = 128 << 10;
+const STEP_BYTES: u64 = 128 << 10;
 
 /// The length of a pause, as a multiple of the work before it.
 const PAUSE: u32 = 3;
@@ -24,7 +24,7 @@ const SHORTEST_PAUSE: Duration = Duration::from_millis(1);
 /// Longest pause, also after a piece of work that took long because the disk was stuck.
 const LONGEST_PAUSE: Duration = Duration::from_millis(200);
 
-/// What one task knows of the appends.
+/// The pauses of one cleaner task.
 #[derive(Debug, Default)]
 pub(super) struct CleanerBackoff {
     seen: u64,
@@ -34,12 +34,12 @@ pub(super) struct CleanerBackoff {
 
 impl CleanerBackoff {
     /// Bytes for the next piece of work, at most `most`.
-    pub(super) fn bite(&self, most: u64, now: Instant) -> u64 {
-        if self.is_due(now) { most.min(BITE_BYTES) } else { most }
+    pub(super) fn step_bytes(&self, most: u64, now: Instant) -> u64 {
+        if self.has_appends(now) { most.min(STEP_BYTES) } else { most }
     }
 
     /// Whether there are appends.
-    fn is_due(&self, now: Instant) -> bool {
+    fn has_appends(&self, now: Instant) -> bool {
         self.busy_until.is_some_and(|until| now < until)
     }
 
@@ -50,7 +50,7 @@ impl CleanerBackoff {
             self.seen = writes;
             self.busy_until = Some(now + LINGER);
         }
-        if !self.is_due(now) {
+        if !self.has_appends(now) {
             self.owed = Duration::ZERO;
             return None;
         }
@@ -66,19 +66,19 @@ mod tests {
 
     #[test]
     fn compaction_pauses_only_during_appends() {
-        let (mut courtesy, start) = (CleanerBackoff::default(), Instant::now());
+        let (mut backoff, start) = (CleanerBackoff::default(), Instant::now());
         let at = |ms| start + Duration::from_millis(ms);
         let (short, long) = (Duration::from_micros(200), Duration::from_millis(2));
-        assert_eq!(courtesy.pause(long, 0, at(0)), None);
-        assert_eq!(courtesy.bite(1 << 20, at(0)), 1 << 20);
-        assert_eq!(courtesy.pause(long, 1, at(1)), Some(long * 3));
-        assert_eq!(courtesy.bite(1 << 20, at(1)), BITE_BYTES);
-        assert_eq!(courtesy.bite(700, at(1)), 700);
-        assert_eq!(courtesy.pause(short, 1, at(8)), None);
-        assert_eq!(courtesy.pause(short, 1, at(9)), Some(short * 6));
+        assert_eq!(backoff.pause(long, 0, at(0)), None);
+        assert_eq!(backoff.step_bytes(1 << 20, at(0)), 1 << 20);
+        assert_eq!(backoff.pause(long, 1, at(1)), Some(long * 3));
+        assert_eq!(backoff.step_bytes(1 << 20, at(1)), STEP_BYTES);
+        assert_eq!(backoff.step_bytes(700, at(1)), 700);
+        assert_eq!(backoff.pause(short, 1, at(8)), None);
+        assert_eq!(backoff.pause(short, 1, at(9)), Some(short * 6));
         let stuck = Duration::from_secs(60);
-        assert_eq!(courtesy.pause(stuck, 2, at(50)), Some(LONGEST_PAUSE));
-        assert_eq!(courtesy.pause(long, 2, at(149)), Some(long * 3));
-        assert_eq!(courtesy.pause(long, 2, at(150)), None);
+        assert_eq!(backoff.pause(stuck, 2, at(50)), Some(LONGEST_PAUSE));
+        assert_eq!(backoff.pause(long, 2, at(149)), Some(long * 3));
+        assert_eq!(backoff.pause(long, 2, at(150)), None);
     }
 }

@@ -1,20 +1,15 @@
 //! Writes a compacted segment. Its files end in `.cleaned` until it replaces the old segments.
 
-use std::path::PathBuf;
-use std::sync::Arc;
-
 use bytes::{Bytes, BytesMut};
-use millrace_host::disk::OpenMode;
-use millrace_host::{Disk, DiskFile};
 use millrace_model::{Offset, Timestamp};
 
 use crate::batch::{self, Header};
-use crate::error::{IoContext, StorageError};
+use crate::error::StorageError;
+use crate::files::{Folder, NamedFile};
 use crate::index;
 use crate::log::Log;
-use crate::names::FileKind;
+use crate::names::{self, CLEANED_SUFFIX, FileKind};
 use crate::segment::Segment;
-use crate::writer::cleaned_path;
 
 /// Bytes of one write. Small, since the task does not yield during a write.
 const WRITE_BYTES: usize = 128 << 10;
@@ -24,74 +19,56 @@ const SYNC_BYTES: u64 = 16 << 20;
 
 /// A compacted segment while it is written.
 pub(crate) struct CleanedSegment {
-    disk: Arc<dyn Disk>,
-    directory: PathBuf,
-    file: Arc<dyn DiskFile>,
+    folder: Folder,
+    file: NamedFile,
     interval_bytes: u64,
     pub(crate) segment: Segment,
     buffer: BytesMut,
     unsynced: u64,
-    /// The offset that follows its last batch.
-    end: Offset,
     /// The last batch that was removed completely.
     dropped: Option<Header>,
 }
 
 impl CleanedSegment {
     /// An empty segment.
-    pub(crate) fn create(
-        log: &Log,
-        base: Offset,
-        now: Timestamp,
-    ) -> Result<CleanedSegment, StorageError> {
-        let (disk, directory) = (log.context.host.disk.clone(), log.path());
-        let path = cleaned_path(&directory, base, FileKind::Log);
-        let file = disk.open(&path, OpenMode::Create).doing("making", &path)?;
-        file.set_len(0).doing("emptying", &path)?;
+    pub(crate) fn create(log: &Log, base: Offset, now: Timestamp) -> Result<Self, StorageError> {
+        let (folder, name) = (log.folder(), names::suffixed(base, FileKind::Log, CLEANED_SUFFIX));
         Ok(CleanedSegment {
-            disk,
-            directory,
-            file,
+            file: folder.write(&name, Bytes::new())?,
+            folder,
             interval_bytes: log.settings().index_interval_bytes,
             segment: Segment::new(base, now, 0),
             buffer: BytesMut::new(),
             unsynced: 0,
-            end: base,
             dropped: None,
         })
     }
 
     /// Adds a whole batch. Returns the number of written bytes.
     pub(crate) fn add(&mut self, bytes: &[u8]) -> Result<u64, StorageError> {
-        let header = batch::parse(bytes).map_err(|why| {
-            StorageError::corrupt(&self.directory, format!("a compacted batch: {why}"))
-        })?;
-        let position = self.segment.size;
-        if position + bytes.len() as u64 > i32::MAX as u64 {
-            let why = "a compacted segment grows beyond two gigabytes";
-            return Err(StorageError::corrupt(&self.directory, why));
+        let corrupt = |why: &str| StorageError::corrupt(&self.file.path, why);
+        let header = batch::parse(bytes).map_err(|why| corrupt(&why))?;
+        if self.segment.size + bytes.len() as u64 > i32::MAX as u64 {
+            return Err(corrupt("a compacted segment grows beyond two gigabytes"));
         }
         self.segment.add(&header, self.interval_bytes);
         self.buffer.extend_from_slice(bytes);
-        self.end = header.next_offset();
         self.dropped = None;
         if self.buffer.len() >= WRITE_BYTES { self.write() } else { Ok(0) }
     }
 
     /// Notes a batch that was removed completely.
-    pub(crate) fn pass(&mut self, header: &Header) {
+    pub(crate) fn note_dropped(&mut self, header: &Header) {
         self.dropped = Some(*header);
     }
 
     fn write(&mut self) -> Result<u64, StorageError> {
-        let path = cleaned_path(&self.directory, self.segment.base, FileKind::Log);
         let bytes = self.buffer.split().freeze();
         let written = bytes.len() as u64;
-        let at = self.segment.size - written;
-        self.file.write_at(&[bytes], at).doing("writing", &path)?;
+        self.file.write_at(bytes, self.segment.size - written)?;
         self.unsynced += written;
         if self.unsynced >= SYNC_BYTES {
-            self.file.sync_data().doing("syncing", &path)?;
+            self.file.sync()?;
             self.unsynced = 0;
         }
         Ok(written)
@@ -106,35 +83,12 @@ impl CleanedSegment {
         self.write()?;
         self.segment.add_time();
         self.segment.written = self.segment.size;
-        let (base, index) = (self.segment.base, &self.segment.index);
-        let offsets = index::encode_offsets(&index.offsets);
-        let times = index::encode_times(&index.times);
-        for (kind, content) in [(FileKind::Index, offsets), (FileKind::TimeIndex, times)] {
-            self.write_index(base, kind, content)?;
-        }
-        let path = cleaned_path(&self.directory, base, FileKind::Log);
-        self.file.sync_data().doing("syncing", &path)?;
-        let mut segment = self.segment;
-        let (offsets, times) = (segment.index.offsets.len(), segment.index.times.len());
-        segment.index.mark_written(offsets, times);
-        Ok(segment)
-    }
-
-    fn write_index(
-        &self,
-        base: Offset,
-        kind: FileKind,
-        content: Bytes,
-    ) -> Result<(), StorageError> {
-        let path = cleaned_path(&self.directory, base, kind);
-        let open = || {
-            let file = self.disk.open(&path, OpenMode::Create)?;
-            file.set_len(0)?;
-            if !content.is_empty() {
-                file.write_at(&[content], 0)?;
-            }
-            file.sync_data()
-        };
-        open().doing("writing", &path)
+        let (base, index) = (self.segment.base, &mut self.segment.index);
+        let name = |kind| names::suffixed(base, kind, CLEANED_SUFFIX);
+        self.folder.write(&name(FileKind::Index), index::encode(&index.offsets))?.sync()?;
+        self.folder.write(&name(FileKind::TimeIndex), index::encode(&index.times))?.sync()?;
+        self.file.sync()?;
+        index.mark_written(index.offsets.len(), index.times.len());
+        Ok(self.segment)
     }
 }

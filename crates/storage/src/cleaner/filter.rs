@@ -75,22 +75,16 @@ pub(crate) fn filter(
         }
     }
     if kept.is_empty() {
-        return Ok(if keep_empty {
-            FilterResult::Part(emptied(header).freeze())
-        } else {
-            FilterResult::Nothing
-        });
+        let empty = keep_empty.then(|| emptied(header).freeze());
+        return Ok(empty.map_or(FilterResult::Nothing, FilterResult::Part));
     }
     let sets_horizon =
         header.delete_horizon().is_none() && (tombstones || (is_control && is_deletable));
     if all && !sets_horizon {
         return Ok(FilterResult::Whole);
     }
-    let horizon = if sets_horizon {
-        Some(Timestamp(rules.now.get().saturating_add(rules.delete_retention_ms)))
-    } else {
-        header.delete_horizon()
-    };
+    let new_horizon = Timestamp(rules.now.get().saturating_add(rules.delete_retention_ms));
+    let horizon = if sets_horizon { Some(new_horizon) } else { header.delete_horizon() };
     let left = retained(header, &kept, horizon).map_err(|error| error.to_string())?;
     Ok(FilterResult::Part(left.freeze()))
 }
@@ -108,12 +102,10 @@ impl Rules {
     }
 
     fn keeps(&self, record: &Record<'_>, header: &Header, map: &OffsetMap) -> bool {
-        if record.offset > map.latest() {
+        if record.offset > map.latest {
             return true;
         }
-        let Some(key) = record.key else {
-            return false;
-        };
+        let Some(key) = record.key else { return false };
         let is_newest = map.get(key).is_none_or(|newest| record.offset >= newest);
         let in_time = header.delete_horizon().is_none_or(|at| self.now < at);
         is_newest && (record.value.is_some() || in_time)

@@ -28,8 +28,8 @@ pub(crate) struct OffsetMap {
     entries: Vec<Entry>,
     len: usize,
     limit: usize,
-    /// The map has all keys up to this offset.
-    latest: Offset,
+    /// The map has all keys up to this offset; -1 if it is empty.
+    pub(crate) latest: Offset,
 }
 
 impl OffsetMap {
@@ -41,20 +41,9 @@ impl OffsetMap {
         let wanted = keys.saturating_mul(2).max(MIN_SLOTS);
         let slots = usize::try_from(most.min(wanted)).unwrap_or(usize::MAX);
         let load = load.clamp(0.5, 0.99);
-        #[allow(
-            clippy::cast_precision_loss,
-            clippy::cast_possible_truncation,
-            clippy::cast_sign_loss,
-            reason = "a share of a number of slots need not be exact"
-        )]
         let limit = (slots as f64 * load) as usize;
-        OffsetMap {
-            secret,
-            entries: vec![Entry::default(); slots],
-            len: 0,
-            limit: limit.clamp(1, slots - 1),
-            latest: Offset(-1),
-        }
+        let entries = vec![Entry::default(); slots];
+        OffsetMap { secret, entries, len: 0, limit: limit.clamp(1, slots - 1), latest: Offset(-1) }
     }
 
     fn hash(&self, key: &[u8]) -> (u64, u64) {
@@ -96,16 +85,6 @@ impl OffsetMap {
         let entry = self.entries[self.place(self.hash(key))];
         let offset = entry.offset.checked_sub(1)?;
         Some(Offset(offset.cast_signed()))
-    }
-
-    /// The map has all keys up to this offset; -1 if it is empty.
-    pub(crate) fn latest(&self) -> Offset {
-        self.latest
-    }
-
-    /// Notes that the map has all keys up to `offset`.
-    pub(crate) fn set_latest(&mut self, offset: Offset) {
-        self.latest = offset;
     }
 
     /// Number of keys.

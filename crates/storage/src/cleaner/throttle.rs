@@ -20,18 +20,15 @@ pub(crate) struct Throttle {
 impl Throttle {
     /// Waits until `bytes` more are within the limit.
     pub(crate) async fn pause(&self, bytes: u64, options: &CleanerOptions, now: Instant) {
-        if let Some(until) = self.charge(bytes, options.max_bytes_per_second, now) {
+        let seconds = bytes as f64 / options.max_bytes_per_second.max(1.0);
+        let Ok(cost) = Duration::try_from_secs_f64(seconds) else { return };
+        let until = {
+            let paid = &mut *self.paid.lock();
+            *paid.insert(paid.unwrap_or(now).max(now) + cost)
+        };
+        if until >= now + SHORTEST_PAUSE {
             tokio::time::sleep_until(until).await;
         }
-    }
-
-    #[allow(clippy::cast_precision_loss, reason = "a rate need not be exact")]
-    fn charge(&self, bytes: u64, rate: f64, now: Instant) -> Option<Instant> {
-        let cost = Duration::try_from_secs_f64(bytes as f64 / rate.max(1.0)).ok()?;
-        let mut paid = self.paid.lock();
-        let until = paid.unwrap_or(now).max(now) + cost;
-        *paid = Some(until);
-        (until.saturating_duration_since(now) >= SHORTEST_PAUSE).then_some(until)
     }
 }
 

@@ -12,44 +12,29 @@ use crate::batch::Header;
 pub(crate) type AbortedTransaction = (Offset, ProducerId);
 
 /// The outcomes of the transactions in a part of a log.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct TransactionOutcomes {
-    /// Aborted transactions, by rising first offset.
-    pub(crate) aborted: Vec<AbortedTransaction>,
-    /// The first offset of the oldest open transaction.
-    pub(crate) undecided: Option<Offset>,
-}
-
-/// Collects outcomes from the batches of a log, in order.
 #[derive(Debug, Default)]
-pub(crate) struct OutcomeCollector {
+pub(crate) struct TransactionOutcomes {
+    /// The first offset of each open transaction.
     open: BTreeMap<ProducerId, Offset>,
-    aborted: Vec<AbortedTransaction>,
+    aborted: BTreeSet<AbortedTransaction>,
 }
 
-impl OutcomeCollector {
-    /// Adds a batch; `marker` is the type of a control batch.
-    pub(crate) fn append_batches(&mut self, header: &Header, marker: Option<ControlType>) {
+impl TransactionOutcomes {
+    /// Adds the next transactional batch; `marker` is the type of a control batch.
+    pub(crate) fn add(&mut self, header: &Header, marker: Option<ControlType>) {
         let producer = header.producer_id;
-        match marker {
-            Some(ControlType::Abort) => {
-                if let Some(first) = self.open.remove(&producer) {
-                    self.aborted.push((first, producer));
-                }
-            }
-            Some(ControlType::Commit) => {
-                self.open.remove(&producer);
-            }
-            _ if header.is_transactional() && !header.is_control() => {
-                self.open.entry(producer).or_insert(header.base_offset);
-            }
-            _ => {}
+        if !header.is_control() {
+            self.open.entry(producer).or_insert(header.base_offset);
+        } else if marker == Some(ControlType::Commit) {
+            self.open.remove(&producer);
+        } else if marker == Some(ControlType::Abort) {
+            self.aborted.extend(self.open.remove(&producer).map(|first| (first, producer)));
         }
     }
 
-    pub(crate) fn into_outcomes(mut self) -> TransactionOutcomes {
-        self.aborted.sort_unstable();
-        TransactionOutcomes { aborted: self.aborted, undecided: self.open.into_values().min() }
+    /// The first offset of the oldest open transaction.
+    pub(crate) fn first_open(&self) -> Option<Offset> {
+        self.open.values().min().copied()
     }
 }
 
@@ -63,18 +48,13 @@ pub(crate) struct CleanedTransactions {
 }
 
 impl CleanedTransactions {
-    pub(crate) fn new(decisions: &TransactionOutcomes) -> CleanedTransactions {
-        CleanedTransactions {
-            aborted: decisions.aborted.iter().copied().collect(),
-            ..CleanedTransactions::default()
-        }
+    pub(crate) fn new(outcomes: &TransactionOutcomes) -> CleanedTransactions {
+        let aborted = outcomes.aborted.iter().copied().collect();
+        CleanedTransactions { aborted, ..CleanedTransactions::default() }
     }
 
     fn begin_aborted_up_to(&mut self, offset: Offset) {
-        while let Some((first, producer)) = self.aborted.front().copied()
-            && first <= offset
-        {
-            self.aborted.pop_front();
+        while let Some((_, producer)) = self.aborted.pop_front_if(|(first, _)| *first <= offset) {
             self.ongoing_aborted.entry(producer).or_insert(false);
         }
     }
@@ -85,16 +65,12 @@ impl CleanedTransactions {
         if !header.is_transactional() {
             return false;
         }
-        match self.ongoing_aborted.get_mut(&header.producer_id) {
-            Some(seen) => {
-                *seen = true;
-                true
-            }
-            None => {
-                self.ongoing_committed.insert(header.producer_id);
-                false
-            }
+        if let Some(seen) = self.ongoing_aborted.get_mut(&header.producer_id) {
+            *seen = true;
+            return true;
         }
+        self.ongoing_committed.insert(header.producer_id);
+        false
     }
 
     /// Passes a control batch. Returns true if no batch of its transaction is left, so that the

@@ -1,13 +1,13 @@
 //! Appends of a leader and of a follower.
 
 use std::fmt;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use millrace_model::{LeaderEpoch, Offset, Planted, Timestamp};
 use millrace_protocol::batch::{Rules, UnvalidatedBatch, ValidBatch};
 
-use super::recompress;
-use super::{Appended, Bounds, Log, LogMode, LogState, PendingWrite};
+use super::{Appended, Bounds, Log, LogMode, LogState, PendingWrite, recompress};
 use crate::batch::{self, BatchPlace};
 use crate::error::AppendError;
 use crate::producers::{PreviousBatch, SequenceCheck};
@@ -27,7 +27,7 @@ impl Log {
     ) -> Result<ValidBatch, AppendError> {
         let settings = self.settings();
         let rules = Rules {
-            partition: &Partition(self),
+            partition: &fmt::from_fn(|f| write!(f, "{}-{}", self.topic, self.id.index)),
             max_message_bytes: settings.max_message_bytes,
             compacted: settings.compact,
             timestamp_type: settings.timestamp_type,
@@ -52,8 +52,7 @@ impl Log {
         let header = *batch.header();
         let limit = self.settings().segment_bytes;
         if header.size as u64 > limit {
-            let size = header.size;
-            return Err(AppendError::LargerThanSegment { size, limit });
+            return Err(AppendError::LargerThanSegment { size: header.size, limit });
         }
         let append_time = |time| match header.timestamp_type() {
             TimestampType::CreateTime => Timestamp::NONE,
@@ -70,13 +69,8 @@ impl Log {
             && let SequenceCheck::Duplicate { first, last, timestamp } =
                 state.producers.check(&header, self.id(), previous)?
         {
-            return Ok(Appended {
-                first,
-                last,
-                append_time: append_time(timestamp),
-                log_start: state.log_start,
-                duplicate: true,
-            });
+            let (append_time, log_start) = (append_time(timestamp), state.log_start);
+            return Ok(Appended { first, last, append_time, log_start, duplicate: true });
         }
         let first = state.log_end;
         state.epochs.assign(epoch, first);
@@ -99,18 +93,14 @@ impl Log {
         let mut state = self.state();
         self.check_appendable(&state)?;
         if base != state.log_end {
-            let log_end = state.log_end;
-            return Err(AppendError::NotContiguous { base, log_end });
-        }
-        if batches.is_empty() {
-            return Ok(state.bounds());
+            return Err(AppendError::NotContiguous { base, log_end: state.log_end });
         }
         self.append_batches(&mut state, batches, now, true);
         Ok(state.bounds())
     }
 
     fn check_appendable(&self, state: &LogState) -> Result<(), AppendError> {
-        if self.directory().is_offline() {
+        if self.is_offline() {
             return Err(AppendError::Offline);
         }
         if self.directory().is_full() {
@@ -128,50 +118,29 @@ impl Log {
     /// and the queue of the writer.
     fn append_batches(&self, state: &mut LogState, batches: Bytes, now: Timestamp, followed: bool) {
         let base = state.log_end;
+        // A run of batches for one segment: its start in `batches`, its segment and position.
         let (mut start, mut run): (usize, Option<(Offset, u64)>) = (0, None);
         for (at, header) in batch::whole_batches(&batches) {
-            let (segment, position) = state.place(&header, now);
-            if let Some((open, open_position)) = run
-                && open != segment
-            {
+            let place = state.place(&header, now, &self.context.host);
+            if let Some((segment, position)) = run.take_if(|(segment, _)| *segment != place.0) {
                 let (end, bytes) = (state.log_end, batches.slice(start..at));
-                state.pending.chunks.push(PendingWrite {
-                    segment: open,
-                    position: open_position,
-                    end,
-                    bytes,
-                    followed,
-                });
-                run = None;
+                state.pending.chunks.push(PendingWrite { segment, position, end, bytes, followed });
+                start = at;
             }
-            if run.is_none() {
-                (start, run) = (at, Some((segment, position)));
-            }
-            let marker = header
-                .is_control()
-                .then(|| batch::control_marker(&batches[at..at + header.size]))
-                .flatten();
+            run.get_or_insert(place);
+            let control = header.is_control().then(|| &batches[at..at + header.size]);
+            let marker = control.and_then(batch::control_marker);
             state.producers.note(&header, marker, Some(now));
             state.epochs.assign(header.leader_epoch, header.base_offset);
             state.log_end = header.next_offset();
         }
-        let Some((segment, position)) = run else {
-            return;
-        };
+        let Some((segment, position)) = run else { return };
         let (end, bytes) = (state.log_end, batches.slice(start..));
         state.pending.chunks.push(PendingWrite { segment, position, end, bytes, followed });
-        self.count_queued_bytes(&batches);
+        self.context.tail_bytes.fetch_add(batches.len(), Ordering::Relaxed);
+        self.directory().queued_bytes.fetch_add(batches.len(), Ordering::Relaxed);
         state.tail.push(base, end, batches);
         state.validate();
         self.queue(state);
-    }
-}
-
-/// The name of a log in messages.
-struct Partition<'a>(&'a Log);
-
-impl fmt::Display for Partition<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}-{}", self.0.topic(), self.0.id().index)
     }
 }

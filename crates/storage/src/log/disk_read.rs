@@ -1,23 +1,23 @@
 //! Reads batches from disk: finds the first one by index and headers, then reads a run of batches.
 
 use std::io;
-use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, MutexGuard};
 
 use bytes::Bytes;
 use millrace_host::DiskFile;
 use millrace_host::disk::OpenMode;
 use millrace_model::Offset;
 
-use super::{Log, LogState, ReadHint};
-use crate::batch;
-use crate::error::{ReadError, StorageError};
+use super::{Bounds, Log, LogState, ReadHint};
+use crate::batch::{self, Header};
+use crate::error::{IoContext, ReadError, StorageError};
+use crate::files::NamedFile;
 use crate::index;
 use crate::names::{self, FileKind};
 use crate::open_files::FileKey;
 use crate::read_plan::FileRange;
 use crate::scan::{Scanner, Step};
-use crate::segment;
+use crate::segment::{self, Segment};
 use crate::tail;
 
 /// A read of batches that are not in the tail.
@@ -33,20 +33,19 @@ pub(crate) struct DiskRead {
 }
 
 /// The place of a batch.
-struct Found {
+pub(crate) struct FoundBatch {
     file: Arc<dyn DiskFile>,
     segment: Offset,
-    position: u64,
-    /// Bytes of the batch.
-    size: usize,
+    pub(crate) position: u64,
+    pub(crate) header: Header,
     /// Written bytes of the file.
     limit: u64,
 }
 
 /// The state of a segment for a search.
-struct SegmentSearch {
-    base: Offset,
-    written: u64,
+pub(crate) struct SegmentSearch {
+    pub(crate) base: Offset,
+    pub(crate) written: u64,
     written_offsets: u64,
     /// The position of a batch at or before the target, if it is known.
     known: Option<u64>,
@@ -61,17 +60,13 @@ impl DiskRead {
         let hint = self.hint?;
         let key = self.log.key(hint.segment, FileKind::Log);
         let file = self.log.context.handles.get(key)?;
-        let limit = {
-            let mut state = self.log.state();
-            let written = state.segment_mut(hint.segment)?.written;
-            (state.generation == self.generation).then_some(written)?
-        };
+        let limit = self.current_state().ok()?.segment_mut(hint.segment)?.written;
         let rest = usize::try_from(limit.checked_sub(hint.position)?).ok()?;
         let mut buffer = vec![0; self.max_bytes.min(rest)];
         let read = file.read_at_nowait(&mut buffer, hint.position).ok()?;
         buffer.truncate(read);
-        let bytes = self.keep(buffer, hint.segment, hint.position);
-        (!bytes.is_empty() && self.is_current()).then_some(bytes)
+        let bytes = self.cut_to_batches(buffer, hint.segment, hint.position);
+        (!bytes.is_empty() && self.check_current().is_ok()).then_some(bytes)
     }
 
     /// Reads batches; may wait for the disk. `None` if no whole batch is within the bounds.
@@ -79,7 +74,7 @@ impl DiskRead {
         match self.read() {
             Ok(read) => Ok(read.map(|(_, bytes)| bytes)),
             Err(error @ ReadError::Storage(StorageError::Corrupt { .. })) => {
-                self.examine(self.segment())?;
+                self.verify_segment(self.segment())?;
                 let known = self.known_damage(self.from.next());
                 Err(known.map_or(error, |(damage, _)| damage))
             }
@@ -96,44 +91,44 @@ impl DiskRead {
                 Ok(Some(read)) => read,
                 Ok(None) => {
                     // There must be a batch, unless one has a wrong offset.
-                    self.examine(self.segment())?;
+                    self.verify_segment(self.segment())?;
                     let known = self.known_damage(self.from.next());
                     return known.map_or(Ok(None), |(damage, _)| Err(damage));
                 }
                 Err(_) => return self.load(),
             },
         };
-        if self.is_sound(&bytes) {
+        if self.is_intact(&bytes) {
             return Ok(Some(bytes));
         }
-        self.examine(segment)?;
+        self.verify_segment(segment)?;
         let end = batch::whole_batches(&bytes).last();
         let end = end.map_or(self.upper, |(_, header)| header.next_offset());
         if let Some((damage, from)) = self.known_damage(end.max(self.from.next())) {
             let before = tail::cut(&bytes, self.from, from, usize::MAX, false).range;
             let before = bytes.slice(before);
-            let is_sound = !before.is_empty() && self.log.is_sound(self.from, &before, false);
-            return if is_sound { Ok(Some(before)) } else { Err(damage) };
+            let is_intact = !before.is_empty() && self.log.is_intact(self.from, &before, false);
+            return if is_intact { Ok(Some(before)) } else { Err(damage) };
         }
         // Compaction leaves gaps. They stay when a topic is no longer compacted.
-        if self.log.is_sound(self.from, &bytes, false) {
+        if self.log.is_intact(self.from, &bytes, false) {
             if let Some(segment) = self.log.state().segment_mut(segment) {
                 segment.sparse = true;
             }
             Ok(Some(bytes))
         } else {
-            let why = format!("what was read from offset {} does not fit", self.from);
+            let why = format!("the batches from offset {} on fail verification", self.from);
             Err(ReadError::Storage(StorageError::corrupt(&self.log.path(), why)))
         }
     }
 
     /// Whether these batches are intact.
-    pub(crate) fn is_sound(&self, bytes: &Bytes) -> bool {
+    pub(crate) fn is_intact(&self, bytes: &Bytes) -> bool {
         let is_sparse = {
             let state = self.log.state();
             state.settings.compact || state.segments[state.floor(self.from)].sparse
         };
-        self.log.is_sound(self.from, bytes, !is_sparse)
+        self.log.is_intact(self.from, bytes, !is_sparse)
     }
 
     fn segment(&self) -> Offset {
@@ -141,9 +136,9 @@ impl DiskRead {
         state.segments[state.floor(self.from)].base
     }
 
-    fn examine(&self, segment: Offset) -> Result<(), ReadError> {
-        self.log.examine(segment).map_err(ReadError::Storage)?;
-        if self.is_current() { Ok(()) } else { Err(ReadError::Changed) }
+    fn verify_segment(&self, segment: Offset) -> Result<(), ReadError> {
+        self.log.verify_segment(segment)?;
+        self.check_current()
     }
 
     /// Damage at or after the start of the read and before `end`, and where it begins.
@@ -156,150 +151,109 @@ impl DiskRead {
 
     /// Reads batches. Also returns the base of their segment.
     fn read(&self) -> Result<Option<(Offset, Bytes)>, ReadError> {
-        let Some(found) = self.find()? else {
-            return Ok(None);
-        };
+        let Some(found) = self.find()? else { return Ok(None) };
         let rest = usize::try_from(found.limit - found.position).unwrap_or(usize::MAX);
-        let least = if self.at_least_one { found.size } else { 0 };
+        let least = if self.at_least_one { found.header.size } else { 0 };
         let mut buffer = vec![0; self.max_bytes.max(least).min(rest)];
-        let read = self.tried(found.file.read_at(&mut buffer, found.position))?;
+        let read = self.interpret(found.file.read_at(&mut buffer, found.position))?;
         buffer.truncate(read);
-        let bytes = self.keep(buffer, found.segment, found.position);
-        if !self.is_current() {
-            return Err(ReadError::Changed);
-        }
+        let bytes = self.cut_to_batches(buffer, found.segment, found.position);
+        self.check_current()?;
         Ok((!bytes.is_empty()).then_some((found.segment, bytes)))
     }
 
     /// Finds the run of batches in one segment that begins with the one that holds `from`, and the
     /// offset behind it. Reads only headers; may wait for the disk.
     fn locate(&self) -> Result<Option<(FileRange, Offset)>, ReadError> {
-        let Some(found) = self.find()? else {
-            return Ok(None);
-        };
-        let mut scanner = Scanner::heads(found.file.as_ref(), found.position, found.limit);
+        let Some(found) = self.find()? else { return Ok(None) };
+        let mut scanner = Scanner::headers(found.file.as_ref(), found.position, found.limit);
         let (mut len, mut end) = (0, self.from);
         while len < self.max_bytes
-            && let Step::Batch(_, header) = self.tried(scanner.next_header())?
+            && let Step::Batch(_, header) = self.interpret(scanner.next_header())?
             && len + header.size <= self.max_bytes
             && (len > 0 || header.base_offset <= self.from)
         {
             len += header.size;
             end = header.next_offset();
         }
-        if !self.is_current() {
-            return Err(ReadError::Changed);
-        }
+        self.check_current()?;
         let (file, position) = (found.file, found.position);
         Ok((len > 0).then_some((FileRange { file, position, len }, end)))
     }
 
-    fn keep(&self, buffer: Vec<u8>, segment: Offset, position: u64) -> Bytes {
+    fn cut_to_batches(&self, buffer: Vec<u8>, segment: Offset, position: u64) -> Bytes {
         let cut = tail::cut(&buffer, self.from, self.upper, self.max_bytes, self.at_least_one);
-        if !cut.range.is_empty() {
+        if !cut.range.is_empty()
+            && let Ok(mut state) = self.current_state()
+        {
             let position = position + cut.range.end as u64;
-            let hint = ReadHint { offset: cut.end, segment, position };
-            let mut state = self.log.state();
-            if state.generation == self.generation {
-                state.remember(hint);
-            }
+            state.remember(ReadHint { offset: cut.end, segment, position });
         }
         Bytes::from(buffer).slice(cut.range)
     }
 
-    fn is_current(&self) -> bool {
-        self.log.state().generation == self.generation
+    /// Locks the state of the log. Fails if positions in its files changed since the planning.
+    fn current_state(&self) -> Result<MutexGuard<'_, LogState>, ReadError> {
+        let state = self.log.state();
+        if state.generation == self.generation { Ok(state) } else { Err(ReadError::Changed) }
     }
 
-    fn find(&self) -> Result<Option<Found>, ReadError> {
-        let mut skipped = 0;
-        loop {
-            let searched = {
-                let state = self.log.state();
-                if state.generation != self.generation {
-                    return Err(ReadError::Changed);
-                }
-                let place = state.floor(self.from) + skipped;
-                match state.segments.get(place) {
-                    Some(_) => search_in(&state, place, self.from, self.hint),
-                    None => return Ok(None),
-                }
-            };
-            if let Some(found) = self.find_in(&searched)? {
+    fn check_current(&self) -> Result<(), ReadError> {
+        self.current_state().map(drop)
+    }
+
+    fn find(&self) -> Result<Option<FoundBatch>, ReadError> {
+        // Compaction may leave the end of a segment empty. Then the batch is in a later one.
+        for skipped in 0.. {
+            let state = self.current_state()?;
+            let Some(segment) = state.segments.get(state.floor(self.from) + skipped) else { break };
+            let mut search = SegmentSearch::new(segment, self.from, self.hint);
+            search.least = state.damages.search_from(segment.base, self.from);
+            drop(state);
+            if let Some(found) = self.interpret(search.run(&self.log, self.from))? {
                 return Ok(Some(found));
             }
-            // Compaction may leave the end of a segment empty.
-            skipped += 1;
         }
-    }
-
-    fn find_in(&self, searched: &SegmentSearch) -> Result<Option<Found>, ReadError> {
-        if searched.written == 0 {
-            return Ok(None);
-        }
-        let file = self.open(searched.base, FileKind::Log)?;
-        let start = match searched.known {
-            Some(position) => position,
-            None => self.tried(self.log.index_floor(
-                searched.base,
-                searched.written_offsets,
-                self.from,
-            ))?,
-        };
-        let start = start.max(searched.least);
-        let found = segment::seek_from_index(file.as_ref(), start, searched.written, self.from);
-        let limit = searched.written;
-        Ok(self.tried(found)?.map(|(position, header)| Found {
-            file,
-            segment: searched.base,
-            position,
-            size: header.size,
-            limit,
-        }))
-    }
-
-    fn open(&self, base: Offset, kind: FileKind) -> Result<Arc<dyn DiskFile>, ReadError> {
-        self.tried(self.log.open(base, kind))
+        Ok(None)
     }
 
     /// Interprets an error of the disk. A file that is missing because the log start moved is no
     /// failure.
-    fn tried<T>(&self, result: io::Result<T>) -> Result<T, ReadError> {
-        let error = match result {
-            Ok(value) => return Ok(value),
-            Err(error) => error,
-        };
-        {
-            let state = self.log.state();
-            if state.generation != self.generation {
-                return Err(ReadError::Changed);
+    fn interpret<T>(&self, result: io::Result<T>) -> Result<T, ReadError> {
+        result.or_else(|error| {
+            let Bounds { log_start, log_end, .. } = self.current_state()?.bounds();
+            if self.from < log_start {
+                return Err(ReadError::OutOfRange { from: self.from, log_start, log_end });
             }
-            let (from, log_start, log_end) = (self.from, state.log_start, state.log_end);
-            if from < log_start {
-                return Err(ReadError::OutOfRange { from, log_start, log_end });
-            }
-        }
-        Err(ReadError::Storage(self.log.handle_read_error(error)))
+            Err(self.log.handle_read_error(error).into())
+        })
     }
 }
 
-fn search_in(
-    state: &LogState,
-    place: usize,
-    from: Offset,
-    hint: Option<ReadHint>,
-) -> SegmentSearch {
-    let segment = &state.segments[place];
-    let waiting = index::relative(segment.base, from)
-        .and_then(|offset| segment.index.unwritten_offset_floor(offset))
-        .map(|entry| u64::from(entry.position));
-    let hinted = hint.filter(|hint| hint.segment == segment.base).map(|hint| hint.position);
-    SegmentSearch {
-        base: segment.base,
-        written: segment.written,
-        written_offsets: segment.index.written_offsets,
-        known: hinted.or(waiting).or_else(|| (segment.index.written_offsets == 0).then_some(0)),
-        least: state.damages.search_from(segment.base, from),
+impl SegmentSearch {
+    /// Notes what memory knows about the place of `from` in a segment.
+    pub(crate) fn new(segment: &Segment, from: Offset, hint: Option<ReadHint>) -> SegmentSearch {
+        let Segment { base, written, ref index, .. } = *segment;
+        let unwritten = index::relative(base, from).and_then(|at| index.unwritten_offset_floor(at));
+        let hinted = hint.filter(|hint| hint.segment == base).map(|hint| hint.position);
+        let known = hinted.or_else(|| unwritten.map(|entry| entry.position.into()));
+        SegmentSearch { base, written, written_offsets: index.written_offsets, known, least: 0 }
+    }
+
+    /// Finds the first batch that ends after `from`; may wait for the disk.
+    pub(crate) fn run(&self, log: &Log, from: Offset) -> io::Result<Option<FoundBatch>> {
+        let (segment, limit) = (self.base, self.written);
+        if limit == 0 {
+            return Ok(None);
+        }
+        let file = log.open(segment, FileKind::Log)?;
+        let start = match self.known {
+            Some(position) => position,
+            None if self.written_offsets == 0 => 0,
+            None => log.index_floor(segment, self.written_offsets, from)?,
+        };
+        let found = segment::seek_from_index(file.as_ref(), start.max(self.least), limit, from)?;
+        Ok(found.map(|(position, header)| FoundBatch { file, segment, position, header, limit }))
     }
 }
 
@@ -322,9 +276,7 @@ impl Log {
         let locating = self.context.host.tasks.blocking(move || {
             let mut ranges = Vec::new();
             while read.max_bytes > 0 {
-                let Some((range, end)) = read.locate()? else {
-                    return Ok(None);
-                };
+                let Some((range, end)) = read.locate()? else { return Ok(None) };
                 read.max_bytes -= range.len;
                 read.from = end;
                 ranges.push(range);
@@ -334,7 +286,7 @@ impl Log {
         locating.await
     }
 
-    pub(crate) fn key(&self, base: Offset, kind: FileKind) -> FileKey {
+    fn key(&self, base: Offset, kind: FileKind) -> FileKey {
         FileKey { log: self.place().files, base, kind }
     }
 
@@ -350,37 +302,32 @@ impl Log {
         self.context.handles.open(disk, key, &path, OpenMode::ReadWrite)
     }
 
+    /// Opens the `.log` file of a segment for writing, and creates it if necessary.
+    pub(crate) fn open_to_write(&self, base: Offset) -> Result<NamedFile, StorageError> {
+        let path = self.path().join(names::file(base, FileKind::Log));
+        let (disk, key) = (self.context.host.disk.as_ref(), self.key(base, FileKind::Log));
+        let handle = self.context.handles.open(disk, key, &path, OpenMode::Create);
+        Ok(NamedFile { handle: handle.doing("opening", &path)?, path })
+    }
+
     /// The position in the segment's file where the search for `from` begins, by the index file.
     pub(crate) fn index_floor(&self, base: Offset, entries: u64, from: Offset) -> io::Result<u64> {
-        let Some(offset) = index::relative(base, from) else {
-            return Ok(0);
-        };
-        let file = match self.open(base, FileKind::Index) {
-            Ok(file) => file,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(0),
-            Err(error) => return Err(error),
-        };
-        let entries = entries.min(file.len()? / index::OFFSET_ENTRY_BYTES);
-        let found = index::offset_floor(file.as_ref(), entries, offset)?;
-        Ok(found.map_or(0, |(_, entry)| u64::from(entry.position)))
+        let Some(offset) = index::relative(base, from) else { return Ok(0) };
+        match self.open(base, FileKind::Index) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(0),
+            file => index::position_for(file?.as_ref(), entries, offset),
+        }
     }
 
-    /// Names a failed read. Takes the directory offline if the disk itself failed.
+    /// Classifies the error of a read. Takes the directory offline if the disk itself failed.
     pub(crate) fn handle_read_error(&self, error: io::Error) -> StorageError {
         let path = self.path();
-        let own_fault = matches!(
-            error.kind(),
-            io::ErrorKind::NotFound | io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof
-        );
-        if own_fault {
+        use io::ErrorKind::{InvalidData, NotFound, UnexpectedEof};
+        if matches!(error.kind(), NotFound | InvalidData | UnexpectedEof) {
             return StorageError::corrupt(&path, error.to_string());
         }
-        let error = describe(&path, error);
-        self.directory().fail(&self.context, error.to_string());
+        let error = StorageError::io("reading", &path, error);
+        self.directory().fail(&error);
         error
     }
-}
-
-fn describe(path: &Path, error: io::Error) -> StorageError {
-    StorageError::io("reading", path, error)
 }

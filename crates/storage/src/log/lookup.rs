@@ -1,18 +1,16 @@
 //! Finds records by timestamp.
 
 use std::io;
-use std::sync::Arc;
 
 use bytes::Bytes;
-use millrace_host::disk::OpenMode;
 use millrace_model::{LeaderEpoch, Offset, Timestamp};
 
 use super::Log;
 use crate::batch::{self, Header};
-use crate::error::{ReadError, StorageError};
-use crate::index;
+use crate::error::{IfExists, ReadError, StorageError};
+use crate::index::{self, TimeEntry};
 use crate::names::FileKind;
-use crate::segment;
+use crate::segment::{self, Segment};
 
 /// Bytes of one read in search of a record.
 const SEARCH_BYTES: usize = 256 << 10;
@@ -27,8 +25,7 @@ impl Log {
         &self,
         timestamp: Timestamp,
     ) -> Result<Option<TimestampLookup>, ReadError> {
-        let log = self.arc();
-        let tasks = self.context.host.tasks.clone();
+        let (log, tasks) = (self.arc(), &self.context.host.tasks);
         let Some(mut from) = tasks.blocking(move || log.time_floor(timestamp)).await? else {
             return Ok(None);
         };
@@ -54,8 +51,7 @@ impl Log {
 
     /// The first record with the largest timestamp of the log (KIP-734); `None` in an empty log.
     pub async fn max_timestamp(&self) -> Result<Option<TimestampLookup>, ReadError> {
-        let log = self.arc();
-        let tasks = self.context.host.tasks.clone();
+        let (log, tasks) = (self.arc(), &self.context.host.tasks);
         let Some((largest, last)) = tasks.blocking(move || log.largest_timestamp()).await? else {
             return Ok(None);
         };
@@ -96,95 +92,58 @@ impl Log {
         let log_start = self.bounds().log_start;
         let times = move || batch::record_times(&whole);
         let records = self.context.host.tasks.blocking(times).await;
-        let records =
-            records.map_err(|why| ReadError::Storage(StorageError::corrupt(&self.path(), why)))?;
+        let records = records.map_err(|why| StorageError::corrupt(&self.path(), why))?;
         let wanted = |found: &(Offset, Timestamp)| found.0 >= log_start && found.1 >= timestamp;
         let found = records.into_iter().find(wanted);
         Ok(found.map(|(offset, timestamp)| (offset, timestamp, header.leader_epoch)))
     }
 
     /// The offset where the search for `timestamp` begins; `None` if no segment has such a record.
-    fn time_floor(&self, timestamp: Timestamp) -> Result<Option<Offset>, ReadError> {
+    fn time_floor(&self, timestamp: Timestamp) -> Result<Option<Offset>, StorageError> {
         for base in self.bases() {
-            let Some((largest, _)) = self.segment_max_timestamp(base)? else {
-                continue;
-            };
-            if largest < timestamp {
+            if self.segment_max_timestamp(base)?.is_none_or(|(largest, _)| largest < timestamp) {
                 continue;
             }
-            let (waiting, written) = {
-                let mut state = self.state();
-                let Some(segment) = state.segment_mut(base) else {
-                    continue;
-                };
-                let waiting = segment.index.unwritten_time_floor(timestamp);
-                (waiting, segment.index.written_times)
-            };
-            let floor = match waiting {
-                Some(entry) => Some(entry),
-                None if written == 0 => None,
-                None => self.time_floor_in_file(base, written, timestamp)?,
-            };
-            let offset = floor.map_or(0, |entry| i64::from(entry.offset));
-            return Ok(Some(base.plus(offset)));
+            let mut state = self.state();
+            let Some(Segment { index, .. }) = state.segment_mut(base) else { continue };
+            let (mut floor, written) = (index.unwritten_time_floor(timestamp), index.written_times);
+            drop(state);
+            if floor.is_none()
+                && written > 0
+                && let Some(file) = self.folder().reader(base, FileKind::TimeIndex).if_exists()?
+            {
+                let before = |entry: TimeEntry| entry.timestamp <= timestamp;
+                let found = index::floor(file.handle.as_ref(), written, before);
+                let confirmed = found.and_then(|(_, entry)| self.confirmed(base, entry));
+                floor = confirmed.map_err(|error| self.handle_read_error(error))?;
+            }
+            return Ok(Some(base.plus(floor.map_or(0, |entry| entry.offset.into()))));
         }
         Ok(None)
     }
 
-    fn time_floor_in_file(
-        &self,
-        base: Offset,
-        entries: u64,
-        timestamp: Timestamp,
-    ) -> Result<Option<index::TimeEntry>, ReadError> {
-        let path = self.path();
-        let disk = self.context.host.disk.as_ref();
-        let file = match segment::open(disk, &path, base, FileKind::TimeIndex, OpenMode::Read) {
-            Ok(file) => file,
-            Err(error) if error.is_missing_file() => return Ok(None),
-            Err(error) => return Err(ReadError::Storage(error)),
-        };
-        let found = file.len().and_then(|len| {
-            let entries = entries.min(len / index::TIME_ENTRY_BYTES);
-            index::time_floor(file.as_ref(), entries, timestamp)
-        });
-        let checked = found.and_then(|found| match found {
-            Some((_, entry)) if self.confirms(base, entry)? => Ok(Some(entry)),
-            _ => Ok(None),
-        });
-        checked.map_err(|error| ReadError::Storage(self.handle_read_error(error)))
-    }
-
-    /// Whether the batches of a segment confirm an entry of its time index.
-    fn confirms(&self, base: Offset, entry: index::TimeEntry) -> io::Result<bool> {
-        let target = base.plus(i64::from(entry.offset));
-        let Some(written) = self.state().segment_mut(base).map(|s| s.written) else {
-            return Ok(false);
-        };
+    /// An entry of a segment's time index, if the batches confirm it.
+    fn confirmed(&self, base: Offset, entry: Option<TimeEntry>) -> io::Result<Option<TimeEntry>> {
+        let written = self.state().segment_mut(base).map(|segment| segment.written);
+        let Some((entry, written)) = entry.zip(written) else { return Ok(None) };
+        let target = base.plus(entry.offset.into());
         let file = self.open(base, FileKind::Log)?;
         let start = self.index_floor(base, index::ALL_IN_FILE, target)?;
-        let found = segment::seek_from_index(file.as_ref(), start, written, target)?;
-        let says_so = |header: &Header| {
-            header.base_offset <= target && header.max_timestamp == entry.timestamp
-        };
-        Ok(found.is_some_and(|(_, header)| says_so(&header)))
+        let found = segment::timestamp_at(file.as_ref(), start, written, target)?;
+        Ok((found == Some(entry.timestamp)).then_some(entry))
     }
 
     /// The newest entry of a segment's time index. If the batches contradict it, their headers are
     /// read.
     fn last_time(&self, base: Offset) -> Result<Option<(Timestamp, Offset)>, StorageError> {
-        let disk = Arc::clone(&self.context.host.disk);
-        let last = segment::last_time(disk.as_ref(), &self.path(), base)?;
+        let (_, last) = index::last::<TimeEntry>(&self.folder(), base)?;
         let written = self.state().segment_mut(base).map_or(0, |s| s.written);
         if last.is_none() && written == 0 {
             return Ok(None);
         }
         let by_batches = || {
-            if let Some(last) = last
-                && self.confirms(base, last)?
-            {
-                let offset = base.plus(i64::from(last.offset));
-                return Ok(Some((last.timestamp, offset)));
+            if let Some(last) = self.confirmed(base, last)? {
+                return Ok(Some((last.timestamp, base.plus(last.offset.into()))));
             }
             tracing::debug!(directory = %self.path().display(), %base, "ignoring a damaged time index");
             segment::largest_time(self.open(base, FileKind::Log)?.as_ref(), written)
@@ -212,21 +171,16 @@ impl Log {
     pub(super) fn segment_max_timestamp(
         &self,
         base: Offset,
-    ) -> Result<Option<(Timestamp, Offset)>, ReadError> {
-        {
-            let mut state = self.state();
-            let Some(segment) = state.segment_mut(base) else {
-                return Ok(None);
-            };
-            if let Some(known) = segment.max_timestamp {
-                return Ok(Some(known).filter(|(timestamp, _)| *timestamp >= Timestamp(0)));
-            }
+    ) -> Result<Option<(Timestamp, Offset)>, StorageError> {
+        match self.state().segment_mut(base).map(|segment| segment.max_timestamp) {
+            None => return Ok(None),
+            Some(Some(known)) => return Ok(Some(known).filter(|(time, _)| *time >= Timestamp(0))),
+            Some(None) => {}
         }
-        let largest = self.last_time(base).map_err(ReadError::Storage)?;
-        if let Some(segment) = self.state().segment_mut(base)
-            && segment.max_timestamp.is_none()
-        {
-            segment.max_timestamp = Some(largest.unwrap_or((Timestamp::NONE, base)));
+        let largest = self.last_time(base)?;
+        if let Some(segment) = self.state().segment_mut(base) {
+            let known = largest.unwrap_or((Timestamp::NONE, base));
+            segment.max_timestamp.get_or_insert(known);
         }
         Ok(largest)
     }

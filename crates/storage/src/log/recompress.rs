@@ -8,9 +8,7 @@ use crate::settings::LogSettings;
 
 /// Compresses a batch as the topic demands. A batch with the right codec stays as it is.
 pub(super) fn packed(batch: ValidBatch, settings: &LogSettings) -> Result<ValidBatch, Refusal> {
-    let Some(wanted) = settings.compression else {
-        return Ok(batch);
-    };
+    let Some(wanted) = settings.compression else { return Ok(batch) };
     let packed = batch.packed(wanted.codec, wanted.level);
     let packed = packed.map_err(|error| Refusal::new(error.code(), error.to_string()))?;
     let (size, limit) = (packed.header().size, settings.max_message_bytes);

@@ -5,13 +5,11 @@
 
 use std::sync::atomic::Ordering;
 
-use millrace_host::disk::OpenMode;
 use millrace_model::{Offset, Timestamp};
 
 use super::{Log, LogMode, LogState};
-use crate::error::{ReadError, StorageError};
+use crate::error::StorageError;
 use crate::names::FileKind;
-use crate::segment;
 use crate::writer::Job;
 
 /// The result of a check.
@@ -28,22 +26,23 @@ impl Log {
     pub(crate) fn retain(&self, now: Timestamp) -> Result<bool, StorageError> {
         let mut times = Vec::new();
         let removed = loop {
-            let unknown = {
-                let mut state = self.state();
-                if state.mode != LogMode::Open || self.directory().is_offline() {
-                    return Ok(false);
+            let mut state = self.state();
+            if state.mode != LogMode::Open || self.is_offline() {
+                return Ok(false);
+            }
+            match state.find_expired(&times, now) {
+                RetentionScan::Old(0) => {
+                    // The files of removed segments may have come back after a crash.
+                    break Some(state.remove_segments_before_start()).filter(|old| !old.is_empty());
                 }
-                match state.find_expired(&times, now) {
-                    RetentionScan::Old(0) => break state.remove_segments_before_start(),
-                    RetentionScan::Old(count) => break self.delete_oldest(&mut state, count),
-                    RetentionScan::Unknown(base) => base,
+                RetentionScan::Old(count) => break self.delete_oldest(&mut state, count),
+                RetentionScan::Unknown(base) => {
+                    drop(state);
+                    times.push((base, self.newest_timestamp(base)?));
                 }
-            };
-            times.push((unknown, self.newest_timestamp(unknown)?));
+            }
         };
-        let Some(removed) = removed else {
-            return Ok(false);
-        };
+        let Some(removed) = removed else { return Ok(false) };
         tracing::info!(
             topic = %self.topic(),
             partition = self.id().index,
@@ -56,16 +55,11 @@ impl Log {
     }
 
     fn delete_oldest(&self, state: &mut LogState, count: usize) -> Option<Vec<Offset>> {
-        let start = match state.segments.get(count) {
-            Some(first) => first.base,
-            None => {
-                let end = state.log_end;
-                state.roll_at(end, self.context.host.clock.wall());
-                self.queue(state);
-                end
-            }
-        };
-        state.advance_log_start(start)
+        if count == state.segments.len() {
+            state.roll_at(state.log_end, self.context.host.clock.wall(), &self.context.host);
+            self.queue(state);
+        }
+        state.advance_log_start(state.segments[count].base)
     }
 
     /// After a move of the log start: makes it durable soon, and deletes the segments before it.
@@ -73,22 +67,17 @@ impl Log {
         self.directory().log_starts_changed.store(true, Ordering::Relaxed);
         self.context.maintenance_wakeup.notify_one();
         if !removed.is_empty() {
-            self.submit(Job::Remove { log: self.arc(), bases: removed });
+            self.submit(Job::Remove(self.arc(), removed));
         }
     }
 
     /// The largest timestamp of a segment, or the modification time of its file if it has none
     /// (Kafka method `LogSegment.largestTimestamp`).
     pub(crate) fn newest_timestamp(&self, base: Offset) -> Result<Timestamp, StorageError> {
-        let largest = self.segment_max_timestamp(base).map_err(|error| match error {
-            ReadError::Storage(error) => error,
-            other => StorageError::corrupt(&self.path(), other.to_string()),
-        })?;
-        if let Some((timestamp, _)) = largest {
+        if let Some((timestamp, _)) = self.segment_max_timestamp(base)? {
             return Ok(timestamp);
         }
-        let (disk, path) = (self.context.host.disk.as_ref(), self.path());
-        let file = segment::open(disk, &path, base, FileKind::Log, OpenMode::Read)?;
+        let file = self.folder().reader(base, FileKind::Log)?.handle;
         // If the file system has no such time, the segment is as old as this run.
         let created = self.state().segment_mut(base).map(|segment| segment.created);
         Ok(file.modified().ok().or(created).unwrap_or(Timestamp(i64::MAX)))
@@ -132,19 +121,9 @@ impl LogState {
     /// Whether the segment exists and is committed completely. The active segment must not be
     /// empty.
     fn is_deletable(&self, place: usize) -> bool {
-        let Some(segment) = self.segments.get(place) else {
-            return false;
-        };
+        let Some(segment) = self.segments.get(place) else { return false };
         let next = self.segments.get(place + 1);
         let end = next.map_or(self.log_end, |next| next.base);
         self.high_watermark >= end && (next.is_some() || segment.size > 0)
-    }
-
-    /// Removes segments before the log start, whose files came back after a crash.
-    fn remove_segments_before_start(&mut self) -> Option<Vec<Offset>> {
-        let keep = self.floor(self.log_start);
-        let dropped: Vec<Offset> = self.segments.drain(..keep).map(|s| s.base).collect();
-        self.unsynced_closed_segments.retain(|base| !dropped.contains(base));
-        (!dropped.is_empty()).then_some(dropped)
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
-use millrace_host::Random;
+use millrace_host::Host;
 use millrace_model::{LeaderEpoch, Offset, Timestamp};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -25,9 +25,10 @@ use crate::tail::Tail;
 const READ_HINTS: usize = 4;
 
 /// Which changes of a log are allowed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum LogMode {
-    /// All.
+    /// All changes are allowed.
+    #[default]
     Open,
     /// A truncation or restart is under way. Appends and other truncations are refused.
     Changing,
@@ -75,6 +76,16 @@ pub(crate) struct PendingWork {
 }
 
 impl PendingWork {
+    /// Bytes of all batches.
+    pub(crate) fn bytes(&self) -> usize {
+        self.chunks.iter().map(|chunk| chunk.bytes.len()).sum()
+    }
+
+    /// Sends the result to all waiters.
+    pub(crate) fn answer(&mut self, result: &Result<(), StorageError>) {
+        self.waiters.drain(..).for_each(|waiter| _ = waiter.send(result.clone()));
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.chunks.is_empty() && self.waiters.is_empty()
     }
@@ -89,6 +100,7 @@ pub(crate) struct ReadHint {
 }
 
 /// The state of a log.
+#[derive(Default)]
 pub(crate) struct LogState {
     pub(crate) settings: Arc<LogSettings>,
     pub(crate) mode: LogMode,
@@ -124,7 +136,6 @@ pub(crate) struct LogState {
     pub(crate) directory_unsynced: Arc<AtomicBool>,
     /// Incremented by each change that makes positions in files invalid.
     pub(crate) generation: u64,
-    pub(crate) random: Random,
     hints: [Option<ReadHint>; READ_HINTS],
     next_hint: usize,
 }
@@ -136,33 +147,19 @@ impl LogState {
         segments: Vec<Segment>,
         log_start: Offset,
         log_end: Offset,
-        random: Random,
     ) -> LogState {
         LogState {
             settings,
-            mode: LogMode::Open,
             log_start,
             log_end,
             written_end: log_end,
             durable_end: log_end,
             synced_end: log_end,
             high_watermark: log_start,
-            missing_records_end: None,
             durable_log_start: log_start,
             segments,
-            tail: Tail::default(),
-            pending: PendingWork::default(),
-            epochs: Epochs::default(),
-            producers: ProducerStates::default(),
-            damages: DamagedRanges::default(),
             snapshot_end: Offset(-1),
-            unsynced_closed_segments: Vec::new(),
-            unsynced_dir_entries: false,
-            directory_unsynced: Arc::default(),
-            generation: 0,
-            random,
-            hints: [None; READ_HINTS],
-            next_hint: 0,
+            ..LogState::default()
         }
     }
 
@@ -191,27 +188,19 @@ impl LogState {
 
     /// Places a batch in the active segment, or in a new one if necessary. Returns the segment's
     /// base and the position.
-    pub(crate) fn place(&mut self, batch: &Header, now: Timestamp) -> (Offset, u64) {
-        let settings = self.settings.clone();
-        if self.active().should_roll(batch, &settings, now) {
-            self.roll(batch, now);
+    pub(crate) fn place(&mut self, batch: &Header, now: Timestamp, host: &Host) -> (Offset, u64) {
+        if self.active().should_roll(batch, &self.settings, now) {
+            let fits_index = index::relative(self.log_end, batch.last_offset()).is_some();
+            self.roll_at(if fits_index { self.log_end } else { batch.base_offset }, now, host);
         }
+        let interval_bytes = self.settings.index_interval_bytes;
         let active = self.active_mut();
-        let position = active.add(batch, settings.index_interval_bytes);
-        (active.base, position)
-    }
-
-    fn roll(&mut self, batch: &Header, now: Timestamp) {
-        let base = match index::relative(self.log_end, batch.last_offset()) {
-            Some(_) => self.log_end,
-            None => batch.base_offset,
-        };
-        self.roll_at(base, now);
+        (active.base, active.add(batch, interval_bytes))
     }
 
     /// Closes the active segment, which is not empty, and begins one at `base`.
-    pub(super) fn roll_at(&mut self, base: Offset, now: Timestamp) {
-        let jitter_ms = jitter(&self.random, &self.settings);
+    pub(super) fn roll_at(&mut self, base: Offset, now: Timestamp, host: &Host) {
+        let jitter_ms = self.settings.jitter_ms(&host.random);
         let closed = self.active_mut();
         debug_assert!(closed.base < base, "a new segment begins behind the old one");
         closed.add_time();
@@ -229,10 +218,15 @@ impl LogState {
         }
         self.log_start = to;
         self.damages.forget_before(to);
-        let keep = self.floor(to);
+        Some(self.remove_segments_before_start())
+    }
+
+    /// Takes out the segments that end at or before the log start, and returns their bases.
+    pub(super) fn remove_segments_before_start(&mut self) -> Vec<Offset> {
+        let keep = self.floor(self.log_start);
         let removed: Vec<Offset> = self.segments.drain(..keep).map(|s| s.base).collect();
         self.unsynced_closed_segments.retain(|base| !removed.contains(base));
-        Some(removed)
+        removed
     }
 
     /// The largest epoch that is not above `epoch`, and its end. `None` if the log has no record of
@@ -280,14 +274,5 @@ impl LogState {
                 || self.tail.start().is_some_and(|start| start <= self.written_end),
             "what is not written is in the tail"
         );
-    }
-}
-
-/// A random time to subtract from `segment.ms`, so that not all logs roll at once.
-pub(crate) fn jitter(random: &Random, settings: &LogSettings) -> i64 {
-    let most = settings.segment_jitter_ms.min(settings.max_segment_ms());
-    match u64::try_from(most) {
-        Ok(most) if most > 0 => i64::try_from(random.range(0..most)).unwrap_or(0),
-        _ => 0,
     }
 }

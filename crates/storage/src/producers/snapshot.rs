@@ -27,27 +27,25 @@ pub(crate) const MAX_SNAPSHOT_BYTES: u64 = 256 << 20;
 
 /// The content of a snapshot file.
 pub(crate) fn encode(producers: &ProducerStates) -> Bytes {
-    let counts = producers.iter().map(|(_, producer)| older(producer).len());
+    let counts = producers.by_id.values().map(|producer| older(producer).len());
     let more: usize = counts.sum();
-    let bytes = HEAD_BYTES + 4 + producers.len() * (ENTRY_BYTES + 1) + more * BATCH_BYTES;
+    let bytes = HEAD_BYTES + 4 + producers.by_id.len() * (ENTRY_BYTES + 1) + more * BATCH_BYTES;
     let mut out = BytesMut::with_capacity(bytes);
     out.put_i16(VERSION);
     out.put_u32(0);
-    out.put_i32(i32::try_from(producers.len()).unwrap_or(i32::MAX));
-    for (id, producer) in producers.iter() {
+    out.put_i32(i32::try_from(producers.by_id.len()).unwrap_or(i32::MAX));
+    for (id, producer) in &producers.by_id {
         let newest = producer.batches().last().unwrap_or(&NO_BATCH);
         out.put_i64(id.get());
         out.put_i16(producer.epoch.get());
-        out.put_i32(newest.last_sequence.get());
-        out.put_i64(newest.last_offset.get());
-        out.put_i32(newest.offset_delta);
-        out.put_i64(producer.last_timestamp.get());
+        encode_batch(&BatchMetadata { timestamp: producer.last_timestamp, ..*newest }, &mut out);
         out.put_i32(producer.coordinator_epoch);
         out.put_i64(producer.transaction_start.map_or(-1, Offset::get));
     }
     if more > 0 && !Planted::SnapshotOfTheNewest.is_here() {
-        for (_, producer) in producers.iter() {
-            encode_older(producer, &mut out);
+        for producer in producers.by_id.values() {
+            out.put_u8(u8::try_from(older(producer).len()).expect("few batches are remembered"));
+            older(producer).iter().for_each(|batch| encode_batch(batch, &mut out));
         }
     }
     let crc = crc32c::crc32c(&out[HEAD_BYTES..]);
@@ -61,15 +59,11 @@ fn older(producer: &ProducerState) -> &[BatchMetadata] {
     &batches[..batches.len().saturating_sub(1)]
 }
 
-fn encode_older(producer: &ProducerState, out: &mut BytesMut) {
-    let older = older(producer);
-    out.put_u8(u8::try_from(older.len()).expect("a handful is remembered"));
-    for batch in older {
-        out.put_i32(batch.last_sequence.get());
-        out.put_i64(batch.last_offset.get());
-        out.put_i32(batch.offset_delta);
-        out.put_i64(batch.timestamp.get());
-    }
+fn encode_batch(batch: &BatchMetadata, out: &mut BytesMut) {
+    out.put_i32(batch.last_sequence.get());
+    out.put_i64(batch.last_offset.get());
+    out.put_i32(batch.offset_delta);
+    out.put_i64(batch.timestamp.get());
 }
 
 /// Reads the content of a snapshot file.
@@ -89,8 +83,7 @@ pub(crate) fn decode(content: &[u8]) -> Result<ProducerStates, String> {
     let count = usize::try_from(input.get_i32()).map_err(|_| "a negative count")?;
     let kafkas = count.saturating_mul(ENTRY_BYTES);
     let Some((mut input, mut behind)) = input.split_at_checked(kafkas) else {
-        let bytes = input.len();
-        return Err(format!("{bytes} bytes do not hold {count} producers"));
+        return Err(format!("{} bytes do not hold {count} producers", input.len()));
     };
     let has_older = !behind.is_empty();
     let mut producers = ProducerStates::default();
@@ -108,7 +101,7 @@ pub(crate) fn decode(content: &[u8]) -> Result<ProducerStates, String> {
         if newest.last_offset >= Offset::ZERO {
             producer.remember(newest);
         }
-        producers.insert(id, producer);
+        producers.by_id.insert(id, producer);
     }
     match behind.len() {
         0 => Ok(producers),
@@ -129,8 +122,7 @@ fn decode_batch(input: &mut &[u8]) -> BatchMetadata {
 fn decode_older(input: &mut &[u8], producer: &mut ProducerState) -> Result<(), String> {
     let count = usize::from(input.try_get_u8().map_err(|_| "it ends too early")?);
     if count >= REMEMBERED_BATCHES || input.len() < count * BATCH_BYTES {
-        let bytes = input.len();
-        return Err(format!("{bytes} bytes do not hold {count} older batches"));
+        return Err(format!("{} bytes do not hold {count} older batches", input.len()));
     }
     for _ in 0..count {
         producer.remember(decode_batch(input));
@@ -161,7 +153,7 @@ mod tests {
     fn known(batches: &[i32]) -> ProducerStates {
         let mut producers = ProducerStates::default();
         for (id, batches) in (0..).zip(batches) {
-            producers.insert(ProducerId(id), producer(*batches));
+            producers.by_id.insert(ProducerId(id), producer(*batches));
         }
         producers
     }

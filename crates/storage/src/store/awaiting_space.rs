@@ -2,7 +2,6 @@
 //! anew. They are opened when there is space, or renamed when the partition is deleted.
 
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -10,13 +9,11 @@ use millrace_model::PartitionId;
 use tokio::time::Instant;
 
 use super::open::PartitionDirectory;
-use super::recovery::{Opened, Opening};
-use super::{Open, Store, StoreInner};
+use super::{OpenDirectory, Store, StoreInner, recovery};
 use crate::directory::{Closed, Directory};
-use crate::error::{IoContext, StorageError};
+use crate::error::StorageError;
 use crate::log::Log;
-use crate::log_loader::progress::RecoveryProgress;
-use crate::names;
+use crate::log_loader::LoadParams;
 
 /// Shortest time between two attempts, since each may scan a log from its recovery point on.
 const LEAST_PAUSE: Duration = Duration::from_secs(1);
@@ -27,7 +24,8 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 /// The logs of one directory that wait for space.
 #[derive(Default)]
 pub(super) struct LogsAwaitingSpace {
-    logs: Vec<AwaitingLog>,
+    pub(super) logs: Vec<AwaitingLog>,
+    /// Time and free bytes of the last attempt.
     tried: Option<(Instant, u64)>,
 }
 
@@ -40,23 +38,21 @@ pub(super) struct AwaitingLog {
 }
 
 impl LogsAwaitingSpace {
-    pub(super) fn new(logs: Vec<AwaitingLog>) -> LogsAwaitingSpace {
-        LogsAwaitingSpace { logs, tried: None }
-    }
-
     fn may_try(&self, now: Instant, free_bytes: u64) -> bool {
-        let Some((at, free_then)) = self.tried else {
-            return true;
-        };
+        let Some((at, free_then)) = self.tried else { return true };
         let pause = if free_bytes > free_then { LEAST_PAUSE } else { LONGEST_PAUSE };
         now >= at + pause
     }
 }
 
 impl Directory {
+    pub(super) fn awaits_space(&self) -> bool {
+        self.has_logs_awaiting_space.load(Ordering::Relaxed)
+    }
+
     /// A log was opened or renamed and no longer waits.
     fn stop_awaiting_space(&self, named: &PartitionDirectory, unopened: &LogsAwaitingSpace) {
-        self.kept.lock().remove(&named.key());
+        self.kept.lock().remove(&named.key);
         let awaits = !unopened.logs.is_empty();
         self.has_logs_awaiting_space.store(awaits, Ordering::Relaxed);
         self.mark_high_watermarks_changed();
@@ -65,9 +61,9 @@ impl Directory {
 
 impl StoreInner {
     /// Opens the waiting logs if there may be enough space.
-    pub(super) fn open_logs_awaiting_space(&self, open: &Open, now: Instant) {
+    pub(super) fn open_logs_awaiting_space(&self, open: &OpenDirectory, now: Instant) {
         let directory = &open.directory;
-        if !directory.has_logs_awaiting_space.load(Ordering::Relaxed) {
+        if !directory.awaits_space() {
             return;
         }
         let mut unopened = open.awaiting_space.lock();
@@ -76,7 +72,7 @@ impl StoreInner {
             return;
         }
         while let Some(waiting) = unopened.logs.pop() {
-            let path = directory.path.join(&waiting.named.name);
+            let path = &waiting.named.folder.path;
             match self.open_now(open, &waiting) {
                 Ok(()) => {
                     tracing::info!(path = %path.display(), "opened a partition that had waited for disk space");
@@ -87,44 +83,44 @@ impl StoreInner {
                     unopened.tried = Some((now, free_bytes));
                     return;
                 }
-                Err(error) if error.is_disk_failure() => {
-                    return directory.fail(&self.context, error.to_string());
-                }
+                Err(error) if error.is_disk_failure() => return directory.fail(&error),
                 Err(error) => {
                     tracing::error!(path = %path.display(), %error, "cannot open a partition; its directory stays as it is until another replica has the data");
                     directory.stop_awaiting_space(&waiting.named, &unopened);
-                    directory.kept.lock().insert(waiting.named.key(), Closed::Damaged);
+                    directory.kept.lock().insert(waiting.named.key, Closed::Damaged);
                 }
             }
         }
     }
 
-    fn open_now(&self, open: &Open, waiting: &AwaitingLog) -> Result<(), StorageError> {
-        let directory = &open.directory;
-        let settings = Arc::new(self.options.default_settings.clone());
-        let opening = Opening {
-            context: &self.context,
-            directory,
-            clean: waiting.clean,
-            settings: &settings,
-            progress: &RecoveryProgress::new(&self.context.host, &directory.path, 1),
-        };
-        let opened = opening.open(&waiting.named);
-        let Opened::Log(id, recovered) = opened.map_err(|failure| failure.error)? else {
-            return Ok(());
-        };
-        if recovered.scanned > 0 && directory.can_sync_all {
-            let synced = directory.root.sync_filesystem();
-            synced.doing("syncing", &directory.path)?;
+    /// Renames the directory of a waiting log, which needs no space.
+    pub(super) fn retire_awaiting_space(
+        &self,
+        id: PartitionId,
+        suffix: &str,
+    ) -> Result<Option<PathBuf>, StorageError> {
+        for OpenDirectory { directory, awaiting_space, .. } in self.working() {
+            let mut unopened = awaiting_space.lock();
+            if let Some(place) = unopened.logs.iter().position(|log| log.id == Some(id)) {
+                let PartitionDirectory { folder, key } = &unopened.logs[place].named;
+                let to = directory.rename(&folder.path, directory.retired_path(key, suffix))?;
+                directory.stop_awaiting_space(&unopened.logs.remove(place).named, &unopened);
+                return Ok(Some(to));
+            }
         }
-        let log = Log::new(
-            id,
-            waiting.named.topic.clone(),
-            directory.clone(),
-            self.context.clone(),
-            open.writer.clone(),
-            recovered.state,
-        );
+        Ok(None)
+    }
+
+    fn open_now(&self, open: &OpenDirectory, waiting: &AwaitingLog) -> Result<(), StorageError> {
+        let directory = &open.directory;
+        let params = LoadParams::new(directory.clone(), waiting.clean, 1);
+        let opened = recovery::open(&params, &waiting.named).map_err(|failure| failure.error)?;
+        let Some((id, loaded)) = opened else { return Ok(()) };
+        if loaded.scanned > 0 && directory.can_sync_all {
+            directory.sync_all()?;
+        }
+        let topic = waiting.named.key.0.clone();
+        let log = Log::new(id, topic, directory.clone(), open.writer.clone(), loaded.state);
         let mut logs = self.logs.write();
         if let Some(other) = logs.get(&id) {
             let why = format!("the partition is in {} already", other.path().display());
@@ -144,45 +140,5 @@ impl Store {
             ids.extend(unopened.logs.iter().filter_map(|waiting| waiting.id));
         }
         ids
-    }
-
-    /// Renames the directory of a waiting log, which needs no space.
-    pub(super) async fn retire_if_awaiting_space(
-        &self,
-        id: PartitionId,
-        suffix: &'static str,
-    ) -> Result<Option<PathBuf>, StorageError> {
-        let awaits = |open: &Open| open.directory.has_logs_awaiting_space.load(Ordering::Relaxed);
-        if !self.0.directories.iter().any(awaits) {
-            return Ok(None);
-        }
-        let inner = self.0.clone();
-        let tasks = &self.0.context.host.tasks;
-        tasks.blocking(move || inner.retire_awaiting_space(id, suffix)).await
-    }
-}
-
-impl StoreInner {
-    fn retire_awaiting_space(
-        &self,
-        id: PartitionId,
-        suffix: &str,
-    ) -> Result<Option<PathBuf>, StorageError> {
-        for open in self.working() {
-            let directory = &open.directory;
-            let mut unopened = open.awaiting_space.lock();
-            let found = unopened.logs.iter().position(|log| log.id == Some(id));
-            let Some(place) = found else { continue };
-            let named = &unopened.logs[place].named;
-            let (random, disk) = (&self.context.host.random, &self.context.host.disk);
-            let from = directory.path.join(&named.name);
-            let to = names::retired(&named.topic, id.index, random.uuid(), suffix);
-            let to = directory.path.join(to);
-            disk.rename(&from, &to).doing("renaming", &from)?;
-            let waiting = unopened.logs.remove(place);
-            directory.stop_awaiting_space(&waiting.named, &unopened);
-            return Ok(Some(to));
-        }
-        Ok(None)
     }
 }

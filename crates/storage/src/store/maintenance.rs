@@ -1,17 +1,17 @@
 //! The periodic tasks of a store: checkpoints, retention, retries on full disks, expired producers,
 //! and removal of renamed files.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use millrace_host::log_limited;
 use millrace_model::Timestamp;
 use tokio::time::Instant;
 
-use super::{Open, StoreInner};
+use super::{OpenDirectory, StoreInner};
 use crate::checkpoints::{self, CheckpointKinds};
-use crate::directory::Directory;
-use crate::error::StorageError;
+use crate::error::{IfExists, StorageError};
 use crate::log::Log;
 use crate::names::LOCK;
 use crate::space;
@@ -27,23 +27,26 @@ const IDLE_TICK: Duration = Duration::from_secs(2);
 /// Log starts that move within this time become durable together.
 const GATHER_STARTS: Duration = Duration::from_millis(5);
 
-/// When each task is due.
-struct Due {
-    recovery_points: Instant,
-    high_watermarks: Instant,
-    retention: Instant,
+/// The schedule of a periodic task.
+struct Timer {
+    next: Instant,
+    interval: Duration,
 }
 
-impl Due {
-    fn first(&self) -> Instant {
-        let checkpoint = self.recovery_points.min(self.high_watermarks);
-        checkpoint.min(self.retention)
+impl Timer {
+    /// Whether the task is due. If so, the next interval begins.
+    fn fires(&mut self, now: Instant) -> bool {
+        let is_due = self.next <= now;
+        if is_due {
+            self.next = now + self.interval;
+        }
+        is_due
     }
 }
 
 /// The tasks that are due.
 #[derive(Clone, Copy)]
-struct Work {
+struct DueTasks {
     which: CheckpointKinds,
     retention: bool,
     now: Timestamp,
@@ -51,15 +54,13 @@ struct Work {
 
 /// Runs until the store is closed or dropped.
 pub(super) async fn run(store: Weak<StoreInner>) {
-    let Some(inner) = store.upgrade() else { return };
-    let (context, options) = (inner.context.clone(), inner.options.clone());
-    drop(inner);
-    let start = context.host.clock.now();
-    let mut due = Due {
-        recovery_points: start + options.recovery_checkpoint_interval,
-        high_watermarks: start + options.high_watermark_checkpoint_interval,
-        retention: start + options.initial_task_delay,
-    };
+    let Some(context) = store.upgrade().map(|store| store.context.clone()) else { return };
+    let (options, start) = (&context.options, context.host.clock.now());
+    let every = |interval| Timer { next: start + interval, interval };
+    let mut recovery_points = every(options.recovery_checkpoint_interval);
+    let mut high_watermarks = every(options.high_watermark_checkpoint_interval);
+    let interval = options.retention_check_interval;
+    let mut retention = Timer { next: start + options.initial_task_delay, interval };
     let mut next = start;
     loop {
         tokio::select! {
@@ -67,29 +68,19 @@ pub(super) async fn run(store: Weak<StoreInner>) {
             () = context.maintenance_wakeup.notified() => tokio::time::sleep(GATHER_STARTS).await,
             () = tokio::time::sleep_until(next) => {}
         }
-        let Some(inner) = store.upgrade() else { return };
-        if inner.closed.load(Ordering::SeqCst) {
-            return;
-        }
+        let Some(inner) = StoreInner::if_open(&store) else { return };
         let now = context.host.clock.now();
-        let options = &inner.options;
-        let points = is_due(&mut due.recovery_points, options.recovery_checkpoint_interval, now);
-        let marks = &mut due.high_watermarks;
-        let work = Work {
-            which: CheckpointKinds {
-                recovery_points: points,
-                log_starts: points,
-                high_watermarks: is_due(marks, options.high_watermark_checkpoint_interval, now),
-            },
-            retention: is_due(&mut due.retention, options.retention_check_interval, now),
-            // Read at every tick, so that a jump of the clock is noticed.
-            now: context.trusted_now(),
-        };
+        let (points, marks) = (recovery_points.fires(now), high_watermarks.fires(now));
+        let which =
+            CheckpointKinds { recovery_points: points, log_starts: points, high_watermarks: marks };
+        // The trusted clock is read at every tick, so that it notices a jump.
+        let work = DueTasks { which, retention: retention.fires(now), now: context.trusted_now() };
         for open in inner.working() {
-            open.directory.check_syncs(&context);
+            open.directory.check_syncs();
         }
         tick(&inner, work, now).await;
-        next = due.first().min(now + IDLE_TICK);
+        next =
+            recovery_points.next.min(high_watermarks.next).min(retention.next).min(now + IDLE_TICK);
         for open in inner.working() {
             next = if open.directory.is_full() {
                 next.min(now + TICK)
@@ -100,35 +91,17 @@ pub(super) async fn run(store: Weak<StoreInner>) {
     }
 }
 
-fn is_due(due: &mut Instant, interval: Duration, now: Instant) -> bool {
-    let is_due = *due <= now;
-    if is_due {
-        *due = now + interval;
-    }
-    is_due
-}
-
-async fn tick(inner: &Arc<StoreInner>, work: Work, now: Instant) {
-    let tasks = &inner.context.host.tasks;
+async fn tick(inner: &Arc<StoreInner>, work: DueTasks, now: Instant) {
     for open in inner.working() {
-        let (worker, looked_at) = (inner.clone(), open.clone());
-        tasks.blocking(move || worker.check_directory(&looked_at, now)).await;
+        let checked = open.clone();
+        inner.blocking(move |store| store.check_directory(&checked, now)).await;
         if open.directory.is_offline() {
             continue;
         }
-        let doomed = if open.directory.is_full() {
-            open.directory.trash.lock().take_all()
-        } else {
-            open.directory.trash.lock().take_due(now)
-        };
-        if !doomed.is_empty() {
-            let (context, directory) = (inner.context.clone(), open.directory.clone());
-            let removal = move || {
-                if let Err(error) = trash::remove(context.host.disk.as_ref(), &doomed) {
-                    directory.fail(&context, error.to_string());
-                }
-            };
-            tasks.blocking(removal).await;
+        let due = open.directory.trash.lock().take_due(now, open.directory.is_full());
+        if !due.is_empty() {
+            let (directory, disk) = (open.directory.clone(), inner.context.host.disk.clone());
+            inner.blocking(move |_| directory.fail_on_error(trash::remove(&*disk, &due))).await;
         }
         if open.directory.is_full() {
             open.writer.submit(Job::Retry);
@@ -138,104 +111,80 @@ async fn tick(inner: &Arc<StoreInner>, work: Work, now: Instant) {
         }
     }
     if work.retention {
-        let worker = inner.clone();
-        tasks.blocking(move || worker.retain(work.now, |_| true)).await;
+        inner.blocking(move |store| store.retain(work.now, |_| true)).await;
     }
-    let any = |flag: fn(&Directory) -> &AtomicBool| {
-        let mut directories = inner.directories.iter();
-        directories.any(|open| flag(&open.directory).load(Ordering::Relaxed))
+    let has_changes = |OpenDirectory { directory, .. }: &OpenDirectory| {
+        let marks = directory.high_watermarks_changed.load(Ordering::Relaxed);
+        (work.which.high_watermarks && marks)
+            || directory.log_starts_changed.load(Ordering::Relaxed)
     };
-    let starts = any(|directory| &directory.log_starts_changed);
-    let marks = work.which.high_watermarks && any(|directory| &directory.high_watermarks_changed);
-    if work.which.recovery_points || marks || starts {
-        let worker = inner.clone();
-        tasks.blocking(move || worker.checkpoint(work)).await;
+    if work.which.recovery_points || inner.directories.iter().any(has_changes) {
+        inner.blocking(move |store| store.checkpoint(work)).await;
     }
 }
 
 impl StoreInner {
     /// Checks whether a directory still exists, and how much space it has.
-    fn check_directory(&self, open: &Open, now: Instant) {
+    fn check_directory(&self, open: &OpenDirectory, now: Instant) {
         let directory = &open.directory;
         if !self.context.host.disk.exists(&directory.path.join(LOCK)) {
             let why = format!("{} is not there any more", directory.path.display());
-            return directory.fail(&self.context, why);
+            return directory.fail(why);
         }
-        space::look(&self.context, directory);
+        space::measure(directory);
         self.open_logs_awaiting_space(open, now);
-        directory.report_health(&self.context);
+        directory.report_health();
     }
 
     /// Deletes old segments of the logs for which `which` is true.
     pub(crate) fn retain(&self, now: Timestamp, which: impl Fn(&Log) -> bool) {
         for open in self.working() {
             let mut moved = Vec::new();
-            for log in self.logs_of(&open.directory) {
-                if !which(&log) {
-                    continue;
-                }
+            for log in self.logs_of(&open.directory).iter().filter(|log| which(log)) {
                 if self.closed.load(Ordering::SeqCst) {
                     return;
                 }
-                if self.retain_one(open, &log, now) {
-                    moved.push(log.id());
+                match log.retain(now).if_exists() {
+                    Ok(Some(true)) => moved.push(log.id()),
+                    // Nothing is old, or the log was deleted or truncated meanwhile.
+                    Ok(_) | Err(StorageError::Corrupt { .. } | StorageError::Deleted) => {}
+                    Err(error) => open.directory.fail(error),
                 }
             }
             if !moved.is_empty() {
-                self.context.events.start_moved(&moved);
+                self.context.options.events.start_moved(&moved);
             }
         }
     }
 
-    fn retain_one(&self, open: &Open, log: &Log, now: Timestamp) -> bool {
-        match log.retain(now) {
-            Ok(moved) => moved,
-            // The log was deleted or truncated meanwhile.
-            Err(StorageError::Corrupt { .. } | StorageError::Deleted) => false,
-            Err(error) if error.is_missing_file() => false,
-            Err(error) => {
-                open.directory.fail(&self.context, error.to_string());
-                false
-            }
-        }
-    }
-
-    fn checkpoint(&self, work: Work) {
-        for open in &self.directories {
-            let logs = self.logs_of(&open.directory);
-            let moved = open.directory.log_starts_changed.swap(false, Ordering::Relaxed);
-            let directory = &open.directory;
-            let marks = work.which.high_watermarks
+    fn checkpoint(&self, work: DueTasks) {
+        for OpenDirectory { directory, .. } in &self.directories {
+            let logs = self.logs_of(directory);
+            let moved = directory.log_starts_changed.swap(false, Ordering::Relaxed);
+            let mut which = work.which;
+            which.log_starts |= moved;
+            which.high_watermarks = which.high_watermarks
                 && directory.high_watermarks_changed.swap(false, Ordering::Relaxed);
-            let which = CheckpointKinds {
-                high_watermarks: marks,
-                log_starts: work.which.log_starts || moved,
-                ..work.which
-            };
             if which.recovery_points {
-                let expiration = &self.context.producer_expiration_ms;
-                let expiration = Duration::from_millis(expiration.load(Ordering::Relaxed));
-                for log in &logs {
-                    log.state().producers.expire(work.now, expiration);
-                }
+                let expiration = *self.context.producer_expiration.lock();
+                logs.iter().for_each(|log| log.state().producers.expire(work.now, expiration));
             }
             if self.closed.load(Ordering::SeqCst) {
                 return;
             }
-            match checkpoints::write(&self.context, &open.directory, &logs, which) {
-                Ok(()) => {}
+            match checkpoints::write(directory, &logs, which) {
+                Ok(()) => continue,
                 Err(StorageError::NoSpace) => {
-                    open.directory.log_starts_changed.fetch_or(moved, Ordering::Relaxed);
-                    tracing::warn!(
-                        "log directory has no space for a checkpoint; trying again later"
-                    );
+                    let directory = directory.path.display();
+                    log_limited!(warn, directory, %directory, "log directory has no space for a checkpoint; trying again later");
                 }
-                // The log was deleted meanwhile.
-                Err(error) if error.is_missing_file() => {
-                    open.directory.log_starts_changed.fetch_or(moved, Ordering::Relaxed);
-                }
-                Err(error) => open.directory.fail(&self.context, error.to_string()),
+                // A log was deleted meanwhile.
+                Err(error) if error.is_missing_file() => {}
+                Err(error) => directory.fail(error),
             }
+            directory
+                .log_starts_changed
+                .fetch_or(moved && !directory.is_offline(), Ordering::Relaxed);
         }
     }
 }

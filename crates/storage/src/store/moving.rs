@@ -5,13 +5,12 @@
 //! the same [`Log`].
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use millrace_host::disk::OpenMode;
-use millrace_host::{Disk, Mutex, Worker};
+use millrace_host::{Mutex, Worker};
 use millrace_model::{DirectoryId, PartitionId};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
@@ -19,12 +18,13 @@ use tokio::time::Instant;
 use super::{Store, StoreInner};
 use crate::directory::Directory;
 use crate::error::{IoContext, StorageError};
-use crate::file_copy::{CopiedLengths, FileCopy};
+use crate::file_copy::{CopiedLengths, copy_piece};
+use crate::files::Folder;
 use crate::log::Log;
 use crate::names::{self, FUTURE_DIRECTORY, FileKind};
 use crate::writer::{Job, Relocation};
 
-/// Appends are refused for the rest when it is smaller than this.
+/// When a round copies no more than this, the writer refuses appends and copies the rest.
 const LAST_BYTES: u64 = 4 << 20;
 
 /// Pause after an attempt that found no space, or a log that was being changed.
@@ -37,7 +37,7 @@ const PACE: Duration = Duration::from_millis(100);
 pub(crate) struct Moves {
     known: Mutex<BTreeMap<PartitionId, Arc<LogMove>>>,
     /// Limits the number of moves that copy at once.
-    turns: Semaphore,
+    permits: Semaphore,
     /// Limit for all moves together, in bytes a second; 0 is no limit.
     rate: AtomicU64,
     debt: Mutex<RateDebt>,
@@ -53,7 +53,7 @@ struct RateDebt {
 struct LogMove {
     to: Arc<Directory>,
     writer: Worker<Job>,
-    future: PathBuf,
+    future: Folder,
     /// Copied bytes of batches.
     copied: AtomicU64,
     cancelled: AtomicBool,
@@ -91,7 +91,7 @@ impl Moves {
     pub(crate) fn new(at_a_time: usize, now: Instant) -> Moves {
         Moves {
             known: Mutex::default(),
-            turns: Semaphore::new(at_a_time.clamp(1, Semaphore::MAX_PERMITS)),
+            permits: Semaphore::new(at_a_time.clamp(1, Semaphore::MAX_PERMITS)),
             rate: AtomicU64::new(0),
             debt: Mutex::new(RateDebt { bytes: 0.0, at: now }),
         }
@@ -126,8 +126,7 @@ impl Store {
     /// See [`MoveRefusal`].
     pub fn move_log(&self, id: PartitionId, path: &Path) -> Result<(), MoveRefusal> {
         self.check_directory(path)?;
-        let mut directories = self.0.working();
-        let to = directories.find(|open| open.directory.path == path);
+        let to = self.0.working().find(|open| open.directory.path == path);
         let to = to.ok_or(MoveRefusal::Offline)?;
         let log = self.log(id).ok_or(MoveRefusal::NoLog)?;
         if log.is_offline() {
@@ -143,12 +142,10 @@ impl Store {
         if Arc::ptr_eq(&log.directory(), &to.directory) {
             return Ok(());
         }
-        let unique = self.0.context.host.random.uuid();
-        let name = names::retired(log.topic(), id.index, unique, FUTURE_DIRECTORY);
         let moving = Arc::new(LogMove {
             to: to.directory.clone(),
             writer: to.writer.clone(),
-            future: to.directory.path.join(name),
+            future: self.0.context.folder(to.directory.retired_path(&log.name(), FUTURE_DIRECTORY)),
             copied: AtomicU64::new(0),
             cancelled: AtomicBool::new(false),
         });
@@ -177,12 +174,8 @@ impl Store {
         let future = |(id, moving): (&PartitionId, &Arc<LogMove>)| {
             let size_bytes = moving.copied.load(Ordering::Relaxed);
             let all = self.log(*id).map_or(size_bytes, |log| log.size_bytes());
-            FutureLog {
-                id: *id,
-                directory: moving.to.id,
-                size_bytes,
-                missing_bytes: all.saturating_sub(size_bytes),
-            }
+            let missing_bytes = all.saturating_sub(size_bytes);
+            FutureLog { id: *id, directory: moving.to.id, size_bytes, missing_bytes }
         };
         moves.iter().map(future).collect()
     }
@@ -191,7 +184,7 @@ impl Store {
 async fn run(inner: Arc<StoreInner>, log: Arc<Log>, moving: Arc<LogMove>) {
     let (id, to) = (log.id(), moving.to.path.display().to_string());
     tracing::info!(partition = %id, to, "moving a log to another directory");
-    let turn = inner.moves.turns.acquire().await;
+    let permit = inner.moves.permits.acquire().await;
     let outcome = loop {
         match attempt(&inner, &log, &moving).await {
             Err(StorageError::Busy | StorageError::NoSpace) if should_continue(&inner, &moving) => {
@@ -200,18 +193,17 @@ async fn run(inner: Arc<StoreInner>, log: Arc<Log>, moving: Arc<LogMove>) {
             outcome => break outcome,
         }
     };
-    drop(turn);
+    drop(permit);
     inner.moves.ended(id, &moving);
     match outcome {
         Ok(()) => {
             tracing::info!(partition = %id, to, "moved a log to another directory");
-            inner.context.events.relocated(id, moving.to.id);
+            inner.context.options.events.relocated(id, moving.to.id);
         }
         Err(error) => {
             tracing::warn!(partition = %id, to, %error, "did not move a log; it stays in its directory");
-            let (disk, future) = (inner.context.host.disk.clone(), moving.future.clone());
-            let removing = move || _ = disk.remove_directory(&future);
-            inner.context.host.tasks.blocking(removing).await;
+            let Folder { disk, path } = moving.future.clone();
+            inner.context.host.tasks.blocking(move || _ = disk.remove_directory(&path)).await;
         }
     }
 }
@@ -221,35 +213,31 @@ fn should_continue(inner: &StoreInner, moving: &LogMove) -> bool {
     !closed && !moving.cancelled.load(Ordering::Relaxed) && !moving.to.is_offline()
 }
 
-/// The files to copy of a log in use, which only grow at their end, and how far they are written.
-fn stable_files(log: &Log) -> (u64, Vec<(String, Option<u64>)>) {
+/// The generation of a log, and the files that can be copied while it is in use, because they only
+/// grow. Each comes with the length up to which it may be copied.
+fn stable_files(log: &Log) -> (u64, Vec<(String, u64)>) {
     let state = log.state();
     let active = state.active().base;
     let mut files = Vec::new();
     for segment in &state.segments {
         let name = |kind| names::file(segment.base, kind);
-        files.push((name(FileKind::Log), Some(segment.written)));
+        files.push((name(FileKind::Log), segment.written));
         let closing = state.pending.closing.contains(&segment.base);
         let complete = segment.index.offsets.is_empty() && segment.index.times.is_empty();
         if segment.base != active && complete && !closing {
-            for kind in [FileKind::Index, FileKind::TimeIndex, FileKind::TxnIndex] {
-                files.push((name(kind), None));
-            }
+            let indexes = [FileKind::Index, FileKind::TimeIndex, FileKind::TxnIndex];
+            files.extend(indexes.map(|kind| (name(kind), u64::MAX)));
         }
     }
     (state.generation, files)
 }
 
-async fn attempt(
-    inner: &Arc<StoreInner>,
-    log: &Arc<Log>,
-    moving: &LogMove,
-) -> Result<(), StorageError> {
-    let (tasks, disk) = (&inner.context.host.tasks, &inner.context.host.disk);
-    let (made, future) = (disk.clone(), moving.future.clone());
+async fn attempt(inner: &StoreInner, log: &Arc<Log>, moving: &LogMove) -> Result<(), StorageError> {
+    let tasks = &inner.context.host.tasks;
+    let Folder { disk, path } = moving.future.clone();
     let make = move || {
-        let _ = made.remove_directory(&future);
-        made.create_directories(&future).doing("making", &future)
+        let _ = disk.remove_directory(&path);
+        disk.create_directories(&path).doing("making", &path)
     };
     tasks.blocking(make).await?;
     let mut copied = CopiedLengths::new();
@@ -263,21 +251,13 @@ async fn attempt(
                     return Err(StorageError::Deleted);
                 }
                 let from = copied.get(&name).copied().unwrap_or(0);
-                let piece = FileCopy {
-                    source: log.path().join(&name),
-                    target: moving.future.join(&name),
-                    from,
-                    upto,
-                };
-                let disk = disk.clone();
-                let end = tasks.blocking(move || piece.copy(disk.as_ref())).await?;
-                let Some(end) = end.filter(|end| *end > from) else {
-                    break;
-                };
-                copied.insert(name.clone(), end);
-                moved += end - from;
-                moving.copied.fetch_add(end - from, Ordering::Relaxed);
-                pause(inner, moving, end - from).await;
+                let (source, target, file) = (log.folder(), moving.future.clone(), name.clone());
+                let copy = move || copy_piece(&source, &target, &file, from, upto);
+                let bytes @ 1.. = tasks.blocking(copy).await? else { break };
+                copied.insert(name.clone(), from + bytes);
+                moved += bytes;
+                moving.copied.fetch_add(bytes, Ordering::Relaxed);
+                pause(inner, moving, bytes).await;
             }
         }
         let (now, next) = stable_files(log);
@@ -290,28 +270,18 @@ async fn attempt(
                 break;
             }
             // Syncs now, so that the last step has little to sync.
-            let (disk, folder, copied) = (disk.clone(), moving.future.clone(), copied.clone());
-            let sync = move || sync(disk.as_ref(), &folder, &copied);
-            tasks.blocking(sync).await?;
+            let (folder, names) = (moving.future.clone(), Vec::from_iter(copied.keys().cloned()));
+            tasks.blocking(move || folder.sync_named(&names)).await?;
             synced = true;
         }
         files = next;
     }
-    relocate(log, moving, copied, generation).await
-}
-
-fn sync(disk: &dyn Disk, folder: &Path, copied: &CopiedLengths) -> Result<(), StorageError> {
-    for name in copied.keys() {
-        let path = folder.join(name);
-        disk.open(&path, OpenMode::ReadWrite)
-            .and_then(|file| file.sync_data())
-            .doing("syncing", &path)?;
-    }
-    Ok(())
+    let (to, writer, future) = (moving.to.clone(), moving.writer.clone(), moving.future.clone());
+    let wanted = Box::new(Relocation { log: log.clone(), to, writer, future, copied, generation });
+    log.change(|reply| Job::Relocate(wanted, reply)).await
 }
 
 /// Keeps to `replica.alter.log.dirs.io.max.bytes.per.second`, together with all other moves.
-#[allow(clippy::cast_precision_loss, reason = "a rate need not be exact")]
 async fn pause(inner: &StoreInner, moving: &LogMove, bytes: u64) {
     let mut more = bytes as f64;
     while should_continue(inner, moving) {
@@ -332,21 +302,4 @@ async fn pause(inner: &StoreInner, moving: &LogMove, bytes: u64) {
         }
         tokio::time::sleep(PACE.min(Duration::from_secs_f64(wait))).await;
     }
-}
-
-async fn relocate(
-    log: &Arc<Log>,
-    moving: &LogMove,
-    copied: CopiedLengths,
-    generation: u64,
-) -> Result<(), StorageError> {
-    let wanted = Relocation {
-        log: log.clone(),
-        to: moving.to.clone(),
-        writer: moving.writer.clone(),
-        future: moving.future.clone(),
-        copied,
-        generation,
-    };
-    log.change(|reply| Job::Relocate { wanted: Box::new(wanted), reply }).await
 }

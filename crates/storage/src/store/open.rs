@@ -2,37 +2,33 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
-use millrace_host::{Disk, Mutex, RwLock};
-use millrace_model::{BrokerEpoch, DirectoryId, PartitionId, TopicName};
+use millrace_host::{Mutex, RwLock};
+use millrace_model::{BrokerEpoch, DirectoryId, PartitionId};
 use tokio::sync::Notify;
 
 use super::moving::Moves;
 use super::recovery::{self, RecoveredLogs};
-use super::{
-    FailedDirectory, FailedPartition, LogsAwaitingSpace, Open, RecoveryReport, Store, StoreInner,
-    maintenance, scrub,
-};
+use super::{DirectoryState, OpenDirectory, RecoveryReport, Store, StoreInner, maintenance, scrub};
 use crate::cleaner::{self, LogCleaner};
-use crate::directory::{Closed, Directory, ScrubCounters, StoreContext};
+use crate::directory::{Closed, Directory, DirectoryHealth, StoreContext};
 use crate::error::{FailedLog, IoContext, StorageError};
+use crate::files::Folder;
 use crate::log::Log;
 use crate::names::{
     self, CLEAN_SHUTDOWN, CLUSTER_METADATA, DELETED_DIRECTORY, FUTURE_DIRECTORY, LOCK, SOUND,
     STRAY_DIRECTORY,
 };
 use crate::open_files::OpenFiles;
-use crate::settings::{LogDirectory, StoreOptions};
-use crate::text_files;
-use crate::trash::remove_file;
-use crate::writer::{Job, Writer};
+use crate::settings::StoreOptions;
+use crate::text_files::{self, LogName};
+use crate::writer::Writer;
 
 /// A locked directory, before its logs are opened.
-pub(super) struct Found {
+pub(super) struct LockedDirectory {
     pub(super) directory: Directory,
     /// The marker of a clean shutdown, and the broker epoch in it.
     pub(super) clean: Option<Option<BrokerEpoch>>,
@@ -41,18 +37,9 @@ pub(super) struct Found {
 }
 
 /// The directory of a partition.
-#[derive(Clone, Debug)]
 pub(super) struct PartitionDirectory {
-    pub(super) name: String,
-    pub(super) topic: TopicName,
-    pub(super) index: i32,
-}
-
-impl PartitionDirectory {
-    /// The log's key in checkpoints.
-    pub(super) fn key(&self) -> (TopicName, i32) {
-        (self.topic.clone(), self.index)
-    }
+    pub(super) folder: Folder,
+    pub(super) key: LogName,
 }
 
 pub(super) async fn store(options: StoreOptions) -> Result<(Store, RecoveryReport), StorageError> {
@@ -60,102 +47,86 @@ pub(super) async fn store(options: StoreOptions) -> Result<(Store, RecoveryRepor
     let mut opening = Opening::default();
     let mut recovering = Vec::new();
     for wanted in &options.directories {
-        let (log_directory, disk) = (wanted.clone(), context.host.disk.clone());
-        let looked = context.host.tasks.blocking(move || look(disk.as_ref(), &log_directory)).await;
-        match looked {
+        let (path, id, shared) = (wanted.path.clone(), wanted.id, context.clone());
+        match context.host.tasks.blocking(move || lock_directory(shared, &path, id)).await {
             Ok(found) => {
                 opening.clean.push(found.clean.flatten());
                 // Directories are usually on separate disks, so they are recovered at once.
-                let recovery = recovery::all(context.clone(), options.clone(), found);
-                recovering.push(context.host.tasks.spawn(recovery));
+                recovering.push(context.host.tasks.spawn(recovery::all(found)));
             }
             Err(error @ StorageError::Locked(_)) => return Err(error),
             Err(error) => {
                 tracing::error!(path = %wanted.path.display(), %error, "cannot use a log directory; repair it and restart the broker");
-                opening.lose(wanted.id, &wanted.path, &error.to_string());
+                opening.add_offline(wanted.id, &wanted.path, &error.to_string());
             }
         }
     }
     for recovered in recovering {
-        let (directory, gathered) = recovered.await.expect("recovery does not panic");
-        opening.add(&context, directory, gathered).await;
+        let (directory, recovered) = recovered.await.expect("recovery does not panic");
+        opening.add(directory, recovered).await;
     }
-    opening.lose_all(&options.unusable);
+    for (path, why) in &options.unusable {
+        opening.add_offline(DirectoryId::default(), path, why);
+    }
     let Opening { mut report, directories, lost, logs, clean } = opening;
-    report.offline = lost.iter().map(|l| (l.path.clone(), l.why.clone())).collect();
     if directories.is_empty() {
-        let why: Vec<String> = lost.into_iter().map(|lost| lost.why).collect();
+        let why: Vec<String> = report.offline.into_iter().map(|(_, why)| why).collect();
         return Err(StorageError::NoDirectory(why.join("; ")));
     }
     report.logs = logs.len();
     // As in Kafka, all directories must have the same epoch.
     let one = clean.iter().all(|epoch| *epoch == clean[0]) && report.offline.is_empty();
     report.clean_shutdown = clean[0].filter(|_| one);
-    let cleaners = LogCleaner::new(options.cleaner.clone());
-    let unusable = report.failed.iter().filter_map(unusable).collect();
     let at_a_time = options.max_concurrent_moves.unwrap_or(options.directories.len());
     let moves = Moves::new(at_a_time, context.host.clock.now());
     let inner = Arc::new_cyclic(|inner| StoreInner {
-        cleaners,
+        cleaners: LogCleaner::new(options.cleaner),
         maker: StoreInner::maker(&context.host, inner.clone()),
         scrub_rate: AtomicU64::new(options.scrub_bytes_per_second),
         scrub_changed: Notify::new(),
-        unusable: Mutex::new(unusable),
+        unusable: Mutex::new(report.failed.iter().filter_map(unusable).collect()),
         context,
-        options,
         directories,
         lost,
         moves,
         logs: RwLock::new(logs),
         closed: AtomicBool::new(false),
     });
-    start_tasks(&inner);
-    Ok((Store(inner), report))
-}
-
-/// Starts the background tasks.
-fn start_tasks(inner: &Arc<StoreInner>) {
     let host = &inner.context.host;
-    host.spawn_essential(&host.tasks, "log maintenance", maintenance::run(Arc::downgrade(inner)));
-    host.spawn_essential(&host.tasks, "log scrub", scrub::run(Arc::downgrade(inner)));
-    cleaner::start(inner);
+    host.spawn_essential(&host.tasks, "log maintenance", maintenance::run(Arc::downgrade(&inner)));
+    host.spawn_essential(&host.tasks, "log scrub", scrub::run(Arc::downgrade(&inner)));
+    cleaner::start(&inner);
+    Ok((Store(inner), report))
 }
 
 /// The shared state, before there are logs.
 fn context(options: &StoreOptions) -> Arc<StoreContext> {
     Arc::new(StoreContext {
         host: options.host.clone(),
-        events: options.events.clone(),
+        options: options.clone(),
         handles: OpenFiles::new(options.max_open_files),
         tail_bytes: AtomicUsize::new(0),
-        tail_budget_bytes: options.tail_budget_bytes,
-        followed_cache_bytes: options.followed_cache_bytes,
-        producer_expiration_ms: AtomicU64::new(millis(options.producer_expiration)),
+        producer_expiration: Mutex::new(options.producer_expiration),
         next_log: AtomicU64::new(0),
-        reserve_bytes: options.reserve_bytes,
         trusted_clock: Mutex::default(),
         writes: AtomicU64::new(0),
-        scrubbed: ScrubCounters::default(),
+        scrubbed: Mutex::default(),
         maintenance_wakeup: Notify::new(),
     })
 }
 
-pub(super) fn millis(span: Duration) -> u64 {
-    u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
-}
-
-fn unusable(failed: &FailedLog) -> Option<((TopicName, i32), FailedPartition)> {
-    let name = failed.path.file_name()?.to_str()?;
-    let (path, flaw) = (failed.path.clone(), failed.flaw?);
-    Some((names::parse_partition(name)?, FailedPartition { path, flaw }))
+/// The entry for a log that failed to open because of its files, not because of its disk.
+fn unusable(failed: &FailedLog) -> Option<(LogName, FailedLog)> {
+    let name = names::parse_partition(failed.path.file_name()?.to_str()?)?;
+    failed.flaw.map(|_| (name, failed.clone()))
 }
 
 /// The state of the store so far.
 #[derive(Default)]
 struct Opening {
     report: RecoveryReport,
-    directories: Vec<Open>,
-    lost: Vec<FailedDirectory>,
+    directories: Vec<OpenDirectory>,
+    lost: Vec<DirectoryState>,
     logs: BTreeMap<PartitionId, Arc<Log>>,
     /// The broker epoch of each directory's clean shutdown.
     clean: Vec<Option<BrokerEpoch>>,
@@ -163,32 +134,27 @@ struct Opening {
 
 impl Opening {
     /// Adds the logs of one directory and starts its writer.
-    async fn add(
-        &mut self,
-        context: &Arc<StoreContext>,
-        directory: Arc<Directory>,
-        gathered: RecoveredLogs,
-    ) {
+    async fn add(&mut self, directory: Arc<Directory>, recovered: RecoveredLogs) {
         if directory.is_offline() {
             // Another process may use the directory.
             directory.unlock();
-            return self.lose(directory.id, &directory.path, &directory.reason());
+            return self.add_offline(directory.id, &directory.path, &directory.reason());
         }
-        let writer = start_writer(context, &directory);
-        self.report.scanned_segments += gathered.scanned;
-        self.report.cut_bytes += gathered.cut_bytes;
-        self.report.failed.extend(gathered.failed);
-        for (id, topic, state) in gathered.logs {
-            let (directory, writer) = (directory.clone(), writer.clone());
-            let log = Log::new(id, topic, directory, context.clone(), writer, state);
+        let (context, mut writer) = (&directory.context, Writer::new(directory.clone()));
+        let writer = context.host.tasks.worker("log-writer", move |jobs| writer.handle(jobs));
+        self.report.failed.extend(recovered.failed);
+        for (id, topic, loaded) in recovered.logs {
+            self.report.scanned_segments += loaded.scanned;
+            self.report.cut_bytes += loaded.cut_bytes;
+            let log = Log::new(id, topic, directory.clone(), writer.clone(), loaded.state);
             let log = match self.logs.remove(&id) {
                 Some(other) => self.choose(context, other, log).await,
                 None => log,
             };
             self.logs.insert(id, log);
         }
-        let awaiting_space = Arc::new(Mutex::new(LogsAwaitingSpace::new(gathered.waiting)));
-        self.directories.push(Open { directory, writer, awaiting_space });
+        let awaiting_space = Arc::new(Mutex::new(recovered.waiting));
+        self.directories.push(OpenDirectory { directory, writer, awaiting_space });
     }
 
     /// Chooses between two logs of one partition: keeps the longer one and renames the other. That
@@ -196,97 +162,70 @@ impl Opening {
     async fn choose(&mut self, context: &StoreContext, one: Arc<Log>, two: Arc<Log>) -> Arc<Log> {
         let reach = |log: &Log| (log.last_epoch(), log.bounds().log_end);
         let (kept, other) = if reach(&two) > reach(&one) { (two, one) } else { (one, two) };
-        let (id, from) = (other.id(), other.path());
-        let unique = context.host.random.uuid();
-        let aside = names::retired(other.topic(), id.index, unique, STRAY_DIRECTORY);
-        let aside = other.directory().path.join(aside);
+        let (directory, from) = (other.directory(), other.path());
+        let aside = directory.retired_path(&other.name(), STRAY_DIRECTORY);
         tracing::warn!(kept = %kept.path().display(), aside = %aside.display(), "found a partition in two directories; renamed the shorter log");
-        let disk = context.host.disk.clone();
-        let renaming = move || disk.rename(&from, &aside).doing("renaming", &from);
-        if let Err(error) = context.host.tasks.blocking(renaming).await {
-            let key = (other.topic().clone(), id.index);
-            other.directory().kept.lock().insert(key, Closed::Damaged);
-            self.report.failed.push(FailedLog {
-                id: Some(id),
-                path: other.path(),
-                flaw: None,
-                why: error.to_string(),
-            });
+        if let Err(error) =
+            context.host.tasks.blocking(move || directory.rename(&from, aside)).await
+        {
+            other.directory().kept.lock().insert(other.name(), Closed::Damaged);
+            let (id, path) = (Some(other.id()), other.path());
+            self.report.failed.push(FailedLog { id, path, flaw: None, why: error.to_string() });
         }
         kept
     }
 
-    fn lose_all(&mut self, unusable: &[(PathBuf, String)]) {
-        for (path, why) in unusable {
-            self.lose(DirectoryId::default(), path, why);
-        }
+    fn add_offline(&mut self, id: DirectoryId, path: &Path, why: &str) {
+        let health = DirectoryHealth::Offline(why.to_owned());
+        self.lost.push(DirectoryState { id, path: path.to_owned(), health, free_bytes: 0 });
+        self.report.offline.push((path.to_owned(), why.to_owned()));
     }
-
-    fn lose(&mut self, id: DirectoryId, path: &Path, why: &str) {
-        self.lost.push(FailedDirectory { id, path: path.to_owned(), why: why.to_owned() });
-    }
-}
-
-fn start_writer(
-    context: &Arc<StoreContext>,
-    directory: &Arc<Directory>,
-) -> millrace_host::Worker<Job> {
-    let mut writer = Writer::new(context.clone(), directory.clone());
-    context.host.tasks.worker("log-writer", move |jobs| writer.handle(jobs))
-}
-
-/// Makes a directory that survives a power cut.
-fn make_directory(disk: &dyn Disk, path: &Path) -> Result<(), StorageError> {
-    disk.create_directories(path).doing("making", path)?;
-    let Some(parent) = path.parent() else {
-        return Ok(());
-    };
-    let synced = disk.open_directory(parent).and_then(|d| d.sync());
-    synced.doing("syncing", parent)
 }
 
 /// Locks a directory and lists its partitions.
-fn look(disk: &dyn Disk, wanted: &LogDirectory) -> Result<Found, StorageError> {
-    let path = &wanted.path;
+fn lock_directory(
+    context: Arc<StoreContext>,
+    path: &Path,
+    id: DirectoryId,
+) -> Result<LockedDirectory, StorageError> {
+    let folder = context.folder(path);
+    let disk = folder.disk.as_ref();
     if !disk.exists(path) {
-        make_directory(disk, path)?;
+        disk.create_directories(path).doing("making", path)?;
+        path.parent().map_or(Ok(()), |parent| context.folder(parent).sync())?;
     }
-    let lock_path = path.join(LOCK);
-    let guard = match disk.lock(&lock_path) {
-        Ok(guard) => guard,
-        Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-            return Err(StorageError::Locked(path.clone()));
-        }
-        Err(error) => return Err(StorageError::io("locking", &lock_path, error)),
-    };
+    let guard = disk.lock(&path.join(LOCK)).map_err(|error| match error.kind() {
+        io::ErrorKind::WouldBlock => StorageError::Locked(path.to_owned()),
+        _ => StorageError::io("locking", &path.join(LOCK), error),
+    })?;
     let root = disk.open_directory(path).doing("opening", path)?;
-    let marker = path.join(CLEAN_SHUTDOWN);
-    let clean = text_files::read_identity(disk, &marker)?
-        .map(|text| text_files::decode_clean_shutdown(&text));
+    let marker = text_files::read_identity(disk, &path.join(CLEAN_SHUTDOWN))?;
+    let clean = marker.map(|text| text_files::decode_clean_shutdown(&text));
     if clean.is_some() {
         // Removed first, so that a crash during this start does not find it.
-        remove_file(disk, &marker)?;
+        folder.remove(CLEAN_SHUTDOWN)?;
         root.sync().doing("syncing", path)?;
     }
-    let checkpoints = text_files::read_checkpoints(disk, path)?;
+    let checkpoints = text_files::read_checkpoints(&folder)?;
     let mut partitions = Vec::new();
     for entry in disk.list(path).doing("listing", path)? {
         if !entry.is_directory || entry.name == CLUSTER_METADATA {
             continue;
         }
+        let folder = context.folder(path.join(&entry.name));
         // The original of an interrupted copy is in another directory.
         if entry.name.ends_with(DELETED_DIRECTORY) || entry.name.ends_with(FUTURE_DIRECTORY) {
-            let left = path.join(&entry.name);
-            disk.remove_directory(&left).doing("removing", &left)?;
-        } else if let Some((topic, index)) = names::parse_partition(&entry.name) {
-            partitions.push(PartitionDirectory { name: entry.name, topic, index });
+            disk.remove_directory(&folder.path).doing("removing", &folder.path)?;
+        } else if let Some(key) = names::parse_partition(&entry.name) {
+            partitions.push(PartitionDirectory { folder, key });
         } else if !entry.name.ends_with(STRAY_DIRECTORY) {
             tracing::debug!(name = entry.name, "ignoring a directory that belongs to no partition");
         }
     }
     let directory = Directory {
-        path: path.clone(),
-        id: wanted.id,
+        context,
+        path: path.to_owned(),
+        id,
         maybe_unsynced: clean.is_none() && !disk.exists(&path.join(SOUND)),
         can_sync_all: root.syncfs_reports_errors(),
         root,
@@ -308,5 +247,5 @@ fn look(disk: &dyn Disk, wanted: &LogDirectory) -> Result<Found, StorageError> {
         high_watermarks_changed: AtomicBool::new(true),
         trash: Mutex::default(),
     };
-    Ok(Found { directory, clean, partitions })
+    Ok(LockedDirectory { directory, clean, partitions })
 }

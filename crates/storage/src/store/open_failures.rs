@@ -1,24 +1,17 @@
 //! Partition directories that failed to open. They are kept until replication confirms that another
 //! replica has the data.
 
-use std::path::PathBuf;
-
 use millrace_model::TopicName;
 
-use super::{Store, StoreInner, recovery};
+use super::{Store, StoreInner};
 use crate::error::{OpenFailure, StorageError};
-
-/// A partition directory that failed to open.
-pub(super) struct FailedPartition {
-    pub(super) path: PathBuf,
-    pub(super) flaw: OpenFailure,
-}
+use crate::names::STRAY_DIRECTORY;
+use crate::text_files::LogName;
 
 impl Store {
     /// Why the directory of this partition failed to open; `None` if it did not.
     pub fn unusable(&self, topic: &TopicName, index: i32) -> Option<OpenFailure> {
-        let unusable = self.0.unusable.lock();
-        unusable.get(&(topic.clone(), index)).map(|found| found.flaw)
+        self.0.unusable.lock().get(&(topic.clone(), index))?.flaw
     }
 
     /// The partitions whose directories failed to open.
@@ -33,20 +26,21 @@ impl Store {
         topic: &TopicName,
         index: i32,
     ) -> Result<(), StorageError> {
-        let (inner, key) = (self.0.clone(), (topic.clone(), index));
-        let tasks = &self.0.context.host.tasks;
-        tasks.blocking(move || inner.rename_failed_to_stray(&key)).await
+        let key = (topic.clone(), index);
+        self.0.blocking(move |store| store.rename_failed_to_stray(&key)).await
     }
 }
 
 impl StoreInner {
-    fn rename_failed_to_stray(&self, key: &(TopicName, i32)) -> Result<(), StorageError> {
+    fn rename_failed_to_stray(&self, key: &LogName) -> Result<(), StorageError> {
         let Some(path) = self.unusable.lock().get(key).map(|found| found.path.clone()) else {
             return Ok(());
         };
         let mut directories = self.directories.iter();
         if let Some(open) = directories.find(|open| path.parent() == Some(&open.directory.path)) {
-            recovery::set_aside(&self.context, &open.directory, &path, key)?;
+            let aside = open.directory.retired_path(key, STRAY_DIRECTORY);
+            let aside = open.directory.rename(&path, aside)?;
+            tracing::warn!(path = %aside.display(), "renamed a partition directory that could not be opened; it can be deleted when the partition is in sync");
             open.directory.kept.lock().remove(key);
         }
         self.unusable.lock().remove(key);

@@ -7,17 +7,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use millrace_host::DiskFile;
-use millrace_host::disk::OpenMode;
 use millrace_model::{Durability, Offset, PartitionId, Planted};
 use tokio::time::Instant;
 
-use super::{Evictable, Writer};
+use super::{ALL_SEGMENTS, Evictable, Writer, dirty_keys};
 use crate::checkpoints;
 use crate::error::{IoContext, StorageError};
+use crate::files::Folder;
 use crate::index::MAX_UNWRITTEN_ENTRIES;
-use crate::log::{Log, PendingWrite, Waiter};
+use crate::log::{Log, PendingWork, Waiter};
 use crate::names::{self, FileKind};
-use crate::segment;
 
 /// From this number of files on, one sync of the file system replaces a sync of each file. Each
 /// fdatasync of a file that grew commits the journal, which took 0.2 to 1 ms on the disks we
@@ -55,44 +54,20 @@ impl WrittenLog {
     }
 }
 
-/// The pending work of a log.
-struct Work {
-    /// When the first batch was queued.
-    since: Option<Instant>,
-    chunks: Vec<PendingWrite>,
-    closing: Vec<Offset>,
-    snapshots: Vec<(Offset, Bytes)>,
-    waiters: Vec<Waiter>,
-    durability: Durability,
-}
-
-fn take_work(log: &Log) -> Work {
+/// Takes the pending work of a log, with the durability that applies to it.
+fn take_work(log: &Log) -> (PendingWork, Durability) {
     let mut state = log.state();
-    let pending = &mut state.pending;
-    pending.queued = false;
-    Work {
-        since: pending.since.take(),
-        chunks: std::mem::take(&mut pending.chunks),
-        closing: std::mem::take(&mut pending.closing),
-        snapshots: std::mem::take(&mut pending.snapshots),
-        waiters: std::mem::take(&mut pending.waiters),
-        durability: state.settings.durability,
-    }
+    (std::mem::take(&mut state.pending), state.settings.durability)
 }
 
 /// Returns the work to the log, before what was queued meanwhile. It is written when there is
 /// space.
-fn put_back(log: &Log, work: Work, why: &StorageError) {
-    for waiter in work.waiters {
-        let _ = waiter.send(Err(why.clone()));
-    }
-    let mut state = log.state();
-    let pending = &mut state.pending;
-    let (mut chunks, mut closing, mut snapshots) = (work.chunks, work.closing, work.snapshots);
-    chunks.append(&mut pending.chunks);
-    closing.append(&mut pending.closing);
-    snapshots.append(&mut pending.snapshots);
-    (pending.chunks, pending.closing, pending.snapshots) = (chunks, closing, snapshots);
+fn put_back(log: &Log, mut work: PendingWork, why: StorageError) {
+    work.answer(&Err(why));
+    let pending = &mut log.state().pending;
+    pending.chunks.splice(..0, work.chunks);
+    pending.closing.splice(..0, work.closing);
+    pending.snapshots.splice(..0, work.snapshots);
     // The writer retries stalled logs by itself. The wait for space does not count as a slow disk.
     pending.queued = true;
 }
@@ -103,31 +78,32 @@ impl Writer {
         if logs.is_empty() {
             return;
         }
-        if let Err(error) = self.sync_new_directories(&logs) {
-            self.directory.fail(&self.context, error.to_string());
-        }
+        self.directory.fail_on_error(self.sync_new_directories(&logs));
         let mut written = Vec::with_capacity(logs.len());
         let mut dirty_before = self.dirty.len();
         for log in logs.into_values() {
-            if self.directory.is_offline() {
-                self.refuse(&log);
+            let (mut work, durability) = take_work(&log);
+            if let Err(error) = self.directory.check_online() {
+                work.answer(&Err(error));
                 continue;
             }
-            let work = take_work(&log);
             match self.write(&log, &work) {
                 Ok(()) => {
-                    written.push(self.note_written(log, work));
+                    written.push(self.note_written(log, work, durability));
                     if self.dirty.len() >= dirty_before + MAX_DIRTY_FILES {
-                        self.sync_dirty_files();
+                        // A round over many logs must not keep too many files open.
+                        self.sync_dirty_files().unwrap_or_else(|error| self.directory.fail(error));
                         dirty_before = self.dirty.len();
                     }
                 }
                 Err(StorageError::NoSpace) => {
-                    self.wait_for_space(&log, work);
+                    self.directory.note_full();
+                    put_back(&log, work, StorageError::NoSpace);
+                    self.stalled.insert(log.number, log);
                 }
                 Err(error) => {
-                    self.directory.fail(&self.context, error.to_string());
-                    put_back(&log, work, &error);
+                    self.directory.fail(&error);
+                    put_back(&log, work, error);
                 }
             }
         }
@@ -135,31 +111,29 @@ impl Writer {
         self.finish(written);
     }
 
-    /// Syncs all files, so that a round over many logs does not keep too many files open.
-    fn sync_dirty_files(&mut self) {
-        let root = &self.directory.path;
-        let synced = if self.directory.can_sync_all {
-            self.directory.root.sync_filesystem()
+    /// Syncs and closes all files with unsynced bytes.
+    pub(super) fn sync_dirty_files(&mut self) -> Result<(), StorageError> {
+        if self.directory.can_sync_all {
+            self.directory.sync_all()?;
         } else {
-            self.dirty.values().try_for_each(|file| file.sync_data())
-        };
-        match synced.doing("syncing files in", root) {
-            Ok(()) => self.dirty.clear(),
-            Err(error) => self.directory.fail(&self.context, error.to_string()),
+            let synced = self.dirty.values().try_for_each(|file| file.sync_data());
+            synced.doing("syncing files in", &self.directory.path)?;
         }
+        self.dirty.clear();
+        Ok(())
     }
 
     /// Syncs the directories of new logs before their first batch becomes durable, so that no
     /// durable batch is found without its topic id. Under page-cache durability a power cut may
     /// remove the whole log.
     fn sync_new_directories(&self, logs: &BTreeMap<u64, Arc<Log>>) -> Result<(), StorageError> {
-        let must_settle = |log: &&Arc<Log>| {
+        let must_sync = |log: &&Arc<Log>| {
             let state = log.state();
-            let relied_on = state.settings.durability == Durability::Fsync;
+            let is_fsync = state.settings.durability == Durability::Fsync;
             state.directory_unsynced.load(Ordering::Relaxed)
-                && (relied_on || !state.pending.waiters.is_empty())
+                && (is_fsync || !state.pending.waiters.is_empty())
         };
-        let new: Vec<&Arc<Log>> = logs.values().filter(must_settle).collect();
+        let new: Vec<&Arc<Log>> = logs.values().filter(must_sync).collect();
         if new.is_empty() || self.directory.is_offline() {
             return Ok(());
         }
@@ -167,55 +141,37 @@ impl Writer {
         // all logs that were made before.
         let unsynced = std::mem::take(&mut *self.directory.unsynced_logs.lock());
         if unsynced.len() * 2 >= SYNC_ALL_FROM && self.directory.can_sync_all {
-            let root = &self.directory.path;
-            self.directory.root.sync_filesystem().doing("syncing", root)?;
+            self.directory.sync_all()?;
             for log in unsynced.iter().filter_map(Weak::upgrade) {
                 log.store(false, Ordering::Relaxed);
             }
             return Ok(());
         }
-        for log in new {
-            checkpoints::sync_dir_entries(&self.context, log)?;
-        }
-        Ok(())
-    }
-
-    fn wait_for_space(&mut self, log: &Arc<Log>, work: Work) {
-        self.directory.note_full(&self.context);
-        put_back(log, work, &StorageError::NoSpace);
-        self.stalled.insert(log.number, log.clone());
-    }
-
-    /// Answers the waiters of a log whose directory failed.
-    fn refuse(&self, log: &Log) {
-        for waiter in take_work(log).waiters {
-            let _ = waiter.send(Err(StorageError::Offline(self.directory.reason())));
-        }
+        new.into_iter().try_for_each(|log| checkpoints::sync_dir_entries(log))
     }
 
     /// Writes a log's pending batches into its files.
-    fn write(&mut self, log: &Arc<Log>, work: &Work) -> Result<(), StorageError> {
+    fn write(&mut self, log: &Arc<Log>, work: &PendingWork) -> Result<(), StorageError> {
         for run in work.chunks.chunk_by(|a, b| a.segment == b.segment) {
             let (base, position) = (run[0].segment, run[0].position);
             let file = self.segment_file(log, base, position)?;
             let buffers: Vec<Bytes> = run.iter().map(|chunk| chunk.bytes.clone()).collect();
             let path = || log.path().join(names::file(base, FileKind::Log));
             self.dirty.insert((log.number, base), file.clone());
-            if let Err(error) = file.write_at(&buffers, position) {
-                return Err(StorageError::io("writing", &path(), error));
-            }
+            let written = file.write_at(&buffers, position);
+            written.map_err(|error| StorageError::io("writing", &path(), error))?;
             let last = &run[run.len() - 1];
             if last.followed {
                 let end = last.position_after();
-                self.behind.written((log.number, base), &file, position, end);
+                self.follower_cache.written((log.number, base), &file, position, end);
             }
         }
         for base in &work.closing {
             self.release(log, *base)?;
-            self.write_index(log, *base)?;
+            log.write_index(*base)?;
         }
         for (offset, content) in &work.snapshots {
-            self.write_snapshot(log, *offset, content)?;
+            log.folder().write(&names::file(*offset, FileKind::Snapshot), content.clone())?;
         }
         Ok(())
     }
@@ -232,62 +188,47 @@ impl Writer {
         {
             return Ok(file.clone());
         }
-        let path = log.path().join(names::file(base, FileKind::Log));
-        let disk = self.context.host.disk.as_ref();
-        let key = log.key(base, FileKind::Log);
-        let file = self
-            .context
-            .handles
-            .open(disk, key, &path, OpenMode::Create)
-            .doing("opening", &path)?;
+        let file = log.open_to_write(base)?;
         if position == 0 {
             // Usually the file is new.
-            if file.len().doing("reading", &path)? > 0 {
-                file.set_len(0).doing("emptying", &path)?;
+            if file.len()? > 0 {
+                file.set_len(0)?;
             }
             let settings = log.settings();
             if settings.preallocate {
                 // If that is not possible, the file grows with each batch.
-                let _ = file.reserve(settings.segment_bytes);
+                let _ = file.handle.reserve(settings.segment_bytes);
             }
             log.state().unsynced_dir_entries = true;
         }
-        Ok(file)
+        Ok(file.handle)
     }
 
     /// Releases the preallocated space that a closed segment did not use.
     fn release(&self, log: &Log, base: Offset) -> Result<(), StorageError> {
-        let size = match log.state().segment_mut(base) {
-            Some(segment) => segment.size,
-            None => return Ok(()),
-        };
-        if !log.settings().preallocate {
-            return Ok(());
-        }
+        let size = log.state().segment_mut(base).map(|segment| segment.size);
+        let Some(size) = size.filter(|_| log.settings().preallocate) else { return Ok(()) };
         let path = log.path().join(names::file(base, FileKind::Log));
         let file = log.open(base, FileKind::Log).doing("opening", &path)?;
         file.set_len(size).doing("releasing", &path)
     }
 
     /// Updates the log's state after a write.
-    fn note_written(&self, log: Arc<Log>, work: Work) -> WrittenLog {
-        let bytes: usize = work.chunks.iter().map(|chunk| chunk.bytes.len()).sum();
-        self.directory.queued_bytes.fetch_sub(bytes, Ordering::Relaxed);
+    fn note_written(&self, log: Arc<Log>, work: PendingWork, durability: Durability) -> WrittenLog {
+        self.directory.queued_bytes.fetch_sub(work.bytes(), Ordering::Relaxed);
         let mut state = log.state();
         for chunk in &work.chunks {
             if let Some(segment) = state.segment_mut(chunk.segment) {
-                segment.written = chunk.position + chunk.bytes.len() as u64;
+                segment.written = chunk.position_after();
             }
-        }
-        if let Some(last) = work.chunks.last() {
-            state.written_end = last.end;
+            state.written_end = chunk.end;
         }
         if let Some((offset, _)) = work.snapshots.last() {
             state.snapshot_end = *offset;
         }
         state.unsynced_closed_segments.extend(&work.closing);
         let end = state.written_end;
-        if work.durability == Durability::PageCache {
+        if durability == Durability::PageCache {
             state.durable_end = end;
         }
         let unsynced_dir_entries = state.unsynced_dir_entries;
@@ -296,14 +237,13 @@ impl Writer {
         state.validate();
         drop(state);
         if crowded {
-            // Only memory is at stake: the next write will find out that the disk is full.
-            if let Err(error) = self.write_index(&log, active)
-                && !matches!(error, StorageError::NoSpace)
-            {
-                self.directory.fail(&self.context, error.to_string());
+            match log.write_index(active) {
+                // The entries stay in memory. The next write finds out that the disk is full.
+                Ok(()) | Err(StorageError::NoSpace) => {}
+                Err(error) => self.directory.fail(error),
             }
         }
-        let (waiters, durability, since) = (work.waiters, work.durability, work.since);
+        let (waiters, since) = (work.waiters, work.since);
         let followed = work.chunks.last().is_some_and(|chunk| chunk.followed);
         WrittenLog { log, end, durability, waiters, since, unsynced_dir_entries, followed }
     }
@@ -312,57 +252,47 @@ impl Writer {
     fn finish(&mut self, written: Vec<WrittenLog>) {
         if !self.directory.is_offline() {
             let relaxed = written.iter().filter(|w| w.durability == Durability::PageCache);
-            self.tell(&relaxed.map(|w| (w.log.id(), w.end)).collect::<Vec<_>>());
+            self.report_durable(&relaxed.map(|w| (w.log.id(), w.end)).collect::<Vec<_>>());
         }
-        if let Err(error) = self.sync(&written) {
-            self.directory.fail(&self.context, error.to_string());
-        }
+        self.sync(&written).unwrap_or_else(|error| self.directory.fail(error));
         let awaited = written.iter().filter(|done| done.must_sync());
         if let Some(since) = awaited.filter_map(|done| done.since).min() {
-            self.directory.synced(&self.context, since);
+            self.directory.synced(since);
         }
-        let offline = self.directory.is_offline();
+        let result = self.directory.check_online();
         let now = self.context.host.clock.now();
         let mut progress = Vec::with_capacity(written.len());
-        for WrittenLog { log, end, durability, waiters, unsynced_dir_entries, followed, .. } in
-            written
-        {
-            let synced = durability == Durability::Fsync || !waiters.is_empty();
-            if synced && !offline {
+        for done in written {
+            let synced = done.must_sync() && result.is_ok();
+            let WrittenLog { log, end, durability, .. } = done;
+            if synced {
                 let mut state = log.state();
                 state.synced_end = end;
                 state.durable_end = state.durable_end.max(end);
-                state.unsynced_dir_entries &= !unsynced_dir_entries;
+                state.unsynced_dir_entries &= !done.unsynced_dir_entries;
                 drop(state);
                 if durability == Durability::Fsync {
                     progress.push((log.id(), end));
                 }
             }
-            for waiter in waiters {
-                let answer = if offline {
-                    Err(StorageError::Offline(self.directory.reason()))
-                } else {
-                    Ok(())
-                };
-                let _ = waiter.send(answer);
+            for waiter in done.waiters {
+                let _ = waiter.send(result.clone());
             }
-            if followed {
+            if done.followed {
                 // Clients read from leaders, and no follower replicates from a follower.
                 self.evict_from(&log, end);
             } else {
                 self.evictable.push_back(Evictable { log: Arc::downgrade(&log), end, since: now });
             }
         }
-        if !offline {
-            self.tell(&progress);
-        }
+        self.report_durable(&progress);
         self.evict();
-        self.behind.release();
+        self.follower_cache.release();
     }
 
-    fn tell(&self, progress: &[(PartitionId, Offset)]) {
+    fn report_durable(&self, progress: &[(PartitionId, Offset)]) {
         if !progress.is_empty() {
-            self.context.events.durable(progress);
+            self.context.options.events.durable(progress);
         }
     }
 
@@ -374,46 +304,34 @@ impl Writer {
         let mut files = Vec::new();
         let mut directories = Vec::new();
         for done in written.iter().filter(|done| done.must_sync()) {
-            let number = done.log.number;
-            let own = (number, Offset(i64::MIN))..=(number, Offset(i64::MAX));
-            files.extend(self.dirty.range(own).map(|(key, file)| (*key, file.clone())));
+            let own = self.dirty.range(dirty_keys(&done.log, &ALL_SEGMENTS));
+            files.extend(own.map(|(key, file)| (*key, file.clone())));
             if done.unsynced_dir_entries && !Planted::NamesNotSynced.is_here() {
-                directories.push(done.log.path());
+                directories.push(done.log.folder());
             }
         }
         let relaxed = self.dirty.len() - files.len();
-        if relaxed > LEAST_RELAXED_DIRTY_FILES.max(self.context.handles.limit()) {
+        if relaxed > LEAST_RELAXED_DIRTY_FILES.max(self.context.options.max_open_files) {
             files = self.dirty.iter().map(|(key, file)| (*key, file.clone())).collect();
         }
         let count = files.len() + directories.len();
         if count >= SYNC_ALL_FROM && self.directory.can_sync_all {
-            let root = &self.directory.path;
-            self.directory.root.sync_filesystem().doing("syncing", root)?;
-            self.dirty.clear();
-            return Ok(());
+            return self.sync_dirty_files();
         }
-        let disk = self.context.host.disk.as_ref();
         for (key, file) in files {
             let path = self.directory.path.join(names::file(key.1, FileKind::Log));
             file.sync_data().doing("syncing", &path)?;
             self.dirty.remove(&key);
         }
-        for path in &directories {
-            disk.open_directory(path).and_then(|d| d.sync()).doing("syncing", path)?;
-        }
-        Ok(())
+        directories.iter().try_for_each(Folder::sync)
     }
 
     /// Evicts batches from the tails: those beyond the budget, and those that are old enough.
     pub(super) fn evict(&mut self) {
         let old = self.context.host.clock.now() - TAIL_AGE;
-        while let Some(oldest) = self.evictable.front()
-            && (oldest.since <= old
-                || self.context.tail_bytes.load(Ordering::Relaxed) > self.context.tail_budget_bytes)
-        {
-            let Some(Evictable { log, end, .. }) = self.evictable.pop_front() else {
-                return;
-            };
+        let (used, budget) = (&self.context.tail_bytes, self.context.options.tail_budget_bytes);
+        let is_due = |it: &mut Evictable| it.since <= old || used.load(Ordering::Relaxed) > budget;
+        while let Some(Evictable { log, end, .. }) = self.evictable.pop_front_if(is_due) {
             if let Some(log) = log.upgrade() {
                 self.evict_from(&log, end);
             }
@@ -424,27 +342,8 @@ impl Writer {
     }
 
     fn evict_from(&self, log: &Log, end: Offset) {
-        let freed = {
-            let mut state = log.state();
-            let end = end.min(state.written_end);
-            state.tail.evict_to(end)
-        };
-        self.context.tail_bytes.fetch_sub(freed, Ordering::Relaxed);
-    }
-
-    /// Writes a producer snapshot's file.
-    pub(super) fn write_snapshot(
-        &self,
-        log: &Log,
-        offset: Offset,
-        content: &Bytes,
-    ) -> Result<Arc<dyn DiskFile>, StorageError> {
-        let directory = log.path();
-        let path = directory.join(names::file(offset, FileKind::Snapshot));
-        let disk = self.context.host.disk.as_ref();
-        let file = segment::open(disk, &directory, offset, FileKind::Snapshot, OpenMode::Create)?;
-        file.set_len(0).doing("emptying", &path)?;
-        file.write_at(std::slice::from_ref(content), 0).doing("writing", &path)?;
-        Ok(file)
+        let mut state = log.state();
+        let end = end.min(state.written_end);
+        self.context.tail_bytes.fetch_sub(state.tail.evict_to(end), Ordering::Relaxed);
     }
 }

@@ -12,7 +12,7 @@ use millrace_host::DiskFile;
 use millrace_model::Offset;
 
 /// Smallest range of a file that is released with one call.
-const STRETCH_BYTES: u64 = 1 << 20;
+const RANGE_BYTES: u64 = 1 << 20;
 /// Largest number of files with a smaller range that are remembered; the pages of others stay
 /// cached.
 const MAX_BEGUN: usize = 16_384;
@@ -23,12 +23,13 @@ const PAGE_BYTES: u64 = 4096;
 type Key = (u64, Offset);
 
 /// The replicated bytes that are still cached.
+#[derive(Default)]
 pub(super) struct FollowerCacheTrimmer {
     keep_bytes: u64,
-    /// Start and end of the range of files with less than [`STRETCH_BYTES`].
+    /// Start and end of the range of files with less than [`RANGE_BYTES`].
     begun: BTreeMap<Key, (u64, u64)>,
     /// Ranges to release, oldest first.
-    stretches: VecDeque<CachedRange>,
+    ranges: VecDeque<CachedRange>,
     bytes: u64,
 }
 
@@ -51,22 +52,14 @@ impl CachedRange {
 impl FollowerCacheTrimmer {
     /// Keeps the newest `keep_bytes` cached.
     pub(super) fn new(keep_bytes: u64) -> FollowerCacheTrimmer {
-        FollowerCacheTrimmer {
-            keep_bytes,
-            begun: BTreeMap::new(),
-            stretches: VecDeque::new(),
-            bytes: 0,
-        }
+        FollowerCacheTrimmer { keep_bytes, ..FollowerCacheTrimmer::default() }
     }
 
     /// Notes that the bytes from `from` to `to` of a file were written for a remote leader.
     pub(super) fn written(&mut self, key: Key, file: &Arc<dyn DiskFile>, from: u64, to: u64) {
-        let begun = self.begun.remove(&key);
-        let from = match begun {
-            Some((start, end)) if end == from => start,
-            Some(_) | None => from,
-        };
-        if to - from < STRETCH_BYTES {
+        let continued = self.begun.remove(&key).filter(|(_, end)| *end == from);
+        let from = continued.map_or(from, |(start, _)| start);
+        if to - from < RANGE_BYTES {
             if self.begun.len() < MAX_BEGUN {
                 self.begun.insert(key, (from, to));
             }
@@ -74,17 +67,17 @@ impl FollowerCacheTrimmer {
         }
         let end = to - to % PAGE_BYTES;
         self.begun.insert(key, (end, to));
-        let stretch = CachedRange { file: Arc::downgrade(file), from, len: end - from };
+        let range = CachedRange { file: Arc::downgrade(file), from, len: end - from };
         // This starts the write of unsynced pages; they can leave the cache later.
-        stretch.release();
-        self.bytes += stretch.len;
-        self.stretches.push_back(stretch);
+        range.release();
+        self.bytes += range.len;
+        self.ranges.push_back(range);
     }
 
     /// Releases the oldest ranges until only `keep_bytes` are cached.
     pub(super) fn release(&mut self) {
         while self.bytes > self.keep_bytes
-            && let Some(oldest) = self.stretches.pop_front()
+            && let Some(oldest) = self.ranges.pop_front()
         {
             self.bytes -= oldest.len;
             oldest.release();
@@ -132,11 +125,11 @@ mod tests {
     fn all_but_the_newest_ranges_are_released_in_whole_pages() {
         let noting = Arc::new(Noting::default());
         let file: Arc<dyn DiskFile> = noting.clone();
-        let mut behind = FollowerCacheTrimmer::new(3 * STRETCH_BYTES);
-        let step = STRETCH_BYTES / 2 + 100;
+        let mut trimmer = FollowerCacheTrimmer::new(3 * RANGE_BYTES);
+        let step = RANGE_BYTES / 2 + 100;
         for at in 0..20 {
-            behind.written((1, Offset(0)), &file, at * step, (at + 1) * step);
-            behind.release();
+            trimmer.written((1, Offset(0)), &file, at * step, (at + 1) * step);
+            trimmer.release();
         }
         let calls = noting.0.lock().unwrap().clone();
         let (mut begun, mut left) = (Vec::new(), Vec::new());
@@ -150,18 +143,18 @@ mod tests {
             next += len;
         }
         let newest = begun.iter().map(|(offset, len)| offset + len).max();
-        assert!(newest.unwrap() - next <= 3 * STRETCH_BYTES);
-        assert!(next > 5 * STRETCH_BYTES);
+        assert!(newest.unwrap() - next <= 3 * RANGE_BYTES);
+        assert!(next > 5 * RANGE_BYTES);
     }
 
     #[test]
     fn a_gap_begins_a_new_range() {
         let noting = Arc::new(Noting::default());
         let file: Arc<dyn DiskFile> = noting.clone();
-        let mut behind = FollowerCacheTrimmer::new(0);
-        behind.written((1, Offset(0)), &file, 0, 100);
-        let far = 10 * STRETCH_BYTES;
-        behind.written((1, Offset(0)), &file, far, far + STRETCH_BYTES);
-        assert_eq!(noting.0.lock().unwrap()[0], (far, STRETCH_BYTES));
+        let mut trimmer = FollowerCacheTrimmer::new(0);
+        trimmer.written((1, Offset(0)), &file, 0, 100);
+        let far = 10 * RANGE_BYTES;
+        trimmer.written((1, Offset(0)), &file, far, far + RANGE_BYTES);
+        assert_eq!(noting.0.lock().unwrap()[0], (far, RANGE_BYTES));
     }
 }

@@ -6,18 +6,18 @@
 //! name, and the old one is renamed, both durably. After a power cut in between, the next start
 //! finds the partition in two directories with the same content, and renames one.
 
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use millrace_host::{Disk, Worker};
+use millrace_host::Worker;
 
-use super::{Job, Writer};
+use super::{ALL_SEGMENTS, Job, Writer};
 use crate::checkpoints;
 use crate::directory::Directory;
-use crate::error::{IoContext, StorageError};
+use crate::error::StorageError;
 use crate::file_copy::{CopiedLengths, copy_rest};
-use crate::log::{Log, LogMode};
+use crate::files::Folder;
+use crate::log::Log;
 use crate::names::{self, DELETED_DIRECTORY, LEADER_EPOCHS};
 use crate::text_files;
 use crate::trash;
@@ -28,7 +28,7 @@ pub(crate) struct Relocation {
     pub(crate) to: Arc<Directory>,
     pub(crate) writer: Worker<Job>,
     /// The copied files.
-    pub(crate) future: PathBuf,
+    pub(crate) future: Folder,
     pub(crate) copied: CopiedLengths,
     /// The generation of the log when they were copied.
     pub(crate) generation: u64,
@@ -39,13 +39,8 @@ impl Writer {
     pub(super) fn relocate(&mut self, wanted: &Relocation) -> Result<(), StorageError> {
         let log = &wanted.log;
         let done = self.may_change(log).and_then(|()| self.relocate_now(wanted));
-        let mut state = log.state();
-        if state.mode == LogMode::Changing {
-            state.mode = LogMode::Open;
-        }
-        drop(state);
-        let key = (log.topic().clone(), log.id().index);
-        wanted.to.kept.lock().remove(&key);
+        self.reopen(log);
+        wanted.to.kept.lock().remove(&log.name());
         if done.is_ok() {
             wanted.to.mark_high_watermarks_changed();
             self.directory.mark_high_watermarks_changed();
@@ -54,8 +49,7 @@ impl Writer {
     }
 
     fn relocate_now(&mut self, wanted: &Relocation) -> Result<(), StorageError> {
-        let Relocation { log, to, .. } = wanted;
-        let disk = self.context.host.disk.clone();
+        let Relocation { log, to, future, .. } = wanted;
         let active = {
             let state = log.state();
             if !state.pending.chunks.is_empty() {
@@ -66,55 +60,35 @@ impl Writer {
             }
             state.active().base
         };
-        self.write_index(log, active)?;
-        let from = log.path();
-        let place = to.path.join(names::partition(log.topic(), log.id().index));
-        self.fill(wanted, &from)?;
-        disk.rename(&wanted.future, &place).doing("renaming", &wanted.future)?;
-        if let Err(error) = to.root.sync().doing("syncing", &to.path) {
+        log.write_index(active)?;
+        copy_rest(&log.folder(), future, &wanted.copied)?;
+        let epochs = text_files::encode_epochs(log.state().epochs.entries());
+        text_files::replace(future.disk.as_ref(), &future.path.join(LEADER_EPOCHS), epochs)?;
+        checkpoints::adopt(log, to)?;
+        let name = names::partition(log.topic(), log.id().index);
+        let place = to.rename(&future.path, to.path.join(name))?;
+        if let Err(error) = to.sync_names() {
             // It is not known whether the new name survives. The next start would find both
             // directories, with the same content.
-            let _ = disk.rename(&place, &wanted.future);
-            to.fail(&self.context, error.to_string());
+            let _ = future.disk.rename(&place, &future.path);
+            to.fail(&error);
             return Err(error);
         }
-        let aside = self.set_aside(log, &from);
-        self.forget_files(log);
+        let aside = self.directory.retired_path(&log.name(), DELETED_DIRECTORY);
+        let aside = self.directory.rename(&log.path(), aside);
+        let aside = aside.and_then(|aside| self.directory.sync_names().map(|()| aside));
+        self.close_files(log, ALL_SEGMENTS);
         log.relocated(to.clone(), wanted.writer.clone());
         note_relocated(log);
         match aside {
-            Ok(aside) => self.trash_directory(log, aside),
-            Err(error) => self.directory.fail(&self.context, error.to_string()),
+            Ok(aside) => {
+                let due = self.context.host.clock.now() + log.settings().file_delete_delay();
+                self.directory.trash.lock().add(due, aside, trash::Kind::Directory);
+                self.context.maintenance_wakeup.notify_one();
+            }
+            Err(error) => self.directory.fail(&error),
         }
         Ok(())
-    }
-
-    /// Copies the rest and syncs it, under the preliminary name.
-    fn fill(&self, wanted: &Relocation, from: &Path) -> Result<(), StorageError> {
-        let (disk, log) = (self.context.host.disk.as_ref(), &wanted.log);
-        copy_rest(disk, from, &wanted.future, &wanted.copied)?;
-        let epochs = text_files::encode_epochs(log.state().epochs.entries());
-        text_files::replace(disk, &wanted.future.join(LEADER_EPOCHS), epochs)?;
-        checkpoints::adopt(&self.context, log, &wanted.to)
-    }
-
-    fn set_aside(&self, log: &Log, from: &Path) -> Result<PathBuf, StorageError> {
-        let unique = self.context.host.random.uuid();
-        let name = names::retired(log.topic(), log.id().index, unique, DELETED_DIRECTORY);
-        let aside = self.directory.path.join(name);
-        let disk: &dyn Disk = self.context.host.disk.as_ref();
-        disk.rename(from, &aside).doing("renaming", from)?;
-        self.directory.root.sync().doing("syncing", &self.directory.path)?;
-        Ok(aside)
-    }
-
-    fn trash_directory(&self, log: &Log, aside: PathBuf) {
-        let delay = u64::try_from(log.settings().file_delete_delay_ms).unwrap_or(0);
-        let due = self.context.host.clock.now() + std::time::Duration::from_millis(delay);
-        let mut trash = self.directory.trash.lock();
-        trash.add(due, aside, trash::Kind::Directory);
-        drop(trash);
-        self.context.maintenance_wakeup.notify_one();
     }
 }
 

@@ -5,18 +5,16 @@
 //! latest.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use millrace_host::disk::OpenMode;
 use millrace_model::Offset;
 
 use super::Writer;
 use crate::checkpoints;
-use crate::error::{IoContext, StorageError};
+use crate::error::{IfExists, StorageError};
 use crate::log::{Log, LogMode};
 use crate::names::{self, FileKind};
-use crate::segment;
-use crate::trash::{self, remove_file};
+use crate::trash;
 
 impl Writer {
     /// Removes segments. If the disk is too full for that, it is tried again when there is space.
@@ -27,45 +25,30 @@ impl Writer {
         match self.remove_segments(log, &bases) {
             Ok(()) => {}
             Err(StorageError::NoSpace) => {
-                self.directory.note_full(&self.context);
+                self.directory.note_full();
                 self.unremoved.push((log.clone(), bases));
             }
-            Err(error) => self.directory.fail(&self.context, error.to_string()),
+            Err(error) => self.directory.fail(&error),
         }
     }
 
     fn remove_segments(&mut self, log: &Log, bases: &[Offset]) -> Result<(), StorageError> {
-        let (first, mut gone) = {
-            let state = log.state();
-            if state.mode == LogMode::Deleted {
-                return Ok(());
-            }
-            // A segment that a restart made anew meanwhile is kept.
-            let gone = |base: &&Offset| state.segments.iter().all(|s| s.base != **base);
-            let gone: Vec<Offset> = bases.iter().filter(gone).copied().collect();
-            (state.segments[0].base, gone)
-        };
-        gone.retain(|base| *base < first);
-        if gone.is_empty() {
+        let state = log.state();
+        let first = state.segments[0].base;
+        // A segment that a restart made anew meanwhile is kept.
+        let gone: Vec<Offset> = bases.iter().copied().filter(|base| *base < first).collect();
+        if state.mode == LogMode::Deleted || gone.is_empty() {
             return Ok(());
         }
-        let (disk, directory) = (self.context.host.disk.clone(), log.path());
-        segment::open(disk.as_ref(), &directory, first, FileKind::Log, OpenMode::Create)?;
+        drop(state);
+        log.folder().open(&names::file(first, FileKind::Log), OpenMode::Create)?;
         // The first remaining snapshot has the producers of the removed segments.
-        let snapshot =
-            segment::open_if_exists(disk.as_ref(), &directory, first, FileKind::Snapshot)?;
-        if let Some(snapshot) = snapshot {
-            snapshot.sync_data().doing("syncing", &directory)?;
-        }
-        checkpoints::sync_dir_entries(&self.context, log)?;
-        let delay = log.state().settings.file_delete_delay_ms;
-        for base in gone {
-            self.discard(log, base, &FileKind::ALL, delay)?;
-        }
-        Ok(())
+        log.folder().sync_files(first, &[FileKind::Snapshot])?;
+        checkpoints::sync_dir_entries(log)?;
+        gone.into_iter().try_for_each(|base| self.discard(log, base, &FileKind::ALL))
     }
 
-    /// Renames the files of a segment, to remove them after `delay_ms`. On a full disk they are
+    /// Renames the files of a segment, to remove them after a delay. On a full disk they are
     /// removed at once. Otherwise another thread removes them, since that takes long for large
     /// files.
     pub(super) fn discard(
@@ -73,25 +56,18 @@ impl Writer {
         log: &Log,
         base: Offset,
         kinds: &[FileKind],
-        delay_ms: i64,
     ) -> Result<(), StorageError> {
-        if kinds.contains(&FileKind::Log) {
-            self.dirty.remove(&(log.number, base));
-            self.context.handles.forget_segment(log.place().files, base);
-        }
-        let (disk, directory) = (self.context.host.disk.as_ref(), log.path());
-        let delay = Duration::from_millis(u64::try_from(delay_ms).unwrap_or(0));
+        self.close_files(log, base..=base);
+        let (folder, delay) = (log.folder(), log.settings().file_delete_delay());
         let waits = !self.directory.is_full() && self.directory.trash.lock().takes_more();
         for kind in kinds {
-            let path = directory.join(names::file(base, *kind));
+            let (name, aside) =
+                (names::file(base, *kind), names::suffixed(base, *kind, ".deleted"));
             if !waits {
-                remove_file(disk, &path)?;
-                continue;
-            }
-            let aside = directory.join(names::deleted_file(base, *kind));
-            if trash::set_aside(disk, &path, &aside)? {
+                folder.remove(&name)?;
+            } else if folder.rename(&name, &aside).if_exists()?.is_some() {
                 let due = self.context.host.clock.now() + delay;
-                self.directory.trash.lock().add(due, aside, trash::Kind::File);
+                self.directory.trash.lock().add(due, folder.path.join(aside), trash::Kind::File);
             }
         }
         if waits && delay.is_zero() {

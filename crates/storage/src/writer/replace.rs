@@ -4,19 +4,17 @@
 //! durably. From then on the replacement counts: a start that finds a `.swap` removes the old
 //! segments and gives the new one its name.
 
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use millrace_host::Disk;
 use millrace_model::Offset;
 
 use super::Writer;
 use crate::checkpoints;
-use crate::error::{IoContext, StorageError};
+use crate::error::StorageError;
+use crate::files::Folder;
 use crate::log::{Log, LogMode};
-use crate::names::{self, FileKind};
+use crate::names::{self, CLEANED_SUFFIX, FileKind, SWAP};
 use crate::segment::Segment;
-use crate::trash::remove_file;
 
 /// The files of a compacted segment.
 const CLEANED_KINDS: [FileKind; 3] = [FileKind::Index, FileKind::TimeIndex, FileKind::Log];
@@ -31,42 +29,30 @@ pub(crate) struct Replacement {
     pub(crate) generation: u64,
 }
 
-/// The path of a file until it gets its name.
-pub(crate) fn cleaned_path(directory: &Path, base: Offset, kind: FileKind) -> PathBuf {
-    directory.join(format!("{}.cleaned", names::file(base, kind)))
+/// Removes the files of an earlier attempt.
+pub(crate) fn remove_cleaned(folder: &Folder, base: Offset) -> Result<(), StorageError> {
+    let name = |kind| names::suffixed(base, kind, CLEANED_SUFFIX);
+    CLEANED_KINDS.into_iter().try_for_each(|kind| folder.remove(&name(kind)))
 }
 
-/// Removes the files of an earlier attempt.
-pub(crate) fn remove_cleaned(
-    disk: &dyn Disk,
-    directory: &Path,
-    base: Offset,
-) -> Result<(), StorageError> {
-    for kind in CLEANED_KINDS {
-        remove_file(disk, &cleaned_path(directory, base, kind))?;
-    }
-    Ok(())
+/// Gives the files of a compacted segment another suffix.
+fn change_suffix(folder: &Folder, base: Offset, from: &str, to: &str) -> Result<(), StorageError> {
+    CLEANED_KINDS.into_iter().try_for_each(|kind| {
+        folder.rename(&names::suffixed(base, kind, from), &names::suffixed(base, kind, to))
+    })
 }
 
 impl Writer {
     /// Replaces the segments. Returns the new generation of the log.
     pub(super) fn replace(&mut self, wanted: Replacement) -> Result<u64, StorageError> {
-        let Replacement { log, replaced, .. } = &wanted;
-        let (disk, directory) = (self.context.host.disk.clone(), log.path());
-        let base = wanted.segment.base;
-        let path =
-            |kind, suffix: &str| directory.join(format!("{}{suffix}", names::file(base, kind)));
+        let (log, base) = (&wanted.log, wanted.segment.base);
+        let folder = log.folder();
         if !self.may_replace(&wanted) {
-            remove_cleaned(disk.as_ref(), &directory, base)?;
+            remove_cleaned(&folder, base)?;
             return Err(StorageError::Busy);
         }
-        for kind in CLEANED_KINDS {
-            let from = cleaned_path(&directory, base, kind);
-            let to = path(kind, ".swap");
-            disk.rename(&from, &to).doing("renaming", &from)?;
-        }
-        let swapped = self.swap(log, replaced, base);
-        swapped.map_err(|error| Writer::fatal(error, log))?;
+        change_suffix(&folder, base, CLEANED_SUFFIX, SWAP)?;
+        self.swap(log, &wanted.replaced, base).map_err(|error| Writer::fatal(error, log))?;
         Ok(note_replaced(wanted))
     }
 
@@ -84,27 +70,15 @@ impl Writer {
     }
 
     /// Makes the replacement durable and carries it out.
-    fn swap(
-        &mut self,
-        log: &Arc<Log>,
-        replaced: &[Offset],
-        base: Offset,
-    ) -> Result<(), StorageError> {
-        let (disk, directory) = (self.context.host.disk.clone(), log.path());
-        checkpoints::sync_dir_entries(&self.context, log)?;
-        let delay = log.state().settings.file_delete_delay_ms;
+    fn swap(&mut self, log: &Log, replaced: &[Offset], base: Offset) -> Result<(), StorageError> {
+        checkpoints::sync_dir_entries(log)?;
         for old in replaced {
             // The snapshot of the producers before the segment stays valid.
-            let kinds: &[FileKind] =
-                if *old == base { &FileKind::ALL[..4] } else { &FileKind::ALL };
-            self.discard(log, *old, kinds, delay)?;
+            let kinds = if *old == base { &FileKind::ALL[..4] } else { &FileKind::ALL };
+            self.discard(log, *old, kinds)?;
         }
-        for kind in CLEANED_KINDS {
-            let to = directory.join(names::file(base, kind));
-            let from = directory.join(format!("{}.swap", names::file(base, kind)));
-            disk.rename(&from, &to).doing("renaming", &from)?;
-        }
-        checkpoints::sync_dir_entries(&self.context, log)
+        change_suffix(&log.folder(), base, SWAP, "")?;
+        checkpoints::sync_dir_entries(log)
     }
 }
 

@@ -1,0 +1,125 @@
+//! Files and folders that know their paths, so that each error names the operation and the file.
+//! All calls may wait for the disk.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use millrace_host::disk::OpenMode;
+use millrace_host::{Disk, DiskFile};
+use millrace_model::Offset;
+
+use crate::error::{IfExists, IoContext, StorageError};
+use crate::names::{self, FileKind};
+
+/// A directory of the file system, usually that of one partition.
+#[derive(Clone)]
+pub(crate) struct Folder {
+    pub(crate) disk: Arc<dyn Disk>,
+    pub(crate) path: PathBuf,
+}
+
+/// An open file.
+pub(crate) struct NamedFile {
+    pub(crate) handle: Arc<dyn DiskFile>,
+    pub(crate) path: PathBuf,
+}
+
+impl Folder {
+    /// The names of all entries, sorted.
+    pub(crate) fn list(&self) -> Result<Vec<String>, StorageError> {
+        let entries = self.disk.list(&self.path).doing("listing", &self.path)?;
+        Ok(entries.into_iter().map(|entry| entry.name).collect())
+    }
+
+    pub(crate) fn open(&self, name: &str, mode: OpenMode) -> Result<NamedFile, StorageError> {
+        let path = self.path.join(name);
+        Ok(NamedFile { handle: self.disk.open(&path, mode).doing("opening", &path)?, path })
+    }
+
+    /// Opens a file of a segment for reading.
+    pub(crate) fn reader(&self, base: Offset, kind: FileKind) -> Result<NamedFile, StorageError> {
+        self.open(&names::file(base, kind), OpenMode::Read)
+    }
+
+    /// Creates or overwrites a file, without a sync.
+    pub(crate) fn write(&self, name: &str, content: Bytes) -> Result<NamedFile, StorageError> {
+        self.write_from(name, 0, content)
+    }
+
+    /// Writes `content` at position `at` of a file. At position 0 it replaces the whole content.
+    pub(crate) fn write_from(
+        &self,
+        name: &str,
+        at: u64,
+        content: Bytes,
+    ) -> Result<NamedFile, StorageError> {
+        let file = self.open(name, OpenMode::Create)?;
+        if at == 0 {
+            file.set_len(0)?;
+        }
+        if !content.is_empty() {
+            file.write_at(content, at)?;
+        }
+        Ok(file)
+    }
+
+    pub(crate) fn rename(&self, from: &str, to: &str) -> Result<(), StorageError> {
+        let from = self.path.join(from);
+        self.disk.rename(&from, &self.path.join(to)).doing("renaming", &from)
+    }
+
+    /// Removes a file. A missing one is no error.
+    pub(crate) fn remove(&self, name: &str) -> Result<(), StorageError> {
+        let path = self.path.join(name);
+        self.disk.remove_file(&path).doing("removing", &path).if_exists().map(drop)
+    }
+
+    /// Syncs the names in the folder.
+    pub(crate) fn sync(&self) -> Result<(), StorageError> {
+        let folder = self.disk.open_directory(&self.path);
+        folder.and_then(|folder| folder.sync()).doing("syncing", &self.path)
+    }
+
+    /// Syncs the files with these names.
+    pub(crate) fn sync_named(&self, names: &[String]) -> Result<(), StorageError> {
+        names.iter().try_for_each(|name| self.open(name, OpenMode::ReadWrite)?.sync())
+    }
+
+    /// Syncs these files of a segment, as far as they exist.
+    pub(crate) fn sync_files(&self, base: Offset, kinds: &[FileKind]) -> Result<(), StorageError> {
+        for kind in kinds {
+            if let Some(file) = self.reader(base, *kind).if_exists()? {
+                file.sync()?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl NamedFile {
+    /// Runs `read` on the file and adds the path to its error.
+    pub(crate) fn read<T>(
+        &self,
+        read: impl FnOnce(&dyn DiskFile) -> io::Result<T>,
+    ) -> Result<T, StorageError> {
+        read(self.handle.as_ref()).doing("reading", &self.path)
+    }
+
+    pub(crate) fn len(&self) -> Result<u64, StorageError> {
+        self.read(|file| file.len())
+    }
+
+    pub(crate) fn set_len(&self, len: u64) -> Result<(), StorageError> {
+        self.handle.set_len(len).doing("truncating", &self.path)
+    }
+
+    pub(crate) fn write_at(&self, bytes: Bytes, at: u64) -> Result<(), StorageError> {
+        self.handle.write_at(&[bytes], at).doing("writing", &self.path)
+    }
+
+    pub(crate) fn sync(&self) -> Result<(), StorageError> {
+        self.handle.sync_data().doing("syncing", &self.path)
+    }
+}
