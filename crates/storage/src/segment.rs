@@ -342,20 +342,15 @@ pub(crate) fn seek_from_index(
     seek(file, 0, end, target)
 }
 
-/// The largest timestamp of a segment by its headers, and the last offset of its batch.
+/// The largest timestamp of a segment by its headers, and the last offset of its batch. `None` if
+/// no record has a timestamp.
 pub(crate) fn largest_time(
     file: &dyn DiskFile,
     end: u64,
 ) -> io::Result<Option<(Timestamp, Offset)>> {
-    let mut largest: Option<(Timestamp, Offset)> = None;
-    let mut scanner = Scanner::headers(file, 0, end);
-    while let Step::Batch(_, header) = scanner.next_header()? {
-        let newer = largest.is_none_or(|(time, _)| header.max_timestamp > time);
-        if header.record_count > 0 && newer {
-            largest = Some((header.max_timestamp, header.last_offset()));
-        }
-    }
-    Ok(largest)
+    let mut segment = Segment::default();
+    Scanner::headers(file, 0, end).for_each(|header| segment.note_timestamp(header))?;
+    Ok(segment.max_timestamp)
 }
 
 /// The first batch that ends after `target`. The search reads headers from `at` to `end`.

@@ -364,3 +364,21 @@ async fn an_epoch_whose_records_were_deleted_ends_where_the_first_newer_one_begi
     check(&machine.log, [(0, 0, 20), (2, 2, 20), (7, 7, 20), (8, 8, 20), (9, 8, 20)]);
     assert_eq!(machine.log.epoch_end_for_clients(LeaderEpoch::NONE), None);
 }
+
+#[tokio::test(start_paused = true)]
+async fn segments_without_timestamps_do_not_expire_at_a_restart() {
+    let settings = LogSettings { retention_ms: 60_000, ..settings() };
+    let machine = Machine::start(settings.clone()).await;
+    for _ in 0..3 {
+        let timestamp = Timestamp::NONE.0;
+        append(&machine.log, Batch { count: 1, timestamp, value_bytes: 60, ..Batch::default() });
+    }
+    machine.fill(&[NOW.0]).await;
+    machine.store.close(BrokerEpoch(1)).await.unwrap();
+
+    let machine = Machine::on(machine.sim, machine.host, machine.jumped, settings).await;
+    pass(A_CHECK).await;
+    assert_eq!(machine.start_of_log(), 0);
+    pass(Duration::from_secs(60) + A_CHECK).await;
+    assert_eq!(machine.start_of_log(), 6);
+}
