@@ -382,3 +382,18 @@ async fn segments_without_timestamps_do_not_expire_at_a_restart() {
     pass(Duration::from_secs(60) + A_CHECK).await;
     assert_eq!(machine.start_of_log(), 6);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_high_watermark_checkpoint_is_retried_after_a_full_disk() {
+    let machine = Machine::start(settings()).await;
+    machine.fill(&[NOW.0]).await;
+    machine.sim.set_capacity(machine.sim.used());
+    pass(A_CHECK).await;
+    machine.sim.set_capacity(u64::MAX);
+    pass(A_CHECK).await;
+
+    let after = machine.sim.synced_copy();
+    let (host, jumped) = host_with_clock(&after, 1);
+    let machine = Machine::on(after, host, jumped, settings()).await;
+    assert_eq!(machine.log.high_watermark_checkpoint(), Offset(3));
+}

@@ -182,9 +182,13 @@ impl StoreInner {
                 Err(error) if error.is_missing_file() => {}
                 Err(error) => directory.fail(error),
             }
-            directory
-                .log_starts_changed
-                .fetch_or(moved && !directory.is_offline(), Ordering::Relaxed);
+            if !directory.is_offline() {
+                // The next checkpoint writes what this one could not.
+                directory.log_starts_changed.fetch_or(moved, Ordering::Relaxed);
+                directory
+                    .high_watermarks_changed
+                    .fetch_or(which.high_watermarks, Ordering::Relaxed);
+            }
         }
     }
 }
