@@ -15,8 +15,8 @@ use millrace_model::{Offset, PartitionId};
 use crate::directory::{Closed, Directory};
 use crate::error::StorageError;
 use crate::log::{Log, LogMode};
-use crate::names::{FileKind, PARTITION_METADATA};
-use crate::text_files::{Checkpoints, LogCheckpoint, LogName, write_checkpoints};
+use crate::names::{FileKind, LogName, PARTITION_METADATA};
+use crate::text_files::{Checkpoints, LogCheckpoint, write_checkpoints};
 
 /// The files that a checkpoint writes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

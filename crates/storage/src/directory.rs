@@ -15,11 +15,11 @@ use tokio::time::Instant;
 
 use crate::error::{IoContext, StorageError};
 use crate::files::Folder;
-use crate::names::{self, SOUND};
+use crate::names::{self, LogName, SOUND};
 use crate::open_files::OpenFiles;
 use crate::settings::StoreOptions;
 use crate::sync_health::SyncHealth;
-use crate::text_files::{Checkpoints, LogCheckpoint, LogName};
+use crate::text_files::{Checkpoints, LogCheckpoint};
 use crate::trash::Trash;
 use crate::trusted_clock::TrustedClock;
 

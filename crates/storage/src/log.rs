@@ -23,11 +23,10 @@ use crate::directory::{Directory, StoreContext};
 use crate::error::{ReadError, StorageError};
 use crate::files::Folder;
 use crate::index::ALL_IN_FILE;
-use crate::names;
+use crate::names::{self, LogName};
 use crate::producers::ProducerInfo;
 use crate::read_plan::ReadPlan;
 use crate::settings::LogSettings;
-use crate::text_files::LogName;
 use crate::writer::{Job, Reply};
 
 pub(crate) use disk_read::{DiskRead, SegmentSearch};

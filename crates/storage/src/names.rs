@@ -2,8 +2,6 @@
 
 use millrace_model::{Offset, TopicName, Uuid};
 
-use crate::text_files::LogName;
-
 /// Longest file name of the usual file systems.
 const MAX_NAME_LENGTH: usize = 255;
 /// Digits of an offset in a file name.
@@ -44,6 +42,9 @@ pub(crate) const STRAY_DIRECTORY: &str = "-stray";
 pub(crate) const CLEANED_SUFFIX: &str = ".cleaned";
 /// Suffix of the files of a compacted segment while they replace the old ones.
 pub(crate) const SWAP: &str = ".swap";
+
+/// The name of a log: topic and partition.
+pub(crate) type LogName = (TopicName, i32);
 
 /// The kinds of files that belong to a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -26,11 +26,11 @@ use crate::error::{FailedLog, IoContext, StorageError};
 use crate::files::Folder;
 use crate::log::{Log, LogMode, LogState};
 use crate::names::{
-    self, CLEAN_SHUTDOWN, DELETED_DIRECTORY, FileKind, PARTITION_METADATA, STRAY_DIRECTORY,
+    self, CLEAN_SHUTDOWN, DELETED_DIRECTORY, FileKind, LogName, PARTITION_METADATA, STRAY_DIRECTORY,
 };
 use crate::segment::Segment;
 use crate::settings::{CleanerOptions, LogSettings, StoreOptions};
-use crate::text_files::{self, LogName};
+use crate::text_files;
 use crate::trash;
 use crate::writer::{Job, Reply};
 use awaiting_space::LogsAwaitingSpace;

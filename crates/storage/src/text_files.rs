@@ -17,7 +17,7 @@ use millrace_model::{BrokerEpoch, LeaderEpoch, Offset, TopicId, TopicName};
 
 use crate::error::{IfExists, IoContext, StorageError};
 use crate::files::Folder;
-use crate::names::{CLEANED, HIGH_WATERMARKS, LOG_STARTS, RECOVERY_POINTS};
+use crate::names::{CLEANED, HIGH_WATERMARKS, LOG_STARTS, LogName, RECOVERY_POINTS};
 
 /// Largest checkpoint that is read: some 250,000 partitions with names of ordinary length.
 const MAX_CHECKPOINT_BYTES: u64 = 64 << 20;
@@ -38,9 +38,6 @@ pub(crate) struct LogCheckpoint {
     /// Everything before it is compacted.
     pub(crate) cleaned: Option<Offset>,
 }
-
-/// The name of a log: topic and partition.
-pub(crate) type LogName = (TopicName, i32);
 
 /// The checkpoints of a directory's logs.
 pub(crate) type Checkpoints = BTreeMap<LogName, LogCheckpoint>;

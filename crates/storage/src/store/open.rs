@@ -19,12 +19,12 @@ use crate::error::{FailedLog, IoContext, StorageError};
 use crate::files::Folder;
 use crate::log::Log;
 use crate::names::{
-    self, CLEAN_SHUTDOWN, CLUSTER_METADATA, DELETED_DIRECTORY, FUTURE_DIRECTORY, LOCK, SOUND,
-    STRAY_DIRECTORY,
+    self, CLEAN_SHUTDOWN, CLUSTER_METADATA, DELETED_DIRECTORY, FUTURE_DIRECTORY, LOCK, LogName,
+    SOUND, STRAY_DIRECTORY,
 };
 use crate::open_files::OpenFiles;
 use crate::settings::StoreOptions;
-use crate::text_files::{self, LogName};
+use crate::text_files;
 use crate::writer::Writer;
 
 /// A locked directory, before its logs are opened.

@@ -5,8 +5,7 @@ use millrace_model::TopicName;
 
 use super::{Store, StoreInner};
 use crate::error::{OpenFailure, StorageError};
-use crate::names::STRAY_DIRECTORY;
-use crate::text_files::LogName;
+use crate::names::{LogName, STRAY_DIRECTORY};
 
 impl Store {
     /// Why the directory of this partition failed to open; `None` if it did not.

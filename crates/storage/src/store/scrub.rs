@@ -18,8 +18,8 @@ use super::StoreInner;
 use crate::directory::Directory;
 use crate::error::StorageError;
 use crate::log::Log;
-use crate::names::SCRUB;
-use crate::text_files::{self, LogName};
+use crate::names::{LogName, SCRUB};
+use crate::text_files;
 use crate::verify::{SegmentVerifier, VerifyProgress};
 
 /// Bytes of one piece: half a second's worth, within these bounds.
