@@ -52,20 +52,24 @@ impl GroupRequest for ConsumerGroupHeartbeatRequest {
 
     fn handle(self, shard: ShardState<'_>, caller: Caller) -> Effects {
         let ShardState { replicated, soft, context } = shard;
+        let mut effects = Effects::default();
         let done = validate(&self, caller.client.version, context).and_then(|()| {
             match self.member_epoch {
                 LEAVE_EPOCH | STATIC_LEAVE_EPOCH => {
                     leave::leave_by_heartbeat(replicated, soft, context, &caller, &self)
                 }
-                _ => join_or_continue(replicated, soft, context, &caller, &self),
+                _ => join_or_continue(replicated, soft, context, &caller, &self, &mut effects),
             }
         });
         done.unwrap_or_else(|error| {
-            caller.reply(Response::ConsumerGroupHeartbeat(ConsumerGroupHeartbeatResponse {
-                error_code: error.code.code(),
-                error_message: Some(error.message),
-                ..Default::default()
-            }))
+            effects.append(caller.reply(Response::ConsumerGroupHeartbeat(
+                ConsumerGroupHeartbeatResponse {
+                    error_code: error.code.code(),
+                    error_message: Some(error.message),
+                    ..Default::default()
+                },
+            )));
+            effects
         })
     }
 }
@@ -140,10 +144,10 @@ fn join_or_continue(
     context: Context<'_>,
     caller: &Caller,
     request: &ConsumerGroupHeartbeatRequest,
+    effects: &mut Effects,
 ) -> Result<Effects, ApiError> {
     let is_joining = request.member_epoch == JOIN_EPOCH;
-    let mut effects = Effects::default();
-    let mut draft = open_group(replicated, soft, context, request, &mut effects)?;
+    let mut draft = open_group(replicated, soft, context, request, effects)?;
     lookup::check_group_size(&draft, &request.member_id)?;
     let fresh = caller.client.fresh_id.to_string();
     let id = match request.member_id.as_str() {
@@ -177,7 +181,7 @@ fn join_or_continue(
     effects.records = draft.records;
     let to = caller.reply_to;
     effects.replies.push((to, Response::ConsumerGroupHeartbeat(answer)));
-    Ok(effects)
+    Ok(std::mem::take(effects))
 }
 
 /// Opens the group. For a joining member it is created, or converted from a classic group.

@@ -175,8 +175,9 @@ fn member_from_classic(
 /// Tells members that wait for the classic group's next generation to join again.
 fn reject_waiting_members(classic_group: &mut ClassicGroup, effects: &mut Effects) {
     let code = ErrorCode::RebalanceInProgress.code();
-    for (id, member) in &mut classic_group.members {
-        if let Some(to) = member.awaiting_join.take() {
+    let ids: Vec<MemberId> = classic_group.members.keys().cloned().collect();
+    for id in ids {
+        if let Some(to) = classic_group.take_awaiting_join(&id) {
             let answer = JoinGroupResponse {
                 member_id: id.to_string(),
                 error_code: code,
@@ -184,6 +185,7 @@ fn reject_waiting_members(classic_group: &mut ClassicGroup, effects: &mut Effect
             };
             effects.replies.push((to, Response::JoinGroup(answer)));
         }
+        let member = classic_group.members.get_mut(&id).expect("listed above");
         if let Some(to) = member.awaiting_sync.take() {
             let answer = SyncGroupResponse { error_code: code, ..Default::default() };
             effects.replies.push((to, Response::SyncGroup(answer)));

@@ -190,3 +190,18 @@ fn a_group_of_others_is_not_upgraded() {
         check("topic t 2\n a classic-join t kind=connect => waits\n +3000\n a answer => 1");
     play.run("b join t => GROUP_ID_NOT_FOUND");
 }
+
+#[test]
+fn a_refused_join_does_not_stall_the_rebalance_of_a_classic_group() {
+    check(&format!(
+        "{CLASSIC}
+         c classic-join t => waits
+         d join - regex=(t => INVALID_REGULAR_EXPRESSION
+         group => none
+         c answer => REBALANCE_IN_PROGRESS
+         c classic-join t => waits
+         a classic-join t => waits
+         b classic-join t => 2
+         c answer => 2"
+    ));
+}
