@@ -35,7 +35,6 @@ mod offsets;
 mod reconcile;
 mod records;
 mod replay;
-mod soft_state;
 mod target;
 #[cfg(test)]
 mod tests;
@@ -49,5 +48,4 @@ pub use describe::DescribeConsumerGroups;
 pub(crate) use expire::{expire, start_timers};
 pub(crate) use leave::leave;
 pub(crate) use replay::replay;
-pub(crate) use soft_state::ConsumerSoftState;
 pub(crate) use topic_hash::TopicHashes;

@@ -2,14 +2,15 @@
 
 pub(crate) mod classic;
 pub(crate) mod commit;
-pub(crate) mod delete;
+pub(crate) mod decision;
+mod delete;
 mod describe;
 pub(crate) mod expire;
 mod fetch;
 mod heartbeat;
 mod id;
 mod join;
-pub(crate) mod leave;
+mod leave;
 pub(crate) mod list;
 mod metrics;
 pub(crate) mod offsets;
@@ -17,7 +18,7 @@ mod record;
 mod request;
 mod settings;
 pub(crate) mod state;
-mod sync;
+pub(crate) mod sync;
 pub(crate) mod timers;
 pub(crate) mod topics;
 
@@ -29,9 +30,7 @@ pub use id::{GroupId, InstanceId, MemberId};
 pub use metrics::{GroupCounters, GroupStateCounts};
 pub use offsets::CommittedOffset;
 pub use record::{Record, RecordError};
-pub use request::{
-    Call, CallVariant, ClientInfo, ClusterEvent, GroupRequest, Request, Response, ShardState,
-};
+pub use request::{Call, CallVariant, ClientInfo, ClusterEvent, GroupRequest, Request, Response};
 pub use settings::{GroupSettings, MigrationPolicy, Settings};
 pub use topics::{ClusterView, Topic, Topics};
 

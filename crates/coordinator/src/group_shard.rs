@@ -4,15 +4,16 @@
 use millrace_model::Timestamp;
 
 use crate::consumer;
-use crate::group::classic::{self, ClassicGroup, ClassicGroupState, RecordedGroup};
+use crate::group::classic::{ClassicGroupState, RecordedGroup};
+use crate::group::decision::{Caller, Decision};
 use crate::group::expire::{self, OffsetSweeper};
-use crate::group::state::{Caller, Effects, Group, ReplicatedState, SoftState, Timer};
+use crate::group::state::{Effects, Group, ReplicatedState, SoftState};
 use crate::group::topics::Context;
 use crate::group::{
     ClusterEvent, ClusterView, CommittedOffset, GroupCounters, GroupId, GroupStateCounts, Record,
-    Request, Response, ShardState, list,
+    Request, Response, list,
 };
-use crate::shard::{Input, Now, RecordOrigin, ReplyTo, Shard, TransactionMarker};
+use crate::shard::{Input, Now, RecordOrigin, Shard, TransactionMarker};
 
 /// The groups of one partition.
 #[derive(Debug, Default)]
@@ -35,37 +36,44 @@ impl Shard for GroupShard {
         now: Now,
         view: ClusterView<'_>,
     ) -> Effects {
-        let context = Context {
-            now: now.steady,
-            wall: now.wall,
-            topics: view.topics,
-            settings: view.settings,
+        let ClusterView { topics, settings } = view;
+        let mut shard = Decision {
+            replicated: &self.replicated,
+            soft: &mut self.soft,
+            context: Context { now: now.steady, wall: now.wall, topics, settings },
+            effects: Effects::default(),
         };
         match input {
-            Input::Request { reply_to, request } => self.handle_request(context, reply_to, request),
+            Input::Request { reply_to, request: Request { client, call } } => {
+                call.handle(&mut shard, &Caller { reply_to, client });
+                if let Some(group) = call.group() {
+                    shard.soft.reschedule(group);
+                }
+            }
             Input::ClusterEvent(ClusterEvent::TopicsDeleted(topics)) => {
                 self.offset_sweeper.add_deleted_topics(topics);
-                self.offset_sweeper.step(&self.replicated, &mut self.soft, context)
+                self.offset_sweeper.step(&mut shard);
             }
-            Input::Loaded => self.start_after_load(context),
+            Input::Loaded => {
+                self.offset_sweeper.schedule_next_sweep(shard.context);
+                resume_groups(&mut shard);
+            }
             Input::Tick => {
-                let mut effects = expire::expire_timers(&self.replicated, &mut self.soft, context);
-                if effects.records.is_empty() {
-                    // Records of a sweep may be split, those of a rebalance may not.
-                    let swept = self.offset_sweeper.step(&self.replicated, &mut self.soft, context);
-                    effects.atomic = swept.atomic;
-                    effects.append(swept);
+                expire::expire_timers(&mut shard);
+                // The records of a sweep may be split over batches, those of a rebalance may not.
+                if shard.effects.records.is_empty() {
+                    self.offset_sweeper.step(&mut shard);
                 }
-                effects
             }
         }
+        shard.effects
     }
 
     fn replay(&mut self, record: Record, origin: RecordOrigin) {
         match record {
             Record::OffsetCommit(key, value) => {
                 if value.is_some() && !self.replicated.groups.contains_key(key.group.as_str()) {
-                    let simple = Group::Classic(RecordedGroup::simple());
+                    let simple = Group::Classic(RecordedGroup::default());
                     self.replicated.groups.insert(GroupId::from(key.group.as_str()), simple);
                 }
                 self.replicated.offsets.replay(key, value, origin);
@@ -77,7 +85,7 @@ impl Shard for GroupShard {
                 self.replicated.groups.insert(id, Group::Classic(recorded));
             }
             Record::GroupMetadata(key, None) => self.remove_classic_group(&key.group),
-            of_consumers => consumer::replay(&mut self.replicated.groups, &of_consumers),
+            other => consumer::replay(&mut self.replicated.groups, &other),
         }
     }
 
@@ -124,66 +132,24 @@ impl GroupShard {
         })
     }
 
-    fn handle_request(
-        &mut self,
-        context: Context<'_>,
-        reply_to: ReplyTo,
-        request: Request,
-    ) -> Effects {
-        let Request { client, call } = request;
-        let caller = Caller { reply_to, client };
-        let group = call.group().map(str::to_owned);
-        let shard = ShardState { replicated: &self.replicated, soft: &mut self.soft, context };
-        let effects = call.handle(shard, caller);
-        if let Some(group) = group {
-            self.soft.reschedule(&group);
-        }
-        effects
-    }
-
-    /// Starts the sessions of all members, and the sweeps over old offsets.
-    fn start_after_load(&mut self, context: Context<'_>) -> Effects {
-        let mut effects = Effects::default();
-        self.offset_sweeper.start(context);
-        let ids: Vec<GroupId> = self.replicated.groups.keys().cloned().collect();
-        for id in ids {
-            effects.append(match self.replicated.group(&id) {
-                Some(Group::Consumer(_)) => {
-                    consumer::start_timers(&self.replicated, &mut self.soft, context, &id)
-                }
-                Some(Group::Classic(recorded)) => {
-                    resume_classic_group(recorded, &mut self.soft, context, &id)
-                }
-                None => Effects::default(),
-            });
-            self.soft.reschedule(&id);
-        }
-        effects
-    }
-
     /// Applies a classic group's record to its soft state.
     fn apply_classic_record(&mut self, id: &GroupId, recorded: &RecordedGroup) {
-        let Some(group) = self.soft.groups.get_mut(id) else {
+        let Some(soft) = self.soft.groups.get_mut(id) else { return };
+        let Some(group) = &mut soft.classic else { return };
+        if recorded.0.generation != group.generation {
             return;
-        };
-        let Some(classic_group) = &mut group.classic else {
-            return;
-        };
-        let before = classic_group.state;
-        let is_at_rest = classic_group.apply_record(recorded);
-        if before == ClassicGroupState::CompletingRebalance
-            && classic_group.state == ClassicGroupState::Stable
-        {
-            self.soft.counters.classic_rebalances += 1;
         }
-        if is_at_rest {
-            group.classic = None;
+        if group.state == ClassicGroupState::CompletingRebalance {
+            group.apply_assignment(recorded);
+            self.soft.counters.classic_rebalances += 1;
+        } else if group.is_unused() {
+            soft.classic = None;
             self.soft.reschedule(id);
         }
     }
 
     fn remove_classic_group(&mut self, id: &str) {
-        if let Some(Group::Classic(_)) = self.replicated.group(id) {
+        if let Some(Group::Classic(_)) = self.replicated.groups.get(id) {
             self.replicated.groups.remove(id);
         }
         if let Some(group) = self.soft.groups.get_mut(id) {
@@ -193,29 +159,22 @@ impl GroupShard {
     }
 }
 
-/// Starts the sessions of a classic group's members. If the group has more members than allowed,
-/// they must join again, and the last ones are refused.
-fn resume_classic_group(
-    recorded: &RecordedGroup,
-    soft: &mut SoftState,
-    context: Context<'_>,
-    id: &GroupId,
-) -> Effects {
-    if recorded.0.members.is_empty() {
-        return Effects::default();
+/// Starts the sessions of all members after the log was loaded. If a classic group has more members
+/// than allowed, they must join again, and the last ones are refused.
+fn resume_groups(shard: &mut Decision<'_>) {
+    for (id, group) in &shard.replicated.groups {
+        match group {
+            Group::Consumer(group) => consumer::start_timers(shard, id, group),
+            Group::Classic(recorded) if recorded.0.members.is_empty() => {}
+            Group::Classic(_) => {
+                let mut active = shard.activate_classic(id);
+                debug_assert_eq!(active.group.state, ClassicGroupState::Stable);
+                active.group.renew_all_sessions(active.timers, active.context.now);
+                if active.group.members.len() > active.context.settings.max_size {
+                    active.prepare_rebalance();
+                }
+            }
+        }
+        shard.soft.reschedule(id);
     }
-    let group = soft.group(id);
-    let classic_group = ClassicGroup::new(Some(recorded), context.wall);
-    for member in classic_group.members.values() {
-        let due = member.session_due(context.now);
-        group.timers.set(Timer::Session(member.id.clone()), due);
-    }
-    let is_too_large = classic_group.members.len() > context.settings.max_size;
-    debug_assert_eq!(
-        classic_group.state,
-        ClassicGroupState::Stable,
-        "a generation with members is stable"
-    );
-    group.classic = Some(classic_group);
-    if is_too_large { classic::prepare_rebalance(group, context, id) } else { Effects::default() }
 }

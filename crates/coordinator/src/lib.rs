@@ -39,6 +39,7 @@
 
 pub mod assignor;
 mod consumer;
+mod counts;
 pub mod group;
 mod group_shard;
 pub mod regex;

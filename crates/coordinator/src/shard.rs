@@ -53,12 +53,6 @@ impl<Record, Response> Effects<Record, Response> {
     pub fn reply(to: ReplyTo, response: Response) -> Self {
         Effects { replies: vec![(to, response)], ..Effects::default() }
     }
-
-    /// Adds the effects of another decision, after those that are there.
-    pub fn append(&mut self, other: Self) {
-        self.records.extend(other.records);
-        self.replies.extend(other.replies);
-    }
 }
 
 /// The time of a decision, by two clocks.

@@ -1,87 +1,55 @@
 //! The messages of Kafka's protocol and the records of `__consumer_offsets` that groups use.
 
-// All messages of groups are listed, used or not.
-#![allow(unused_imports)]
+pub(crate) use millrace_protocol::messages::{
+    consumer_group_current_member_assignment_key::ConsumerGroupCurrentMemberAssignmentKey,
+    consumer_group_current_member_assignment_value::{
+        self, ConsumerGroupCurrentMemberAssignmentValue,
+    },
+    consumer_group_describe_response,
+    consumer_group_heartbeat_request::{self, ConsumerGroupHeartbeatRequest},
+    consumer_group_heartbeat_response::{self, ConsumerGroupHeartbeatResponse},
+    consumer_group_member_metadata_key::ConsumerGroupMemberMetadataKey,
+    consumer_group_member_metadata_value::{self, ConsumerGroupMemberMetadataValue},
+    consumer_group_metadata_key::ConsumerGroupMetadataKey,
+    consumer_group_metadata_value::ConsumerGroupMetadataValue,
+    consumer_group_partition_metadata_key::ConsumerGroupPartitionMetadataKey,
+    consumer_group_partition_metadata_value::ConsumerGroupPartitionMetadataValue,
+    consumer_group_regular_expression_key::ConsumerGroupRegularExpressionKey,
+    consumer_group_regular_expression_value::ConsumerGroupRegularExpressionValue,
+    consumer_group_target_assignment_member_key::ConsumerGroupTargetAssignmentMemberKey,
+    consumer_group_target_assignment_member_value::{
+        self, ConsumerGroupTargetAssignmentMemberValue,
+    },
+    consumer_group_target_assignment_metadata_key::ConsumerGroupTargetAssignmentMetadataKey,
+    consumer_group_target_assignment_metadata_value::ConsumerGroupTargetAssignmentMetadataValue,
+    consumer_protocol_assignment::{self, ConsumerProtocolAssignment},
+    consumer_protocol_subscription::ConsumerProtocolSubscription,
+    delete_groups_response, describe_groups_response,
+    group_metadata_key::GroupMetadataKey,
+    group_metadata_value::{self, GroupMetadataValue},
+    heartbeat_request::HeartbeatRequest,
+    heartbeat_response::HeartbeatResponse,
+    join_group_request::{self, JoinGroupRequest},
+    join_group_response::{self, JoinGroupResponse},
+    leave_group_request::{self, LeaveGroupRequest},
+    leave_group_response::{self, LeaveGroupResponse},
+    legacy_offset_commit_key::LegacyOffsetCommitKey,
+    list_groups_request::ListGroupsRequest,
+    list_groups_response,
+    offset_commit_key::OffsetCommitKey,
+    offset_commit_request::OffsetCommitRequest,
+    offset_commit_response::{self, OffsetCommitResponse},
+    offset_commit_value::OffsetCommitValue,
+    offset_delete_request::OffsetDeleteRequest,
+    offset_delete_response::{self, OffsetDeleteResponse},
+    offset_fetch_request, offset_fetch_response,
+    sync_group_request::SyncGroupRequest,
+    sync_group_response::SyncGroupResponse,
+    txn_offset_commit_request::TxnOffsetCommitRequest,
+    txn_offset_commit_response::{self, TxnOffsetCommitResponse},
+};
 
-pub(crate) use millrace_protocol::messages::consumer_group_current_member_assignment_key::ConsumerGroupCurrentMemberAssignmentKey;
-pub(crate) use millrace_protocol::messages::consumer_group_current_member_assignment_value::{
-    self, ConsumerGroupCurrentMemberAssignmentValue,
-};
-pub(crate) use millrace_protocol::messages::consumer_group_describe_request::{
-    self, ConsumerGroupDescribeRequest,
-};
-pub(crate) use millrace_protocol::messages::consumer_group_describe_response::{
-    self, ConsumerGroupDescribeResponse,
-};
-pub(crate) use millrace_protocol::messages::consumer_group_heartbeat_request::{
-    self, ConsumerGroupHeartbeatRequest,
-};
-pub(crate) use millrace_protocol::messages::consumer_group_heartbeat_response::{
-    self, ConsumerGroupHeartbeatResponse,
-};
-pub(crate) use millrace_protocol::messages::consumer_group_member_metadata_key::ConsumerGroupMemberMetadataKey;
-pub(crate) use millrace_protocol::messages::consumer_group_member_metadata_value::{
-    self, ConsumerGroupMemberMetadataValue,
-};
-pub(crate) use millrace_protocol::messages::consumer_group_metadata_key::ConsumerGroupMetadataKey;
-pub(crate) use millrace_protocol::messages::consumer_group_metadata_value::{
-    self, ConsumerGroupMetadataValue,
-};
-pub(crate) use millrace_protocol::messages::consumer_group_partition_metadata_key::ConsumerGroupPartitionMetadataKey;
-pub(crate) use millrace_protocol::messages::consumer_group_partition_metadata_value::{
-    self, ConsumerGroupPartitionMetadataValue,
-};
-pub(crate) use millrace_protocol::messages::consumer_group_regular_expression_key::ConsumerGroupRegularExpressionKey;
-pub(crate) use millrace_protocol::messages::consumer_group_regular_expression_value::{
-    self, ConsumerGroupRegularExpressionValue,
-};
-pub(crate) use millrace_protocol::messages::consumer_group_target_assignment_member_key::ConsumerGroupTargetAssignmentMemberKey;
-pub(crate) use millrace_protocol::messages::consumer_group_target_assignment_member_value::{
-    self, ConsumerGroupTargetAssignmentMemberValue,
-};
-pub(crate) use millrace_protocol::messages::consumer_group_target_assignment_metadata_key::ConsumerGroupTargetAssignmentMetadataKey;
-pub(crate) use millrace_protocol::messages::consumer_group_target_assignment_metadata_value::{
-    self, ConsumerGroupTargetAssignmentMetadataValue,
-};
-pub(crate) use millrace_protocol::messages::consumer_protocol_assignment::{
-    self, ConsumerProtocolAssignment,
-};
-pub(crate) use millrace_protocol::messages::consumer_protocol_subscription::{
-    self, ConsumerProtocolSubscription,
-};
-pub(crate) use millrace_protocol::messages::delete_groups_request::{self, DeleteGroupsRequest};
-pub(crate) use millrace_protocol::messages::delete_groups_response::{self, DeleteGroupsResponse};
-pub(crate) use millrace_protocol::messages::describe_groups_request::{
-    self, DescribeGroupsRequest,
-};
-pub(crate) use millrace_protocol::messages::describe_groups_response::{
-    self, DescribeGroupsResponse,
-};
-pub(crate) use millrace_protocol::messages::group_metadata_key::GroupMetadataKey;
-pub(crate) use millrace_protocol::messages::group_metadata_value::{self, GroupMetadataValue};
-pub(crate) use millrace_protocol::messages::heartbeat_request::{self, HeartbeatRequest};
-pub(crate) use millrace_protocol::messages::heartbeat_response::{self, HeartbeatResponse};
-pub(crate) use millrace_protocol::messages::join_group_request::{self, JoinGroupRequest};
-pub(crate) use millrace_protocol::messages::join_group_response::{self, JoinGroupResponse};
-pub(crate) use millrace_protocol::messages::leave_group_request::{self, LeaveGroupRequest};
-pub(crate) use millrace_protocol::messages::leave_group_response::{self, LeaveGroupResponse};
-pub(crate) use millrace_protocol::messages::legacy_offset_commit_key::LegacyOffsetCommitKey;
-pub(crate) use millrace_protocol::messages::legacy_offset_commit_value::LegacyOffsetCommitValue;
-pub(crate) use millrace_protocol::messages::list_groups_request::{self, ListGroupsRequest};
-pub(crate) use millrace_protocol::messages::list_groups_response::{self, ListGroupsResponse};
-pub(crate) use millrace_protocol::messages::offset_commit_key::OffsetCommitKey;
-pub(crate) use millrace_protocol::messages::offset_commit_request::{self, OffsetCommitRequest};
-pub(crate) use millrace_protocol::messages::offset_commit_response::{self, OffsetCommitResponse};
-pub(crate) use millrace_protocol::messages::offset_commit_value::OffsetCommitValue;
-pub(crate) use millrace_protocol::messages::offset_delete_request::{self, OffsetDeleteRequest};
-pub(crate) use millrace_protocol::messages::offset_delete_response::{self, OffsetDeleteResponse};
-pub(crate) use millrace_protocol::messages::offset_fetch_request::{self, OffsetFetchRequest};
-pub(crate) use millrace_protocol::messages::offset_fetch_response::{self, OffsetFetchResponse};
-pub(crate) use millrace_protocol::messages::sync_group_request::{self, SyncGroupRequest};
-pub(crate) use millrace_protocol::messages::sync_group_response::{self, SyncGroupResponse};
-pub(crate) use millrace_protocol::messages::txn_offset_commit_request::{
-    self, TxnOffsetCommitRequest,
-};
-pub(crate) use millrace_protocol::messages::txn_offset_commit_response::{
-    self, TxnOffsetCommitResponse,
+#[cfg(test)]
+pub(crate) use millrace_protocol::messages::{
+    consumer_protocol_subscription, offset_commit_request, sync_group_request,
 };

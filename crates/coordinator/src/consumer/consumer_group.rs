@@ -10,6 +10,7 @@ use millrace_model::{Timestamp, TopicId};
 
 use super::member::{ConsumerGroupMember, TopicNames};
 use crate::assignor::Partitions;
+use crate::counts;
 use crate::group::{GroupStateCounts, InstanceId, MemberId};
 
 /// Approximate memory of a subscribed topic beside its name.
@@ -64,9 +65,9 @@ pub(crate) struct GroupIndexes {
     pub holders: BTreeMap<TopicId, BTreeMap<i32, u32>>,
     /// The number of members of the classic protocol, and how many of them support each strategy.
     pub classic_members: usize,
-    pub classic_protocols: BTreeMap<String, usize>,
+    pub classic_protocols: BTreeMap<String, u32>,
     /// Requested assignors, with the number of members that asked for each.
-    pub assignors: BTreeMap<String, usize>,
+    pub assignors: BTreeMap<String, u32>,
 }
 
 impl Default for ConsumerGroup {
@@ -98,7 +99,7 @@ impl ConsumerGroup {
             "Empty"
         } else if self.epoch > self.assignment_epoch {
             "Assigning"
-        } else if self.are_all_members_stable() {
+        } else if self.members.values().all(|member| member.has_reached(self.assignment_epoch)) {
             "Stable"
         } else {
             "Reconciling"
@@ -115,23 +116,17 @@ impl ConsumerGroup {
         }
     }
 
-    fn are_all_members_stable(&self) -> bool {
-        let mut members = self.members.values();
-        members.all(|member| member.has_reached(self.assignment_epoch))
+    /// The target assignment of a member; empty if it has none.
+    pub fn target_of(&self, member: &str) -> &Partitions {
+        static EMPTY: Partitions = Partitions(BTreeMap::new());
+        self.target.get(member).map_or(&EMPTY, |target| target)
     }
 
-    /// Whether a member subscribes to this topic.
-    pub fn is_subscribed(&self, topic: &str) -> bool {
-        self.indexes.topics.contains_key(topic)
-    }
-
-    /// Whether this member does, by name or by expression.
+    /// Whether this member subscribes to the topic, by name or by expression.
     pub fn is_member_subscribed(&self, member: &ConsumerGroupMember, topic: &str) -> bool {
-        member.subscribes_by_name(topic)
-            || self
-                .expressions
-                .get(&member.expression)
-                .is_some_and(|resolved| resolved.topics.contains(topic))
+        let matches = |resolved: &ResolvedExpression| resolved.topics.contains(topic);
+        member.topic_names.binary_search_by(|name| (**name).cmp(topic)).is_ok()
+            || self.expressions.get(&member.expression).is_some_and(matches)
     }
 
     /// The member that has this static identity.
@@ -142,28 +137,12 @@ impl ConsumerGroup {
 
     /// Whether a member holds this partition, or may still do.
     pub fn is_partition_held(&self, topic: TopicId, partition: i32) -> bool {
-        self.indexes
-            .holders
-            .get(&topic)
-            .is_some_and(|partitions| partitions.contains_key(&partition))
+        self.indexes.holders.get(&topic).is_some_and(|held| held.contains_key(&partition))
     }
 
     /// The assignor that most members ask for; among equals the first by name.
-    pub fn preferred_assignor(&self) -> Option<&str> {
-        let assignors = &self.indexes.assignors;
-        let most = assignors.values().max()?;
-        let mut of_those = assignors.iter().filter(|(_, count)| *count == most);
-        of_those.next().map(|(name, _)| name.as_str())
-    }
-
-    /// Whether all members but these speak the classic protocol.
-    pub fn are_others_all_classic(&self, leaving: &BTreeSet<MemberId>) -> bool {
-        let classic = leaving
-            .iter()
-            .filter_map(|id| self.members.get(id))
-            .filter(|member| member.is_classic())
-            .count();
-        self.indexes.classic_members - classic == self.members.len() - leaving.len()
+    pub fn preferred_assignor(&self) -> Option<&String> {
+        counts::most_frequent(&self.indexes.assignors)
     }
 }
 
@@ -181,10 +160,12 @@ impl GroupIndexes {
 
     /// A name, shared with lists that contain the same.
     pub fn intern_name(&self, name: &str) -> Arc<str> {
-        match self.topics.get_key_value(name) {
-            Some((known, _)) => known.clone(),
-            None => Arc::from(name),
-        }
+        self.topics.get_key_value(name).map_or_else(|| name.into(), |(known, _)| known.clone())
+    }
+
+    /// An expression, shared with members that use the same.
+    pub fn intern_expression(&self, text: &str) -> Arc<str> {
+        self.expressions.get_key_value(text).map_or_else(|| text.into(), |(known, _)| known.clone())
     }
 
     /// Adds a member to the indexes.
@@ -193,21 +174,19 @@ impl GroupIndexes {
             self.static_members.insert(instance.clone(), id.clone());
         }
         self.subscription_bytes += member.text_bytes();
-        let name_lists = self.name_lists.entry(member.topic_names.clone()).or_default();
-        *name_lists += 1;
-        if *name_lists == 1 {
+        if counts::increase(&mut self.name_lists, member.topic_names.clone()) {
             self.add_topics(member.topic_names.iter());
         }
         if !member.expression.is_empty() {
-            *self.expressions.entry(member.expression.clone()).or_default() += 1;
+            counts::increase(&mut self.expressions, member.expression.clone());
         }
         if let Some(assignor) = &member.assignor {
-            *self.assignors.entry(assignor.clone()).or_default() += 1;
+            counts::increase(&mut self.assignors, assignor.clone());
         }
         if let Some(classic) = &member.classic {
             self.classic_members += 1;
-            for (name, _) in &classic.protocols {
-                *self.classic_protocols.entry(name.clone()).or_default() += 1;
+            for (name, _) in &classic.protocols.0 {
+                counts::increase(&mut self.classic_protocols, name.clone());
             }
         }
         self.add_held_partitions(member);
@@ -221,19 +200,19 @@ impl GroupIndexes {
             self.static_members.remove(instance);
         }
         self.subscription_bytes -= member.text_bytes();
-        if decrease(&mut self.name_lists, &member.topic_names) {
+        if counts::decrease(&mut self.name_lists, &member.topic_names) {
             self.remove_topics(member.topic_names.iter());
         }
         if !member.expression.is_empty() {
-            decrease(&mut self.expressions, &member.expression);
+            counts::decrease(&mut self.expressions, &member.expression);
         }
         if let Some(assignor) = &member.assignor {
-            decrease_count(&mut self.assignors, assignor);
+            counts::decrease(&mut self.assignors, assignor);
         }
         if let Some(classic) = &member.classic {
             self.classic_members -= 1;
-            for (name, _) in &classic.protocols {
-                decrease_count(&mut self.classic_protocols, name);
+            for (name, _) in &classic.protocols.0 {
+                counts::decrease(&mut self.classic_protocols, name);
             }
         }
         self.remove_held_partitions(member);
@@ -241,66 +220,40 @@ impl GroupIndexes {
 
     pub fn add_topics<'a>(&mut self, topics: impl Iterator<Item = &'a Arc<str>>) {
         for topic in topics {
-            *self.topics.entry(topic.clone()).or_default() += 1;
+            counts::increase(&mut self.topics, topic.clone());
             self.subscription_bytes += topic.len() + TOPIC_NAME_OVERHEAD_BYTES;
         }
     }
 
     pub fn remove_topics<'a>(&mut self, topics: impl Iterator<Item = &'a Arc<str>>) {
         for topic in topics {
-            decrease(&mut self.topics, topic);
+            counts::decrease(&mut self.topics, topic);
             self.subscription_bytes -= topic.len() + TOPIC_NAME_OVERHEAD_BYTES;
         }
     }
 
     /// Counts the partitions that a member holds.
     pub fn add_held_partitions(&mut self, member: &ConsumerGroupMember) {
-        for held in [&member.assigned, &member.pending_revocation] {
-            for (topic, partitions) in &held.0 {
-                let holders = self.holders.entry(*topic).or_default();
-                for (partition, _) in partitions {
-                    *holders.entry(*partition).or_default() += 1;
-                }
+        for (topic, partitions) in member.assigned.0.iter().chain(&member.pending_revocation.0) {
+            let holders = self.holders.entry(*topic).or_default();
+            for (partition, _) in partitions {
+                counts::increase(holders, *partition);
             }
         }
     }
 
     /// No longer counts the partitions that a member held.
     pub fn remove_held_partitions(&mut self, member: &ConsumerGroupMember) {
-        for held in [&member.assigned, &member.pending_revocation] {
-            for (topic, partitions) in &held.0 {
-                let Some(holders) = self.holders.get_mut(topic) else {
-                    continue;
-                };
-                for (partition, _) in partitions {
-                    decrease(holders, partition);
-                }
-                if holders.is_empty() {
-                    self.holders.remove(topic);
-                }
+        for (topic, partitions) in member.assigned.0.iter().chain(&member.pending_revocation.0) {
+            let Some(holders) = self.holders.get_mut(topic) else {
+                continue;
+            };
+            for (partition, _) in partitions {
+                counts::decrease(holders, partition);
             }
-        }
-    }
-}
-
-/// Decreases a count and returns whether it was the last one.
-fn decrease<Key: Ord>(counts: &mut BTreeMap<Key, u32>, key: &Key) -> bool {
-    let Some(count) = counts.get_mut(key) else {
-        return false;
-    };
-    *count -= 1;
-    if *count > 0 {
-        return false;
-    }
-    counts.remove(key);
-    true
-}
-
-fn decrease_count(counts: &mut BTreeMap<String, usize>, key: &str) {
-    if let Some(count) = counts.get_mut(key) {
-        *count -= 1;
-        if *count == 0 {
-            counts.remove(key);
+            if holders.is_empty() {
+                self.holders.remove(topic);
+            }
         }
     }
 }

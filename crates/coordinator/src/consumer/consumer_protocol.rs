@@ -5,67 +5,34 @@ use bytes::Bytes;
 use millrace_model::TopicId;
 use millrace_protocol::{Decode, Message, Reader, Writer};
 
-use crate::assignor::Partitions;
 use crate::group::Topics;
 use crate::wire::consumer_group_heartbeat_request::TopicPartitions;
 use crate::wire::consumer_protocol_assignment::TopicPartition;
 use crate::wire::{ConsumerProtocolAssignment, ConsumerProtocolSubscription};
-
-/// The subscription; `None` if it is malformed.
-pub(super) fn parse_subscription(bytes: &Bytes) -> Option<ConsumerProtocolSubscription> {
-    read(bytes)
-}
 
 /// The partitions that the member owns according to its subscription.
 pub(super) fn owned_partitions(
     subscription: &ConsumerProtocolSubscription,
     topics: &dyn Topics,
 ) -> Vec<TopicPartitions> {
-    let owned = subscription.owned_partitions.iter();
-    owned
-        .filter_map(|owned| {
-            let topic = topics.by_name(&owned.topic)?;
-            Some(TopicPartitions {
-                topic_id: topic.id.0,
-                partitions: owned.partitions.clone(),
-                ..Default::default()
-            })
+    let owned = subscription.owned_partitions.iter().filter_map(|owned| {
+        let topic_id = topics.by_name(&owned.topic)?.id.0;
+        Some(TopicPartitions {
+            topic_id,
+            partitions: owned.partitions.clone(),
+            ..Default::default()
         })
-        .collect()
-}
-
-/// An assignment that was made by a member.
-pub(super) enum ParsedAssignment {
-    Known(Partitions),
-    /// It has user data of the client's assignor, which the coordinator's assignors would lose.
-    Custom,
-    Malformed,
-}
-
-pub(super) fn parse_assignment(bytes: &Bytes, topics: &dyn Topics) -> ParsedAssignment {
-    if bytes.is_empty() {
-        return ParsedAssignment::Known(Partitions::default());
-    }
-    let Some(assignment) = read::<ConsumerProtocolAssignment>(bytes) else {
-        return ParsedAssignment::Malformed;
-    };
-    if assignment.user_data.is_some_and(|data| !data.is_empty()) {
-        return ParsedAssignment::Custom;
-    }
-    let assigned = assignment.assigned_partitions.into_iter();
-    ParsedAssignment::Known(Partitions::from_unsorted(assigned.filter_map(|assigned| {
-        let topic = topics.by_name(&assigned.topic)?;
-        Some((topic.id, assigned.partitions))
-    })))
+    });
+    owned.collect()
 }
 
 /// An assignment for a member whose subscription is of this version.
 pub(super) fn write_assignment(
-    partitions: impl Iterator<Item = (TopicId, Vec<i32>)>,
+    partitions: impl IntoIterator<Item = (TopicId, Vec<i32>)>,
     subscription: &Bytes,
     topics: &dyn Topics,
 ) -> Bytes {
-    let assigned = partitions.filter_map(|(topic, partitions)| {
+    let assigned = partitions.into_iter().filter_map(|(topic, partitions)| {
         Some(TopicPartition { topic: topics.name_of(topic)?.to_string(), partitions })
     });
     let assignment = ConsumerProtocolAssignment {
@@ -84,8 +51,9 @@ pub(super) fn write_assignment(
     }
 }
 
-/// Later versions begin like the newest known one.
-fn read<'a, T: Decode<'a>>(bytes: &'a Bytes) -> Option<T> {
+/// Reads a subscription or an assignment; `None` if it is malformed. Later versions begin like the
+/// newest known one.
+pub(super) fn read<'a, T: Decode<'a>>(bytes: &'a Bytes) -> Option<T> {
     let mut reader = Reader::new(bytes);
     let version = reader.i16().ok()?;
     if version < T::VERSIONS.0 {

@@ -1,23 +1,22 @@
 //! ConsumerGroupDescribe, versions 0 and 1 (KIP-848). Version 1 shows which members use the classic
 //! protocol. Authorized operations are the caller's to add.
 
-use std::collections::BTreeMap;
-
-use millrace_model::{ErrorCode, TopicId};
+use millrace_model::ErrorCode;
 
 use super::consumer_group::ConsumerGroup;
 use super::member::ConsumerGroupMember;
 use crate::assignor::Partitions;
-use crate::group::state::{Caller, Effects, ReplicatedState};
+use crate::group::decision::{Caller, Decision, Outcome};
+use crate::group::state::ReplicatedState;
 use crate::group::topics::Context;
-use crate::group::{GroupRequest, Response, ShardState, Topics};
+use crate::group::{GroupRequest, Topics};
 use crate::wire::consumer_group_describe_response::{
     Assignment, DescribedGroup, Member as Described, TopicPartitions,
 };
 
 /// `MemberType` of a member that speaks the classic protocol, and of one that does not.
-const CLASSIC: i8 = 0;
-const CONSUMER_PROTOCOL_TYPE: i8 = 1;
+const CLASSIC_MEMBER: i8 = 0;
+const CONSUMER_MEMBER: i8 = 1;
 
 /// ConsumerGroupDescribe, of these groups.
 #[derive(Clone, Debug, PartialEq)]
@@ -25,10 +24,6 @@ pub struct DescribeConsumerGroups(pub Vec<String>);
 
 impl GroupRequest for DescribeConsumerGroups {
     type Response = Vec<DescribedGroup>;
-
-    fn group(&self) -> Option<&str> {
-        None
-    }
 
     fn refuse(&self, error: ErrorCode) -> Vec<DescribedGroup> {
         let answer = |group: &String| DescribedGroup {
@@ -39,16 +34,14 @@ impl GroupRequest for DescribeConsumerGroups {
         self.0.iter().map(answer).collect()
     }
 
-    fn handle(self, shard: ShardState<'_>, caller: Caller) -> Effects {
-        let describe = |group: &String| describe(shard.replicated, shard.context, group);
-        let described = self.0.iter().map(describe).collect();
-        caller.reply(Response::ConsumerGroupDescribe(described))
+    fn handle(&self, shard: &mut Decision<'_>, _: &Caller) -> Outcome<Self::Response> {
+        Ok(Some(self.0.iter().map(|id| describe(shard.replicated, shard.context, id)).collect()))
     }
 }
 
 fn describe(replicated: &ReplicatedState, context: Context<'_>, group: &str) -> DescribedGroup {
     let Some(state) = replicated.consumer(group) else {
-        let message = match replicated.group(group) {
+        let message = match replicated.groups.get(group) {
             Some(_) => format!("Group {group} is not a consumer group."),
             None => format!("Group {group} not found."),
         };
@@ -60,14 +53,14 @@ fn describe(replicated: &ReplicatedState, context: Context<'_>, group: &str) -> 
         };
     };
     let default = context.settings.consumer_assignors.first();
-    let assignor = state.preferred_assignor().or_else(|| default.map(String::as_str));
+    let assignor = state.preferred_assignor().or(default);
     let members = state.members.iter();
     DescribedGroup {
         group_id: group.to_owned(),
         group_state: state.state_name().to_owned(),
         group_epoch: state.epoch,
         assignment_epoch: state.assignment_epoch,
-        assignor_name: assignor.unwrap_or_default().to_owned(),
+        assignor_name: assignor.cloned().unwrap_or_default(),
         members: members.map(|(id, member)| described(id, member, state, context.topics)).collect(),
         ..Default::default()
     }
@@ -79,8 +72,7 @@ fn described(
     state: &ConsumerGroup,
     topics: &dyn Topics,
 ) -> Described {
-    let nothing = Partitions::default();
-    let target = state.target.get(id).map_or(&nothing, |target| target);
+    let held = member.assigned.by_topic().chain(member.pending_revocation.by_topic());
     let names = member.topic_names.iter().map(|name| name.to_string());
     Described {
         member_id: id.to_owned(),
@@ -91,26 +83,19 @@ fn described(
         client_host: member.client_host.clone(),
         subscribed_topic_names: names.collect(),
         subscribed_topic_regex: Some(member.expression.to_string()),
-        assignment: assignment(held(member), topics),
-        target_assignment: assignment(target.0.clone(), topics),
-        member_type: if member.is_classic() { CLASSIC } else { CONSUMER_PROTOCOL_TYPE },
+        assignment: assignment(&Partitions::from_unsorted(held), topics),
+        target_assignment: assignment(state.target_of(id), topics),
+        member_type: if member.is_classic() { CLASSIC_MEMBER } else { CONSUMER_MEMBER },
         ..Default::default()
     }
 }
 
-/// The partitions that it owns or has not revoked yet.
-fn held(member: &ConsumerGroupMember) -> BTreeMap<TopicId, Vec<i32>> {
-    let held = member.assigned.0.iter().chain(&member.pending_revocation.0);
-    let numbers = |partitions: &Vec<(i32, i32)>| partitions.iter().map(|(each, _)| *each).collect();
-    Partitions::from_unsorted(held.map(|(topic, partitions)| (*topic, numbers(partitions)))).0
-}
-
-fn assignment(partitions: BTreeMap<TopicId, Vec<i32>>, topics: &dyn Topics) -> Assignment {
-    let named = partitions.into_iter().filter_map(|(topic, partitions)| {
+fn assignment(partitions: &Partitions, topics: &dyn Topics) -> Assignment {
+    let named = partitions.0.iter().filter_map(|(topic, partitions)| {
         Some(TopicPartitions {
             topic_id: topic.0,
-            topic_name: topics.name_of(topic)?.to_string(),
-            partitions,
+            topic_name: topics.name_of(*topic)?.to_string(),
+            partitions: partitions.clone(),
             ..Default::default()
         })
     });

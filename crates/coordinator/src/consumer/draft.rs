@@ -1,14 +1,15 @@
 //! A decision of several steps, each of which sees the results of the previous ones.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
 use millrace_model::ErrorCode;
 
 use super::consumer_group::ConsumerGroup;
-use super::soft_state::ConsumerSoftState;
 use super::{records, topic_hash};
 use crate::group::Record;
-use crate::group::state::SoftState;
+use crate::group::decision::Decision;
+use crate::group::state::{Effects, SoftState};
 use crate::group::topics::Context;
 
 /// An error for the client, with its message.
@@ -19,12 +20,15 @@ pub(super) struct ApiError {
 }
 
 impl ApiError {
-    pub fn new(code: ErrorCode, message: impl Into<String>) -> ApiError {
-        ApiError { code, message: message.into() }
-    }
-
     pub fn err<T>(code: ErrorCode, message: impl Into<String>) -> Result<T, ApiError> {
-        Err(ApiError::new(code, message))
+        Err(ApiError { code, message: message.into() })
+    }
+}
+
+/// Responses of the classic protocol have no message.
+impl From<ApiError> for ErrorCode {
+    fn from(error: ApiError) -> ErrorCode {
+        error.code
     }
 }
 
@@ -34,6 +38,9 @@ pub(super) struct GroupDraft<'a> {
     pub state: Cow<'a, ConsumerGroup>,
     pub records: Vec<Record>,
     pub context: Context<'a>,
+    pub soft: &'a mut SoftState,
+    /// The records are added only by [`Self::finish`], so a refused request writes none.
+    pub effects: &'a mut Effects,
     /// Whether the records must be in one batch, because a part of them would lose a member.
     /// Otherwise a target that is too large for one batch may be split anywhere: ownership does not
     /// depend on the target alone, and a target without its epoch is computed again.
@@ -41,30 +48,17 @@ pub(super) struct GroupDraft<'a> {
 }
 
 impl<'a> GroupDraft<'a> {
-    /// A decision about an existing group.
-    pub fn for_existing(
-        id: &'a str,
-        state: &'a ConsumerGroup,
-        context: Context<'a>,
-    ) -> GroupDraft<'a> {
-        GroupDraft {
-            id,
-            state: Cow::Borrowed(state),
-            records: Vec::new(),
-            context,
-            is_atomic: false,
-        }
+    /// Starts a decision about a group; without `state`, about a new one.
+    pub fn new(shard: &'a mut Decision<'_>, id: &'a str, state: Option<&'a ConsumerGroup>) -> Self {
+        let state = state.map_or_else(Cow::default, Cow::Borrowed);
+        let (context, soft, effects) = (shard.context, &mut *shard.soft, &mut shard.effects);
+        GroupDraft { id, state, records: Vec::new(), context, soft, effects, is_atomic: false }
     }
 
-    /// A decision that creates a group, after these records, which delete the previous one.
-    pub fn for_new(id: &'a str, records: Vec<Record>, context: Context<'a>) -> GroupDraft<'a> {
-        GroupDraft {
-            id,
-            state: Cow::Owned(ConsumerGroup::default()),
-            is_atomic: !records.is_empty(),
-            records,
-            context,
-        }
+    /// Makes the records part of the decision's effects.
+    pub fn finish(self) {
+        debug_assert!(self.effects.records.is_empty(), "the draft has not seen earlier records");
+        self.effects.records = self.records;
     }
 
     /// Adds a record and applies it to the draft. The first one copies the group; members are
@@ -83,42 +77,29 @@ impl<'a> GroupDraft<'a> {
 
     /// Removes expressions without subscribers.
     pub fn drop_unused_expressions(&mut self) {
-        let state = &self.state;
-        let unused: Vec<Record> = state
-            .expressions
-            .keys()
-            .filter(|expression| !state.indexes.expressions.contains_key(*expression))
-            .map(|expression| records::expression_tombstone(self.id, expression))
-            .collect();
-        for record in unused {
-            self.add_record(record);
+        let is_unused = |text: &&Arc<str>| !self.state.indexes.expressions.contains_key(*text);
+        let unused: Vec<_> = self.state.expressions.keys().filter(is_unused).cloned().collect();
+        for expression in unused {
+            self.add_record(records::expression_tombstone(self.id, &expression));
         }
     }
 
     /// Starts the group's next epoch if `wanted`, or if its topics have changed.
-    pub fn bump_epoch_if_needed(&mut self, soft: &mut SoftState, wanted: bool) {
+    pub fn bump_epoch_if_needed(&mut self, wanted: bool) {
         let version = self.context.topics.version();
-        let seen = soft.group(self.id).consumer.epoch_reflects_topics(version, self.state.epoch);
-        if !wanted && seen {
+        let seen = self.soft.group(self.id).epoch_topics_version;
+        if !wanted && seen.is_some_and(|(seen, at)| seen == version && self.state.epoch >= at) {
             return;
         }
-        let hashes = &mut soft.topic_hashes;
+        let hashes = &mut self.soft.topic_hashes;
         let hash = topic_hash::metadata_hash(&self.state, self.context.topics, hashes);
         if wanted || hash != self.state.metadata_hash {
             self.add_record(records::group_epoch(self.id, self.state.epoch + 1, hash));
-            soft.counters.consumer_rebalances += 1;
+            self.soft.counters.consumer_rebalances += 1;
         }
         if self.state.has_partition_metadata {
             self.add_record(records::partition_metadata_tombstone(self.id));
         }
-        soft.group(self.id).consumer.set_epoch_topics_version(version, self.state.epoch);
+        self.soft.group(self.id).epoch_topics_version = Some((version, self.state.epoch));
     }
-}
-
-/// The soft state of this group.
-pub(super) fn consumer_soft_state<'s>(
-    soft: &'s mut SoftState,
-    id: &str,
-) -> &'s mut ConsumerSoftState {
-    &mut soft.group(id).consumer
 }

@@ -9,24 +9,22 @@
 
 use std::sync::Arc;
 
-use crate::wire;
 use millrace_model::ErrorCode;
 use millrace_model::limits::MAX_GROUP_SUBSCRIPTION_BYTES;
-
-use wire::consumer_group_heartbeat_response::{Assignment, TopicPartitions};
-use wire::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 
 use super::draft::{ApiError, GroupDraft};
 use super::lookup::{self, MemberClaim};
 use super::member::{
     ConsumerGroupMember, JOIN_EPOCH, LEAVE_EPOCH, MemberState, STATIC_LEAVE_EPOCH,
 };
-use super::reconcile::Reconciliation;
+use super::reconcile::reconcile;
 use super::{expressions, leave, records, target, upgrade};
-use crate::assignor::Partitions;
-use crate::group::state::{Caller, Effects, Group, ReplicatedState, SoftState, Timer};
+use crate::group::decision::{Caller, Decision, Outcome};
+use crate::group::state::Timer;
 use crate::group::topics::Context;
-use crate::group::{ClientInfo, GroupRequest, InstanceId, MemberId, Response, ShardState, classic};
+use crate::group::{ClientInfo, GroupRequest, InstanceId, MemberId};
+use crate::wire::consumer_group_heartbeat_response::{Assignment, TopicPartitions};
+use crate::wire::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 
 /// The heartbeat interval of a member that waits for partitions. These are released by another
 /// member's heartbeat, so a short interval ends the rebalance sooner.
@@ -50,27 +48,16 @@ impl GroupRequest for ConsumerGroupHeartbeatRequest {
         Self::default()
     }
 
-    fn handle(self, shard: ShardState<'_>, caller: Caller) -> Effects {
-        let ShardState { replicated, soft, context } = shard;
-        let mut effects = Effects::default();
-        let done = validate(&self, caller.client.version, context).and_then(|()| {
-            match self.member_epoch {
-                LEAVE_EPOCH | STATIC_LEAVE_EPOCH => {
-                    leave::leave_by_heartbeat(replicated, soft, context, &caller, &self)
-                }
-                _ => join_or_continue(replicated, soft, context, &caller, &self, &mut effects),
-            }
+    fn handle(&self, shard: &mut Decision<'_>, caller: &Caller) -> Outcome<Self::Response> {
+        let checked = validate(self, caller.client.version, shard.context);
+        let response = checked.and_then(|()| match self.member_epoch {
+            LEAVE_EPOCH | STATIC_LEAVE_EPOCH => leave::leave_by_heartbeat(shard, self),
+            _ => join_or_continue(shard, &caller.client, self),
         });
-        done.unwrap_or_else(|error| {
-            effects.append(caller.reply(Response::ConsumerGroupHeartbeat(
-                ConsumerGroupHeartbeatResponse {
-                    error_code: error.code.code(),
-                    error_message: Some(error.message),
-                    ..Default::default()
-                },
-            )));
-            effects
-        })
+        Ok(Some(response.unwrap_or_else(|error| ConsumerGroupHeartbeatResponse {
+            error_message: Some(error.message),
+            ..self.refuse(error.code)
+        })))
     }
 }
 
@@ -116,44 +103,36 @@ fn validate(
     } else if epoch < STATIC_LEAVE_EPOCH {
         return invalid("MemberEpoch is invalid.");
     }
-    check_assignor(request.server_assignor.as_deref(), context)
-}
-
-fn check_assignor(assignor: Option<&str>, context: Context<'_>) -> Result<(), ApiError> {
     let offered = &context.settings.consumer_assignors;
-    match assignor {
-        Some(name) if !offered.iter().any(|each| each == name) => ApiError::err(
-            ErrorCode::UnsupportedAssignor,
-            format!(
-                "ServerAssignor {name} is not supported. Supported assignors: {}.",
-                offered.join(", ")
-            ),
-        ),
-        _ => Ok(()),
+    if let Some(name) = request.server_assignor.as_ref().filter(|name| !offered.contains(name)) {
+        let all = offered.join(", ");
+        let message =
+            format!("ServerAssignor {name} is not supported. Supported assignors: {all}.");
+        return ApiError::err(ErrorCode::UnsupportedAssignor, message);
     }
+    Ok(())
 }
 
 fn is_blank(text: &str) -> bool {
     text.trim().is_empty()
 }
 
-/// A member joins or continues.
+/// A member joins or continues. For a joining member the group is created, or converted from a
+/// classic group.
 fn join_or_continue(
-    replicated: &ReplicatedState,
-    soft: &mut SoftState,
-    context: Context<'_>,
-    caller: &Caller,
+    shard: &mut Decision<'_>,
+    client: &ClientInfo,
     request: &ConsumerGroupHeartbeatRequest,
-    effects: &mut Effects,
-) -> Result<Effects, ApiError> {
-    let is_joining = request.member_epoch == JOIN_EPOCH;
-    let mut draft = open_group(replicated, soft, context, request, effects)?;
-    lookup::check_group_size(&draft, &request.member_id)?;
-    let fresh = caller.client.fresh_id.to_string();
-    let id = match request.member_id.as_str() {
-        "" => fresh.as_str(),
-        known => known,
+) -> Result<ConsumerGroupHeartbeatResponse, ApiError> {
+    let (group, is_joining) = (request.group_id.as_str(), request.member_epoch == JOIN_EPOCH);
+    let mut draft = match shard.replicated.consumer(group) {
+        Some(state) => GroupDraft::new(shard, group, Some(state)),
+        None if is_joining => upgrade::create_or_upgrade(shard, group)?,
+        None => return lookup::group_not_found(shard, group),
     };
+    lookup::check_group_size(&draft, &request.member_id)?;
+    let fresh = request.member_id.is_empty().then(|| client.fresh_id.to_string());
+    let id = fresh.as_deref().unwrap_or(&request.member_id);
     let claim = MemberClaim {
         member: id,
         instance: request.instance_id.as_deref(),
@@ -162,47 +141,24 @@ fn join_or_continue(
         is_joining,
     };
     let old = lookup::find_or_create(&mut draft, claim)?;
-    let updated = updated_member(&old, request, &caller.client, &draft);
-    let subscription_changed = update_subscription(&mut draft, soft, id, &old, updated)?;
+    let updated = updated_member(&old, request, client, &draft);
+    let subscription_changed = update_subscription(&mut draft, id, &old, updated)?;
     target::update(&mut draft);
 
     let before = draft.state.members.get(id).cloned().unwrap_or_else(|| old.clone());
-    let moved = reconcile(&draft, id, &before, subscription_changed, claim)?;
+    let moved = reconcile(&draft, &before, subscription_changed, claim)?;
     if let Some(moved) = &moved {
         // The draft is not read after this, so the record need not be applied to it.
         draft.records.push(records::current_assignment(draft.id, id, moved));
     }
     let after = moved.map_or(before, Arc::new);
     let id = lookup::member_id(&draft.state, id);
-    start_timers(soft, &draft, &id, &after);
+    start_timers(&mut draft, &id, &after);
 
-    let answer = answer(&draft, &id, &old, &after, request);
-    effects.atomic = draft.is_atomic;
-    effects.records = draft.records;
-    let to = caller.reply_to;
-    effects.replies.push((to, Response::ConsumerGroupHeartbeat(answer)));
-    Ok(std::mem::take(effects))
-}
-
-/// Opens the group. For a joining member it is created, or converted from a classic group.
-fn open_group<'a>(
-    replicated: &'a ReplicatedState,
-    soft: &mut SoftState,
-    context: Context<'a>,
-    request: &'a ConsumerGroupHeartbeatRequest,
-    effects: &mut Effects,
-) -> Result<GroupDraft<'a>, ApiError> {
-    let id = request.group_id.as_str();
-    let is_joining = request.member_epoch == JOIN_EPOCH;
-    if let Some(Group::Consumer(state)) = replicated.group(id) {
-        return Ok(GroupDraft::for_existing(id, state, context));
-    }
-    match classic::find(replicated, soft, id) {
-        None if is_joining => Ok(GroupDraft::for_new(id, Vec::new(), context)),
-        None => Err(lookup::group_not_found(id)),
-        Some(_) if !is_joining => Err(lookup::not_a_consumer_group(id)),
-        Some(_) => upgrade::upgrade(replicated, soft, context, id, effects),
-    }
+    let response = response(&draft, &id, &old, &after, request);
+    draft.effects.atomic = draft.is_atomic;
+    draft.finish();
+    Ok(response)
 }
 
 /// The member with the data of the request; `None` if nothing differs.
@@ -218,7 +174,7 @@ fn updated_member(
     let assignor = request.server_assignor.as_deref();
     let expression = request.subscribed_topic_regex.as_deref();
     let timeout = request.rebalance_timeout_ms;
-    let is_as_known = names.is_none_or(|names| has_topic_names(names, member))
+    let is_unchanged = names.is_none_or(|names| has_topic_names(names, member))
         && instance.is_none_or(|instance| member.instance.as_deref() == Some(instance))
         && rack.is_none_or(|rack| member.rack.as_deref() == Some(rack))
         && assignor.is_none_or(|assignor| member.assignor.as_deref() == Some(assignor))
@@ -227,7 +183,7 @@ fn updated_member(
         && member.client_id == client.client_id
         && member.client_host == client.client_host
         && member.classic.is_none();
-    if is_as_known {
+    if is_unchanged {
         return None;
     }
     let mut updated = member.clone();
@@ -262,7 +218,6 @@ fn has_topic_names(names: &[String], member: &ConsumerGroupMember) -> bool {
 /// Returns whether the member's subscription has changed.
 pub(super) fn update_subscription(
     draft: &mut GroupDraft<'_>,
-    soft: &mut SoftState,
     id: &str,
     old: &ConsumerGroupMember,
     updated: Option<ConsumerGroupMember>,
@@ -283,56 +238,32 @@ pub(super) fn update_subscription(
             draft.drop_unused_expressions();
         }
     }
-    let resolved = expressions::resolve(draft, soft);
+    let resolved = expressions::resolve(draft);
     let after = draft.state.indexes.subscription_bytes;
     if after > before && after > MAX_GROUP_SUBSCRIPTION_BYTES {
         let message = "The subscriptions of the group's members take too much memory.";
         return ApiError::err(ErrorCode::GroupMaxSizeReached, message);
     }
-    draft.bump_epoch_if_needed(soft, subscription_changed || resolved);
+    draft.bump_epoch_if_needed(subscription_changed || resolved);
     Ok(subscription_changed)
 }
 
-/// Moves the member one step towards its target.
-pub(super) fn reconcile(
-    draft: &GroupDraft<'_>,
-    id: &str,
-    member: &ConsumerGroupMember,
-    subscription_changed: bool,
-    claim: MemberClaim<'_>,
-) -> Result<Option<ConsumerGroupMember>, ApiError> {
-    let nothing = Partitions::default();
-    let reconciliation = Reconciliation {
-        state: &draft.state,
-        topics: draft.context.topics,
-        target: draft.state.target.get(id).map_or(&nothing, |target| target),
-        subscription_changed,
-        owned: claim.owned,
-    };
-    reconciliation.apply(member)
-}
-
-fn start_timers(
-    soft: &mut SoftState,
-    draft: &GroupDraft<'_>,
-    id: &MemberId,
-    member: &ConsumerGroupMember,
-) {
+fn start_timers(draft: &mut GroupDraft<'_>, id: &MemberId, member: &ConsumerGroupMember) {
     let now = draft.context.now;
     let session = draft.context.settings.consumer_session_timeout_ms(draft.id);
-    let group_soft = soft.group(draft.id);
-    group_soft.start_timer(Timer::Session(id.clone()), now, session);
+    let timers = &mut draft.soft.group(draft.id).timers;
+    timers.start(Timer::Session(id.clone()), now, session);
     let revocation = Timer::Revocation(id.clone());
     if member.state != MemberState::UnrevokedPartitions {
-        group_soft.timers.cancel(&revocation);
-    } else if !group_soft.timers.is_set(&revocation) {
-        group_soft.start_timer(revocation, now, member.rebalance_timeout_ms);
+        timers.cancel(&revocation);
+    } else {
+        timers.start_if_unset(revocation, now, member.rebalance_timeout_ms);
     }
-    group_soft.timers.cancel(&Timer::ClassicJoin(id.clone()));
-    group_soft.timers.cancel(&Timer::ClassicSync(id.clone()));
+    timers.cancel(&Timer::ClassicJoin(id.clone()));
+    timers.cancel(&Timer::ClassicSync(id.clone()));
 }
 
-fn answer(
+fn response(
     draft: &GroupDraft<'_>,
     id: &MemberId,
     old: &ConsumerGroupMember,
@@ -347,6 +278,11 @@ fn answer(
     let interval = draft.context.settings.consumer_heartbeat_interval_ms(draft.id);
     let waits =
         member.epoch < draft.state.epoch || member.state == MemberState::UnreleasedPartitions;
+    let assigned = member.assigned.by_topic().map(|(topic, partitions)| TopicPartitions {
+        topic_id: topic.0,
+        partitions,
+        ..Default::default()
+    });
     ConsumerGroupHeartbeatResponse {
         member_id: Some(id.to_string()),
         member_epoch: member.epoch,
@@ -356,16 +292,7 @@ fn answer(
             interval
         },
         assignment: includes_assignment
-            .then(|| Assignment { topic_partitions: assigned(member), ..Default::default() }),
+            .then(|| Assignment { topic_partitions: assigned.collect(), ..Default::default() }),
         ..Default::default()
     }
-}
-
-fn assigned(member: &ConsumerGroupMember) -> Vec<TopicPartitions> {
-    let topics = member.assigned.0.iter().map(|(topic, partitions)| TopicPartitions {
-        topic_id: topic.0,
-        partitions: partitions.iter().map(|(partition, _)| *partition).collect(),
-        ..Default::default()
-    });
-    topics.collect()
 }

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use crate::wire::consumer_group_heartbeat_request::TopicPartitions;
 use millrace_model::ErrorCode;
 
 use super::consumer_group::ConsumerGroup;
@@ -10,6 +9,8 @@ use super::draft::{ApiError, GroupDraft};
 use super::member::{ConsumerGroupMember, JOIN_EPOCH, STATIC_LEAVE_EPOCH};
 use super::records;
 use crate::group::MemberId;
+use crate::group::decision::Decision;
+use crate::wire::consumer_group_heartbeat_request::TopicPartitions;
 
 /// The member that a request claims to come from.
 #[derive(Clone, Copy)]
@@ -19,8 +20,9 @@ pub(super) struct MemberClaim<'a> {
     /// The epoch in the request; `None` for the classic protocol, whose generation is checked
     /// elsewhere.
     pub epoch: Option<i32>,
+    /// The partitions that the member reports as owned; `None` if the request omits them.
     pub owned: Option<&'a [TopicPartitions]>,
-    /// Whether the member may be created.
+    /// Whether the member may be created. Its epoch is then `JOIN_EPOCH` or `None`.
     pub is_joining: bool,
 }
 
@@ -30,45 +32,17 @@ pub(super) fn find_or_create(
     draft: &mut GroupDraft<'_>,
     claim: MemberClaim<'_>,
 ) -> Result<Arc<ConsumerGroupMember>, ApiError> {
-    match claim.instance {
-        None => find_dynamic(draft, claim),
-        Some(instance) => find_static(draft, claim, instance),
-    }
-}
-
-fn find_dynamic(
-    draft: &GroupDraft<'_>,
-    claim: MemberClaim<'_>,
-) -> Result<Arc<ConsumerGroupMember>, ApiError> {
-    let member = match draft.state.members.get(claim.member) {
-        Some(member) => member.clone(),
-        None if claim.is_joining => Arc::default(),
-        None => return unknown_member(claim.member, draft.id),
-    };
-    check_epoch(&member, claim)?;
-    Ok(member)
-}
-
-fn find_static(
-    draft: &mut GroupDraft<'_>,
-    claim: MemberClaim<'_>,
-    instance: &str,
-) -> Result<Arc<ConsumerGroupMember>, ApiError> {
-    let known = draft.state.static_member(instance);
-    let known = known.map(|(id, member)| (id.clone(), member.clone()));
+    let state = &draft.state;
     if !claim.is_joining {
-        let Some((id, member)) = known else {
-            let message = format!("Instance id {instance} is unknown.");
-            return ApiError::err(ErrorCode::UnknownMemberId, message);
-        };
-        check_not_fenced(&id, claim.member, instance)?;
-        check_epoch(&member, claim)?;
-        return Ok(member);
+        let (_, member) = find_existing(state, draft.id, claim.member, claim.instance)?;
+        check_epoch(member, claim)?;
+        return Ok(member.clone());
     }
-    let Some((id, member)) = known else {
-        let same_id = draft.state.members.get(claim.member);
-        return Ok(same_id.cloned().unwrap_or_default());
+    let known = claim.instance.and_then(|instance| state.static_member(instance));
+    let Some((instance, (id, member))) = claim.instance.zip(known) else {
+        return Ok(state.members.get(claim.member).cloned().unwrap_or_default());
     };
+    let (id, member) = (id.clone(), member.clone());
     if claim.epoch.is_some() && !member.is_classic() && member.epoch != STATIC_LEAVE_EPOCH {
         let new = claim.member;
         if *id == *new {
@@ -94,9 +68,7 @@ fn replace_static_member(
     old: &ConsumerGroupMember,
     new_id: &str,
 ) -> Arc<ConsumerGroupMember> {
-    let mut new = old.clone();
-    new.epoch = JOIN_EPOCH;
-    new.previous_epoch = JOIN_EPOCH;
+    let new = ConsumerGroupMember { epoch: JOIN_EPOCH, previous_epoch: JOIN_EPOCH, ..old.clone() };
     let target = draft.state.target.get(old_id).cloned().unwrap_or_default();
     draft.is_atomic = true;
     draft.remove_member(old_id);
@@ -112,9 +84,8 @@ fn check_epoch(member: &ConsumerGroupMember, claim: MemberClaim<'_>) -> Result<(
     let (Some(received), known) = (claim.epoch, member.epoch) else {
         return Ok(());
     };
-    let has_not_heard =
-        received == member.previous_epoch && owns_only_assigned(claim.owned, member);
-    if received == JOIN_EPOCH || received == known || (received < known && has_not_heard) {
+    let is_retry = received == member.previous_epoch && owns_only_assigned(claim.owned, member);
+    if received == JOIN_EPOCH || received == known || (received < known && is_retry) {
         return Ok(());
     }
     let what = if received > known { "greater" } else { "smaller" };
@@ -133,49 +104,34 @@ fn owns_only_assigned(owned: Option<&[TopicPartitions]>, member: &ConsumerGroupM
         owned.iter().all(|topic| {
             let id = topic.topic_id.into();
             let mut partitions = topic.partitions.iter();
-            partitions.all(|partition| member.assigned.epoch_of(id, *partition).is_some())
+            partitions.all(|partition| member.assigned.contains(id, *partition))
                 && member.assigned.0.contains_key(&id)
         })
     })
 }
 
-/// Refuses an older incarnation of a static member.
-pub(super) fn check_not_fenced(known: &str, member: &str, instance: &str) -> Result<(), ApiError> {
-    if known == member {
-        return Ok(());
-    }
-    ApiError::err(
-        ErrorCode::FencedInstanceId,
-        format!("Static member {member} with instance id {instance} was fenced by member {known}."),
-    )
-}
-
-/// Finds a member that must exist, for the classic protocol or to leave.
+/// Finds a member that must exist. An older incarnation of a static member is fenced.
 pub(super) fn find_existing<'s>(
     state: &'s ConsumerGroup,
     group: &str,
     member: &str,
     instance: Option<&str>,
 ) -> Result<(&'s MemberId, &'s Arc<ConsumerGroupMember>), ApiError> {
+    let unknown = |message| ApiError { code: ErrorCode::UnknownMemberId, message };
     let Some(instance) = instance else {
-        return match state.members.get_key_value(member) {
-            Some(found) => Ok(found),
-            None => unknown_member(member, group),
-        };
+        let message = || format!("Member {member} is not a member of group {group}.");
+        return state.members.get_key_value(member).ok_or_else(|| unknown(message()));
     };
     match state.static_member(instance) {
-        Some(found) => check_not_fenced(found.0, member, instance).map(|()| found),
-        None => {
-            ApiError::err(ErrorCode::UnknownMemberId, format!("Instance id {instance} is unknown."))
-        }
+        Some((id, found)) if **id == *member => Ok((id, found)),
+        Some((id, _)) => ApiError::err(
+            ErrorCode::FencedInstanceId,
+            format!(
+                "Static member {member} with instance id {instance} was fenced by member {id}."
+            ),
+        ),
+        None => Err(unknown(format!("Instance id {instance} is unknown."))),
     }
-}
-
-fn unknown_member<T>(member: &str, group: &str) -> Result<T, ApiError> {
-    ApiError::err(
-        ErrorCode::UnknownMemberId,
-        format!("Member {member} is not a member of group {group}."),
-    )
 }
 
 /// Refuses a new member if the group is full.
@@ -184,28 +140,20 @@ pub(super) fn check_group_size(draft: &GroupDraft<'_>, member: &str) -> Result<(
     if draft.state.members.len() < max || draft.state.members.contains_key(member) {
         return Ok(());
     }
-    ApiError::err(
-        ErrorCode::GroupMaxSizeReached,
-        format!("The consumer group has reached its maximum capacity of {max} members."),
-    )
+    let message = format!("The consumer group has reached its maximum capacity of {max} members.");
+    ApiError::err(ErrorCode::GroupMaxSizeReached, message)
 }
 
-/// The group does not exist.
-pub(super) fn group_not_found(group: &str) -> ApiError {
-    let message = format!("Consumer group {group} not found.");
-    ApiError::new(ErrorCode::GroupIdNotFound, message)
-}
-
-/// The group is another kind of group.
-pub(super) fn not_a_consumer_group(group: &str) -> ApiError {
-    let message = format!("Group {group} is not a consumer group.");
-    ApiError::new(ErrorCode::GroupIdNotFound, message)
+/// The error for a group that does not exist or is a classic group.
+pub(super) fn group_not_found<T>(shard: &Decision<'_>, group: &str) -> Result<T, ApiError> {
+    let message = match shard.find(group) {
+        Some(_) => format!("Group {group} is not a consumer group."),
+        None => format!("Consumer group {group} not found."),
+    };
+    ApiError::err(ErrorCode::GroupIdNotFound, message)
 }
 
 /// The member's id, shared with the group's if it is there.
 pub(super) fn member_id(state: &ConsumerGroup, member: &str) -> MemberId {
-    match state.members.get_key_value(member) {
-        Some((known, _)) => known.clone(),
-        None => MemberId::from(member),
-    }
+    state.members.get_key_value(member).map_or_else(|| member.into(), |(known, _)| known.clone())
 }

@@ -3,14 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::wire;
-use bytes::Bytes;
 use millrace_model::TopicId;
 
-use wire::consumer_group_current_member_assignment_value::TopicPartitions as RecordedPartitions;
-use wire::consumer_group_member_metadata_value::{ClassicMemberMetadata, ClassicProtocol};
-
 use crate::group::InstanceId;
+use crate::group::classic::Protocols;
+use crate::wire::consumer_group_current_member_assignment_value::TopicPartitions as RecordedPartitions;
+use crate::wire::consumer_group_member_metadata_value::{ClassicMemberMetadata, ClassicProtocol};
 
 /// The epoch with which a member joins.
 pub(crate) const JOIN_EPOCH: i32 = 0;
@@ -45,17 +43,18 @@ pub(crate) struct ConsumerGroupMember {
     pub classic: Option<Arc<ClassicMemberInfo>>,
 }
 
-/// A member's state on the way to its target (Kafka class `MemberState`).
+/// A member's state on the way to its target (Kafka class `MemberState`). The numbers are those in
+/// records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MemberState {
     /// It owns the target of its epoch.
-    Stable,
+    Stable = 0,
     /// It must revoke partitions before it can continue.
-    UnrevokedPartitions,
+    UnrevokedPartitions = 1,
     /// It waits for partitions that other members must release.
-    UnreleasedPartitions,
+    UnreleasedPartitions = 2,
     /// Written by a newer version.
-    Unknown,
+    Unknown = 127,
 }
 
 /// Partitions, each with the epoch in which the member got it.
@@ -66,8 +65,7 @@ pub(crate) struct OwnedPartitions(pub BTreeMap<TopicId, Vec<(i32, i32)>>);
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct ClassicMemberInfo {
     pub session_timeout_ms: i32,
-    /// Strategies with the subscription for each, best first.
-    pub protocols: Vec<(String, Bytes)>,
+    pub protocols: Protocols,
 }
 
 impl Default for ConsumerGroupMember {
@@ -107,14 +105,9 @@ impl ConsumerGroupMember {
         let optional = [&self.rack, &self.assignor];
         let optional = optional.into_iter().flatten().map(String::len).sum::<usize>();
         let instance = self.instance.as_ref().map_or(0, |instance| instance.len());
-        let classic = self.classic.as_ref().map_or(0, |classic| classic.bytes());
+        let classic = self.classic.as_ref().map_or(0, |classic| classic.protocols.bytes());
         let client = self.client_id.len() + self.client_host.len();
         client + optional + instance + self.expression.len() + classic
-    }
-
-    /// Whether it subscribes to this topic by name.
-    pub fn subscribes_by_name(&self, name: &str) -> bool {
-        self.topic_names.binary_search_by(|known| (**known).cmp(name)).is_ok()
     }
 
     /// Moves the member to an epoch; keeps the previous one, with which it may retry.
@@ -125,15 +118,6 @@ impl ConsumerGroupMember {
 }
 
 impl MemberState {
-    pub fn code(self) -> i8 {
-        match self {
-            MemberState::Stable => 0,
-            MemberState::UnrevokedPartitions => 1,
-            MemberState::UnreleasedPartitions => 2,
-            MemberState::Unknown => 127,
-        }
-    }
-
     pub fn from_code(code: i8) -> MemberState {
         match code {
             0 => MemberState::Stable,
@@ -167,13 +151,22 @@ impl OwnedPartitions {
         }
     }
 
-    /// The same partitions with this epoch.
-    pub fn with_epoch(&self, epoch: i32) -> OwnedPartitions {
-        let mut held = self.clone();
-        for (_, since) in held.0.values_mut().flatten() {
-            *since = epoch;
+    /// These partitions, all assigned in one epoch.
+    pub fn since(epoch: i32, topics: impl IntoIterator<Item = (TopicId, Vec<i32>)>) -> Self {
+        let mut held = OwnedPartitions::default();
+        for (topic, partitions) in topics {
+            held.add(topic, partitions.into_iter().map(|partition| (partition, epoch)));
         }
         held
+    }
+
+    pub fn contains(&self, topic: TopicId, partition: i32) -> bool {
+        self.epoch_of(topic, partition).is_some()
+    }
+
+    /// The partitions of each topic, without epochs.
+    pub fn by_topic(&self) -> impl Iterator<Item = (TopicId, Vec<i32>)> {
+        self.0.iter().map(|(topic, held)| (*topic, held.iter().map(|(index, _)| *index).collect()))
     }
 
     /// Reads a record; `default` is the epoch of all partitions if the record has none.
@@ -181,18 +174,11 @@ impl OwnedPartitions {
         let default = default.max(0);
         let mut held = OwnedPartitions::default();
         for topic in recorded {
-            let epochs = topic
-                .assignment_epochs
-                .as_ref()
-                .filter(|epochs| epochs.len() == topic.partitions.len());
-            let partitions = topic.partitions.iter().enumerate();
-            held.add(
-                TopicId(topic.topic_id),
-                partitions.map(|(place, partition)| {
-                    let since = epochs.map_or(default, |epochs| epochs[place]);
-                    (*partition, since)
-                }),
-            );
+            let (id, partitions) = (TopicId(topic.topic_id), topic.partitions.iter().copied());
+            match topic.assignment_epochs.as_ref().filter(|all| all.len() == partitions.len()) {
+                Some(epochs) => held.add(id, partitions.zip(epochs.iter().copied())),
+                None => held.add(id, partitions.map(|partition| (partition, default))),
+            }
         }
         held
     }
@@ -211,16 +197,13 @@ impl OwnedPartitions {
 impl ClassicMemberInfo {
     pub fn from_record(recorded: &ClassicMemberMetadata) -> ClassicMemberInfo {
         let protocols = recorded.supported_protocols.iter();
-        ClassicMemberInfo {
-            session_timeout_ms: recorded.session_timeout_ms,
-            protocols: protocols
-                .map(|protocol| (protocol.name.clone(), protocol.metadata.clone()))
-                .collect(),
-        }
+        let protocols = protocols.map(|each| (each.name.clone(), each.metadata.clone()));
+        let session_timeout_ms = recorded.session_timeout_ms;
+        ClassicMemberInfo { session_timeout_ms, protocols: Protocols(protocols.collect()) }
     }
 
     pub fn to_record(&self) -> ClassicMemberMetadata {
-        let protocols = self.protocols.iter().map(|(name, metadata)| ClassicProtocol {
+        let protocols = self.protocols.0.iter().map(|(name, metadata)| ClassicProtocol {
             name: name.clone(),
             metadata: metadata.clone(),
             ..Default::default()
@@ -230,16 +213,5 @@ impl ClassicMemberInfo {
             supported_protocols: protocols.collect(),
             ..Default::default()
         }
-    }
-
-    fn bytes(&self) -> usize {
-        let sizes = self.protocols.iter().map(|(name, metadata)| name.len() + metadata.len());
-        sizes.sum()
-    }
-
-    /// The member's preferred strategy and the subscription for it.
-    pub fn preferred(&self) -> Option<(&str, &Bytes)> {
-        let first = self.protocols.first();
-        first.map(|(name, metadata)| (name.as_str(), metadata))
     }
 }

@@ -14,35 +14,26 @@ impl ConsumerGroup {
     /// `ConsumerGroup.validateOffsetCommit`). A member may commit with an older epoch if it has
     /// owned the partition since then, so that a commit need not wait for the next heartbeat
     /// (KIP-1251).
-    pub fn validate_commit(&self, committer: &Committer<'_>) -> Result<(), ErrorCode> {
-        // An administrator, or a consumer that manages its partitions itself.
-        if committer.generation < 0 && self.is_empty() {
+    pub fn validate_commit(
+        &self,
+        committer: &Committer<'_>,
+        mut partitions: impl Iterator<Item = (TopicId, i32)>,
+    ) -> Result<(), ErrorCode> {
+        let Committer { member, instance, generation: epoch, transactional, .. } = *committer;
+        if transactional && epoch == -1 && member.is_empty() && instance.is_none() {
             return Ok(());
         }
-        if committer.transactional
-            && committer.generation == -1
-            && committer.member.is_empty()
-            && committer.instance.is_none()
-        {
-            return Ok(());
-        }
-        let member = self.members.get(committer.member);
-        let member = member.ok_or(ErrorCode::UnknownMemberId)?;
-        if !committer.transactional
-            && !member.is_classic()
-            && committer.version < FIRST_COMMIT_WITH_EPOCH
-        {
+        let member = self.members.get(member).ok_or(ErrorCode::UnknownMemberId)?;
+        if !transactional && !member.is_classic() && committer.version < FIRST_COMMIT_WITH_EPOCH {
             return Err(ErrorCode::UnsupportedVersion);
         }
-        let has_had = |&(topic, partition): &(TopicId, i32)| {
+        let owned_then = |(topic, partition)| {
             let since = member.assigned.epoch_of(topic, partition);
             let since = since.or_else(|| member.pending_revocation.epoch_of(topic, partition));
-            since.is_some_and(|since| committer.generation >= since)
+            since.is_some_and(|since| epoch >= since)
         };
-        let may = committer.generation == member.epoch
-            || (committer.generation < member.epoch
-                && (committer.partitions)().iter().all(has_had));
-        if may { Ok(()) } else { Err(stale(member)) }
+        let allowed = epoch == member.epoch || (epoch < member.epoch && partitions.all(owned_then));
+        if allowed { Ok(()) } else { Err(stale(member)) }
     }
 
     /// Whether this caller may fetch offsets (Kafka method `ConsumerGroup.validateOffsetFetch`).

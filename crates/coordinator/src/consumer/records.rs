@@ -3,15 +3,14 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::wire;
 use millrace_model::Timestamp;
-
-use wire::consumer_group_target_assignment_member_value::TopicPartition;
 
 use super::consumer_group::ConsumerGroup;
 use super::member::ConsumerGroupMember;
 use crate::assignor::Partitions;
 use crate::group::Record;
+use crate::wire;
+use crate::wire::consumer_group_target_assignment_member_value::TopicPartition;
 
 /// A member's data and subscription.
 pub(super) fn member_metadata(group: &str, id: &str, member: &ConsumerGroupMember) -> Record {
@@ -36,7 +35,7 @@ pub(super) fn current_assignment(group: &str, id: &str, member: &ConsumerGroupMe
     let value = wire::ConsumerGroupCurrentMemberAssignmentValue {
         member_epoch: member.epoch,
         previous_member_epoch: member.previous_epoch,
-        state: member.state.code(),
+        state: member.state as i8,
         assigned_partitions: member.assigned.to_record(),
         partitions_pending_revocation: member.pending_revocation.to_record(),
         ..Default::default()
@@ -98,7 +97,7 @@ pub(super) fn expression_tombstone(group: &str, expression: &str) -> Record {
 
 /// Removes the partition metadata that Kafka before 4.1 wrote.
 pub(super) fn partition_metadata_tombstone(group: &str) -> Record {
-    let key = wire::ConsumerGroupPartitionMetadataKey { group_id: group.to_owned() };
+    let key = wire::ConsumerGroupPartitionMetadataKey { group_id: group.into() };
     Record::ConsumerGroupPartitionMetadata(key, None)
 }
 
@@ -112,72 +111,52 @@ pub(super) fn member_tombstones(group: &str, id: &str) -> [Record; 3] {
 }
 
 impl ConsumerGroup {
-    /// The tombstones of the group.
+    /// The tombstones of the group, members first.
     pub fn tombstones(&self, group: &str) -> Vec<Record> {
-        group_tombstones(group, self)
-    }
-}
-
-/// The tombstones of the group, members first.
-pub(super) fn group_tombstones(id: &str, state: &ConsumerGroup) -> Vec<Record> {
-    let mut records = Vec::new();
-    for member in state.members.keys() {
-        let key = current_key(id, member);
-        records.push(Record::ConsumerGroupCurrentMemberAssignment(key, None));
-    }
-    for member in state.members.keys().chain(state.target.keys().filter(|id| {
+        let (mut records, mut targets, mut members) = (Vec::new(), Vec::new(), Vec::new());
+        for id in self.members.keys() {
+            let [current, target, member] = member_tombstones(group, id);
+            records.push(current);
+            targets.push(target);
+            members.push(member);
+        }
+        records.extend(targets);
         // A target without its member is left where a log was cut between the two.
-        !state.members.contains_key(*id)
-    })) {
-        let key = target_key(id, member);
-        records.push(Record::ConsumerGroupTargetAssignmentMember(key, None));
-    }
-    let key = target_epoch_key(id);
-    records.push(Record::ConsumerGroupTargetAssignmentMetadata(key, None));
-    for member in state.members.keys() {
-        let key = member_key(id, member);
-        records.push(Record::ConsumerGroupMemberMetadata(key, None));
-    }
-    for expression in state.expressions.keys() {
-        records.push(expression_tombstone(id, expression));
-    }
-    records.push(partition_metadata_tombstone(id));
-    records.push(Record::ConsumerGroupMetadata(epoch_key(id), None));
-    records
-}
-
-fn member_key(group: &str, member: &str) -> wire::ConsumerGroupMemberMetadataKey {
-    wire::ConsumerGroupMemberMetadataKey {
-        group_id: group.to_owned(),
-        member_id: member.to_owned(),
+        for id in self.target.keys().filter(|id| !self.members.contains_key(*id)) {
+            records.push(Record::ConsumerGroupTargetAssignmentMember(target_key(group, id), None));
+        }
+        records.push(Record::ConsumerGroupTargetAssignmentMetadata(target_epoch_key(group), None));
+        records.extend(members);
+        records.extend(self.expressions.keys().map(|text| expression_tombstone(group, text)));
+        records.push(partition_metadata_tombstone(group));
+        records.push(Record::ConsumerGroupMetadata(epoch_key(group), None));
+        records
     }
 }
 
-fn current_key(group: &str, member: &str) -> wire::ConsumerGroupCurrentMemberAssignmentKey {
-    wire::ConsumerGroupCurrentMemberAssignmentKey {
-        group_id: group.to_owned(),
-        member_id: member.to_owned(),
-    }
+fn member_key(group: &str, id: &str) -> wire::ConsumerGroupMemberMetadataKey {
+    wire::ConsumerGroupMemberMetadataKey { group_id: group.into(), member_id: id.into() }
 }
 
-fn target_key(group: &str, member: &str) -> wire::ConsumerGroupTargetAssignmentMemberKey {
-    wire::ConsumerGroupTargetAssignmentMemberKey {
-        group_id: group.to_owned(),
-        member_id: member.to_owned(),
-    }
+fn current_key(group: &str, id: &str) -> wire::ConsumerGroupCurrentMemberAssignmentKey {
+    wire::ConsumerGroupCurrentMemberAssignmentKey { group_id: group.into(), member_id: id.into() }
+}
+
+fn target_key(group: &str, id: &str) -> wire::ConsumerGroupTargetAssignmentMemberKey {
+    wire::ConsumerGroupTargetAssignmentMemberKey { group_id: group.into(), member_id: id.into() }
 }
 
 fn target_epoch_key(group: &str) -> wire::ConsumerGroupTargetAssignmentMetadataKey {
-    wire::ConsumerGroupTargetAssignmentMetadataKey { group_id: group.to_owned() }
+    wire::ConsumerGroupTargetAssignmentMetadataKey { group_id: group.into() }
 }
 
 fn epoch_key(group: &str) -> wire::ConsumerGroupMetadataKey {
-    wire::ConsumerGroupMetadataKey { group_id: group.to_owned() }
+    wire::ConsumerGroupMetadataKey { group_id: group.into() }
 }
 
 fn expression_key(group: &str, expression: &str) -> wire::ConsumerGroupRegularExpressionKey {
     wire::ConsumerGroupRegularExpressionKey {
-        group_id: group.to_owned(),
+        group_id: group.into(),
         regular_expression: expression.to_owned(),
     }
 }

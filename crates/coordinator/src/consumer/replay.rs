@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::wire;
 use millrace_model::{Timestamp, TopicId};
 
 use super::consumer_group::{ConsumerGroup, ResolvedExpression};
@@ -11,21 +10,22 @@ use super::member::{ClassicMemberInfo, ConsumerGroupMember, MemberState, OwnedPa
 use crate::assignor::Partitions;
 use crate::group::state::Group;
 use crate::group::{GroupId, InstanceId, MemberId, Record};
+use crate::wire;
 
 /// Applies a `ConsumerGroup*` record.
-pub(crate) fn replay(soft: &mut BTreeMap<GroupId, Group>, record: &Record) {
+pub(crate) fn replay(groups: &mut BTreeMap<GroupId, Group>, record: &Record) {
     let (id, is_value) = group_of_record(record);
-    if let Some(Group::Consumer(state)) = soft.get_mut(id) {
+    if let Some(Group::Consumer(state)) = groups.get_mut(id) {
         state.apply(record);
         if matches!(record, Record::ConsumerGroupMetadata(_, None)) {
-            soft.remove(id);
+            groups.remove(id);
         }
     } else if is_value {
         // The group is new, or only committed offsets before. A classic group with members was
         // deleted before the first record of the consumer group.
         let mut state = ConsumerGroup::default();
         state.apply(record);
-        soft.insert(GroupId::from(id), Group::Consumer(state));
+        groups.insert(GroupId::from(id), Group::Consumer(state));
     }
 }
 
@@ -59,8 +59,11 @@ impl ConsumerGroup {
             Record::ConsumerGroupPartitionMetadata(_, value) => {
                 self.has_partition_metadata = value.is_some();
             }
-            Record::ConsumerGroupMemberMetadata(key, value) => {
-                self.apply_member_metadata(&key.member_id, value.as_ref());
+            Record::ConsumerGroupMemberMetadata(key, Some(value)) => {
+                self.apply_member(&key.member_id, value);
+            }
+            Record::ConsumerGroupMemberMetadata(key, None) => {
+                self.take_member(&key.member_id);
             }
             Record::ConsumerGroupTargetAssignmentMetadata(_, value) => {
                 let value = value.as_ref();
@@ -68,8 +71,14 @@ impl ConsumerGroup {
                 let time = value.map_or(0, |value| value.assignment_timestamp);
                 self.assignment_time = Timestamp(time);
             }
-            Record::ConsumerGroupTargetAssignmentMember(key, value) => {
-                self.apply_target_assignment(&key.member_id, value.as_ref());
+            Record::ConsumerGroupTargetAssignmentMember(key, Some(value)) => {
+                let topics = value.topic_partitions.iter();
+                let topics = topics.map(|each| (TopicId(each.topic_id), each.partitions.clone()));
+                let id = MemberId::from(key.member_id.as_str());
+                self.target.insert(id, Arc::new(Partitions::from_unsorted(topics)));
+            }
+            Record::ConsumerGroupTargetAssignmentMember(key, None) => {
+                self.target.remove(key.member_id.as_str());
             }
             Record::ConsumerGroupCurrentMemberAssignment(key, value) => {
                 self.apply_current_assignment(&key.member_id, value.as_ref());
@@ -83,91 +92,61 @@ impl ConsumerGroup {
         }
     }
 
-    /// Changes a member and its place in the indexes.
-    fn update_member(&mut self, id: &str, change: impl FnOnce(&mut ConsumerGroupMember)) {
-        let (id, mut member) = match self.members.remove_entry(id) {
-            Some((id, member)) => {
-                self.indexes.remove_member(&id, &member);
-                (id, member)
-            }
-            None => (MemberId::from(id), Arc::default()),
-        };
-        change(Arc::make_mut(&mut member));
-        self.indexes.add_member(&id, &member);
-        self.members.insert(id, member);
+    /// Removes a member from the group and its indexes.
+    fn take_member(&mut self, id: &str) -> Option<(MemberId, Arc<ConsumerGroupMember>)> {
+        let (id, member) = self.members.remove_entry(id)?;
+        self.indexes.remove_member(&id, &member);
+        Some((id, member))
     }
 
-    fn apply_member_metadata(
-        &mut self,
-        id: &str,
-        value: Option<&wire::ConsumerGroupMemberMetadataValue>,
-    ) {
-        let Some(value) = value else {
-            if let Some((id, member)) = self.members.remove_entry(id) {
-                self.indexes.remove_member(&id, &member);
-            }
-            return;
-        };
+    fn apply_member(&mut self, id: &str, value: &wire::ConsumerGroupMemberMetadataValue) {
         let names = self.indexes.intern_names(&value.subscribed_topic_names);
         let expression = value.subscribed_topic_regex.as_deref().unwrap_or_default();
-        let expression = match self.indexes.expressions.get_key_value(expression) {
-            Some((known, _)) => known.clone(),
-            None => Arc::from(expression),
-        };
+        let expression = self.indexes.intern_expression(expression);
         // In records older than this field it is present and empty.
         let classic = value.classic_member_metadata.as_ref().filter(|classic| {
             classic.session_timeout_ms != 0 || !classic.supported_protocols.is_empty()
         });
-        self.update_member(id, |member| {
-            member.instance = value.instance_id.as_deref().map(InstanceId::from);
-            member.rack = value.rack_id.clone();
-            member.client_id = value.client_id.clone();
-            member.client_host = value.client_host.clone();
-            member.topic_names = names;
-            member.expression = expression;
-            member.rebalance_timeout_ms = value.rebalance_timeout_ms;
-            member.assignor = value.server_assignor.clone();
-            member.classic =
-                classic.map(|classic| Arc::new(ClassicMemberInfo::from_record(classic)));
-        });
+        let (id, mut shared) = self.take_member(id).unwrap_or_else(|| (id.into(), Arc::default()));
+        let member = Arc::make_mut(&mut shared);
+        member.instance = value.instance_id.as_deref().map(InstanceId::from);
+        member.rack = value.rack_id.clone();
+        member.client_id = value.client_id.clone();
+        member.client_host = value.client_host.clone();
+        member.topic_names = names;
+        member.expression = expression;
+        member.rebalance_timeout_ms = value.rebalance_timeout_ms;
+        member.assignor = value.server_assignor.clone();
+        member.classic = classic.map(|classic| Arc::new(ClassicMemberInfo::from_record(classic)));
+        self.indexes.add_member(&id, member);
+        self.members.insert(id, shared);
     }
 
-    fn apply_target_assignment(
-        &mut self,
-        id: &str,
-        value: Option<&wire::ConsumerGroupTargetAssignmentMemberValue>,
-    ) {
-        let Some(value) = value else {
-            self.target.remove(id);
-            return;
-        };
-        let topics = value.topic_partitions.iter();
-        let partitions = Partitions::from_unsorted(
-            topics.map(|topic| (TopicId(topic.topic_id), topic.partitions.clone())),
-        );
-        self.target.insert(MemberId::from(id), Arc::new(partitions));
-    }
-
+    /// Sets the epoch and the partitions of a member; after a tombstone it owns none.
     fn apply_current_assignment(
         &mut self,
         id: &str,
         value: Option<&wire::ConsumerGroupCurrentMemberAssignmentValue>,
     ) {
-        if value.is_none() && !self.members.contains_key(id) {
-            return;
+        if value.is_some() && !self.members.contains_key(id) {
+            let (id, member) = (MemberId::from(id), ConsumerGroupMember::default());
+            self.indexes.add_member(&id, &member);
+            self.members.insert(id, Arc::new(member));
         }
-        let (id, mut member) = match self.members.remove_entry(id) {
-            Some(known) => known,
-            None => {
-                let new = (MemberId::from(id), Arc::<ConsumerGroupMember>::default());
-                self.indexes.add_member(&new.0, &new.1);
-                new
-            }
+        let Some(member) = self.members.get_mut(id).map(Arc::make_mut) else { return };
+        self.indexes.remove_held_partitions(member);
+        let Some(value) = value else {
+            (member.epoch, member.previous_epoch) = (-1, -1);
+            (member.assigned, member.pending_revocation) = (Arc::default(), Arc::default());
+            return;
         };
-        self.indexes.remove_held_partitions(&member);
-        set_current_assignment(Arc::make_mut(&mut member), value);
-        self.indexes.add_held_partitions(&member);
-        self.members.insert(id, member);
+        let held = |recorded| Arc::new(OwnedPartitions::from_record(recorded, value.member_epoch));
+        member.epoch = value.member_epoch;
+        member.previous_epoch = value.previous_member_epoch;
+        member.state = MemberState::from_code(value.state);
+        member.assigned = held(&value.assigned_partitions);
+        member.pending_revocation = held(&value.partitions_pending_revocation);
+        self.indexes.add_held_partitions(member);
     }
 
     fn apply_expression(
@@ -188,28 +167,6 @@ impl ConsumerGroup {
             time: Timestamp(value.timestamp),
         };
         self.indexes.add_topics(resolved.topics.iter());
-        let known = self.indexes.expressions.get_key_value(expression);
-        let expression = known.map_or_else(|| Arc::from(expression), |(known, _)| known.clone());
-        self.expressions.insert(expression, resolved);
+        self.expressions.insert(self.indexes.intern_expression(expression), resolved);
     }
-}
-
-/// Sets the partitions of a member; without a value it owns none.
-fn set_current_assignment(
-    member: &mut ConsumerGroupMember,
-    value: Option<&wire::ConsumerGroupCurrentMemberAssignmentValue>,
-) {
-    let Some(value) = value else {
-        member.epoch = -1;
-        member.previous_epoch = -1;
-        member.assigned = Arc::default();
-        member.pending_revocation = Arc::default();
-        return;
-    };
-    let held = |recorded| Arc::new(OwnedPartitions::from_record(recorded, value.member_epoch));
-    member.epoch = value.member_epoch;
-    member.previous_epoch = value.previous_member_epoch;
-    member.state = MemberState::from_code(value.state);
-    member.assigned = held(&value.assigned_partitions);
-    member.pending_revocation = held(&value.partitions_pending_revocation);
 }

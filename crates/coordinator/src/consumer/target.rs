@@ -1,6 +1,7 @@
 //! Computes target assignments (Kafka class `TargetAssignmentBuilder`).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_model::TopicId;
@@ -45,62 +46,32 @@ fn is_assignment_due(draft: &GroupDraft<'_>) -> bool {
 
 /// The target, in the order of the members.
 fn compute(state: &ConsumerGroup, context: Context<'_>) -> Vec<Partitions> {
-    let subscribed = SubscribedTopics::of(state, context.topics);
-    let nothing = Partitions::default();
-    let specs: Vec<MemberSpec<'_>> = state
-        .members
-        .iter()
-        .map(|(id, member)| MemberSpec {
-            id,
-            instance: member.instance.as_deref(),
-            rack: member.rack.as_deref(),
-            topics: subscribed.topics_of(member),
-            owned: state.target.get(id).map_or(&nothing, |target| target),
-        })
-        .collect();
-    let name = state.preferred_assignor();
+    // Members that subscribe to the same topics, by name or by expression, share one list.
+    let mut lists: BTreeSet<Arc<[TopicId]>> = BTreeSet::new();
+    let mut by_subscription = BTreeMap::new();
+    for member in state.members.values() {
+        by_subscription.entry(subscription_key(member)).or_insert_with(|| {
+            let ids = subscribed_topic_ids(state, context.topics, member);
+            lists.insert(ids.clone());
+            lists.get(&ids).expect("inserted above").clone()
+        });
+    }
+    let specs = state.members.iter().map(|(id, member)| MemberSpec {
+        id,
+        instance: member.instance.as_deref(),
+        rack: member.rack.as_deref(),
+        topics: &by_subscription[&subscription_key(member)],
+        owned: state.target_of(id),
+    });
     let offered = &context.settings.consumer_assignors;
-    let name = name.filter(|name| offered.iter().any(|each| each == name));
-    name.or_else(|| offered.first().map(String::as_str))
-        .and_then(Assignor::named)
-        .unwrap_or(Assignor::Uniform)
-        .assign(&specs, &ClusterTopics(context.topics))
+    let preferred = state.preferred_assignor().filter(|name| offered.contains(name));
+    let assignor = preferred.or_else(|| offered.first()).and_then(|name| Assignor::named(name));
+    let specs: Vec<_> = specs.collect();
+    assignor.unwrap_or(Assignor::Uniform).assign(&specs, &ClusterTopics(context.topics))
 }
 
-/// Subscriptions as topic ids. Members that subscribe to the same topics, by name or expression,
-/// share one list.
-struct SubscribedTopics {
-    distinct: Vec<Vec<TopicId>>,
-    /// The list for each pair of names and expression. Names are compared by address, since equal
-    /// ones are shared.
-    by_subscription: BTreeMap<SubscriptionKey, usize>,
-}
-
-type SubscriptionKey = (usize, usize);
-
-impl SubscribedTopics {
-    fn of(state: &ConsumerGroup, topics: &dyn Topics) -> SubscribedTopics {
-        let mut by_content: BTreeMap<Vec<TopicId>, usize> = BTreeMap::new();
-        let mut by_subscription = BTreeMap::new();
-        for member in state.members.values() {
-            by_subscription.entry(subscription_key(member)).or_insert_with(|| {
-                let count = by_content.len();
-                *by_content.entry(subscribed_topic_ids(state, topics, member)).or_insert(count)
-            });
-        }
-        let mut distinct = vec![Vec::new(); by_content.len()];
-        for (ids, place) in by_content {
-            distinct[place] = ids;
-        }
-        SubscribedTopics { distinct, by_subscription }
-    }
-
-    fn topics_of(&self, member: &ConsumerGroupMember) -> &[TopicId] {
-        &self.distinct[self.by_subscription[&subscription_key(member)]]
-    }
-}
-
-fn subscription_key(member: &ConsumerGroupMember) -> SubscriptionKey {
+/// Identifies a member's topic names and expression by address, since equal ones are shared.
+fn subscription_key(member: &ConsumerGroupMember) -> (usize, usize) {
     let expression =
         if member.expression.is_empty() { 0 } else { member.expression.as_ptr() as usize };
     (member.topic_names.as_ptr() as usize, expression)
@@ -111,16 +82,11 @@ fn subscribed_topic_ids(
     state: &ConsumerGroup,
     topics: &dyn Topics,
     member: &ConsumerGroupMember,
-) -> Vec<TopicId> {
+) -> Arc<[TopicId]> {
     let by_expression = state.expressions.get(&member.expression);
     let by_expression = by_expression.iter().flat_map(|resolved| resolved.topics.iter());
-    let ids: BTreeSet<TopicId> = member
-        .topic_names
-        .iter()
-        .chain(by_expression)
-        .filter_map(|name| topics.by_name(name))
-        .map(|topic| topic.id)
-        .collect();
+    let names = member.topic_names.iter().chain(by_expression);
+    let ids: BTreeSet<TopicId> = names.filter_map(|name| Some(topics.by_name(name)?.id)).collect();
     ids.into_iter().collect()
 }
 

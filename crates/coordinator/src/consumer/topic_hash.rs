@@ -32,22 +32,13 @@ pub(super) fn metadata_hash(
         hashes.hashes.clear();
     }
     let mut input = HashInput::default();
-    let mut any = false;
     for name in state.indexes.topics.keys() {
-        let hash = match hashes.hashes.get(name) {
-            Some(known) => *known,
-            None => {
-                let hash = topics.by_name(name).map(|topic| topic_hash(name, topic, topics));
-                hashes.hashes.insert(name.clone(), hash);
-                hash
-            }
-        };
-        if let Some(hash) = hash {
+        let compute = || topics.by_name(name).map(|topic| topic_hash(name, topic, topics));
+        if let Some(hash) = *hashes.hashes.entry(name.clone()).or_insert_with(compute) {
             input.long(hash as i64);
-            any = true;
         }
     }
-    if any { input.finish() as i64 } else { 0 }
+    if input.0.is_empty() { 0 } else { input.finish() as i64 }
 }
 
 fn topic_hash(name: &str, topic: Topic, topics: &dyn Topics) -> u64 {

@@ -7,138 +7,91 @@ use std::sync::Arc;
 use bytes::Bytes;
 use millrace_model::{ErrorCode, Timestamp};
 
-use super::consumer_protocol::{self, ParsedAssignment};
 use super::draft::{ApiError, GroupDraft};
 use super::member::{ClassicMemberInfo, ConsumerGroupMember, OwnedPartitions};
-use super::{lookup, records, topic_hash};
+use super::{consumer_protocol, records, topic_hash};
 use crate::assignor::Partitions;
-use crate::group::classic::{self, ClassicGroup, ClassicGroupView};
-use crate::group::state::{Effects, ReplicatedState, SoftState, Timer};
+use crate::group::Topics;
+use crate::group::classic::{self, ClassicGroup};
+use crate::group::decision::{Decision, GroupView};
 use crate::group::topics::Context;
-use crate::group::{MemberId, Response};
-use crate::wire::{JoinGroupResponse, SyncGroupResponse};
+use crate::wire::{ConsumerProtocolAssignment, ConsumerProtocolSubscription};
 
-/// Converts the group; the answers to requests that wait in the classic group are added to
-/// `effects`.
-pub(super) fn upgrade<'a>(
-    replicated: &'a ReplicatedState,
-    soft: &mut SoftState,
-    context: Context<'a>,
+/// Why a group cannot be upgraded: the end of the error message for the client.
+type Obstacle = &'static str;
+
+const MALFORMED: Obstacle = "the embedded consumer protocol is malformed";
+const CUSTOM_ASSIGNOR: Obstacle = "an unsupported custom assignor is in use. Please refer to the \
+    documentation or switch to a default assignor before re-attempting the upgrade";
+
+/// Starts a new consumer group, which replaces a classic group with the same id. Requests that wait
+/// in the classic group get REBALANCE_IN_PROGRESS, even if the draft is dropped later.
+pub(super) fn create_or_upgrade<'a>(
+    shard: &'a mut Decision<'_>,
     id: &'a str,
-    effects: &mut Effects,
 ) -> Result<GroupDraft<'a>, ApiError> {
-    let Some(view) = classic::find(replicated, soft, id) else {
-        return Err(lookup::group_not_found(id));
+    let Some(GroupView::Classic(view)) = shard.find(id) else {
+        return Ok(GroupDraft::new(shard, id, None));
     };
-    let mut draft = GroupDraft::for_new(id, vec![classic::tombstone(id)], context);
-    if view.is_empty() {
+    let restore = || ClassicGroup::new(shard.replicated.classic(id), shard.context.wall);
+    let group = view.active.cloned().unwrap_or_else(restore);
+    let mut draft = GroupDraft::new(shard, id, None);
+    draft.records.push(classic::record(id, None));
+    draft.is_atomic = true;
+    if group.view().is_empty() {
         return Ok(draft);
     }
-    check_upgrade_allowed(view, context, id)?;
-    let classic_group = match view {
-        ClassicGroupView::Active(classic_group) => classic_group.clone(),
-        ClassicGroupView::Recorded(recorded) => ClassicGroup::new(Some(recorded), context.wall),
-    };
-    add_classic_members(&mut draft, soft, &classic_group)?;
-    if let Some(classic_group) = &mut soft.group(id).classic {
-        reject_waiting_members(classic_group, effects);
+    if let Err(why) = convert(&mut draft, &group) {
+        let message = format!("Cannot upgrade classic group {id} to consumer group because {why}.");
+        return ApiError::err(ErrorCode::GroupIdNotFound, message);
     }
-    for (member, of_member) in &classic_group.members {
-        let timer = Timer::Session(member.clone());
-        let group_soft = soft.group(id);
-        group_soft.start_timer(timer, context.now, of_member.session_timeout_ms);
+    let soft = draft.soft.group(id);
+    if let Some(active) = &mut soft.classic {
+        for member in group.members.keys() {
+            active.refuse_waiting(member, ErrorCode::RebalanceInProgress, draft.effects);
+        }
     }
+    group.renew_all_sessions(&mut soft.timers, draft.context.now);
     Ok(draft)
 }
 
-fn check_upgrade_allowed(
-    view: ClassicGroupView<'_>,
-    context: Context<'_>,
-    id: &str,
-) -> Result<(), ApiError> {
-    let members = match view {
-        ClassicGroupView::Active(classic_group) => classic_group.members.len(),
-        ClassicGroupView::Recorded(recorded) => recorded.0.members.len(),
-    };
-    if !context.settings.consumer_migration.upgrades() {
-        return cannot_upgrade(id, "because online upgrade is disabled.");
-    }
-    if !view.uses_consumer_protocol() {
-        return cannot_upgrade(
-            id,
-            "because the group does not use the consumer embedded protocol.",
-        );
-    }
-    if members > context.settings.consumer_max_size {
-        return cannot_upgrade(
-            id,
-            "because the group size exceeds the consumer group maximum size.",
-        );
-    }
-    Ok(())
-}
-
-fn cannot_upgrade<T>(id: &str, why: &str) -> Result<T, ApiError> {
-    let message = format!("Cannot upgrade classic group {id} to consumer group {why}");
-    ApiError::err(ErrorCode::GroupIdNotFound, message)
-}
-
 /// Adds the members with their partitions; the classic generation becomes their epoch.
-fn add_classic_members(
-    draft: &mut GroupDraft<'_>,
-    soft: &mut SoftState,
-    classic_group: &ClassicGroup,
-) -> Result<(), ApiError> {
-    let id = draft.id;
-    let topics = draft.context.topics;
+fn convert(draft: &mut GroupDraft<'_>, group: &ClassicGroup) -> Result<(), Obstacle> {
+    let (id, Context { topics, settings, .. }) = (draft.id, draft.context);
+    if !settings.consumer_migration.upgrades() {
+        return Err("online upgrade is disabled");
+    }
+    if !group.view().uses_consumer_protocol() {
+        return Err("the group does not use the consumer embedded protocol");
+    }
+    if group.members.len() > settings.consumer_max_size {
+        return Err("the group size exceeds the consumer group maximum size");
+    }
     // Generation 0 has never been given to a member, and epoch 0 means that a member joins.
-    let first = classic_group.generation.max(1);
-    let mut members: Vec<(MemberId, ConsumerGroupMember, Partitions)> = Vec::new();
-    for (member_id, classic) in &classic_group.members {
-        let assigned = match consumer_protocol::parse_assignment(&classic.assignment, topics) {
-            ParsedAssignment::Known(partitions) => partitions,
-            ParsedAssignment::Custom => {
-                return cannot_upgrade(
-                    id,
-                    "because an unsupported custom assignor is in use. Please refer to the \
-                     documentation or switch to a default assignor before re-attempting the \
-                     upgrade.",
-                );
-            }
-            ParsedAssignment::Malformed => return malformed_subscription(id),
-        };
-        let Some(member) = member_from_classic(
-            classic,
-            classic_group.protocol.as_deref(),
-            &assigned,
-            first,
-            draft,
-        ) else {
-            return malformed_subscription(id);
-        };
-        members.push((member_id.clone(), member, assigned));
+    let epoch = group.generation.max(1);
+    let mut members = Vec::new();
+    for (member_id, classic) in &group.members {
+        let assigned = read_assignment(&classic.assignment, topics)?;
+        let member = convert_member(classic, group.protocol.as_deref(), &assigned, epoch, draft);
+        members.push((member_id, member.ok_or(MALFORMED)?, assigned));
     }
     for (member_id, member, _) in &members {
         draft.add_record(records::member_metadata(id, member_id, member));
     }
-    let hash = topic_hash::metadata_hash(&draft.state, topics, &mut soft.topic_hashes);
-    draft.add_record(records::group_epoch(id, first, hash));
+    let hash = topic_hash::metadata_hash(&draft.state, topics, &mut draft.soft.topic_hashes);
+    draft.add_record(records::group_epoch(id, epoch, hash));
     for (member_id, _, assigned) in &members {
         draft.add_record(records::target_assignment(id, member_id, assigned));
     }
-    draft.add_record(records::target_assignment_epoch(id, first, Timestamp(0)));
+    draft.add_record(records::target_assignment_epoch(id, epoch, Timestamp(0)));
     for (member_id, member, _) in &members {
         draft.add_record(records::current_assignment(id, member_id, member));
     }
     Ok(())
 }
 
-fn malformed_subscription<T>(id: &str) -> Result<T, ApiError> {
-    cannot_upgrade(id, "because the embedded consumer protocol is malformed.")
-}
-
 /// Converts a member; `None` if its subscription cannot be read.
-fn member_from_classic(
+fn convert_member(
     classic: &classic::ClassicGroupMember,
     protocol: Option<&str>,
     assigned: &Partitions,
@@ -149,11 +102,7 @@ fn member_from_classic(
     let metadata = protocol.and_then(|protocol| protocols.metadata(protocol));
     let first = || protocols.0.first().map(|(_, metadata)| metadata);
     let metadata: &Bytes = metadata.or_else(first)?;
-    let subscription = consumer_protocol::parse_subscription(metadata)?;
-    let mut held = OwnedPartitions::default();
-    for (topic, partitions) in &assigned.0 {
-        held.add(*topic, partitions.iter().map(|partition| (*partition, epoch)));
-    }
+    let subscription: ConsumerProtocolSubscription = consumer_protocol::read(metadata)?;
     Some(ConsumerGroupMember {
         epoch,
         previous_epoch: epoch,
@@ -163,32 +112,26 @@ fn member_from_classic(
         client_id: classic.client_id.clone(),
         client_host: classic.client_host.clone(),
         topic_names: draft.state.indexes.intern_names(&subscription.topics),
-        assigned: Arc::new(held),
+        assigned: Arc::new(OwnedPartitions::since(epoch, assigned.0.clone())),
         classic: Some(Arc::new(ClassicMemberInfo {
             session_timeout_ms: classic.session_timeout_ms,
-            protocols: protocols.0.clone(),
+            protocols: protocols.clone(),
         })),
         ..ConsumerGroupMember::default()
     })
 }
 
-/// Tells members that wait for the classic group's next generation to join again.
-fn reject_waiting_members(classic_group: &mut ClassicGroup, effects: &mut Effects) {
-    let code = ErrorCode::RebalanceInProgress.code();
-    let ids: Vec<MemberId> = classic_group.members.keys().cloned().collect();
-    for id in ids {
-        if let Some(to) = classic_group.take_awaiting_join(&id) {
-            let answer = JoinGroupResponse {
-                member_id: id.to_string(),
-                error_code: code,
-                ..Default::default()
-            };
-            effects.replies.push((to, Response::JoinGroup(answer)));
-        }
-        let member = classic_group.members.get_mut(&id).expect("listed above");
-        if let Some(to) = member.awaiting_sync.take() {
-            let answer = SyncGroupResponse { error_code: code, ..Default::default() };
-            effects.replies.push((to, Response::SyncGroup(answer)));
-        }
+fn read_assignment(bytes: &Bytes, topics: &dyn Topics) -> Result<Partitions, Obstacle> {
+    if bytes.is_empty() {
+        return Ok(Partitions::default());
     }
+    let assignment: ConsumerProtocolAssignment = consumer_protocol::read(bytes).ok_or(MALFORMED)?;
+    // The coordinator's assignors would lose the user data of the client's assignor.
+    if assignment.user_data.is_some_and(|data| !data.is_empty()) {
+        return Err(CUSTOM_ASSIGNOR);
+    }
+    let assigned = assignment.assigned_partitions.into_iter();
+    let known =
+        assigned.filter_map(|each| Some((topics.by_name(&each.topic)?.id, each.partitions)));
+    Ok(Partitions::from_unsorted(known))
 }

@@ -5,22 +5,23 @@
 //!   GROUP_ID_NOT_FOUND from version 9 on.
 //! - Versions 2 to 4 may carry a retention time.
 
-use crate::wire;
 use millrace_model::limits::{MAX_GROUP_OFFSETS, RECORD_OVERHEAD_BYTES};
-use millrace_model::{ErrorCode, ProducerEpoch, ProducerId, TopicId, Uuid};
+use millrace_model::{ErrorCode, ProducerEpoch, ProducerId, TopicId};
 
-use wire::offset_commit_response::{OffsetCommitResponsePartition, OffsetCommitResponseTopic};
-use wire::txn_offset_commit_response::{
+use super::classic::{ClassicGroupState, ClassicGroupView};
+use super::decision::{Caller, Decision, GroupView, Outcome};
+use super::request::append_error_code;
+use super::{GroupRequest, Record};
+use crate::wire::offset_commit_response::{
+    OffsetCommitResponsePartition, OffsetCommitResponseTopic,
+};
+use crate::wire::txn_offset_commit_response::{
     TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
-use wire::{OffsetCommitKey, OffsetCommitRequest, OffsetCommitResponse, OffsetCommitValue};
-use wire::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
-
-use super::classic::{self, ClassicGroupState, ClassicGroupView};
-use super::request::append_error_code;
-use super::state::{Caller, Effects, Group, ReplicatedState, SoftState, Timer};
-use super::topics::Context;
-use super::{GroupRequest, Record, Response, ShardState};
+use crate::wire::{
+    OffsetCommitKey, OffsetCommitRequest, OffsetCommitResponse, OffsetCommitValue,
+    TxnOffsetCommitRequest, TxnOffsetCommitResponse,
+};
 
 /// The member, or the simple consumer, that commits.
 pub(crate) struct Committer<'a> {
@@ -31,8 +32,6 @@ pub(crate) struct Committer<'a> {
     pub generation: i32,
     pub transactional: bool,
     pub version: i16,
-    /// The committed partitions; a topic that does not exist has the zero id.
-    pub partitions: &'a dyn Fn() -> Vec<(TopicId, i32)>,
 }
 
 impl GroupRequest for OffsetCommitRequest {
@@ -43,29 +42,30 @@ impl GroupRequest for OffsetCommitRequest {
     }
 
     fn refuse(&self, error: ErrorCode) -> OffsetCommitResponse {
+        let refused = |partition_index| OffsetCommitResponsePartition {
+            partition_index,
+            error_code: error.code(),
+            ..Default::default()
+        };
         let topics = self.topics.iter().map(|topic| OffsetCommitResponseTopic {
             name: topic.name.clone(),
             topic_id: topic.topic_id,
-            partitions: topic
-                .partitions
-                .iter()
-                .map(|partition| OffsetCommitResponsePartition {
-                    partition_index: partition.partition_index,
-                    error_code: error.code(),
-                    ..Default::default()
-                })
-                .collect(),
+            partitions: topic.partitions.iter().map(|each| refused(each.partition_index)).collect(),
             ..Default::default()
         });
         OffsetCommitResponse { topics: topics.collect(), ..Default::default() }
     }
 
     fn append_error(reason: ErrorCode) -> ErrorCode {
-        append_commit_error(reason)
+        match reason {
+            ErrorCode::MessageTooLarge
+            | ErrorCode::RecordListTooLarge
+            | ErrorCode::InvalidFetchSize => ErrorCode::InvalidCommitOffsetSize,
+            other => append_error_code(other),
+        }
     }
 
-    fn handle(self, shard: ShardState<'_>, caller: Caller) -> Effects {
-        let ShardState { replicated, soft, context } = shard;
+    fn handle(&self, shard: &mut Decision<'_>, caller: &Caller) -> Outcome<Self::Response> {
         let committer = Committer {
             group: &self.group_id,
             member: &self.member_id,
@@ -73,60 +73,33 @@ impl GroupRequest for OffsetCommitRequest {
             generation: self.generation_id_or_member_epoch,
             transactional: false,
             version: caller.client.version,
-            partitions: &|| {
-                let topics = self.topics.iter();
-                let partitions = topics.flat_map(|topic| {
-                    let indexes = topic.partitions.iter();
-                    indexes.map(|partition| (TopicId(topic.topic_id), partition.partition_index))
-                });
-                partitions.collect()
-            },
         };
-        if let Err(code) = validate(replicated, soft, &committer) {
-            return caller.reply(Response::OffsetCommit(self.refuse(code)));
+        let offsets = self.topics.iter().flat_map(|topic| {
+            topic.partitions.iter().map(|partition| PartitionOffset {
+                topic: &topic.name,
+                topic_id: TopicId(topic.topic_id),
+                partition: partition.partition_index,
+                offset: partition.committed_offset,
+                leader_epoch: partition.committed_leader_epoch,
+                metadata: partition.committed_metadata.as_deref(),
+            })
+        });
+        validate(shard, &committer, offsets.clone())?;
+        // A commit shows that a member of a classic group is alive.
+        if shard.replicated.consumer(&self.group_id).is_none()
+            && let Some(mut active) = shard.active_classic(&self.group_id)
+        {
+            active.renew_session(&self.member_id);
         }
-        renew_session(replicated, soft, context, &committer);
         let expires = match self.retention_time_ms {
             -1 => -1,
-            retention_ms => context.wall.get().saturating_add(retention_ms),
+            retention_ms => shard.context.wall.get().saturating_add(retention_ms),
         };
-        let mut offset_records = OffsetRecords::new(context, replicated, &self.group_id, expires);
-        let mut answers = Vec::with_capacity(self.topics.len());
-        for topic in &self.topics {
-            let mut answer = OffsetCommitResponseTopic {
-                name: topic.name.clone(),
-                topic_id: topic.topic_id,
-                ..Default::default()
-            };
-            for partition in &topic.partitions {
-                let code = offset_records.add(PartitionOffset {
-                    topic: &topic.name,
-                    topic_id: topic.topic_id,
-                    partition: partition.partition_index,
-                    offset: partition.committed_offset,
-                    leader_epoch: partition.committed_leader_epoch,
-                    metadata: partition.committed_metadata.as_deref(),
-                });
-                answer.partitions.push(OffsetCommitResponsePartition {
-                    partition_index: partition.partition_index,
-                    error_code: code.code(),
-                    ..Default::default()
-                });
-            }
-            answers.push(answer);
-        }
-        if offset_records.is_too_large() {
-            let refused = self.refuse(ErrorCode::InvalidCommitOffsetSize);
-            return caller.reply(Response::OffsetCommit(refused));
-        }
-        soft.counters.offset_commits += offset_records.records.len() as u64;
-        Effects {
-            records: offset_records.records,
-            ..caller.reply(Response::OffsetCommit(OffsetCommitResponse {
-                topics: answers,
-                ..Default::default()
-            }))
-        }
+        let mut response = self.refuse(ErrorCode::None);
+        let partitions = response.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
+        let codes = partitions.map(|partition| &mut partition.error_code);
+        record_offsets(shard, &self.group_id, expires, offsets.zip(codes))?;
+        Ok(Some(response))
     }
 }
 
@@ -138,28 +111,24 @@ impl GroupRequest for TxnOffsetCommitRequest {
     }
 
     fn refuse(&self, error: ErrorCode) -> TxnOffsetCommitResponse {
+        let refused = |partition_index| TxnOffsetCommitResponsePartition {
+            partition_index,
+            error_code: error.code(),
+            ..Default::default()
+        };
         let topics = self.topics.iter().map(|topic| TxnOffsetCommitResponseTopic {
             name: topic.name.clone(),
-            partitions: topic
-                .partitions
-                .iter()
-                .map(|partition| TxnOffsetCommitResponsePartition {
-                    partition_index: partition.partition_index,
-                    error_code: error.code(),
-                    ..Default::default()
-                })
-                .collect(),
+            partitions: topic.partitions.iter().map(|each| refused(each.partition_index)).collect(),
             ..Default::default()
         });
         TxnOffsetCommitResponse { topics: topics.collect(), ..Default::default() }
     }
 
     fn append_error(reason: ErrorCode) -> ErrorCode {
-        append_commit_error(reason)
+        OffsetCommitRequest::append_error(reason)
     }
 
-    fn handle(self, shard: ShardState<'_>, caller: Caller) -> Effects {
-        let ShardState { replicated, soft, context } = shard;
+    fn handle(&self, shard: &mut Decision<'_>, caller: &Caller) -> Outcome<Self::Response> {
         let committer = Committer {
             group: &self.group_id,
             member: &self.member_id,
@@ -167,230 +136,131 @@ impl GroupRequest for TxnOffsetCommitRequest {
             generation: self.generation_id,
             transactional: true,
             version: caller.client.version,
-            partitions: &|| {
-                let topics = self.topics.iter();
-                let partitions = topics.flat_map(|topic| {
-                    let indexes = topic.partitions.iter();
-                    indexes.map(|partition| {
-                        (topic_id_of(context, &topic.name), partition.partition_index)
-                    })
-                });
-                partitions.collect()
-            },
         };
-        if let Err(code) = validate(replicated, soft, &committer) {
-            return caller.reply(Response::TxnOffsetCommit(self.refuse(code)));
-        }
-        let mut offset_records = OffsetRecords::new(context, replicated, &self.group_id, -1);
-        let mut answers = Vec::with_capacity(self.topics.len());
-        for topic in &self.topics {
-            let mut answer =
-                TxnOffsetCommitResponseTopic { name: topic.name.clone(), ..Default::default() };
-            let topic_id = topic_id_of(context, &topic.name).0;
-            for partition in &topic.partitions {
-                let code = offset_records.add(PartitionOffset {
-                    topic: &topic.name,
-                    topic_id,
-                    partition: partition.partition_index,
-                    offset: partition.committed_offset,
-                    leader_epoch: partition.committed_leader_epoch,
-                    metadata: partition.committed_metadata.as_deref(),
-                });
-                answer.partitions.push(TxnOffsetCommitResponsePartition {
-                    partition_index: partition.partition_index,
-                    error_code: code.code(),
-                    ..Default::default()
-                });
-            }
-            answers.push(answer);
-        }
-        if offset_records.is_too_large() {
-            let refused = self.refuse(ErrorCode::InvalidCommitOffsetSize);
-            return caller.reply(Response::TxnOffsetCommit(refused));
-        }
-        soft.counters.offset_commits += offset_records.records.len() as u64;
-        let producer = (ProducerId(self.producer_id), ProducerEpoch(self.producer_epoch));
-        Effects {
-            records: offset_records.records,
-            producer: Some(producer),
-            ..caller.reply(Response::TxnOffsetCommit(TxnOffsetCommitResponse {
-                topics: answers,
-                ..Default::default()
-            }))
-        }
+        let cluster = shard.context.topics;
+        let offsets = self.topics.iter().flat_map(|topic| {
+            let topic_id = cluster.by_name(&topic.name).map(|known| known.id).unwrap_or_default();
+            topic.partitions.iter().map(move |partition| PartitionOffset {
+                topic: &topic.name,
+                topic_id,
+                partition: partition.partition_index,
+                offset: partition.committed_offset,
+                leader_epoch: partition.committed_leader_epoch,
+                metadata: partition.committed_metadata.as_deref(),
+            })
+        });
+        validate(shard, &committer, offsets.clone())?;
+        let mut response = self.refuse(ErrorCode::None);
+        let partitions = response.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
+        let codes = partitions.map(|partition| &mut partition.error_code);
+        record_offsets(shard, &self.group_id, -1, offsets.zip(codes))?;
+        shard.effects.producer =
+            Some((ProducerId(self.producer_id), ProducerEpoch(self.producer_epoch)));
+        Ok(Some(response))
     }
 }
 
-fn append_commit_error(reason: ErrorCode) -> ErrorCode {
-    match reason {
-        ErrorCode::MessageTooLarge
-        | ErrorCode::RecordListTooLarge
-        | ErrorCode::InvalidFetchSize => ErrorCode::InvalidCommitOffsetSize,
-        other => append_error_code(other),
-    }
-}
-
-fn topic_id_of(context: Context<'_>, topic: &str) -> TopicId {
-    let known = context.topics.by_name(topic);
-    known.map(|known| known.id).unwrap_or_default()
-}
-
-fn validate(
-    replicated: &ReplicatedState,
-    soft: &SoftState,
-    committer: &Committer<'_>,
-) -> Result<(), ErrorCode> {
-    if committer.transactional && committer.group.is_empty() {
-        return Err(ErrorCode::InvalidGroupId);
-    }
-    if let Some(Group::Consumer(state)) = replicated.group(committer.group) {
-        return match state.validate_commit(committer) {
-            Err(ErrorCode::StaleMemberEpoch) if committer.transactional => {
-                Err(ErrorCode::IllegalGeneration)
-            }
-            other => other,
-        };
-    }
-    match classic::find(replicated, soft, committer.group) {
-        Some(group) => validate_classic(group, committer),
-        // An administrator, or a consumer that manages its partitions itself: a simple group.
-        None if committer.generation < 0 => Ok(()),
-        None if committer.version >= 9 && !committer.transactional => {
-            Err(ErrorCode::GroupIdNotFound)
-        }
-        None => Err(ErrorCode::IllegalGeneration),
-    }
-}
-
-/// Kafka method `ClassicGroup.validateOffsetCommit`.
-fn validate_classic(
-    group: ClassicGroupView<'_>,
-    committer: &Committer<'_>,
-) -> Result<(), ErrorCode> {
-    if committer.generation < 0 && group.is_empty() {
-        return Ok(());
-    }
-    let speaks_as_member =
-        committer.generation >= 0 || !committer.member.is_empty() || committer.instance.is_some();
-    if speaks_as_member {
-        match group {
-            ClassicGroupView::Active(classic_group) => {
-                classic_group.validate(committer.member, committer.instance)?
-            }
-            ClassicGroupView::Recorded(_) => return Err(ErrorCode::UnknownMemberId),
-        }
-        if committer.generation != group.generation() {
-            return Err(ErrorCode::IllegalGeneration);
-        }
-    } else if !committer.transactional && !group.is_empty() {
-        return Err(ErrorCode::UnknownMemberId);
-    }
-    match group.state() {
-        // The member has joined the new generation and commits offsets of the old one.
-        ClassicGroupState::CompletingRebalance if !committer.transactional => {
-            Err(ErrorCode::RebalanceInProgress)
-        }
-        _ => Ok(()),
-    }
-}
-
-/// A commit shows that a classic member is alive.
-fn renew_session(
-    replicated: &ReplicatedState,
-    soft: &mut SoftState,
-    context: Context<'_>,
-    committer: &Committer<'_>,
-) {
-    if replicated.consumer(committer.group).is_some() {
-        return;
-    }
-    let Some(group) = soft.groups.get_mut(committer.group) else {
-        return;
-    };
-    let classic_group = group.classic.as_ref();
-    if let Some(member) =
-        classic_group.and_then(|classic_group| classic_group.members.get(committer.member))
-    {
-        let due = member.session_due(context.now);
-        group.timers.set(Timer::Session(member.id.clone()), due);
-    }
-}
-
-/// The records of one request, and their size.
-struct OffsetRecords<'a> {
-    context: Context<'a>,
-    replicated: &'a ReplicatedState,
-    /// How many more partitions the group may have offsets for.
-    room: usize,
-    group: &'a str,
-    expires: i64,
-    records: Vec<Record>,
-    bytes: usize,
-}
-
-/// One partition's offset.
+/// One partition's offset in a request of either API.
 struct PartitionOffset<'a> {
     topic: &'a str,
-    topic_id: Uuid,
+    /// Zero if the topic does not exist.
+    topic_id: TopicId,
     partition: i32,
     offset: i64,
     leader_epoch: i32,
     metadata: Option<&'a str>,
 }
 
-impl<'a> OffsetRecords<'a> {
-    fn new(
-        context: Context<'a>,
-        replicated: &'a ReplicatedState,
-        group: &'a str,
-        expires: i64,
-    ) -> OffsetRecords<'a> {
-        OffsetRecords {
-            context,
-            replicated,
-            room: MAX_GROUP_OFFSETS.saturating_sub(replicated.offsets.count_of(group)),
-            group,
-            expires,
-            records: Vec::new(),
-            bytes: 0,
-        }
+fn validate<'a>(
+    shard: &Decision<'_>,
+    committer: &Committer<'_>,
+    offsets: impl Iterator<Item = PartitionOffset<'a>>,
+) -> Result<(), ErrorCode> {
+    let Committer { group, transactional, .. } = *committer;
+    if transactional && group.is_empty() {
+        return Err(ErrorCode::InvalidGroupId);
     }
+    let group = shard.find(group);
+    // An administrator, or a consumer that manages its partitions itself.
+    if committer.generation < 0 && group.is_none_or(GroupView::is_empty) {
+        return Ok(());
+    }
+    let partitions = offsets.map(|offset| (offset.topic_id, offset.partition));
+    match group {
+        Some(GroupView::Consumer(group)) => match group.validate_commit(committer, partitions) {
+            Err(ErrorCode::StaleMemberEpoch) if transactional => Err(ErrorCode::IllegalGeneration),
+            other => other,
+        },
+        Some(GroupView::Classic(view)) => validate_classic(view, committer),
+        None if committer.version >= 9 && !transactional => Err(ErrorCode::GroupIdNotFound),
+        None => Err(ErrorCode::IllegalGeneration),
+    }
+}
 
-    /// Returns the code for this partition. Each record repeats the names of group and topic, so
-    /// the records can be far larger than the request. Records beyond the size of a batch are not
-    /// built.
-    fn add(&mut self, offset: PartitionOffset<'_>) -> ErrorCode {
+/// Kafka method `ClassicGroup.validateOffsetCommit`.
+fn validate_classic(
+    view: ClassicGroupView<'_>,
+    committer: &Committer<'_>,
+) -> Result<(), ErrorCode> {
+    if committer.generation >= 0 || !committer.member.is_empty() || committer.instance.is_some() {
+        let group = view.active.ok_or(ErrorCode::UnknownMemberId)?;
+        group.validate(committer.member, committer.instance)?;
+        group.check_generation(committer.generation)?;
+    } else if !committer.transactional {
+        return Err(ErrorCode::UnknownMemberId);
+    }
+    // The member has joined the new generation and commits offsets of the old one.
+    if view.state == ClassicGroupState::CompletingRebalance && !committer.transactional {
+        return Err(ErrorCode::RebalanceInProgress);
+    }
+    Ok(())
+}
+
+/// Writes a record for each offset, or sets the error code that is paired with it.
+///
+/// Each record repeats the names of group and topic, so the records can be far larger than the
+/// request. As soon as they exceed one batch, the whole request is refused.
+fn record_offsets<'a>(
+    shard: &mut Decision<'_>,
+    group: &str,
+    expire_timestamp: i64,
+    offsets: impl Iterator<Item = (PartitionOffset<'a>, &'a mut i16)>,
+) -> Result<(), ErrorCode> {
+    let (known, settings) = (&shard.replicated.offsets, shard.context.settings);
+    let mut room = MAX_GROUP_OFFSETS.saturating_sub(known.count_of(group));
+    let mut records = Vec::new();
+    let mut bytes = 0_usize;
+    for (offset, error_code) in offsets {
+        let PartitionOffset { topic, partition, .. } = offset;
         let metadata = offset.metadata.unwrap_or_default();
-        if metadata.encode_utf16().count() > self.context.settings.offset_metadata_max_bytes {
-            return ErrorCode::OffsetMetadataTooLarge;
+        if metadata.encode_utf16().count() > settings.offset_metadata_max_bytes {
+            *error_code = ErrorCode::OffsetMetadataTooLarge.code();
+            continue;
         }
-        let texts = self.group.len() + offset.topic.len() + metadata.len();
-        self.bytes = self.bytes.saturating_add(texts + RECORD_OVERHEAD_BYTES);
-        let offsets = &self.replicated.offsets;
-        let is_new = offsets.get(self.group, offset.topic, offset.partition).is_none();
-        if self.is_too_large() || (is_new && self.room == 0) {
-            return ErrorCode::InvalidCommitOffsetSize;
+        let texts = group.len() + topic.len() + metadata.len();
+        bytes = bytes.saturating_add(texts + RECORD_OVERHEAD_BYTES);
+        if bytes > settings.max_batch_bytes {
+            return Err(ErrorCode::InvalidCommitOffsetSize);
         }
-        self.room -= usize::from(is_new);
-        let key = OffsetCommitKey {
-            group: self.group.to_owned(),
-            topic: offset.topic.to_owned(),
-            partition: offset.partition,
-        };
+        let is_new = known.get(group, topic, partition).is_none();
+        if is_new && room == 0 {
+            *error_code = ErrorCode::InvalidCommitOffsetSize.code();
+            continue;
+        }
+        room -= usize::from(is_new);
+        let key = OffsetCommitKey { group: group.to_owned(), topic: topic.to_owned(), partition };
         let value = OffsetCommitValue {
             offset: offset.offset,
             leader_epoch: offset.leader_epoch,
             metadata: metadata.to_owned(),
-            commit_timestamp: self.context.wall.get(),
-            expire_timestamp: self.expires,
-            topic_id: offset.topic_id,
+            commit_timestamp: shard.context.wall.get(),
+            expire_timestamp,
+            topic_id: offset.topic_id.0,
             ..Default::default()
         };
-        self.records.push(Record::OffsetCommit(key, Some(value)));
-        ErrorCode::None
+        records.push(Record::OffsetCommit(key, Some(value)));
     }
-
-    fn is_too_large(&self) -> bool {
-        self.bytes > self.context.settings.max_batch_bytes
-    }
+    shard.soft.counters.offset_commits += records.len() as u64;
+    shard.effects.records = records;
+    Ok(())
 }

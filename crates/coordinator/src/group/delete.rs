@@ -1,16 +1,16 @@
 //! DeleteGroups and OffsetDelete.
 
-use crate::wire;
+use std::collections::BTreeSet;
+
 use millrace_model::ErrorCode;
 
-use wire::delete_groups_response::DeletableGroupResult;
-use wire::offset_delete_response::{OffsetDeleteResponsePartition, OffsetDeleteResponseTopic};
-use wire::{OffsetDeleteRequest, OffsetDeleteResponse};
-
-use super::classic::{self, ClassicGroupState};
-use super::offsets;
-use super::state::{Caller, Effects, Group, ReplicatedState, SoftState};
-use super::{GroupRequest, Record, Response, ShardState};
+use super::decision::{Caller, Decision, GroupView, Outcome};
+use super::{GroupRequest, offsets};
+use crate::wire::delete_groups_response::DeletableGroupResult;
+use crate::wire::offset_delete_response::{
+    OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
+};
+use crate::wire::{OffsetDeleteRequest, OffsetDeleteResponse};
 
 /// DeleteGroups, of these groups.
 #[derive(Clone, Debug, PartialEq)]
@@ -19,21 +19,17 @@ pub struct DeleteGroups(pub Vec<String>);
 impl GroupRequest for DeleteGroups {
     type Response = Vec<DeletableGroupResult>;
 
-    fn group(&self) -> Option<&str> {
-        None
-    }
-
     fn refuse(&self, error: ErrorCode) -> Vec<DeletableGroupResult> {
-        let answer = |group: &String| DeletableGroupResult {
-            group_id: group.clone(),
-            error_code: error.code(),
-            ..Default::default()
-        };
-        self.0.iter().map(answer).collect()
+        self.0.iter().map(|id| result(id, error)).collect()
     }
 
-    fn handle(self, shard: ShardState<'_>, caller: Caller) -> Effects {
-        delete_groups(shard.replicated, shard.soft, caller, self.0)
+    fn handle(&self, shard: &mut Decision<'_>, _: &Caller) -> Outcome<Self::Response> {
+        // Offsets are deleted before their group: after a partial append the group can be deleted
+        // again.
+        shard.effects.atomic = false;
+        let mut seen = BTreeSet::new();
+        let distinct = self.0.iter().filter(|id| seen.insert(*id));
+        Ok(Some(distinct.map(|id| result(id, delete_group(shard, id))).collect()))
     }
 }
 
@@ -48,164 +44,64 @@ impl GroupRequest for OffsetDeleteRequest {
         OffsetDeleteResponse { error_code: error.code(), ..Default::default() }
     }
 
-    fn handle(self, shard: ShardState<'_>, caller: Caller) -> Effects {
-        delete_offsets(shard.replicated, shard.soft, caller, self)
-    }
-}
-
-/// Deletes groups without members, and all their offsets.
-fn delete_groups(
-    replicated: &ReplicatedState,
-    soft: &mut SoftState,
-    caller: Caller,
-    groups: Vec<String>,
-) -> Effects {
-    let mut records = Vec::new();
-    let mut results: Vec<DeletableGroupResult> = Vec::new();
-    for group in groups {
-        if results.iter().any(|known| known.group_id == group) {
-            continue;
+    /// Deletes the offsets of topics that no member subscribes to.
+    fn handle(&self, shard: &mut Decision<'_>, _: &Caller) -> Outcome<Self::Response> {
+        if self.group_id.is_empty() {
+            return Err(ErrorCode::InvalidGroupId);
         }
-        let code = match may_delete(replicated, soft, &group) {
-            Ok(()) => {
-                let before = records.len();
-                forget_offsets(replicated, &group, &mut records);
-                soft.counters.offset_deletions += (records.len() - before) as u64;
-                records.extend(tombstones(replicated, &group));
-                ErrorCode::None
+        let (id, known) = (self.group_id.as_str(), &shard.replicated.offsets);
+        let group = shard.find(id).ok_or(ErrorCode::GroupIdNotFound)?;
+        if let GroupView::Classic(view) = group
+            && !view.is_empty()
+            && !view.uses_consumer_protocol()
+        {
+            return Err(ErrorCode::NonEmptyGroup);
+        }
+        let mut records = Vec::new();
+        let mut topics = Vec::with_capacity(self.topics.len());
+        for topic in &self.topics {
+            let name = topic.name.clone();
+            let in_use = group.is_subscribed(&name);
+            let error_code = if in_use { ErrorCode::GroupSubscribedToTopic.code() } else { 0 };
+            let mut partitions = Vec::new();
+            for partition_index in topic.partitions.iter().map(|each| each.partition_index) {
+                let has_offset = known.get(id, &name, partition_index).is_some()
+                    || known.is_pending(id, &name, partition_index);
+                if has_offset && !in_use {
+                    records.push(offsets::tombstone(id, &name, partition_index));
+                }
+                partitions.push(OffsetDeleteResponsePartition { partition_index, error_code });
             }
-            Err(code) => code,
-        };
-        results.push(DeletableGroupResult {
-            group_id: group,
-            error_code: code.code(),
-            ..Default::default()
-        });
-    }
-    Effects {
-        records,
-        // Offsets are deleted before their group: after a partial append the group can be deleted
-        // again.
-        atomic: false,
-        ..caller.reply(Response::DeleteGroups(results))
-    }
-}
-
-fn may_delete(
-    replicated: &ReplicatedState,
-    soft: &SoftState,
-    group: &str,
-) -> Result<(), ErrorCode> {
-    if let Some(Group::Consumer(state)) = replicated.group(group) {
-        return if state.is_empty() { Ok(()) } else { Err(ErrorCode::NonEmptyGroup) };
-    }
-    match classic::find(replicated, soft, group).map(classic::ClassicGroupView::state) {
-        None => Err(ErrorCode::GroupIdNotFound),
-        Some(ClassicGroupState::Empty) => Ok(()),
-        Some(_) => Err(ErrorCode::NonEmptyGroup),
-    }
-}
-
-/// The tombstones of a group of any type.
-pub(crate) fn tombstones(replicated: &ReplicatedState, group: &str) -> Vec<Record> {
-    match replicated.group(group) {
-        Some(Group::Consumer(state)) => state.tombstones(group),
-        Some(Group::Classic(_)) | None => vec![classic::tombstone(group)],
-    }
-}
-
-/// The tombstones of all offsets of a group, including those in open transactions.
-fn forget_offsets(replicated: &ReplicatedState, group: &str, records: &mut Vec<Record>) {
-    let committed = replicated.offsets.committed_of(group);
-    for (topic, partitions) in committed.into_iter().flatten() {
-        let ends = partitions.keys().map(|index| offsets::tombstone(group, topic, *index));
-        records.extend(ends);
-    }
-    let is_committed =
-        |topic: &str, index: i32| replicated.offsets.get(group, topic, index).is_some();
-    for (topic, partitions) in replicated.offsets.pending_of(group).flatten() {
-        let pending = partitions.keys().filter(|index| !is_committed(topic, **index));
-        records.extend(pending.map(|index| offsets::tombstone(group, topic, *index)));
-    }
-}
-
-/// Deletes offsets of partitions that no member subscribes to.
-fn delete_offsets(
-    replicated: &ReplicatedState,
-    soft: &mut SoftState,
-    caller: Caller,
-    request: OffsetDeleteRequest,
-) -> Effects {
-    if let Err(code) = may_delete_offsets(replicated, soft, &request.group_id) {
-        return caller.reply(Response::OffsetDelete(request.refuse(code)));
-    }
-    let group = request.group_id.as_str();
-    let mut records = Vec::new();
-    let mut topics = Vec::with_capacity(request.topics.len());
-    for topic in &request.topics {
-        let code = if is_subscribed(replicated, soft, group, &topic.name) {
-            ErrorCode::GroupSubscribedToTopic
-        } else {
-            ErrorCode::None
-        };
-        let mut answer =
-            OffsetDeleteResponseTopic { name: topic.name.clone(), ..Default::default() };
-        for partition in &topic.partitions {
-            let index = partition.partition_index;
-            let offsets = &replicated.offsets;
-            let has_offset = offsets.get(group, &topic.name, index).is_some()
-                || offsets.is_pending(group, &topic.name, index);
-            if code.is_none() && has_offset {
-                records.push(offsets::tombstone(group, &topic.name, index));
-            }
-            answer.partitions.push(OffsetDeleteResponsePartition {
-                partition_index: index,
-                error_code: code.code(),
-            });
+            topics.push(OffsetDeleteResponseTopic { name, partitions });
         }
-        topics.push(answer);
-    }
-    soft.counters.offset_deletions += records.len() as u64;
-    Effects {
-        records,
-        atomic: false,
-        ..caller
-            .reply(Response::OffsetDelete(OffsetDeleteResponse { topics, ..Default::default() }))
+        shard.soft.counters.offset_deletions += records.len() as u64;
+        shard.effects.records = records;
+        shard.effects.atomic = false;
+        Ok(Some(OffsetDeleteResponse { topics, ..Default::default() }))
     }
 }
 
-fn may_delete_offsets(
-    replicated: &ReplicatedState,
-    soft: &SoftState,
-    group: &str,
-) -> Result<(), ErrorCode> {
-    if group.is_empty() {
-        return Err(ErrorCode::InvalidGroupId);
-    }
-    if replicated.consumer(group).is_some() {
-        return Ok(());
-    }
-    match classic::find(replicated, soft, group) {
-        None => Err(ErrorCode::GroupIdNotFound),
-        Some(view) if !view.is_empty() && !view.uses_consumer_protocol() => {
-            Err(ErrorCode::NonEmptyGroup)
-        }
-        Some(_) => Ok(()),
-    }
+fn result(id: &str, code: ErrorCode) -> DeletableGroupResult {
+    DeletableGroupResult { group_id: id.to_owned(), error_code: code.code(), ..Default::default() }
 }
 
-/// Whether a member of this group, of any type, subscribes to this topic.
-pub(crate) fn is_subscribed(
-    replicated: &ReplicatedState,
-    soft: &SoftState,
-    group: &str,
-    topic: &str,
-) -> bool {
-    match replicated.consumer(group) {
-        Some(state) => state.is_subscribed(topic),
-        None => {
-            let view = classic::find(replicated, soft, group);
-            view.is_some_and(|view| view.is_subscribed(topic))
-        }
+/// Deletes a group without members and all its offsets, including those in open transactions.
+fn delete_group(shard: &mut Decision<'_>, id: &str) -> ErrorCode {
+    let tombstones = match shard.find(id) {
+        Some(group) if group.is_empty() => group.tombstones(id),
+        Some(_) => return ErrorCode::NonEmptyGroup,
+        None => return ErrorCode::GroupIdNotFound,
+    };
+    let (known, records) = (&shard.replicated.offsets, &mut shard.effects.records);
+    let before = records.len();
+    for (topic, partitions) in known.committed_of(id).into_iter().flatten() {
+        records.extend(partitions.keys().map(|index| offsets::tombstone(id, topic, *index)));
     }
+    for (topic, partitions) in known.pending_of(id).flatten() {
+        let pending = partitions.keys().filter(|index| known.get(id, topic, **index).is_none());
+        records.extend(pending.map(|index| offsets::tombstone(id, topic, *index)));
+    }
+    shard.soft.counters.offset_deletions += (records.len() - before) as u64;
+    records.extend(tombstones);
+    ErrorCode::None
 }

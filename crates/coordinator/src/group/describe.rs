@@ -3,12 +3,12 @@
 //! A group that does not exist, or is not a classic group, is GROUP_ID_NOT_FOUND from version 6 on,
 //! and a dead group before.
 
-use crate::wire::describe_groups_response::DescribedGroup;
 use millrace_model::ErrorCode;
 
-use super::classic::{self, ClassicGroupState, ClassicGroupView};
-use super::state::{Caller, Effects, ReplicatedState, SoftState};
-use super::{GroupRequest, Response, ShardState};
+use super::GroupRequest;
+use super::classic::{ClassicGroupState, ClassicGroupView};
+use super::decision::{Caller, Decision, GroupView, Outcome};
+use crate::wire::describe_groups_response::DescribedGroup;
 
 /// DescribeGroups, of these groups; authorized operations are the broker's to add.
 #[derive(Clone, Debug, PartialEq)]
@@ -16,10 +16,6 @@ pub struct DescribeGroups(pub Vec<String>);
 
 impl GroupRequest for DescribeGroups {
     type Response = Vec<DescribedGroup>;
-
-    fn group(&self) -> Option<&str> {
-        None
-    }
 
     fn refuse(&self, error: ErrorCode) -> Vec<DescribedGroup> {
         let answer = |group: &String| DescribedGroup {
@@ -30,65 +26,36 @@ impl GroupRequest for DescribeGroups {
         self.0.iter().map(answer).collect()
     }
 
-    fn handle(self, shard: ShardState<'_>, caller: Caller) -> Effects {
-        describe(shard.replicated, shard.soft, caller, self.0)
+    fn handle(&self, shard: &mut Decision<'_>, caller: &Caller) -> Outcome<Self::Response> {
+        let describe = |id: &String| match shard.find(id) {
+            Some(GroupView::Classic(view)) => alive(id, view),
+            Some(GroupView::Consumer(_)) => dead(id, "is not a classic group", caller),
+            None => dead(id, "not found", caller),
+        };
+        Ok(Some(self.0.iter().map(describe).collect()))
     }
 }
 
-fn describe(
-    replicated: &ReplicatedState,
-    soft: &SoftState,
-    caller: Caller,
-    groups: Vec<String>,
-) -> Effects {
-    let describe = |group: String| match classic::find(replicated, soft, &group) {
-        Some(view) => alive(group, view),
-        None => dead(replicated, group, caller.client.version),
-    };
-    caller.reply(Response::DescribeGroups(groups.into_iter().map(describe).collect()))
-}
-
-fn alive(group_id: String, view: ClassicGroupView<'_>) -> DescribedGroup {
-    let protocol = match view {
-        ClassicGroupView::Active(classic_group)
-            if classic_group.state == ClassicGroupState::Stable =>
-        {
-            classic_group.protocol.as_deref()
-        }
-        ClassicGroupView::Active(_) | ClassicGroupView::Recorded(_) => None,
-    };
-    let members = match view {
-        ClassicGroupView::Active(classic_group) => {
-            classic_group.members.values().map(|member| member.describe(protocol)).collect()
-        }
-        ClassicGroupView::Recorded(_) => Vec::new(),
-    };
+fn alive(id: &str, view: ClassicGroupView<'_>) -> DescribedGroup {
+    let stable = view.active.filter(|group| group.state == ClassicGroupState::Stable);
+    let protocol = stable.and_then(|group| group.protocol.as_deref());
+    let members = view.active.into_iter().flat_map(|group| group.members.values());
     DescribedGroup {
-        group_id,
-        group_state: view.state().name().to_owned(),
-        protocol_type: view.protocol_type().unwrap_or_default().to_owned(),
+        group_id: id.to_owned(),
+        group_state: view.state.name().to_owned(),
+        protocol_type: view.protocol_type.unwrap_or_default().to_owned(),
         protocol_data: protocol.unwrap_or_default().to_owned(),
-        members,
+        members: members.map(|member| member.describe(protocol)).collect(),
         ..Default::default()
     }
 }
 
-fn dead(replicated: &ReplicatedState, group_id: String, version: i16) -> DescribedGroup {
-    let (error_code, error_message) = match (version >= 6, replicated.consumer(&group_id)) {
-        (false, _) => (ErrorCode::None, None),
-        (true, Some(_)) => {
-            let message = format!("Group {group_id} is not a classic group.");
-            (ErrorCode::GroupIdNotFound, Some(message))
-        }
-        (true, None) => {
-            let message = format!("Group {group_id} not found.");
-            (ErrorCode::GroupIdNotFound, Some(message))
-        }
-    };
+fn dead(id: &str, why: &str, caller: &Caller) -> DescribedGroup {
+    let is_error = caller.client.version >= 6;
     DescribedGroup {
-        error_code: error_code.code(),
-        error_message,
-        group_id,
+        error_code: if is_error { ErrorCode::GroupIdNotFound.code() } else { 0 },
+        error_message: is_error.then(|| format!("Group {id} {why}.")),
+        group_id: id.to_owned(),
         group_state: "Dead".to_owned(),
         ..Default::default()
     }

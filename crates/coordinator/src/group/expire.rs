@@ -8,119 +8,71 @@ use std::time::Duration;
 use millrace_model::limits::{MAX_SWEEP_OFFSETS, MAX_SWEEP_RECORDS};
 use millrace_model::{Timestamp, TopicId, TopicName};
 
-use super::classic::{self, ClassicGroupState, ClassicGroupView};
-use super::offsets::{self, CommittedOffset, GroupOffsets};
-use super::state::{Effects, GroupSoftState, ReplicatedState, SoftState, Timer};
+use super::classic::{ActiveGroup, ClassicGroupState, ClassicGroupView};
+use super::decision::{Decision, GroupView};
+use super::offsets::{self, CommittedOffset, Offsets};
+use super::state::{ReplicatedState, Timer};
 use super::topics::Context;
-use super::{GroupId, Record, delete};
+use super::{GroupId, Record};
 use crate::consumer;
 
 /// Handles due timers up to the first that writes a record, since the next decision must see that
 /// record applied. The shard's deadline stays in the past until all due timers are handled.
-pub(crate) fn expire_timers(
-    replicated: &ReplicatedState,
-    soft: &mut SoftState,
-    context: Context<'_>,
-) -> Effects {
-    let mut effects = Effects::default();
-    while effects.records.is_empty()
-        && let Some(id) = soft.deadlines.expire(context.now)
+pub(crate) fn expire_timers(shard: &mut Decision<'_>) {
+    let now = shard.context.now;
+    while shard.effects.records.is_empty()
+        && let Some(id) = shard.soft.deadlines.expire(now)
     {
-        if replicated.consumer(&id).is_some() {
-            let timers = &mut soft.group(&id).timers;
-            let come = std::iter::from_fn(|| timers.expire(context.now)).collect();
-            effects.append(consumer::expire(replicated, soft, context, &id, come));
+        if let Some(group) = shard.replicated.consumer(&id) {
+            consumer::expire(shard, &id, group);
         }
-        while effects.records.is_empty()
-            && let Some(group) = soft.groups.get_mut(&id)
-            && let Some(timer) = group.timers.expire(context.now)
+        while shard.effects.records.is_empty()
+            && let Some(group) = shard.soft.groups.get_mut(&id)
+            && let Some(timer) = group.timers.expire(now)
         {
-            effects.append(expire_classic_timer(group, context, &id, timer));
+            match (timer, shard.active_classic(&id)) {
+                (Timer::Join, Some(mut active)) if active.group.state.is_preparing() => {
+                    active.expire_join()
+                }
+                (Timer::Sync, Some(active)) => expire_pending_sync(active),
+                (Timer::Session(member), _) => expire_session(shard, &id, &member),
+                _ => {}
+            }
         }
-        soft.reschedule(&id);
-    }
-    effects
-}
-
-fn expire_classic_timer(
-    group: &mut GroupSoftState,
-    context: Context<'_>,
-    id: &GroupId,
-    timer: Timer,
-) -> Effects {
-    let Some(classic_group) = &mut group.classic else {
-        return Effects::default();
-    };
-    match timer {
-        Timer::Join if classic_group.state.is_preparing() => {
-            classic::initial_delay_over(group, context, id)
-        }
-        Timer::Sync => expire_pending_sync(group, context, id),
-        Timer::Session(member) => expire_session(group, context, id, &member),
-        Timer::Join | Timer::Revocation(_) | Timer::ClassicJoin(_) | Timer::ClassicSync(_) => {
-            Effects::default()
-        }
+        shard.soft.reschedule(&id);
     }
 }
 
 /// Removes members that never fetched their assignment (Kafka method `expirePendingSync`).
-fn expire_pending_sync(group: &mut GroupSoftState, context: Context<'_>, id: &GroupId) -> Effects {
-    let classic_group = classic::active_group(group);
-    let awaited = matches!(
-        classic_group.state,
-        ClassicGroupState::CompletingRebalance | ClassicGroupState::Stable
-    );
-    if !awaited || classic_group.pending_sync_members.is_empty() {
-        return Effects::default();
+fn expire_pending_sync(mut active: ActiveGroup<'_>) {
+    if active.group.state.has_generation() && !active.group.pending_sync_members.is_empty() {
+        for member in std::mem::take(&mut active.group.pending_sync_members) {
+            active.remove_member(&member);
+        }
+        active.prepare_rebalance();
     }
-    let mut effects = Effects::default();
-    for member in std::mem::take(&mut classic_group.pending_sync_members) {
-        classic::remove_member(group, &member, &mut effects);
-    }
-    effects.append(classic::prepare_rebalance(group, context, id));
-    effects
 }
 
 /// Kafka method `expireClassicGroupMemberHeartbeat`.
-fn expire_session(
-    group: &mut GroupSoftState,
-    context: Context<'_>,
-    id: &GroupId,
-    member: &str,
-) -> Effects {
-    let classic_group = classic::active_group(group);
-    let was_pending = classic_group.pending_members.contains(member);
-    if !was_pending {
-        match classic_group.members.get(member) {
-            None => return Effects::default(),
-            // A member that waits for the others cannot send heartbeats; its session starts again
-            // with the answer. But a new member's connection may be gone.
-            Some(known)
-                if !known.is_new
-                    && (known.awaiting_join.is_some() || known.awaiting_sync.is_some()) =>
-            {
-                return Effects::default();
-            }
-            Some(_) => {}
-        }
-    }
-    let mut effects = Effects::default();
-    classic::remove_member(group, member, &mut effects);
-    let classic_group = classic::active_group(group);
-    effects.append(match classic_group.state {
-        ClassicGroupState::Stable | ClassicGroupState::CompletingRebalance if !was_pending => {
-            classic::prepare_rebalance(group, context, id)
-        }
-        ClassicGroupState::PreparingRebalance { .. } if classic_group.has_all_joined() => {
-            classic::complete_join(group, context, id)
-        }
-        ClassicGroupState::Empty if classic_group.pending_members.is_empty() => {
-            group.classic = None;
-            Effects::default()
-        }
-        _ => Effects::default(),
+fn expire_session(shard: &mut Decision<'_>, id: &str, member: &str) {
+    let Some(mut active) = shard.active_classic(id) else { return };
+    let was_pending = active.group.pending_members.contains(member);
+    // A member with a waiting request cannot send heartbeats; its session starts again with the
+    // response. A new member expires even then, because its connection may be gone.
+    let expires = active.group.members.get(member).is_some_and(|member| {
+        member.is_new || (member.awaiting_join.is_none() && member.awaiting_sync.is_none())
     });
-    effects
+    if !was_pending && !expires {
+        return;
+    }
+    active.remove_member(member);
+    if active.group.state.has_generation() && !was_pending {
+        active.prepare_rebalance();
+    } else if active.group.state.is_preparing() && active.group.has_all_joined() {
+        active.complete_join();
+    } else if active.group.is_unused() {
+        shard.soft.group(id).classic = None;
+    }
 }
 
 /// Pause between two slices of a sweep, in which requests are served. It also limits retries of a
@@ -151,24 +103,36 @@ struct SweepSlice {
 }
 
 impl SweepSlice {
-    /// Whether the slice should end. Within a group it ends only after it has written records, so
-    /// that every slice makes progress.
-    fn is_full(&self) -> bool {
-        self.has_enough() || self.examined >= MAX_SWEEP_OFFSETS
+    /// Visits groups until the slice is full, and returns where the next slice continues. A slice
+    /// ends within a group only after it has written records, so every slice makes progress.
+    fn sweep(
+        &mut self,
+        replicated: &ReplicatedState,
+        from: Option<Cursor>,
+        mut visit: impl FnMut(&GroupId, &mut SweepSlice),
+    ) -> Option<Cursor> {
+        let from = from.unwrap_or(Bound::Unbounded);
+        for (id, _) in replicated.groups.range((from, Bound::Unbounded)) {
+            visit(id, self);
+            self.examined += 1;
+            if self.is_full() {
+                return Some(Bound::Included(id.clone()));
+            }
+            if self.examined >= MAX_SWEEP_OFFSETS {
+                return Some(Bound::Excluded(id.clone()));
+            }
+        }
+        None
     }
 
-    fn has_enough(&self) -> bool {
+    fn is_full(&self) -> bool {
         self.records.len() >= MAX_SWEEP_RECORDS
     }
 }
 
 impl OffsetSweeper {
-    /// Starts the regular sweeps over old offsets.
-    pub fn start(&mut self, context: Context<'_>) {
-        self.schedule_next_sweep(context);
-    }
-
-    fn schedule_next_sweep(&mut self, context: Context<'_>) {
+    /// Schedules the next sweep over old offsets.
+    pub fn schedule_next_sweep(&mut self, context: Context<'_>) {
         let interval_ms = context.settings.offsets_retention_check_interval_ms.max(1);
         self.next_sweep_at = Some(Timestamp(context.now.get().saturating_add(interval_ms)));
     }
@@ -189,104 +153,70 @@ impl OffsetSweeper {
     }
 
     /// Runs one slice, if one is due.
-    pub fn step(
-        &mut self,
-        replicated: &ReplicatedState,
-        soft: &mut SoftState,
-        context: Context<'_>,
-    ) -> Effects {
+    pub fn step(&mut self, shard: &mut Decision<'_>) {
+        let (replicated, now) = (shard.replicated, shard.context.now);
         let mut slice = SweepSlice::default();
         if let Some((name, id, from)) = self.deleted_topics.pop_front() {
-            let from = sweep_deleted_topic(replicated, (&name, id), from, &mut slice);
+            let from = slice.sweep(replicated, from, |group, slice| {
+                delete_topic_offsets(&replicated.offsets, group, (name.as_str(), id), slice);
+            });
             if from.is_some() {
                 self.deleted_topics.push_front((name, id, from));
             }
-            soft.counters.offset_deletions += slice.records.len() as u64;
-        } else if self.resume_from.is_some()
-            || self.next_sweep_at.is_some_and(|due| due <= context.now)
-        {
+            shard.soft.counters.offset_deletions += slice.records.len() as u64;
+        } else if self.resume_from.is_some() || self.next_sweep_at.is_some_and(|due| due <= now) {
+            let from = self.resume_from.take();
             self.resume_from =
-                sweep_groups(replicated, soft, context, self.resume_from.take(), &mut slice);
+                slice.sweep(replicated, from, |id, slice| expire_group(shard, id, slice));
             if self.resume_from.is_none() {
-                self.schedule_next_sweep(context);
+                self.schedule_next_sweep(shard.context);
             }
         }
-        self.resume_at = context.now.after(PAUSE_BETWEEN_SLICES);
-        Effects { records: slice.records, atomic: false, ..Effects::default() }
+        self.resume_at = now.after(PAUSE_BETWEEN_SLICES);
+        shard.effects.records = slice.records;
+        shard.effects.atomic = false;
     }
-}
-
-/// Sweeps groups until the slice is full; returns where the next one continues.
-fn sweep_groups(
-    replicated: &ReplicatedState,
-    soft: &mut SoftState,
-    context: Context<'_>,
-    from: Option<Cursor>,
-    slice: &mut SweepSlice,
-) -> Option<Cursor> {
-    let from = from.unwrap_or(Bound::Unbounded);
-    for (id, _) in replicated.groups.range((from, Bound::Unbounded)) {
-        expire_group(replicated, soft, context, id, slice);
-        if slice.has_enough() {
-            return Some(Bound::Included(id.clone()));
-        }
-        if slice.is_full() {
-            return Some(Bound::Excluded(id.clone()));
-        }
-    }
-    None
 }
 
 /// Deletes the old offsets of a group, and the group itself if nothing else is left of it (Kafka
 /// methods `cleanupExpiredOffsets` and `maybeDeleteGroup`).
-fn expire_group(
-    replicated: &ReplicatedState,
-    soft: &mut SoftState,
-    context: Context<'_>,
-    id: &GroupId,
-    slice: &mut SweepSlice,
-) {
-    let mut has_no_offsets = !replicated.offsets.has_open_transaction(id);
-    if let Some(of_group) = replicated.offsets.committed_of(id) {
-        let before = slice.records.len();
-        has_no_offsets &= expire_offsets(replicated, soft, context, id, of_group, slice);
-        soft.counters.offset_expirations += (slice.records.len() - before) as u64;
-    }
-    slice.examined += 1;
-    let is_empty = match replicated.consumer(id) {
-        Some(state) => state.is_empty(),
-        None => classic::find(replicated, soft, id).is_some_and(ClassicGroupView::is_unused),
+fn expire_group(shard: &mut Decision<'_>, id: &str, slice: &mut SweepSlice) {
+    let Some(group) = shard.find(id) else { return };
+    let before = slice.records.len();
+    let all_expired = expire_offsets(shard, id, group, slice);
+    let expired = slice.records.len() - before;
+    let is_unused = match group {
+        GroupView::Classic(ClassicGroupView { active: Some(group), .. }) => group.is_unused(),
+        _ => group.is_empty(),
     };
-    if has_no_offsets && is_empty {
-        slice.records.extend(delete::tombstones(replicated, id));
+    if all_expired && is_unused && !shard.replicated.offsets.has_open_transaction(id) {
+        slice.records.extend(group.tombstones(id));
     }
+    shard.soft.counters.offset_expirations += expired as u64;
 }
 
-/// Returns whether all of them expire.
+/// Deletes the old offsets of a group, and returns whether no committed offset is left.
 fn expire_offsets(
-    replicated: &ReplicatedState,
-    soft: &SoftState,
-    context: Context<'_>,
-    id: &GroupId,
-    of_group: &GroupOffsets,
+    shard: &Decision<'_>,
+    id: &str,
+    group: GroupView<'_>,
     slice: &mut SweepSlice,
 ) -> bool {
-    let Some(base) = ExpirationBase::of(replicated, soft, id) else {
-        return false;
-    };
+    let Some(topics) = shard.replicated.offsets.committed_of(id) else { return true };
+    let Some(base) = ExpirationBase::of(group) else { return false };
     let mut all = true;
-    for (topic, partitions) in of_group {
+    for (topic, partitions) in topics {
         slice.examined += partitions.len();
-        if delete::is_subscribed(replicated, soft, id, topic) {
+        if group.is_subscribed(topic) {
             all = false;
             continue;
         }
         for (partition, committed) in partitions {
-            if slice.has_enough() {
+            if slice.is_full() {
                 return false;
             }
-            let is_old = base.is_expired(committed, context);
-            if is_old && !replicated.offsets.is_pending(id, topic, *partition) {
+            let is_old = base.is_expired(committed, shard.context);
+            if is_old && !shard.replicated.offsets.is_pending(id, topic, *partition) {
                 slice.records.push(offsets::tombstone(id, topic, *partition));
             } else {
                 all = false;
@@ -307,23 +237,14 @@ enum ExpirationBase {
 
 impl ExpirationBase {
     /// `None` if the group's offsets do not expire.
-    fn of(replicated: &ReplicatedState, soft: &SoftState, id: &str) -> Option<ExpirationBase> {
-        if replicated.consumer(id).is_some() {
-            return Some(ExpirationBase::CommitTime);
-        }
-        let view = classic::find(replicated, soft, id)?;
-        if view.protocol_type().is_none() {
-            return Some(ExpirationBase::CommitTime);
-        }
-        let knows_subscriptions =
-            || matches!(view, ClassicGroupView::Active(group) if group.subscribed_topics.is_some());
-        match view.state() {
-            ClassicGroupState::Empty => Some(
-                view.since().map_or(ExpirationBase::CommitTime, ExpirationBase::GroupEmptySince),
-            ),
-            ClassicGroupState::Stable if view.uses_consumer_protocol() && knows_subscriptions() => {
-                Some(ExpirationBase::CommitTime)
-            }
+    fn of(group: GroupView<'_>) -> Option<Self> {
+        let GroupView::Classic(view) = group else { return Some(Self::CommitTime) };
+        let knows_subscriptions = view.uses_consumer_protocol()
+            && view.active.is_some_and(|group| group.subscribed_topics.is_some());
+        match (view.protocol_type, view.state, view.since) {
+            (Some(_), ClassicGroupState::Empty, Some(since)) => Some(Self::GroupEmptySince(since)),
+            (None, _, _) | (_, ClassicGroupState::Empty, None) => Some(Self::CommitTime),
+            (_, ClassicGroupState::Stable, _) if knows_subscriptions => Some(Self::CommitTime),
             _ => None,
         }
     }
@@ -342,31 +263,19 @@ impl ExpirationBase {
 }
 
 /// Deletes the offsets of a deleted topic; those of a later topic with the same name stay.
-fn sweep_deleted_topic(
-    replicated: &ReplicatedState,
-    (name, id): (&TopicName, TopicId),
-    from: Option<Cursor>,
+fn delete_topic_offsets(
+    known: &Offsets,
+    group: &str,
+    (name, id): (&str, TopicId),
     slice: &mut SweepSlice,
-) -> Option<Cursor> {
-    let is_of_topic =
-        |committed: &CommittedOffset| committed.topic_id == id || committed.topic_id.0.is_zero();
-    let from = from.unwrap_or(Bound::Unbounded);
-    for (group, _) in replicated.groups.range((from, Bound::Unbounded)) {
-        slice.examined += 1;
-        let committed = replicated.offsets.committed_of(group).into_iter();
-        for of_group in committed.chain(replicated.offsets.pending_of(group)) {
-            let partitions = of_group.get(name.as_str()).into_iter().flatten();
-            let gone = partitions.filter(|(_, committed)| is_of_topic(committed));
-            let room = MAX_SWEEP_RECORDS.saturating_sub(slice.records.len());
-            let ends = gone.map(|(index, _)| offsets::tombstone(group, name.as_str(), *index));
-            slice.records.extend(ends.take(room));
-        }
-        if slice.has_enough() {
-            return Some(Bound::Included(group.clone()));
-        }
+) {
+    let stores = known.committed_of(group).into_iter().chain(known.pending_of(group));
+    for (index, committed) in stores.filter_map(|topics| topics.get(name)).flatten() {
         if slice.is_full() {
-            return Some(Bound::Excluded(group.clone()));
+            return;
+        }
+        if committed.topic_id == id || committed.topic_id.0.is_zero() {
+            slice.records.push(offsets::tombstone(group, name, *index));
         }
     }
-    None
 }

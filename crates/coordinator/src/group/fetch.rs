@@ -3,19 +3,17 @@
 //! From version 2 a caller may ask for all offsets of the group, and from 7 for stable ones only.
 //! From version 9 it may name its member id and epoch, which are checked.
 
-use crate::wire;
 use millrace_model::{ErrorCode, Uuid};
 
-use wire::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
-use wire::offset_fetch_response::OffsetFetchResponseGroup;
-use wire::offset_fetch_response::{OffsetFetchResponsePartitions, OffsetFetchResponseTopics};
-
-use super::classic;
-use super::offsets::CommittedOffset;
+use super::GroupRequest;
+use super::decision::{Caller, Decision, GroupView, Outcome};
+use super::offsets::{CommittedOffset, Offsets};
 use super::request::append_error_code;
-use super::state::{Caller, Effects, Group, ReplicatedState, SoftState};
 use super::topics::Context;
-use super::{GroupRequest, Response, ShardState};
+use crate::wire::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
+use crate::wire::offset_fetch_response::{
+    OffsetFetchResponseGroup, OffsetFetchResponsePartitions, OffsetFetchResponseTopics,
+};
 
 /// One group of OffsetFetch; topics have names, and ids too where the caller uses them.
 #[derive(Clone, Debug, PartialEq)]
@@ -34,7 +32,8 @@ impl GroupRequest for FetchOffsets {
     }
 
     fn refuse(&self, error: ErrorCode) -> OffsetFetchResponseGroup {
-        refusal(&self.group, error)
+        let group_id = self.group.group_id.clone();
+        OffsetFetchResponseGroup { group_id, error_code: error.code(), ..Default::default() }
     }
 
     /// Clients do not expect COORDINATOR_NOT_AVAILABLE here.
@@ -47,60 +46,25 @@ impl GroupRequest for FetchOffsets {
         }
     }
 
-    fn handle(self, shard: ShardState<'_>, caller: Caller) -> Effects {
-        let ShardState { replicated, soft, context } = shard;
-        fetch(replicated, soft, context, caller, self.group, self.require_stable)
+    fn handle(&self, shard: &mut Decision<'_>, _: &Caller) -> Outcome<Self::Response> {
+        let (request, require_stable) = (&self.group, self.require_stable);
+        let (group, offsets) = (request.group_id.as_str(), &shard.replicated.offsets);
+        let view = shard.find(group);
+        if let Some(GroupView::Consumer(state)) = view {
+            state.validate_fetch(request.member_id.as_deref(), request.member_epoch)?;
+        }
+        let reader = Reader { offsets, group, is_known: view.is_some(), require_stable };
+        let topics = match &request.topics {
+            None => reader.all(shard.context),
+            Some(topics) => topics.iter().map(|topic| reader.topic(topic)).collect(),
+        };
+        Ok(Some(OffsetFetchResponseGroup { group_id: group.into(), topics, ..Default::default() }))
     }
 }
 
-fn refusal(group: &OffsetFetchRequestGroup, error: ErrorCode) -> OffsetFetchResponseGroup {
-    OffsetFetchResponseGroup {
-        group_id: group.group_id.clone(),
-        error_code: error.code(),
-        ..Default::default()
-    }
-}
-
-fn fetch(
-    replicated: &ReplicatedState,
-    soft: &SoftState,
-    context: Context<'_>,
-    caller: Caller,
-    request: OffsetFetchRequestGroup,
-    require_stable: bool,
-) -> Effects {
-    if let Some(Group::Consumer(state)) = replicated.group(&request.group_id)
-        && let Err(code) = state.validate_fetch(request.member_id.as_deref(), request.member_epoch)
-    {
-        return caller.reply(Response::OffsetFetch(refusal(&request, code)));
-    }
-    let is_known = replicated.consumer(&request.group_id).is_some()
-        || classic::find(replicated, soft, &request.group_id).is_some();
-    let reader = Reader { replicated, group: &request.group_id, is_known, require_stable };
-    let topics = match &request.topics {
-        None => reader.all(context),
-        Some(topics) => topics
-            .iter()
-            .map(|topic| {
-                let partitions = topic.partition_indexes.iter();
-                OffsetFetchResponseTopics {
-                    name: topic.name.clone(),
-                    topic_id: topic.topic_id,
-                    partitions: partitions.map(|index| reader.one(topic, *index)).collect(),
-                    ..Default::default()
-                }
-            })
-            .collect(),
-    };
-    caller.reply(Response::OffsetFetch(OffsetFetchResponseGroup {
-        group_id: request.group_id,
-        topics,
-        ..Default::default()
-    }))
-}
-
+/// Reads the offsets of one group.
 struct Reader<'a> {
-    replicated: &'a ReplicatedState,
+    offsets: &'a Offsets,
     group: &'a str,
     /// Offsets that outlived their group do not count.
     is_known: bool,
@@ -110,18 +74,25 @@ struct Reader<'a> {
 impl Reader<'_> {
     /// If the caller names the topic's id, an offset of an earlier topic with the same name does
     /// not count.
-    fn one(&self, topic: &OffsetFetchRequestTopics, index: i32) -> OffsetFetchResponsePartitions {
+    fn topic(&self, topic: &OffsetFetchRequestTopics) -> OffsetFetchResponseTopics {
         let is_of_topic = |committed: &&CommittedOffset| {
             let (actual, expected) = (committed.topic_id.0, topic.topic_id);
             actual.is_zero() || expected.is_zero() || actual == expected
         };
-        let committed = self.replicated.offsets.get(self.group, &topic.name, index);
-        let counts = committed.filter(is_of_topic).filter(|_| self.is_known);
-        self.answer(&topic.name, index, counts)
+        let partitions = topic.partition_indexes.iter().map(|&index| {
+            let committed = self.offsets.get(self.group, &topic.name, index).filter(is_of_topic);
+            self.answer(&topic.name, index, committed.filter(|_| self.is_known))
+        });
+        OffsetFetchResponseTopics {
+            name: topic.name.clone(),
+            topic_id: topic.topic_id,
+            partitions: partitions.collect(),
+            ..Default::default()
+        }
     }
 
     fn all(&self, context: Context<'_>) -> Vec<OffsetFetchResponseTopics> {
-        let known = self.replicated.offsets.committed_of(self.group).filter(|_| self.is_known);
+        let known = self.offsets.committed_of(self.group).filter(|_| self.is_known);
         let topics = known.into_iter().flatten().map(|(topic, partitions)| {
             let id = context.topics.by_name(topic).map_or(Uuid::ZERO, |topic| topic.id.0);
             let answers = partitions
@@ -143,29 +114,15 @@ impl Reader<'_> {
         partition: i32,
         committed: Option<&CommittedOffset>,
     ) -> OffsetFetchResponsePartitions {
-        let pending =
-            |offsets: &super::offsets::Offsets| offsets.is_pending(self.group, topic, partition);
-        let none = OffsetFetchResponsePartitions {
+        let unstable = self.require_stable && self.offsets.is_pending(self.group, topic, partition);
+        let committed = committed.filter(|_| !unstable);
+        OffsetFetchResponsePartitions {
             partition_index: partition,
-            committed_offset: -1,
-            committed_leader_epoch: -1,
-            metadata: Some(String::new()),
+            committed_offset: committed.map_or(-1, |committed| committed.offset.get()),
+            committed_leader_epoch: committed.map_or(-1, |committed| committed.leader_epoch.get()),
+            metadata: Some(committed.map_or("", |committed| &committed.metadata).to_owned()),
+            error_code: if unstable { ErrorCode::UnstableOffsetCommit.code() } else { 0 },
             ..Default::default()
-        };
-        if self.require_stable && pending(&self.replicated.offsets) {
-            return OffsetFetchResponsePartitions {
-                error_code: ErrorCode::UnstableOffsetCommit.code(),
-                ..none
-            };
-        }
-        match committed {
-            None => none,
-            Some(committed) => OffsetFetchResponsePartitions {
-                committed_offset: committed.offset.get(),
-                committed_leader_epoch: committed.leader_epoch.get(),
-                metadata: Some(committed.metadata.to_string()),
-                ..none
-            },
         }
     }
 }

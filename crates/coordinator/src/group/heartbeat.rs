@@ -1,13 +1,12 @@
 //! Heartbeat: renews a member's session and tells the member whether it must join again (Kafka
 //! method `GroupMetadataManager.classicGroupHeartbeat`).
 
-use crate::wire::{HeartbeatRequest, HeartbeatResponse};
 use millrace_model::ErrorCode;
 
-use super::classic::{ClassicGroup, ClassicGroupState};
-use super::state::{Caller, Effects, Timer};
-use super::{GroupRequest, Response, ShardState};
+use super::GroupRequest;
+use super::decision::{Caller, Decision, Outcome};
 use crate::consumer;
+use crate::wire::{HeartbeatRequest, HeartbeatResponse};
 
 impl GroupRequest for HeartbeatRequest {
     type Response = HeartbeatResponse;
@@ -26,48 +25,20 @@ impl GroupRequest for HeartbeatRequest {
         Self::default()
     }
 
-    fn handle(self, shard: ShardState<'_>, caller: Caller) -> Effects {
-        let ShardState { replicated, soft, context } = shard;
+    fn handle(&self, shard: &mut Decision<'_>, _: &Caller) -> Outcome<Self::Response> {
         if self.group_id.is_empty() {
-            return answer(&caller, ErrorCode::InvalidGroupId);
+            return Err(ErrorCode::InvalidGroupId);
         }
-        if replicated.consumer(&self.group_id).is_some() {
-            return consumer::classic_heartbeat(replicated, soft, context, caller, self);
+        if let Some(group) = shard.replicated.consumer(&self.group_id) {
+            return consumer::classic_heartbeat(shard, group, self);
         }
-        let Some(group) = soft.groups.get_mut(self.group_id.as_str()) else {
-            return answer(&caller, ErrorCode::UnknownMemberId);
-        };
-        let Some(classic_group) = &group.classic else {
-            return answer(&caller, ErrorCode::UnknownMemberId);
-        };
-        if let Err(code) = validate(classic_group, &self) {
-            return answer(&caller, code);
+        let mut active = shard.active_classic(&self.group_id).ok_or(ErrorCode::UnknownMemberId)?;
+        active.group.validate(&self.member_id, self.group_instance_id.as_deref())?;
+        active.group.check_generation(self.generation_id)?;
+        active.renew_session(&self.member_id);
+        if active.group.state.is_preparing() {
+            return Err(ErrorCode::RebalanceInProgress);
         }
-        let member = &classic_group.members[self.member_id.as_str()];
-        let code = match classic_group.state {
-            ClassicGroupState::PreparingRebalance { .. } => ErrorCode::RebalanceInProgress,
-            ClassicGroupState::Empty
-            | ClassicGroupState::CompletingRebalance
-            | ClassicGroupState::Stable => ErrorCode::None,
-        };
-        let due = member.session_due(context.now);
-        group.timers.set(Timer::Session(member.id.clone()), due);
-        answer(&caller, code)
+        Ok(Some(HeartbeatResponse::default()))
     }
-}
-
-fn validate(classic_group: &ClassicGroup, request: &HeartbeatRequest) -> Result<(), ErrorCode> {
-    classic_group.validate(&request.member_id, request.group_instance_id.as_deref())?;
-    if request.generation_id == classic_group.generation {
-        Ok(())
-    } else {
-        Err(ErrorCode::IllegalGeneration)
-    }
-}
-
-fn answer(caller: &Caller, code: ErrorCode) -> Effects {
-    caller.reply(Response::Heartbeat(HeartbeatResponse {
-        error_code: code.code(),
-        ..Default::default()
-    }))
 }

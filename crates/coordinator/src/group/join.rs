@@ -9,16 +9,17 @@
 //! - From version 9 a static leader that takes over gets the members, and is told to skip the
 //!   assignment (KIP-814).
 
-use crate::wire::{JoinGroupRequest, JoinGroupResponse};
-use bytes::Bytes;
 use millrace_model::limits::{MAX_GROUP_SUBSCRIPTION_BYTES, MAX_PENDING_MEMBERS};
 use millrace_model::{ErrorCode, Uuid};
 
-use super::classic::{self, ClassicGroup, ClassicGroupMember, ClassicGroupState, Protocols};
-use super::state::{Caller, Effects, Group, GroupSoftState, Timer};
+use super::classic::{self, ActiveGroup, ClassicGroupMember, ClassicGroupState, Protocols};
+use super::decision::{Caller, Decision, Outcome};
+use super::state::Timer;
 use super::topics::Context;
-use super::{GroupRequest, InstanceId, MemberId, Response, ShardState};
+use super::{GroupRequest, InstanceId, MemberId};
 use crate::consumer;
+use crate::shard::ReplyTo;
+use crate::wire::{JoinGroupRequest, JoinGroupResponse};
 
 /// How long a new member, whose connection may be gone, may wait for its first answer
 /// (`group.new.member.join.timeout.ms`, which is not a public setting).
@@ -35,329 +36,214 @@ impl GroupRequest for JoinGroupRequest {
     }
 
     fn refuse(&self, error: ErrorCode) -> JoinGroupResponse {
-        refusal(&self.member_id, error)
+        let member_id = self.member_id.clone();
+        JoinGroupResponse { member_id, error_code: error.code(), ..Default::default() }
     }
 
     fn for_refusal(&self) -> Self {
         JoinGroupRequest { member_id: self.member_id.clone(), ..Default::default() }
     }
 
-    fn handle(mut self, shard: ShardState<'_>, caller: Caller) -> Effects {
-        let ShardState { replicated, soft, context } = shard;
-        if let Some(code) = invalid_request_error(context, &self) {
-            return refuse(&caller, &self.member_id, code);
+    fn handle(&self, shard: &mut Decision<'_>, caller: &Caller) -> Outcome<Self::Response> {
+        if self.group_id.is_empty() {
+            return Err(ErrorCode::InvalidGroupId);
         }
-        if caller.client.version == 0 {
-            self.rebalance_timeout_ms = self.session_timeout_ms;
+        let Context { settings, wall, .. } = shard.context;
+        let sessions = settings.min_session_timeout_ms..=settings.max_session_timeout_ms;
+        if !sessions.contains(&self.session_timeout_ms) {
+            return Err(ErrorCode::InvalidSessionTimeout);
         }
-        let id = self.group_id.clone();
-        let mut records = Vec::new();
-        match replicated.group(&id) {
-            Some(Group::Consumer(state)) if !state.is_empty() => {
-                return consumer::join(replicated, soft, context, caller, self);
-            }
-            // An empty consumer group is replaced by a classic one.
-            Some(Group::Consumer(state)) => records = state.tombstones(&id),
-            Some(Group::Classic(_)) | None => {}
-        }
-        let recorded = replicated.classic(&id);
-        if recorded.is_none() && soft.classic(&id).is_none() && !self.member_id.is_empty() {
-            return refuse(&caller, &self.member_id, ErrorCode::UnknownMemberId);
-        }
-        let group = soft.group(&id);
-        group.classic.get_or_insert_with(|| ClassicGroup::new(recorded, context.wall));
-        let mut effects = join_classic_group(group, context, &caller, &self);
-        let classic_group = classic::active_group(group);
-        let is_member =
-            !classic_group.members.is_empty() || !classic_group.pending_members.is_empty();
-        if !is_member && classic_group.state == ClassicGroupState::Empty {
-            // No member was accepted, so nothing is kept of the attempt.
-            group.classic = None;
-            return effects;
-        }
-        if recorded.is_none() && classic_group.generation == 0 {
-            records.push(classic::new_group_record(&id, context.wall));
-        }
-        effects.records.splice(0..0, records);
-        effects
-    }
-}
-
-fn invalid_request_error(context: Context<'_>, request: &JoinGroupRequest) -> Option<ErrorCode> {
-    let settings = context.settings;
-    let sessions = settings.min_session_timeout_ms..=settings.max_session_timeout_ms;
-    if request.group_id.is_empty() {
-        Some(ErrorCode::InvalidGroupId)
-    } else if !sessions.contains(&request.session_timeout_ms) {
-        Some(ErrorCode::InvalidSessionTimeout)
-    } else {
-        None
-    }
-}
-
-fn join_classic_group(
-    group: &mut GroupSoftState,
-    context: Context<'_>,
-    caller: &Caller,
-    request: &JoinGroupRequest,
-) -> Effects {
-    let classic_group = classic::active_group(group);
-    if !accepts_member(classic_group, context, request) {
-        return reject_when_full(group, context, caller, request);
-    }
-    let names = request.protocols.iter().map(|protocol| protocol.name.as_str());
-    if !classic_group.supports(&request.protocol_type, names) {
-        return refuse(caller, &request.member_id, ErrorCode::InconsistentGroupProtocol);
-    }
-    if request.member_id.is_empty() {
-        new_member(group, context, caller, request)
-    } else {
-        known_member(group, context, caller, request)
-    }
-}
-
-/// Whether the group has room for this member (Kafka method `acceptJoiningMember`) and its
-/// subscription.
-fn accepts_member(
-    classic_group: &ClassicGroup,
-    context: Context<'_>,
-    request: &JoinGroupRequest,
-) -> bool {
-    let member = classic_group.members.get(request.member_id.as_str());
-    let offered: usize = request
-        .protocols
-        .iter()
-        .map(|protocol| protocol.name.len() + protocol.metadata.len())
-        .sum();
-    let held =
-        classic_group.subscription_bytes - member.map_or(0, |member| member.protocols.bytes());
-    if held + offered > MAX_GROUP_SUBSCRIPTION_BYTES {
-        return false;
-    }
-    let max_size = context.settings.max_size;
-    match classic_group.state {
-        ClassicGroupState::Empty => true,
-        // Count the joined members, not all members: if the limit has been lowered, the last ones
-        // to join again are refused.
-        ClassicGroupState::PreparingRebalance { .. } => {
-            member.is_some_and(|member| member.awaiting_join.is_some())
-                || classic_group.joined() < max_size
-        }
-        ClassicGroupState::CompletingRebalance | ClassicGroupState::Stable => {
-            member.is_some() || classic_group.members.len() < max_size
-        }
-    }
-}
-
-/// Refuses a member because the group is full. An existing member is removed, so that the others do
-/// not wait for it to join again.
-fn reject_when_full(
-    group: &mut GroupSoftState,
-    context: Context<'_>,
-    caller: &Caller,
-    request: &JoinGroupRequest,
-) -> Effects {
-    let mut effects = refuse(caller, "", ErrorCode::GroupMaxSizeReached);
-    let classic_group = classic::active_group(group);
-    let id = request.member_id.as_str();
-    if classic_group.state.is_preparing()
-        && classic_group.validate(id, request.group_instance_id.as_deref()).is_ok()
-    {
-        classic::remove_member(group, id, &mut effects);
-        effects.append(classic::maybe_complete_join(group, context, &request.group_id));
-    }
-    effects
-}
-
-fn new_member(
-    group: &mut GroupSoftState,
-    context: Context<'_>,
-    caller: &Caller,
-    request: &JoinGroupRequest,
-) -> Effects {
-    let classic_group = classic::active_group(group);
-    if let Some(instance) = request.group_instance_id.as_deref() {
-        let fresh = fresh_member_id(instance, caller.client.fresh_id);
-        return match classic_group.static_members.get(instance).cloned() {
-            Some(known) => replace_static_member(group, context, caller, request, &known, fresh),
-            None => add_member(group, context, caller, request, fresh),
+        let request = match caller.client.version {
+            0 => &Self { rebalance_timeout_ms: self.session_timeout_ms, ..self.clone() },
+            _ => self,
         };
-    }
-    let fresh = fresh_member_id(&caller.client.client_id, caller.client.fresh_id);
-    if caller.client.version < 4 {
-        return add_member(group, context, caller, request, fresh);
-    }
-    if classic_group.pending_members.len() >= MAX_PENDING_MEMBERS {
-        return refuse(caller, "", ErrorCode::GroupMaxSizeReached);
-    }
-    classic_group.pending_members.insert(fresh.clone());
-    let refusal = refuse(caller, &fresh, ErrorCode::MemberIdRequired);
-    group.start_timer(Timer::Session(fresh), context.now, request.session_timeout_ms);
-    refusal
-}
-
-fn known_member(
-    group: &mut GroupSoftState,
-    context: Context<'_>,
-    caller: &Caller,
-    request: &JoinGroupRequest,
-) -> Effects {
-    let id = request.member_id.as_str();
-    let instance = request.group_instance_id.as_deref();
-    let classic_group = classic::active_group(group);
-    if classic_group.pending_members.contains(id) && instance.is_none() {
-        return add_member(group, context, caller, request, id.into());
-    }
-    if let Err(code) = classic_group.validate(id, instance) {
-        return refuse(caller, id, code);
-    }
-    let member = &classic_group.members[id];
-    let unchanged = member.protocols == Protocols::from_request(&request.protocols);
-    let rejoins = match classic_group.state {
-        ClassicGroupState::PreparingRebalance { .. } => true,
-        // An unchanged member may have missed the answer to its first attempt.
-        ClassicGroupState::CompletingRebalance => !unchanged,
-        // The leader may join again for a reason that no subscription shows, such as new
-        // partitions.
-        ClassicGroupState::Stable => !unchanged || classic_group.is_leader(id),
-        ClassicGroupState::Empty => return refuse(caller, id, ErrorCode::UnknownMemberId),
-    };
-    if rejoins {
-        return rejoin(group, context, caller, request, id);
-    }
-    let mut answer = classic_group.join_response(id);
-    if classic_group.state == ClassicGroupState::Stable {
-        answer.members.clear();
-    }
-    caller.reply(Response::JoinGroup(answer))
-}
-
-fn rejoin(
-    group: &mut GroupSoftState,
-    context: Context<'_>,
-    caller: &Caller,
-    request: &JoinGroupRequest,
-    id: &str,
-) -> Effects {
-    let mut effects = Effects::default();
-    if let Some(given_up) = classic::active_group(group).update_member(id, request, caller.reply_to)
-    {
-        let answer = refusal(id, ErrorCode::RebalanceInProgress);
-        effects.replies.push((given_up, Response::JoinGroup(answer)));
-    }
-    effects.append(classic::maybe_prepare_rebalance_or_complete_join(
-        group,
-        context,
-        &request.group_id,
-    ));
-    effects
-}
-
-fn add_member(
-    group: &mut GroupSoftState,
-    context: Context<'_>,
-    caller: &Caller,
-    request: &JoinGroupRequest,
-    id: MemberId,
-) -> Effects {
-    let member = ClassicGroupMember {
-        id: id.clone(),
-        instance: request.group_instance_id.as_deref().map(InstanceId::from),
-        client_id: caller.client.client_id.clone(),
-        client_host: caller.client.client_host.clone(),
-        rebalance_timeout_ms: request.rebalance_timeout_ms,
-        session_timeout_ms: request.session_timeout_ms,
-        protocols: Protocols::from_request(&request.protocols),
-        assignment: Bytes::new(),
-        awaiting_join: Some(caller.reply_to),
-        awaiting_sync: None,
-        is_new: true,
-    };
-    let classic_group = classic::active_group(group);
-    if let ClassicGroupState::PreparingRebalance { initial: Some(delay) } = &mut classic_group.state
-    {
-        delay.extended = true;
-    }
-    classic_group.add(member, &request.protocol_type);
-    group.start_timer(Timer::Session(id), context.now, NEW_MEMBER_JOIN_TIMEOUT_MS);
-    classic::maybe_prepare_rebalance_or_complete_join(group, context, &request.group_id)
-}
-
-/// Gives a static member's place to its new incarnation. If nothing changes for the other members,
-/// there is no rebalance.
-fn replace_static_member(
-    group: &mut GroupSoftState,
-    context: Context<'_>,
-    caller: &Caller,
-    request: &JoinGroupRequest,
-    old: &str,
-    new: MemberId,
-) -> Effects {
-    let classic_group = classic::active_group(group);
-    let leader_before = classic_group.leader.clone();
-    let mut effects = Effects {
-        replies: classic_group.replace_static_member(old, new.clone()),
-        ..Effects::default()
-    };
-    classic_group.update_member(&new, request, caller.reply_to);
-    let state = classic_group.state;
-    let keeps_protocol = classic_group.select_protocol() == classic_group.protocol;
-    group.timers.cancel(&Timer::Session(old.into()));
-    group.start_timer(Timer::Session(new.clone()), context.now, request.session_timeout_ms);
-    let id = &request.group_id;
-    effects.append(match state {
-        ClassicGroupState::Stable if keeps_protocol => {
-            rejoin_without_rebalance(classic::active_group(group), caller, id, &new, leader_before)
+        let id = self.group_id.as_str();
+        let mut records = match shard.replicated.consumer(id) {
+            // An empty consumer group is replaced by a classic one.
+            Some(group) if group.is_empty() => group.tombstones(id),
+            Some(group) => return consumer::join(shard, group, &caller.client, request),
+            None => Vec::new(),
+        };
+        let is_recorded = shard.replicated.classic(id).is_some();
+        if !is_recorded && shard.soft.classic(id).is_none() && !self.member_id.is_empty() {
+            return Err(ErrorCode::UnknownMemberId);
         }
-        // The leader may be computing an assignment for the old member id.
-        ClassicGroupState::Stable | ClassicGroupState::CompletingRebalance => {
-            classic::prepare_rebalance(group, context, id)
+        let mut join = ClassicJoin { active: shard.activate_classic(id), caller, request };
+        let outcome = join.run();
+        if join.active.group.is_unused() {
+            // No member was accepted, so nothing is kept of the attempt.
+            shard.soft.group(id).classic = None;
+            return outcome;
         }
-        ClassicGroupState::PreparingRebalance { .. } | ClassicGroupState::Empty => {
-            classic::maybe_complete_join(group, context, id)
+        if !is_recorded && join.active.group.generation == 0 {
+            records.push(classic::new_group_record(id, wall));
         }
-    });
-    effects
-}
-
-fn rejoin_without_rebalance(
-    classic_group: &mut ClassicGroup,
-    caller: &Caller,
-    id: &str,
-    member: &MemberId,
-    leader_before: Option<MemberId>,
-) -> Effects {
-    let mut answer = classic_group.join_response(member);
-    if caller.client.version >= 9 {
-        answer.skip_assignment = classic_group.is_leader(member);
-    } else {
-        // A client that cannot skip the assignment must not be told that it is the leader.
-        answer.members.clear();
-        answer.leader = leader_before.as_deref().unwrap_or_default().to_owned();
-    }
-    classic_group.take_awaiting_join(member);
-    let value = classic_group.to_record(|member| member.assignment.clone());
-    Effects {
-        records: vec![classic::record(id, value)],
-        ..caller.reply(Response::JoinGroup(answer))
+        shard.effects.records.splice(0..0, records);
+        outcome
     }
 }
 
-fn refuse(caller: &Caller, member: &str, code: ErrorCode) -> Effects {
-    caller.reply(Response::JoinGroup(refusal(member, code)))
+/// One JoinGroup request to a classic group.
+struct ClassicJoin<'a> {
+    active: ActiveGroup<'a>,
+    caller: &'a Caller,
+    request: &'a JoinGroupRequest,
 }
 
-fn refusal(member: &str, code: ErrorCode) -> JoinGroupResponse {
-    JoinGroupResponse {
-        member_id: member.to_owned(),
-        error_code: code.code(),
-        protocol_name: Some(String::new()),
-        ..Default::default()
+impl ClassicJoin<'_> {
+    fn run(&mut self) -> Outcome<JoinGroupResponse> {
+        let id = self.request.member_id.as_str();
+        let instance = self.request.group_instance_id.as_deref();
+        if !self.has_room() {
+            self.refuse(self.caller.reply_to, "", ErrorCode::GroupMaxSizeReached);
+            // Remove a refused member, so that the join phase does not wait for it.
+            let group = &self.active.group;
+            if group.state.is_preparing() && group.validate(id, instance).is_ok() {
+                self.active.remove_member(id);
+                self.active.rebalance();
+            }
+            return Ok(None);
+        }
+        if !self.active.group.supports(self.request) {
+            return Err(ErrorCode::InconsistentGroupProtocol);
+        }
+        if id.is_empty() {
+            return self.new_member(instance);
+        }
+        if instance.is_none() && self.active.group.pending_members.contains(id) {
+            return self.add_member(id.into());
+        }
+        self.active.group.validate(id, instance)?;
+        self.rejoin(id)
+    }
+
+    /// Whether the group has room for the member (Kafka method `acceptJoiningMember`) and its
+    /// subscription.
+    fn has_room(&self) -> bool {
+        let group = &self.active.group;
+        let member = group.members.get(self.request.member_id.as_str());
+        let offered =
+            self.request.protocols.iter().map(|each| each.name.len() + each.metadata.len());
+        let held = group.subscription_bytes - member.map_or(0, |member| member.protocols.bytes());
+        if held + offered.sum::<usize>() > MAX_GROUP_SUBSCRIPTION_BYTES {
+            return false;
+        }
+        let max_size = self.active.context.settings.max_size;
+        match group.state {
+            ClassicGroupState::Empty => true,
+            // Count the joined members, not all members: if the limit has been lowered, the last
+            // ones to join again are refused.
+            ClassicGroupState::PreparingRebalance { .. } => {
+                member.is_some_and(|member| member.awaiting_join.is_some())
+                    || group.joined() < max_size
+            }
+            ClassicGroupState::CompletingRebalance | ClassicGroupState::Stable => {
+                member.is_some() || group.members.len() < max_size
+            }
+        }
+    }
+
+    fn new_member(&mut self, instance: Option<&str>) -> Outcome<JoinGroupResponse> {
+        let (group, client) = (&mut *self.active.group, &self.caller.client);
+        let id = fresh_member_id(instance.unwrap_or(&client.client_id), client.fresh_id);
+        if let Some(old) = instance.and_then(|name| group.static_members.get(name)).cloned() {
+            return self.replace_static_member(old, &id);
+        }
+        if instance.is_some() || client.version < 4 {
+            return self.add_member(id);
+        }
+        if group.pending_members.len() >= MAX_PENDING_MEMBERS {
+            return Err(ErrorCode::GroupMaxSizeReached);
+        }
+        group.pending_members.insert(id.clone());
+        self.refuse(self.caller.reply_to, &id, ErrorCode::MemberIdRequired);
+        let now = self.active.context.now;
+        self.active.timers.start(Timer::Session(id), now, self.request.session_timeout_ms);
+        Ok(None)
+    }
+
+    fn rejoin(&mut self, id: &str) -> Outcome<JoinGroupResponse> {
+        let group = &mut *self.active.group;
+        let changed =
+            group.members[id].protocols != Protocols::from_request(&self.request.protocols);
+        let rebalances = match group.state {
+            ClassicGroupState::PreparingRebalance { .. } => true,
+            // An unchanged member may have missed the response to its first attempt.
+            ClassicGroupState::CompletingRebalance => changed,
+            // The leader may join again for a reason that no subscription shows, such as new
+            // partitions.
+            ClassicGroupState::Stable => changed || group.is_leader(id),
+            ClassicGroupState::Empty => return Err(ErrorCode::UnknownMemberId),
+        };
+        if !rebalances {
+            return Ok(Some(group.join_response(id)));
+        }
+        if let Some(abandoned) = group.update_member(id, self.request, self.caller.reply_to) {
+            self.refuse(abandoned, id, ErrorCode::RebalanceInProgress);
+        }
+        self.active.rebalance();
+        Ok(None)
+    }
+
+    fn add_member(&mut self, id: MemberId) -> Outcome<JoinGroupResponse> {
+        let Self { active, caller, request } = self;
+        let member = ClassicGroupMember {
+            id: id.clone(),
+            instance: request.group_instance_id.as_deref().map(InstanceId::from),
+            client_id: caller.client.client_id.clone(),
+            client_host: caller.client.client_host.clone(),
+            rebalance_timeout_ms: request.rebalance_timeout_ms,
+            session_timeout_ms: request.session_timeout_ms,
+            protocols: Protocols::from_request(&request.protocols),
+            awaiting_join: Some(caller.reply_to),
+            is_new: true,
+            ..Default::default()
+        };
+        let group = &mut *active.group;
+        if let ClassicGroupState::PreparingRebalance { initial: Some(delay) } = &mut group.state {
+            delay.extended = true;
+        }
+        group.add(member, &request.protocol_type);
+        active.timers.start(Timer::Session(id), active.context.now, NEW_MEMBER_JOIN_TIMEOUT_MS);
+        active.rebalance();
+        Ok(None)
+    }
+
+    /// Gives a static member's place to its new incarnation. If nothing changes for the other
+    /// members, there is no rebalance.
+    fn replace_static_member(&mut self, old: MemberId, new: &str) -> Outcome<JoinGroupResponse> {
+        let Self { active, caller, request } = self;
+        let leader_before = active.group.leader.clone();
+        active.group.replace_static_member(&old, new.into(), active.effects);
+        active.group.update_member(new, request, caller.reply_to);
+        active.timers.cancel(&Timer::Session(old));
+        active.renew_session(new);
+        let group = &mut *active.group;
+        // Unless the group is stable, the leader may be computing an assignment for the old id.
+        if group.state != ClassicGroupState::Stable || group.select_protocol() != group.protocol {
+            active.rebalance();
+            return Ok(None);
+        }
+        let mut response = group.join_response(new);
+        if caller.client.version >= 9 {
+            response.skip_assignment = group.is_leader(new);
+        } else {
+            // A client that cannot skip the assignment must not see itself as the leader.
+            response.members.clear();
+            response.leader = leader_before.as_deref().unwrap_or_default().to_owned();
+        }
+        group.take_awaiting_join(new);
+        active.effects.records.push(group.to_record(active.id, |member| member.assignment.clone()));
+        Ok(Some(response))
+    }
+
+    fn refuse(&mut self, to: ReplyTo, member: &str, code: ErrorCode) {
+        self.active.effects.replies.push(classic::join_error_reply(to, member, code));
     }
 }
 
 /// A member id as Kafka makes it: the client or instance id, and a random UUID.
-pub(crate) fn fresh_member_id(from: &str, fresh: Uuid) -> MemberId {
+fn fresh_member_id(from: &str, fresh: Uuid) -> MemberId {
     let digits: String = fresh.0.iter().map(|byte| format!("{byte:02x}")).collect();
     let parts = [&digits[..8], &digits[8..12], &digits[12..16], &digits[16..20], &digits[20..]];
     MemberId::from(format!("{from}-{}", parts.join("-")))

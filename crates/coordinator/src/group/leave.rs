@@ -4,18 +4,15 @@
 //! Before version 3 a request names one member, and the answer has one code. From version 3 it may
 //! name several, also by instance id alone (KIP-345).
 
-use crate::wire;
 use millrace_model::ErrorCode;
 
-use wire::leave_group_request::MemberIdentity;
-use wire::leave_group_response::MemberResponse;
-use wire::{LeaveGroupRequest, LeaveGroupResponse};
-
-use super::classic::{self, ClassicGroupState};
-use super::state::{Caller, Effects, GroupSoftState};
-use super::topics::Context;
-use super::{GroupRequest, Response, ShardState};
+use super::GroupRequest;
+use super::classic::{ActiveGroup, ClassicGroupState};
+use super::decision::{Caller, Decision, Outcome};
 use crate::consumer;
+use crate::wire::leave_group_request::MemberIdentity;
+use crate::wire::leave_group_response::MemberResponse;
+use crate::wire::{LeaveGroupRequest, LeaveGroupResponse};
 
 impl GroupRequest for LeaveGroupRequest {
     type Response = LeaveGroupResponse;
@@ -32,106 +29,55 @@ impl GroupRequest for LeaveGroupRequest {
         Self::default()
     }
 
-    fn handle(mut self, shard: ShardState<'_>, caller: Caller) -> Effects {
-        let ShardState { replicated, soft, context } = shard;
-        if caller.client.version < 3 {
-            self.members = vec![MemberIdentity {
-                member_id: std::mem::take(&mut self.member_id),
-                ..Default::default()
-            }];
-        }
+    fn handle(&self, shard: &mut Decision<'_>, caller: &Caller) -> Outcome<Self::Response> {
         if self.group_id.is_empty() {
-            return refuse(&caller, ErrorCode::InvalidGroupId);
+            return Err(ErrorCode::InvalidGroupId);
         }
-        if replicated.consumer(&self.group_id).is_some() {
-            return consumer::leave(replicated, soft, context, caller, self);
+        if caller.client.version < 3 {
+            let member = MemberIdentity { member_id: self.member_id.clone(), ..Default::default() };
+            let error_code = leave(shard, &self.group_id, &[member])[0].code();
+            return Ok(Some(LeaveGroupResponse { error_code, ..Default::default() }));
         }
-        let mut effects = Effects::default();
-        let mut members = Vec::new();
-        // If the group has no members or does not exist, each member is unknown.
-        let group = soft.groups.get_mut(self.group_id.as_str());
-        let Some(group) = group.filter(|group| group.classic.is_some()) else {
-            let unknown = |identity| member_answer(identity, ErrorCode::UnknownMemberId);
-            members.extend(self.members.into_iter().map(unknown));
-            return caller.reply(answer(&caller, members));
-        };
-        for identity in self.members {
-            let code = leave_one(group, &identity, &mut effects);
-            members.push(member_answer(identity, code));
-        }
-        if members.iter().any(|member| member.error_code == 0) {
-            effects.append(rebalance_after_leave(group, context, &self.group_id));
-        }
-        effects.replies.push((caller.reply_to, answer(&caller, members)));
-        effects
+        let codes = leave(shard, &self.group_id, &self.members);
+        let members = self.members.iter().zip(codes).map(|(member, code)| MemberResponse {
+            member_id: member.member_id.clone(),
+            group_instance_id: member.group_instance_id.clone(),
+            error_code: code.code(),
+            ..Default::default()
+        });
+        Ok(Some(LeaveGroupResponse { members: members.collect(), ..Default::default() }))
     }
 }
 
-fn leave_one(
-    group: &mut GroupSoftState,
-    identity: &MemberIdentity,
-    effects: &mut Effects,
-) -> ErrorCode {
-    let instance = identity.group_instance_id.as_deref();
-    let classic_group = classic::active_group(group);
-    let id = match (identity.member_id.as_str(), instance) {
-        ("", Some(instance)) => match classic_group.static_members.get(instance) {
-            Some(known) => known.to_string(),
-            None => return ErrorCode::UnknownMemberId,
-        },
-        ("", None) => return ErrorCode::UnknownMemberId,
-        (pending, _) if classic_group.pending_members.contains(pending) => pending.to_owned(),
-        (id, instance) => match classic_group.validate(id, instance) {
-            Ok(()) => id.to_owned(),
-            Err(code) => return code,
-        },
+/// Removes members from a group of either type, and returns a code for each.
+fn leave(shard: &mut Decision<'_>, id: &str, members: &[MemberIdentity]) -> Vec<ErrorCode> {
+    if let Some(group) = shard.replicated.consumer(id) {
+        return consumer::leave(shard, id, group, members);
+    }
+    let Some(mut active) = shard.active_classic(id) else {
+        return vec![ErrorCode::UnknownMemberId; members.len()];
     };
-    classic::remove_member(group, &id, effects);
-    ErrorCode::None
-}
-
-/// Starts or completes a rebalance after members have left.
-fn rebalance_after_leave(group: &mut GroupSoftState, context: Context<'_>, id: &str) -> Effects {
-    match classic::active_group(group).state {
-        ClassicGroupState::Stable | ClassicGroupState::CompletingRebalance => {
-            classic::prepare_rebalance(group, context, id)
-        }
-        ClassicGroupState::PreparingRebalance { .. } => {
-            classic::maybe_complete_join(group, context, id)
-        }
-        ClassicGroupState::Empty => {
-            // The group had no members, only a member id that was never used.
-            let classic_group = classic::active_group(group);
-            if classic_group.pending_members.is_empty() {
-                group.classic = None;
-            }
-            Effects::default()
+    let remove = |member| leave_classic(&mut active, member).err().unwrap_or(ErrorCode::None);
+    let codes: Vec<ErrorCode> = members.iter().map(remove).collect();
+    if codes.contains(&ErrorCode::None) {
+        if active.group.state != ClassicGroupState::Empty {
+            active.rebalance();
+        } else if active.group.is_unused() {
+            // The group had no members, only member ids that were never used.
+            shard.soft.group(id).classic = None;
         }
     }
+    codes
 }
 
-fn member_answer(identity: MemberIdentity, code: ErrorCode) -> MemberResponse {
-    MemberResponse {
-        member_id: identity.member_id,
-        group_instance_id: identity.group_instance_id,
-        error_code: code.code(),
-        ..Default::default()
+fn leave_classic(active: &mut ActiveGroup<'_>, member: &MemberIdentity) -> Result<(), ErrorCode> {
+    let (mut id, instance) = (member.member_id.clone(), member.group_instance_id.as_deref());
+    if id.is_empty() {
+        let known = instance.and_then(|instance| active.group.static_members.get(instance));
+        id = known.ok_or(ErrorCode::UnknownMemberId)?.to_string();
+    } else if !active.group.pending_members.contains(id.as_str()) {
+        active.group.validate(&id, instance)?;
     }
-}
-
-/// The answer in the form that the caller's version has.
-pub(crate) fn answer(caller: &Caller, members: Vec<MemberResponse>) -> Response {
-    let only = members.first().map_or(0, |member| member.error_code);
-    Response::LeaveGroup(if caller.client.version < 3 {
-        LeaveGroupResponse { error_code: only, ..Default::default() }
-    } else {
-        LeaveGroupResponse { members, ..Default::default() }
-    })
-}
-
-fn refuse(caller: &Caller, code: ErrorCode) -> Effects {
-    caller.reply(Response::LeaveGroup(LeaveGroupResponse {
-        error_code: code.code(),
-        ..Default::default()
-    }))
+    active.remove_member(&id);
+    Ok(())
 }

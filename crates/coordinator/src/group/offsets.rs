@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::wire::{OffsetCommitKey, OffsetCommitValue};
 use millrace_model::{LeaderEpoch, Offset, ProducerId, Timestamp, TopicId};
 
 use super::{GroupId, Record};
 use crate::shard::{RecordOrigin, TransactionMarker};
+use crate::wire::{OffsetCommitKey, OffsetCommitValue};
 
 /// An offset that a group has committed for a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]

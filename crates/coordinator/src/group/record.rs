@@ -2,9 +2,10 @@
 //! `GroupCoordinatorRecordHelpers` and `GroupCoordinatorRecordSerde`): a key that begins with the
 //! record's type, and a value that begins with its version; no value is a tombstone.
 
-use crate::wire;
 use bytes::Bytes;
 use millrace_protocol::{Decode, DecodeError, EncodeError, Message, Reader, Writer};
+
+use crate::wire;
 
 /// Versions in which values are written, as by a Kafka 4.3 broker.
 const OFFSET_COMMIT_VERSION: i16 = 4;

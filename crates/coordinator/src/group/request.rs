@@ -5,11 +5,10 @@
 
 use millrace_model::{ErrorCode, TopicId, TopicName, Uuid};
 
+use super::decision::{Caller, Decision, Outcome};
 use super::delete::DeleteGroups;
 use super::describe::DescribeGroups;
 use super::fetch::FetchOffsets;
-use super::state::{Caller, Effects, ReplicatedState, SoftState};
-use super::topics::Context;
 use crate::consumer::DescribeConsumerGroups;
 use crate::wire;
 
@@ -49,7 +48,9 @@ pub trait GroupRequest: Clone {
     const NEEDS_CLIENT_INFO: bool = false;
 
     /// The group, or `None` if the request may be about any group of the shard.
-    fn group(&self) -> Option<&str>;
+    fn group(&self) -> Option<&str> {
+        None
+    }
 
     /// The answer with this error, in the places where Kafka's clients look for it.
     fn refuse(&self, error: ErrorCode) -> Self::Response;
@@ -65,21 +66,14 @@ pub trait GroupRequest: Clone {
         append_error_code(reason)
     }
 
-    /// Decides.
-    fn handle(self, shard: ShardState<'_>, caller: Caller) -> Effects;
+    /// Decides on the request. Records, and responses to other callers, go into `shard`.
+    fn handle(&self, shard: &mut Decision<'_>, caller: &Caller) -> Outcome<Self::Response>;
 }
 
 /// A [`GroupRequest`] that is a variant of [`Call`]; `group_requests!` implements it.
 pub trait CallVariant: GroupRequest + Into<Call> {
     /// The answer out of what a shard gave; `None` if it is the answer to another API.
     fn from_response(response: Response) -> Option<Self::Response>;
-}
-
-/// What a verb on groups may look at and change.
-pub struct ShardState<'a> {
-    pub(crate) replicated: &'a ReplicatedState,
-    pub(crate) soft: &'a mut SoftState,
-    pub(crate) context: Context<'a>,
 }
 
 /// Kafka methods `handleOperationException` and `appendGroupMetadataErrorToResponseError`.
@@ -145,10 +139,13 @@ macro_rules! group_requests {
                 }
             }
 
-            pub(crate) fn handle(self, shard: ShardState<'_>, caller: Caller) -> Effects {
-                match self {
-                    $(Call::$name(request) => request.handle(shard, caller),)*
-                }
+            pub(crate) fn handle(&self, shard: &mut Decision<'_>, caller: &Caller) {
+                let response = match self {
+                    $(Call::$name(request) => request.handle(shard, caller)
+                        .unwrap_or_else(|error| Some(request.refuse(error)))
+                        .map(Response::$name),)*
+                };
+                shard.effects.replies.extend(response.map(|response| (caller.reply_to, response)));
             }
         }
     };

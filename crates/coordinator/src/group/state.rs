@@ -9,9 +9,8 @@ use millrace_model::Timestamp;
 use super::classic::{ClassicGroup, RecordedGroup};
 use super::offsets::Offsets;
 use super::timers::Timers;
-use super::{ClientInfo, GroupCounters, GroupId, MemberId, Record, Response};
+use super::{GroupCounters, GroupId, MemberId, Record, Response};
 use crate::consumer;
-use crate::shard::ReplyTo;
 
 /// What a verb on groups wants done.
 pub(crate) type Effects = crate::shard::Effects<Record, Response>;
@@ -34,13 +33,9 @@ pub(crate) enum Group {
 }
 
 impl ReplicatedState {
-    pub fn group(&self, id: &str) -> Option<&Group> {
-        self.groups.get(id)
-    }
-
     /// The group, if it is a consumer group.
     pub fn consumer(&self, id: &str) -> Option<&consumer::ConsumerGroup> {
-        match self.group(id) {
+        match self.groups.get(id) {
             Some(Group::Consumer(state)) => Some(state),
             _ => None,
         }
@@ -48,7 +43,7 @@ impl ReplicatedState {
 
     /// The group, if it is a classic group that has a record.
     pub fn classic(&self, id: &str) -> Option<&RecordedGroup> {
-        match self.group(id) {
+        match self.groups.get(id) {
             Some(Group::Classic(recorded)) => Some(recorded),
             _ => None,
         }
@@ -72,8 +67,11 @@ pub(crate) struct GroupSoftState {
     pub timers: Timers<Timer>,
     /// The classic protocol under way; `None` for a group at rest without members.
     pub classic: Option<ClassicGroup>,
-    /// What a consumer group keeps beside its records.
-    pub consumer: consumer::ConsumerSoftState,
+    /// Consumer groups: the version of the cluster's topics that an epoch reflects, and that epoch.
+    /// If the group has a lower epoch, the record of the epoch was not appended.
+    pub epoch_topics_version: Option<(u64, i32)>,
+    /// Consumer groups: the version against which expressions were last resolved, and when.
+    pub last_resolved: Option<(u64, Timestamp)>,
 }
 
 /// What a group waits for.
@@ -91,19 +89,6 @@ pub(crate) enum Timer {
     ClassicJoin(MemberId),
     /// The same member has had time to fetch its assignment.
     ClassicSync(MemberId),
-}
-
-impl Timer {
-    /// The member it is about, if it is about one.
-    pub fn into_member(self) -> Option<MemberId> {
-        match self {
-            Timer::Join | Timer::Sync => None,
-            Timer::Session(member)
-            | Timer::Revocation(member)
-            | Timer::ClassicJoin(member)
-            | Timer::ClassicSync(member) => Some(member),
-        }
-    }
 }
 
 impl SoftState {
@@ -130,7 +115,7 @@ impl SoftState {
             Some(due) => self.deadlines.set(known.clone(), due),
             None => {
                 self.deadlines.cancel(id);
-                if group.is_idle() {
+                if group.classic.is_none() {
                     self.groups.remove(id);
                 }
             }
@@ -138,29 +123,23 @@ impl SoftState {
     }
 }
 
-impl GroupSoftState {
-    fn is_idle(&self) -> bool {
-        self.classic.is_none() && self.consumer.is_idle() && self.timers.next().is_none()
+impl Timers<Timer> {
+    /// Sets a timer to `ms` milliseconds from `now`; a negative span counts as zero.
+    pub fn start(&mut self, timer: Timer, now: Timestamp, ms: i32) {
+        self.set(timer, Timestamp(now.get().saturating_add(ms.max(0).into())));
     }
 
-    /// Sets a timer to `ms` milliseconds from `now`; a negative span counts as none.
-    pub fn start_timer(&mut self, timer: Timer, now: Timestamp, ms: i32) {
-        let span = u64::try_from(ms).unwrap_or(0);
-        let due = now.after(std::time::Duration::from_millis(span));
-        self.timers.set(timer, due);
+    /// Starts a timer unless it is running.
+    pub fn start_if_unset(&mut self, timer: Timer, now: Timestamp, ms: i32) {
+        if !self.is_set(&timer) {
+            self.start(timer, now, ms);
+        }
     }
-}
 
-/// Who asks, and where the answer goes.
-#[derive(Clone, Debug)]
-pub struct Caller {
-    pub reply_to: ReplyTo,
-    pub client: ClientInfo,
-}
-
-impl Caller {
-    /// An answer for this caller and nothing else.
-    pub fn reply(&self, response: Response) -> Effects {
-        Effects::reply(self.reply_to, response)
+    /// Cancels all timers of a consumer group's member except its session.
+    pub fn cancel_rebalance(&mut self, member: &MemberId) {
+        self.cancel(&Timer::Revocation(member.clone()));
+        self.cancel(&Timer::ClassicJoin(member.clone()));
+        self.cancel(&Timer::ClassicSync(member.clone()));
     }
 }

@@ -5,15 +5,15 @@
 
 use std::collections::BTreeMap;
 
-use crate::wire::{SyncGroupRequest, SyncGroupResponse};
 use bytes::Bytes;
 use millrace_model::ErrorCode;
 
-use super::classic::{self, ClassicGroup, ClassicGroupState, record};
-use super::state::{Caller, Effects, GroupSoftState, Timer};
-use super::topics::Context;
-use super::{GroupRequest, Response, ShardState};
+use super::classic::{self, ActiveGroup, ClassicGroupState};
+use super::decision::{Caller, Decision, Outcome};
+use super::state::Timer;
+use super::{GroupRequest, Response};
 use crate::consumer;
+use crate::wire::{SyncGroupRequest, SyncGroupResponse};
 
 impl GroupRequest for SyncGroupRequest {
     type Response = SyncGroupResponse;
@@ -32,126 +32,71 @@ impl GroupRequest for SyncGroupRequest {
         Self::default()
     }
 
-    fn handle(self, shard: ShardState<'_>, caller: Caller) -> Effects {
-        let ShardState { replicated, soft, context } = shard;
+    fn handle(&self, shard: &mut Decision<'_>, caller: &Caller) -> Outcome<Self::Response> {
         if self.group_id.is_empty() {
-            return refuse(&caller, ErrorCode::InvalidGroupId);
+            return Err(ErrorCode::InvalidGroupId);
         }
         let names_protocol = self.protocol_type.is_some() && self.protocol_name.is_some();
         if caller.client.version >= 5 && !names_protocol {
-            return refuse(&caller, ErrorCode::InconsistentGroupProtocol);
+            return Err(ErrorCode::InconsistentGroupProtocol);
         }
-        if let Some(state) = replicated.consumer(&self.group_id) {
-            return if state.is_empty() {
-                refuse(&caller, ErrorCode::UnknownMemberId)
-            } else {
-                consumer::sync(replicated, soft, context, caller, self)
-            };
+        if let Some(group) = shard.replicated.consumer(&self.group_id) {
+            return consumer::sync(shard, group, self);
         }
-        let Some(group) = soft.groups.get_mut(self.group_id.as_str()) else {
-            return refuse(&caller, ErrorCode::UnknownMemberId);
-        };
-        match group.classic.as_ref().map(|classic_group| validate(classic_group, &self)) {
-            None => refuse(&caller, ErrorCode::UnknownMemberId),
-            Some(Err(code)) => refuse(&caller, code),
-            Some(Ok(())) => sync_classic_group(group, context, &caller, self),
+        let mut active = shard.active_classic(&self.group_id).ok_or(ErrorCode::UnknownMemberId)?;
+        active.group.validate(&self.member_id, self.group_instance_id.as_deref())?;
+        active.group.check_generation(self.generation_id)?;
+        let group = &mut *active.group;
+        check_protocol(self.protocol_type.as_deref(), group.protocol_type.as_deref())?;
+        check_protocol(self.protocol_name.as_deref(), group.protocol.as_deref())?;
+        if group.state.is_preparing() {
+            return Err(ErrorCode::RebalanceInProgress);
         }
+        let id = self.member_id.as_str();
+        group.pending_sync_members.remove(id);
+        if group.pending_sync_members.is_empty() {
+            active.timers.cancel(&Timer::Sync);
+        }
+        if group.state == ClassicGroupState::Stable {
+            return Ok(Some(group.sync_response(group.members[id].assignment.clone())));
+        }
+        let member = group.members.get_mut(id).expect("validated above");
+        if let Some(abandoned) = member.awaiting_sync.replace(caller.reply_to) {
+            let refusal = classic::sync_error_reply(abandoned, ErrorCode::RebalanceInProgress);
+            active.effects.replies.push(refusal);
+        }
+        if group.is_leader(id) {
+            assign(&mut active, self);
+        }
+        Ok(None)
     }
 }
 
-fn validate(classic_group: &ClassicGroup, request: &SyncGroupRequest) -> Result<(), ErrorCode> {
-    let differs = |named: Option<&str>, known: Option<&str>| matches!((named, known), (Some(named), Some(known)) if named != known);
-    if classic_group.state == ClassicGroupState::Empty {
-        return Err(ErrorCode::UnknownMemberId);
-    }
-    classic_group.validate(&request.member_id, request.group_instance_id.as_deref())?;
-    if request.generation_id != classic_group.generation {
-        return Err(ErrorCode::IllegalGeneration);
-    }
-    if differs(request.protocol_type.as_deref(), classic_group.protocol_type.as_deref())
-        || differs(request.protocol_name.as_deref(), classic_group.protocol.as_deref())
-    {
-        return Err(ErrorCode::InconsistentGroupProtocol);
-    }
-    Ok(())
+/// Refuses a protocol type or name in the request that differs from the group's.
+pub(crate) fn check_protocol(named: Option<&str>, known: Option<&str>) -> Result<(), ErrorCode> {
+    let differs = named.zip(known).is_some_and(|(named, known)| named != known);
+    if differs { Err(ErrorCode::InconsistentGroupProtocol) } else { Ok(()) }
 }
 
-fn sync_classic_group(
-    group: &mut GroupSoftState,
-    context: Context<'_>,
-    caller: &Caller,
-    request: SyncGroupRequest,
-) -> Effects {
-    let classic_group = classic::active_group(group);
-    let id = request.member_id.as_str();
-    match classic_group.state {
-        ClassicGroupState::Empty => refuse(caller, ErrorCode::UnknownMemberId),
-        ClassicGroupState::PreparingRebalance { .. } => {
-            refuse(caller, ErrorCode::RebalanceInProgress)
-        }
-        ClassicGroupState::Stable => {
-            let assignment = classic_group.members[id].assignment.clone();
-            let answer = Response::SyncGroup(classic_group.sync_response(assignment));
-            mark_synced(group, id);
-            caller.reply(answer)
-        }
-        ClassicGroupState::CompletingRebalance => {
-            let mut effects = Effects::default();
-            let member = classic_group.members.get_mut(id).expect("validated");
-            if let Some(given_up) = member.awaiting_sync.replace(caller.reply_to) {
-                let refusal = classic::sync_error_reply(given_up, ErrorCode::RebalanceInProgress);
-                effects.replies.push(refusal);
-            }
-            let leads = classic_group.is_leader(id);
-            mark_synced(group, id);
-            if leads {
-                effects.append(assign(group, context, request));
-            }
-            effects
-        }
-    }
-}
-
-/// Brings the leader's assignment to the log; the group is stable once it is there. Members that
-/// the leader forgot get an empty one.
-fn assign(group: &mut GroupSoftState, context: Context<'_>, request: SyncGroupRequest) -> Effects {
-    let GroupSoftState { classic, timers, .. } = group;
-    let classic_group = classic.as_mut().expect("its leader has spoken");
-    // Copied, for the request's bytes share its whole frame.
-    let assigned: BTreeMap<String, Bytes> = request
+/// Records the leader's assignment and answers the waiting members. The group becomes stable when
+/// the record is applied. Members that the leader left out get an empty assignment.
+fn assign(active: &mut ActiveGroup<'_>, request: &SyncGroupRequest) {
+    let group = &mut *active.group;
+    // Copied, because the request's bytes keep its whole frame in memory.
+    let assigned: BTreeMap<&str, Bytes> = request
         .assignments
-        .into_iter()
-        .filter(|of| classic_group.members.contains_key(of.member_id.as_str()))
-        .map(|of| (of.member_id, Bytes::copy_from_slice(&of.assignment)))
+        .iter()
+        .filter(|entry| group.members.contains_key(entry.member_id.as_str()))
+        .map(|entry| (entry.member_id.as_str(), Bytes::copy_from_slice(&entry.assignment)))
         .collect();
     let assignment_of = |id: &str| assigned.get(id).cloned().unwrap_or_default();
-    let value = classic_group.to_record(|member| assignment_of(&member.id));
-    let mut effects =
-        Effects { records: vec![record(&request.group_id, value)], ..Effects::default() };
-    let waiting: Vec<_> = classic_group
-        .members
-        .values_mut()
-        .filter_map(|member| Some((member.awaiting_sync.take()?, member.id.clone())))
-        .collect();
-    for (to, id) in waiting {
-        let answer = classic_group.sync_response(assignment_of(&id));
-        effects.replies.push((to, Response::SyncGroup(answer)));
-        let due = classic_group.members[&id].session_due(context.now);
-        timers.set(Timer::Session(id), due);
+    active.effects.records.push(group.to_record(active.id, |member| assignment_of(&member.id)));
+    let common = group.sync_response(Bytes::new());
+    for (id, member) in &mut group.members {
+        if let Some(to) = member.awaiting_sync.take() {
+            let response = SyncGroupResponse { assignment: assignment_of(id), ..common.clone() };
+            active.effects.replies.push((to, Response::SyncGroup(response)));
+            member.renew_session(active.timers, active.context.now);
+        }
     }
-    effects
-}
-
-/// This member has its assignment; the group stops waiting once everyone has.
-fn mark_synced(group: &mut GroupSoftState, id: &str) {
-    let classic_group = classic::active_group(group);
-    classic_group.pending_sync_members.remove(id);
-    if classic_group.pending_sync_members.is_empty() {
-        group.timers.cancel(&Timer::Sync);
-    }
-}
-
-fn refuse(caller: &Caller, code: ErrorCode) -> Effects {
-    let (to, response) = classic::sync_error_reply(caller.reply_to, code);
-    Effects::reply(to, response)
 }

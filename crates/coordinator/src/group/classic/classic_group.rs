@@ -2,21 +2,22 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::wire;
 use bytes::Bytes;
 use millrace_model::{ErrorCode, Timestamp};
 
-use wire::group_metadata_value::GroupMetadataValue;
-use wire::join_group_response::JoinGroupResponseMember;
-use wire::{JoinGroupResponse, SyncGroupResponse};
-
 use super::member::{ClassicGroupMember, Protocols};
-use super::{CONSUMER_PROTOCOL_TYPE, ClassicGroupState, RecordedGroup, subscribed_topics};
-use crate::group::{InstanceId, MemberId, Response};
+use super::{ClassicGroupState, ClassicGroupView, RecordedGroup, subscribed_topics};
+use crate::counts;
+use crate::group::state::{Effects, Timer};
+use crate::group::timers::Timers;
+use crate::group::{InstanceId, MemberId, Record, Response};
 use crate::shard::ReplyTo;
+use crate::wire::group_metadata_value::GroupMetadataValue;
+use crate::wire::join_group_response::JoinGroupResponseMember;
+use crate::wire::{self, JoinGroupResponse, SyncGroupResponse};
 
 /// A classic group with members, or with member ids that were given out.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct ClassicGroup {
     pub state: ClassicGroupState,
     pub since: Option<Timestamp>,
@@ -37,61 +38,56 @@ pub(crate) struct ClassicGroup {
     /// How many members wait for the end of the join phase.
     joined: usize,
     /// How many members support each assignment strategy.
-    protocol_supporters: BTreeMap<String, usize>,
+    protocol_supporters: BTreeMap<String, u32>,
 }
 
 impl ClassicGroup {
     /// Restores a group from its record; without a record it is a new one.
     pub fn new(recorded: Option<&RecordedGroup>, now: Timestamp) -> ClassicGroup {
         let Some(recorded) = recorded else {
-            return ClassicGroup::empty(now);
+            return ClassicGroup { since: Some(now), ..Default::default() };
         };
         let value = &recorded.0;
-        let mut classic_group = ClassicGroup {
+        let mut group = ClassicGroup {
+            state: recorded.view().state,
             generation: value.generation,
             protocol_type: recorded.protocol_type().map(str::to_owned),
             protocol: value.protocol.clone(),
             leader: value.leader.as_deref().map(MemberId::from),
             since: recorded.since(),
-            ..ClassicGroup::empty(now)
+            ..Default::default()
         };
         for member in &value.members {
-            classic_group
-                .insert(ClassicGroupMember::from_record(member, value.protocol.as_deref()));
+            group.insert(ClassicGroupMember::from_record(member, value.protocol.as_deref()));
         }
-        if !classic_group.members.is_empty() {
-            classic_group.state = ClassicGroupState::Stable;
-        }
-        classic_group.subscribed_topics = classic_group.read_subscriptions();
-        classic_group
+        group.subscribed_topics = group.read_subscriptions();
+        group
     }
 
-    fn empty(now: Timestamp) -> ClassicGroup {
-        ClassicGroup {
-            state: ClassicGroupState::Empty,
-            since: Some(now),
-            generation: 0,
-            protocol_type: None,
-            protocol: None,
-            leader: None,
-            members: BTreeMap::new(),
-            static_members: BTreeMap::new(),
-            pending_members: BTreeSet::new(),
-            pending_sync_members: BTreeSet::new(),
-            subscribed_topics: None,
-            subscription_bytes: 0,
-            joined: 0,
-            protocol_supporters: BTreeMap::new(),
+    /// The group as its soft state describes it.
+    pub fn view(&self) -> ClassicGroupView<'_> {
+        let protocol_type = self.protocol_type.as_deref();
+        ClassicGroupView { state: self.state, since: self.since, protocol_type, active: Some(self) }
+    }
+
+    /// Whether the group has no members and expects none.
+    pub fn is_unused(&self) -> bool {
+        self.state == ClassicGroupState::Empty
+            && self.members.is_empty()
+            && self.pending_members.is_empty()
+    }
+
+    /// Starts the session timeouts of all members again.
+    pub fn renew_all_sessions(&self, timers: &mut Timers<Timer>, now: Timestamp) {
+        for member in self.members.values() {
+            member.renew_session(timers, now);
         }
     }
 
     /// Changes the state; an illegal change is a bug of the coordinator, not of a client.
     pub fn transition_to(&mut self, state: ClassicGroupState, now: Timestamp) {
-        assert!(
-            state.can_follow(self.state),
-            "a classic group cannot go from {:?} to {state:?}",
-            self.state
-        );
+        let before = self.state;
+        assert!(state.can_follow(before), "a classic group cannot go from {before:?} to {state:?}");
         self.state = state;
         self.since = Some(now);
     }
@@ -101,9 +97,7 @@ impl ClassicGroup {
         if self.members.is_empty() {
             self.protocol_type = Some(protocol_type.to_owned());
         }
-        if self.leader.is_none() {
-            self.leader = Some(member.id.clone());
-        }
+        self.leader.get_or_insert_with(|| member.id.clone());
         self.pending_members.remove(&member.id);
         self.insert(member);
     }
@@ -120,18 +114,14 @@ impl ClassicGroup {
     fn add_protocols(&mut self, protocols: &Protocols) {
         self.subscription_bytes += protocols.bytes();
         for name in protocols.names() {
-            *self.protocol_supporters.entry(name.to_owned()).or_default() += 1;
+            counts::increase(&mut self.protocol_supporters, name.to_owned());
         }
     }
 
     fn remove_protocols(&mut self, protocols: &Protocols) {
         self.subscription_bytes -= protocols.bytes();
         for name in protocols.names() {
-            let protocol_supporters = self.protocol_supporters.get_mut(name).expect("counted in");
-            *protocol_supporters -= 1;
-            if *protocol_supporters == 0 {
-                self.protocol_supporters.remove(name);
-            }
+            counts::decrease(&mut self.protocol_supporters, name);
         }
     }
 
@@ -152,22 +142,10 @@ impl ClassicGroup {
         Some(member)
     }
 
-    /// Gives a static member a new id, and returns the refusals for requests of the old one.
-    pub fn replace_static_member(&mut self, old: &str, new: MemberId) -> Vec<(ReplyTo, Response)> {
-        let mut replies = Vec::new();
-        let joining = self.take_awaiting_join(old);
-        let mut member = self.members.remove(old).expect("statics name members");
-        if let Some(to) = joining {
-            let fenced = JoinGroupResponse {
-                member_id: old.to_owned(),
-                error_code: ErrorCode::FencedInstanceId.code(),
-                ..Default::default()
-            };
-            replies.push((to, Response::JoinGroup(fenced)));
-        }
-        if let Some(to) = member.awaiting_sync.take() {
-            replies.push(sync_error_reply(to, ErrorCode::FencedInstanceId));
-        }
+    /// Gives a static member a new id, and fences the waiting requests of the old one.
+    pub fn replace_static_member(&mut self, old: &str, new: MemberId, effects: &mut Effects) {
+        self.refuse_waiting(old, ErrorCode::FencedInstanceId, effects);
+        let mut member = self.members.remove(old).expect("a static member is a member");
         if self.is_leader(old) {
             self.leader = Some(new.clone());
         }
@@ -179,7 +157,6 @@ impl ClassicGroup {
         }
         member.id = new.clone();
         self.members.insert(new, member);
-        replies
     }
 
     /// Updates a member that joins again. Returns its earlier waiting request, which the member has
@@ -213,8 +190,27 @@ impl ClassicGroup {
         self.leader.as_deref() == Some(id)
     }
 
-    pub fn uses_consumer_protocol(&self) -> bool {
-        self.protocol_type.as_deref() == Some(CONSUMER_PROTOCOL_TYPE)
+    /// Answers a member's waiting JoinGroup and SyncGroup with an error.
+    pub fn refuse_waiting(&mut self, id: &str, code: ErrorCode, effects: &mut Effects) {
+        effects
+            .replies
+            .extend(self.take_awaiting_join(id).map(|to| join_error_reply(to, id, code)));
+        let syncing = self.members.get_mut(id).and_then(|member| member.awaiting_sync.take());
+        effects.replies.extend(syncing.map(|to| sync_error_reply(to, code)));
+    }
+
+    /// Whether a member subscribes to this topic. If the subscriptions of a group of consumers
+    /// cannot be read, the group counts as subscribed to all topics.
+    pub fn is_subscribed(&self, topic: &str) -> bool {
+        match &self.subscribed_topics {
+            Some(topics) => topics.contains(topic),
+            None => self.view().uses_consumer_protocol(),
+        }
+    }
+
+    /// Refuses any generation but the current one.
+    pub fn check_generation(&self, generation: i32) -> Result<(), ErrorCode> {
+        if generation == self.generation { Ok(()) } else { Err(ErrorCode::IllegalGeneration) }
     }
 
     /// Checks a member's id and instance id (Kafka method `ClassicGroup.validateMember`).
@@ -229,39 +225,33 @@ impl ClassicGroup {
         if self.members.contains_key(id) { Ok(()) } else { Err(ErrorCode::UnknownMemberId) }
     }
 
-    /// Whether a member with this protocol type and these strategies fits into the group.
-    pub fn supports<'a>(
-        &self,
-        protocol_type: &str,
-        mut names: impl Iterator<Item = &'a str>,
-    ) -> bool {
-        let protocol_supporters =
-            |name: &str| self.protocol_supporters.get(name).copied().unwrap_or(0);
+    /// Whether the protocol type and the strategies of a joining member fit the group's.
+    pub fn supports(&self, request: &wire::JoinGroupRequest) -> bool {
         if self.state == ClassicGroupState::Empty {
-            return !protocol_type.is_empty() && names.next().is_some();
+            return !request.protocol_type.is_empty() && !request.protocols.is_empty();
         }
-        self.protocol_type.as_deref() == Some(protocol_type)
-            && names.any(|name| protocol_supporters(name) == self.members.len())
+        self.protocol_type.as_ref() == Some(&request.protocol_type)
+            && request.protocols.iter().any(|protocol| self.all_support(&protocol.name))
+    }
+
+    fn all_support(&self, protocol: &str) -> bool {
+        counts::get(&self.protocol_supporters, protocol) == self.members.len()
     }
 
     /// The strategy that all members support and most prefer; among equals the first by name.
     pub fn select_protocol(&self) -> Option<String> {
-        let common = self.protocol_supporters.iter();
-        let common =
-            common.filter(|(_, protocol_supporters)| **protocol_supporters == self.members.len());
-        let candidates: Vec<&str> = common.map(|(name, _)| name.as_str()).collect();
-        let mut votes: BTreeMap<&str, usize> = BTreeMap::new();
-        for vote in self.members.values().filter_map(|member| member.vote(&candidates)) {
-            *votes.entry(vote).or_default() += 1;
+        let mut votes = BTreeMap::new();
+        for member in self.members.values() {
+            if let Some(vote) = member.protocols.names().find(|name| self.all_support(name)) {
+                counts::increase(&mut votes, vote);
+            }
         }
-        let most = votes.values().max()?;
-        let chosen = votes.iter().find(|(_, count)| *count == most);
-        chosen.map(|(name, _)| (*name).to_owned())
+        counts::most_frequent(&votes).map(|name| (*name).to_owned())
     }
 
     /// The topics of this generation's subscriptions.
     pub fn read_subscriptions(&self) -> Option<BTreeSet<String>> {
-        if !self.uses_consumer_protocol() {
+        if !self.view().uses_consumer_protocol() {
             return None;
         }
         if self.members.is_empty() {
@@ -290,28 +280,20 @@ impl ClassicGroup {
 
     /// The answer to JoinGroup for this generation; the leader's answer lists all members.
     pub fn join_response(&self, id: &str) -> JoinGroupResponse {
-        let members = if self.is_leader(id) {
-            self.members.values().map(|member| self.join_response_member(member)).collect()
-        } else {
-            Vec::new()
-        };
+        let protocol = self.protocol.as_deref().unwrap_or_default();
+        let members = self.members.values().map(|member| JoinGroupResponseMember {
+            member_id: member.id.to_string(),
+            group_instance_id: member.instance.as_deref().map(str::to_owned),
+            metadata: member.protocols.metadata(protocol).cloned().unwrap_or_default(),
+            ..Default::default()
+        });
         JoinGroupResponse {
-            members,
+            members: if self.is_leader(id) { members.collect() } else { Vec::new() },
             member_id: id.to_owned(),
             generation_id: self.generation,
             protocol_name: self.protocol.clone(),
             protocol_type: self.protocol_type.clone(),
             leader: self.leader.as_deref().unwrap_or_default().to_owned(),
-            ..Default::default()
-        }
-    }
-
-    fn join_response_member(&self, member: &ClassicGroupMember) -> JoinGroupResponseMember {
-        let protocol = self.protocol.as_deref().unwrap_or_default();
-        JoinGroupResponseMember {
-            member_id: member.id.to_string(),
-            group_instance_id: member.instance.as_deref().map(str::to_owned),
-            metadata: member.protocols.metadata(protocol).cloned().unwrap_or_default(),
             ..Default::default()
         }
     }
@@ -327,13 +309,10 @@ impl ClassicGroup {
     }
 
     /// The group's record, with each member's assignment.
-    pub fn to_record(
-        &self,
-        assignment: impl Fn(&ClassicGroupMember) -> Bytes,
-    ) -> GroupMetadataValue {
+    pub fn to_record(&self, id: &str, assignment: impl Fn(&ClassicGroupMember) -> Bytes) -> Record {
         let protocol = self.protocol.as_deref().unwrap_or_default();
         let members = self.members.values();
-        GroupMetadataValue {
+        let value = GroupMetadataValue {
             protocol_type: self.protocol_type.clone().unwrap_or_default(),
             generation: self.generation,
             protocol: self.protocol.clone(),
@@ -341,28 +320,18 @@ impl ClassicGroup {
             current_state_timestamp: self.since.unwrap_or(Timestamp::NONE).get(),
             members: members.map(|member| member.to_record(protocol, assignment(member))).collect(),
             ..Default::default()
-        }
+        };
+        super::record(id, Some(value))
     }
 
-    /// Applies the group's record: its assignment is in force now. Returns whether the record says
-    /// everything that the soft state does.
-    pub fn apply_record(&mut self, recorded: &RecordedGroup) -> bool {
-        let value = &recorded.0;
-        if value.generation != self.generation {
-            return false;
-        }
-        if self.state == ClassicGroupState::CompletingRebalance {
-            for assigned in &value.members {
-                if let Some(member) = self.members.get_mut(assigned.member_id.as_str()) {
-                    member.assignment = assigned.assignment.clone();
-                }
+    /// Completes the rebalance with the assignment in the record of this generation.
+    pub fn apply_assignment(&mut self, recorded: &RecordedGroup) {
+        for assigned in &recorded.0.members {
+            if let Some(member) = self.members.get_mut(assigned.member_id.as_str()) {
+                member.assignment = assigned.assignment.clone();
             }
-            let since = recorded.since().unwrap_or(Timestamp::NONE);
-            self.transition_to(ClassicGroupState::Stable, since);
         }
-        self.state == ClassicGroupState::Empty
-            && self.members.is_empty()
-            && self.pending_members.is_empty()
+        self.transition_to(ClassicGroupState::Stable, recorded.since().unwrap_or(Timestamp::NONE));
     }
 }
 
@@ -370,4 +339,10 @@ impl ClassicGroup {
 pub(crate) fn sync_error_reply(to: ReplyTo, code: ErrorCode) -> (ReplyTo, Response) {
     let refused = SyncGroupResponse { error_code: code.code(), ..Default::default() };
     (to, Response::SyncGroup(refused))
+}
+
+/// Refuses a JoinGroup request, with this member id in the response.
+pub(crate) fn join_error_reply(to: ReplyTo, member: &str, code: ErrorCode) -> (ReplyTo, Response) {
+    let (member_id, error_code) = (member.to_owned(), code.code());
+    (to, Response::JoinGroup(JoinGroupResponse { member_id, error_code, ..Default::default() }))
 }

@@ -1,9 +1,10 @@
 //! The states of a classic group (Kafka class `ClassicGroupState`).
 
 /// The state of a classic group.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum ClassicGroupState {
     /// No members.
+    #[default]
     Empty,
     /// Waits for members to join; an empty group waits for more of them at first.
     PreparingRebalance { initial: Option<InitialDelay> },
@@ -28,24 +29,28 @@ impl ClassicGroupState {
     /// The name that tools show.
     pub fn name(self) -> &'static str {
         match self {
-            ClassicGroupState::Empty => "Empty",
-            ClassicGroupState::PreparingRebalance { .. } => "PreparingRebalance",
-            ClassicGroupState::CompletingRebalance => "CompletingRebalance",
-            ClassicGroupState::Stable => "Stable",
+            Self::Empty => "Empty",
+            Self::PreparingRebalance { .. } => "PreparingRebalance",
+            Self::CompletingRebalance => "CompletingRebalance",
+            Self::Stable => "Stable",
         }
     }
 
+    /// Whether the members form a generation: the join phase is over and the group is not empty.
+    pub fn has_generation(self) -> bool {
+        matches!(self, Self::CompletingRebalance | Self::Stable)
+    }
+
     pub fn is_preparing(self) -> bool {
-        matches!(self, ClassicGroupState::PreparingRebalance { .. })
+        matches!(self, Self::PreparingRebalance { .. })
     }
 
     /// Whether this state may follow `before`: the table of legal changes.
     pub fn can_follow(self, before: ClassicGroupState) -> bool {
         match self {
-            ClassicGroupState::Empty => before.is_preparing(),
-            ClassicGroupState::PreparingRebalance { .. } => !before.is_preparing(),
-            ClassicGroupState::CompletingRebalance => before.is_preparing(),
-            ClassicGroupState::Stable => before == ClassicGroupState::CompletingRebalance,
+            Self::Empty | Self::CompletingRebalance => before.is_preparing(),
+            Self::PreparingRebalance { .. } => !before.is_preparing(),
+            Self::Stable => before == Self::CompletingRebalance,
         }
     }
 }

@@ -1,20 +1,18 @@
 //! A member of a classic group (Kafka class `ClassicGroupMember`).
 
-use std::time::Duration;
-
-use crate::wire;
 use bytes::Bytes;
 use millrace_model::Timestamp;
 
-use wire::describe_groups_response::DescribedGroupMember;
-use wire::group_metadata_value::MemberMetadata;
-use wire::join_group_request::JoinGroupRequestProtocol;
-
+use crate::group::state::Timer;
+use crate::group::timers::Timers;
 use crate::group::{InstanceId, MemberId};
 use crate::shard::ReplyTo;
+use crate::wire::describe_groups_response::DescribedGroupMember;
+use crate::wire::group_metadata_value::MemberMetadata;
+use crate::wire::join_group_request::JoinGroupRequestProtocol;
 
 /// A member with its strategies, its assignment and its waiting requests.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct ClassicGroupMember {
     pub id: MemberId,
     pub instance: Option<InstanceId>,
@@ -85,9 +83,7 @@ impl ClassicGroupMember {
             session_timeout_ms: recorded.session_timeout,
             protocols: Protocols(protocols.into_iter().collect()),
             assignment: recorded.assignment.clone(),
-            awaiting_join: None,
-            awaiting_sync: None,
-            is_new: false,
+            ..Default::default()
         }
     }
 
@@ -117,22 +113,13 @@ impl ClassicGroupMember {
             client_id: self.client_id.clone(),
             client_host: self.client_host.clone(),
             member_metadata: metadata.cloned().unwrap_or_default(),
-            member_assignment: match protocol {
-                Some(_) => self.assignment.clone(),
-                None => Bytes::new(),
-            },
+            member_assignment: protocol.map(|_| self.assignment.clone()).unwrap_or_default(),
             ..Default::default()
         }
     }
 
-    /// When its session ends without another heartbeat.
-    pub fn session_due(&self, now: Timestamp) -> Timestamp {
-        let span = u64::try_from(self.session_timeout_ms).unwrap_or(0);
-        now.after(Duration::from_millis(span))
-    }
-
-    /// The first of its strategies that is among these.
-    pub fn vote<'a>(&'a self, candidates: &[&str]) -> Option<&'a str> {
-        self.protocols.names().find(|name| candidates.contains(name))
+    /// Starts the member's session timeout again.
+    pub fn renew_session(&self, timers: &mut Timers<Timer>, now: Timestamp) {
+        timers.start(Timer::Session(self.id.clone()), now, self.session_timeout_ms);
     }
 }

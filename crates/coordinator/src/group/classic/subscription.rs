@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use crate::wire::ConsumerProtocolSubscription;
 use bytes::Bytes;
 use millrace_protocol::{Decode, Reader};
+
+use crate::wire::ConsumerProtocolSubscription;
 
 /// The topics of all these subscriptions; `None` if one of them cannot be read. Only the part that
 /// all versions have in common is read, so later versions can be read too.
