@@ -7,49 +7,26 @@
 
 use std::collections::BTreeMap;
 
-use millrace_model::TopicId;
-
 use super::{MemberSpec, Partitions, TopicDescriber};
 
-/// How many of a topic's partitions have an owner.
-struct TopicAllocation {
-    partitions: i32,
-    subscribers: i32,
-    next: i32,
-    extra: i32,
-}
-
 pub(super) fn assign(members: &[MemberSpec<'_>], topics: &dyn TopicDescriber) -> Vec<Partitions> {
-    let mut allocations: BTreeMap<TopicId, TopicAllocation> = BTreeMap::new();
-    for member in members {
-        for topic in member.topics {
-            let allocation = allocations.entry(*topic).or_insert_with(|| TopicAllocation {
-                partitions: topics.partition_count(*topic).unwrap_or(0).max(0),
-                subscribers: 0,
-                next: 0,
-                extra: 0,
-            });
-            allocation.subscribers += 1;
-        }
+    // For each topic, the partitions without an owner and the subscribers without a range.
+    let mut remaining = BTreeMap::new();
+    for topic in members.iter().flat_map(|member| member.topics) {
+        let all = || (0..topics.partition_count(*topic).unwrap_or(0), 0);
+        let (_, subscribers) = remaining.entry(topic).or_insert_with(all);
+        *subscribers += 1;
     }
-    for allocation in allocations.values_mut() {
-        allocation.extra = allocation.partitions % allocation.subscribers;
-    }
-
     let mut result = vec![Partitions::default(); members.len()];
     for index in assignment_order(members) {
         for topic in members[index].topics {
-            let allocation = allocations.get_mut(topic).expect("each subscribed topic has one");
-            let mut quota = allocation.partitions / allocation.subscribers;
-            if allocation.extra > 0 {
-                quota += 1;
-                allocation.extra -= 1;
+            let (partitions, subscribers) = remaining.get_mut(topic).expect("counted above");
+            // Rounding up gives the extra partitions to the first members.
+            let quota = partitions.len().div_ceil(*subscribers);
+            *subscribers -= 1;
+            if quota > 0 {
+                result[index].0.insert(*topic, partitions.take(quota).collect());
             }
-            let end = allocation.next + quota;
-            if allocation.next < end {
-                result[index].0.insert(*topic, (allocation.next..end).collect());
-            }
-            allocation.next = end;
         }
     }
     result

@@ -38,36 +38,20 @@ struct Translator<'a> {
 impl Translator<'_> {
     /// One piece outside of a character class.
     fn outside(&mut self, next: char) -> Result<(), InvalidExpression> {
-        let was_repeatable = std::mem::replace(&mut self.repeatable, true);
+        let was_repeatable = std::mem::replace(&mut self.repeatable, !matches!(next, '(' | '|'));
         match next {
-            '\\' => self.escape(false),
-            '[' => self.class(),
-            '(' => {
-                self.repeatable = false;
-                self.group()
-            }
-            '|' => {
-                self.repeatable = false;
-                self.output.push('|');
-                Ok(())
-            }
-            '*' | '+' | '?' => self.repetition(was_repeatable, &next.to_string()),
+            '\\' => self.escape(false)?,
+            '[' => self.class()?,
+            '(' => self.group()?,
+            '*' | '+' | '?' => self.repetition(was_repeatable, &next.to_string())?,
             '{' => match self.counts()? {
-                Some(counts) => self.repetition(was_repeatable, &counts),
-                None => {
-                    self.output.push_str("\\{");
-                    Ok(())
-                }
+                Some(counts) => self.repetition(was_repeatable, &counts)?,
+                None => self.literal(next),
             },
-            '}' | ']' => {
-                self.literal(next);
-                Ok(())
-            }
-            other => {
-                self.output.push(other);
-                Ok(())
-            }
+            '}' | ']' => self.literal(next),
+            other => self.output.push(other),
         }
+        Ok(())
     }
 
     fn literal(&mut self, character: char) {
@@ -133,12 +117,8 @@ impl Translator<'_> {
         loop {
             match self.input.next() {
                 Some(flag @ ('i' | 'm' | 's' | 'U' | '-')) => self.output.push(flag),
-                Some(':') => {
-                    self.output.push(':');
-                    return Ok(());
-                }
-                Some(')') => {
-                    self.output.push(')');
+                Some(end @ (':' | ')')) => {
+                    self.output.push(end);
                     return Ok(());
                 }
                 Some(_) => return refuse("invalid or unsupported Perl syntax"),
@@ -166,32 +146,22 @@ impl Translator<'_> {
         let Some(next) = self.input.next() else {
             return refuse("trailing backslash at end of expression");
         };
+        // Anchors inside a class, and the crate's own word boundaries, are not RE2.
+        let is_invalid = (in_class && "AzbB".contains(next))
+            || (next == 'b' && self.input.peek() == Some(&'{'))
+            || "<>".contains(next);
         match next {
-            'Q' => {
-                self.quoted();
-                Ok(())
-            }
-            'E' => Ok(()),
-            'p' | 'P' => self.property(next),
-            'x' => self.hexadecimal(),
-            '0'..='7' => self.octal(next),
-            'b' if !in_class && self.input.peek() == Some(&'{') => {
-                self.output.push_str(r"\b");
-                refuse("invalid escape sequence")
-            }
-            'A' | 'z' | 'b' | 'B' if in_class => refuse("invalid escape sequence"),
-            shared if SHARED_ESCAPES.contains(shared) => {
-                self.output.push('\\');
-                self.output.push(shared);
-                Ok(())
-            }
-            '<' | '>' => refuse("invalid escape sequence"),
-            plain if plain.is_ascii_punctuation() => {
-                self.literal(plain);
-                Ok(())
-            }
-            _ => refuse("invalid escape sequence"),
+            _ if is_invalid => return refuse("invalid escape sequence"),
+            'Q' => self.quoted(),
+            'E' => {}
+            'p' | 'P' => self.property(next)?,
+            'x' => self.hexadecimal()?,
+            '0'..='7' => self.octal(next)?,
+            shared if SHARED_ESCAPES.contains(shared) => self.output.extend(['\\', shared]),
+            plain if plain.is_ascii_punctuation() => self.literal(plain),
+            _ => return refuse("invalid escape sequence"),
         }
+        Ok(())
     }
 
     /// Everything up to `\E` or the end, as it stands.
