@@ -31,12 +31,12 @@ impl Partitions {
         self.0.is_empty()
     }
 
-    /// Whether this one is among them.
+    /// Whether this partition is included.
     pub fn contains(&self, topic: TopicId, partition: i32) -> bool {
         self.0.get(&topic).is_some_and(|partitions| partitions.binary_search(&partition).is_ok())
     }
 
-    /// Each of them, in order.
+    /// All partitions, in order.
     pub fn iter(&self) -> impl Iterator<Item = (TopicId, i32)> + '_ {
         self.0
             .iter()
@@ -66,7 +66,7 @@ pub struct MemberSpec<'a> {
     pub id: &'a str,
     /// Its static identity, if it has one.
     pub instance: Option<&'a str>,
-    /// The rack it runs on, if it said so.
+    /// The rack it runs on, if known.
     pub rack: Option<&'a str>,
     /// Topics it subscribes to, ascending and without duplicates. Members that subscribe alike
     /// share one slice: that is how an assignor recognises them.
@@ -105,7 +105,7 @@ impl Assignor {
         }
     }
 
-    /// The one of that name.
+    /// The assignor with this name.
     pub fn named(name: &str) -> Option<Assignor> {
         Assignor::ALL.into_iter().find(|assignor| assignor.name() == name)
     }

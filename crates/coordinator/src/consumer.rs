@@ -1,18 +1,18 @@
-//! Groups of the consumer protocol (KIP-848): the coordinator computes who owns what, and members
-//! move towards it one heartbeat at a time.
+//! Groups of the consumer protocol (KIP-848): the coordinator computes a target assignment, and
+//! members move towards it one heartbeat at a time.
 //!
 //! A heartbeat goes through these steps, each in its file:
 //!
-//! 1. `heartbeat`: is the request sound, and who speaks? (`lookup`; `upgrade` where the group is
-//!    still a classic one)
-//! 2. What the member says of itself becomes a record; expressions are resolved (`expressions`);
+//! 1. `heartbeat`: validates the request and finds the member (`lookup`; `upgrade` where the group
+//!    is still a classic one)
+//! 2. The member's new data becomes a record; expressions are resolved (`expressions`);
 //!    the group's epoch grows if subscriptions or topics changed (`draft`, `topic_hash`).
 //! 3. The target of that epoch is computed (`target`, [`crate::assignor`]).
 //! 4. The member takes one step towards its target (`reconcile`).
 //!
-//! Members of the classic protocol take the same steps by JoinGroup (`classic_join`), and ask by
-//! Heartbeat and SyncGroup how things stand (`classic_member`). When none but they are left, the
-//! group becomes a classic one (`downgrade`).
+//! Members of the classic protocol take the same steps by JoinGroup (`classic_join`), and poll with
+//! Heartbeat and SyncGroup (`classic_member`). When only such members are left, the group becomes a
+//! classic one (`downgrade`).
 //!
 //! Epochs, as in Kafka: the *group's* grows with each change of what a target depends on; the
 //! *assignment's* says which of them the target was computed for; a *member's* says which target it

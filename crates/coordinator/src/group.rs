@@ -1,4 +1,4 @@
-//! Consumer groups: their vocabulary, and one file for each verb.
+//! Consumer groups: their types, and one file for each API.
 
 pub(crate) mod classic;
 pub(crate) mod commit;

@@ -1,5 +1,5 @@
-//! The shard of all groups of one partition of `__consumer_offsets`: finds the group's kind and the
-//! verb, and applies records.
+//! The shard of all groups of one partition of `__consumer_offsets`: dispatches inputs and applies
+//! records.
 
 use millrace_model::Timestamp;
 

@@ -12,9 +12,9 @@ pub struct ReplyTo(pub u64);
 pub enum Input<Request, ClusterEvent> {
     /// A caller's request.
     Request {
-        /// Who waits for the answer.
+        /// The caller that waits for the answer.
         reply_to: ReplyTo,
-        /// What is asked.
+        /// The request.
         request: Request,
     },
     /// A change of the cluster, which needs no answer.
@@ -49,7 +49,7 @@ impl<Record, Response> Default for Effects<Record, Response> {
 }
 
 impl<Record, Response> Effects<Record, Response> {
-    /// Nothing but one answer.
+    /// Effects that consist of one answer.
     pub fn reply(to: ReplyTo, response: Response) -> Self {
         Effects { replies: vec![(to, response)], ..Effects::default() }
     }
@@ -59,7 +59,7 @@ impl<Record, Response> Effects<Record, Response> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Now {
     /// Milliseconds of a clock that never goes back or jumps; its zero has no meaning. Sessions and
-    /// deadlines go by it: a wall clock that is set right must not end every session.
+    /// deadlines use it, because a correction of the wall clock must not end every session.
     pub steady: Timestamp,
     /// The wall clock's time, for records, which may be read years later.
     pub wall: Timestamp,
@@ -77,7 +77,7 @@ pub struct RecordOrigin {
 /// The end of a transaction, read from a control batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TransactionMarker {
-    /// Whose transaction ended.
+    /// The producer whose transaction ended.
     pub producer: ProducerId,
     /// Whether it committed.
     pub committed: bool,
@@ -123,7 +123,7 @@ pub trait Shard {
     /// Applies the end of a transaction.
     fn replay_marker(&mut self, marker: TransactionMarker);
 
-    /// When it wants [`Input::Tick`] next, by the steady clock; `None` for never. It may change
-    /// with every input.
+    /// When the shard needs [`Input::Tick`] next, by the steady clock; `None` for never. It may
+    /// change with every input.
     fn next_deadline(&self) -> Option<Timestamp>;
 }

@@ -50,7 +50,7 @@ fn unassigned_topics(
 }
 
 /// Lets each member keep what it owned, where it still subscribes and the partition still exists;
-/// tells how many each keeps. If two members claim a partition, the first keeps it.
+/// returns how many each keeps. If two members claim a partition, the first keeps it.
 fn keep_owned(members: &[MemberSpec<'_>], assignment: &mut [TopicOwners]) -> Vec<usize> {
     let mut sizes = vec![0; members.len()];
     for (index, member) in members.iter().enumerate() {

@@ -21,11 +21,11 @@ const TOPIC_NAME_OVERHEAD_BYTES: usize = 16;
 pub(crate) struct ConsumerGroup {
     /// Grows with each change of members, subscriptions or topics.
     pub epoch: i32,
-    /// What the subscribed topics looked like at that epoch.
+    /// The hash of the subscribed topics at that epoch.
     pub metadata_hash: i64,
     /// The epoch for which the targets were computed; -1 after their tombstone.
     pub assignment_epoch: i32,
-    /// When they were; 0 if never.
+    /// When the targets were computed; 0 if never.
     pub assignment_time: Timestamp,
     pub members: BTreeMap<MemberId, Arc<ConsumerGroupMember>>,
     pub target: BTreeMap<MemberId, Arc<Partitions>>,
@@ -135,7 +135,7 @@ impl ConsumerGroup {
         self.members.get_key_value(id)
     }
 
-    /// Whether a member holds this partition, or may still do.
+    /// Whether a member owns this partition or has yet to revoke it.
     pub fn is_partition_held(&self, topic: TopicId, partition: i32) -> bool {
         self.indexes.holders.get(&topic).is_some_and(|held| held.contains_key(&partition))
     }

@@ -1,5 +1,5 @@
 //! ConsumerGroupDescribe, versions 0 and 1 (KIP-848). Version 1 shows which members use the classic
-//! protocol. Authorized operations are the caller's to add.
+//! protocol. The broker adds the authorized operations.
 
 use millrace_model::ErrorCode;
 
@@ -14,7 +14,7 @@ use crate::wire::consumer_group_describe_response::{
     Assignment, DescribedGroup, Member as Described, TopicPartitions,
 };
 
-/// `MemberType` of a member that speaks the classic protocol, and of one that does not.
+/// `MemberType` of a member that uses the classic protocol, and of one that does not.
 const CLASSIC_MEMBER: i8 = 0;
 const CONSUMER_MEMBER: i8 = 1;
 

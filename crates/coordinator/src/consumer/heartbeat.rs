@@ -2,10 +2,9 @@
 //! assignment, or leaves.
 //!
 //! - Version 1: regular expressions, and the client makes its member id itself (KIP-1082).
-//! - A heartbeat without news, of a member that has reached its target, reads only that member.
-//! - A member that waits, for an assignment or for what others have to give up, is told to ask
-//!   again soon ([`WAITING_INTERVAL_MS`]), where Kafka lets it wait for its next ordinary
-//!   heartbeat.
+//! - A heartbeat without changes, of a member that has reached its target, reads only that member.
+//! - A member that waits for an assignment, or for other members to revoke partitions, gets a short
+//!   heartbeat interval ([`WAITING_INTERVAL_MS`]). Kafka keeps the normal interval.
 
 use std::sync::Arc;
 

@@ -50,7 +50,7 @@ struct Reconciliation<'a> {
 }
 
 impl Reconciliation<'_> {
-    /// Whether the member may still own any of these partitions, which is so if it does not report.
+    /// Whether the member may still own any of these partitions. True if the request omits them.
     fn still_owns(&self, pending_revocation: &OwnedPartitions) -> bool {
         let Some(owned) = self.claim.owned else {
             return true;

@@ -10,7 +10,7 @@ use super::classic::{ClassicGroupState, ClassicGroupView};
 use super::decision::{Caller, Decision, GroupView, Outcome};
 use crate::wire::describe_groups_response::DescribedGroup;
 
-/// DescribeGroups, of these groups; authorized operations are the broker's to add.
+/// DescribeGroups, of these groups; the broker adds the authorized operations.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DescribeGroups(pub Vec<String>);
 

@@ -1,4 +1,4 @@
-//! What ends with time: sessions, rebalances and unused offsets; and the offsets of deleted topics.
+//! Expires sessions, rebalances, unused offsets and the offsets of deleted topics.
 //! Sweeps over offsets go in slices, so that requests are served between them.
 
 use std::collections::VecDeque;

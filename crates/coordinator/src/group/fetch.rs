@@ -18,7 +18,7 @@ use crate::wire::offset_fetch_response::{
 /// One group of OffsetFetch; topics have names, and ids too where the caller uses them.
 #[derive(Clone, Debug, PartialEq)]
 pub struct FetchOffsets {
-    /// Which offsets; without topics all.
+    /// The group and its topics; no list of topics means all.
     pub group: OffsetFetchRequestGroup,
     /// Whether partitions with offsets in open transactions are refused.
     pub require_stable: bool,

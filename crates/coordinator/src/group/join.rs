@@ -6,7 +6,7 @@
 //!   a client that gives up while it waits leaves no member behind.
 //! - From version 5 members may be static (KIP-345): the newest client with an instance id takes
 //!   over the member, and the previous one is fenced.
-//! - From version 9 a static leader that takes over gets the members, and is told to skip the
+//! - From version 9 a static leader that takes over gets the members, and a flag to skip the
 //!   assignment (KIP-814).
 
 use millrace_model::limits::{MAX_GROUP_SUBSCRIPTION_BYTES, MAX_PENDING_MEMBERS};

@@ -1,4 +1,4 @@
-//! What groups are asked, and what they answer.
+//! Requests to groups, and their responses.
 //!
 //! An API of groups is an implementation of [`GroupRequest`] in the file of its verb, and one line
 //! in `group_requests!` below.
@@ -30,7 +30,7 @@ pub struct ClientInfo {
 pub struct Request {
     /// The client that sent it.
     pub client: ClientInfo,
-    /// What is asked.
+    /// The API and its arguments.
     pub call: Call,
 }
 
@@ -40,8 +40,8 @@ pub trait GroupRequest: Clone {
     /// The answer; errors are inside, as the protocol has them.
     type Response;
 
-    /// Whether the task of the connection may decide it, instead of the coordinator's: it is quickly
-    /// decided, and mostly writes no record.
+    /// Whether the task of the connection may handle the request instead of the coordinator's task.
+    /// This suits quick requests that rarely write a record.
     const RUNS_INLINE: bool = false;
 
     /// Whether [`ClientInfo`] is used beyond the version of the request.
@@ -55,7 +55,8 @@ pub trait GroupRequest: Clone {
     /// The answer with this error, in the places where Kafka's clients look for it.
     fn refuse(&self, error: ErrorCode) -> Self::Response;
 
-    /// What [`refuse`](Self::refuse) needs of the request, for a caller that gives the request away.
+    /// A copy of the fields that [`refuse`](Self::refuse) needs, kept while the shard has the
+    /// request.
     #[must_use]
     fn for_refusal(&self) -> Self {
         self.clone()
@@ -72,7 +73,7 @@ pub trait GroupRequest: Clone {
 
 /// A [`GroupRequest`] that is a variant of [`Call`]; `group_requests!` implements it.
 pub trait CallVariant: GroupRequest + Into<Call> {
-    /// The answer out of what a shard gave; `None` if it is the answer to another API.
+    /// Unwraps a shard's response; `None` if it belongs to another API.
     fn from_response(response: Response) -> Option<Self::Response>;
 }
 
@@ -167,10 +168,10 @@ group_requests! {
     ConsumerGroupDescribe(DescribeConsumerGroups),
 }
 
-/// A change of the cluster that a shard must act on. New topics and partitions it sees in the
-/// version of its view.
+/// A change of the cluster that a shard must act on. New topics and partitions need no event: the
+/// shard notices them by the version of its view.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ClusterEvent {
-    /// These topics were deleted: their offsets go too.
+    /// These topics were deleted: their offsets are deleted too.
     TopicsDeleted(Vec<(TopicName, TopicId)>),
 }

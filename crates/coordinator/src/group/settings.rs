@@ -1,5 +1,5 @@
 //! The settings of the group coordinator, as Kafka names and defaults them (class
-//! `GroupCoordinatorConfig`). What bounds a value is checked where configurations are parsed.
+//! `GroupCoordinatorConfig`). Bounds are checked where configurations are parsed.
 
 use std::collections::BTreeMap;
 
@@ -44,7 +44,7 @@ pub struct Settings {
     pub groups: BTreeMap<String, GroupSettings>,
 }
 
-/// Settings of one group; `None` where the broker's count.
+/// Settings of one group; `None` where the broker's setting applies.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct GroupSettings {
     /// `consumer.session.timeout.ms`.
@@ -114,7 +114,7 @@ impl Settings {
             .unwrap_or(self.consumer_session_timeout_ms)
     }
 
-    /// How often a consumer group's members are told to send heartbeats.
+    /// How often a consumer group's members should send heartbeats.
     pub fn consumer_heartbeat_interval_ms(&self, group: &str) -> i32 {
         let own = self.groups.get(group);
         own.and_then(|own| own.consumer_heartbeat_interval_ms)

@@ -1,6 +1,6 @@
-//! What the groups of one partition are: the part that the log remembers, and the part that dies
-//! with the leader. A verb gets the first read-only and may change the second, so that the compiler
-//! keeps a decision from changing what only a record may change.
+//! The state of one partition's groups. Replicated state is rebuilt from the log; soft state is
+//! lost when the leader changes. Handlers get replicated state read-only, so only records change
+//! it.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use super::timers::Timers;
 use super::{GroupCounters, GroupId, MemberId, Record, Response};
 use crate::consumer;
 
-/// What a verb on groups wants done.
+/// The records and responses of a decision about groups.
 pub(crate) type Effects = crate::shard::Effects<Record, Response>;
 
 /// The replicated state: a function of the log's records.
@@ -50,14 +50,14 @@ impl ReplicatedState {
     }
 }
 
-/// What only the leader knows: timers, waiting callers, rebalances under way.
+/// State that is not in the log: timers, waiting callers, rebalances under way.
 #[derive(Debug, Default)]
 pub(crate) struct SoftState {
     pub groups: BTreeMap<GroupId, GroupSoftState>,
-    /// When to look at which group's timers; never later than the earliest of them.
+    /// For each group, a time no later than its earliest timer.
     pub deadlines: Timers<GroupId>,
     pub counters: GroupCounters,
-    /// What topics look like, for the epochs of consumer groups.
+    /// Cached hashes of topics; a changed hash starts a new epoch of a consumer group.
     pub topic_hashes: consumer::TopicHashes,
 }
 
@@ -65,7 +65,7 @@ pub(crate) struct SoftState {
 #[derive(Debug, Default)]
 pub(crate) struct GroupSoftState {
     pub timers: Timers<Timer>,
-    /// The classic protocol under way; `None` for a group at rest without members.
+    /// The members and the rebalance of a classic group; `None` if it is unused.
     pub classic: Option<ClassicGroup>,
     /// Consumer groups: the version of the cluster's topics that an epoch reflects, and that epoch.
     /// If the group has a lower epoch, the record of the epoch was not appended.
@@ -74,7 +74,7 @@ pub(crate) struct GroupSoftState {
     pub last_resolved: Option<(u64, Timestamp)>,
 }
 
-/// What a group waits for.
+/// The timeouts of a group.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Timer {
     /// The members of a classic group have had time to join.
@@ -83,7 +83,7 @@ pub(crate) enum Timer {
     Sync,
     /// A member's session ends, or the time in which a member id must be used.
     Session(MemberId),
-    /// A consumer group's member has had time to give up what it must.
+    /// A consumer group's member has had time to revoke partitions.
     Revocation(MemberId),
     /// A consumer group's member that joined by the classic protocol has had time to join again.
     ClassicJoin(MemberId),
@@ -92,7 +92,7 @@ pub(crate) enum Timer {
 }
 
 impl SoftState {
-    /// The group's soft state, made if it is not there.
+    /// The group's soft state, created if it is missing.
     pub fn group(&mut self, id: &str) -> &mut GroupSoftState {
         if !self.groups.contains_key(id) {
             self.groups.insert(GroupId::from(id), GroupSoftState::default());
@@ -100,7 +100,7 @@ impl SoftState {
         self.groups.get_mut(id).expect("just made")
     }
 
-    /// The classic protocol under way in this group.
+    /// The soft state of this group, if it is a classic group in use.
     pub fn classic(&self, id: &str) -> Option<&ClassicGroup> {
         self.groups.get(id)?.classic.as_ref()
     }

@@ -1,7 +1,7 @@
-//! SyncGroup: the leader brings the assignment, everyone fetches theirs (Kafka method
+//! SyncGroup: the leader sends the assignment, and each member fetches its part (Kafka method
 //! `GroupMetadataManager.classicGroupSync`).
 //!
-//! From version 5 the protocol's type and name are named and must be the group's (KIP-559).
+//! From version 5 a request must carry the group's protocol type and name (KIP-559).
 
 use std::collections::BTreeMap;
 

@@ -1,11 +1,11 @@
-//! Deadlines that are put off far more often than they come.
+//! Deadlines that are postponed far more often than they expire.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_model::Timestamp;
 
-/// One deadline for each key. Putting one off costs a look-up: the queue keeps the old entry, and
-/// finds out when that comes up.
+/// One deadline for each key. Postponing costs only a look-up: the old entry stays in the queue and
+/// is moved when its time comes.
 #[derive(Clone, Debug)]
 pub(crate) struct Timers<Key: Ord + Clone> {
     deadlines: BTreeMap<Key, Deadline>,

@@ -17,7 +17,8 @@ pub struct Topic {
 
 /// The cluster's topics at one moment; the broker implements it over its metadata image.
 pub trait Topics {
-    /// Grows whenever anything below may answer differently, so that a group looks again only then.
+    /// Grows whenever anything below may answer differently, so that groups can cache their
+    /// results.
     fn version(&self) -> u64;
 
     /// The topic of this name.
@@ -47,7 +48,7 @@ pub struct ClusterView<'a> {
 pub(crate) struct Context<'a> {
     /// The steady clock: timers.
     pub now: Timestamp,
-    /// The wall clock: what is written down.
+    /// The wall clock: timestamps in records.
     pub wall: Timestamp,
     pub topics: &'a dyn Topics,
     pub settings: &'a Settings,

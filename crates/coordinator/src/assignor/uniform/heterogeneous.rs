@@ -118,7 +118,7 @@ impl<'a> LoadBalancer<'a> {
             .expect("a topic is here because it has a subscriber")
     }
 
-    /// The least loaded subscriber, of equals one near the partition.
+    /// The least loaded subscriber, preferring among equals one on the rack of a replica.
     fn choose_owner(&self, place: usize, topic: TopicId, partition: usize) -> u32 {
         let (load, least) = self.least_loaded(place);
         if self.racks.count() == 0 {
@@ -159,7 +159,7 @@ impl<'a> LoadBalancer<'a> {
     }
 
     /// Moves partitions of one topic while its most loaded owner has at least two more than its
-    /// least loaded subscriber; tells how many.
+    /// least loaded subscriber; returns how many moved.
     fn rebalance_topic(
         &mut self,
         members: &[MemberSpec<'_>],

@@ -8,7 +8,7 @@ use crate::assignor::{MemberSpec, TopicDescriber};
 
 /// The racks that members named.
 pub(super) struct Racks<'a> {
-    /// Members by rack, in their order.
+    /// The index of each rack, in order of first appearance.
     names: BTreeMap<&'a str, usize>,
     /// Each member's rack.
     of_member: Vec<Option<usize>>,

@@ -169,7 +169,7 @@ impl ClassicGroup {
     ) -> Option<ReplyTo> {
         let protocols = Protocols::from_request(&request.protocols);
         self.add_protocols(&protocols);
-        let member = self.members.get_mut(id).expect("the caller has looked");
+        let member = self.members.get_mut(id).expect("the member was validated");
         member.rebalance_timeout_ms = request.rebalance_timeout_ms;
         member.session_timeout_ms = request.session_timeout_ms;
         let before = std::mem::replace(&mut member.protocols, protocols);
@@ -267,7 +267,7 @@ impl ClassicGroup {
         self.joined
     }
 
-    /// Whether all members have joined, and all who were given a member id.
+    /// Whether all members have joined and no member id is pending.
     pub fn has_all_joined(&self) -> bool {
         self.pending_members.is_empty() && self.joined == self.members.len()
     }
