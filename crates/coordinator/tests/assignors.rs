@@ -328,3 +328,20 @@ fn large_groups_are_assigned_quickly() {
         }
     }
 }
+
+#[test]
+fn the_assignment_does_not_depend_on_the_addresses_of_subscriptions() {
+    let [shared, one, two] = [1, 2, 3].map(|byte| TopicId(Uuid([byte; 16])));
+    let topics = Topics(BTreeMap::from([(shared, vec![vec!["r".to_owned()]])]));
+    let owned = &Partitions::default();
+    let lists = [[shared, one], [shared, two], [shared, one]];
+    let member = |id, list: usize| MemberSpec {
+        id,
+        instance: None,
+        rack: Some("r"),
+        topics: &lists[list],
+        owned,
+    };
+    let assign = |list| Assignor::Uniform.assign(&[member("a", list), member("b", 1)], &topics);
+    assert_eq!(assign(0), assign(2));
+}

@@ -43,14 +43,17 @@ pub(super) fn assign(members: &[MemberSpec<'_>], topics: &dyn TopicDescriber) ->
     partitions_by_member(members.len(), &assignment)
 }
 
-/// Members that share a subscription, by their index.
+/// Members that share a subscription, by their index. The classes are ordered by their first
+/// member, so that the assignment does not depend on memory addresses.
 fn subscription_classes(members: &[MemberSpec<'_>]) -> Vec<Vec<usize>> {
     let mut order: Vec<usize> = (0..members.len()).collect();
     order.sort_by_key(|index| (members[*index].topics.as_ptr(), members[*index].topics.len()));
-    order
+    let mut classes: Vec<_> = order
         .chunk_by(|one, other| have_same_subscription(&members[*one], &members[*other]))
         .map(<[usize]>::to_vec)
-        .collect()
+        .collect();
+    classes.sort_unstable();
+    classes
 }
 
 struct LoadBalancer<'a> {
