@@ -29,13 +29,12 @@ fn facts(row: &[&str]) -> String {
     format!(
         "ApiFacts {{ name: \"{}\", valid: {}, stable: {}, flexible_from: {flexible_from}, \
          response_header_1_from: {response_from}, on_broker: {}, on_controller: {}, \
-         cluster_action: {}, forwardable: {} }},\n",
+         forwardable: {} }},\n",
         row[1],
         versions(row[3]),
         versions(row[4]),
         listener("broker"),
         listener("controller"),
-        row[8] == "yes",
         row[9] == "yes",
     )
 }

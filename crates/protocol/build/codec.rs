@@ -53,8 +53,8 @@ fn read_tags(message: &Message, structure: &Struct) -> String {
     if tagged.is_empty() {
         return "m.unknown_tagged_fields = TaggedFields::read(r)?;\n".to_owned();
     }
-    let mut text = "let mut tags = r.tags()?;\n\
-                    while let Some((tag, mut field)) = tags.next(r)? {\nmatch tag {\n"
+    let mut text = "for _ in 0..r.tagged_count()? {\n\
+                    let (tag, mut field) = r.tagged_field()?;\nmatch tag {\n"
         .to_owned();
     for field in tagged {
         let (tag, name) = (field.tag.expect("only tagged ones"), field_name(&field.name));
@@ -133,7 +133,7 @@ fn refuse_tagged(message: &Message, structure: &Struct) -> String {
 fn write_tags(message: &Message, structure: &Struct) -> String {
     let tagged = tagged(structure);
     if tagged.is_empty() {
-        return "self.unknown_tagged_fields.write(w, 0);\n".to_owned();
+        return "self.unknown_tagged_fields.write(w);\n".to_owned();
     }
     let mut text = String::new();
     let mut sum = Vec::new();

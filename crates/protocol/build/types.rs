@@ -1,11 +1,16 @@
 //! Writes the Rust types of the messages: structs, defaults and what the codec needs to know.
 
+use std::collections::BTreeSet;
+
 use crate::codec;
 use crate::names::{field as field_name, snake};
 use crate::schema::{Field, Message, Struct, Type, Versions};
 
 /// Messages decoded on the data path: their texts and bytes are borrowed from the frame.
 const BORROWED: [&str; 3] = ["ProduceRequest", "FetchRequest", "RequestHeader"];
+
+/// With more fields than this, a struct literal reads better than a call of `new`.
+const MAX_CONSTRUCTOR_FIELDS: usize = 4;
 
 /// All messages, one module each, and the function that knows them all by name.
 pub fn messages(messages: &[Message]) -> String {
@@ -31,10 +36,7 @@ fn module(message: &Message) -> String {
         text += &default(message, structure);
         text += &codec::read(message, structure);
         text += &codec::write(message, structure);
-        if is_nullable_somewhere(message, structure) {
-            let generics = generics(message, structure);
-            text += &format!("impl NullableStruct for {}{generics} {{}}\n", structure.name);
-        }
+        text += &constructor(message, structure);
     }
     let generics = generics(message, &message.structs[0]);
     let flexible_from = if message.is_flexible() { message.flexible.low } else { i16::MAX };
@@ -49,9 +51,22 @@ fn module(message: &Message) -> String {
     text
 }
 
-fn is_nullable_somewhere(message: &Message, structure: &Struct) -> bool {
-    let all = message.structs.iter().flat_map(|s| &s.fields);
-    all.clone().any(|f| f.is_nullable() && f.ty == Type::Struct(structure.name.clone()))
+/// `new` for a small nested struct. Its fields must differ in type, so that swapped arguments do not
+/// compile.
+fn constructor(message: &Message, structure: &Struct) -> String {
+    let (name, fields) = (&structure.name, &structure.fields);
+    let types: BTreeSet<String> = fields.iter().map(|field| rust_type(message, field)).collect();
+    let is_small = fields.len() <= MAX_CONSTRUCTOR_FIELDS && types.len() == fields.len();
+    if !is_small || *name == message.name || borrows(message, structure) {
+        return String::new();
+    }
+    let parameter = |f: &Field| format!("{}: {}, ", field_name(&f.name), rust_type(message, f));
+    let parameters: String = fields.iter().map(parameter).collect();
+    let values: String = fields.iter().map(|field| field_name(&field.name) + ", ").collect();
+    format!(
+        "impl {name} {{\n/// Takes every field, in the order of the schema.\n#[inline]\n\
+         pub fn new({parameters}) -> Self {{ Self {{ {values}..Self::default() }} }}\n}}\n"
+    )
 }
 
 fn declaration(message: &Message, structure: &Struct) -> String {

@@ -9,7 +9,6 @@ struct ApiFacts {
     response_header_1_from: i16,
     on_broker: bool,
     on_controller: bool,
-    cluster_action: bool,
     forwardable: bool,
 }
 
@@ -47,11 +46,6 @@ impl ApiKey {
         some_versions(self.facts().stable)
     }
 
-    /// The first flexible version; `i16::MAX` if there is none.
-    pub fn flexible_from(self) -> i16 {
-        self.facts().flexible_from
-    }
-
     /// The version of the request header that goes with a request of this version.
     pub fn request_header_version(self, version: i16) -> i16 {
         if version >= self.facts().flexible_from { 2 } else { 1 }
@@ -70,11 +64,6 @@ impl ApiKey {
     /// Whether Kafka serves it on controller listeners.
     pub fn on_controller(self) -> bool {
         self.facts().on_controller
-    }
-
-    /// Whether it needs the right to act for the cluster.
-    pub fn is_cluster_action(self) -> bool {
-        self.facts().cluster_action
     }
 
     /// Whether a Kafka broker forwards it to the controller.

@@ -19,9 +19,7 @@ pub use builder::{BatchBuilder, BatchOptions, rewritten};
 pub use compacted::{emptied, retained};
 pub use control::ControlType;
 pub use error::{BatchError, MalformedRecords};
-pub use header::{
-    BatchHeader, HEADER_BYTES, TimestampType, check_crc, renumber, set_max_timestamp, stamp,
-};
+pub use header::{BatchHeader, HEADER_BYTES, TimestampType, check_crc, set_max_timestamp, stamp};
 pub use iter::{Batches, RawBatch, batches};
 pub use record::{Record, RecordHeader, RecordSet};
 pub use validate::{

@@ -56,31 +56,20 @@ pub enum CompressionError {
 }
 
 impl Compression {
+    /// Every codec, in the order of the ids.
+    const ALL: [Self; 5] = [Self::None, Self::Gzip, Self::Snappy, Self::Lz4, Self::Zstd];
+
     /// The codec of a number in batch attributes.
     ///
     /// # Errors
     /// If the number is unknown.
     pub fn from_id(id: u8) -> Result<Compression, CompressionError> {
-        Ok(match id {
-            0 => Compression::None,
-            1 => Compression::Gzip,
-            2 => Compression::Snappy,
-            3 => Compression::Lz4,
-            4 => Compression::Zstd,
-            _ => return Err(CompressionError::Unknown(id)),
-        })
+        Compression::ALL.get(usize::from(id)).copied().ok_or(CompressionError::Unknown(id))
     }
 
     /// The codec of this name, as `compression.type` writes it.
     pub fn from_name(name: &str) -> Option<Compression> {
-        let all = [
-            Compression::None,
-            Compression::Gzip,
-            Compression::Snappy,
-            Compression::Lz4,
-            Compression::Zstd,
-        ];
-        all.into_iter().find(|codec| codec.name() == name)
+        Compression::ALL.into_iter().find(|codec| codec.name() == name)
     }
 
     /// The number in batch attributes.
@@ -139,8 +128,8 @@ pub fn compress_at(
             let mut encoder = flate2::write::GzEncoder::new(Vec::new(), level);
             encoder.write_all(input).and_then(|()| encoder.finish())
         }
-        Compression::Snappy => return snappy::compress(input),
-        Compression::Lz4 => return lz4::compress(input),
+        Compression::Snappy => snappy::compress(input),
+        Compression::Lz4 => lz4::compress(input),
         Compression::Zstd => {
             let level = level.unwrap_or(zstd::DEFAULT_COMPRESSION_LEVEL);
             zstd::stream::encode_all(input, level)
@@ -239,18 +228,10 @@ impl BufRead for Unpacker<'_> {
 mod tests {
     use super::*;
 
-    const ALL: [Compression; 5] = [
-        Compression::None,
-        Compression::Gzip,
-        Compression::Snappy,
-        Compression::Lz4,
-        Compression::Zstd,
-    ];
-
     #[test]
     fn what_is_packed_unpacks() {
         let noise: Vec<u8> = (0u32..200_000).map(|n| (n.wrapping_mul(n) >> 7) as u8).collect();
-        for codec in ALL {
+        for codec in Compression::ALL {
             assert_eq!(Compression::from_id(codec.id()), Ok(codec));
             assert_eq!(Compression::from_name(codec.name()), Some(codec));
             for input in [&[][..], b"a", &[0; 100_000], &noise] {
@@ -264,7 +245,7 @@ mod tests {
     #[test]
     fn output_stops_at_the_limit() {
         let zeros = vec![0; 10_000_000];
-        for codec in ALL {
+        for codec in Compression::ALL {
             let packed = compress(codec, &zeros).expect("memory is there");
             let refused = decompress_bounded(codec, &packed, zeros.len() - 1);
             assert_eq!(refused, Err(CompressionError::TooLarge(zeros.len() - 1)), "{codec:?}");

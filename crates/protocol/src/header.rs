@@ -113,8 +113,3 @@ pub fn decode_response_header(
     let header = ResponseHeader::decode(input, api_key.response_header_version(api_version))?;
     Ok(header.correlation_id)
 }
-
-/// The version of the response header for a response of this key and version.
-pub fn response_header_version(api_key: ApiKey, api_version: i16) -> i16 {
-    api_key.response_header_version(api_version)
-}

@@ -38,8 +38,8 @@ mod writer;
 
 pub use error::{CodecError, DecodeError, EncodeError};
 pub use message::{Decode, Message};
-pub use reader::{Reader, Tags, range_in};
-pub use records::{Records, RecordsPart};
+pub use reader::{Reader, range_in};
+pub use records::Records;
 pub use tagged::TaggedFields;
 pub use wire::{ReadWire, WriteWire};
 pub use writer::{Segment, TagMark, Writer};
@@ -50,7 +50,7 @@ pub(crate) mod support {
     pub(crate) use millrace_model::Uuid;
 
     pub(crate) use crate::wire::{
-        NullableStruct, ReadWire, WriteWire, absent, null, read_tagged_struct, write_tagged_struct,
+        ReadWire, WriteWire, absent, null, read_tagged_struct, write_tagged_struct,
     };
     pub(crate) use crate::{
         DecodeError, EncodeError, Message, Reader, Records, TaggedFields, Writer,

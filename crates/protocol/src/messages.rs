@@ -5,6 +5,9 @@
 //! except in the requests of the data path (`ProduceRequest`, `FetchRequest`) and the request
 //! header, which borrow from the frame.
 //!
+//! A nested struct of at most four fields, all of different types, has a `new` that takes them in
+//! the order of the schema.
+//!
 //! Reading checks that counts fit the bytes that are left; writing refuses a field that is set
 //! in a version that does not have it, unless the schema calls it ignorable.
 

@@ -1,7 +1,6 @@
 //! Reading Kafka's primitive types from a frame.
 
 use bytes::Bytes;
-use millrace_model::Uuid;
 
 use crate::DecodeError;
 
@@ -15,6 +14,11 @@ pub struct Reader<'a> {
     /// The frame the bytes lie in, so that records can share it instead of being copied.
     frame: Option<&'a Bytes>,
 }
+
+/// Maximum length of a varint of 32 bits.
+pub(crate) const VARINT_BYTES: u32 = 5;
+/// Maximum length of a varint of 64 bits.
+pub(crate) const VARLONG_BYTES: u32 = 10;
 
 type Result<T> = std::result::Result<T, DecodeError>;
 
@@ -49,9 +53,7 @@ impl<'a> Reader<'a> {
 
     /// Takes `length` bytes.
     pub fn take(&mut self, length: usize) -> Result<&'a [u8]> {
-        let (taken, rest) = self.rest.split_at_checked(length).ok_or(DecodeError::UnexpectedEnd)?;
-        self.rest = rest;
-        Ok(taken)
+        self.rest.split_off(..length).ok_or(DecodeError::UnexpectedEnd)
     }
 
     /// Takes exactly `N` bytes.
@@ -86,95 +88,66 @@ impl<'a> Reader<'a> {
         self.array_of().map(i64::from_be_bytes)
     }
 
-    /// `uuid`.
-    #[inline]
-    pub fn uuid(&mut self) -> Result<Uuid> {
-        self.array_of().map(Uuid)
-    }
-
     /// An unsigned varint of at most 32 bits.
     pub fn unsigned_varint(&mut self) -> Result<u32> {
-        let mut value: u32 = 0;
-        for shift in (0..32).step_by(7) {
+        // Kafka drops the bits that do not fit, and refuses only a sixth byte.
+        Ok(self.unsigned(VARINT_BYTES)? as u32)
+    }
+
+    /// A signed (zigzag) varint of at most 32 bits, as records use it.
+    pub fn varint(&mut self) -> Result<i32> {
+        Ok(unzigzag(self.unsigned_varint()?.into()) as i32)
+    }
+
+    /// A signed (zigzag) varint of at most 64 bits, as records use it.
+    pub fn varlong(&mut self) -> Result<i64> {
+        self.unsigned(VARLONG_BYTES).map(unzigzag)
+    }
+
+    #[inline]
+    fn unsigned(&mut self, max_bytes: u32) -> Result<u64> {
+        let mut value = 0;
+        for place in 0..max_bytes {
             let [byte] = self.array_of()?;
-            let bits = u32::from(byte & 0x7f);
-            if shift == 28 && byte > 0x0f {
-                // Kafka drops the bits that do not fit, and refuses only a sixth byte.
-                if byte & 0x80 != 0 {
-                    return Err(DecodeError::InvalidVarint);
-                }
-            }
-            value |= bits << shift;
-            if byte & 0x80 == 0 {
+            value |= u64::from(byte & 0x7f) << (7 * place);
+            if byte < 0x80 {
                 return Ok(value);
             }
         }
         Err(DecodeError::InvalidVarint)
     }
 
-    /// A signed (zigzag) varint of at most 32 bits, as records use it.
-    pub fn varint(&mut self) -> Result<i32> {
-        let raw = self.unsigned_varint()?;
-        Ok((raw >> 1).cast_signed() ^ -((raw & 1).cast_signed()))
-    }
-
-    /// A signed (zigzag) varint of at most 64 bits, as records use it.
-    pub fn varlong(&mut self) -> Result<i64> {
-        let mut raw: u64 = 0;
-        for shift in (0..64).step_by(7) {
-            let [byte] = self.array_of()?;
-            raw |= u64::from(byte & 0x7f) << shift;
-            if byte & 0x80 == 0 {
-                return Ok((raw >> 1).cast_signed() ^ -((raw & 1).cast_signed()));
-            }
-        }
-        Err(DecodeError::InvalidVarint)
-    }
-
-    /// The length of a text; `None` is null.
-    fn text_length(&mut self, flex: bool) -> Result<Option<usize>> {
-        let length =
-            if flex { i64::from(self.unsigned_varint()?) - 1 } else { i64::from(self.i16()?) };
-        match length {
-            -1 => Ok(None),
-            0..=0x7fff => Ok(Some(length as usize)),
-            // Kafka reads a length below zero as null where a text has two bytes of length.
-            ..0 if !flex => Ok(None),
-            _ => Err(DecodeError::InvalidLength(length)),
-        }
+    /// The length of a byte string or an array; `None` is null.
+    fn length(&mut self, flex: bool) -> Result<Option<u32>> {
+        Ok(if flex { self.unsigned_varint()?.checked_sub(1) } else { self.i32()?.try_into().ok() })
     }
 
     /// A text; `None` is null.
     pub fn text(&mut self, flex: bool) -> Result<Option<&'a str>> {
-        let Some(length) = self.text_length(flex)? else {
-            return Ok(None);
+        // Kafka reads every negative length as null.
+        let length = if flex { self.length(true)? } else { self.i16()?.try_into().ok() };
+        let bytes = match length {
+            None => return Ok(None),
+            Some(length @ ..=0x7fff) => self.take(length as usize)?,
+            Some(length) => return Err(DecodeError::InvalidLength(length.into())),
         };
-        let text = std::str::from_utf8(self.take(length)?).map_err(|_| DecodeError::InvalidUtf8)?;
-        Ok(Some(text))
+        std::str::from_utf8(bytes).map(Some).map_err(|_| DecodeError::InvalidUtf8)
     }
 
     /// A byte string, records among them; `None` is null.
     pub fn byte_string(&mut self, flex: bool) -> Result<Option<&'a [u8]>> {
-        let length =
-            if flex { i64::from(self.unsigned_varint()?) - 1 } else { i64::from(self.i32()?) };
-        match usize::try_from(length) {
-            Ok(length) => self.take(length).map(Some),
-            Err(_) => Ok(None),
-        }
+        self.length(flex)?.map(|length| self.take(length as usize)).transpose()
     }
 
     /// The number of elements of an array; `None` is null. Each element takes at least
     /// `min_bytes`, so a number that cannot be true is refused before anything is reserved.
     pub fn count(&mut self, flex: bool, min_bytes: usize) -> Result<Option<usize>> {
-        let count =
-            if flex { i64::from(self.unsigned_varint()?) - 1 } else { i64::from(self.i32()?) };
-        let Ok(count) = u32::try_from(count) else {
-            return Ok(None);
-        };
-        if (count as usize).saturating_mul(min_bytes) > self.rest.len() {
-            return Err(DecodeError::CountTooLarge(count));
-        }
-        Ok(Some(count as usize))
+        self.length(flex)?.map(|count| self.check_count(count, min_bytes)).transpose()
+    }
+
+    fn check_count(&self, count: u32, min_bytes: usize) -> Result<usize> {
+        let fits = (count as usize).saturating_mul(min_bytes) <= self.rest.len();
+        if fits { Ok(count as usize) } else { Err(DecodeError::CountTooLarge(count)) }
     }
 
     /// `part`, which was taken from this reader, as bytes that live on: shared with the frame if
@@ -186,19 +159,18 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Begins a section of tagged fields (KIP-482).
-    pub fn tags(&mut self) -> Result<Tags> {
+    /// The number of tagged fields that follow (KIP-482).
+    pub(crate) fn tagged_count(&mut self) -> Result<usize> {
         let count = self.unsigned_varint()?;
         // A tag and its size take a byte each.
-        if (count as usize).saturating_mul(2) > self.rest.len() {
-            return Err(DecodeError::CountTooLarge(count));
-        }
-        Ok(Tags { left: count })
+        self.check_count(count, 2)
     }
 
-    /// A reader of the next `length` bytes alone.
-    fn sub(&mut self, length: usize) -> Result<Reader<'a>> {
-        Ok(Reader { rest: self.take(length)?, frame: self.frame })
+    /// The next tag, and a reader of exactly that field.
+    pub(crate) fn tagged_field(&mut self) -> Result<(u32, Reader<'a>)> {
+        let tag = self.unsigned_varint()?;
+        let size = self.unsigned_varint()?;
+        Ok((tag, Reader { rest: self.take(size as usize)?, frame: self.frame }))
     }
 }
 
@@ -212,21 +184,8 @@ pub fn range_in(frame: &[u8], part: &[u8]) -> Option<std::ops::Range<usize>> {
     (end <= frame.len()).then_some(start..end)
 }
 
-/// A section of tagged fields that is being read.
-#[derive(Debug)]
-pub struct Tags {
-    left: u32,
-}
-
-impl Tags {
-    /// The next tag, and a reader of exactly that field.
-    pub fn next<'a>(&mut self, reader: &mut Reader<'a>) -> Result<Option<(u32, Reader<'a>)>> {
-        let Some(left) = self.left.checked_sub(1) else {
-            return Ok(None);
-        };
-        self.left = left;
-        let tag = reader.unsigned_varint()?;
-        let size = reader.unsigned_varint()?;
-        Ok(Some((tag, reader.sub(size as usize)?)))
-    }
+/// Decodes a zigzag number: 0, 1, 2, 3 stand for 0, -1, 1, -2.
+#[inline]
+pub(crate) fn unzigzag(raw: u64) -> i64 {
+    (raw >> 1).cast_signed() ^ -((raw & 1).cast_signed())
 }

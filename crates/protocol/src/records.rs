@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::{EncodeError, Writer};
+use crate::{EncodeError, Segment, Writer};
 
 /// Record batches inside a message, in pieces that need not be in memory.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -11,16 +11,7 @@ pub struct Records(Pieces);
 #[derive(Clone, Debug, PartialEq)]
 enum Pieces {
     One(Bytes),
-    Many(Vec<RecordsPart>),
-}
-
-/// A piece of [`Records`].
-#[derive(Clone, Debug, PartialEq)]
-pub enum RecordsPart {
-    /// Bytes in memory.
-    Bytes(Bytes),
-    /// A gap of this many bytes, which the sender of the message fills from a file.
-    Hole(usize),
+    Many(Vec<Segment>),
 }
 
 impl Default for Pieces {
@@ -31,15 +22,19 @@ impl Default for Pieces {
 
 impl Records {
     /// Records out of several pieces, in order.
-    pub fn of_parts(parts: Vec<RecordsPart>) -> Records {
+    pub fn of_parts(parts: Vec<Segment>) -> Records {
         Records(Pieces::Many(parts))
     }
 
     /// Bytes of all pieces together.
     pub fn len(&self) -> usize {
+        let length = |part: &Segment| match part {
+            Segment::Bytes(bytes) => bytes.len(),
+            Segment::Hole(length) => *length,
+        };
         match &self.0 {
             Pieces::One(bytes) => bytes.len(),
-            Pieces::Many(parts) => parts.iter().map(RecordsPart::len).sum(),
+            Pieces::Many(parts) => parts.iter().map(length).sum(),
         }
     }
 
@@ -53,7 +48,7 @@ impl Records {
         match &self.0 {
             Pieces::One(bytes) => Some(bytes),
             Pieces::Many(parts) => match parts.as_slice() {
-                [RecordsPart::Bytes(bytes)] => Some(bytes),
+                [Segment::Bytes(bytes)] => Some(bytes),
                 _ => None,
             },
         }
@@ -66,28 +61,13 @@ impl Records {
             Pieces::Many(parts) => {
                 for part in parts {
                     match part {
-                        RecordsPart::Bytes(bytes) => writer.share(bytes),
-                        RecordsPart::Hole(length) => writer.hole(*length),
+                        Segment::Bytes(bytes) => writer.share(bytes),
+                        Segment::Hole(length) => writer.hole(*length),
                     }
                 }
             }
         }
         Ok(())
-    }
-}
-
-impl RecordsPart {
-    /// Bytes of this piece.
-    pub fn len(&self) -> usize {
-        match self {
-            RecordsPart::Bytes(bytes) => bytes.len(),
-            RecordsPart::Hole(length) => *length,
-        }
-    }
-
-    /// Whether there are no bytes.
-    pub fn is_empty(&self) -> bool {
-        self.len() == 0
     }
 }
 
@@ -99,6 +79,6 @@ impl From<Bytes> for Records {
 
 impl From<Vec<Bytes>> for Records {
     fn from(parts: Vec<Bytes>) -> Records {
-        Records::of_parts(parts.into_iter().map(RecordsPart::Bytes).collect())
+        Records::of_parts(parts.into_iter().map(Segment::Bytes).collect())
     }
 }

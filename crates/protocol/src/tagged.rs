@@ -1,5 +1,6 @@
 //! Tagged fields the schema does not know (KIP-482), kept so that they survive.
 
+use crate::writer::varint_bytes;
 use crate::{DecodeError, Reader, Writer};
 
 /// Unknown tagged fields of one struct, in the order in which they were read.
@@ -8,7 +9,7 @@ use crate::{DecodeError, Reader, Writer};
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct TaggedFields(Option<Box<Kept>>);
 
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, Default, PartialEq, Eq)]
 struct Kept {
     count: u32,
     /// Tag, size and value of each field, as on the wire.
@@ -29,37 +30,35 @@ impl TaggedFields {
     /// Adds a field. Tags must rise, and must lie above those the schema knows: Kafka writes them
     /// behind those, in this order.
     pub fn push(&mut self, tag: u32, value: &[u8]) {
-        let empty = || Box::new(Kept { count: 0, wire: Vec::new() });
-        let kept = self.0.get_or_insert_with(empty);
+        let kept = self.0.get_or_insert_default();
         kept.count += 1;
-        put_varint(&mut kept.wire, tag);
-        put_varint(&mut kept.wire, u32::try_from(value.len()).expect("a frame is below 4 GiB"));
+        for number in [tag, u32::try_from(value.len()).expect("a frame is below 4 GiB")] {
+            let (bytes, length) = varint_bytes(number.into());
+            kept.wire.extend_from_slice(&bytes[..length]);
+        }
         kept.wire.extend_from_slice(value);
     }
 
     /// Each tag with its value.
     pub fn iter(&self) -> impl Iterator<Item = (u32, &[u8])> {
         let mut reader = Reader::new(self.0.as_ref().map_or(&[], |kept| &kept.wire));
-        std::iter::from_fn(move || {
-            let tag = reader.unsigned_varint().ok()?;
-            let size = reader.unsigned_varint().ok()?;
-            Some((tag, reader.take(size as usize).ok()?))
-        })
+        let fields = std::iter::from_fn(move || reader.tagged_field().ok());
+        fields.map(|(tag, mut field)| (tag, field.rest()))
     }
 
     /// Reads a whole section whose struct knows no tags.
     pub(crate) fn read(reader: &mut Reader<'_>) -> Result<TaggedFields, DecodeError> {
         let mut fields = TaggedFields::default();
-        let mut tags = reader.tags()?;
-        while let Some((tag, mut field)) = tags.next(reader)? {
+        for _ in 0..reader.tagged_count()? {
+            let (tag, mut field) = reader.tagged_field()?;
             fields.push(tag, field.rest());
         }
         Ok(fields)
     }
 
-    /// Writes a whole section; `known` fields are counted but written by the caller.
-    pub(crate) fn write(&self, writer: &mut Writer, known: u32) {
-        self.write_count(writer, known);
+    /// Writes a whole section whose struct knows no tags.
+    pub(crate) fn write(&self, writer: &mut Writer) {
+        self.write_count(writer, 0);
         self.write_fields(writer);
     }
 
@@ -80,12 +79,4 @@ impl std::fmt::Debug for TaggedFields {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_map().entries(self.iter()).finish()
     }
-}
-
-fn put_varint(out: &mut Vec<u8>, mut value: u32) {
-    while value >= 0x80 {
-        out.push((value & 0x7f) as u8 | 0x80);
-        value >>= 7;
-    }
-    out.push(value as u8);
 }

@@ -9,158 +9,130 @@ use crate::{DecodeError, EncodeError, Reader, Records, Writer};
 /// reserved only as elements really come.
 const RESERVE_RATIO: usize = 4;
 
+type WriteResult = Result<(), EncodeError>;
+
 /// A type that can be read. `v` is the version of the message, `flex` whether it is flexible.
 pub trait ReadWire<'a>: Sized {
     /// The fewest bytes a value takes, in any version.
-    const MIN_BYTES: usize;
+    const MIN_BYTES: usize = 1;
+
     /// Reads one value.
     fn read(r: &mut Reader<'a>, v: i16, flex: bool) -> Result<Self, DecodeError>;
+
+    /// Reads a value or null. The default is the format of structs: a leading byte marks null.
+    fn read_nullable(r: &mut Reader<'a>, v: i16, flex: bool) -> Result<Option<Self>, DecodeError> {
+        if r.i8()? < 0 { Ok(None) } else { Self::read(r, v, flex).map(Some) }
+    }
 }
 
 /// A type that can be written.
 pub trait WriteWire {
     /// Writes one value.
-    fn write(&self, w: &mut Writer, v: i16, flex: bool) -> Result<(), EncodeError>;
-}
+    fn write(&self, w: &mut Writer, v: i16, flex: bool) -> WriteResult;
 
-/// A type for which null has a place in the format.
-pub trait ReadNullable<'a>: ReadWire<'a> {
-    /// Reads a value or null.
-    fn read_nullable(r: &mut Reader<'a>, v: i16, flex: bool) -> Result<Option<Self>, DecodeError>;
-}
-
-/// The writing side of [`ReadNullable`].
-pub trait WriteNullable: WriteWire {
-    /// Writes null.
-    fn write_null(w: &mut Writer, flex: bool) -> Result<(), EncodeError>;
-    /// Writes a value that is not null.
-    fn write_some(&self, w: &mut Writer, v: i16, flex: bool) -> Result<(), EncodeError> {
-        self.write(w, v, flex)
+    /// Writes a value or null. The default is the format of structs: a leading byte marks null.
+    fn write_nullable(value: Option<&Self>, w: &mut Writer, v: i16, flex: bool) -> WriteResult {
+        w.i8(if value.is_some() { 1 } else { -1 });
+        value.map_or(Ok(()), |value| value.write(w, v, flex))
     }
 }
 
-/// A struct that some field holds or lacks: a byte says which.
-pub trait NullableStruct {}
-
-macro_rules! plain {
-    ($($ty:ty, $bytes:literal, $read:ident, $write:ident;)*) => {$(
+/// A type of fixed size, with the functions that convert it from and to its bytes.
+macro_rules! fixed_size {
+    ($ty:ty, $from_bytes:expr, $to_bytes:expr) => {
         impl<'a> ReadWire<'a> for $ty {
-            const MIN_BYTES: usize = $bytes;
+            const MIN_BYTES: usize = size_of::<$ty>();
             #[inline]
             fn read(r: &mut Reader<'a>, _: i16, _: bool) -> Result<Self, DecodeError> {
-                r.array_of().map(<$ty>::from_be_bytes)
+                r.array_of().map($from_bytes)
             }
         }
 
         impl WriteWire for $ty {
             #[inline]
-            fn write(&self, w: &mut Writer, _: i16, _: bool) -> Result<(), EncodeError> {
-                w.put(&self.to_be_bytes());
+            fn write(&self, w: &mut Writer, _: i16, _: bool) -> WriteResult {
+                w.put(&$to_bytes(*self));
                 Ok(())
             }
         }
-    )*};
+    };
 }
 
-plain! {
-    i8, 1, i8, i8;
-    i16, 2, i16, i16;
-    u16, 2, u16, u16;
-    i32, 4, i32, i32;
-    u32, 4, u32, u32;
-    i64, 8, i64, i64;
-    f64, 8, f64, f64;
-}
+fixed_size!(i8, i8::from_be_bytes, i8::to_be_bytes);
+fixed_size!(i16, i16::from_be_bytes, i16::to_be_bytes);
+fixed_size!(u16, u16::from_be_bytes, u16::to_be_bytes);
+fixed_size!(i32, i32::from_be_bytes, i32::to_be_bytes);
+fixed_size!(u32, u32::from_be_bytes, u32::to_be_bytes);
+fixed_size!(i64, i64::from_be_bytes, i64::to_be_bytes);
+fixed_size!(f64, f64::from_be_bytes, f64::to_be_bytes);
+fixed_size!(bool, |[byte]: [u8; 1]| byte != 0, |value| [u8::from(value)]);
+fixed_size!(Uuid, Uuid, |id: Uuid| id.0);
 
-impl<'a> ReadWire<'a> for bool {
-    const MIN_BYTES: usize = 1;
-    #[inline]
-    fn read(r: &mut Reader<'a>, _: i16, _: bool) -> Result<Self, DecodeError> {
-        Ok(r.i8()? != 0)
-    }
-}
-
-impl WriteWire for bool {
-    #[inline]
-    fn write(&self, w: &mut Writer, _: i16, _: bool) -> Result<(), EncodeError> {
-        w.i8((*self).into());
-        Ok(())
-    }
-}
-
-impl<'a> ReadWire<'a> for Uuid {
-    const MIN_BYTES: usize = 16;
-    #[inline]
-    fn read(r: &mut Reader<'a>, _: i16, _: bool) -> Result<Self, DecodeError> {
-        r.uuid()
-    }
-}
-
-impl WriteWire for Uuid {
-    #[inline]
-    fn write(&self, w: &mut Writer, _: i16, _: bool) -> Result<(), EncodeError> {
-        w.put(&self.0);
-        Ok(())
-    }
-}
-
-/// Types that are null where their length says so.
-macro_rules! lengthy {
-    ($($ty:ty, $wty:ty, |$r:ident, $flex:ident| $read:expr, |$this:ident, $w:ident, $wflex:ident| $write:expr,
-        |$nw:ident, $nflex:ident| $null:expr;)*) => {$(
+/// A type whose length prefix also marks null. `$method` of [`Reader`] and [`Writer`] handles its
+/// borrowed form, and `$convert` makes the type from that form.
+macro_rules! length_prefixed {
+    ($ty:ty, $method:ident, $convert:expr) => {
         impl<'a> ReadWire<'a> for $ty {
-            const MIN_BYTES: usize = 1;
             fn read(r: &mut Reader<'a>, v: i16, flex: bool) -> Result<Self, DecodeError> {
-                <$ty>::read_nullable(r, v, flex)?.ok_or(DecodeError::UnexpectedNull)
+                Self::read_nullable(r, v, flex)?.ok_or(DecodeError::UnexpectedNull)
             }
-        }
 
-        impl<'a> ReadNullable<'a> for $ty {
             fn read_nullable(
-                $r: &mut Reader<'a>,
+                r: &mut Reader<'a>,
                 _: i16,
-                $flex: bool,
+                flex: bool,
             ) -> Result<Option<Self>, DecodeError> {
-                $read
+                Ok(r.$method(flex)?.map($convert))
             }
         }
 
-        impl WriteWire for $wty {
-            fn write(&self, $w: &mut Writer, _: i16, $wflex: bool) -> Result<(), EncodeError> {
-                let $this = self;
-                $write
+        impl<'a> WriteWire for $ty {
+            fn write(&self, w: &mut Writer, _: i16, flex: bool) -> WriteResult {
+                w.$method(Some(self), flex)
             }
-        }
 
-        impl WriteNullable for $wty {
-            fn write_null($nw: &mut Writer, $nflex: bool) -> Result<(), EncodeError> {
-                $null
+            fn write_nullable(
+                value: Option<&Self>,
+                w: &mut Writer,
+                _: i16,
+                flex: bool,
+            ) -> WriteResult {
+                w.$method(value.map(|value| &value[..]), flex)
             }
         }
-    )*};
+    };
 }
 
-lengthy! {
-    &'a str, &str, |r, flex| r.text(flex), |this, w, flex| w.text(Some(this), flex),
-        |w, flex| w.text(None, flex);
-    String, String, |r, flex| Ok(r.text(flex)?.map(str::to_owned)),
-        |this, w, flex| w.text(Some(this), flex), |w, flex| w.text(None, flex);
-    &'a [u8], &[u8], |r, flex| r.byte_string(flex), |this, w, flex| w.byte_string(Some(this), flex),
-        |w, flex| w.byte_string(None, flex);
-    Bytes, Bytes, |r, flex| Ok(r.byte_string(flex)?.map(Bytes::copy_from_slice)),
-        |this, w, flex| w.byte_string(Some(this), flex), |w, flex| w.byte_string(None, flex);
-    Records, Records, |r, flex| Ok(r.byte_string(flex)?.map(|part| r.share(part).into())),
-        |this, w, flex| this.put(w, flex), |w, flex| w.byte_string(None, flex);
+length_prefixed!(&'a str, text, std::convert::identity);
+length_prefixed!(String, text, str::to_owned);
+length_prefixed!(&'a [u8], byte_string, std::convert::identity);
+length_prefixed!(Bytes, byte_string, Bytes::copy_from_slice);
+
+impl<'a> ReadWire<'a> for Records {
+    fn read(r: &mut Reader<'a>, v: i16, flex: bool) -> Result<Self, DecodeError> {
+        Self::read_nullable(r, v, flex)?.ok_or(DecodeError::UnexpectedNull)
+    }
+
+    fn read_nullable(r: &mut Reader<'a>, _: i16, flex: bool) -> Result<Option<Self>, DecodeError> {
+        Ok(r.byte_string(flex)?.map(|part| r.share(part).into()))
+    }
+}
+
+impl WriteWire for Records {
+    fn write(&self, w: &mut Writer, _: i16, flex: bool) -> WriteResult {
+        self.put(w, flex)
+    }
+
+    fn write_nullable(value: Option<&Self>, w: &mut Writer, _: i16, flex: bool) -> WriteResult {
+        if let Some(records) = value { records.put(w, flex) } else { w.count(None, flex) }
+    }
 }
 
 impl<'a, T: ReadWire<'a>> ReadWire<'a> for Vec<T> {
-    const MIN_BYTES: usize = 1;
     fn read(r: &mut Reader<'a>, v: i16, flex: bool) -> Result<Self, DecodeError> {
         Vec::read_nullable(r, v, flex)?.ok_or(DecodeError::UnexpectedNull)
     }
-}
 
-impl<'a, T: ReadWire<'a>> ReadNullable<'a> for Vec<T> {
     fn read_nullable(r: &mut Reader<'a>, v: i16, flex: bool) -> Result<Option<Self>, DecodeError> {
         let Some(count) = r.count(flex, T::MIN_BYTES)? else {
             return Ok(None);
@@ -175,54 +147,27 @@ impl<'a, T: ReadWire<'a>> ReadNullable<'a> for Vec<T> {
 }
 
 impl<T: WriteWire> WriteWire for Vec<T> {
-    fn write(&self, w: &mut Writer, v: i16, flex: bool) -> Result<(), EncodeError> {
+    fn write(&self, w: &mut Writer, v: i16, flex: bool) -> WriteResult {
         w.count(Some(self.len()), flex)?;
         self.iter().try_for_each(|element| element.write(w, v, flex))
     }
-}
 
-impl<T: WriteWire> WriteNullable for Vec<T> {
-    fn write_null(w: &mut Writer, flex: bool) -> Result<(), EncodeError> {
-        w.count(None, flex)
+    fn write_nullable(value: Option<&Self>, w: &mut Writer, v: i16, flex: bool) -> WriteResult {
+        if let Some(elements) = value { elements.write(w, v, flex) } else { w.count(None, flex) }
     }
 }
 
-impl<'a, T: NullableStruct + ReadWire<'a>> ReadNullable<'a> for T {
-    fn read_nullable(r: &mut Reader<'a>, v: i16, flex: bool) -> Result<Option<Self>, DecodeError> {
-        if r.i8()? < 0 {
-            return Ok(None);
-        }
-        T::read(r, v, flex).map(Some)
-    }
-}
-
-impl<T: NullableStruct + WriteWire> WriteNullable for T {
-    fn write_null(w: &mut Writer, _: bool) -> Result<(), EncodeError> {
-        w.i8(-1);
-        Ok(())
-    }
-
-    fn write_some(&self, w: &mut Writer, v: i16, flex: bool) -> Result<(), EncodeError> {
-        w.i8(1);
-        self.write(w, v, flex)
-    }
-}
-
-impl<'a, T: ReadNullable<'a>> ReadWire<'a> for Option<T> {
-    const MIN_BYTES: usize = 1;
+impl<'a, T: ReadWire<'a>> ReadWire<'a> for Option<T> {
     #[inline]
     fn read(r: &mut Reader<'a>, v: i16, flex: bool) -> Result<Self, DecodeError> {
         T::read_nullable(r, v, flex)
     }
 }
 
-impl<T: WriteNullable> WriteWire for Option<T> {
+impl<T: WriteWire> WriteWire for Option<T> {
     #[inline]
-    fn write(&self, w: &mut Writer, v: i16, flex: bool) -> Result<(), EncodeError> {
-        match self {
-            Some(value) => value.write_some(w, v, flex),
-            None => T::write_null(w, flex),
-        }
+    fn write(&self, w: &mut Writer, v: i16, flex: bool) -> WriteResult {
+        T::write_nullable(self.as_ref(), w, v, flex)
     }
 }
 
@@ -240,21 +185,9 @@ pub fn read_tagged_struct<'a, T: ReadWire<'a>>(
 }
 
 /// Writes a nullable struct that is a tagged field.
-pub fn write_tagged_struct<T: WriteWire>(
-    value: &Option<T>,
-    w: &mut Writer,
-    v: i16,
-) -> Result<(), EncodeError> {
-    match value {
-        Some(value) => {
-            w.unsigned_varint(1);
-            value.write(w, v, true)
-        }
-        None => {
-            w.unsigned_varint(0);
-            Ok(())
-        }
-    }
+pub fn write_tagged_struct<T: WriteWire>(value: &Option<T>, w: &mut Writer, v: i16) -> WriteResult {
+    w.unsigned_varint(value.is_some().into());
+    value.as_ref().map_or(Ok(()), |value| value.write(w, v, true))
 }
 
 /// The error for a field that is set where the version has no place for it.

@@ -93,12 +93,6 @@ impl Writer {
         self.put(&value.to_be_bytes());
     }
 
-    /// `int64`.
-    #[inline]
-    pub fn i64(&mut self, value: i64) {
-        self.put(&value.to_be_bytes());
-    }
-
     /// An unsigned varint.
     pub fn unsigned_varint(&mut self, value: u32) {
         let (bytes, length) = varint_bytes(u64::from(value));
@@ -118,11 +112,8 @@ impl Writer {
 
     /// A text; `None` is null.
     pub fn text(&mut self, text: Option<&str>, flex: bool) -> Result<(), EncodeError> {
-        let length = match text {
-            Some(text) => {
-                let length = i16::try_from(text.len());
-                length.map_err(|_| EncodeError::TooLong(text.len()))?
-            }
+        let length = match text.map(str::len) {
+            Some(length) => i16::try_from(length).map_err(|_| EncodeError::TooLong(length))?,
             None => -1,
         };
         if flex {
@@ -178,8 +169,7 @@ impl Writer {
     fn close_tail(&mut self) {
         if !self.tail.is_empty() {
             self.done_bytes += self.tail.len();
-            let own = self.tail.split();
-            self.done.push(Done::Own(own));
+            self.done.push(Done::Own(self.tail.split()));
         }
     }
 
@@ -243,7 +233,7 @@ impl Writer {
 }
 
 /// The bytes of an unsigned varint, and how many there are.
-fn varint_bytes(mut value: u64) -> ([u8; 10], usize) {
+pub(crate) fn varint_bytes(mut value: u64) -> ([u8; 10], usize) {
     let mut bytes = [0; 10];
     let mut length = 0;
     loop {

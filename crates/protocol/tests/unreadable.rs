@@ -6,7 +6,7 @@ use bytes::BytesMut;
 use millrace_model::{ErrorCode, Timestamp};
 use millrace_protocol::batch::{
     BatchBuilder, BatchHeader, BatchOptions, Origin, Rules, TimestampType, UnvalidatedBatch,
-    renumber,
+    set_max_timestamp,
 };
 use millrace_protocol::compression::{Compression, compress};
 
@@ -50,7 +50,7 @@ fn batch(count: i32, codec: u8, body: &[u8]) -> BytesMut {
     empty.extend_from_slice(&header.to_bytes());
     empty.extend_from_slice(body);
     // Writes the checksum anew.
-    renumber(&mut empty, header.producer_id, header.producer_epoch, header.base_sequence);
+    set_max_timestamp(&mut empty, header.timestamp_type(), header.max_timestamp);
     empty
 }
 

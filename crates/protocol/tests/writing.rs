@@ -13,7 +13,7 @@ use millrace_protocol::messages::metadata_request::{MetadataRequest, MetadataReq
 use millrace_protocol::messages::metadata_response::MetadataResponse;
 use millrace_protocol::messages::produce_request::ProduceRequest;
 use millrace_protocol::{
-    Decode, DecodeError, EncodeError, Message, Reader, Records, RecordsPart, Segment, range_in,
+    Decode, DecodeError, EncodeError, Message, Reader, Records, Segment, range_in,
 };
 
 fn fetch_response(records: Vec<Option<Records>>) -> FetchResponse {
@@ -49,7 +49,7 @@ fn records_are_not_copied() {
 
 #[test]
 fn holes_stand_where_file_ranges_go() {
-    let parts = vec![RecordsPart::Hole(3000), RecordsPart::Bytes(Bytes::from_static(b"tail"))];
+    let parts = vec![Segment::Hole(3000), Segment::Bytes(Bytes::from_static(b"tail"))];
     let response = fetch_response(vec![Some(Records::of_parts(parts))]);
     let mut writer = start_response(ApiKey::Fetch, 13, 5);
     response.encode(&mut writer, 13).expect("it fits");

@@ -1,9 +1,9 @@
 //! Making batches of magic 2: for our own client, for internal records and for tests.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 use millrace_model::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
 
-use super::header::write_crc;
+use super::header::COMPRESSION_MASK;
 use super::{BatchError, BatchHeader, HEADER_BYTES, RecordHeader, RecordSet, TimestampType};
 use crate::Writer;
 use crate::compression::{Compression, CompressionError, compress, compress_at, output_limit};
@@ -139,10 +139,7 @@ impl BatchBuilder {
     /// If the codec fails, for want of memory.
     pub fn build(self) -> Result<BytesMut, CompressionError> {
         let options = self.options;
-        let records: Bytes = match options.compression {
-            Compression::None => self.records.into_bytes(),
-            codec => compress(codec, &self.records.into_bytes())?.into(),
-        };
+        let records = batch_body(self.records, options.compression)?;
         let max_timestamp = match options.timestamp_type {
             TimestampType::CreateTime => self.max_timestamp,
             TimestampType::LogAppendTime => options.append_time,
@@ -166,11 +163,7 @@ impl BatchBuilder {
             base_sequence: options.base_sequence,
             record_count: self.count,
         };
-        let mut batch = BytesMut::with_capacity(header.size);
-        batch.put_slice(&header.to_bytes());
-        batch.put_slice(&records);
-        write_crc(&mut batch);
-        Ok(batch)
+        Ok(header.into_batch(&records))
     }
 }
 
@@ -190,17 +183,16 @@ pub fn rewritten(
         Compression::None => records.into_body(),
         codec => compress_at(codec, level, &records.into_body())?,
     };
-    let mask = i16::from(0b111u8);
-    let header = BatchHeader {
-        size: HEADER_BYTES + body.len(),
-        attributes: header.attributes & !mask | i16::from(compression.id()),
-        ..header
-    };
-    let mut batch = BytesMut::with_capacity(header.size);
-    batch.put_slice(&header.to_bytes());
-    batch.put_slice(&body);
-    write_crc(&mut batch);
-    Ok(batch)
+    let attributes = header.attributes & !COMPRESSION_MASK | i16::from(compression.id());
+    Ok(BatchHeader { attributes, ..header }.into_batch(&body))
+}
+
+/// The body of a batch with these records. Uncompressed records are not copied.
+pub(super) fn batch_body(records: Writer, codec: Compression) -> Result<Bytes, CompressionError> {
+    match codec {
+        Compression::None => Ok(records.into_bytes()),
+        codec => Ok(compress(codec, &records.into_bytes())?.into()),
+    }
 }
 
 /// Writes one record, its time and offset counted from those of its batch.
@@ -232,13 +224,8 @@ pub(super) fn put_record(
 }
 
 fn put_byte_string(out: &mut Writer, bytes: Option<&[u8]>) {
-    match bytes {
-        Some(bytes) => {
-            out.varint(length_of(bytes.len()));
-            out.put(bytes);
-        }
-        None => out.varint(-1),
-    }
+    out.varint(bytes.map_or(-1, |bytes| length_of(bytes.len())));
+    out.put(bytes.unwrap_or_default());
 }
 
 /// Bytes of a signed varint.
@@ -249,10 +236,7 @@ fn varlong_bytes(value: i64) -> usize {
 }
 
 fn byte_string_bytes(bytes: Option<&[u8]>) -> usize {
-    match bytes {
-        Some(bytes) => varlong_bytes(bytes.len() as i64) + bytes.len(),
-        None => 1,
-    }
+    bytes.map_or(1, |bytes| varlong_bytes(bytes.len() as i64) + bytes.len())
 }
 
 fn header_bytes(header: &RecordHeader<'_>) -> usize {

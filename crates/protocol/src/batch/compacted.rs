@@ -3,14 +3,13 @@
 //! Base offset, last offset, leader epoch, producer and sequence stay as they were: offsets, epochs
 //! and the order of a producer's batches do not depend on compaction.
 
-use bytes::{BufMut, BytesMut};
+use bytes::BytesMut;
 use millrace_model::Timestamp;
 
-use super::builder::{length_of, put_record};
-use super::header::write_crc;
-use super::{BatchHeader, HEADER_BYTES, Record, TimestampType};
+use super::builder::{batch_body, length_of, put_record};
+use super::{BatchHeader, Record, TimestampType};
 use crate::Writer;
-use crate::compression::{Compression, CompressionError, compress};
+use crate::compression::{Compression, CompressionError};
 
 /// The batch of `header` with nothing but `records`, which are some of its own, in order, at least
 /// one. With a `horizon` that is when its tombstones and markers may go; it stands in place of the
@@ -37,50 +36,29 @@ pub fn retained(
         headers.extend(record.headers());
         put_record(&mut body, deltas, record.key, record.value, &headers);
     }
-    let codec = header.compression()?;
-    let body = body.into_bytes();
-    let body = match codec {
-        Compression::None => body,
-        codec => compress(codec, &body)?.into(),
-    };
+    let body = batch_body(body, header.compression()?)?;
     let largest = records.iter().map(|record| record.timestamp).max();
     let max_timestamp = match header.timestamp_type() {
         TimestampType::CreateTime => largest.unwrap_or(Timestamp::NONE),
         TimestampType::LogAppendTime => header.max_timestamp,
     };
-    let header = BatchHeader {
-        size: HEADER_BYTES + body.len(),
-        attributes: header.attributes_with_horizon(horizon.is_some()),
-        base_timestamp,
-        max_timestamp,
-        record_count: length_of(records.len()),
-        ..*header
-    };
-    let mut batch = BytesMut::with_capacity(header.size);
-    batch.put_slice(&header.to_bytes());
-    batch.put_slice(&body);
-    write_crc(&mut batch);
-    Ok(batch)
+    let attributes = header.attributes_with_horizon(horizon.is_some());
+    let record_count = length_of(records.len());
+    let header = BatchHeader { attributes, base_timestamp, max_timestamp, record_count, ..*header };
+    Ok(header.into_batch(&body))
 }
 
 /// The batch of `header` without any record. It keeps the producer's sequence and
 /// the offsets (Kafka method `DefaultRecordBatch.writeEmptyHeader`).
 pub fn emptied(header: &BatchHeader) -> BytesMut {
-    let header = BatchHeader {
-        size: HEADER_BYTES,
-        attributes: BatchHeader::attributes_of(
-            Compression::None,
-            header.timestamp_type(),
-            header.is_transactional(),
-            header.is_control(),
-        ),
-        base_timestamp: Timestamp::NONE,
-        record_count: 0,
-        ..*header
-    };
-    let mut batch = BytesMut::from(&header.to_bytes()[..]);
-    write_crc(&mut batch);
-    batch
+    let attributes = BatchHeader::attributes_of(
+        Compression::None,
+        header.timestamp_type(),
+        header.is_transactional(),
+        header.is_control(),
+    );
+    BatchHeader { attributes, base_timestamp: Timestamp::NONE, record_count: 0, ..*header }
+        .into_batch(&[])
 }
 
 #[cfg(test)]

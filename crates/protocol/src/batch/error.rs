@@ -28,8 +28,8 @@ pub enum BatchError {
     #[error(transparent)]
     Compression(#[from] CompressionError),
     /// The records contradict the header or their own lengths.
-    #[error("{0}")]
-    InvalidRecords(MalformedRecords),
+    #[error(transparent)]
+    InvalidRecords(#[from] MalformedRecords),
 }
 
 /// Why records cannot be read.

@@ -1,5 +1,6 @@
 //! The header of a batch of magic 2.
 
+use bytes::BytesMut;
 use millrace_model::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
 
 use super::BatchError;
@@ -16,12 +17,8 @@ const LEADER_EPOCH_AT: usize = 12;
 const CRC_AT: usize = 17;
 const ATTRIBUTES_AT: usize = 21;
 const MAX_TIMESTAMP_AT: usize = 35;
-const PRODUCER_ID_AT: usize = 43;
-const PRODUCER_EPOCH_AT: usize = 51;
-const BASE_SEQUENCE_AT: usize = 53;
-const RECORD_COUNT_AT: usize = 57;
 
-const COMPRESSION_MASK: i16 = 0x07;
+pub(super) const COMPRESSION_MASK: i16 = 0x07;
 const LOG_APPEND_TIME: i16 = 0x08;
 const TRANSACTIONAL: i16 = 0x10;
 const CONTROL: i16 = 0x20;
@@ -77,10 +74,7 @@ impl BatchHeader {
         if magic != 2 {
             return Err(BatchError::InvalidMagic(magic.cast_signed()));
         }
-        BatchHeader::read(&mut Reader::new(bytes))
-    }
-
-    fn read(r: &mut Reader<'_>) -> Result<BatchHeader, BatchError> {
+        let mut r = Reader::new(bytes);
         let short = |_| BatchError::Truncated;
         let base_offset = Offset(r.i64().map_err(short)?);
         let size = i64::from(r.i32().map_err(short)?) + LOG_OVERHEAD as i64;
@@ -131,6 +125,16 @@ impl BatchHeader {
             at += field.len();
         }
         bytes
+    }
+
+    /// The batch of this header and `body`, with its size and checksum filled in.
+    pub(super) fn into_batch(mut self, body: &[u8]) -> BytesMut {
+        self.size = HEADER_BYTES + body.len();
+        let mut batch = BytesMut::with_capacity(self.size);
+        batch.extend_from_slice(&self.to_bytes());
+        batch.extend_from_slice(body);
+        write_crc(&mut batch);
+        batch
     }
 
     /// The offset of the last record, even if compaction removed that record.
@@ -243,20 +247,8 @@ pub fn set_max_timestamp(batch: &mut [u8], timestamp_type: TimestampType, max: T
     write_crc(batch);
 }
 
-/// Sets producer, epoch, base sequence and checksum of a batch in place.
-/// `batch` is one whole batch.
-///
-/// # Panics
-/// If `batch` is shorter than a header; parse it first.
-pub fn renumber(batch: &mut [u8], id: ProducerId, epoch: ProducerEpoch, base: Sequence) {
-    batch[PRODUCER_ID_AT..PRODUCER_EPOCH_AT].copy_from_slice(&id.get().to_be_bytes());
-    batch[PRODUCER_EPOCH_AT..BASE_SEQUENCE_AT].copy_from_slice(&epoch.get().to_be_bytes());
-    batch[BASE_SEQUENCE_AT..RECORD_COUNT_AT].copy_from_slice(&base.get().to_be_bytes());
-    write_crc(batch);
-}
-
 /// Computes the checksum of a whole batch and writes it into its header.
-pub(super) fn write_crc(batch: &mut [u8]) {
+fn write_crc(batch: &mut [u8]) {
     let crc = crc32c::crc32c(&batch[ATTRIBUTES_AT..]);
     batch[CRC_AT..ATTRIBUTES_AT].copy_from_slice(&crc.to_be_bytes());
 }

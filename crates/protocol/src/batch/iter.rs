@@ -37,10 +37,7 @@ impl<'a> Batches<'a> {
     }
 
     fn split(&mut self) -> Result<Option<RawBatch<'a>>, BatchError> {
-        let Some((_, size)) = self.rest.split_first_chunk::<8>() else {
-            return Ok(None);
-        };
-        let Some((size, _)) = size.split_first_chunk::<4>() else {
+        let Some(size) = self.rest.get(..LOG_OVERHEAD).and_then(<[u8]>::last_chunk) else {
             return Ok(None);
         };
         let size = i32::from_be_bytes(*size);
@@ -53,13 +50,8 @@ impl<'a> Batches<'a> {
         if !(0..=2).contains(&magic) {
             return Err(BatchError::InvalidMagic(magic));
         }
-        match self.rest.split_at_checked(LOG_OVERHEAD + size as usize) {
-            Some((bytes, rest)) => {
-                self.rest = rest;
-                Ok(Some(RawBatch { bytes, magic }))
-            }
-            None => Ok(None),
-        }
+        let bytes = self.rest.split_off(..LOG_OVERHEAD + size as usize);
+        Ok(bytes.map(|bytes| RawBatch { bytes, magic }))
     }
 }
 
@@ -67,13 +59,7 @@ impl<'a> Iterator for Batches<'a> {
     type Item = Result<RawBatch<'a>, BatchError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        match self.split() {
-            Ok(batch) => batch.map(Ok),
-            Err(error) => {
-                self.rest = &[];
-                Some(Err(error))
-            }
-        }
+        self.split().inspect_err(|_| self.rest = &[]).transpose()
     }
 }
 
@@ -133,7 +119,7 @@ impl<'a> RawBatch<'a> {
     pub fn records(&self, limit: usize) -> Result<RecordSet<'a>, BatchError> {
         match self.magic {
             2 => RecordSet::of_batch(self.bytes, limit),
-            _ => legacy::records(self.bytes, limit),
+            _ => legacy::records(self.bytes, limit).map(RecordSet::of_legacy),
         }
     }
 }

@@ -6,10 +6,10 @@
 
 use std::borrow::Cow;
 
-use millrace_model::{Offset, Timestamp};
+use millrace_model::{Offset, Sequence, Timestamp};
 
 use super::header::LOG_OVERHEAD;
-use super::{BatchError, MalformedRecords, Record, RecordSet, batches};
+use super::{BatchError, MalformedRecords, Record, batches};
 use crate::compression::{Compression, decompress_bounded, repaired_lz4};
 use crate::{DecodeError, Reader};
 
@@ -20,13 +20,9 @@ const CRC_BYTES: usize = 4;
 /// One message as it stands in the log.
 #[derive(Clone, Copy, Debug)]
 struct Message<'a> {
-    offset: Offset,
     magic: i8,
     attributes: u8,
-    timestamp: Timestamp,
-    key: Option<&'a [u8]>,
-    value: Option<&'a [u8]>,
-    size: usize,
+    record: Record<'a>,
 }
 
 /// The records of one message: itself, or those in its value.
@@ -50,58 +46,44 @@ pub(super) fn check(message: &[u8]) -> Result<(), BatchError> {
     let mut crc = flate2::Crc::new();
     crc.update(covered);
     let computed = crc.sum();
-    if stored != computed {
-        return Err(BatchError::CrcMismatch { stored, computed });
-    }
-    Ok(())
+    if stored == computed { Ok(()) } else { Err(BatchError::CrcMismatch { stored, computed }) }
 }
 
 /// The timestamp of one message.
 pub(super) fn timestamp(message: &[u8]) -> Result<Timestamp, BatchError> {
-    Ok(parse(message)?.timestamp)
+    Ok(parse(message)?.record.timestamp)
 }
 
 /// The records of one message.
-pub(super) fn records(message: &[u8], limit: usize) -> Result<RecordSet<'_>, BatchError> {
-    let outer = parse(message)?;
-    let codec = Compression::from_id(outer.attributes & COMPRESSION_MASK)?;
+pub(super) fn records(message: &[u8], limit: usize) -> Result<LegacyRecords<'_>, BatchError> {
+    let Message { magic, attributes, record: outer } = parse(message)?;
+    let codec = Compression::from_id(attributes & COMPRESSION_MASK)?;
     if codec == Compression::None {
-        return Ok(RecordSet::of_legacy(LegacyRecords {
-            bytes: Cow::Borrowed(message),
-            offset_shift: 0,
-            append_time: None,
-        }));
+        return Ok(LegacyRecords { bytes: message.into(), offset_shift: 0, append_time: None });
     }
-    let packed = outer.value.ok_or(BatchError::InvalidRecords(MalformedRecords::InvalidSize))?;
-    let packed = match codec {
-        Compression::Lz4 if outer.magic == 0 => repaired_lz4(packed),
-        _ => Cow::Borrowed(packed),
+    let packed = outer.value.ok_or(MalformedRecords::InvalidSize)?;
+    let inner = match codec {
+        Compression::Lz4 if magic == 0 => decompress_bounded(codec, &repaired_lz4(packed), limit)?,
+        _ => decompress_bounded(codec, packed, limit)?,
     };
-    let inner = decompress_bounded(codec, &packed, limit)?;
-    let last = last_inner_offset(&inner, outer.magic)?;
-    Ok(RecordSet::of_legacy(LegacyRecords {
-        bytes: Cow::Owned(inner),
-        offset_shift: match outer.magic {
-            0 => 0,
-            _ => outer.offset.get().wrapping_sub(last),
-        },
-        append_time: (outer.attributes & LOG_APPEND_TIME != 0).then_some(outer.timestamp),
-    }))
+    let last = last_inner_offset(&inner, magic)?;
+    let offset_shift = if magic == 0 { 0 } else { outer.offset.get().wrapping_sub(last) };
+    let append_time = (attributes & LOG_APPEND_TIME != 0).then_some(outer.timestamp);
+    Ok(LegacyRecords { bytes: inner.into(), offset_shift, append_time })
 }
 
 /// Checks all inner messages; returns the offset of the last one.
 fn last_inner_offset(inner: &[u8], magic: i8) -> Result<i64, BatchError> {
     let mut last = None;
     for message in batches(inner) {
-        let message = message?;
-        let parsed = parse(message.bytes)?;
+        let parsed = parse(message?.bytes)?;
         if parsed.magic != magic {
             return Err(BatchError::InvalidRecords(MalformedRecords::InnerMagicMismatch));
         }
         if parsed.attributes & COMPRESSION_MASK != 0 {
             return Err(BatchError::InvalidRecords(MalformedRecords::NestedCompression));
         }
-        last = Some(parsed.offset.get());
+        last = Some(parsed.record.offset.get());
     }
     last.ok_or(BatchError::InvalidRecords(MalformedRecords::FewerThanDeclared))
 }
@@ -110,17 +92,16 @@ impl LegacyRecords<'_> {
     /// The records in order; they were checked when they were unpacked.
     pub(super) fn iter(&self) -> impl Iterator<Item = Record<'_>> {
         batches(&self.bytes).map_while(Result::ok).map_while(|batch| {
-            let message = parse(batch.bytes).ok()?;
-            let offset = Offset(message.offset.get().wrapping_add(self.offset_shift));
-            let timestamp = self.append_time.unwrap_or(message.timestamp);
-            Some(Record::legacy(offset, timestamp, message.key, message.value, message.size))
+            let record = parse(batch.bytes).ok()?.record;
+            let offset = Offset(record.offset.get().wrapping_add(self.offset_shift));
+            let timestamp = self.append_time.unwrap_or(record.timestamp);
+            Some(Record { offset, timestamp, ..record })
         })
     }
 }
 
 fn parse(bytes: &[u8]) -> Result<Message<'_>, BatchError> {
-    let mut r = Reader::new(bytes);
-    read(&mut r, bytes.len()).map_err(|_| BatchError::InvalidRecords(MalformedRecords::InvalidSize))
+    read(&mut Reader::new(bytes), bytes.len()).map_err(|_| MalformedRecords::InvalidSize.into())
 }
 
 fn read<'a>(r: &mut Reader<'a>, size: usize) -> Result<Message<'a>, DecodeError> {
@@ -131,5 +112,7 @@ fn read<'a>(r: &mut Reader<'a>, size: usize) -> Result<Message<'a>, DecodeError>
     let timestamp = if magic == 0 { Timestamp::NONE } else { Timestamp(r.i64()?) };
     let key = r.byte_string(false)?;
     let value = r.byte_string(false)?;
-    Ok(Message { offset, magic, attributes, timestamp, key, value, size })
+    let sequence = Sequence::NONE;
+    let record = Record { offset, timestamp, sequence, key, value, size, headers: &[] };
+    Ok(Message { magic, attributes, record })
 }

@@ -25,8 +25,8 @@ pub struct Record<'a> {
     pub value: Option<&'a [u8]>,
     /// Bytes the record takes in the batch, its length field included.
     pub size: usize,
-    headers: &'a [u8],
-    header_count: u32,
+    /// The encoded headers, already checked, without their count.
+    pub(super) headers: &'a [u8],
 }
 
 /// One header of a record (KIP-82).
@@ -56,9 +56,7 @@ impl<'a> RecordSet<'a> {
     pub fn of_batch(batch: &'a [u8], limit: usize) -> Result<RecordSet<'a>, BatchError> {
         let header = BatchHeader::parse(batch)?;
         if header.record_count < 0 {
-            return Err(BatchError::InvalidRecords(MalformedRecords::NegativeCount(
-                header.record_count,
-            )));
+            return Err(MalformedRecords::NegativeCount(header.record_count).into());
         }
         let body = batch.get(HEADER_BYTES..header.size).ok_or(BatchError::Truncated)?;
         // A batch that compaction emptied has no data at all, though compressed nothing is some bytes.
@@ -102,33 +100,26 @@ pub(super) struct CurrentIter<'a> {
     header: BatchHeader,
     reader: Reader<'a>,
     left: i32,
-    done: bool,
 }
 
 impl<'a> CurrentIter<'a> {
     pub(super) fn new(header: &BatchHeader, body: &'a [u8]) -> CurrentIter<'a> {
-        let left = header.record_count;
-        CurrentIter { header: *header, reader: Reader::new(body), left, done: false }
+        CurrentIter { header: *header, reader: Reader::new(body), left: header.record_count }
     }
 
-    fn read(&mut self) -> Result<Option<Record<'a>>, MalformedRecords> {
-        if self.left == 0 {
-            return Ok(None);
-        }
+    fn read(&mut self) -> Result<Record<'a>, MalformedRecords> {
         if self.reader.remaining() == 0 {
             return Err(MalformedRecords::FewerThanDeclared);
         }
         self.left -= 1;
         let before = self.reader.remaining();
-        let length = self.reader.varint().map_err(|_| MalformedRecords::InvalidSize)?;
-        let length = usize::try_from(length).map_err(|_| MalformedRecords::InvalidSize)?;
-        let body = self.reader.take(length).map_err(|_| MalformedRecords::InvalidSize)?;
+        let body = byte_string(&mut self.reader)?.ok_or(MalformedRecords::InvalidSize)?;
         let size = before - self.reader.remaining();
         let record = self.parse(body, size)?;
         if self.left == 0 && self.reader.remaining() > 0 {
             return Err(MalformedRecords::MoreThanDeclared);
         }
-        Ok(Some(record))
+        Ok(record)
     }
 
     fn parse(&self, body: &'a [u8], size: usize) -> Result<Record<'a>, MalformedRecords> {
@@ -138,8 +129,8 @@ impl<'a> CurrentIter<'a> {
         r.i8().map_err(wrong)?;
         let timestamp_delta = r.varlong().map_err(wrong)?;
         let offset_delta = r.varint().map_err(wrong)?;
-        let key = byte_string(&mut r).map_err(wrong)?;
-        let value = byte_string(&mut r).map_err(wrong)?;
+        let key = byte_string(&mut r)?;
+        let value = byte_string(&mut r)?;
         let count = r.varint().map_err(wrong)?;
         let header_count = u32::try_from(count).map_err(|_| MalformedRecords::InvalidHeader)?;
         if header_count as usize > r.remaining() {
@@ -164,7 +155,7 @@ impl<'a> CurrentIter<'a> {
             sequence_at(header.base_sequence, offset_delta)
         };
         let offset = Offset(header.base_offset.get().wrapping_add(offset_delta.into()));
-        Ok(Record { offset, timestamp, sequence, key, value, size, headers, header_count })
+        Ok(Record { offset, timestamp, sequence, key, value, size, headers })
     }
 }
 
@@ -172,47 +163,27 @@ impl<'a> Iterator for CurrentIter<'a> {
     type Item = Result<Record<'a>, BatchError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        if self.done {
-            return None;
-        }
-        let next = self.read();
-        self.done = !matches!(next, Ok(Some(_)));
-        next.map_err(BatchError::InvalidRecords).transpose()
+        let record = (self.left > 0).then(|| self.read())?;
+        Some(record.inspect_err(|_| self.left = 0).map_err(BatchError::InvalidRecords))
     }
 }
 
 /// A byte string as records hold it; below zero is null.
-fn byte_string<'a>(r: &mut Reader<'a>) -> Result<Option<&'a [u8]>, DecodeError> {
-    match usize::try_from(r.varint()?) {
-        Ok(length) => r.take(length).map(Some),
-        Err(_) => Ok(None),
-    }
+fn byte_string<'a>(r: &mut Reader<'a>) -> Result<Option<&'a [u8]>, MalformedRecords> {
+    let length = r.varint().map_err(|_| MalformedRecords::InvalidSize)?;
+    let bytes = usize::try_from(length).ok().map(|length| r.take(length));
+    bytes.transpose().map_err(|_| MalformedRecords::InvalidSize)
 }
 
 fn read_header<'a>(r: &mut Reader<'a>) -> Result<RecordHeader<'a>, MalformedRecords> {
-    let key = byte_string(r)
-        .map_err(|_| MalformedRecords::InvalidSize)?
-        .ok_or(MalformedRecords::InvalidHeader)?;
-    let value = byte_string(r).map_err(|_| MalformedRecords::InvalidSize)?;
-    Ok(RecordHeader { key, value })
+    let key = byte_string(r)?.ok_or(MalformedRecords::InvalidHeader)?;
+    Ok(RecordHeader { key, value: byte_string(r)? })
 }
 
 impl<'a> Record<'a> {
-    /// A record of magic 0 or 1, which has neither headers nor a sequence.
-    pub(super) fn legacy(
-        offset: Offset,
-        timestamp: Timestamp,
-        key: Option<&'a [u8]>,
-        value: Option<&'a [u8]>,
-        size: usize,
-    ) -> Record<'a> {
-        let sequence = Sequence::NONE;
-        Record { offset, timestamp, sequence, key, value, size, headers: &[], header_count: 0 }
-    }
-
     /// The headers, in order; keys may repeat.
     pub fn headers(&self) -> impl Iterator<Item = RecordHeader<'a>> + use<'a> {
         let mut reader = Reader::new(self.headers);
-        (0..self.header_count).map_while(move |_| read_header(&mut reader).ok())
+        std::iter::from_fn(move || read_header(&mut reader).ok())
     }
 }

@@ -5,11 +5,7 @@
 use std::io::{self, BufRead};
 
 use super::MalformedRecords;
-
-/// Most bytes of a varint of 32 bits.
-const VARINT_BYTES: u32 = 5;
-/// Most bytes of a varint of 64 bits.
-const VARLONG_BYTES: u32 = 10;
+use crate::reader::{VARINT_BYTES, VARLONG_BYTES, unzigzag};
 
 /// What a scan tells of one record.
 #[derive(Clone, Copy, Debug)]
@@ -20,25 +16,14 @@ pub(super) struct ScannedRecord {
 }
 
 /// Why a scan cannot go on.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub(super) enum ScanError {
-    Malformed(MalformedRecords),
-    /// The records do not unpack.
-    Codec(io::Error),
-    /// The records take more than was allowed.
+    #[error(transparent)]
+    Malformed(#[from] MalformedRecords),
+    #[error("cannot decompress the records: {0}")]
+    Codec(#[from] io::Error),
+    #[error("the records exceed the size limit")]
     TooLarge,
-}
-
-impl From<io::Error> for ScanError {
-    fn from(error: io::Error) -> ScanError {
-        ScanError::Codec(error)
-    }
-}
-
-impl From<MalformedRecords> for ScanError {
-    fn from(malformed: MalformedRecords) -> ScanError {
-        ScanError::Malformed(malformed)
-    }
 }
 
 /// Reads records from `source`, which may still be packed.
@@ -65,7 +50,7 @@ impl<R: BufRead> RecordScanner<R> {
         self.allowance = self.allowance.checked_sub(self.left).ok_or(ScanError::TooLarge)?;
         // The record's own attributes mean nothing yet.
         self.byte()?;
-        let timestamp_delta = self.varlong()?;
+        let timestamp_delta = unzigzag(self.unsigned(VARLONG_BYTES)?);
         let offset_delta = self.varint()?;
         let has_key = self.skip_byte_string()?;
         self.skip_byte_string()?;
@@ -142,13 +127,6 @@ impl<R: BufRead> RecordScanner<R> {
     #[inline]
     fn varint(&mut self) -> Result<i32, ScanError> {
         // Kafka drops the bits that do not fit.
-        let raw = self.unsigned(VARINT_BYTES)? as u32;
-        Ok((raw >> 1).cast_signed() ^ -((raw & 1).cast_signed()))
-    }
-
-    #[inline]
-    fn varlong(&mut self) -> Result<i64, ScanError> {
-        let raw = self.unsigned(VARLONG_BYTES)?;
-        Ok((raw >> 1).cast_signed() ^ -((raw & 1).cast_signed()))
+        Ok(unzigzag(self.unsigned(VARINT_BYTES)? & u64::from(u32::MAX)) as i32)
     }
 }

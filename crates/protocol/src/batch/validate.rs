@@ -19,7 +19,7 @@ use millrace_model::{ErrorCode, LeaderEpoch, Offset, Timestamp};
 
 use self::records::check_records;
 use super::header::{TimestampType, check_crc_of};
-use super::{BatchError, BatchHeader, HEADER_BYTES, batches, rewritten, set_max_timestamp, stamp};
+use super::{BatchError, BatchHeader, batches, rewritten, set_max_timestamp, stamp};
 use crate::compression::Compression;
 
 /// The first version of Produce that may carry zstd (KIP-110).
@@ -270,36 +270,21 @@ fn check_header(header: &BatchHeader, origin: Origin, rules: &Rules<'_>) -> Resu
     if origin == Origin::Coordinator {
         return Ok(());
     }
-    let partition = rules.partition;
     let (first, last, count) = (header.base_offset, header.last_offset(), header.record_count);
+    let (producer, sequence) = (header.producer_id, header.base_sequence);
     let from_offsets = i64::from(header.last_offset_delta) + 1;
-    if from_offsets <= 0 {
-        return Err(Refusal::invalid(format!(
-            "Batch has an invalid offset range: [{first}, {last}] in topic partition {partition}"
-        )));
-    }
-    if count <= 0 {
-        return Err(Refusal::invalid(format!(
-            "Invalid reported count for record batch: {count} in topic partition {partition}"
-        )));
-    }
-    if from_offsets != i64::from(count) {
-        return Err(Refusal::invalid(format!(
-            "Inconsistent batch offset range [{first}, {last}] and count of records {count} in \
-             topic partition {partition}"
-        )));
-    }
-    if header.is_control() {
-        return Err(Refusal::invalid(format!(
-            "Clients are not allowed to write control records in topic partition {partition}"
-        )));
-    }
-    if header.has_producer_id() && header.base_sequence.get() < 0 {
-        return Err(Refusal::invalid(format!(
-            "Invalid sequence number {} in record batch with producerId {} in topic partition \
-             {partition}",
-            header.base_sequence, header.producer_id
-        )));
-    }
-    Ok(())
+    let fault = if from_offsets <= 0 {
+        format!("Batch has an invalid offset range: [{first}, {last}]")
+    } else if count <= 0 {
+        format!("Invalid reported count for record batch: {count}")
+    } else if from_offsets != i64::from(count) {
+        format!("Inconsistent batch offset range [{first}, {last}] and count of records {count}")
+    } else if header.is_control() {
+        "Clients are not allowed to write control records".to_owned()
+    } else if header.has_producer_id() && sequence.get() < 0 {
+        format!("Invalid sequence number {sequence} in record batch with producerId {producer}")
+    } else {
+        return Ok(());
+    };
+    Err(Refusal::invalid(format!("{fault} in topic partition {}", rules.partition)))
 }

@@ -51,8 +51,7 @@ impl<B: Blocks> Read for BlockReader<B> {
 
 /// Takes `N` bytes off the beginning of `input`.
 pub fn split_first<const N: usize>(input: &mut &[u8]) -> io::Result<[u8; N]> {
-    let cut_off = || io::Error::from(io::ErrorKind::UnexpectedEof);
-    let (first, rest) = input.split_first_chunk::<N>().ok_or_else(cut_off)?;
+    let (first, rest) = input.split_first_chunk::<N>().ok_or(io::ErrorKind::UnexpectedEof)?;
     *input = rest;
     Ok(*first)
 }

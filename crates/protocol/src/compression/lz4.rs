@@ -1,6 +1,5 @@
 //! LZ4 frames as Kafka reads them (class `Lz4BlockInputStream`): one frame of independent blocks.
 
-use std::borrow::Cow;
 use std::hash::Hasher;
 use std::io::{self, Write};
 
@@ -9,7 +8,6 @@ use lz4_flex::frame::{BlockMode, BlockSize, FrameEncoder, FrameInfo};
 use twox_hash::XxHash32;
 
 use super::blocks::{Blocks, split_first};
-use super::{Compression, CompressionError};
 
 const MAGIC: [u8; 4] = [0x04, 0x22, 0x4d, 0x18];
 
@@ -26,13 +24,12 @@ const STORED: u32 = 1 << 31;
 /// of 64 KiB, others announce 4 MiB and fill a fraction of it.
 const FIRST_OUTPUT_BYTES: usize = 64 * 1024;
 
-pub fn compress(input: &[u8]) -> Result<Vec<u8>, CompressionError> {
+pub fn compress(input: &[u8]) -> io::Result<Vec<u8>> {
     // Kafka's reader takes independent blocks only.
     let info = FrameInfo::new().block_mode(BlockMode::Independent).block_size(BlockSize::Max64KB);
     let mut encoder = FrameEncoder::with_frame_info(info, Vec::new());
-    let packed = encoder.write_all(input).map_err(lz4_flex::frame::Error::from);
-    let packed = packed.and_then(|()| encoder.finish());
-    packed.map_err(|error| CompressionError::corrupt(Compression::Lz4, error))
+    encoder.write_all(input)?;
+    Ok(encoder.finish()?)
 }
 
 /// The blocks of one frame. Bytes behind the frame are ignored, as in Kafka.
@@ -120,9 +117,7 @@ impl Blocks for Frame<'_> {
         if length > self.max_block_bytes {
             return Err(io::Error::other("a block is larger than the frame's header allows"));
         }
-        let cut_off = || io::Error::from(io::ErrorKind::UnexpectedEof);
-        let (block, rest) = self.rest.split_at_checked(length).ok_or_else(cut_off)?;
-        self.rest = rest;
+        let block = self.rest.split_off(..length).ok_or(io::ErrorKind::UnexpectedEof)?;
         if self.block_checksums
             && u32::from_le_bytes(split_first(&mut self.rest)?) != XxHash32::oneshot(0, block)
         {
@@ -150,15 +145,12 @@ fn descriptor_checksum(descriptor: &[u8]) -> u8 {
 ///
 /// Messages of magic 0 carry one that covers the frame's magic number too (KIP-57); Kafka does not
 /// look at it there.
-pub(crate) fn repaired(frame: &[u8]) -> Cow<'_, [u8]> {
-    let Some(flags) = frame.get(MAGIC.len()) else {
-        return Cow::Borrowed(frame);
-    };
-    let checksum_at = if flags & CONTENT_SIZE == 0 { 6 } else { 14 };
-    if frame.len() <= checksum_at {
-        return Cow::Borrowed(frame);
-    }
+pub(crate) fn repaired(frame: &[u8]) -> Vec<u8> {
+    let has_size = frame.get(MAGIC.len()).is_some_and(|flags| flags & CONTENT_SIZE != 0);
+    let checksum_at = if has_size { 14 } else { 6 };
     let mut repaired = frame.to_vec();
-    repaired[checksum_at] = descriptor_checksum(&frame[MAGIC.len()..checksum_at]);
-    Cow::Owned(repaired)
+    if let Some(checksum) = repaired.get_mut(checksum_at) {
+        *checksum = descriptor_checksum(&frame[MAGIC.len()..checksum_at]);
+    }
+    repaired
 }

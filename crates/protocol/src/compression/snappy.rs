@@ -7,7 +7,6 @@
 use std::io;
 
 use super::blocks::{Blocks, split_first};
-use super::{Compression, CompressionError};
 
 const MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
 const HEADER_BYTES: usize = 16;
@@ -16,15 +15,13 @@ const BLOCK_BYTES: usize = 32 * 1024;
 /// A copy of 64 bytes takes three, so no block unpacks to more than this times its size.
 const MAX_RATIO: usize = 32;
 
-pub fn compress(input: &[u8]) -> Result<Vec<u8>, CompressionError> {
+pub fn compress(input: &[u8]) -> io::Result<Vec<u8>> {
     let mut output = MAGIC.to_vec();
     output.extend(1u32.to_be_bytes());
     output.extend(1u32.to_be_bytes());
     let mut encoder = snap::raw::Encoder::new();
     for block in input.chunks(BLOCK_BYTES) {
-        let packed = encoder.compress_vec(block);
-        let packed =
-            packed.map_err(|error| CompressionError::corrupt(Compression::Snappy, error))?;
+        let packed = encoder.compress_vec(block)?;
         let length = u32::try_from(packed.len()).expect("a block is small");
         output.extend(length.to_be_bytes());
         output.extend(packed);
@@ -48,10 +45,7 @@ impl<'a> Stream<'a> {
             return Ok(std::mem::take(&mut self.rest));
         }
         let length = u32::from_be_bytes(split_first(&mut self.rest)?) as usize;
-        let cut_off = || io::Error::from(io::ErrorKind::UnexpectedEof);
-        let (block, rest) = self.rest.split_at_checked(length).ok_or_else(cut_off)?;
-        self.rest = rest;
-        Ok(block)
+        Ok(self.rest.split_off(..length).ok_or(io::ErrorKind::UnexpectedEof)?)
     }
 }
 

@@ -5,12 +5,9 @@ use std::ops::RangeInclusive;
 
 use millrace_model::{ErrorCode, Timestamp};
 
-use super::{
-    BatchHeader, HEADER_BYTES, OutOfRangeTimestamp, RecordValidationError, Refusal, Rules,
-    TimestampType, refuse_corrupt,
-};
-use crate::batch::BatchError;
+use super::{OutOfRangeTimestamp, RecordValidationError, Refusal, Rules, refuse_corrupt};
 use crate::batch::scan::{RecordScanner, ScanError, ScannedRecord};
+use crate::batch::{BatchError, BatchHeader, HEADER_BYTES, TimestampType};
 use crate::compression::{Compression, CompressionError, Unpacker, output_limit};
 
 /// Invalid records that an answer names one by one; the others are only counted.
@@ -25,14 +22,14 @@ pub(super) fn check_records(
     let body = &batch[HEADER_BYTES..];
     let limit = output_limit(body.len());
     let codec = header.compression().map_err(|error| refuse_corrupt(error.into(), rules))?;
-    let check = RecordsCheck::new(header, rules);
+    let mut check = RecordsCheck::new(header, rules);
     let checked = match codec {
         Compression::None => check.run(RecordScanner::new(body, limit)),
         codec => Unpacker::new(codec, body)
             .map_err(ScanError::Codec)
             .and_then(|unpacker| check.run(RecordScanner::new(unpacker, limit))),
     };
-    let (largest, faults) = checked.map_err(|error| {
+    let largest = checked.map_err(|error| {
         let error = match error {
             ScanError::Malformed(malformed) => BatchError::InvalidRecords(malformed),
             ScanError::Codec(error) => CompressionError::corrupt(codec, error).into(),
@@ -40,7 +37,7 @@ pub(super) fn check_records(
         };
         refuse_corrupt(error, rules)
     })?;
-    faults.into_result().map(|()| largest)
+    check.faults.into_result().map(|()| largest)
 }
 
 /// The rules of a topic, ready for many records.
@@ -49,11 +46,12 @@ struct RecordsCheck<'a> {
     rules: &'a Rules<'a>,
     /// The timestamps that the topic allows.
     allowed: RangeInclusive<i64>,
+    faults: Faults,
 }
 
 /// Which rule a record breaks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum RecordFault {
+enum Fault {
     Offset,
     MissingKey,
     TimestampOutOfRange,
@@ -65,14 +63,10 @@ impl<'a> RecordsCheck<'a> {
         let now = rules.now.get();
         let earliest = now.saturating_sub(rules.timestamp_before_max_ms);
         let latest = now.saturating_add(rules.timestamp_after_max_ms);
-        RecordsCheck { header, rules, allowed: earliest..=latest }
+        RecordsCheck { header, rules, allowed: earliest..=latest, faults: Faults::default() }
     }
 
-    fn run<R: BufRead>(
-        &self,
-        mut records: RecordScanner<R>,
-    ) -> Result<(Timestamp, Faults), ScanError> {
-        let mut faults = Faults::default();
+    fn run<R: BufRead>(&mut self, mut records: RecordScanner<R>) -> Result<Timestamp, ScanError> {
         let mut largest = Timestamp::NONE;
         for index in 0..self.header.record_count {
             let record = records.next()?;
@@ -80,84 +74,64 @@ impl<'a> RecordsCheck<'a> {
             let timestamp = Timestamp(base.wrapping_add(record.timestamp_delta));
             largest = largest.max(timestamp);
             if let Some(fault) = self.fault_of(index, &record, timestamp) {
-                self.note(&mut faults, fault, index, &record, timestamp);
+                self.add_fault(fault, index, record.offset_delta, timestamp);
             }
         }
         records.finish()?;
-        Ok((largest, faults))
+        Ok(largest)
     }
 
     #[inline]
-    fn fault_of(
-        &self,
-        index: i32,
-        record: &ScannedRecord,
-        timestamp: Timestamp,
-    ) -> Option<RecordFault> {
+    fn fault_of(&self, index: i32, record: &ScannedRecord, timestamp: Timestamp) -> Option<Fault> {
         if record.offset_delta != index {
-            return Some(RecordFault::Offset);
+            return Some(Fault::Offset);
         }
         if self.rules.compacted && !record.has_key {
-            return Some(RecordFault::MissingKey);
+            return Some(Fault::MissingKey);
         }
         if self.rules.timestamp_type == TimestampType::CreateTime && timestamp != Timestamp::NONE {
             let in_range = self.allowed.contains(&timestamp.get());
-            return (!in_range).then_some(RecordFault::TimestampOutOfRange);
+            return (!in_range).then_some(Fault::TimestampOutOfRange);
         }
         let claims_append_time = self.header.timestamp_type() == TimestampType::LogAppendTime;
-        claims_append_time.then_some(RecordFault::ClaimsAppendTime)
+        claims_append_time.then_some(Fault::ClaimsAppendTime)
     }
 
     #[cold]
-    fn note(
-        &self,
-        faults: &mut Faults,
-        fault: RecordFault,
-        index: i32,
-        record: &ScannedRecord,
-        timestamp: Timestamp,
-    ) {
+    fn add_fault(&mut self, fault: Fault, index: i32, offset_delta: i32, timestamp: Timestamp) {
+        let faults = &mut self.faults;
         faults.count += 1;
         faults.has_timestamp |=
-            matches!(fault, RecordFault::TimestampOutOfRange | RecordFault::ClaimsAppendTime);
-        if fault == RecordFault::TimestampOutOfRange && faults.out_of_range.is_none() {
+            matches!(fault, Fault::TimestampOutOfRange | Fault::ClaimsAppendTime);
+        if fault == Fault::TimestampOutOfRange && faults.out_of_range.is_none() {
             faults.out_of_range = Some(OutOfRangeTimestamp { timestamp, now: self.rules.now });
         }
-        if faults.named.len() < MAX_NAMED_RECORDS {
-            let message = self.message_of(fault, index, record, timestamp);
-            faults.named.push(RecordValidationError { index, message });
+        if faults.named.len() >= MAX_NAMED_RECORDS {
+            return;
         }
-    }
-
-    fn message_of(
-        &self,
-        fault: RecordFault,
-        index: i32,
-        record: &ScannedRecord,
-        timestamp: Timestamp,
-    ) -> String {
         let partition = self.rules.partition;
-        let offset = self.header.base_offset.get().wrapping_add(record.offset_delta.into());
-        match fault {
-            RecordFault::Offset => format!(
+        let offset = self.header.base_offset.get().wrapping_add(offset_delta.into());
+        let message = match fault {
+            Fault::Offset => format!(
                 "Record {index} has offset {offset} where {} must be in topic partition \
                  {partition}",
                 self.header.base_offset.get().wrapping_add(index.into()),
             ),
-            RecordFault::MissingKey => format!(
+            Fault::MissingKey => format!(
                 "Compacted topic cannot accept message without key in topic partition {partition}"
             ),
-            RecordFault::TimestampOutOfRange => format!(
+            Fault::TimestampOutOfRange => format!(
                 "Timestamp {timestamp} of message with offset {offset} is out of range. The \
                  timestamp should be within [{}, {}]",
                 self.allowed.start(),
                 self.allowed.end(),
             ),
-            RecordFault::ClaimsAppendTime => format!(
+            Fault::ClaimsAppendTime => format!(
                 "Invalid timestamp type in message with offset {offset}. Producer should not set \
                  timestamp type to LogAppendTime."
             ),
-        }
+        };
+        faults.named.push(RecordValidationError { index, message });
     }
 }
 
@@ -176,20 +150,16 @@ impl Faults {
             return Ok(());
         }
         let (code, message) = if self.has_timestamp {
-            (
-                ErrorCode::InvalidTimestamp,
-                "One or more records have been rejected due to invalid timestamp".to_owned(),
-            )
+            let message = "One or more records have been rejected due to invalid timestamp";
+            (ErrorCode::InvalidTimestamp, message.to_owned())
         } else {
             let shown: Vec<&str> = self.named.iter().take(3).map(|f| f.message.as_str()).collect();
-            (
-                ErrorCode::InvalidRecord,
-                format!(
-                    "One or more records have been rejected due to {} record errors in total, and \
-                     only showing the first three errors at most: {shown:?}",
-                    self.count
-                ),
-            )
+            let message = format!(
+                "One or more records have been rejected due to {} record errors in total, and only \
+                 showing the first three errors at most: {shown:?}",
+                self.count
+            );
+            (ErrorCode::InvalidRecord, message)
         };
         Err(Refusal { code, message, records: self.named, out_of_range: self.out_of_range })
     }

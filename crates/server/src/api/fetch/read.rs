@@ -12,7 +12,7 @@ use millrace_model::limits::{MIN_SEGMENT_BYTES, RECORDS_PIECE_BYTES};
 use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, Offset, PartitionId};
 use millrace_protocol::batch::batches;
 use millrace_protocol::messages::fetch_response::{EpochEndOffset, PartitionData};
-use millrace_protocol::{Records, RecordsPart};
+use millrace_protocol::{Records, Segment};
 use millrace_replication::{FetchIsolation, ReadRequest, ReadResult, Replica, Waiter};
 use millrace_storage::ReadError;
 use tokio::time::Instant;
@@ -112,7 +112,7 @@ fn answer(targets: Vec<FetchTarget>, reads: Vec<PartitionRead>) -> FetchedPartit
         data.records = Some(match target.replica {
             Ok(replica) if bytes >= MIN_SEGMENT_BYTES => {
                 records.push(ResponseRecords::new(replica.log().clone(), parts, reservation));
-                Records::of_parts(vec![RecordsPart::Hole(bytes)])
+                Records::of_parts(vec![Segment::Hole(bytes)])
             }
             _ => Records::from(parts),
         });
