@@ -12,9 +12,11 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use bytes::{Bytes, BytesMut};
 use futures::future::BoxFuture;
+use millrace_metadata::Refusal;
 use millrace_protocol::api::ApiKey;
 use millrace_protocol::header::start_response;
 use millrace_protocol::{Decode, Message, Reader, Segment, Writer};
@@ -28,6 +30,7 @@ mod alterations;
 mod authorized;
 mod controller_decisions;
 mod dispatch;
+mod fields;
 mod groups;
 mod table;
 
@@ -74,9 +77,11 @@ pub mod sync_group;
 pub mod update_features;
 
 pub use authorized::{CLUSTER_OPERATIONS, GROUP_OPERATIONS, TOPIC_OPERATIONS};
-pub use controller_decisions::{ControllerMovedFlag, decide, timeout_from_ms};
-use dispatch::forward;
+pub use controller_decisions::decide;
 pub use dispatch::{ClientService, answer_forwarded};
+pub use fields::{
+    broker_ids, broker_numbers, code_and_message, duplicates, known_epoch, timeout_from_ms,
+};
 pub use table::{API_TABLE, apis_served_on};
 
 /// Everything a handler may know besides the request itself.
@@ -88,8 +93,9 @@ pub struct Context {
     pub api_version: i16,
     /// Who asks.
     pub caller: Caller,
-    /// Where a handler on the active controller notes that it is not that any more.
-    pub moved: Option<ControllerMovedFlag>,
+    /// For a forwarded request: set if this node turns out not to be the active controller. Nothing
+    /// was changed then, and the sender forwards the request again.
+    pub moved: Option<Arc<AtomicBool>>,
     /// What idempotent producers have sent by the caller's connection.
     pub sent_batches: Arc<produce::SentBatches>,
 }
@@ -158,8 +164,7 @@ pub enum Handler {
 }
 
 /// Makes the answer for a request that no controller answered.
-pub type ErrorResponder =
-    fn(&Context, &Bytes, millrace_model::ErrorCode, Option<&str>) -> Result<Bytes, RequestError>;
+pub type ErrorResponder = fn(&Context, &Bytes, Refusal) -> Result<Bytes, RequestError>;
 
 /// The body of an answer, to be.
 pub type ResponseBodyFuture = BoxFuture<'static, Result<Bytes, RequestError>>;
@@ -210,24 +215,11 @@ pub fn encode<T: Message>(body: &T, version: i16) -> Result<Bytes, RequestError>
     Ok(writer.into_bytes())
 }
 
-/// A whole answer: length, header and body.
-///
-/// # Errors
-/// If the answer cannot be written in this version: a bug.
-pub fn reply<T: Message>(
-    key: ApiKey,
-    version: i16,
-    correlation_id: i32,
-    body: &T,
-) -> Result<Reply, RequestError> {
-    reply_with_records(key, version, correlation_id, body, Vec::new())
-}
-
 /// A whole answer whose body has a hole for each of `records`, in their order.
 ///
 /// # Errors
 /// If the answer cannot be written in this version: a bug.
-pub fn reply_with_records<T: Message>(
+pub fn reply<T: Message>(
     key: ApiKey,
     version: i16,
     correlation_id: i32,

@@ -6,62 +6,44 @@
 
 use millrace_metadata::Refusal;
 use millrace_metadata::decide::{Reassignment, reassign};
-use millrace_model::{BrokerId, ErrorCode};
 use millrace_protocol::messages::alter_partition_reassignments_request::AlterPartitionReassignmentsRequest;
 use millrace_protocol::messages::alter_partition_reassignments_response::{
     AlterPartitionReassignmentsResponse, ReassignablePartitionResponse, ReassignableTopicResponse,
 };
 
-use super::{Context, decide, timeout_from_ms};
+use super::{Context, broker_ids, code_and_message, decide};
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 1);
 
-/// Begins, replaces or cancels reassignments, or says whether it could.
+/// Starts, replaces or cancels reassignments.
 pub async fn handle(
     context: &Context,
-    request: AlterPartitionReassignmentsRequest,
-) -> AlterPartitionReassignmentsResponse {
-    let asked = asked(&request);
-    let limit = timeout_from_ms(request.timeout_ms);
-    let decided = decide(context, limit, move |image| reassign(image, &asked));
-    match decided.await {
-        Ok(results) => AlterPartitionReassignmentsResponse {
-            allow_replication_factor_change: request.allow_replication_factor_change,
-            responses: respond(&request, results),
-            ..Default::default()
-        },
-        Err(why) => refuse(&request, why.code, why.message.as_deref()),
-    }
+    request: &AlterPartitionReassignmentsRequest,
+) -> Result<AlterPartitionReassignmentsResponse, Refusal> {
+    let asked = asked(request);
+    let results = decide(context, request.timeout_ms, move |image| reassign(image, &asked)).await?;
+    Ok(respond(request, results))
 }
 
-/// The answer when nothing was done, or the outcome is unknown: for the whole and for every partition.
+/// The response to a request that failed as a whole. Every partition repeats the error.
 pub fn refuse(
     request: &AlterPartitionReassignmentsRequest,
-    error: ErrorCode,
-    message: Option<&str>,
+    why: Refusal,
 ) -> AlterPartitionReassignmentsResponse {
-    let refusal = Refusal { code: error, message: message.map(str::to_owned) };
-    AlterPartitionReassignmentsResponse {
-        allow_replication_factor_change: request.allow_replication_factor_change,
-        error_code: error.code(),
-        error_message: refusal.message.clone(),
-        responses: respond(request, std::iter::repeat(Err(refusal))),
-        ..Default::default()
-    }
+    let mut response = respond(request, std::iter::repeat(Err(why.clone())));
+    (response.error_code, response.error_message) = (why.code.code(), why.message);
+    response
 }
 
 fn asked(request: &AlterPartitionReassignmentsRequest) -> Vec<Reassignment> {
     let topics = request.topics.iter();
     let partitions = topics.flat_map(|topic| topic.partitions.iter().map(move |p| (topic, p)));
-    let asked = partitions.map(|(topic, partition)| {
-        let replicas = partition.replicas.as_ref();
-        Reassignment {
-            topic: topic.name.clone(),
-            index: partition.partition_index,
-            replicas: replicas.map(|ids| ids.iter().copied().map(BrokerId).collect()),
-            may_change_factor: request.allow_replication_factor_change,
-        }
+    let asked = partitions.map(|(topic, partition)| Reassignment {
+        topic: topic.name.clone(),
+        index: partition.partition_index,
+        replicas: partition.replicas.as_deref().map(broker_ids),
+        may_change_factor: request.allow_replication_factor_change,
     });
     asked.collect()
 }
@@ -70,33 +52,25 @@ fn asked(request: &AlterPartitionReassignmentsRequest) -> Vec<Reassignment> {
 fn respond(
     request: &AlterPartitionReassignmentsRequest,
     results: impl IntoIterator<Item = Result<(), Refusal>>,
-) -> Vec<ReassignableTopicResponse> {
+) -> AlterPartitionReassignmentsResponse {
     let mut results = results.into_iter();
     let topics = request.topics.iter().map(|topic| {
-        let those = topic.partitions.iter().zip(results.by_ref());
-        let partitions = those.map(|(partition, result)| {
-            let (error_code, error_message) = match result {
-                Ok(()) => (ErrorCode::None, None),
-                Err(refusal) => (refusal.code, refusal.message),
-            };
-            ReassignablePartitionResponse {
-                partition_index: partition.partition_index,
-                error_code: error_code.code(),
-                error_message,
-                ..Default::default()
-            }
+        let partitions = topic.partitions.iter().zip(&mut results).map(|(partition, result)| {
+            let (code, message) = code_and_message(result);
+            ReassignablePartitionResponse::new(partition.partition_index, code, message)
         });
-        ReassignableTopicResponse {
-            name: topic.name.clone(),
-            partitions: partitions.collect(),
-            ..Default::default()
-        }
+        ReassignableTopicResponse::new(topic.name.clone(), partitions.collect())
     });
-    topics.collect()
+    AlterPartitionReassignmentsResponse {
+        allow_replication_factor_change: request.allow_replication_factor_change,
+        responses: topics.collect(),
+        ..Default::default()
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use millrace_model::ErrorCode;
     use millrace_protocol::messages::alter_partition_reassignments_request::{
         ReassignablePartition, ReassignableTopic,
     };
@@ -136,13 +110,13 @@ mod tests {
     fn each_partition_has_its_own_answer() {
         assert_eq!(asked(&request()).len(), 3);
         let refusal = Refusal::from(ErrorCode::NoReassignmentInProgress);
-        let responses = respond(&request(), [Ok(()), Err(refusal), Ok(())]);
+        let responses = respond(&request(), [Ok(()), Err(refusal), Ok(())]).responses;
         assert_eq!(show(&responses), "a [1:0 0:85], none [], b [2:0]");
     }
 
     #[test]
     fn a_refusal_stands_on_top_and_at_every_partition() {
-        let refused = refuse(&request(), ErrorCode::RequestTimedOut, Some("late"));
+        let refused = refuse(&request(), Refusal::new(ErrorCode::RequestTimedOut, "late"));
         assert_eq!(refused.error_code, 7);
         assert_eq!(refused.error_message.as_deref(), Some("late"));
         assert_eq!(show(&refused.responses), "a [1:7 0:7], none [], b [2:7]");

@@ -13,7 +13,7 @@ use millrace_protocol::messages::alter_replica_log_dirs_request::AlterReplicaLog
 use millrace_protocol::messages::alter_replica_log_dirs_response::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult, AlterReplicaLogDirsResponse,
 };
-use millrace_storage::{DirectoryState, MoveRefusal};
+use millrace_storage::MoveRefusal;
 
 use super::Context;
 use super::errors::find_replica;
@@ -37,28 +37,20 @@ pub async fn handle(
     }
     let mut topics: BTreeMap<String, Vec<AlterReplicaLogDirPartitionResult>> = BTreeMap::new();
     for ((topic, index), path) in wanted {
-        let begun = begin(context, &path, &topic, index);
-        let result = AlterReplicaLogDirPartitionResult {
-            partition_index: index,
-            error_code: begun.err().unwrap_or(ErrorCode::None).code(),
-            ..Default::default()
-        };
+        let error = begin(context, &path, &topic, index).err().unwrap_or(ErrorCode::None);
+        let result = AlterReplicaLogDirPartitionResult::new(index, error.code());
         topics.entry(topic).or_default().push(result);
     }
-    let results = topics.into_iter().map(|(name, partitions)| AlterReplicaLogDirTopicResult {
-        topic_name: name,
-        partitions,
-        ..Default::default()
-    });
-    AlterReplicaLogDirsResponse { results: results.collect(), ..Default::default() }
+    let result = |(name, partitions)| AlterReplicaLogDirTopicResult::new(name, partitions);
+    let results = topics.into_iter().map(result).collect();
+    AlterReplicaLogDirsResponse { results, ..Default::default() }
 }
 
 fn begin(context: &Context, path: &str, topic: &str, index: i32) -> Result<(), ErrorCode> {
     let store = &context.node.broker().store;
     // Kafka compares names, not places.
     let directories = store.directories();
-    let named = |state: &&DirectoryState| state.path.as_os_str() == path;
-    let named = directories.iter().find(named);
+    let named = directories.iter().find(|state| state.path.as_os_str() == path);
     let path = &named.ok_or(ErrorCode::LogDirNotFound)?.path;
     store.check_directory(path).map_err(code_of)?;
     let replica = find_replica(context, topic, index).map_err(|error| match error {

@@ -5,56 +5,32 @@
 //! node takes changes for any broker: Kafka's tools send them to the broker itself, which there has
 //! to check them; here the table of properties is the same everywhere.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
-
 use millrace_metadata::decide::ConfigRules;
 use millrace_metadata::{Decision, Image, Refusal, Resource, ResourceKind};
 use millrace_model::ErrorCode;
 
-use super::{Context, decide};
+use super::{Context, decide, duplicates};
 use crate::config::rules::TableRules;
 
 /// How long the decision may take: these requests carry no time of their own.
-const LIMIT: Duration = Duration::from_secs(30);
+const TIMEOUT_MS: i32 = 30_000;
 
-/// One resource of a request: what it is, and what is asked or why that cannot be.
-pub struct Alteration<T> {
-    /// The number of its kind.
-    pub kind: i8,
-    /// Its name.
-    pub name: String,
-    /// What is asked of it.
-    pub asked: Result<(Resource, T), Refusal>,
+/// One resource of a request, not checked yet.
+pub struct Alteration<'a, T> {
+    /// The resource type and name.
+    pub key: (i8, &'a str),
+    /// The name of each setting, and whether it lacks a required value.
+    pub settings: Vec<(&'a str, bool)>,
+    /// The requested changes, or why they are invalid.
+    pub changes: Result<T, Refusal>,
 }
 
-/// What became of one resource.
-pub struct Altered {
-    /// The number of its kind.
-    pub kind: i8,
-    /// Its name.
-    pub name: String,
-    /// Whether it was altered.
-    pub result: Result<(), Refusal>,
-}
+/// The result for one resource.
+pub type Altered = Result<(), Refusal>;
 
-/// Takes the decision; of [`millrace_metadata::decide`].
-pub type Decide<T> = fn(
-    &Image,
-    &dyn ConfigRules,
-    &[(Resource, T)],
-    bool,
-) -> Decision<Vec<(Resource, Result<(), Refusal>)>>;
-
-/// The keys of resources or settings that stand more than once in a request.
-pub fn repeated<K: Ord>(keys: impl Iterator<Item = K>) -> BTreeSet<K> {
-    let mut counts = BTreeMap::new();
-    for key in keys {
-        *counts.entry(key).or_insert(0) += 1;
-    }
-    let repeated = counts.into_iter().filter(|(_, count)| *count > 1);
-    repeated.map(|(key, _)| key).collect()
-}
+/// The function of [`millrace_metadata::decide`] that applies changes of type `T`.
+pub type Decide<T> =
+    fn(&Image, &dyn ConfigRules, &[(Resource, T)], bool) -> Decision<Vec<(Resource, Altered)>>;
 
 /// Refuses with INVALID_REQUEST.
 pub fn refuse<T>(why: impl Into<String>) -> Result<T, Refusal> {
@@ -65,7 +41,7 @@ pub fn refuse<T>(why: impl Into<String>) -> Result<T, Refusal> {
 ///
 /// # Errors
 /// INVALID_REQUEST, in Kafka's words.
-pub fn check_resource(
+fn check_resource(
     kind: i8,
     name: &str,
     is_repeated: bool,
@@ -74,7 +50,7 @@ pub fn check_resource(
     if is_repeated {
         return refuse("Each resource must appear at most once.");
     }
-    if !repeated(settings.iter().map(|(key, _)| *key)).is_empty() {
+    if !duplicates(settings.iter().map(|(key, _)| *key)).is_empty() {
         return refuse("Error due to duplicate config keys");
     }
     let nulls = settings.iter().filter(|(_, is_null)| *is_null);
@@ -91,50 +67,36 @@ pub fn check_resource(
     Ok(Resource { kind, name: name.to_owned() })
 }
 
-/// Has the resources altered that can be, and says what became of each.
-pub async fn alter<T: Clone + Send + 'static>(
+/// Alters the valid resources. Returns a result for every resource, in the order of the request.
+pub async fn alter<T: Send + 'static>(
     context: &Context,
-    alterations: Vec<Alteration<T>>,
+    alterations: Vec<Alteration<'_, T>>,
     validate_only: bool,
     change: Decide<T>,
 ) -> Vec<Altered> {
-    let asked = alterations.iter().filter_map(|alteration| {
-        let asked = alteration.asked.as_ref().ok()?;
-        Some(asked.clone())
-    });
-    let asked: Vec<(Resource, T)> = asked.collect();
-    let decided = if asked.is_empty() {
-        Ok(Vec::new())
-    } else {
-        let settings = context.node.config().settings.clone();
-        let take = move |image: &Image| {
-            let rules = TableRules { settings: &settings.at_image(image, None) };
-            change(image, &rules, &asked, validate_only)
-        };
-        decide(context, LIMIT, take).await
+    let twice = duplicates(alterations.iter().map(|alteration| alteration.key));
+    let mut valid = Vec::new();
+    let check = |Alteration { key, settings, changes }| {
+        valid.push((check_resource(key.0, key.1, twice.contains(&key), &settings)?, changes?));
+        Ok(())
     };
-    let mut results = match &decided {
-        Ok(results) => results.iter(),
-        Err(_) => [].iter(),
-    };
-    let altered = alterations.into_iter().map(|alteration| Altered {
-        kind: alteration.kind,
-        name: alteration.name,
-        result: alteration.asked.and_then(|_| match (results.next(), &decided) {
-            (Some((_, result)), _) => result.clone(),
-            (None, Err(refusal)) => Err(refusal.clone()),
-            (None, Ok(_)) => unreachable!("a decision answers for every resource"),
-        }),
-    });
-    altered.collect()
-}
-
-/// The code and text of a result, as answers write them.
-pub fn code_and_message(result: Result<(), Refusal>) -> (i16, Option<String>) {
-    match result {
-        Ok(()) => (ErrorCode::None.code(), None),
-        Err(refusal) => (refusal.code.code(), refusal.message),
+    let mut results: Vec<Altered> = alterations.into_iter().map(check).collect();
+    if valid.is_empty() {
+        return results;
     }
+    let settings = context.node.config().settings.clone();
+    let decided = decide(context, TIMEOUT_MS, move |image| {
+        let rules = TableRules { settings: &settings.at_image(image, None) };
+        change(image, &rules, &valid, validate_only)
+    });
+    let decided = decided.await;
+    for (place, result) in results.iter_mut().filter(|result| result.is_ok()).enumerate() {
+        *result = match &decided {
+            Ok(decided) => decided[place].1.clone(),
+            Err(why) => Err(why.clone()),
+        };
+    }
+    results
 }
 
 #[cfg(test)]

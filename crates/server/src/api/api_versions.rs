@@ -15,7 +15,7 @@ use millrace_protocol::messages::api_versions_response::{
     ApiVersion, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
 };
 
-use super::{Api, Context, ListenerKind, apis_served_on};
+use super::{Context, apis_served_on};
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 4);
@@ -25,62 +25,48 @@ pub async fn handle(context: &Context, request: ApiVersionsRequest) -> ApiVersio
     if context.api_version >= 3 && !is_valid(&request) {
         return refusal(ErrorCode::InvalidRequest, Vec::new());
     }
+    let apis = apis_served_on(context.caller.listener_kind);
     let image = context.node.image();
     let finalized = image.features().filter(|(_, level)| *level > 0);
+    let finalized = finalized.map(|(name, level)| FinalizedFeatureKey {
+        name: name.to_owned(),
+        max_version_level: level,
+        min_version_level: level,
+        ..Default::default()
+    });
     ApiVersionsResponse {
-        api_keys: advertised(context.caller.listener_kind),
+        api_keys: apis.map(|api| advertised(api.key, api.versions)).collect(),
         supported_features: supported(context.api_version),
         finalized_features_epoch: i64::try_from(image.version().get()).unwrap_or(i64::MAX),
-        finalized_features: finalized
-            .map(|(name, level)| FinalizedFeatureKey {
-                name: name.to_owned(),
-                max_version_level: level,
-                min_version_level: level,
-                ..Default::default()
-            })
-            .collect(),
+        finalized_features: finalized.collect(),
         ..Default::default()
     }
 }
 
 /// The answer to a version that is not served; it has version 0.
 pub fn unsupported() -> ApiVersionsResponse {
-    let own = ApiVersion {
-        api_key: ApiKey::ApiVersions.code(),
-        min_version: VERSIONS.0,
-        max_version: VERSIONS.1,
-        ..Default::default()
-    };
-    refusal(ErrorCode::UnsupportedVersion, vec![own])
+    refusal(ErrorCode::UnsupportedVersion, vec![advertised(ApiKey::ApiVersions, VERSIONS)])
 }
 
 fn refusal(error: ErrorCode, api_keys: Vec<ApiVersion>) -> ApiVersionsResponse {
     ApiVersionsResponse { error_code: error.code(), api_keys, ..Default::default() }
 }
 
-fn advertised(kind: ListenerKind) -> Vec<ApiVersion> {
-    let line = |api: &'static Api| {
-        let announced = api.key.advertised_versions();
-        ApiVersion {
-            api_key: api.key.code(),
-            min_version: announced.map_or(api.versions.0, |announced| announced.0),
-            max_version: api.versions.1,
-            ..Default::default()
-        }
-    };
-    apis_served_on(kind).map(line).collect()
+fn advertised(key: ApiKey, (lowest_served, max_version): (i16, i16)) -> ApiVersion {
+    let min_version = key.advertised_versions().map_or(lowest_served, |versions| versions.0);
+    ApiVersion { api_key: key.code(), min_version, max_version, ..Default::default() }
 }
 
 /// Before version 4 clients cannot read a lowest version of 0, so those features are left out.
 fn supported(version: i16) -> Vec<SupportedFeatureKey> {
-    let told = SUPPORTED_FEATURES.iter().filter(|(_, min, _)| version >= 4 || *min > 0);
+    let listed = SUPPORTED_FEATURES.iter().filter(|(_, min, _)| version >= 4 || *min > 0);
     let key = |(name, min, max): &(&str, i16, i16)| SupportedFeatureKey {
         name: (*name).to_owned(),
         min_version: *min,
         max_version: *max,
         ..Default::default()
     };
-    told.map(key).collect()
+    listed.map(key).collect()
 }
 
 /// Kafka's rule for the client's software name and version (class `ApiVersionsRequest`).

@@ -17,12 +17,11 @@ pub async fn handle(
     context: &Context,
     request: ConsumerGroupDescribeRequest,
 ) -> ConsumerGroupDescribeResponse {
-    let groups = ask_each(context, request.group_ids, DescribeConsumerGroups).await;
-    let groups = groups.into_iter().map(|mut group| {
+    let mut groups = ask_each(context, request.group_ids, DescribeConsumerGroups).await;
+    for group in &mut groups {
         if request.include_authorized_operations && group.error_code == 0 {
             group.authorized_operations = GROUP_OPERATIONS;
         }
-        group
-    });
-    ConsumerGroupDescribeResponse { groups: groups.collect(), ..Default::default() }
+    }
+    ConsumerGroupDescribeResponse { groups, ..Default::default() }
 }

@@ -5,8 +5,6 @@
 //! An offset of -1 stands for the high watermark. The answer waits until every live replica has
 //! moved its log start, and, unlike in Kafka, until that would survive a power cut there.
 
-use std::time::Duration;
-
 use futures::future::join_all;
 use millrace_model::{ErrorCode, Offset};
 use millrace_protocol::messages::delete_records_request::{
@@ -18,9 +16,9 @@ use millrace_protocol::messages::delete_records_response::{
 use millrace_replication::DeleteFailure;
 use tokio::time::Instant;
 
-use super::Context;
 use super::errors::{code_of_append, find_replica};
 use super::internal::is_internal;
+use super::{Context, timeout_from_ms};
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 2);
@@ -32,8 +30,7 @@ const NO_LOW_WATERMARK: i64 = -1;
 
 /// Deletes the records before the offsets that are asked for.
 pub async fn handle(context: &Context, request: DeleteRecordsRequest) -> DeleteRecordsResponse {
-    let patience = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
-    let deadline = context.node.host.clock.now() + patience;
+    let deadline = context.node.host.clock.now() + timeout_from_ms(request.timeout_ms);
     let topics = request.topics.iter().map(|topic| delete_in_topic(context, topic, deadline));
     DeleteRecordsResponse { topics: join_all(topics).await, ..Default::default() }
 }
@@ -45,22 +42,11 @@ async fn delete_in_topic(
 ) -> DeleteRecordsTopicResult {
     let partitions = topic.partitions.iter().map(async |partition| {
         let deleted = delete(context, &topic.name, partition, deadline).await;
-        let (error, low_watermark) = match deleted {
-            Ok(low_watermark) => (ErrorCode::None, low_watermark.get()),
-            Err(error) => (error, NO_LOW_WATERMARK),
-        };
-        DeleteRecordsPartitionResult {
-            partition_index: partition.partition_index,
-            low_watermark,
-            error_code: error.code(),
-            ..Default::default()
-        }
+        let low_watermark = deleted.map_or(NO_LOW_WATERMARK, Offset::get);
+        let code = deleted.err().unwrap_or(ErrorCode::None).code();
+        DeleteRecordsPartitionResult::new(partition.partition_index, low_watermark, code)
     });
-    DeleteRecordsTopicResult {
-        name: topic.name.clone(),
-        partitions: join_all(partitions).await,
-        ..Default::default()
-    }
+    DeleteRecordsTopicResult::new(topic.name.clone(), join_all(partitions).await)
 }
 
 async fn delete(

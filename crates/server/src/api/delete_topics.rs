@@ -8,171 +8,118 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_metadata::decide::delete_topics;
-use millrace_metadata::{Decision, Image};
+use millrace_metadata::{Decision, Image, Refusal};
 use millrace_model::{ErrorCode, TopicId, Uuid};
 use millrace_protocol::messages::delete_topics_request::DeleteTopicsRequest;
 use millrace_protocol::messages::delete_topics_response::{
     DeletableTopicResult, DeleteTopicsResponse,
 };
 
-use super::{Context, decide, timeout_from_ms};
+use super::{Context, code_and_message, decide, duplicates};
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (1, 6);
 
 /// Deletes topics with their partitions and settings.
-pub async fn handle(context: &Context, request: DeleteTopicsRequest) -> DeleteTopicsResponse {
+pub async fn handle(
+    context: &Context,
+    request: &DeleteTopicsRequest,
+) -> Result<DeleteTopicsResponse, Refusal> {
     if !context.node.config().delete_topics {
         let error = match context.api_version {
             ..3 => ErrorCode::InvalidRequest,
             _ => ErrorCode::TopicDeletionDisabled,
         };
-        return refuse(&request, error, Some("Topic deletion is disabled."));
+        return Err(Refusal::new(error, "Topic deletion is disabled."));
     }
-    let asked = Asked::of(&request);
-    let delete = move |image: &_| asked.clone().decide(image);
-    match decide(context, timeout_from_ms(request.timeout_ms), delete).await {
-        Ok(responses) => DeleteTopicsResponse { responses, ..Default::default() },
-        Err(why) => refuse(&request, why.code, why.message.as_deref()),
-    }
+    let asked = Deletions::of(request);
+    let delete = move |image: &_| asked.decide(image);
+    let responses = decide(context, request.timeout_ms, delete).await?;
+    Ok(DeleteTopicsResponse { responses, ..Default::default() })
 }
 
 /// The answer when no controller gave one.
-pub fn refuse(
-    request: &DeleteTopicsRequest,
-    error: ErrorCode,
-    message: Option<&str>,
-) -> DeleteTopicsResponse {
-    let named = request.topic_names.iter();
-    let named = named.map(|name| result(Some(name), Uuid::ZERO, error, message));
-    let topics = request.topics.iter();
-    let topics = topics.map(|t| result(t.name.as_deref(), t.topic_id, error, message));
-    DeleteTopicsResponse { responses: named.chain(topics).collect(), ..Default::default() }
+pub fn refuse(request: &DeleteTopicsRequest, why: Refusal) -> DeleteTopicsResponse {
+    let responses = requested(request).map(|(name, id)| respond(name, id, Err(why.clone())));
+    DeleteTopicsResponse { responses: responses.collect(), ..Default::default() }
 }
 
-fn result(
-    name: Option<&str>,
-    topic_id: Uuid,
-    error: ErrorCode,
-    message: Option<&str>,
-) -> DeletableTopicResult {
-    DeletableTopicResult {
-        name: name.map(str::to_owned),
-        topic_id,
-        error_code: error.code(),
-        error_message: message.map(str::to_owned),
-        ..Default::default()
-    }
+/// The name and id of each requested topic, in any version.
+fn requested(request: &DeleteTopicsRequest) -> impl Iterator<Item = (Option<&str>, Uuid)> {
+    let named = request.topic_names.iter().map(|name| (Some(name.as_str()), Uuid::ZERO));
+    named.chain(request.topics.iter().map(|topic| (topic.name.as_deref(), topic.topic_id)))
 }
 
-/// What a request names, looked at without an image (Kafka method `ControllerApis.deleteTopics`).
-#[derive(Clone, Default)]
-struct Asked {
+fn respond(name: Option<&str>, id: Uuid, result: Result<(), Refusal>) -> DeletableTopicResult {
+    let (error_code, error_message) = code_and_message(result);
+    let name = name.map(str::to_owned);
+    DeletableTopicResult { name, topic_id: id, error_code, error_message, ..Default::default() }
+}
+
+fn invalid(name: Option<&str>, id: Uuid, why: &str) -> DeletableTopicResult {
+    respond(name, id, Err(Refusal::new(ErrorCode::InvalidRequest, why)))
+}
+
+/// A request after the checks that need no image (Kafka method `ControllerApis.deleteTopics`).
+struct Deletions {
     names: BTreeSet<String>,
     ids: BTreeSet<Uuid>,
     ids_twice: BTreeSet<Uuid>,
-    responses: Vec<DeletableTopicResult>,
+    refused: Vec<DeletableTopicResult>,
 }
 
-impl Asked {
-    fn of(request: &DeleteTopicsRequest) -> Asked {
-        let mut asked = Asked::default();
-        let mut names_twice = BTreeSet::new();
-        let mut names: Vec<&str> = request.topic_names.iter().map(String::as_str).collect();
-        for topic in &request.topics {
-            match (topic.name.as_deref(), topic.topic_id) {
-                (Some(name), id) if id.is_zero() => names.push(name),
-                (Some(name), id) => {
-                    let why = "You may not specify both topic name and topic id.";
-                    asked.refuse(Some(name), id, why);
-                }
-                (None, id) if id.is_zero() => {
-                    asked.refuse(None, id, "Neither topic name nor id were specified.");
-                }
-                (None, id) => {
-                    if !asked.ids.insert(id) {
-                        asked.ids_twice.insert(id);
-                    }
-                }
+impl Deletions {
+    fn of(request: &DeleteTopicsRequest) -> Deletions {
+        let (mut names, mut ids, mut refused) = (Vec::new(), Vec::new(), Vec::new());
+        let mut refuse = |name, id, why| refused.push(invalid(name, id, why));
+        for (name, id) in requested(request) {
+            match (name, id.is_zero()) {
+                (Some(name), true) => names.push(name),
+                (None, false) => ids.push(id),
+                (None, true) => refuse(name, id, "Neither topic name nor id were specified."),
+                _ => refuse(name, id, "You may not specify both topic name and topic id."),
             }
         }
-        for name in names {
-            if !asked.names.insert(name.to_owned()) {
-                names_twice.insert(name.to_owned());
-            }
-        }
-        for name in &names_twice {
-            asked.names.remove(name);
-            asked.refuse(Some(name), Uuid::ZERO, "Duplicate topic name.");
-        }
-        for id in asked.ids_twice.clone() {
-            asked.ids.remove(&id);
-            asked.refuse(None, id, "Duplicate topic id.");
-        }
-        asked
+        let names_twice = duplicates(names.iter().copied());
+        let ids_twice = duplicates(ids.iter().copied());
+        names_twice.iter().for_each(|name| refuse(Some(name), Uuid::ZERO, "Duplicate topic name."));
+        ids_twice.iter().for_each(|id| refuse(None, *id, "Duplicate topic id."));
+        let names = names.into_iter().filter(|name| !names_twice.contains(name));
+        let ids = ids.into_iter().filter(|id| !ids_twice.contains(id)).collect();
+        Deletions { names: names.map(str::to_owned).collect(), ids, ids_twice, refused }
     }
 
-    fn refuse(&mut self, name: Option<&str>, id: Uuid, why: &str) {
-        self.respond(name, id, ErrorCode::InvalidRequest, Some(why));
-    }
-
-    fn respond(&mut self, name: Option<&str>, id: Uuid, error: ErrorCode, why: Option<&str>) {
-        self.responses.push(result(name, id, error, why));
-    }
-
-    fn decide(mut self, image: &Image) -> Decision<Vec<DeletableTopicResult>> {
-        let mut found = self.find_ids(image);
-        self.find_names(image, &mut found);
-        let ids: Vec<TopicId> = found.keys().copied().map(TopicId).collect();
-        delete_topics(image, &ids).map(|deleted| {
-            for ((id, name), deleted) in found.iter().zip(deleted) {
-                let (error, why) = match deleted {
-                    Ok(()) => (ErrorCode::None, None),
-                    Err(why) => (why.code, why.message),
-                };
-                self.respond(Some(name), *id, error, why.as_deref());
-            }
-            self.responses
-        })
-    }
-
-    /// The topics that are meant by their ids.
-    fn find_ids(&mut self, image: &Image) -> BTreeMap<Uuid, String> {
+    fn decide(&self, image: &Image) -> Decision<Vec<DeletableTopicResult>> {
+        let mut responses = self.refused.clone();
         let mut found = BTreeMap::new();
-        for id in std::mem::take(&mut self.ids) {
-            match image.topic(TopicId(id)) {
-                Some(topic) => {
-                    found.insert(id, topic.name.as_str().to_owned());
-                }
-                None => {
-                    let why = "This server does not host this topic ID.";
-                    self.respond(None, id, ErrorCode::UnknownTopicId, Some(why));
-                }
+        for &id in &self.ids {
+            if let Some(topic) = image.topic(TopicId(id)) {
+                found.insert(id, topic.name.as_str());
+            } else {
+                let why = "This server does not host this topic ID.";
+                let why = Refusal::new(ErrorCode::UnknownTopicId, why);
+                responses.push(respond(None, id, Err(why)));
             }
         }
-        found
-    }
-
-    /// Adds those that are meant by their names.
-    fn find_names(&mut self, image: &Image, found: &mut BTreeMap<Uuid, String>) {
-        for name in std::mem::take(&mut self.names) {
-            let Some(topic) = image.topic_named(&name) else {
-                let (error, why) = (
-                    ErrorCode::UnknownTopicOrPartition,
-                    "This server does not host this topic-partition.",
-                );
-                self.respond(Some(&name), Uuid::ZERO, error, Some(why));
+        for name in &self.names {
+            let Some(id) = image.topic_named(name).map(|topic| topic.id.0) else {
+                let why = "This server does not host this topic-partition.";
+                let why = Refusal::new(ErrorCode::UnknownTopicOrPartition, why);
+                responses.push(respond(Some(name), Uuid::ZERO, Err(why)));
                 continue;
             };
-            let id = topic.id.0;
-            let is_known = found.contains_key(&id) || self.ids_twice.contains(&id);
-            if is_known {
-                found.remove(&id);
+            if found.remove(&id).is_some() || self.ids_twice.contains(&id) {
                 let why = "The provided topic name maps to an ID that was already supplied.";
-                self.refuse(Some(&name), id, why);
+                responses.push(invalid(Some(name), id, why));
             } else {
                 found.insert(id, name);
             }
         }
+        let ids: Vec<TopicId> = found.keys().copied().map(TopicId).collect();
+        delete_topics(image, &ids).map(|results| {
+            let results = found.into_iter().zip(results);
+            responses.extend(results.map(|((id, name), result)| respond(Some(name), id, result)));
+            responses
+        })
     }
 }

@@ -61,10 +61,7 @@ fn endpoint_type(kind: ListenerKind) -> i8 {
 }
 
 fn check(kind: ListenerKind, api_version: i16, asked: i8) -> Option<DescribeClusterResponse> {
-    let name = |number: i8| match number {
-        CONTROLLERS => "CONTROLLER",
-        _ => "BROKER",
-    };
+    let name = |number| if number == CONTROLLERS { "CONTROLLER" } else { "BROKER" };
     let here = endpoint_type(kind);
     let (error, message) = match asked {
         _ if asked == here => return None,
@@ -79,36 +76,25 @@ fn check(kind: ListenerKind, api_version: i16, asked: i8) -> Option<DescribeClus
         ),
         _ => (ErrorCode::UnsupportedEndpointType, format!("Unsupported endpoint type {asked}")),
     };
-    let error = match api_version {
-        0 => ErrorCode::InvalidRequest,
-        _ => error,
-    };
-    Some(DescribeClusterResponse {
-        error_code: error.code(),
-        error_message: Some(message),
-        ..Default::default()
-    })
+    let error_code = if api_version == 0 { ErrorCode::InvalidRequest } else { error }.code();
+    Some(DescribeClusterResponse { error_code, error_message: Some(message), ..Default::default() })
 }
 
 fn brokers(image: &Image, listener: &str, fenced_too: bool) -> Vec<DescribeClusterBroker> {
-    let told = image.brokers().filter(|broker| fenced_too || !broker.fenced);
-    let told = told.filter_map(|broker| {
-        Some(DescribeClusterBroker {
-            rack: broker.rack.clone(),
-            is_fenced: broker.fenced,
-            ..node(broker.id, broker.listener(listener)?)
-        })
+    let listed = image.brokers().filter(|broker| fenced_too || !broker.fenced);
+    let listed = listed.filter_map(|broker| {
+        let node = node(broker.id, broker.listener(listener)?);
+        Some(DescribeClusterBroker { rack: broker.rack.clone(), is_fenced: broker.fenced, ..node })
     });
-    told.collect()
+    listed.collect()
 }
 
 fn controllers(image: &Image, listener: &str) -> Vec<DescribeClusterBroker> {
-    let told = image.controllers().filter_map(|controller| {
-        let mut listeners = controller.listeners.iter();
-        let found = listeners.find(|known| known.name == listener)?;
+    let listed = image.controllers().filter_map(|controller| {
+        let found = controller.listeners.iter().find(|known| known.name == listener)?;
         Some(node(controller.id, found))
     });
-    told.collect()
+    listed.collect()
 }
 
 fn node(id: BrokerId, listener: &Listener) -> DescribeClusterBroker {

@@ -15,12 +15,11 @@ pub const VERSIONS: (i16, i16) = (0, 6);
 
 /// Tells of classic groups and their members.
 pub async fn handle(context: &Context, request: DescribeGroupsRequest) -> DescribeGroupsResponse {
-    let groups = ask_each(context, request.groups, DescribeGroups).await;
-    let groups = groups.into_iter().map(|mut group| {
+    let mut groups = ask_each(context, request.groups, DescribeGroups).await;
+    for group in &mut groups {
         if request.include_authorized_operations && group.error_code == 0 {
             group.authorized_operations = GROUP_OPERATIONS;
         }
-        group
-    });
-    DescribeGroupsResponse { groups: groups.collect(), ..Default::default() }
+    }
+    DescribeGroupsResponse { groups, ..Default::default() }
 }

@@ -24,19 +24,12 @@ pub const VERSIONS: (i16, i16) = (1, 5);
 /// Tells what lies in every log directory of this broker.
 pub async fn handle(context: &Context, request: DescribeLogDirsRequest) -> DescribeLogDirsResponse {
     let store = &context.node.broker().store;
-    let mut by_directory: BTreeMap<DirectoryId, Vec<Told>> = BTreeMap::new();
-    for log in store.logs() {
+    let mut by_directory: BTreeMap<DirectoryId, Vec<ListedLog>> = BTreeMap::new();
+    let current = store.logs().into_iter().map(|log| (log.directory_id(), log, None));
+    let moving = |future: FutureLog| Some((future.directory, store.log(future.id)?, Some(future)));
+    for (directory, log, future) in current.chain(store.futures().into_iter().filter_map(moving)) {
         if is_asked_for(&request, &log) {
-            let told = by_directory.entry(log.directory_id()).or_default();
-            told.push(Told { log, future: None });
-        }
-    }
-    for future in store.futures() {
-        if let Some(log) = store.log(future.id)
-            && is_asked_for(&request, &log)
-        {
-            let told = by_directory.entry(future.directory).or_default();
-            told.push(Told { log, future: Some(future) });
+            by_directory.entry(directory).or_default().push(ListedLog { log, future });
         }
     }
     let mut results = Vec::new();
@@ -48,7 +41,7 @@ pub async fn handle(context: &Context, request: DescribeLogDirsRequest) -> Descr
 }
 
 /// A log in a directory, or on its way there.
-struct Told {
+struct ListedLog {
     log: Arc<Log>,
     future: Option<FutureLog>,
 }
@@ -65,18 +58,13 @@ fn is_asked_for(request: &DescribeLogDirsRequest, log: &Log) -> bool {
 async fn describe(
     context: &Context,
     directory: DirectoryState,
-    logs: Vec<Told>,
+    logs: Vec<ListedLog>,
 ) -> DescribeLogDirsResult {
     let log_dir = directory.path.display().to_string();
     let space = context.node.broker().store.space(directory.id).await;
     let Some(space) = space.ok().filter(|_| directory.offline().is_none()) else {
-        return DescribeLogDirsResult {
-            error_code: ErrorCode::KafkaStorageError.code(),
-            log_dir,
-            total_bytes: -1,
-            usable_bytes: -1,
-            ..Default::default()
-        };
+        let error_code = ErrorCode::KafkaStorageError.code();
+        return DescribeLogDirsResult { error_code, log_dir, ..Default::default() };
     };
     let signed = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
     DescribeLogDirsResult {
@@ -96,9 +84,9 @@ fn lag_of(log: &Log, future: &FutureLog) -> i64 {
     i64::try_from(lag).unwrap_or(i64::MAX)
 }
 
-fn by_topic(logs: &[Told]) -> Vec<DescribeLogDirsTopic> {
+fn by_topic(logs: &[ListedLog]) -> Vec<DescribeLogDirsTopic> {
     let mut topics: BTreeMap<&str, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
-    for Told { log, future } in logs {
+    for ListedLog { log, future } in logs {
         let partitions = topics.entry(log.topic().as_str()).or_default();
         let size = future.as_ref().map_or_else(|| log.size_bytes(), |future| future.size_bytes);
         partitions.push(DescribeLogDirsPartition {
@@ -109,10 +97,6 @@ fn by_topic(logs: &[Told]) -> Vec<DescribeLogDirsTopic> {
             ..Default::default()
         });
     }
-    let topics = topics.into_iter().map(|(name, partitions)| DescribeLogDirsTopic {
-        name: name.to_owned(),
-        partitions,
-        ..Default::default()
-    });
-    topics.collect()
+    let topic = |(name, partitions)| DescribeLogDirsTopic::new(String::from(name), partitions);
+    topics.into_iter().map(topic).collect()
 }

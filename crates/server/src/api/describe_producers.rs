@@ -2,7 +2,7 @@
 //!
 //! Tells which producers wrote to a partition of late, and where their open transactions begin.
 
-use millrace_model::ErrorCode;
+use millrace_model::{ErrorCode, Offset};
 use millrace_protocol::messages::describe_producers_request::DescribeProducersRequest;
 use millrace_protocol::messages::describe_producers_response::{
     DescribeProducersResponse, PartitionResponse, ProducerState, TopicResponse,
@@ -29,34 +29,26 @@ pub async fn handle(
 }
 
 fn describe(context: &Context, topic: &str, index: i32) -> PartitionResponse {
-    let (error, producers) = match producers(context, topic, index) {
-        Ok(producers) => (ErrorCode::None, producers),
-        Err(error) => (error, Vec::new()),
-    };
-    PartitionResponse {
-        partition_index: index,
-        error_code: error.code(),
-        active_producers: producers.iter().map(state).collect(),
-        ..Default::default()
+    match producers(context, topic, index) {
+        Ok(producers) => PartitionResponse::new(index, ErrorCode::None.code(), None, producers),
+        Err(error) => PartitionResponse::new(index, error.code(), None, Vec::new()),
     }
 }
 
-fn producers(context: &Context, topic: &str, index: i32) -> Result<Vec<ProducerInfo>, ErrorCode> {
+fn producers(context: &Context, topic: &str, index: i32) -> Result<Vec<ProducerState>, ErrorCode> {
     let replica = find_replica(context, topic, index)?;
-    let checked = replica.offsets(None, false);
-    checked.map_err(|failure| code_of_read(&failure))?;
-    Ok(replica.log().producers())
+    replica.offsets(None, false).map_err(|failure| code_of_read(&failure))?;
+    Ok(replica.log().producers().iter().map(state).collect())
 }
 
 fn state(producer: &ProducerInfo) -> ProducerState {
-    let start = producer.transaction_start;
     ProducerState {
         producer_id: producer.id.get(),
         producer_epoch: i32::from(producer.epoch.get()),
         last_sequence: producer.last_sequence.get(),
         last_timestamp: producer.last_timestamp.get(),
         coordinator_epoch: producer.coordinator_epoch,
-        current_txn_start_offset: start.map_or(-1, millrace_model::Offset::get),
+        current_txn_start_offset: producer.transaction_start.map_or(-1, Offset::get),
         ..Default::default()
     }
 }

@@ -6,7 +6,6 @@
 //! The answer is that of the quorum's leader, at whichever node it is asked for. The topic is
 //! `__cluster_metadata`, its only partition 0.
 
-use millrace_metadata::Image;
 use millrace_model::{ErrorCode, Uuid};
 use millrace_protocol::messages::describe_quorum_request::DescribeQuorumRequest;
 use millrace_protocol::messages::describe_quorum_response::{
@@ -25,31 +24,25 @@ pub async fn handle(context: &Context, request: DescribeQuorumRequest) -> Descri
     if !asks_for_metadata(&request) {
         return unknown(&request);
     }
-    let partition = match context.node.quorum.describe().await {
-        Ok(description) => {
-            let listener = context.node.config().controller_listeners.first().cloned();
-            let nodes = nodes(&description, &context.node.image(), &listener.unwrap_or_default());
-            return at_version(context.api_version, respond(partition(&description), nodes));
-        }
+    let (partition, nodes) = match context.node.quorum.describe().await {
+        Ok(description) if context.api_version < 2 => (partition(&description, false), Vec::new()),
+        Ok(description) => (partition(&description, true), nodes(context, &description)),
         Err(error) => {
             tracing::debug!(%error, "cannot describe the quorum");
-            PartitionData {
-                error_code: ErrorCode::NotLeaderOrFollower.code(),
-                ..Default::default()
-            }
+            let error_code = ErrorCode::NotLeaderOrFollower.code();
+            (PartitionData { error_code, ..Default::default() }, Vec::new())
         }
     };
-    respond(partition, Vec::new())
+    let topics = vec![TopicData::new(CLUSTER_METADATA.to_owned(), vec![partition])];
+    DescribeQuorumResponse { topics, nodes, ..Default::default() }
 }
 
 fn asks_for_metadata(request: &DescribeQuorumRequest) -> bool {
     let [topic] = request.topics.as_slice() else {
         return false;
     };
-    let [partition] = topic.partitions.as_slice() else {
-        return false;
-    };
-    topic.topic_name == CLUSTER_METADATA && partition.partition_index == 0
+    topic.topic_name == CLUSTER_METADATA
+        && matches!(topic.partitions.as_slice(), [only] if only.partition_index == 0)
 }
 
 fn unknown(request: &DescribeQuorumRequest) -> DescribeQuorumResponse {
@@ -59,47 +52,15 @@ fn unknown(request: &DescribeQuorumRequest) -> DescribeQuorumResponse {
             error_code: ErrorCode::UnknownTopicOrPartition.code(),
             ..Default::default()
         });
-        TopicData {
-            topic_name: topic.topic_name.clone(),
-            partitions: partitions.collect(),
-            ..Default::default()
-        }
+        TopicData::new(topic.topic_name.clone(), partitions.collect())
     });
     DescribeQuorumResponse { topics: topics.collect(), ..Default::default() }
 }
 
-fn respond(partition: PartitionData, nodes: Vec<Node>) -> DescribeQuorumResponse {
-    DescribeQuorumResponse {
-        topics: vec![TopicData {
-            topic_name: CLUSTER_METADATA.to_owned(),
-            partitions: vec![partition],
-            ..Default::default()
-        }],
-        nodes,
-        ..Default::default()
-    }
-}
-
-/// Before version 2 there is no place for where the voters listen and for their directories.
-fn at_version(version: i16, mut response: DescribeQuorumResponse) -> DescribeQuorumResponse {
-    if version < 2 {
-        response.nodes.clear();
-        let topics = response.topics.iter_mut();
-        for partition in topics.flat_map(|topic| &mut topic.partitions) {
-            let voters = partition.current_voters.iter_mut();
-            for replica in voters.chain(&mut partition.observers) {
-                replica.replica_directory_id = Uuid::ZERO;
-            }
-        }
-    }
-    response
-}
-
-fn partition(description: &QuorumDescription) -> PartitionData {
+fn partition(description: &QuorumDescription, with_directories: bool) -> PartitionData {
     let select = |voters: bool| {
-        let replicas = description.replicas.iter();
-        let selected = replicas.filter(|replica| replica.voter == voters);
-        selected.map(state).collect()
+        let selected = description.replicas.iter().filter(|replica| replica.voter == voters);
+        selected.map(|replica| state(replica, with_directories)).collect()
     };
     PartitionData {
         leader_id: description.leader.get(),
@@ -111,10 +72,10 @@ fn partition(description: &QuorumDescription) -> PartitionData {
     }
 }
 
-fn state(replica: &ReplicaProgress) -> ReplicaState {
+fn state(replica: &ReplicaProgress, with_directory: bool) -> ReplicaState {
     ReplicaState {
         replica_id: replica.id.get(),
-        replica_directory_id: replica.directory.0,
+        replica_directory_id: if with_directory { replica.directory.0 } else { Uuid::ZERO },
         log_end_offset: replica.log_end,
         last_fetch_timestamp: replica.last_fetch.get(),
         last_caught_up_timestamp: replica.last_caught_up.get(),
@@ -122,31 +83,18 @@ fn state(replica: &ReplicaProgress) -> ReplicaState {
     }
 }
 
-/// Where the voters listen: as they registered, else as the quorum knows them.
-fn nodes(description: &QuorumDescription, image: &Image, listener: &str) -> Vec<Node> {
-    let voters = description.replicas.iter().filter(|replica| replica.voter);
-    let nodes = voters.map(|voter| {
-        let registered = image.controller(voter.id);
-        let registered = registered.map(|controller| controller.listeners.as_slice());
-        let mut listeners: Vec<Listener> = registered
-            .unwrap_or_default()
-            .iter()
-            .map(|known| Listener {
-                name: known.name.clone(),
-                host: known.host.clone(),
-                port: known.port,
-                ..Default::default()
-            })
-            .collect();
+/// The listeners of the voters. A voter that has not registered has its address in the quorum.
+fn nodes(context: &Context, description: &QuorumDescription) -> Vec<Node> {
+    let (config, image) = (context.node.config(), context.node.image());
+    let listener = |name, host, port| Listener { name, host, port, ..Default::default() };
+    let nodes = description.replicas.iter().filter(|replica| replica.voter).map(|voter| {
+        let known = image.controller(voter.id).into_iter().flat_map(|node| node.listeners.clone());
+        let mut listeners: Vec<_> = known.map(|at| listener(at.name, at.host, at.port)).collect();
         if listeners.is_empty() {
-            listeners.push(Listener {
-                name: listener.to_owned(),
-                host: voter.place.host.clone(),
-                port: voter.place.port,
-                ..Default::default()
-            });
+            let name = config.controller_listeners.first().cloned().unwrap_or_default();
+            listeners.push(listener(name, voter.place.host.clone(), voter.place.port));
         }
-        Node { node_id: voter.id.get(), listeners, ..Default::default() }
+        Node::new(voter.id.get(), listeners)
     });
     nodes.collect()
 }

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use millrace_metadata::{Image, Partition, Topic};
+use millrace_metadata::Image;
 use millrace_model::{BrokerId, ErrorCode, PartitionId};
 use millrace_protocol::messages::describe_topic_partitions_request::DescribeTopicPartitionsRequest;
 use millrace_protocol::messages::describe_topic_partitions_response::{
@@ -16,7 +16,7 @@ use millrace_protocol::messages::describe_topic_partitions_response::{
 
 use super::internal::is_internal;
 use super::metadata::{missing, offline_replicas, reachable_leader};
-use super::{Context, TOPIC_OPERATIONS};
+use super::{Context, TOPIC_OPERATIONS, broker_numbers};
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 0);
@@ -26,56 +26,27 @@ pub async fn handle(
     context: &Context,
     request: DescribeTopicPartitionsRequest,
 ) -> DescribeTopicPartitionsResponse {
-    if let Err(error) = check(&request) {
-        return refused(&request, error);
+    let names: BTreeSet<&str> = request.topics.iter().map(|topic| topic.name.as_str()).collect();
+    let cursor = request.cursor.as_ref().map(|at| (at.topic_name.as_str(), at.partition_index));
+    let is_requested = |name| names.is_empty() || names.contains(name);
+    if cursor.is_some_and(|(name, index)| index < 0 || !is_requested(name)) {
+        let topics = request.topics.iter().map(|topic| DescribeTopicPartitionsResponseTopic {
+            error_code: ErrorCode::InvalidRequest.code(),
+            name: Some(topic.name.clone()),
+            ..Default::default()
+        });
+        return DescribeTopicPartitionsResponse { topics: topics.collect(), ..Default::default() };
     }
-    let most = context.node.config().limits.request_partitions;
     let asked = usize::try_from(request.response_partition_limit).unwrap_or(0);
+    let left = asked.min(context.node.config().limits.request_partitions).max(1);
     let image = context.node.image();
-    let mut page = Page {
-        image: &image,
-        listener: context.listener(),
-        left: asked.min(most).max(1),
-        response: DescribeTopicPartitionsResponse::default(),
-    };
-    let begin = match &request.cursor {
-        Some(cursor) => (cursor.topic_name.as_str(), cursor.partition_index),
-        None => ("", 0),
-    };
-    if request.topics.is_empty() {
-        page.fill(image.topics().map(|topic| topic.name.as_str()), begin);
+    let mut page = Page { image: &image, listener: context.listener(), left, topics: Vec::new() };
+    let next_cursor = if names.is_empty() {
+        page.fill(image.topics().map(|topic| topic.name.as_str()), cursor.unwrap_or_default())
     } else {
-        let names = request.topics.iter().map(|topic| topic.name.as_str());
-        let sorted: BTreeSet<&str> = names.collect();
-        page.fill(sorted.into_iter(), begin);
-    }
-    page.response
-}
-
-fn check(request: &DescribeTopicPartitionsRequest) -> Result<(), ErrorCode> {
-    let Some(cursor) = &request.cursor else {
-        return Ok(());
+        page.fill(names.into_iter(), cursor.unwrap_or_default())
     };
-    let mut topics = request.topics.iter();
-    let is_asked_for = topics.len() == 0 || topics.any(|topic| topic.name == cursor.topic_name);
-    if is_asked_for && cursor.partition_index >= 0 {
-        Ok(())
-    } else {
-        Err(ErrorCode::InvalidRequest)
-    }
-}
-
-fn refused(
-    request: &DescribeTopicPartitionsRequest,
-    error: ErrorCode,
-) -> DescribeTopicPartitionsResponse {
-    let topics = request.topics.iter();
-    let topics = topics.map(|topic| DescribeTopicPartitionsResponseTopic {
-        error_code: error.code(),
-        name: Some(topic.name.clone()),
-        ..Default::default()
-    });
-    DescribeTopicPartitionsResponse { topics: topics.collect(), ..Default::default() }
+    DescribeTopicPartitionsResponse { topics: page.topics, next_cursor, ..Default::default() }
 }
 
 /// An answer that is being filled.
@@ -84,84 +55,60 @@ struct Page<'a> {
     listener: &'a str,
     /// How many more partitions may be told of.
     left: usize,
-    response: DescribeTopicPartitionsResponse,
+    topics: Vec<DescribeTopicPartitionsResponseTopic>,
 }
 
 impl Page<'_> {
-    /// Tells of topics, whose names rise, from one topic's partition on.
-    fn fill<'n>(&mut self, names: impl Iterator<Item = &'n str>, begin: (&str, i32)) {
+    /// Adds the topics of the sorted `names`, starting at the topic and partition `begin`. If the page
+    /// fills up, returns where the next page begins.
+    fn fill<'n>(
+        &mut self,
+        names: impl Iterator<Item = &'n str>,
+        begin: (&str, i32),
+    ) -> Option<Cursor> {
         for name in names.skip_while(|name| *name < begin.0) {
             if self.left == 0 {
-                self.response.next_cursor = Some(cursor(name, 0));
-                return;
+                return Some(Cursor::new(name.to_owned(), 0));
             }
+            let mut described = DescribeTopicPartitionsResponseTopic {
+                name: Some(name.to_owned()),
+                is_internal: is_internal(name),
+                topic_authorized_operations: TOPIC_OPERATIONS,
+                ..Default::default()
+            };
+            let Some(topic) = self.image.topic_named(name) else {
+                described.error_code = missing(name).code();
+                self.topics.push(described);
+                continue;
+            };
             let from = if name == begin.0 { begin.1 } else { 0 };
-            match self.image.topic_named(name).cloned() {
-                Some(topic) => self.tell(&topic, from),
-                None => self.tell_missing(name),
-            }
-            if self.response.next_cursor.is_some() {
-                return;
+            let most = i32::try_from(self.left).unwrap_or(i32::MAX);
+            let end = topic.partitions.min(from.saturating_add(most));
+            let ids = (from..end).map(|index| PartitionId { topic: topic.id, index });
+            described.topic_id = topic.id.0;
+            described.partitions = ids.filter_map(|id| self.partition(id)).collect();
+            self.left = self.left.saturating_sub(described.partitions.len());
+            self.topics.push(described);
+            if end < topic.partitions {
+                return Some(Cursor::new(name.to_owned(), end));
             }
         }
+        None
     }
 
-    fn tell(&mut self, topic: &Topic, from: i32) {
-        let most = i32::try_from(self.left).unwrap_or(i32::MAX);
-        let end = topic.partitions.min(from.saturating_add(most));
-        let partitions: Vec<_> =
-            (from..end).filter_map(|index| self.partition(topic, index)).collect();
-        self.left = self.left.saturating_sub(partitions.len());
-        let name = topic.name.as_str();
-        if end < topic.partitions {
-            self.response.next_cursor = Some(cursor(name, end));
-        }
-        self.response.topics.push(DescribeTopicPartitionsResponseTopic {
-            name: Some(name.to_owned()),
-            topic_id: topic.id.0,
-            is_internal: is_internal(name),
-            partitions,
-            topic_authorized_operations: TOPIC_OPERATIONS,
-            ..Default::default()
-        });
-    }
-
-    fn tell_missing(&mut self, name: &str) {
-        self.response.topics.push(DescribeTopicPartitionsResponseTopic {
-            error_code: missing(name).code(),
-            name: Some(name.to_owned()),
-            is_internal: is_internal(name),
-            topic_authorized_operations: TOPIC_OPERATIONS,
-            ..Default::default()
-        });
-    }
-
-    fn partition(
-        &self,
-        topic: &Topic,
-        index: i32,
-    ) -> Option<DescribeTopicPartitionsResponsePartition> {
-        let id = PartitionId { topic: topic.id, index };
-        let partition: &Partition = self.image.partition(id)?;
+    fn partition(&self, id: PartitionId) -> Option<DescribeTopicPartitionsResponsePartition> {
+        let partition = self.image.partition(id)?;
         let leader = reachable_leader(self.image, partition, self.listener);
         Some(DescribeTopicPartitionsResponsePartition {
-            partition_index: index,
+            partition_index: id.index,
             leader_id: leader.map_or(-1, BrokerId::get),
             leader_epoch: partition.leader_epoch.get(),
-            replica_nodes: numbers(&partition.replicas),
-            isr_nodes: numbers(&partition.isr),
-            eligible_leader_replicas: Some(numbers(&partition.elr)),
-            last_known_elr: Some(numbers(&partition.last_known_elr)),
+            replica_nodes: broker_numbers(&partition.replicas),
+            isr_nodes: broker_numbers(&partition.isr),
+            eligible_leader_replicas: Some(broker_numbers(&partition.elr)),
+            last_known_elr: Some(broker_numbers(&partition.last_known_elr)),
             offline_replicas: offline_replicas(self.image, partition, self.listener),
             ..Default::default()
         })
     }
-}
-
-fn cursor(topic: &str, partition: i32) -> Cursor {
-    Cursor { topic_name: topic.to_owned(), partition_index: partition, ..Default::default() }
-}
-
-fn numbers(brokers: &[BrokerId]) -> Vec<i32> {
-    brokers.iter().map(|id| id.get()).collect()
 }

@@ -1,137 +1,97 @@
 //! Finds the handler for each request, and makes its result an answer.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use millrace_host::log_limited;
+use millrace_metadata::Refusal;
 use millrace_model::ErrorCode;
 use millrace_protocol::Reader;
 use millrace_protocol::api::ApiKey;
-use millrace_protocol::header::{decode_request_header, start_response};
+use millrace_protocol::header::{RequestHeader, decode_request_header, start_response};
 use millrace_quorum::{ForwardError, Forwarded};
 use tokio::time::Instant;
 
-use super::produce::SentBatches;
 use super::{
-    API_TABLE, Api, Caller, Context, ControllerMovedFlag, ErrorResponder, Handler,
-    PipelinedRequest, RequestError, RequestFrame, ResponseBodyFuture, ResponseFuture,
+    API_TABLE, Api, Caller, Context, ErrorResponder, Handler, PipelinedRequest, RequestError,
+    RequestFrame, ResponseFuture, api_versions, reply, response_segments,
 };
-use super::{api_versions, reply, response_segments};
 use crate::connection::{DispatchedRequest, Reply, RequestService, ResponseSegment};
 use crate::node::Node;
 
 /// Answers the requests of one client's connection.
 pub struct ClientService {
-    node: Arc<Node>,
-    caller: Caller,
-    sent_batches: Arc<SentBatches>,
-}
-
-/// The header of a request.
-struct Header {
-    key: ApiKey,
-    version: i16,
-    correlation_id: i32,
-    body_at: usize,
+    /// The context of the latest request.
+    context: Context,
 }
 
 impl ClientService {
     /// A service for a connection of `caller`.
     pub fn new(node: Arc<Node>, caller: Caller) -> ClientService {
-        ClientService { node, caller, sent_batches: Arc::default() }
-    }
-
-    fn read_header(&mut self, frame: &[u8]) -> Result<Header, RequestError> {
-        let mut reader = Reader::new(frame);
-        let header = decode_request_header(&mut reader)?;
-        if self.caller.client_id.as_deref() != header.client_id {
-            self.caller.client_id = header.client_id.map(Arc::from);
-        }
-        Ok(Header {
-            key: header.api_key,
-            version: header.api_version,
-            correlation_id: header.correlation_id,
-            body_at: frame.len() - reader.remaining(),
-        })
-    }
-
-    fn find_api(&self, header: &Header) -> Result<&'static Api, RequestError> {
-        let served = lookup(header.key).filter(|api| {
-            let (low, high) = api.versions;
-            (low..=high).contains(&header.version) && api.is_served_on(self.caller.listener_kind)
-        });
-        served.ok_or_else(|| RequestError::NotServed {
-            key: header.key.code(),
-            version: header.version,
-        })
+        let sent_batches = Arc::default();
+        let context = Context { node, api_version: 0, caller, moved: None, sent_batches };
+        ClientService { context }
     }
 
     fn dispatch(&mut self, mut frame: BytesMut) -> Result<DispatchedRequest, RequestError> {
-        let began = self.node.host.clock.now();
-        self.node.metrics.request_received(frame.len());
-        let header = self.read_header(&frame)?;
-        if header.key == ApiKey::ApiVersions && header.version > api_versions::VERSIONS.1 {
-            let response = api_versions::unsupported();
-            let answer = reply(header.key, 0, header.correlation_id, &response);
+        let node = self.context.node.clone();
+        let began = node.host.clock.now();
+        node.metrics.request_received(frame.len());
+        let mut reader = Reader::new(&frame);
+        let RequestHeader { api_key: key, api_version: version, correlation_id, client_id, .. } =
+            decode_request_header(&mut reader)?;
+        let body_at = frame.len() - reader.remaining();
+        self.context.api_version = version;
+        if self.context.caller.client_id.as_deref() != client_id {
+            self.context.caller.client_id = client_id.map(Arc::from);
+        }
+        if key == ApiKey::ApiVersions && version > api_versions::VERSIONS.1 {
+            let answer = reply(key, 0, correlation_id, &api_versions::unsupported(), Vec::new());
             return Ok(DispatchedRequest::Barrier(Box::pin(async move { answer })));
         }
-        let api = self.find_api(&header)?;
-        let context = Context {
-            node: self.node.clone(),
-            api_version: header.version,
-            caller: self.caller.clone(),
-            moved: None,
-            sent_batches: self.sent_batches.clone(),
+        let context = self.context.clone();
+        let is_served = |api: &&Api| api.is_served_on(context.caller.listener_kind);
+        let Some(api) = find_api(key.code(), version).filter(is_served) else {
+            return Err(RequestError::NotServed { key: key.code(), version });
         };
+        let measured = move |answer| with_metrics(node, key, began, answer);
         let body = match api.handler {
             Handler::Pipelined(begin) => {
-                let request = RequestFrame {
-                    frame,
-                    body_at: header.body_at,
-                    correlation_id: header.correlation_id,
-                };
-                let node = self.node.clone();
-                let with_metrics = move |answer| with_metrics(node, header.key, began, answer);
+                let pipelined = move |answer| DispatchedRequest::Pipelined(measured(answer));
+                let request = RequestFrame { frame, body_at, correlation_id };
                 return Ok(match begin(context, request)? {
-                    PipelinedRequest::Started(answer) => {
-                        DispatchedRequest::Pipelined(with_metrics(answer))
-                    }
+                    PipelinedRequest::Started(answer) => pipelined(answer),
                     PipelinedRequest::Blocked(unblocked) => {
-                        DispatchedRequest::Blocked(Box::pin(async move {
-                            let answer = unblocked.await?;
-                            Ok(DispatchedRequest::Pipelined(with_metrics(answer)))
+                        DispatchedRequest::Blocked(Box::pin(async {
+                            unblocked.await.map(pipelined)
                         }))
                     }
                 });
             }
-            Handler::Serial(handle) => handle(context, frame.split_off(header.body_at).freeze()),
+            Handler::Serial(handle) => handle(context, frame.split_off(body_at).freeze()),
             Handler::Controller { refuse, .. } => {
-                let body = frame.split_off(header.body_at).freeze();
-                forward_to_controller(context, header.key, body, refuse)
+                Box::pin(forward_or_refuse(context, key, frame.split_off(body_at).freeze(), refuse))
             }
         };
-        let answer = Box::pin(async move {
-            let mut writer = start_response(header.key, header.version, header.correlation_id);
+        Ok(DispatchedRequest::Barrier(measured(Box::pin(async move {
+            let mut writer = start_response(key, version, correlation_id);
             writer.share(&body.await?);
             Ok(Reply::Segments(response_segments(writer, Vec::new())))
-        });
-        Ok(DispatchedRequest::Barrier(with_metrics(self.node.clone(), header.key, began, answer)))
+        }))))
     }
 }
 
 impl RequestService for ClientService {
     fn begin(&mut self, frame: BytesMut) -> Result<DispatchedRequest, RequestError> {
-        let begun = self.dispatch(frame);
-        if begun.is_err() {
-            self.node.metrics.request_malformed();
-        }
-        begun
+        self.dispatch(frame).inspect_err(|_| self.context.node.metrics.request_malformed())
     }
 }
 
-fn lookup(key: ApiKey) -> Option<&'static Api> {
-    let found = API_TABLE.binary_search_by_key(&key.code(), |api| api.key.code());
-    found.ok().map(|place| &API_TABLE[place])
+fn find_api(key: i16, version: i16) -> Option<&'static Api> {
+    let api = &API_TABLE[API_TABLE.binary_search_by_key(&key, |api| api.key.code()).ok()?];
+    (api.versions.0..=api.versions.1).contains(&version).then_some(api)
 }
 
 /// Counts the answer in the metrics.
@@ -156,27 +116,22 @@ fn with_metrics(
 /// Time limit for forwarded requests without a timeout of their own.
 const FORWARD_LIMIT: Duration = Duration::from_secs(30);
 
-/// Has the active controller answer the request.
-fn forward_to_controller(
+/// Forwards a client's request to the active controller. If that fails, `refuse` makes the response.
+async fn forward_or_refuse(
     context: Context,
     key: ApiKey,
     body: Bytes,
     refuse: ErrorResponder,
-) -> ResponseBodyFuture {
-    Box::pin(async move {
-        let version = context.api_version;
-        match forward(&context, key, version, body.clone(), FORWARD_LIMIT).await {
-            Ok(answer) => Ok(answer),
-            Err(error) => {
-                tracing::warn!(api = key.name(), %error, "the controller did not answer");
-                let message = error.to_string();
-                let code = match error {
-                    ForwardError::TooLarge(_) => ErrorCode::PolicyViolation,
-                    _ => ErrorCode::RequestTimedOut,
-                };
-                refuse(&context, &body, code, Some(&message))
-            }
-        }
+) -> Result<Bytes, RequestError> {
+    let forwarded = forward(&context, key, context.api_version, body.clone(), FORWARD_LIMIT).await;
+    forwarded.or_else(|error| {
+        log_limited!(warn, key.name(), api = key.name(), %error,
+            "cannot forward a request to the controller; check that a majority of voters is up");
+        let code = match error {
+            ForwardError::TooLarge(_) => ErrorCode::PolicyViolation,
+            _ => ErrorCode::RequestTimedOut,
+        };
+        refuse(&context, &body, Refusal::new(code, error.to_string()))
     })
 }
 
@@ -212,19 +167,11 @@ pub async fn answer_forwarded(
     body: Bytes,
 ) -> Result<Bytes, RequestError> {
     let version = context.api_version;
-    let not_served = RequestError::NotServed { key, version };
-    let Some(api) = ApiKey::try_from(key).ok().and_then(lookup) else {
-        return Err(not_served);
+    let handler = find_api(key, version).map(|api| &api.handler);
+    let Some(Handler::Controller { handle, .. }) = handler else {
+        return Err(RequestError::NotServed { key, version });
     };
-    match api.handler {
-        Handler::Controller { handle, .. }
-            if (api.versions.0..=api.versions.1).contains(&version) =>
-        {
-            let moved = ControllerMovedFlag::default();
-            let context = Context { moved: Some(moved.clone()), ..context };
-            let answer = handle(context, body).await;
-            if moved.is_set() { Err(RequestError::ControllerMoved) } else { answer }
-        }
-        _ => Err(not_served),
-    }
+    let moved = Arc::new(AtomicBool::new(false));
+    let answer = handle(Context { moved: Some(moved.clone()), ..context }, body).await;
+    if moved.load(Ordering::Relaxed) { Err(RequestError::ControllerMoved) } else { answer }
 }

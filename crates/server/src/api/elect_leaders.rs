@@ -12,67 +12,44 @@ use millrace_protocol::messages::elect_leaders_response::{
     ElectLeadersResponse, PartitionResult, ReplicaElectionResult,
 };
 
-use super::{Context, decide, timeout_from_ms};
+use super::{Context, code_and_message, decide};
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 2);
 
-type Partitions = Vec<(String, Vec<i32>)>;
-
 /// Holds the elections.
-pub async fn handle(context: &Context, request: ElectLeadersRequest) -> ElectLeadersResponse {
+pub async fn handle(
+    context: &Context,
+    request: &ElectLeadersRequest,
+) -> Result<ElectLeadersResponse, Refusal> {
     let kind = match request.election_type {
         0 => ElectionKind::Preferred,
         1 => ElectionKind::Unclean,
         other => {
             let why = format!("Unknown election type {other}");
-            return refuse(&request, ErrorCode::InvalidRequest, Some(&why));
+            return Err(Refusal::new(ErrorCode::InvalidRequest, why));
         }
     };
-    let partitions = partitions(&request);
-    let limit = timeout_from_ms(request.timeout_ms);
-    let held = decide(context, limit, move |image| elect(image, kind, partitions.as_deref()));
-    match held.await {
-        Ok(outcomes) => ElectLeadersResponse {
-            replica_election_results: by_topic(&request, outcomes),
-            ..Default::default()
-        },
-        Err(why) => refuse(&request, why.code, why.message.as_deref()),
-    }
+    let partitions: Option<Vec<_>> = request.topic_partitions.as_ref().map(|topics| {
+        topics.iter().map(|topic| (topic.topic.clone(), topic.partitions.clone())).collect()
+    });
+    let elect = move |image: &_| elect(image, kind, partitions.as_deref());
+    let outcomes = decide(context, request.timeout_ms, elect).await?;
+    let replica_election_results = by_topic(request, outcomes);
+    Ok(ElectLeadersResponse { replica_election_results, ..Default::default() })
 }
 
-/// The answer when nothing was done, or the outcome is unknown: for every partition, and where none is named
-/// for the whole request, which version 0 cannot tell.
-pub fn refuse(
-    request: &ElectLeadersRequest,
-    error: ErrorCode,
-    message: Option<&str>,
-) -> ElectLeadersResponse {
-    let refusal = Refusal { code: error, message: message.map(str::to_owned) };
-    let partitions = partitions(request);
-    let error_code = match &partitions {
-        Some(_) => ErrorCode::None,
-        None => error,
+/// The response to a request that failed as a whole. Every named partition gets the error. A request
+/// for all partitions gets a top-level error, which version 0 cannot carry.
+pub fn refuse(request: &ElectLeadersRequest, why: Refusal) -> ElectLeadersResponse {
+    let Some(topics) = &request.topic_partitions else {
+        return ElectLeadersResponse { error_code: why.code.code(), ..Default::default() };
     };
-    let refused = |(topic, indexes): (String, Vec<i32>)| ReplicaElectionResult {
-        topic,
-        partition_result: indexes
-            .into_iter()
-            .map(|index| respond(index, Err(refusal.clone())))
-            .collect(),
-        ..Default::default()
-    };
-    ElectLeadersResponse {
-        error_code: error_code.code(),
-        replica_election_results: partitions.unwrap_or_default().into_iter().map(refused).collect(),
-        ..Default::default()
-    }
-}
-
-fn partitions(request: &ElectLeadersRequest) -> Option<Partitions> {
-    let topics = request.topic_partitions.as_ref()?.iter();
-    let topics = topics.map(|topic| (topic.topic.clone(), topic.partitions.clone()));
-    Some(topics.collect())
+    let results = topics.iter().map(|topic| {
+        let partitions = topic.partitions.iter().map(|index| respond(*index, Err(why.clone())));
+        ReplicaElectionResult::new(topic.topic.clone(), partitions.collect())
+    });
+    ElectLeadersResponse { replica_election_results: results.collect(), ..Default::default() }
 }
 
 /// The outcomes as the answer groups them; a topic that was named is there even without partitions.
@@ -80,40 +57,23 @@ fn by_topic(
     request: &ElectLeadersRequest,
     outcomes: Vec<ElectionOutcome>,
 ) -> Vec<ReplicaElectionResult> {
-    let result =
-        |topic: &str| ReplicaElectionResult { topic: topic.to_owned(), ..Default::default() };
-    let named = request.topic_partitions.iter().flatten();
-    let mut outcomes = outcomes.into_iter().peekable();
+    let partition = |outcome: &ElectionOutcome| respond(outcome.index, outcome.result.clone());
+    let mut outcomes = outcomes.iter();
     let mut results = Vec::new();
-    for topic in named {
-        let mut result = result(&topic.topic);
-        let those = outcomes.by_ref().take(topic.partitions.len());
-        let those = those.map(|outcome| respond(outcome.index, outcome.result));
-        result.partition_result = those.collect();
-        results.push(result);
+    for topic in request.topic_partitions.iter().flatten() {
+        let partitions = outcomes.by_ref().take(topic.partitions.len()).map(partition);
+        results.push(ReplicaElectionResult::new(topic.topic.clone(), partitions.collect()));
     }
-    while let Some(first) = outcomes.peek() {
-        let mut result = result(&first.topic);
-        while let Some(outcome) = outcomes.next_if(|outcome| outcome.topic == result.topic) {
-            let partition = respond(outcome.index, outcome.result);
-            result.partition_result.push(partition);
-        }
-        results.push(result);
+    for of_topic in outcomes.as_slice().chunk_by(|a, b| a.topic == b.topic) {
+        let partitions = of_topic.iter().map(partition);
+        results.push(ReplicaElectionResult::new(of_topic[0].topic.clone(), partitions.collect()));
     }
     results
 }
 
 fn respond(index: i32, result: Result<(), Refusal>) -> PartitionResult {
-    let (error_code, error_message) = match result {
-        Ok(()) => (ErrorCode::None, None),
-        Err(refusal) => (refusal.code, refusal.message),
-    };
-    PartitionResult {
-        partition_id: index,
-        error_code: error_code.code(),
-        error_message,
-        ..Default::default()
-    }
+    let (code, message) = code_and_message(result);
+    PartitionResult::new(index, code, message)
 }
 
 #[cfg(test)]
@@ -161,10 +121,10 @@ mod tests {
 
     #[test]
     fn a_refusal_reaches_every_partition() {
-        let named = refuse(&request(Some(&[("a", &[1])])), ErrorCode::RequestTimedOut, None);
+        let named = refuse(&request(Some(&[("a", &[1])])), ErrorCode::RequestTimedOut.into());
         assert_eq!(named.error_code, 0);
         assert_eq!(show(&named.replica_election_results), "a [1:7]");
-        let all = refuse(&request(None), ErrorCode::RequestTimedOut, None);
+        let all = refuse(&request(None), ErrorCode::RequestTimedOut.into());
         assert_eq!(all.error_code, 7);
     }
 }

@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use millrace_metadata::Image;
 use millrace_model::{ErrorCode, PartitionId};
-use millrace_protocol::batch::Refusal;
+use millrace_protocol::batch::{RecordValidationError, Refusal};
 use millrace_replication::{AppendFailure, ReadFailure, Replica};
 use millrace_storage::AppendError;
 
@@ -17,29 +18,25 @@ pub struct PartitionError {
     /// An explanation.
     pub message: Option<String>,
     /// The invalid records, by their index in the batch.
-    pub records: Vec<(i32, String)>,
+    pub records: Vec<RecordValidationError>,
 }
 
 impl PartitionError {
-    /// An error without a message.
-    pub fn of(error: ErrorCode) -> PartitionError {
-        PartitionError { error, message: None, records: Vec::new() }
-    }
-
     /// An error with a message.
     pub fn with(error: ErrorCode, message: String) -> PartitionError {
-        PartitionError { message: Some(message), ..PartitionError::of(error) }
+        PartitionError { message: Some(message), ..error.into() }
+    }
+}
+
+impl From<ErrorCode> for PartitionError {
+    fn from(error: ErrorCode) -> PartitionError {
+        PartitionError { error, message: None, records: Vec::new() }
     }
 }
 
 impl From<Refusal> for PartitionError {
-    fn from(refusal: Refusal) -> PartitionError {
-        let records = refusal.records.into_iter();
-        PartitionError {
-            error: refusal.code,
-            message: Some(refusal.message),
-            records: records.map(|record| (record.index, record.message)).collect(),
-        }
+    fn from(Refusal { code, message, records, .. }: Refusal) -> PartitionError {
+        PartitionError { error: code, message: Some(message), records }
     }
 }
 
@@ -86,7 +83,7 @@ pub fn append_error(failure: AppendFailure, topic: &str, index: i32) -> Partitio
         ),
         AppendFailure::Log(AppendError::Refused(refusal)) => refusal.into(),
         AppendFailure::Log(error_of_log) => PartitionError::with(error, error_of_log.to_string()),
-        _ => PartitionError::of(error),
+        _ => error.into(),
     }
 }
 
@@ -103,17 +100,22 @@ pub fn code_of_read(failure: &ReadFailure) -> ErrorCode {
     }
 }
 
+/// A local replica, or the error code for its absence.
+pub type ReplicaLookup = Result<Arc<Replica>, ErrorCode>;
+
 /// The replica of a partition that is named in a request, if it is on this broker.
 ///
 /// # Errors
 /// UNKNOWN_TOPIC_OR_PARTITION where the cluster has no such partition, NOT_LEADER_OR_FOLLOWER where
 /// it is elsewhere.
-pub fn find_replica(context: &Context, topic: &str, index: i32) -> Result<Arc<Replica>, ErrorCode> {
+pub fn find_replica(context: &Context, topic: &str, index: i32) -> ReplicaLookup {
     let image = context.node.image();
-    let topic = image.topic_named(topic);
-    let topic = topic.ok_or(ErrorCode::UnknownTopicOrPartition)?;
-    let id = PartitionId { topic: topic.id, index };
+    let topic = image.topic_named(topic).ok_or(ErrorCode::UnknownTopicOrPartition)?.id;
+    replica_of(context, &image, PartitionId { topic, index })
+}
+
+/// Like [`find_replica`], for a topic that is already resolved.
+pub fn replica_of(context: &Context, image: &Image, id: PartitionId) -> ReplicaLookup {
     image.partition(id).ok_or(ErrorCode::UnknownTopicOrPartition)?;
-    let replica = context.node.broker().replicas.get(id);
-    replica.ok_or(ErrorCode::NotLeaderOrFollower)
+    context.node.broker().replicas.get(id).ok_or(ErrorCode::NotLeaderOrFollower)
 }

@@ -24,15 +24,14 @@ mod request;
 mod response;
 mod session;
 
-use std::time::Duration;
-
 use millrace_model::ErrorCode;
 use millrace_protocol::api::ApiKey;
 use millrace_protocol::messages::fetch_request::FetchRequest;
 use millrace_protocol::messages::fetch_response::FetchResponse;
 
-use super::{Context, PipelinedRequest, RequestError, RequestFrame, decode};
-use crate::connection::Reply;
+use super::{
+    Context, PipelinedRequest, RequestError, RequestFrame, decode, reply, timeout_from_ms,
+};
 use crate::connection::records::ResponseRecords;
 use request::FetchParams;
 pub use session::FetchSessionCache;
@@ -45,27 +44,15 @@ pub const VERSIONS: (i16, i16) = (4, 18);
 /// # Errors
 /// If the bytes are no such request.
 pub fn begin(context: Context, request: RequestFrame) -> Result<PipelinedRequest, RequestError> {
-    let body = &request.frame[request.body_at..];
-    let fetch: FetchRequest<'_> = decode(body, context.api_version)?;
-    let params = FetchParams::of(&fetch, context.api_version);
+    let decoded: FetchRequest<'_> = decode(&request.frame[request.body_at..], context.api_version)?;
+    let params = FetchParams::of(&decoded, context.api_version);
     let correlation_id = request.correlation_id;
-    let answer = answer(context, params, correlation_id);
-    Ok(PipelinedRequest::Started(Box::pin(answer)))
-}
-
-async fn answer(
-    context: Context,
-    params: FetchParams,
-    correlation_id: i32,
-) -> Result<Reply, RequestError> {
-    let (response, records) = match fetch(&context, params).await {
-        Ok(answer) => answer,
-        Err(error) => {
+    Ok(PipelinedRequest::Started(Box::pin(async move {
+        let (response, records) = fetch(&context, params).await.unwrap_or_else(|error| {
             (FetchResponse { error_code: error.code(), ..Default::default() }, Vec::new())
-        }
-    };
-    let version = context.api_version;
-    super::reply_with_records(ApiKey::Fetch, version, correlation_id, &response, records)
+        });
+        reply(ApiKey::Fetch, context.api_version, correlation_id, &response, records)
+    })))
 }
 
 /// The answer, with holes for the records beside it.
@@ -79,7 +66,7 @@ async fn fetch(
     let sessions = &context.node.broker().fetch_sessions;
     let now = context.node.host.clock.now();
     let opened = sessions.open(params.session, params.requested.clone(), &params.forgotten, now)?;
-    let max_wait = Duration::from_millis(u64::try_from(params.max_wait_ms).unwrap_or(0));
+    let max_wait = timeout_from_ms(params.max_wait_ms);
     let reading = read::read_when_ready(context, &params, opened.requested, now + max_wait);
     let (mut results, records) = reading.await;
     // A session leaves out only partitions without records, so the records stay in order.

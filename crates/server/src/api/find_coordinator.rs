@@ -11,15 +11,15 @@
 //! answered with COORDINATOR_NOT_AVAILABLE, which clients take as "ask again".
 
 use millrace_metadata::Image;
-use millrace_model::{BrokerId, ErrorCode, PartitionId};
+use millrace_model::{ErrorCode, PartitionId};
 use millrace_protocol::messages::find_coordinator_request::FindCoordinatorRequest;
 use millrace_protocol::messages::find_coordinator_response::{
     Coordinator, FindCoordinatorResponse,
 };
 
+use super::Context;
 use super::groups::partition_of;
 use super::internal::{self, GROUP_OFFSETS};
-use super::{Context, metadata};
 use crate::node::endpoint;
 
 /// The versions that are served.
@@ -29,7 +29,7 @@ pub const VERSIONS: (i16, i16) = (0, 6);
 const NOT_AVAILABLE: &str = "The coordinator is not available.";
 
 /// From here on several keys may be asked about.
-const SEVERAL: i16 = 4;
+const FIRST_BATCHED_VERSION: i16 = 4;
 
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
@@ -41,63 +41,34 @@ pub async fn handle(context: &Context, request: FindCoordinatorRequest) -> FindC
         internal::create_missing(context, GROUP_OFFSETS).await;
     }
     let image = context.node.image();
-    let find = |key: String| match find(context, &image, request.key_type, &key) {
-        Ok(found) => Coordinator { key, ..found },
-        Err(error) => refused(key, error),
+    let is_known =
+        matches!((request.key_type, context.api_version), (GROUP | TRANSACTION, _) | (SHARE, 6..));
+    let find = |key: String| match request.key_type {
+        GROUP if let Some(found) = group_coordinator(context, &image, &key) => {
+            Coordinator { key, ..found }
+        }
+        _ if is_known => refused(key, ErrorCode::CoordinatorNotAvailable, NOT_AVAILABLE),
+        _ => refused(key, ErrorCode::InvalidRequest, "Unknown coordinator key type"),
     };
-    if context.api_version >= SEVERAL {
-        return FindCoordinatorResponse {
-            coordinators: request.coordinator_keys.into_iter().map(find).collect(),
-            ..Default::default()
-        };
+    if context.api_version >= FIRST_BATCHED_VERSION {
+        let coordinators = request.coordinator_keys.into_iter().map(find).collect();
+        return FindCoordinatorResponse { coordinators, ..Default::default() };
     }
-    let found = find(request.key);
-    FindCoordinatorResponse {
-        error_code: found.error_code,
-        error_message: found.error_message,
-        node_id: found.node_id,
-        host: found.host,
-        port: found.port,
-        ..Default::default()
-    }
+    let Coordinator { error_code, error_message, node_id, host, port, .. } = find(request.key);
+    FindCoordinatorResponse { error_code, error_message, node_id, host, port, ..Default::default() }
 }
 
-fn find(context: &Context, image: &Image, kind: i8, key: &str) -> Result<Coordinator, ErrorCode> {
-    match kind {
-        GROUP => {}
-        TRANSACTION => return Err(ErrorCode::CoordinatorNotAvailable),
-        SHARE if context.api_version >= 6 => return Err(ErrorCode::CoordinatorNotAvailable),
-        _ => return Err(ErrorCode::InvalidRequest),
-    }
-    let topic = image.topic_named(GROUP_OFFSETS);
-    let topic = topic.ok_or(ErrorCode::CoordinatorNotAvailable)?.id;
-    let index = partition_of(context, image, key);
-    let partition = image.partition(PartitionId { topic, index });
-    let leader = partition
-        .and_then(|partition| metadata::reachable_leader(image, partition, context.listener()))
-        .filter(|leader| !context.node.unreachable_brokers().contains(leader));
-    let leader: BrokerId = leader.ok_or(ErrorCode::CoordinatorNotAvailable)?;
-    let (_, listener) =
-        endpoint(image, leader, context.listener()).ok_or(ErrorCode::CoordinatorNotAvailable)?;
-    Ok(Coordinator {
-        node_id: leader.get(),
-        host: listener.host.clone(),
-        port: i32::from(listener.port),
-        ..Default::default()
-    })
+fn group_coordinator(context: &Context, image: &Image, group: &str) -> Option<Coordinator> {
+    let topic = image.topic_named(GROUP_OFFSETS)?.id;
+    let index = partition_of(context, image, group);
+    let leader = image.partition(PartitionId { topic, index })?.leader?;
+    let (_, listener) = endpoint(image, leader, context.listener())?;
+    let is_reachable = !context.node.unreachable_brokers().contains(&leader);
+    let (host, port) = (listener.host.clone(), i32::from(listener.port));
+    is_reachable.then(|| Coordinator { node_id: leader.get(), host, port, ..Default::default() })
 }
 
-fn refused(key: String, error: ErrorCode) -> Coordinator {
-    let message = match error {
-        ErrorCode::InvalidRequest => "Unknown coordinator key type",
-        _ => NOT_AVAILABLE,
-    };
-    Coordinator {
-        key,
-        node_id: -1,
-        port: -1,
-        error_code: error.code(),
-        error_message: Some(message.to_owned()),
-        ..Default::default()
-    }
+fn refused(key: String, error: ErrorCode, message: &str) -> Coordinator {
+    let (error_code, error_message) = (error.code(), Some(message.to_owned()));
+    Coordinator { key, node_id: -1, port: -1, error_code, error_message, ..Default::default() }
 }

@@ -33,10 +33,8 @@ async fn ask_partition<R: CallVariant>(
     request: R,
 ) -> R::Response {
     let refused = request.for_refusal();
-    match try_partition(context, partition, request).await {
-        Ok(response) => response,
-        Err(error) => refused.refuse(R::append_error(error)),
-    }
+    let answered = try_partition(context, partition, request).await;
+    answered.unwrap_or_else(|error| refused.refuse(R::append_error(error)))
 }
 
 /// Sends a request to the shard of one partition of `__consumer_offsets`.
@@ -54,14 +52,11 @@ pub async fn try_partition<R: CallVariant>(
 }
 
 /// Sends a request about several groups to their coordinators, each with the groups that it has.
-pub async fn ask_each<R, Answer>(
+pub async fn ask_each<R: CallVariant<Response = Vec<Answer>>, Answer>(
     context: &Context,
     groups: Vec<String>,
     request: fn(Vec<String>) -> R,
-) -> Vec<Answer>
-where
-    R: CallVariant<Response = Vec<Answer>>,
-{
+) -> Vec<Answer> {
     let image = context.node.image();
     let mut by_partition: BTreeMap<i32, Vec<String>> = BTreeMap::new();
     for group in groups {

@@ -6,6 +6,7 @@
 //! Left out: transactions. A transactional id is answered with COORDINATOR_NOT_AVAILABLE, since
 //! FindCoordinator names no coordinator either.
 
+use millrace_host::log_limited;
 use millrace_model::{ErrorCode, ProducerId};
 use millrace_protocol::messages::init_producer_id_request::InitProducerIdRequest;
 use millrace_protocol::messages::init_producer_id_response::InitProducerIdResponse;
@@ -17,19 +18,11 @@ pub const VERSIONS: (i16, i16) = (0, 5);
 
 /// Gives an idempotent producer an unused id.
 pub async fn handle(context: &Context, request: InitProducerIdRequest) -> InitProducerIdResponse {
-    match init(context, &request).await {
-        Ok(id) => InitProducerIdResponse {
-            producer_id: id.get(),
-            producer_epoch: 0,
-            ..Default::default()
-        },
-        Err(error) => InitProducerIdResponse {
-            error_code: error.code(),
-            producer_id: -1,
-            producer_epoch: -1,
-            ..Default::default()
-        },
-    }
+    let (error_code, producer_id, producer_epoch) = match init(context, &request).await {
+        Ok(id) => (ErrorCode::None.code(), id.get(), 0),
+        Err(error) => (error.code(), -1, -1),
+    };
+    InitProducerIdResponse { error_code, producer_id, producer_epoch, ..Default::default() }
 }
 
 async fn init(context: &Context, request: &InitProducerIdRequest) -> Result<ProducerId, ErrorCode> {
@@ -42,7 +35,8 @@ async fn init(context: &Context, request: &InitProducerIdRequest) -> Result<Prod
         None => {
             let ids = &context.node.broker().producer_ids;
             ids.next(&context.node.quorum).await.map_err(|error| {
-                tracing::warn!(%error, "no producer ids to hand out");
+                log_limited!(warn, context.node.id, %error,
+                    "cannot get producer ids from the controller; producers will retry");
                 ErrorCode::CoordinatorLoadInProgress
             })
         }

@@ -13,7 +13,7 @@ pub const GROUP_OFFSETS: &str = "__consumer_offsets";
 pub const CLUSTER_METADATA: &str = "__cluster_metadata";
 
 /// The least `segment.bytes` that a topic may have.
-const LEAST_SEGMENT_BYTES: i64 = 1 << 20;
+const MIN_TOPIC_SEGMENT_BYTES: i64 = 1 << 20;
 
 /// Whether clients may not write to this topic nor make it themselves.
 pub fn is_internal(topic: &str) -> bool {
@@ -23,19 +23,14 @@ pub fn is_internal(topic: &str) -> bool {
 /// Makes an internal topic unless it exists. What came of it is seen in the image: with too few
 /// brokers for its replication factor nothing, as in Kafka.
 pub async fn create_missing(context: &Context, name: &'static str) {
-    let is_there = || context.node.image().topic_named(name).is_some();
-    if is_there() {
+    let exists = || context.node.image().topic_named(name).is_some();
+    if exists() {
         return;
     }
     // Many clients ask at once when a cluster is new; one request is enough.
-    let _alone = context.node.broker().internal_topic_creation.lock().await;
-    if is_there() {
-        return;
-    }
-    if let Err(why) =
-        auto_creation::create(context, vec![group_offsets(&context.node.config())]).await
-    {
-        tracing::warn!(topic = name, %why, "cannot make an internal topic");
+    let _guard = context.node.broker().internal_topic_creation.lock().await;
+    if !exists() {
+        auto_creation::create(context, vec![group_offsets(&context.node.config())]).await;
     }
 }
 
@@ -43,20 +38,16 @@ pub async fn create_missing(context: &Context, name: &'static str) {
 /// there the broker's own setting may be less than a topic's; Kafka then makes no such topic, and
 /// no group ever finds its coordinator. Here the topic gets the least that it may have.
 fn group_offsets(config: &Config) -> CreatableTopic {
-    let segment_bytes = config.offsets.segment_bytes.max(LEAST_SEGMENT_BYTES);
-    let set = |name: &str, value: String| CreatableTopicConfig {
-        name: name.to_owned(),
-        value: Some(value),
-        ..Default::default()
-    };
+    let segment_bytes = config.offsets.segment_bytes.max(MIN_TOPIC_SEGMENT_BYTES);
+    let set = |name: &str, value: &str| CreatableTopicConfig::new(name.into(), Some(value.into()));
     CreatableTopic {
         name: GROUP_OFFSETS.to_owned(),
         num_partitions: config.offsets.partitions,
         replication_factor: config.offsets.replication_factor,
         configs: vec![
-            set("cleanup.policy", "compact".to_owned()),
-            set("compression.type", "producer".to_owned()),
-            set("segment.bytes", segment_bytes.to_string()),
+            set("cleanup.policy", "compact"),
+            set("compression.type", "producer"),
+            set("segment.bytes", &segment_bytes.to_string()),
         ],
         ..Default::default()
     }

@@ -28,19 +28,13 @@ pub async fn handle(
     request: ListConfigResourcesRequest,
 ) -> ListConfigResourcesResponse {
     let Some(kinds) = kinds(context.api_version, &request.resource_types) else {
-        return ListConfigResourcesResponse {
-            error_code: ErrorCode::UnsupportedVersion.code(),
-            ..Default::default()
-        };
+        let error_code = ErrorCode::UnsupportedVersion.code();
+        return ListConfigResourcesResponse { error_code, ..Default::default() };
     };
     let image = context.node.image();
     let resources = kinds.into_iter().flat_map(|kind| {
         let names = names(&image, kind, context.listener()).into_iter();
-        names.map(move |name| ConfigResource {
-            resource_name: name,
-            resource_type: kind.code(),
-            ..Default::default()
-        })
+        names.map(move |name| ConfigResource::new(name, kind.code()))
     });
     ListConfigResourcesResponse { config_resources: resources.collect(), ..Default::default() }
 }
@@ -51,8 +45,7 @@ fn kinds(api_version: i16, asked: &[i8]) -> Option<Vec<ResourceKind>> {
         return Some(vec![ResourceKind::ClientMetrics]);
     }
     let is_known = |code: &i8| *code == BROKER_LOGGER || ResourceKind::from_code(*code).is_some();
-    let wanted = KINDS.into_iter();
-    let wanted = wanted.filter(|kind| asked.is_empty() || asked.contains(&kind.code()));
+    let wanted = KINDS.into_iter().filter(|kind| asked.is_empty() || asked.contains(&kind.code()));
     asked.iter().all(is_known).then(|| wanted.collect())
 }
 

@@ -4,13 +4,13 @@
 //! because another reassignment took the place of the first, is told of as both.
 
 use millrace_metadata::{Image, Partition};
-use millrace_model::{BrokerId, PartitionId};
+use millrace_model::PartitionId;
 use millrace_protocol::messages::list_partition_reassignments_request::ListPartitionReassignmentsRequest;
 use millrace_protocol::messages::list_partition_reassignments_response::{
     ListPartitionReassignmentsResponse, OngoingPartitionReassignment, OngoingTopicReassignment,
 };
 
-use super::Context;
+use super::{Context, broker_numbers};
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 0);
@@ -23,60 +23,39 @@ pub async fn handle(
     let image = context.node.image();
     let topics = match &request.topics {
         None => everywhere(&image),
-        Some(topics) => topics
-            .iter()
-            .filter_map(|topic| {
-                let found = image.topic_named(&topic.name)?;
-                let partitions = topic.partition_indexes.iter().filter_map(|index| {
-                    let (topic, index) = (found.id, *index);
-                    let partition = image.partition(PartitionId { topic, index })?;
-                    let is_moving = partition.is_reassigning();
-                    is_moving.then(|| respond(index, partition))
-                });
-                told(&topic.name, partitions.collect())
-            })
-            .collect(),
+        Some(topics) => {
+            topics.iter().filter_map(|t| in_topic(&image, &t.name, &t.partition_indexes)).collect()
+        }
     };
     ListPartitionReassignmentsResponse { error_message: None, topics, ..Default::default() }
 }
 
 fn everywhere(image: &Image) -> Vec<OngoingTopicReassignment> {
-    let mut topics: Vec<OngoingTopicReassignment> = Vec::new();
-    for (id, partition) in image.reassigning() {
-        let Some(topic) = image.topic(id.topic) else {
-            continue;
-        };
-        let told = respond(id.index, partition);
-        match topics.last_mut().filter(|last| last.name == topic.name.as_str()) {
-            Some(last) => last.partitions.push(told),
-            None => topics.push(OngoingTopicReassignment {
-                name: topic.name.as_str().to_owned(),
-                partitions: vec![told],
-                ..Default::default()
-            }),
-        }
-    }
-    topics
+    let reassigning: Vec<_> = image.reassigning().collect();
+    let topics = reassigning.chunk_by(|(a, _), (b, _)| a.topic == b.topic).filter_map(|of_topic| {
+        let name = image.topic(of_topic[0].0.topic)?.name.as_str();
+        let partitions = of_topic.iter().map(|(id, partition)| respond(id.index, partition));
+        Some(OngoingTopicReassignment::new(name.to_owned(), partitions.collect()))
+    });
+    topics.collect()
 }
 
-fn told(
-    name: &str,
-    partitions: Vec<OngoingPartitionReassignment>,
-) -> Option<OngoingTopicReassignment> {
-    (!partitions.is_empty()).then(|| OngoingTopicReassignment {
-        name: name.to_owned(),
-        partitions,
-        ..Default::default()
-    })
+fn in_topic(image: &Image, name: &str, indexes: &[i32]) -> Option<OngoingTopicReassignment> {
+    let topic = image.topic_named(name)?.id;
+    let partitions = indexes.iter().filter_map(|&index| {
+        let partition = image.partition(PartitionId { topic, index })?;
+        partition.is_reassigning().then(|| respond(index, partition))
+    });
+    let partitions: Vec<_> = partitions.collect();
+    (!partitions.is_empty()).then(|| OngoingTopicReassignment::new(name.to_owned(), partitions))
 }
 
 fn respond(index: i32, partition: &Partition) -> OngoingPartitionReassignment {
-    let numbers = |brokers: &[BrokerId]| brokers.iter().map(|id| id.get()).collect();
     OngoingPartitionReassignment {
         partition_index: index,
-        replicas: numbers(&partition.replicas),
-        adding_replicas: numbers(&partition.adding),
-        removing_replicas: numbers(&partition.removing),
+        replicas: broker_numbers(&partition.replicas),
+        adding_replicas: broker_numbers(&partition.adding),
+        removing_replicas: broker_numbers(&partition.removing),
         ..Default::default()
     }
 }

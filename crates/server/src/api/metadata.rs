@@ -39,8 +39,8 @@ pub async fn handle(context: &Context, request: MetadataRequest) -> MetadataResp
     if let Err(error) = check(&request, context.api_version) {
         return refused(&request, error);
     }
-    let wanted = Wanted::of(&request, context.api_version);
-    if let Wanted::Named(names) = &wanted
+    let wanted = Selection::of(&request, context.api_version);
+    if let Selection::Named(names) = &wanted
         && request.allow_auto_topic_creation
     {
         auto_creation::create_missing(context, names).await;
@@ -48,14 +48,13 @@ pub async fn handle(context: &Context, request: MetadataRequest) -> MetadataResp
     let image = context.node.image();
     let view = View {
         image: &image,
-        silent: context.node.unreachable_brokers(),
+        unreachable: context.node.unreachable_brokers(),
         listener: context.listener(),
         api_version: context.api_version,
     };
     let mut topics = view.topics(&wanted);
     if request.include_topic_authorized_operations {
-        let known = |topic: &&mut MetadataResponseTopic| topic.name.is_some();
-        for topic in topics.iter_mut().filter(known) {
+        for topic in topics.iter_mut().filter(|topic| topic.name.is_some()) {
             topic.topic_authorized_operations = TOPIC_OPERATIONS;
         }
     }
@@ -73,32 +72,30 @@ pub async fn handle(context: &Context, request: MetadataRequest) -> MetadataResp
 }
 
 /// What is asked for.
-enum Wanted<'a> {
+enum Selection<'a> {
     All,
     /// Once each, in the order of the request.
     Named(Vec<&'a str>),
     Ids(Vec<TopicId>),
 }
 
-impl Wanted<'_> {
-    fn of(request: &MetadataRequest, api_version: i16) -> Wanted<'_> {
-        let Some(topics) = &request.topics else {
-            return Wanted::All;
+impl Selection<'_> {
+    fn of(request: &MetadataRequest, api_version: i16) -> Selection<'_> {
+        let topics = match &request.topics {
+            Some(topics) if api_version > 0 || !topics.is_empty() => topics,
+            _ => return Selection::All,
         };
-        if topics.is_empty() && api_version == 0 {
-            return Wanted::All;
-        }
-        let mut ids = once_each(topics.iter().map(|topic| topic.topic_id));
+        let mut ids = distinct(topics.iter().map(|topic| topic.topic_id));
         ids.retain(|id| !id.is_zero());
         if !ids.is_empty() {
-            return Wanted::Ids(ids.into_iter().map(TopicId).collect());
+            return Selection::Ids(ids.into_iter().map(TopicId).collect());
         }
         let names = topics.iter().filter_map(|topic| topic.name.as_deref());
-        Wanted::Named(once_each(names))
+        Selection::Named(distinct(names))
     }
 }
 
-fn once_each<T: Ord + Copy>(items: impl Iterator<Item = T>) -> Vec<T> {
+fn distinct<T: Ord + Copy>(items: impl Iterator<Item = T>) -> Vec<T> {
     let mut seen = BTreeSet::new();
     items.filter(|item| seen.insert(*item)).collect()
 }
@@ -137,7 +134,7 @@ pub(super) fn named_controller(context: &Context, image: &Image) -> i32 {
 struct View<'a> {
     image: &'a Image,
     /// Brokers that miss heartbeats. They are left out.
-    silent: BTreeSet<BrokerId>,
+    unreachable: BTreeSet<BrokerId>,
     listener: &'a str,
     api_version: i16,
 }
@@ -145,23 +142,23 @@ struct View<'a> {
 impl View<'_> {
     fn brokers(&self) -> Vec<MetadataResponseBroker> {
         let ids = self.image.brokers().map(|broker| broker.id);
-        let ids = ids.filter(|id| !self.silent.contains(id));
+        let ids = ids.filter(|id| !self.unreachable.contains(id));
         let alive = ids.filter_map(|id| endpoint(self.image, id, self.listener));
-        let told = alive.map(|(broker, listener)| MetadataResponseBroker {
+        let listed = alive.map(|(broker, listener)| MetadataResponseBroker {
             node_id: broker.id.get(),
             host: listener.host.clone(),
             port: i32::from(listener.port),
             rack: broker.rack.clone(),
             ..Default::default()
         });
-        told.collect()
+        listed.collect()
     }
 
-    fn topics(&self, wanted: &Wanted<'_>) -> Vec<MetadataResponseTopic> {
+    fn topics(&self, wanted: &Selection<'_>) -> Vec<MetadataResponseTopic> {
         match wanted {
-            Wanted::All => self.image.topics().map(|topic| self.topic(topic)).collect(),
-            Wanted::Named(names) => names.iter().map(|name| self.named(name)).collect(),
-            Wanted::Ids(ids) => ids.iter().map(|id| self.identified(*id)).collect(),
+            Selection::All => self.image.topics().map(|topic| self.topic(topic)).collect(),
+            Selection::Named(names) => names.iter().map(|name| self.named(name)).collect(),
+            Selection::Ids(ids) => ids.iter().map(|id| self.identified(*id)).collect(),
         }
     }
 
@@ -202,8 +199,8 @@ impl View<'_> {
     }
 
     fn partition(&self, index: i32, partition: &Partition) -> MetadataResponsePartition {
-        let replicas = self.told(&partition.replicas);
-        let isr = self.told(&partition.isr);
+        let replicas = self.listed(&partition.replicas);
+        let isr = self.listed(&partition.isr);
         let whole = replicas.len() == partition.replicas.len() && isr.len() == partition.isr.len();
         let (error, leader) = match self.leader(partition) {
             Err(error) => (error, -1),
@@ -223,7 +220,7 @@ impl View<'_> {
     }
 
     /// The brokers of a partition. Version 0 leaves out brokers that cannot be reached.
-    fn told(&self, brokers: &[BrokerId]) -> Vec<i32> {
+    fn listed(&self, brokers: &[BrokerId]) -> Vec<i32> {
         let reached = |id: &&BrokerId| {
             self.api_version > 0 || endpoint(self.image, **id, self.listener).is_some()
         };
@@ -231,16 +228,10 @@ impl View<'_> {
     }
 
     fn leader(&self, partition: &Partition) -> Result<BrokerId, ErrorCode> {
-        if let Some(leader) = reachable_leader(self.image, partition, self.listener) {
-            return if self.silent.contains(&leader) {
-                Err(ErrorCode::LeaderNotAvailable)
-            } else {
-                Ok(leader)
-            };
-        }
-        let leader = partition.leader.and_then(|id| self.image.broker(id));
-        match leader {
-            Some(_) if self.api_version >= 6 => Err(ErrorCode::ListenerNotFound),
+        let is_registered = || partition.leader.is_some_and(|id| self.image.broker(id).is_some());
+        match reachable_leader(self.image, partition, self.listener) {
+            Some(leader) if !self.unreachable.contains(&leader) => Ok(leader),
+            None if self.api_version >= 6 && is_registered() => Err(ErrorCode::ListenerNotFound),
             _ => Err(ErrorCode::LeaderNotAvailable),
         }
     }
@@ -255,27 +246,16 @@ pub(super) fn missing(name: &str) -> ErrorCode {
 }
 
 /// A partition's leader, if it is to be reached through this listener.
-pub(super) fn reachable_leader(
-    image: &Image,
-    partition: &Partition,
-    listener: &str,
-) -> Option<BrokerId> {
-    let leader = partition.leader?;
-    endpoint(image, leader, listener)?;
-    Some(leader)
+pub fn reachable_leader(image: &Image, partition: &Partition, listener: &str) -> Option<BrokerId> {
+    partition.leader.filter(|leader| endpoint(image, *leader, listener).is_some())
 }
 
 /// The replicas that serve no client: their broker is fenced, gone or not on this listener, or their
 /// directory has failed.
 pub(super) fn offline_replicas(image: &Image, partition: &Partition, listener: &str) -> Vec<i32> {
     let serves = |id: BrokerId| {
-        let Some((broker, _)) = endpoint(image, id, listener) else {
-            return false;
-        };
-        let directory = partition.directory(id);
-        directory.is_some_and(|directory| broker.has_online(directory))
+        let place = endpoint(image, id, listener).zip(partition.directory(id));
+        place.is_some_and(|((broker, _), directory)| broker.has_online(directory))
     };
-    let replicas = partition.replicas.iter();
-    let offline = replicas.filter(|id| !serves(**id));
-    offline.map(|id| id.get()).collect()
+    partition.replicas.iter().filter(|id| !serves(**id)).map(|id| id.get()).collect()
 }

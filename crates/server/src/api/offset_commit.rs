@@ -9,7 +9,7 @@
 use millrace_metadata::Image;
 use millrace_model::{ErrorCode, PartitionId, TopicId};
 use millrace_protocol::messages::offset_commit_request::{
-    OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+    OffsetCommitRequest, OffsetCommitRequestTopic,
 };
 use millrace_protocol::messages::offset_commit_response::{
     OffsetCommitResponse, OffsetCommitResponsePartition, OffsetCommitResponseTopic,
@@ -27,18 +27,9 @@ const BY_ID: i16 = 10;
 /// Remembers how far a group has come.
 pub async fn handle(context: &Context, mut request: OffsetCommitRequest) -> OffsetCommitResponse {
     let image = context.node.image();
-    let mut topics = Vec::new();
-    let mut refused = Vec::new();
-    for topic in std::mem::take(&mut request.topics) {
-        match resolve(&image, topic, context.api_version) {
-            Ok((known, missing)) => {
-                topics.extend((!known.partitions.is_empty()).then_some(known));
-                refused.extend(missing);
-            }
-            Err(answer) => refused.push(answer),
-        }
-    }
-    request.topics = topics;
+    let resolve = |topic| resolve(&image, topic, context.api_version);
+    let mut refused: Vec<_> = request.topics.iter_mut().filter_map(resolve).collect();
+    request.topics.retain(|topic| !topic.partitions.is_empty());
     if request.topics.is_empty() {
         return OffsetCommitResponse { topics: refused, ..Default::default() };
     }
@@ -48,61 +39,36 @@ pub async fn handle(context: &Context, mut request: OffsetCommitRequest) -> Offs
     response
 }
 
-type Resolved = (OffsetCommitRequestTopic, Option<OffsetCommitResponseTopic>);
-
-/// The partitions of a topic that exist, under name and id of the topic, and the answer for those
-/// that do not.
+/// Fills in the name and id of `topic`, and removes the partitions that do not exist. Returns the
+/// response for the removed partitions.
 fn resolve(
     image: &Image,
-    mut topic: OffsetCommitRequestTopic,
+    topic: &mut OffsetCommitRequestTopic,
     version: i16,
-) -> Result<Resolved, OffsetCommitResponseTopic> {
-    let (known, unknown) = if version >= BY_ID {
-        (image.topic(TopicId(topic.topic_id)), ErrorCode::UnknownTopicId)
-    } else {
-        (image.topic_named(&topic.name), ErrorCode::UnknownTopicOrPartition)
+) -> Option<OffsetCommitResponseTopic> {
+    let known = match version {
+        BY_ID.. => image.topic(TopicId(topic.topic_id)),
+        _ => image.topic_named(&topic.name),
     };
-    let Some(known) = known else {
-        return Err(refuse(&topic, &topic.partitions, unknown));
-    };
-    topic.name = known.name.as_str().to_owned();
-    topic.topic_id = known.id.0;
-    let exists = |partition: &OffsetCommitRequestPartition| {
-        let (topic, index) = (known.id, partition.partition_index);
-        image.partition(PartitionId { topic, index }).is_some()
-    };
-    let (there, missing): (Vec<_>, Vec<_>) =
-        std::mem::take(&mut topic.partitions).into_iter().partition(exists);
-    let refused = refuse(&topic, &missing, ErrorCode::UnknownTopicOrPartition);
-    topic.partitions = there;
-    Ok((topic, (!missing.is_empty()).then_some(refused)))
-}
-
-fn refuse(
-    topic: &OffsetCommitRequestTopic,
-    partitions: &[OffsetCommitRequestPartition],
-    error: ErrorCode,
-) -> OffsetCommitResponseTopic {
-    let partitions = partitions.iter().map(|partition| OffsetCommitResponsePartition {
-        partition_index: partition.partition_index,
-        error_code: error.code(),
-        ..Default::default()
-    });
-    OffsetCommitResponseTopic {
-        name: topic.name.clone(),
-        topic_id: topic.topic_id,
-        partitions: partitions.collect(),
-        ..Default::default()
+    let mut error = ErrorCode::UnknownTopicOrPartition;
+    match known {
+        Some(known) => (topic.name, topic.topic_id) = (known.name.as_str().to_owned(), known.id.0),
+        None if version >= BY_ID => error = ErrorCode::UnknownTopicId,
+        None => {}
     }
+    let find = |index| image.partition(PartitionId { topic: known?.id, index });
+    let missing = topic.partitions.extract_if(.., |p| find(p.partition_index).is_none());
+    let refused: Vec<_> = missing
+        .map(|p| OffsetCommitResponsePartition::new(p.partition_index, error.code()))
+        .collect();
+    (known.is_none() || !refused.is_empty())
+        .then(|| OffsetCommitResponseTopic::new(topic.name.clone(), topic.topic_id, refused))
 }
 
 /// Adds what the group said, each topic once.
 fn merge(answers: &mut Vec<OffsetCommitResponseTopic>, more: Vec<OffsetCommitResponseTopic>) {
     for topic in more {
-        let same = answers
-            .iter_mut()
-            .find(|known| known.name == topic.name && known.topic_id == topic.topic_id);
-        match same {
+        match answers.iter_mut().find(|t| t.name == topic.name && t.topic_id == topic.topic_id) {
             Some(known) => known.partitions.extend(topic.partitions),
             None => answers.push(topic),
         }

@@ -20,23 +20,13 @@ pub async fn handle(context: &Context, mut request: OffsetDeleteRequest) -> Offs
     let mut refused = Vec::new();
     for topic in &mut request.topics {
         let id = image.topic_named(&topic.name).map(|topic| topic.id);
-        let exists = |index: i32| {
-            id.is_some_and(|topic| image.partition(PartitionId { topic, index }).is_some())
-        };
-        let mut missing = Vec::new();
-        topic.partitions.retain(|partition| {
-            let there = exists(partition.partition_index);
-            if !there {
-                missing.push(OffsetDeleteResponsePartition {
-                    partition_index: partition.partition_index,
-                    error_code: ErrorCode::UnknownTopicOrPartition.code(),
-                });
-            }
-            there
-        });
+        let find = |index| image.partition(PartitionId { topic: id?, index });
+        let missing = topic.partitions.extract_if(.., |p| find(p.partition_index).is_none());
+        let code = ErrorCode::UnknownTopicOrPartition.code();
+        let missing: Vec<_> =
+            missing.map(|p| OffsetDeleteResponsePartition::new(p.partition_index, code)).collect();
         if !missing.is_empty() {
-            refused
-                .push(OffsetDeleteResponseTopic { name: topic.name.clone(), partitions: missing });
+            refused.push(OffsetDeleteResponseTopic::new(topic.name.clone(), missing));
         }
     }
     request.topics.retain(|topic| !topic.partitions.is_empty());
@@ -46,8 +36,7 @@ pub async fn handle(context: &Context, mut request: OffsetDeleteRequest) -> Offs
     let mut response = ask(context, request).await;
     if response.error_code == 0 {
         for topic in refused {
-            let same = response.topics.iter_mut().find(|known| known.name == topic.name);
-            match same {
+            match response.topics.iter_mut().find(|known| known.name == topic.name) {
                 Some(known) => known.partitions.extend(topic.partitions),
                 None => response.topics.push(topic),
             }

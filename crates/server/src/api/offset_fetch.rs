@@ -7,9 +7,9 @@
 use futures::future::join_all;
 use millrace_coordinator::group::FetchOffsets;
 use millrace_metadata::Image;
-use millrace_model::{ErrorCode, TopicId};
+use millrace_model::{ErrorCode, TopicId, Uuid};
 use millrace_protocol::messages::offset_fetch_request::{
-    OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics,
+    OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics,
 };
 use millrace_protocol::messages::offset_fetch_response::{
     OffsetFetchResponse, OffsetFetchResponseGroup, OffsetFetchResponsePartition,
@@ -23,32 +23,32 @@ use super::groups::ask;
 pub const VERSIONS: (i16, i16) = (1, 10);
 
 /// From here on several groups may be asked about.
-const IN_GROUPS: i16 = 8;
+const FIRST_BATCHED_VERSION: i16 = 8;
 /// From here on topics are named by their ids.
 const BY_ID: i16 = 10;
 
 /// Tells how far groups have come.
 pub async fn handle(context: &Context, request: OffsetFetchRequest) -> OffsetFetchResponse {
     let stable = request.require_stable;
-    if context.api_version >= IN_GROUPS {
-        let groups = request.groups.into_iter();
-        let groups = groups.map(|group| fetch(context, group, stable));
+    if context.api_version >= FIRST_BATCHED_VERSION {
+        let groups = request.groups.into_iter().map(|group| fetch(context, group, stable));
         return OffsetFetchResponse { groups: join_all(groups).await, ..Default::default() };
     }
-    let topics = request.topics.map(|topics| {
-        let topics = topics.into_iter();
-        let topics = topics.map(|topic| OffsetFetchRequestTopics {
-            name: topic.name,
-            partition_indexes: topic.partition_indexes,
-            ..Default::default()
-        });
-        topics.collect()
-    });
+    let batched = |topic: OffsetFetchRequestTopic| {
+        OffsetFetchRequestTopics::new(topic.name, Uuid::ZERO, topic.partition_indexes)
+    };
+    let topics = request.topics.map(|topics| topics.into_iter().map(batched).collect());
     let group =
         OffsetFetchRequestGroup { group_id: request.group_id, topics, ..Default::default() };
     let wanted = group.topics.clone().unwrap_or_default();
-    let answer = fetch(context, group, stable).await;
-    of_one_group(answer, wanted, context.api_version)
+    let OffsetFetchResponseGroup { mut topics, error_code, .. } =
+        fetch(context, group, stable).await;
+    if error_code != 0 && context.api_version < 2 {
+        // Version 1 has no top-level error, so every partition carries it.
+        topics = wanted.iter().map(|topic| failed(topic, error_code)).collect();
+    }
+    let topics = topics.into_iter().map(unbatched).collect();
+    OffsetFetchResponse { topics, error_code, ..Default::default() }
 }
 
 async fn fetch(
@@ -56,29 +56,21 @@ async fn fetch(
     mut group: OffsetFetchRequestGroup,
     require_stable: bool,
 ) -> OffsetFetchResponseGroup {
-    let image = context.node.image();
-    let mut unknown = Vec::new();
-    let is_for_all = group.topics.is_none();
-    if let Some(topics) = &mut group.topics {
-        if context.api_version >= BY_ID {
-            unknown = name_topics(&image, topics);
-        }
-        if topics.is_empty() && !unknown.is_empty() {
-            return OffsetFetchResponseGroup {
-                group_id: group.group_id,
-                topics: unknown,
-                ..Default::default()
-            };
-        }
+    if context.api_version < BY_ID {
+        return ask(context, FetchOffsets { group, require_stable }).await;
     }
-    let mut answer = ask(context, FetchOffsets { group, require_stable }).await;
-    if context.api_version >= BY_ID {
-        if is_for_all {
-            identify_topics(&image, &mut answer.topics);
+    let image = context.node.image();
+    let unknown = group.topics.as_mut().map(|topics| name_topics(&image, topics));
+    let mut answer = match (&group.topics, &unknown) {
+        (Some(known), Some(unknown)) if known.is_empty() && !unknown.is_empty() => {
+            OffsetFetchResponseGroup { group_id: group.group_id, ..Default::default() }
         }
-        if answer.error_code == 0 {
-            answer.topics.extend(unknown);
-        }
+        _ => ask(context, FetchOffsets { group, require_stable }).await,
+    };
+    match unknown {
+        None => identify_topics(&image, &mut answer.topics),
+        Some(unknown) if answer.error_code == 0 => answer.topics.extend(unknown),
+        Some(_) => {}
     }
     answer
 }
@@ -96,21 +88,7 @@ fn name_topics(
             true
         }
         None => {
-            let indexes = topic.partition_indexes.iter();
-            unknown.push(OffsetFetchResponseTopics {
-                topic_id: topic.topic_id,
-                partitions: indexes
-                    .map(|index| OffsetFetchResponsePartitions {
-                        partition_index: *index,
-                        committed_offset: -1,
-                        committed_leader_epoch: -1,
-                        metadata: Some(String::new()),
-                        error_code: ErrorCode::UnknownTopicId.code(),
-                        ..Default::default()
-                    })
-                    .collect(),
-                ..Default::default()
-            });
+            unknown.push(failed(topic, ErrorCode::UnknownTopicId.code()));
             false
         }
     });
@@ -128,40 +106,21 @@ fn identify_topics(image: &Image, topics: &mut Vec<OffsetFetchResponseTopics>) {
     });
 }
 
-/// The answer in the form of versions that know one group only; before version 2 an error of the
-/// whole stands at every partition.
-fn of_one_group(
-    group: OffsetFetchResponseGroup,
-    wanted: Vec<OffsetFetchRequestTopics>,
-    version: i16,
-) -> OffsetFetchResponse {
-    let error_code = group.error_code;
-    let topics = if error_code != 0 && version < 2 {
-        wanted
-            .into_iter()
-            .map(|topic| OffsetFetchResponseTopic {
-                name: topic.name,
-                partitions: topic
-                    .partition_indexes
-                    .into_iter()
-                    .map(|index| OffsetFetchResponsePartition {
-                        partition_index: index,
-                        committed_offset: -1,
-                        metadata: Some(String::new()),
-                        error_code,
-                        ..Default::default()
-                    })
-                    .collect(),
-                ..Default::default()
-            })
-            .collect()
-    } else {
-        group.topics.into_iter().map(topic_of_old).collect()
-    };
-    OffsetFetchResponse { topics, error_code, ..Default::default() }
+/// The response for a topic whose partitions all have the same error.
+fn failed(topic: &OffsetFetchRequestTopics, error_code: i16) -> OffsetFetchResponseTopics {
+    let partitions = topic.partition_indexes.iter().map(|index| OffsetFetchResponsePartitions {
+        partition_index: *index,
+        committed_offset: -1,
+        committed_leader_epoch: -1,
+        metadata: Some(String::new()),
+        error_code,
+        ..Default::default()
+    });
+    OffsetFetchResponseTopics::new(topic.name.clone(), topic.topic_id, partitions.collect())
 }
 
-fn topic_of_old(topic: OffsetFetchResponseTopics) -> OffsetFetchResponseTopic {
+/// A topic in the format of the versions that have only one group.
+fn unbatched(topic: OffsetFetchResponseTopics) -> OffsetFetchResponseTopic {
     let partitions = topic.partitions.into_iter().map(|partition| OffsetFetchResponsePartition {
         partition_index: partition.partition_index,
         committed_offset: partition.committed_offset,
@@ -170,9 +129,5 @@ fn topic_of_old(topic: OffsetFetchResponseTopics) -> OffsetFetchResponseTopic {
         error_code: partition.error_code,
         ..Default::default()
     });
-    OffsetFetchResponseTopic {
-        name: topic.name,
-        partitions: partitions.collect(),
-        ..Default::default()
-    }
+    OffsetFetchResponseTopic::new(topic.name, partitions.collect())
 }

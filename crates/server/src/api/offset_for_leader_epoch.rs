@@ -15,8 +15,8 @@ use millrace_protocol::messages::offset_for_leader_epoch_response::{
     EpochEndOffset, OffsetForLeaderEpochResponse, OffsetForLeaderTopicResult,
 };
 
-use super::Context;
 use super::errors::{code_of_read, find_replica};
+use super::{Context, known_epoch};
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (2, 4);
@@ -27,43 +27,24 @@ pub async fn handle(
     request: OffsetForLeaderEpochRequest,
 ) -> OffsetForLeaderEpochResponse {
     let topics = request.topics.iter().map(|topic| {
-        let partitions = topic.partitions.iter().map(|partition| {
-            let found = find(context, &topic.topic, partition);
-            respond(partition.partition, found)
-        });
-        OffsetForLeaderTopicResult {
-            topic: topic.topic.clone(),
-            partitions: partitions.collect(),
-            ..Default::default()
-        }
+        let partitions = topic.partitions.iter().map(|asked| respond(context, &topic.topic, asked));
+        OffsetForLeaderTopicResult::new(topic.topic.clone(), partitions.collect())
     });
     OffsetForLeaderEpochResponse { topics: topics.collect(), ..Default::default() }
 }
 
-fn respond(partition: i32, found: Result<(LeaderEpoch, Offset), ErrorCode>) -> EpochEndOffset {
-    let (error, epoch, end) = match found {
-        Ok((epoch, end)) => (ErrorCode::None, epoch, end),
-        Err(error) => (error, LeaderEpoch::NONE, Offset(-1)),
-    };
+fn respond(context: &Context, topic: &str, asked: &OffsetForLeaderPartition) -> EpochEndOffset {
+    let found = find_replica(context, topic, asked.partition).and_then(|replica| {
+        let checked = replica.offsets(known_epoch(asked.current_leader_epoch), false);
+        checked.map_err(|failure| code_of_read(&failure))?;
+        Ok(replica.log().epoch_end_for_clients(LeaderEpoch(asked.leader_epoch)))
+    });
+    let (epoch, end) = found.ok().flatten().unwrap_or((LeaderEpoch::NONE, Offset(-1)));
     EpochEndOffset {
-        error_code: error.code(),
-        partition,
+        error_code: found.err().unwrap_or(ErrorCode::None).code(),
+        partition: asked.partition,
         leader_epoch: epoch.get(),
         end_offset: end.get(),
         ..Default::default()
     }
-}
-
-fn find(
-    context: &Context,
-    topic: &str,
-    partition: &OffsetForLeaderPartition,
-) -> Result<(LeaderEpoch, Offset), ErrorCode> {
-    let replica = find_replica(context, topic, partition.partition)?;
-    let epoch = partition.current_leader_epoch;
-    let claimed = (epoch >= 0).then_some(LeaderEpoch(epoch));
-    let checked = replica.offsets(claimed, false);
-    checked.map_err(|failure| code_of_read(&failure))?;
-    let found = replica.log().epoch_end_for_clients(LeaderEpoch(partition.leader_epoch));
-    Ok(found.unwrap_or((LeaderEpoch::NONE, Offset(-1))))
 }

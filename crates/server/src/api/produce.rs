@@ -25,12 +25,12 @@ mod request;
 mod response;
 mod sent_batches;
 
-use std::time::Duration;
-
 use millrace_protocol::api::ApiKey;
 use tokio::time::Instant;
 
-use super::{Context, PipelinedRequest, RequestError, RequestFrame, ResponseFuture};
+use super::{
+    Context, PipelinedRequest, RequestError, RequestFrame, ResponseFuture, timeout_from_ms,
+};
 use crate::connection::Reply;
 use append::{TopicOutcome, append_all, wait_all};
 use request::ProduceBatches;
@@ -47,7 +47,7 @@ pub const VERSIONS: (i16, i16) = (3, 13);
 pub fn begin(context: Context, request: RequestFrame) -> Result<PipelinedRequest, RequestError> {
     let correlation_id = request.correlation_id;
     let produce = ProduceBatches::split(request, context.api_version)?;
-    let deadline = deadline(&context, &produce);
+    let deadline = context.node.host.clock.now() + timeout_from_ms(produce.timeout_ms);
     let blockers = append_blockers::find_blockers(&context, &produce);
     if blockers.is_empty() {
         return Ok(PipelinedRequest::Started(append(context, produce, correlation_id, deadline)));
@@ -58,12 +58,6 @@ pub fn begin(context: Context, request: RequestFrame) -> Result<PipelinedRequest
         }
         Ok(append(context, produce, correlation_id, deadline))
     })))
-}
-
-/// Until when the client waits.
-fn deadline(context: &Context, produce: &ProduceBatches) -> Instant {
-    let timeout = Duration::from_millis(u64::try_from(produce.timeout_ms).unwrap_or(0));
-    context.node.host.clock.now() + timeout
 }
 
 fn append(
@@ -80,7 +74,7 @@ fn append(
     Box::pin(async move {
         wait_all(&mut topics, acks, deadline).await;
         let response = response::respond(&context, topics);
-        super::reply(ApiKey::Produce, context.api_version, correlation_id, &response)
+        super::reply(ApiKey::Produce, context.api_version, correlation_id, &response, Vec::new())
     })
 }
 

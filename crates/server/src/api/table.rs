@@ -2,75 +2,56 @@
 
 use millrace_protocol::api::ApiKey;
 
-use super::{Api, Handler, ListenerKind, Listeners};
-use super::{
-    alter_configs, alter_partition_reassignments, alter_replica_log_dirs, api_versions,
-    consumer_group_describe, consumer_group_heartbeat, create_partitions, create_topics,
-    delete_groups, delete_records, delete_topics, describe_acls, describe_cluster,
-    describe_configs, describe_groups, describe_log_dirs, describe_producers, describe_quorum,
-    describe_topic_partitions, elect_leaders, fetch, find_coordinator, heartbeat,
-    incremental_alter_configs, init_producer_id, join_group, leave_group, list_config_resources,
-    list_groups, list_offsets, list_partition_reassignments, metadata, offset_commit,
-    offset_delete, offset_fetch, offset_for_leader_epoch, produce, sync_group, update_features,
-};
+use super::{Api, Handler, ListenerKind, Listeners, decode, encode};
 
-/// An API that the node answers which got the request.
+/// An API of the data path. Its requests wait concurrently on their connection.
+macro_rules! pipelined {
+    ($key:ident, $module:ident) => {{
+        use super::$module::{VERSIONS, begin};
+        let handler = Handler::Pipelined(begin);
+        Api { key: ApiKey::$key, versions: VERSIONS, listeners: Listeners::Broker, handler }
+    }};
+}
+
+/// An API that the receiving node answers.
 macro_rules! serial {
-    ($key:ident, $module:ident, $listeners:ident) => {
-        Api {
-            key: ApiKey::$key,
-            versions: $module::VERSIONS,
-            listeners: Listeners::$listeners,
-            handler: Handler::Serial(|context, body| {
-                Box::pin(async move {
-                    let request = super::decode(&body, context.api_version)?;
-                    let response = $module::handle(&context, request).await;
-                    super::encode(&response, context.api_version)
-                })
-            }),
-        }
-    };
+    ($key:ident, $module:ident, $listeners:ident) => {{
+        use super::$module::{VERSIONS, handle};
+        let handler = Handler::Serial(|context, body| {
+            Box::pin(async move {
+                let request = decode(&body, context.api_version)?;
+                encode(&handle(&context, request).await, context.api_version)
+            })
+        });
+        Api { key: ApiKey::$key, versions: VERSIONS, listeners: Listeners::$listeners, handler }
+    }};
 }
 
 /// An API that the active controller answers.
 macro_rules! at_controller {
-    ($key:ident, $module:ident) => {
-        Api {
-            key: ApiKey::$key,
-            versions: $module::VERSIONS,
-            listeners: Listeners::Both,
-            handler: Handler::Controller {
-                handle: |context, body| {
-                    Box::pin(async move {
-                        let request = super::decode(&body, context.api_version)?;
-                        let response = $module::handle(&context, request).await;
-                        super::encode(&response, context.api_version)
-                    })
-                },
-                refuse: |context, body, error, message| {
-                    let request = super::decode(body, context.api_version)?;
-                    let response = $module::refuse(&request, error, message);
-                    super::encode(&response, context.api_version)
-                },
+    ($key:ident, $module:ident) => {{
+        use super::$module::{VERSIONS, handle, refuse};
+        let handler = Handler::Controller {
+            handle: |context, body| {
+                Box::pin(async move {
+                    let request = decode(&body, context.api_version)?;
+                    let handled = handle(&context, &request).await;
+                    let response = handled.unwrap_or_else(|why| refuse(&request, why));
+                    encode(&response, context.api_version)
+                })
             },
-        }
-    };
+            refuse: |context, body, why| {
+                encode(&refuse(&decode(body, context.api_version)?, why), context.api_version)
+            },
+        };
+        Api { key: ApiKey::$key, versions: VERSIONS, listeners: Listeners::Both, handler }
+    }};
 }
 
 /// Every API that is served, in the order of the keys.
 pub static API_TABLE: &[Api] = &[
-    Api {
-        key: ApiKey::Produce,
-        versions: produce::VERSIONS,
-        listeners: Listeners::Broker,
-        handler: Handler::Pipelined(produce::begin),
-    },
-    Api {
-        key: ApiKey::Fetch,
-        versions: fetch::VERSIONS,
-        listeners: Listeners::Broker,
-        handler: Handler::Pipelined(fetch::begin),
-    },
+    pipelined!(Produce, produce),
+    pipelined!(Fetch, fetch),
     serial!(ListOffsets, list_offsets, Broker),
     serial!(Metadata, metadata, Broker),
     serial!(OffsetCommit, offset_commit, Broker),
@@ -118,10 +99,7 @@ pub fn apis_served_on(kind: ListenerKind) -> impl Iterator<Item = &'static Api> 
 impl Api {
     /// Whether a kind of listener serves it.
     pub fn is_served_on(&self, kind: ListenerKind) -> bool {
-        match self.listeners {
-            Listeners::Broker => kind == ListenerKind::Broker,
-            Listeners::Both => true,
-        }
+        self.listeners == Listeners::Both || kind == ListenerKind::Broker
     }
 }
 

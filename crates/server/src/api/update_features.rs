@@ -17,54 +17,36 @@ use millrace_protocol::messages::update_features_response::{
     UpdatableFeatureResult, UpdateFeaturesResponse,
 };
 
-use super::{Context, decide, timeout_from_ms};
+use super::{Context, decide};
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 2);
 
 /// Changes the cluster's features.
-pub async fn handle(context: &Context, request: UpdateFeaturesRequest) -> UpdateFeaturesResponse {
-    let updates = match read(&request, context.api_version) {
-        Ok(updates) => updates,
-        Err(why) => return refuse(&request, why.code, why.message.as_deref()),
-    };
+pub async fn handle(
+    context: &Context,
+    request: &UpdateFeaturesRequest,
+) -> Result<UpdateFeaturesResponse, Refusal> {
+    let updates = read(request, context.api_version)?;
     let (controller, validate_only) = (context.node.id, request.validate_only);
-    let decided = decide(context, timeout_from_ms(request.timeout_ms), move |image| {
-        update_features(image, controller, &updates, validate_only)
-    });
-    match decided.await {
-        Err(why) => refuse(&request, why.code, why.message.as_deref()),
-        Ok(Err(why)) => {
-            let message = format!(
-                "The update failed for all features since the following feature had an error: {}",
-                why.message.unwrap_or_default()
-            );
-            refuse(&request, why.code, Some(&message))
-        }
-        Ok(Ok(())) if context.api_version >= 2 => UpdateFeaturesResponse::default(),
-        Ok(Ok(())) => {
-            let results = request.feature_updates.iter();
-            let results = results.map(|update| UpdatableFeatureResult {
-                feature: update.feature.clone(),
-                error_message: None,
-                ..Default::default()
-            });
-            UpdateFeaturesResponse { results: results.collect(), ..Default::default() }
-        }
+    let update = move |image: &_| update_features(image, controller, &updates, validate_only);
+    if let Err(why) = decide(context, request.timeout_ms, update).await? {
+        let message = format!(
+            "The update failed for all features since the following feature had an error: {}",
+            why.message.unwrap_or_default()
+        );
+        return Err(Refusal::new(why.code, message));
     }
+    let listed = request.feature_updates.iter().filter(|_| context.api_version < 2);
+    let code = ErrorCode::None.code();
+    let results = listed.map(|key| UpdatableFeatureResult::new(key.feature.clone(), code, None));
+    Ok(UpdateFeaturesResponse { results: results.collect(), ..Default::default() })
 }
 
 /// The answer when nothing was done.
-pub fn refuse(
-    _request: &UpdateFeaturesRequest,
-    error: ErrorCode,
-    message: Option<&str>,
-) -> UpdateFeaturesResponse {
-    UpdateFeaturesResponse {
-        error_code: error.code(),
-        error_message: message.map(str::to_owned),
-        ..Default::default()
-    }
+pub fn refuse(_request: &UpdateFeaturesRequest, why: Refusal) -> UpdateFeaturesResponse {
+    let (error_code, error_message) = (why.code.code(), why.message);
+    UpdateFeaturesResponse { error_code, error_message, ..Default::default() }
 }
 
 fn read(request: &UpdateFeaturesRequest, api_version: i16) -> Result<Vec<FeatureUpdate>, Refusal> {

@@ -1,7 +1,7 @@
 //! The preferred read replica of a consumer: one in its own rack, unless the leader is there (KIP-392,
 //! Kafka class `RackAwareReplicaSelector`).
 
-use std::sync::Arc;
+use std::cmp::Reverse;
 
 use millrace_metadata::Image;
 use millrace_model::{BrokerId, Offset};
@@ -15,7 +15,7 @@ use crate::node::endpoint;
 pub fn replica_near(
     context: &Context,
     image: &Image,
-    replica: &Arc<Replica>,
+    replica: &Replica,
     rack: &str,
     from: Offset,
 ) -> Option<BrokerId> {
@@ -33,15 +33,12 @@ pub fn replica_near(
     if !matches!(state.role, Role::Leader { serving: true }) || from < state.log_start {
         return None;
     }
-    let has_it = |follower: &&FollowerState| {
+    let has_offset = |follower: &&FollowerState| {
         follower.in_sync && follower.durable_end.is_some_and(|end| end >= from)
     };
-    let near = state.followers.iter().filter(has_it);
+    let near = state.followers.iter().filter(has_offset);
     let near = near.filter(|follower| in_rack(follower.broker));
     // The replica with the largest log end; among equals the one that was caught up last.
-    let best = near.max_by_key(|follower| {
-        let behind = std::cmp::Reverse(follower.behind_for);
-        (follower.durable_end, behind)
-    });
+    let best = near.max_by_key(|follower| (follower.durable_end, Reverse(follower.behind_for)));
     best.map(|follower| follower.broker)
 }

@@ -4,12 +4,11 @@
 //! waits holds no records. It adds up the bytes it has seen and reads only what was appended since,
 //! then reads everything once more for its answer.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
+use millrace_host::log_limited;
 use millrace_metadata::Image;
 use millrace_model::limits::{MIN_SEGMENT_BYTES, RECORDS_PIECE_BYTES};
-use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, Offset, PartitionId};
+use millrace_model::{BrokerId, ErrorCode, Offset, PartitionId};
 use millrace_protocol::batch::batches;
 use millrace_protocol::messages::fetch_response::{EpochEndOffset, PartitionData};
 use millrace_protocol::{Records, Segment};
@@ -20,8 +19,8 @@ use tokio::time::Instant;
 use super::preferred;
 use super::request::FetchParams;
 use super::session::{FetchPartition, TopicRef};
-use crate::api::Context;
-use crate::api::errors::code_of_read;
+use crate::api::errors::{ReplicaLookup, code_of_read, replica_of};
+use crate::api::{Context, known_epoch};
 use crate::connection::memory::MemoryReservation;
 use crate::connection::records::ResponseRecords;
 
@@ -32,7 +31,7 @@ pub type FetchedPartitions = (Vec<(FetchPartition, PartitionData)>, Vec<Response
 /// A requested partition.
 struct FetchTarget {
     requested: FetchPartition,
-    replica: Result<Arc<Replica>, ErrorCode>,
+    replica: ReplicaLookup,
     /// `None` if the topic is unknown. Then the request may still wait for its other partitions.
     id: Option<PartitionId>,
     /// The first offset that was not seen yet.
@@ -90,7 +89,7 @@ pub async fn read_when_ready(
             (seen_before, min_bytes) = (0, 0);
             continue;
         }
-        targets.iter_mut().zip(&reads).for_each(|(target, read)| target.note(read));
+        targets.iter_mut().zip(&reads).for_each(|(target, read)| target.advance(read));
         drop(reads);
         seen_before = bytes;
         if is_watching {
@@ -123,25 +122,18 @@ fn answer(targets: Vec<FetchTarget>, reads: Vec<PartitionRead>) -> FetchedPartit
 
 impl FetchTarget {
     fn look_up(context: &Context, image: &Image, requested: FetchPartition) -> FetchTarget {
-        let (topic, unknown) = match &requested.topic {
-            TopicRef::Name(name) => (image.topic_named(name), ErrorCode::UnknownTopicOrPartition),
-            TopicRef::Id(id) => (image.topic(*id), ErrorCode::UnknownTopicId),
-        };
-        let id = topic.map(|topic| PartitionId { topic: topic.id, index: requested.index });
-        let replica = match id {
-            None => Err(unknown),
-            Some(id) if image.partition(id).is_none() => Err(ErrorCode::UnknownTopicOrPartition),
-            Some(id) => {
-                let replica = context.node.broker().replicas.get(id);
-                replica.ok_or(ErrorCode::NotLeaderOrFollower)
-            }
+        let id = requested.id(image);
+        let replica = match (id, &requested.topic) {
+            (Some(id), _) => replica_of(context, image, id),
+            (None, TopicRef::Name(_)) => Err(ErrorCode::UnknownTopicOrPartition),
+            (None, TopicRef::Id(_)) => Err(ErrorCode::UnknownTopicId),
         };
         let next = Offset(requested.offset);
         FetchTarget { requested, replica, id, next, seen_bytes: 0 }
     }
 
     /// Adds up what was found. Nothing of it is read again while the request waits.
-    fn note(&mut self, read: &PartitionRead) {
+    fn advance(&mut self, read: &PartitionRead) {
         self.seen_bytes += read.bytes;
         self.next = end_of(&read.parts).unwrap_or(self.next);
     }
@@ -167,10 +159,7 @@ impl Reader<'_> {
         for target in targets {
             let read = match &target.replica {
                 Ok(replica) => self.read(target, replica, seen).await,
-                Err(error) => {
-                    let must_answer = target.id.is_some();
-                    PartitionRead { must_answer, ..self.failed(target, *error) }
-                }
+                Err(error) => self.failed(target, *error),
             };
             seen += read.bytes;
             reads.push(read);
@@ -178,12 +167,7 @@ impl Reader<'_> {
         reads
     }
 
-    async fn read(
-        &self,
-        target: &FetchTarget,
-        replica: &Arc<Replica>,
-        seen: usize,
-    ) -> PartitionRead {
+    async fn read(&self, target: &FetchTarget, replica: &Replica, seen: usize) -> PartitionRead {
         let preferred = self.params.rack.as_ref().and_then(|rack| {
             preferred::replica_near(self.context, self.image, replica, rack, target.next)
         });
@@ -202,11 +186,8 @@ impl Reader<'_> {
             Ok(read) => read,
             Err(failure) => return self.failed(target, code_of_read(&failure)),
         };
-        let mut found = PartitionRead {
-            data: self.partition_data(target, &read, preferred),
-            must_answer: preferred.is_some() || read.diverging.is_some(),
-            ..self.nothing()
-        };
+        let data = self.partition_data(target, &read, preferred);
+        let mut found = self.without_records(data, preferred.is_some() || read.diverging.is_some());
         if read.plan.is_empty() {
             return found;
         }
@@ -234,8 +215,7 @@ impl Reader<'_> {
 
     fn read_request(&self, target: &FetchTarget, max_bytes: usize, is_first: bool) -> ReadRequest {
         let params = self.params;
-        let epoch = |epoch: i32| (epoch >= 0).then_some(LeaderEpoch(epoch));
-        let last_fetched_epoch = epoch(target.requested.last_fetched_epoch);
+        let last_fetched_epoch = known_epoch(target.requested.last_fetched_epoch);
         ReadRequest {
             from: target.next,
             max_bytes,
@@ -245,7 +225,7 @@ impl Reader<'_> {
                 (_, true) => FetchIsolation::LastStable,
                 (_, false) => FetchIsolation::HighWatermark,
             },
-            current_leader_epoch: epoch(target.requested.current_leader_epoch),
+            current_leader_epoch: known_epoch(target.requested.current_leader_epoch),
             // It is the epoch before the requested offset, not before what was seen since.
             last_fetched_epoch: last_fetched_epoch.filter(|_| target.seen_bytes == 0),
             allow_follower: params.rack.is_some() || params.replica_id == -2,
@@ -268,8 +248,7 @@ impl Reader<'_> {
             ..Default::default()
         };
         if let Some((epoch, end)) = read.diverging {
-            data.diverging_epoch =
-                EpochEndOffset { epoch: epoch.get(), end_offset: end.get(), ..Default::default() };
+            data.diverging_epoch = EpochEndOffset::new(epoch.get(), end.get());
         }
         data
     }
@@ -278,7 +257,8 @@ impl Reader<'_> {
         let topic = target.id.and_then(|id| self.image.topic(id.topic));
         let topic = topic.map_or("", |topic| topic.name.as_str());
         let (partition, offset) = (target.requested.index, target.next);
-        tracing::warn!(topic, partition, %offset, %error, "cannot read records for a consumer");
+        log_limited!(warn, format!("{topic}-{partition}"), topic, partition, %offset, %error,
+            "cannot read records for a consumer; check the disk of this partition");
         let code = match error {
             ReadError::Damaged { .. } => ErrorCode::CorruptMessage,
             _ => ErrorCode::KafkaStorageError,
@@ -295,16 +275,11 @@ impl Reader<'_> {
             log_start_offset: -1,
             ..Default::default()
         };
-        PartitionRead { data, must_answer: true, ..self.nothing() }
+        self.without_records(data, target.id.is_some())
     }
 
-    fn nothing(&self) -> PartitionRead {
-        PartitionRead {
-            data: PartitionData::default(),
-            parts: Vec::new(),
-            bytes: 0,
-            reservation: MemoryReservation::empty(&self.context.node.records_memory),
-            must_answer: false,
-        }
+    fn without_records(&self, data: PartitionData, must_answer: bool) -> PartitionRead {
+        let reservation = MemoryReservation::empty(&self.context.node.records_memory);
+        PartitionRead { data, parts: Vec::new(), bytes: 0, reservation, must_answer }
     }
 }

@@ -53,8 +53,7 @@ impl FetchParams {
         let mut forgotten = Vec::new();
         for topic in &fetch.forgotten_topics_data {
             let name = topic_ref(topic.topic, topic.topic_id);
-            let gone = topic.partitions.iter().map(|index| (name.clone(), *index));
-            forgotten.extend(gone);
+            forgotten.extend(topic.partitions.iter().map(|index| (name.clone(), *index)));
         }
         FetchParams {
             replica_id: match version {

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use millrace_metadata::Image;
-use millrace_model::{BrokerId, ErrorCode, PartitionId};
+use millrace_model::{BrokerId, ErrorCode};
 use millrace_protocol::messages::fetch_response::{
-    FetchResponse, FetchableTopicResponse, LeaderIdAndEpoch, NodeEndpoint, PartitionData,
+    FetchResponse, FetchableTopicResponse, NodeEndpoint, PartitionData,
 };
 
 use super::session::{FetchPartition, TopicRef};
@@ -25,8 +25,13 @@ pub fn respond(
     let mut leaders = BTreeSet::new();
     let mut topics: Vec<(TopicRef, Vec<PartitionData>)> = Vec::new();
     for (requested, mut data) in results {
-        if context.api_version >= FIRST_VERSION_WITH_LEADER && is_about_leader(data.error_code) {
-            hint_leader(&image, &requested, &mut data, &mut leaders);
+        if context.api_version >= FIRST_VERSION_WITH_LEADER
+            && is_about_leader(data.error_code)
+            && let Some(partition) = requested.id(&image).and_then(|id| image.partition(id))
+        {
+            leaders.extend(partition.leader);
+            data.current_leader.leader_id = partition.leader.map_or(-1, BrokerId::get);
+            data.current_leader.leader_epoch = partition.leader_epoch.get();
         }
         match topics.last_mut() {
             Some((topic, partitions)) if *topic == requested.topic => partitions.push(data),
@@ -52,31 +57,6 @@ fn topic_response((topic, partitions): (TopicRef, Vec<PartitionData>)) -> Fetcha
 
 fn is_about_leader(error: i16) -> bool {
     error == ErrorCode::NotLeaderOrFollower.code() || error == ErrorCode::FencedLeaderEpoch.code()
-}
-
-fn hint_leader(
-    image: &Image,
-    requested: &FetchPartition,
-    data: &mut PartitionData,
-    leaders: &mut BTreeSet<BrokerId>,
-) {
-    let topic = match &requested.topic {
-        TopicRef::Name(name) => image.topic_named(name),
-        TopicRef::Id(id) => image.topic(*id),
-    };
-    let Some(topic) = topic else {
-        return;
-    };
-    let id = PartitionId { topic: topic.id, index: requested.index };
-    if let Some(partition) = image.partition(id) {
-        let leader = partition.leader.unwrap_or(BrokerId::NONE);
-        leaders.insert(leader);
-        data.current_leader = LeaderIdAndEpoch {
-            leader_id: leader.get(),
-            leader_epoch: partition.leader_epoch.get(),
-            ..Default::default()
-        };
-    }
 }
 
 fn endpoints(image: &Image, leaders: &BTreeSet<BrokerId>, listener: &str) -> Vec<NodeEndpoint> {

@@ -6,11 +6,12 @@
 //! begins a new one.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
-use millrace_host::Random;
-use millrace_model::{ErrorCode, TopicId};
+use millrace_host::{Mutex, Random};
+use millrace_metadata::Image;
+use millrace_model::{ErrorCode, PartitionId, TopicId};
 use millrace_protocol::messages::fetch_response::PartitionData;
 use tokio::time::Instant;
 
@@ -38,6 +39,17 @@ pub struct FetchPartition {
     pub last_fetched_epoch: i32,
     /// `max.partition.fetch.bytes`.
     pub max_bytes: i32,
+}
+
+impl FetchPartition {
+    /// The partition's id; `None` if the topic is unknown. The index is not checked.
+    pub fn id(&self, image: &Image) -> Option<PartitionId> {
+        let topic = match &self.topic {
+            TopicRef::Name(name) => image.topic_named(name)?,
+            TopicRef::Id(id) => image.topic(*id)?,
+        };
+        Some(PartitionId { topic: topic.id, index: self.index })
+    }
 }
 
 /// The session part of a request.
@@ -90,8 +102,11 @@ const SAFE_FROM_EVICTION: Duration = Duration::from_secs(120);
 pub struct FetchSessionCache {
     slots: usize,
     random: Random,
-    sessions: Mutex<BTreeMap<i32, FetchSession>>,
+    sessions: Mutex<Sessions>,
 }
+
+/// Fetch sessions by id.
+type Sessions = BTreeMap<i32, FetchSession>;
 
 struct FetchSession {
     epoch: i32,
@@ -116,10 +131,6 @@ impl FetchSessionCache {
         FetchSessionCache { slots, random, sessions: Mutex::new(BTreeMap::new()) }
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, BTreeMap<i32, FetchSession>> {
-        self.sessions.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Looks at the session part of a request that names `requested` and `forgotten`.
     ///
     /// # Errors
@@ -131,7 +142,7 @@ impl FetchSessionCache {
         forgotten: &[(TopicRef, i32)],
         now: Instant,
     ) -> Result<SessionFetch, ErrorCode> {
-        let mut sessions = self.lock();
+        let mut sessions = self.sessions.lock();
         if request.epoch == BEGIN || request.epoch == END {
             sessions.remove(&request.id);
             let uses_topic_ids = request.uses_topic_ids;
@@ -141,10 +152,7 @@ impl FetchSessionCache {
             };
             return Ok(SessionFetch { context, requested });
         }
-        let session = sessions.get_mut(&request.id).ok_or(ErrorCode::FetchSessionIdNotFound)?;
-        if session.epoch != request.epoch {
-            return Err(ErrorCode::InvalidFetchSessionEpoch);
-        }
+        let session = session_at(&mut sessions, request.id, request.epoch)?;
         if session.uses_topic_ids != request.uses_topic_ids {
             return Err(ErrorCode::FetchSessionTopicIdError);
         }
@@ -160,7 +168,7 @@ impl FetchSessionCache {
         session.epoch = next_epoch(session.epoch);
         Ok(SessionFetch {
             context: FetchContext::Incremental { id: request.id, next_epoch: session.epoch },
-            requested: session.partitions_to_fetch(),
+            requested: session.partitions.values().map(|cached| cached.requested.clone()).collect(),
         })
     }
 
@@ -179,11 +187,8 @@ impl FetchSessionCache {
             FetchContext::Sessionless => Ok(NO_SESSION),
             FetchContext::Full { uses_topic_ids } => Ok(self.begin(uses_topic_ids, results, now)),
             FetchContext::Incremental { id, next_epoch } => {
-                let mut sessions = self.lock();
-                let session = sessions.get_mut(&id).ok_or(ErrorCode::FetchSessionIdNotFound)?;
-                if session.epoch != next_epoch {
-                    return Err(ErrorCode::InvalidFetchSessionEpoch);
-                }
+                let mut sessions = self.sessions.lock();
+                let session = session_at(&mut sessions, id, next_epoch)?;
                 results.retain(|(requested, data)| session.record_response(requested, data));
                 Ok(id)
             }
@@ -196,7 +201,7 @@ impl FetchSessionCache {
         results: &[(FetchPartition, PartitionData)],
         now: Instant,
     ) -> i32 {
-        let mut sessions = self.lock();
+        let mut sessions = self.sessions.lock();
         if results.is_empty() || !make_room(&mut sessions, self.slots, results.len(), now) {
             return NO_SESSION;
         }
@@ -224,14 +229,19 @@ impl FetchSessionCache {
     }
 }
 
+/// The session `id`, which must be at `epoch`.
+fn session_at(
+    sessions: &mut Sessions,
+    id: i32,
+    epoch: i32,
+) -> Result<&mut FetchSession, ErrorCode> {
+    let session = sessions.get_mut(&id).ok_or(ErrorCode::FetchSessionIdNotFound)?;
+    if session.epoch == epoch { Ok(session) } else { Err(ErrorCode::InvalidFetchSessionEpoch) }
+}
+
 /// Makes room for a session with `partitions` partitions. Evicts the one unused for longest, if that is
 /// long enough, else a smaller one that is old enough.
-fn make_room(
-    sessions: &mut BTreeMap<i32, FetchSession>,
-    slots: usize,
-    partitions: usize,
-    now: Instant,
-) -> bool {
+fn make_room(sessions: &mut Sessions, slots: usize, partitions: usize, now: Instant) -> bool {
     if sessions.len() < slots {
         return true;
     }
@@ -275,11 +285,6 @@ impl FetchSession {
         }
     }
 
-    fn partitions_to_fetch(&self) -> Vec<FetchPartition> {
-        let cached = self.partitions.values();
-        cached.map(|cached| cached.requested.clone()).collect()
-    }
-
     /// Remembers what is sent to the client. Returns false if it is nothing new.
     fn record_response(&mut self, requested: &FetchPartition, data: &PartitionData) -> bool {
         let key = (requested.topic.clone(), requested.index);
@@ -291,7 +296,7 @@ impl FetchSession {
         };
         let has_records = data.records.as_ref().is_some_and(|records| !records.is_empty());
         let failed = data.error_code != 0;
-        let news = has_records
+        let has_changed = has_records
             || failed
             || cached.last_sent_high_watermark != data.high_watermark
             || cached.last_sent_log_start != data.log_start_offset
@@ -305,7 +310,7 @@ impl FetchSession {
             self.next_place += 1;
         }
         self.partitions.insert(*place, cached);
-        news
+        has_changed
     }
 }
 

@@ -1,19 +1,21 @@
 //! Topics that are created because a client asked about them (Kafka class
 //! `DefaultAutoTopicCreationManager`).
 
-use std::time::Duration;
+use std::error::Error;
 
+use millrace_host::log_limited;
+use millrace_metadata::Refusal;
 use millrace_model::{ErrorCode, TopicName};
-use millrace_protocol::Message;
 use millrace_protocol::api::ApiKey;
 use millrace_protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
 use millrace_protocol::messages::create_topics_response::CreateTopicsResponse;
 
-use super::super::internal::is_internal;
-use super::super::{Context, create_topics, decode, encode, forward};
+use crate::api::dispatch::forward;
+use crate::api::internal::is_internal;
+use crate::api::{Context, create_topics, decode, encode, timeout_from_ms};
 
 /// How long an answer waits for its topics; clients ask again soon.
-const LONGEST_WAIT: Duration = Duration::from_secs(2);
+const TIMEOUT_MS: i32 = 2_000;
 
 /// Makes the topics among `names` that do not exist and may be made. What came of it is seen in
 /// the image.
@@ -34,38 +36,31 @@ pub async fn create_missing(context: &Context, names: &[&str]) {
             ..Default::default()
         })
         .collect();
-    if topics.is_empty() {
-        return;
-    }
-    if let Err(why) = create(context, topics).await {
-        tracing::warn!(%why, "cannot create the topics that a client asked about");
+    if !topics.is_empty() {
+        create(context, topics).await;
     }
 }
 
-/// Has topics made that clients did not ask to make, and waits for that a while.
-///
-/// # Errors
-/// If no controller answered in time. That a topic was refused is logged only.
-pub async fn create(context: &Context, topics: Vec<CreatableTopic>) -> Result<(), String> {
-    let request = CreateTopicsRequest {
-        topics,
-        timeout_ms: i32::try_from(LONGEST_WAIT.as_millis()).unwrap_or(i32::MAX),
-        ..Default::default()
-    };
-    let version = create_topics::VERSIONS.1;
-    let key = ApiKey::CreateTopics;
-    debug_assert_eq!(key.code(), CreateTopicsRequest::API_KEY);
-    let body = encode(&request, version).map_err(|error| error.to_string())?;
-    let answer = forward(context, key, version, body, LONGEST_WAIT).await;
-    let answer = answer.map_err(|error| error.to_string())?;
-    let response: CreateTopicsResponse =
-        decode(&answer, version).map_err(|error| error.to_string())?;
+/// Asks the controller to create `topics` and waits briefly for it. Failures are only logged.
+pub async fn create(context: &Context, topics: Vec<CreatableTopic>) {
+    let request = CreateTopicsRequest { topics, timeout_ms: TIMEOUT_MS, ..Default::default() };
+    let response = send(context, &request).await.unwrap_or_else(|error| {
+        let why = Refusal::new(ErrorCode::RequestTimedOut, error.to_string());
+        create_topics::refuse(&request, why)
+    });
     let benign = [ErrorCode::None, ErrorCode::TopicAlreadyExists].map(ErrorCode::code);
-    for topic in &response.topics {
-        if !benign.contains(&topic.error_code) {
-            let why = topic.error_message.as_deref().unwrap_or_default();
-            tracing::warn!(topic = topic.name, why, "a topic was not created");
-        }
+    for topic in response.topics.iter().filter(|topic| !benign.contains(&topic.error_code)) {
+        let why = topic.error_message.as_deref().unwrap_or_default();
+        log_limited!(warn, topic.error_code, topic = topic.name, %why,
+            "cannot create a topic automatically; the client's next request tries again");
     }
-    Ok(())
+}
+
+async fn send(
+    context: &Context,
+    request: &CreateTopicsRequest,
+) -> Result<CreateTopicsResponse, Box<dyn Error + Send + Sync>> {
+    let (version, limit) = (create_topics::VERSIONS.1, timeout_from_ms(TIMEOUT_MS));
+    let body = encode(request, version)?;
+    Ok(decode(&forward(context, ApiKey::CreateTopics, version, body, limit).await?, version)?)
 }

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::request::{PartitionBatches, ProduceBatches, TopicBatches};
 use super::sent_batches::{SendOutcome, SentTo};
 use crate::api::Context;
-use crate::api::errors::{PartitionError, append_error};
+use crate::api::errors::{PartitionError, append_error, code_of_append};
 use crate::api::internal::is_internal;
 
 /// What became of one topic.
@@ -67,11 +67,11 @@ const ADMIN_CLIENT: &str = "__admin_client";
 pub fn find_topic<'a>(
     context: &Context,
     image: &'a Image,
-    topic: &TopicBatches,
-) -> Option<&'a Arc<Topic>> {
+    sent: &TopicBatches,
+) -> Option<&'a Topic> {
     match context.api_version {
-        13.. => image.topic(topic.id),
-        _ => image.topic_named(&topic.name),
+        13.. => image.topic(sent.id).map(Arc::as_ref),
+        _ => image.topic_named(&sent.name).map(Arc::as_ref),
     }
 }
 
@@ -84,37 +84,19 @@ pub fn append_all(context: &Context, produce: ProduceBatches) -> Vec<TopicOutcom
         -1 => Some(Acks::All),
         _ => None,
     };
-    let topics = produce.topics.into_iter();
-    topics.map(|topic| append_topic(context, &image, acks, topic)).collect()
-}
-
-fn append_topic(
-    context: &Context,
-    image: &Image,
-    acks: Option<Acks>,
-    topic: TopicBatches,
-) -> TopicOutcome {
-    let topic_in_image = find_topic(context, image, &topic);
-    let append = |batches: PartitionBatches| {
-        let index = batches.index;
-        let target = PartitionTarget {
-            context,
-            name: &topic.name,
-            id: topic.id,
-            index,
-            topic_in_image: topic_in_image.map(Arc::as_ref),
-        };
-        PartitionOutcome {
-            index,
-            partition: target.partition(),
-            outcome: target.append_in_sequence(acks, batches.batches),
-        }
-    };
-    TopicOutcome {
-        partitions: topic.partitions.into_iter().map(append).collect(),
-        name: topic.name,
-        id: topic.id,
-    }
+    let topics = produce.topics.into_iter().map(|topic| {
+        let topic_in_image = find_topic(context, &image, &topic);
+        let TopicBatches { name, id, partitions } = topic;
+        let partitions =
+            partitions.into_iter().map(|PartitionBatches { index, batches, .. }| {
+                let target =
+                    PartitionTarget { context, name: &name, id, index, topic_in_image, acks };
+                let partition = topic_in_image.map(|topic| PartitionId { topic: topic.id, index });
+                PartitionOutcome { index, partition, outcome: target.append_in_sequence(batches) }
+            });
+        TopicOutcome { partitions: partitions.collect(), name, id }
+    });
+    topics.collect()
 }
 
 /// A partition as the request names it.
@@ -125,107 +107,70 @@ struct PartitionTarget<'a> {
     index: i32,
     /// The topic, if there is such a one.
     topic_in_image: Option<&'a Topic>,
+    /// `None` if the request's `acks` is invalid.
+    acks: Option<Acks>,
 }
 
 impl PartitionTarget<'_> {
-    fn partition(&self) -> Option<PartitionId> {
-        Some(PartitionId { topic: self.topic_in_image?.id, index: self.index })
-    }
-
-    /// Appends a batch, but not before those that its producer has sent earlier by this connection.
-    fn append_in_sequence(&self, acks: Option<Acks>, batches: BytesMut) -> AppendOutcome {
+    /// Appends a batch, unless the log lacks an earlier batch of its producer on this connection.
+    fn append_in_sequence(&self, batches: BytesMut) -> AppendOutcome {
         let batch = validate_batch(batches, self.context.api_version);
         let header = batch.as_ref().ok().map(|batch| *batch.header());
-        let sent_to = header.and_then(|header| {
-            Some((SentTo::of(self.name, self.id, self.index, &header)?, header))
-        });
-        let appended = match sent_to {
-            None => self.append(acks, batch, PreviousBatch::Unknown),
-            Some((to, header)) => self.context.sent_batches.append(to, &header, |previous| {
-                let appended = self.append(acks, batch, previous);
-                (SendOutcome::of(&appended), appended)
-            }),
+        let append = |previous| {
+            self.append(batch, previous)
+                .unwrap_or_else(|error| (SendOutcome::Refused, AppendOutcome::Refused(error)))
         };
-        appended.unwrap_or_else(|failure| AppendOutcome::Refused(failure.refused(self)))
+        let to = header.and_then(|header| SentTo::of(self.name, self.id, self.index, &header));
+        match to.zip(header) {
+            Some((to, header)) => self.context.sent_batches.append(to, &header, append),
+            None => append(PreviousBatch::Unknown).1,
+        }
     }
 
+    /// Checks the request in Kafka's order, then passes the batch to the replica. `Err` is a failed
+    /// check; `Ok` is the replica's result, which may also be a refusal.
     fn append(
         &self,
-        acks: Option<Acks>,
         batch: Result<UnvalidatedBatch, PartitionError>,
         previous: PreviousBatch,
-    ) -> Result<AppendOutcome, ProduceFailure> {
-        let context = self.context;
-        let id = self.partition().zip(self.topic_in_image);
-        let Some((id, topic)) = id else {
-            return Err(ProduceFailure::of(match context.api_version {
-                13.. => ErrorCode::UnknownTopicId,
-                _ => ErrorCode::UnknownTopicOrPartition,
-            }));
+    ) -> Result<(SendOutcome, AppendOutcome), PartitionError> {
+        let (context, index) = (self.context, self.index);
+        let topic = match self.topic_in_image {
+            Some(topic) if (0..topic.partitions).contains(&index) => topic,
+            None if context.api_version >= 13 => return Err(ErrorCode::UnknownTopicId.into()),
+            _ => return Err(ErrorCode::UnknownTopicOrPartition.into()),
         };
-        if !(0..topic.partitions).contains(&self.index) {
-            return Err(ProduceFailure::of(ErrorCode::UnknownTopicOrPartition));
+        let batch = batch?;
+        let acks = self.acks.ok_or(ErrorCode::InvalidRequiredAcks)?;
+        let name = topic.name.as_str();
+        if is_internal(name) && context.caller.client_id.as_deref() != Some(ADMIN_CLIENT) {
+            let message = format!("Cannot append to internal topic {name}");
+            return Err(PartitionError::with(ErrorCode::InvalidTopicException, message));
         }
-        let batch = batch.map_err(ProduceFailure::Request)?;
-        let acks = acks.ok_or_else(|| ProduceFailure::of(ErrorCode::InvalidRequiredAcks))?;
-        let is_admin = context.caller.client_id.as_deref() == Some(ADMIN_CLIENT);
-        if is_internal(topic.name.as_str()) && !is_admin {
-            let message = format!("Cannot append to internal topic {}", topic.name);
-            let refused = PartitionError::with(ErrorCode::InvalidTopicException, message);
-            return Err(ProduceFailure::Request(refused));
-        }
-        let replica = context.node.broker().replicas.get(id);
-        let replica = replica.ok_or_else(|| ProduceFailure::of(ErrorCode::NotLeaderOrFollower))?;
+        let replica = context.node.broker().replicas.get(PartitionId { topic: topic.id, index });
+        let replica = replica.ok_or(ErrorCode::NotLeaderOrFollower)?;
         let size = batch.size();
-        let appended = replica.append(batch, acks, previous);
-        let (appended, epoch) = appended.map_err(ProduceFailure::Append)?;
+        let outcome = match (replica.append(batch, acks, previous), acks) {
+            (Err(failure), _) => return Ok(append_failed(failure, name, index)),
+            (Ok((appended, _)), Acks::None) => AppendOutcome::Appended(appended),
+            (Ok((appended, epoch)), _) => AppendOutcome::AwaitingAcks(appended, replica, epoch),
+        };
         context.node.metrics.batches_appended(size);
-        Ok(match acks {
-            Acks::None => AppendOutcome::Appended(appended),
-            Acks::Leader | Acks::All => AppendOutcome::AwaitingAcks(appended, replica, epoch),
-        })
+        Ok((SendOutcome::Appended, outcome))
     }
 }
 
-/// Why a batch was not appended.
-enum ProduceFailure {
-    /// The request is at fault.
-    Request(PartitionError),
-    /// The replica refused it.
-    Append(AppendFailure),
-}
-
-impl SendOutcome {
-    fn of(appended: &Result<AppendOutcome, ProduceFailure>) -> SendOutcome {
-        match appended {
-            Ok(_) => SendOutcome::Appended,
-            Err(ProduceFailure::Append(AppendFailure::Log(AppendError::PreviousBatchMissing))) => {
-                SendOutcome::PreviousMissing
-            }
-            Err(_) => SendOutcome::Refused,
-        }
+fn append_failed(failure: AppendFailure, topic: &str, index: i32) -> (SendOutcome, AppendOutcome) {
+    if let AppendFailure::Log(AppendError::Refused(refusal)) = &failure
+        && let Some(out_of_range) = &refusal.out_of_range
+    {
+        warn_of_clocks(topic, out_of_range);
     }
-}
-
-impl ProduceFailure {
-    fn of(error: ErrorCode) -> ProduceFailure {
-        ProduceFailure::Request(PartitionError::of(error))
-    }
-
-    fn refused(self, target: &PartitionTarget<'_>) -> PartitionError {
-        match self {
-            ProduceFailure::Request(refused) => refused,
-            ProduceFailure::Append(failure) => {
-                let name = target.topic_in_image.map_or(target.name, |topic| topic.name.as_str());
-                if let AppendFailure::Log(AppendError::Refused(refusal)) = &failure
-                    && let Some(out_of_range) = &refusal.out_of_range
-                {
-                    warn_of_clocks(name, out_of_range);
-                }
-                append_error(failure, name, target.index)
-            }
-        }
-    }
+    let sent = match failure {
+        AppendFailure::Log(AppendError::PreviousBatchMissing) => SendOutcome::PreviousMissing,
+        _ => SendOutcome::Refused,
+    };
+    (sent, AppendOutcome::Refused(append_error(failure, topic, index)))
 }
 
 /// A wrong clock of this broker makes it refuse all producers, so it must not be silent about it.
@@ -244,19 +189,16 @@ fn warn_of_clocks(topic: &str, out_of_range: &OutOfRangeTimestamp) {
 
 /// The batch of a partition, which must not belong to a transaction.
 fn validate_batch(batches: BytesMut, version: i16) -> Result<UnvalidatedBatch, PartitionError> {
-    let origin = Origin::Client { produce_version: version };
-    let batch = UnvalidatedBatch::of(batches, origin)?;
+    let batch = UnvalidatedBatch::of(batches, Origin::Client { produce_version: version })?;
     if batch.header().is_transactional() {
-        Err(PartitionError::of(ErrorCode::InvalidTxnState))
-    } else {
-        Ok(batch)
+        return Err(ErrorCode::InvalidTxnState.into());
     }
+    Ok(batch)
 }
 
 /// Waits for what the client asked for, partition by partition, until the deadline.
 pub async fn wait_all(topics: &mut [TopicOutcome], acks: i16, deadline: Instant) {
-    let partitions = topics.iter_mut().flat_map(|topic| &mut topic.partitions);
-    for partition in partitions {
+    for partition in topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
         let AppendOutcome::AwaitingAcks(appended, replica, epoch) = &partition.outcome else {
             continue;
         };
@@ -265,9 +207,7 @@ pub async fn wait_all(topics: &mut [TopicOutcome], acks: i16, deadline: Instant)
         let waited = replica.wait_committed(appended.last, *epoch, acks, deadline);
         partition.outcome = match waited.await {
             Ok(()) => AppendOutcome::Appended(appended),
-            Err(failure) => {
-                AppendOutcome::NotDurable(appended, crate::api::errors::code_of_append(&failure))
-            }
+            Err(failure) => AppendOutcome::NotDurable(appended, code_of_append(&failure)),
         };
     }
 }

@@ -5,6 +5,7 @@ use std::ops::Range;
 use bytes::{Buf, BytesMut};
 use millrace_model::TopicId;
 use millrace_protocol::messages::produce_request::ProduceRequest;
+use millrace_protocol::range_in;
 
 use crate::api::{RequestError, RequestFrame, decode};
 
@@ -34,10 +35,7 @@ pub struct PartitionBatches {
     pub index: i32,
     /// Their bytes, part of the frame; empty if the client sent none.
     pub batches: BytesMut,
-}
-
-struct BatchRange {
-    index: i32,
+    /// The position of `batches` in the frame.
     range: Range<usize>,
 }
 
@@ -47,57 +45,27 @@ impl ProduceBatches {
     /// # Errors
     /// If the bytes are no such request.
     pub fn split(request: RequestFrame, version: i16) -> Result<ProduceBatches, RequestError> {
-        let frame = request.frame;
+        let mut frame = request.frame;
         let decoded: ProduceRequest<'_> = decode(&frame[request.body_at..], version)?;
         let (acks, timeout_ms) = (decoded.acks, decoded.timeout_ms);
-        let start = frame.as_ptr().addr();
-        let place = |records: Option<&[u8]>| {
-            let records = records.unwrap_or_default();
-            if records.is_empty() {
-                0..0
-            } else {
-                let from = records.as_ptr().addr() - start;
-                from..from + records.len()
-            }
-        };
-        let topics: Vec<(String, TopicId, Vec<BatchRange>)> = decoded
-            .topic_data
-            .iter()
-            .map(|topic| {
-                let cut = topic.partition_data.iter().map(|partition| BatchRange {
-                    index: partition.index,
-                    range: place(partition.records),
-                });
-                (topic.name.to_owned(), TopicId(topic.topic_id), cut.collect())
-            })
-            .collect();
-        let mut rest = FrameRemainder { frame, at: 0 };
-        let topics = topics.into_iter().map(|(name, id, partitions)| TopicBatches {
-            name,
-            id,
-            partitions: partitions
-                .into_iter()
-                .map(|cut| PartitionBatches { index: cut.index, batches: rest.take(cut.range) })
-                .collect(),
+        let topics = decoded.topic_data.iter().map(|topic| {
+            let partitions = topic.partition_data.iter().map(|data| {
+                let range = data.records.and_then(|part| range_in(&frame, part)).unwrap_or(0..0);
+                PartitionBatches { index: data.index, batches: BytesMut::new(), range }
+            });
+            let (name, id) = (topic.name.to_owned(), TopicId(topic.topic_id));
+            TopicBatches { name, id, partitions: partitions.collect() }
         });
-        Ok(ProduceBatches { acks, timeout_ms, topics: topics.collect() })
-    }
-}
-
-/// What is left of a frame, of which pieces are taken from front to back.
-struct FrameRemainder {
-    frame: BytesMut,
-    at: usize,
-}
-
-impl FrameRemainder {
-    fn take(&mut self, range: Range<usize>) -> BytesMut {
-        if range.is_empty() {
-            return BytesMut::new();
+        let mut topics: Vec<TopicBatches> = topics.collect();
+        // The decoded request no longer borrows the frame, so it can be cut, from front to back.
+        let mut consumed = 0;
+        let partitions = topics.iter_mut().flat_map(|topic| &mut topic.partitions);
+        for partition in partitions.filter(|partition| !partition.range.is_empty()) {
+            frame.advance(partition.range.start - consumed);
+            partition.batches = frame.split_to(partition.range.len());
+            consumed = partition.range.end;
         }
-        self.frame.advance(range.start - self.at);
-        self.at = range.end;
-        self.frame.split_to(range.end - range.start)
+        Ok(ProduceBatches { acks, timeout_ms, topics })
     }
 }
 

@@ -3,12 +3,11 @@
 use std::collections::BTreeSet;
 
 use millrace_metadata::Image;
-use millrace_model::{BrokerId, ErrorCode, Offset, PartitionId};
+use millrace_model::{BrokerId, ErrorCode, Offset};
 use millrace_protocol::messages::produce_response::{
-    BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse,
-    ProduceResponse, TopicProduceResponse,
+    BatchIndexAndErrorMessage, NodeEndpoint, PartitionProduceResponse, ProduceResponse,
+    TopicProduceResponse,
 };
-use millrace_storage::Appended;
 
 use super::append::{AppendOutcome, PartitionOutcome, TopicOutcome};
 use crate::api::Context;
@@ -23,48 +22,40 @@ pub fn respond(context: &Context, topics: Vec<TopicOutcome>) -> ProduceResponse 
     let image = context.node.image();
     let mut leaders = BTreeSet::new();
     let mut partition = |outcome: PartitionOutcome| {
-        let mut response = partition_response(outcome.index, &outcome.outcome);
+        let mut response = partition_response(outcome.index, outcome.outcome);
         if context.api_version >= FIRST_VERSION_WITH_LEADER
             && response.error_code == ErrorCode::NotLeaderOrFollower.code()
-            && let Some(leader) = current_leader(&image, outcome.partition)
+            && let Some(partition) = outcome.partition.and_then(|id| image.partition(id))
         {
-            leaders.insert(BrokerId(leader.leader_id));
-            response.current_leader = leader;
+            leaders.extend(partition.leader);
+            response.current_leader.leader_id = partition.leader.map_or(-1, BrokerId::get);
+            response.current_leader.leader_epoch = partition.leader_epoch.get();
         }
         response
     };
-    let responses = topics.into_iter().map(|topic| TopicProduceResponse {
-        partition_responses: topic.partitions.into_iter().map(&mut partition).collect(),
-        name: topic.name,
-        topic_id: topic.id.0,
-        ..Default::default()
+    let responses = topics.into_iter().map(|topic| {
+        let partitions = topic.partitions.into_iter().map(&mut partition);
+        TopicProduceResponse::new(topic.name, topic.id.0, partitions.collect())
     });
-    let responses = responses.collect();
     ProduceResponse {
-        responses,
+        responses: responses.collect(),
         node_endpoints: endpoints(&image, &leaders, context.listener()),
         ..Default::default()
     }
 }
 
-fn partition_response(index: i32, outcome: &AppendOutcome) -> PartitionProduceResponse {
-    match outcome {
+fn partition_response(index: i32, outcome: AppendOutcome) -> PartitionProduceResponse {
+    let (appended, error) = match outcome {
+        AppendOutcome::Refused(refused) => return refused_response(index, refused),
+        AppendOutcome::NotDurable(appended, error) => (appended, error),
         AppendOutcome::Appended(appended) | AppendOutcome::AwaitingAcks(appended, ..) => {
-            appended_response(index, appended, ErrorCode::None)
+            // The log no longer knows the offset of an old duplicate.
+            let has_offset = appended.first >= Offset::ZERO;
+            (
+                appended,
+                if has_offset { ErrorCode::None } else { ErrorCode::DuplicateSequenceNumber },
+            )
         }
-        AppendOutcome::NotDurable(appended, error) => appended_response(index, appended, *error),
-        AppendOutcome::Refused(refused) => refused_response(index, refused),
-    }
-}
-
-fn appended_response(
-    index: i32,
-    appended: &Appended,
-    error: ErrorCode,
-) -> PartitionProduceResponse {
-    let error = match error {
-        ErrorCode::None if appended.first < Offset::ZERO => ErrorCode::DuplicateSequenceNumber,
-        error => error,
     };
     PartitionProduceResponse {
         index,
@@ -76,13 +67,9 @@ fn appended_response(
     }
 }
 
-fn refused_response(index: i32, refused: &PartitionError) -> PartitionProduceResponse {
-    let records = refused.records.iter();
-    let record_errors = records.map(|(batch_index, message)| BatchIndexAndErrorMessage {
-        batch_index: *batch_index,
-        batch_index_error_message: Some(message.clone()),
-        ..Default::default()
-    });
+fn refused_response(index: i32, refused: PartitionError) -> PartitionProduceResponse {
+    let records = refused.records.into_iter();
+    let record_errors = records.map(|r| BatchIndexAndErrorMessage::new(r.index, Some(r.message)));
     PartitionProduceResponse {
         index,
         error_code: refused.error.code(),
@@ -90,18 +77,9 @@ fn refused_response(index: i32, refused: &PartitionError) -> PartitionProduceRes
         log_append_time_ms: -1,
         log_start_offset: -1,
         record_errors: record_errors.collect(),
-        error_message: refused.message.clone(),
+        error_message: refused.message,
         ..Default::default()
     }
-}
-
-fn current_leader(image: &Image, partition: Option<PartitionId>) -> Option<LeaderIdAndEpoch> {
-    let partition = image.partition(partition?)?;
-    Some(LeaderIdAndEpoch {
-        leader_id: partition.leader.unwrap_or(BrokerId::NONE).get(),
-        leader_epoch: partition.leader_epoch.get(),
-        ..Default::default()
-    })
 }
 
 fn endpoints(image: &Image, leaders: &BTreeSet<BrokerId>, listener: &str) -> Vec<NodeEndpoint> {
