@@ -34,8 +34,8 @@ impl ApiKey {
         some_versions(self.facts().valid)
     }
 
-    /// Lowest and highest version that a Kafka 4.3 broker announces in ApiVersions: the stable ones,
-    /// and Produce from 0, without which librdkafka would not talk to it (KAFKA-18659).
+    /// Lowest and highest version that a Kafka 4.3 broker announces in ApiVersions: the stable
+    /// ones, and Produce from 0, without which librdkafka does not work with it (KAFKA-18659).
     pub fn advertised_versions(self) -> Option<(i16, i16)> {
         let (low, high) = some_versions(self.facts().stable)?;
         Some((if self == ApiKey::Produce { 0 } else { low }, high))
@@ -76,7 +76,7 @@ fn some_versions(versions: (i16, i16)) -> Option<(i16, i16)> {
     (versions.0 <= versions.1).then_some(versions)
 }
 
-/// A number that is no API key of Kafka 4.3.
+/// A number that is not an API key of Kafka 4.3.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("unknown API key {0}")]
 pub struct UnknownApiKey(pub i16);

@@ -1,6 +1,6 @@
 //! Record batches: how Kafka keeps records on the wire and on disk, byte for byte the same.
 //!
-//! A batch of magic 2 (KIP-98) is a header of 61 bytes and records, packed or not. Its checksum
+//! A batch of magic 2 (KIP-98) is a header of 61 bytes and records, compressed or not. Its checksum
 //! begins at the attributes, so base offset and leader epoch are stamped in place without touching
 //! it. Magic 0 and 1 are read, not written.
 

@@ -114,7 +114,7 @@ pub fn compress(codec: Compression, input: &[u8]) -> Result<Vec<u8>, Compression
 /// other codecs ignore the level.
 ///
 /// # Errors
-/// If the codec's library fails, which it does only for want of memory.
+/// If the codec's library fails, which happens only without memory.
 pub fn compress_at(
     codec: Compression,
     level: Option<i32>,

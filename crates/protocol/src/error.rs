@@ -2,7 +2,7 @@
 
 /// Why bytes are not a valid message.
 ///
-/// Nothing here says where in the input: a peer that sends such bytes is cut off, not helped.
+/// The errors carry no position, because the broker only closes the connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     /// A value is longer than the remaining bytes.
@@ -72,7 +72,7 @@ pub enum EncodeError {
     TooLong(usize),
 }
 
-/// Either side's failure, where both are done in one step.
+/// An error of a step that both decodes and encodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CodecError {
     /// The input could not be read.

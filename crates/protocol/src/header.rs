@@ -100,7 +100,7 @@ pub fn response_frame<M: Message>(
     Ok(writer.into_bytes())
 }
 
-/// Reads the header of a response, which one must know to belong to a request of this key and
+/// Reads the header of a response to a request of this key and
 /// version; returns the correlation id, and leaves the body in `input`.
 ///
 /// # Errors

@@ -150,7 +150,7 @@ impl<'a> Reader<'a> {
         if fits { Ok(count as usize) } else { Err(DecodeError::CountTooLarge(count)) }
     }
 
-    /// `part`, which was taken from this reader, as bytes that live on: shared with the frame if
+    /// `part`, which was taken from this reader, as owned bytes: shared with the frame if
     /// there is one.
     pub fn share(&self, part: &'a [u8]) -> Bytes {
         match self.frame {
@@ -174,10 +174,9 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Where in `frame` the bytes of `part` stand, which were borrowed from it; `None` if they were not.
+/// The position of `part` in `frame`; `None` if it is not borrowed from `frame`.
 ///
-/// With this, a decoded request that borrows from its frame tells which piece of the frame holds a
-/// produced batch, and the batch is taken out without a copy.
+/// Produce uses this to split its batches off the frame without copying them.
 pub fn range_in(frame: &[u8], part: &[u8]) -> Option<std::ops::Range<usize>> {
     let start = part.as_ptr().addr().checked_sub(frame.as_ptr().addr())?;
     let end = start.checked_add(part.len())?;

@@ -5,8 +5,8 @@ use millrace_model::Uuid;
 
 use crate::{DecodeError, EncodeError, Reader, Records, Writer};
 
-/// Bytes reserved for an array at once, at most, for each byte that is left to read: more is
-/// reserved only as elements really come.
+/// An array reserves at most this many bytes per remaining input byte. It grows further only as
+/// elements are decoded.
 const RESERVE_RATIO: usize = 4;
 
 type WriteResult = Result<(), EncodeError>;

@@ -12,13 +12,13 @@ const MIN_SHARED_BYTES: usize = 512;
 pub enum Segment {
     /// Bytes to be sent as they are.
     Bytes(Bytes),
-    /// So many bytes that the sender fills from elsewhere, a range of a file say. Holes come in the
+    /// A gap of this many bytes that the sender fills, for example from a file. Holes come in the
     /// order in which their [`crate::Records`] were written.
     Hole(usize),
 }
 
-/// Collects an encoded message: what is small in one buffer, what is shared or missing as segments
-/// of its own.
+/// Collects an encoded message. Small values share one buffer; shared bytes and holes are separate
+/// segments.
 #[derive(Debug, Default)]
 pub struct Writer {
     done: Vec<Done>,
@@ -213,7 +213,7 @@ impl Writer {
     /// Everything written, in one piece.
     ///
     /// # Panics
-    /// If there is a hole: one piece of bytes has no place for a file.
+    /// If there is a hole.
     pub fn into_bytes(self) -> Bytes {
         let mut segments = self.into_segments();
         if segments.len() == 1

@@ -79,7 +79,7 @@ impl BatchBuilder {
         BatchBuilder::new(BatchOptions { compression, ..BatchOptions::default() })
     }
 
-    /// Adds a record behind the last one.
+    /// Adds a record after the last one.
     pub fn push(
         &mut self,
         timestamp: Timestamp,
@@ -90,7 +90,7 @@ impl BatchBuilder {
         self.push_at(self.last_offset_delta + 1, timestamp, key, value, headers);
     }
 
-    /// Adds a record whose offset is `offset_delta` behind the base offset; deltas must rise.
+    /// Adds a record whose offset is `offset_delta` above the base offset; deltas must rise.
     pub fn push_at(
         &mut self,
         offset_delta: i32,
@@ -128,7 +128,7 @@ impl BatchBuilder {
         self.count == 0
     }
 
-    /// Bytes of the batch, were it not compressed.
+    /// The size of the batch before compression.
     pub fn size(&self) -> usize {
         HEADER_BYTES + self.records.len()
     }
@@ -136,7 +136,7 @@ impl BatchBuilder {
     /// The batch.
     ///
     /// # Errors
-    /// If the codec fails, for want of memory.
+    /// If the codec runs out of memory.
     pub fn build(self) -> Result<BytesMut, CompressionError> {
         let options = self.options;
         let records = batch_body(self.records, options.compression)?;

@@ -11,12 +11,11 @@ use super::{BatchHeader, Record, TimestampType};
 use crate::Writer;
 use crate::compression::{Compression, CompressionError};
 
-/// The batch of `header` with nothing but `records`, which are some of its own, in order, at least
-/// one. With a `horizon` that is when its tombstones and markers may go; it stands in place of the
-/// base timestamp.
+/// The batch of `header` reduced to `records`: at least one of its records, in order. `horizon` is
+/// the time when its tombstones and markers may be deleted; it replaces the base timestamp.
 ///
 /// # Errors
-/// If the codec fails, for want of memory.
+/// If the codec runs out of memory.
 pub fn retained(
     header: &BatchHeader,
     records: &[Record<'_>],

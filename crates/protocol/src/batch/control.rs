@@ -20,7 +20,7 @@ pub enum ControlType {
     KraftVersion,
     /// The voters of the quorum.
     KraftVoters,
-    /// Something newer: to be skipped.
+    /// A type of a newer Kafka version. Readers skip it.
     Unknown(i16),
 }
 
@@ -58,7 +58,7 @@ impl ControlType {
         }
     }
 
-    /// The key of a record that says so, in version 0.
+    /// The key of a record of this type, in version 0.
     pub fn key(self) -> [u8; 4] {
         let [high, low] = self.id().to_be_bytes();
         [0, 0, high, low]

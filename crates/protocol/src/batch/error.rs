@@ -24,7 +24,7 @@ pub enum BatchError {
         /// The checksum of the bytes.
         computed: u32,
     },
-    /// The records cannot be unpacked.
+    /// The records cannot be decompressed.
     #[error(transparent)]
     Compression(#[from] CompressionError),
     /// The records contradict the header or their own lengths.
@@ -61,8 +61,8 @@ pub enum MalformedRecords {
 impl BatchError {
     /// The code Kafka gives for it.
     ///
-    /// Where Kafka's own failure is an unexpected one (data that does not unpack), the producer
-    /// gets INVALID_RECORD: it must not send the same again.
+    /// For data that cannot be decompressed, Kafka has no specific code. INVALID_RECORD keeps the
+    /// producer from retrying.
     pub fn code(&self) -> ErrorCode {
         match self {
             BatchError::Truncated

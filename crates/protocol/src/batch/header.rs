@@ -64,7 +64,7 @@ pub struct BatchHeader {
 }
 
 impl BatchHeader {
-    /// Reads the header; the records need not be there yet, and the checksum is not looked at.
+    /// Reads the header; the records need not be there yet, and the checksum is not verified.
     ///
     /// # Errors
     /// If `bytes` are fewer than [`HEADER_BYTES`], the magic is not 2, or the size field is below
@@ -193,7 +193,7 @@ impl BatchHeader {
         (self.attributes & DELETE_HORIZON != 0).then_some(self.base_timestamp)
     }
 
-    /// The attributes with those of compaction replaced: a delete horizon or none.
+    /// The attributes with the delete horizon flag set or cleared.
     pub(super) fn attributes_with_horizon(&self, horizon: bool) -> i16 {
         if horizon { self.attributes | DELETE_HORIZON } else { self.attributes & !DELETE_HORIZON }
     }
@@ -264,7 +264,7 @@ pub fn check_crc(batch: &[u8]) -> Result<BatchHeader, BatchError> {
     Ok(header)
 }
 
-/// The same for a batch that is whole and whose header was read.
+/// Like [`check_crc`], for a whole batch whose header is already parsed.
 pub(super) fn check_crc_of(header: &BatchHeader, batch: &[u8]) -> Result<(), BatchError> {
     let computed = crc32c::crc32c(&batch[ATTRIBUTES_AT..]);
     let stored = header.crc;

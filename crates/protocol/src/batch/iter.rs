@@ -31,7 +31,7 @@ pub fn batches(buffer: &[u8]) -> Batches<'_> {
 }
 
 impl<'a> Batches<'a> {
-    /// The bytes not given out: at the end, those of a batch that is cut off.
+    /// The unread bytes. After the last whole batch, they belong to a batch that is cut off.
     pub fn rest(&self) -> &'a [u8] {
         self.rest
     }
@@ -67,15 +67,15 @@ impl<'a> RawBatch<'a> {
     /// The header of a batch of magic 2.
     ///
     /// # Errors
-    /// If the magic is another, or the size is below the header's.
+    /// If the magic is not 2, or the size is below the header's.
     pub fn header(&self) -> Result<BatchHeader, BatchError> {
         BatchHeader::parse(self.bytes)
     }
 
-    /// Checks the batch's checksum, and that its size can be (Kafka method `ensureValid`).
+    /// Checks the batch's checksum and size (Kafka method `ensureValid`).
     ///
     /// # Errors
-    /// If it fails.
+    /// If either is wrong.
     pub fn check(&self) -> Result<(), BatchError> {
         match self.magic {
             2 => check_crc(self.bytes).map(|_| ()),
@@ -83,8 +83,8 @@ impl<'a> RawBatch<'a> {
         }
     }
 
-    /// The offset of the first record. For a compressed batch of magic 0 or 1, which does not say,
-    /// that of the last.
+    /// The offset of the first record. For a compressed batch of magic 0 or 1, which does not store
+    /// it, that of the last.
     pub fn base_offset(&self) -> Offset {
         let (offset, _) = self.bytes.split_first_chunk::<8>().expect("the batch is whole");
         Offset(i64::from_be_bytes(*offset))
@@ -112,10 +112,10 @@ impl<'a> RawBatch<'a> {
         }
     }
 
-    /// The records, unpacked if need be into at most `limit` bytes.
+    /// The records, decompressed if need be into at most `limit` bytes.
     ///
     /// # Errors
-    /// If they cannot be unpacked, or are of magic 0 or 1 and broken.
+    /// If they cannot be decompressed, or are of magic 0 or 1 and broken.
     pub fn records(&self, limit: usize) -> Result<RecordSet<'a>, BatchError> {
         match self.magic {
             2 => RecordSet::of_batch(self.bytes, limit),

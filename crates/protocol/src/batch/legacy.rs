@@ -1,8 +1,9 @@
 //! Messages of magic 0 and 1, from before Kafka 0.11: read where an old log still holds them.
 //!
 //! A message is its own batch: offset, size, CRC-32, magic, attributes, a timestamp from magic 1
-//! on, key and value. A compressed one holds other messages in its value: with offsets of their
-//! own in magic 0, counted from the first in magic 1, where the wrapper has the offset of the last.
+//! on, key and value. A compressed one holds other messages in its value. Their offsets are
+//! absolute in magic 0. In magic 1 they are relative, and the wrapper has the offset of the last
+//! one.
 
 use std::borrow::Cow;
 
@@ -28,11 +29,11 @@ struct Message<'a> {
 /// The records of one message: itself, or those in its value.
 #[derive(Clone, Debug)]
 pub(super) struct LegacyRecords<'a> {
-    /// The message itself, or the messages that its value unpacked to, in one buffer.
+    /// The message itself, or the messages that its value decompressed to, in one buffer.
     bytes: Cow<'a, [u8]>,
     /// What to add to the offsets found there.
     offset_shift: i64,
-    /// The wrapper's timestamp, where the broker gave it to all.
+    /// The wrapper's timestamp, if it is a log append time, which applies to all records.
     append_time: Option<Timestamp>,
 }
 
@@ -89,7 +90,7 @@ fn last_inner_offset(inner: &[u8], magic: i8) -> Result<i64, BatchError> {
 }
 
 impl LegacyRecords<'_> {
-    /// The records in order; they were checked when they were unpacked.
+    /// The records in order; they were checked when they were decompressed.
     pub(super) fn iter(&self) -> impl Iterator<Item = Record<'_>> {
         batches(&self.bytes).map_while(Result::ok).map_while(|batch| {
             let record = parse(batch.bytes).ok()?.record;

@@ -17,7 +17,7 @@ pub struct Record<'a> {
     pub offset: Offset,
     /// When it was made or appended; none in magic 0.
     pub timestamp: Timestamp,
-    /// Its number at the idempotent producer.
+    /// Its sequence, if the producer is idempotent.
     pub sequence: Sequence,
     /// The key.
     pub key: Option<&'a [u8]>,
@@ -38,7 +38,7 @@ pub struct RecordHeader<'a> {
     pub value: Option<&'a [u8]>,
 }
 
-/// The records of one batch, unpacked.
+/// The records of one batch, decompressed.
 #[derive(Clone, Debug)]
 pub struct RecordSet<'a>(Kind<'a>);
 
@@ -49,17 +49,18 @@ enum Kind<'a> {
 }
 
 impl<'a> RecordSet<'a> {
-    /// The records of one whole batch of magic 2, unpacked if need be into at most `limit` bytes.
+    /// The records of one whole batch of magic 2, decompressed if need be into at most `limit`
+    /// bytes.
     ///
     /// # Errors
-    /// If the batch is cut off, its header broken, or the data cannot be unpacked.
+    /// If the batch is cut off, its header broken, or the data cannot be decompressed.
     pub fn of_batch(batch: &'a [u8], limit: usize) -> Result<RecordSet<'a>, BatchError> {
         let header = BatchHeader::parse(batch)?;
         if header.record_count < 0 {
             return Err(MalformedRecords::NegativeCount(header.record_count).into());
         }
         let body = batch.get(HEADER_BYTES..header.size).ok_or(BatchError::Truncated)?;
-        // A batch that compaction emptied has no data at all, though compressed nothing is some bytes.
+        // A batch that compaction emptied has no body, not even the codec's framing.
         let body = match header.compression()? {
             Compression::None => Cow::Borrowed(body),
             _ if body.is_empty() => Cow::Borrowed(body),
@@ -68,7 +69,7 @@ impl<'a> RecordSet<'a> {
         Ok(RecordSet(Kind::Current { header, body }))
     }
 
-    /// The unpacked bytes of the records of a batch of magic 2.
+    /// The decompressed bytes of the records of a batch of magic 2.
     pub(super) fn into_body(self) -> Vec<u8> {
         match self.0 {
             Kind::Current { body, .. } => body.into_owned(),
@@ -80,8 +81,8 @@ impl<'a> RecordSet<'a> {
         RecordSet(Kind::Legacy(records))
     }
 
-    /// The records in order. After an error there is nothing more. Bytes behind the last record
-    /// are an error in its place, as in Kafka.
+    /// The records in order. After an error there is nothing more. If bytes follow the last record,
+    /// an error replaces that record, as in Kafka.
     pub fn iter(&self) -> impl Iterator<Item = Result<Record<'_>, BatchError>> {
         let (mut current, mut legacy) = match &self.0 {
             Kind::Current { header, body } => (Some(CurrentIter::new(header, body)), None),

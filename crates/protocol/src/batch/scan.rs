@@ -1,13 +1,13 @@
-//! A look into every record that keeps nothing, for checks that need neither keys nor values.
+//! Scans records without keeping them, for checks that need neither keys nor values.
 //!
-//! What a scan accepts, [`super::RecordSet`] and Kafka's `DefaultRecord` can read.
+//! [`super::RecordSet`] and Kafka's `DefaultRecord` can read every record that a scan accepts.
 
 use std::io::{self, BufRead};
 
 use super::MalformedRecords;
 use crate::reader::{VARINT_BYTES, VARLONG_BYTES, unzigzag};
 
-/// What a scan tells of one record.
+/// The fields of a record that validation needs.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ScannedRecord {
     pub timestamp_delta: i64,
@@ -26,7 +26,7 @@ pub(super) enum ScanError {
     TooLarge,
 }
 
-/// Reads records from `source`, which may still be packed.
+/// Reads records from `source`, which may still be compressed.
 pub(super) struct RecordScanner<R> {
     source: R,
     /// Bytes that further records may take.
@@ -43,7 +43,7 @@ impl<R: BufRead> RecordScanner<R> {
 
     /// The next record, which must be there.
     pub(super) fn next(&mut self) -> Result<ScannedRecord, ScanError> {
-        // The length is not part of what it counts.
+        // The length field does not count itself.
         self.left = VARINT_BYTES as usize;
         let length = self.varint()?;
         self.left = usize::try_from(length).map_err(|_| MalformedRecords::InvalidSize)?;
@@ -61,7 +61,7 @@ impl<R: BufRead> RecordScanner<R> {
         Ok(ScannedRecord { timestamp_delta, offset_delta, has_key })
     }
 
-    /// Refuses bytes behind the last record, and whatever the codec still finds wrong.
+    /// Fails if bytes follow the last record, or the codec finds an error at the end.
     pub(super) fn finish(mut self) -> Result<(), ScanError> {
         match self.source.fill_buf()? {
             [] => Ok(()),

@@ -1,11 +1,11 @@
 //! What a leader checks of a batch before it appends it (Kafka classes `ProduceRequest`,
 //! `UnifiedLog.analyzeAndValidateRecords` and `LogValidator`, for magic 2 without recompression).
 //!
-//! Kafka refuses in this order, so there are two steps: [`UnvalidatedBatch::of`] before the partition
-//! is looked up, [`UnvalidatedBatch::validate`] with the rules of its topic. The types make sure that
-//! a batch is checked once, and that no unchecked batch is appended.
+//! Kafka refuses in this order, so there are two steps: [`UnvalidatedBatch::of`] before the
+//! partition is looked up, [`UnvalidatedBatch::validate`] with the rules of its topic. The types
+//! make sure that a batch is checked once, and that no unchecked batch is appended.
 //!
-//! Two deviations. Data that does not unpack is INVALID_RECORD, where Kafka answers
+//! Two deviations. Data that cannot be decompressed is INVALID_RECORD, where Kafka answers
 //! UNKNOWN_SERVER_ERROR. So are records whose offset deltas are not 0, 1, 2, ...: Kafka 4.3 answers
 //! UNKNOWN_SERVER_ERROR if they are compressed, and otherwise stores them, so that two records of a
 //! partition may have one offset.
@@ -85,7 +85,7 @@ pub struct Refusal {
     pub out_of_range: Option<OutOfRangeTimestamp>,
 }
 
-/// A timestamp that the topic's limits refuse. If it is the current time of a sound producer, the
+/// A timestamp that the topic's limits refuse. If it is the correct current time, the
 /// broker's clock is wrong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OutOfRangeTimestamp {

@@ -6,7 +6,7 @@ use std::ops::Range;
 /// The blocks of one stream.
 pub trait Blocks {
     /// Unpacks the next block to the beginning of `output`, which grows if need be. Returns the
-    /// block's size, or none behind the last block.
+    /// block's size, or `None` after the last block.
     fn next(&mut self, output: &mut Vec<u8>) -> io::Result<Option<usize>>;
 }
 

@@ -20,7 +20,7 @@ const CONTENT_CHECKSUM: u8 = 0b0000_0100;
 /// Marks a block that was stored as it is.
 const STORED: u32 = 1 << 31;
 
-/// The memory for a block before it is known how much the block holds: most producers write blocks
+/// The initial size of the output buffer: most producers write blocks
 /// of 64 KiB, others announce 4 MiB and fill a fraction of it.
 const FIRST_OUTPUT_BYTES: usize = 64 * 1024;
 
