@@ -1,12 +1,13 @@
-//! The table of Kafka APIs: which this broker answers, on which kind of listener, in which versions.
+//! The table of Kafka APIs: which this broker answers, on which kind of listener, in which
+//! versions.
 //!
 //! Each API is one file below `api/`, named as Kafka's schema in snake case, and holds
 //! `pub const VERSIONS: (i16, i16)` and `pub async fn handle(context: &Context, request: XRequest)
 //! -> XResponse`. An API that only the active controller can answer (`Handler::Controller`) is
-//! written as if it ran there: the dispatch forwards the request's bytes when the active controller
-//! is elsewhere, and hands the answer back once the own image holds the result; such a file
-//! also has `pub fn refuse(request: &XRequest, error: ErrorCode, message: Option<&str>)
-//! -> XResponse`, the answer when no controller gave one. It decides by [`decide`].
+//! written as if it ran there, and changes metadata through [`decide`]. The dispatcher forwards
+//! the request and returns the response once the local image has the result. The `handle` of such
+//! an API borrows the request and returns a `Result`; its `refuse` turns a [`Refusal`] of the
+//! whole request into a response.
 //!
 //! ApiVersions advertises exactly this table.
 
@@ -91,16 +92,16 @@ pub struct Context {
     pub node: Arc<Node>,
     /// The version of the request, within the API's range.
     pub api_version: i16,
-    /// Who asks.
+    /// The client.
     pub caller: Caller,
     /// For a forwarded request: set if this node turns out not to be the active controller. Nothing
     /// was changed then, and the sender forwards the request again.
     pub moved: Option<Arc<AtomicBool>>,
-    /// What idempotent producers have sent by the caller's connection.
+    /// The batches that idempotent producers have sent on this connection.
     pub sent_batches: Arc<produce::SentBatches>,
 }
 
-/// Who sent a request, and by which way.
+/// The client of a request, and the listener that it used.
 #[derive(Clone, Debug)]
 pub struct Caller {
     /// The client id of the request header.
@@ -144,13 +145,14 @@ pub struct Api {
     pub versions: (i16, i16),
     /// Where it is served.
     pub listeners: Listeners,
-    /// What answers it.
+    /// Its handler.
     pub handler: Handler,
 }
 
-/// What answers an API.
+/// Where and how the requests of an API run.
 pub enum Handler {
-    /// Begins at once and waits beside other requests of its connection; gets the whole frame.
+    /// Starts at once and waits concurrently with other requests of its connection; gets the whole
+    /// frame.
     Pipelined(fn(Context, RequestFrame) -> Result<PipelinedRequest, RequestError>),
     /// Runs alone on its connection, on the node that got the request.
     Serial(fn(Context, Bytes) -> ResponseBodyFuture),
@@ -158,7 +160,7 @@ pub enum Handler {
     Controller {
         /// Answers, on the active controller.
         handle: fn(Context, Bytes) -> ResponseBodyFuture,
-        /// Answers when no controller could.
+        /// Makes the response if forwarding fails.
         refuse: ErrorResponder,
     },
 }
@@ -166,21 +168,21 @@ pub enum Handler {
 /// Makes the answer for a request that no controller answered.
 pub type ErrorResponder = fn(&Context, &Bytes, Refusal) -> Result<Bytes, RequestError>;
 
-/// The body of an answer, to be.
+/// Resolves to the body of a response.
 pub type ResponseBodyFuture = BoxFuture<'static, Result<Bytes, RequestError>>;
 
-/// An answer with its length and header, to be.
+/// Resolves to a response with its length and header.
 pub type ResponseFuture = BoxFuture<'static, Result<Reply, RequestError>>;
 
-/// A request of the data path that was looked at.
+/// A request of the data path after decoding.
 pub enum PipelinedRequest {
-    /// What must happen in order has happened.
+    /// The steps that depend on request order are done; the next request may start.
     Started(ResponseFuture),
-    /// It must wait first, and so must what comes behind it.
+    /// The request cannot start yet, and blocks the later requests of its connection.
     Blocked(BoxFuture<'static, Result<ResponseFuture, RequestError>>),
 }
 
-/// A request of the data path: its bytes belong to it.
+/// A request of the data path, which owns its bytes.
 pub struct RequestFrame {
     /// Header and body.
     pub frame: BytesMut,
@@ -191,7 +193,7 @@ pub struct RequestFrame {
 }
 
 impl Context {
-    /// The name of the listener the request came by, as the image knows it.
+    /// The name of the listener that received the request.
     pub fn listener(&self) -> &str {
         &self.caller.listener
     }
@@ -200,7 +202,7 @@ impl Context {
 /// Reads the body of a request.
 ///
 /// # Errors
-/// If the bytes are no such request.
+/// If the bytes are not a valid request.
 pub fn decode<'a, T: Decode<'a>>(body: &'a [u8], version: i16) -> Result<T, RequestError> {
     Ok(T::decode(&mut Reader::new(body), version)?)
 }
@@ -215,7 +217,8 @@ pub fn encode<T: Message>(body: &T, version: i16) -> Result<Bytes, RequestError>
     Ok(writer.into_bytes())
 }
 
-/// A whole answer whose body has a hole for each of `records`, in their order.
+/// A whole response: length, header and body. The body has a hole for each of `records`, in their
+/// order.
 ///
 /// # Errors
 /// If the answer cannot be written in this version: a bug.

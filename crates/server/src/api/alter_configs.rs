@@ -2,7 +2,7 @@
 //!
 //! - 2: flexible.
 //!
-//! The older way to alter settings: what a request does not name is deleted. See
+//! The older way to alter settings: settings that a request does not name are deleted. See
 //! [`super::alterations`] and IncrementalAlterConfigs.
 
 use std::collections::BTreeMap;
@@ -31,7 +31,7 @@ pub async fn handle(
     Ok(respond(request, alter(context, alterations, request.validate_only, replace_configs).await))
 }
 
-/// The answer when no controller could be reached.
+/// The response to a request that failed as a whole.
 pub fn refuse(request: &AlterConfigsRequest, why: Refusal) -> AlterConfigsResponse {
     respond(request, vec![Err(why); request.resources.len()])
 }

@@ -2,7 +2,8 @@
 //!
 //! - 1: whether the replication factor may change (KIP-860).
 //!
-//! Answered once the reassignments have begun; ListPartitionReassignments tells when they are done.
+//! The response is sent once the reassignments have started. ListPartitionReassignments shows their
+//! progress.
 
 use millrace_metadata::Refusal;
 use millrace_metadata::decide::{Reassignment, reassign};
@@ -48,7 +49,7 @@ fn asked(request: &AlterPartitionReassignmentsRequest) -> Vec<Reassignment> {
     asked.collect()
 }
 
-/// The results, in the order of the request, below their topics.
+/// Groups `results`, which are in the order of the request, by topic.
 fn respond(
     request: &AlterPartitionReassignmentsRequest,
     results: impl IntoIterator<Item = Result<(), Refusal>>,

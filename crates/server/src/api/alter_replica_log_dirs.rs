@@ -2,9 +2,10 @@
 //!
 //! - 2: flexible.
 //!
-//! The answer says that the moves have begun; DescribeLogDirs shows how far they are. A replica that
-//! is not on this broker is REPLICA_NOT_AVAILABLE, as in Kafka; unlike there nothing is remembered
-//! for the day when it comes. A move that a restart cuts off is not taken up again.
+//! The answer says that the moves have begun; DescribeLogDirs shows how far they are. A replica
+//! that is not on this broker is REPLICA_NOT_AVAILABLE, as in Kafka; unlike Kafka, the broker does
+//! not remember the directory for a replica that arrives later. A move does not resume after a
+//! restart.
 
 use std::collections::BTreeMap;
 
@@ -48,13 +49,13 @@ pub async fn handle(
 
 fn begin(context: &Context, path: &str, topic: &str, index: i32) -> Result<(), ErrorCode> {
     let store = &context.node.broker().store;
-    // Kafka compares names, not places.
+    // Kafka compares the paths as text, without resolving them.
     let directories = store.directories();
     let named = directories.iter().find(|state| state.path.as_os_str() == path);
     let path = &named.ok_or(ErrorCode::LogDirNotFound)?.path;
     store.check_directory(path).map_err(code_of)?;
     let replica = find_replica(context, topic, index).map_err(|error| match error {
-        // As Kafka, for the sake of older clients.
+        // Kafka uses this code for older clients.
         ErrorCode::NotLeaderOrFollower => ErrorCode::ReplicaNotAvailable,
         error => error,
     })?;

@@ -2,8 +2,8 @@
 //! `ControllerApis`).
 //!
 //! Each resource is altered as a whole or refused, and the answer keeps the request's order. Any
-//! node takes changes for any broker: Kafka's tools send them to the broker itself, which there has
-//! to check them; here the table of properties is the same everywhere.
+//! node accepts changes for any broker, because all nodes have the same table of properties. In
+//! Kafka the affected broker must validate them itself.
 
 use millrace_metadata::decide::ConfigRules;
 use millrace_metadata::{Decision, Image, Refusal, Resource, ResourceKind};
@@ -12,7 +12,7 @@ use millrace_model::ErrorCode;
 use super::{Context, decide, duplicates};
 use crate::config::rules::TableRules;
 
-/// How long the decision may take: these requests carry no time of their own.
+/// How long the decision may take: these requests carry no timeout of their own.
 const TIMEOUT_MS: i32 = 30_000;
 
 /// One resource of a request, not checked yet.
@@ -37,7 +37,7 @@ pub fn refuse<T>(why: impl Into<String>) -> Result<T, Refusal> {
     Err(Refusal::new(ErrorCode::InvalidRequest, why))
 }
 
-/// Whether a resource of this kind and name can be altered at all, with these settings.
+/// Checks a resource's type, name and setting names.
 ///
 /// # Errors
 /// INVALID_REQUEST, in Kafka's words.

@@ -1,11 +1,12 @@
 //! ApiVersions (key 18), versions 0 to 4.
 //!
 //! - 1: throttle time; 3: flexible, the client's software name and version, features (KIP-511,
-//!   KIP-584); 4: features whose lowest version is 0 are told too (KIP-1022).
+//!   KIP-584); 4: features whose lowest version is 0 are listed too (KIP-1022).
 //!
 //! A version above 4 is answered in the shape of version 0 with UNSUPPORTED_VERSION and the one
-//! line that lets the client try again. Exactly what is served is advertised. In every version the
-//! response has the old header, since the client does not know yet what the broker speaks.
+//! entry that lets the client retry. Exactly what is served is advertised. In every version the
+//! response has the old header, since the client does not know yet which versions the broker
+//! supports.
 
 use millrace_metadata::SUPPORTED_FEATURES;
 use millrace_model::ErrorCode;
@@ -20,7 +21,7 @@ use super::{Context, apis_served_on};
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 4);
 
-/// Says what this listener serves, and which features the cluster has agreed on.
+/// Lists the APIs of this listener and the cluster's finalized features.
 pub async fn handle(context: &Context, request: ApiVersionsRequest) -> ApiVersionsResponse {
     if context.api_version >= 3 && !is_valid(&request) {
         return refusal(ErrorCode::InvalidRequest, Vec::new());

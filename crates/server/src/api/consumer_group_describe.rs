@@ -1,6 +1,6 @@
 //! ConsumerGroupDescribe (key 69), versions 0 and 1 (KIP-848).
 //!
-//! - 1: which protocol a member speaks (KIP-1099).
+//! - 1: which protocol a member uses (KIP-1099).
 
 use millrace_coordinator::group::DescribeConsumerGroups;
 use millrace_protocol::messages::consumer_group_describe_request::ConsumerGroupDescribeRequest;
@@ -12,7 +12,7 @@ use super::{Context, GROUP_OPERATIONS};
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 1);
 
-/// Tells of groups of the consumer protocol and their members.
+/// Describes groups of the consumer protocol and their members.
 pub async fn handle(
     context: &Context,
     request: ConsumerGroupDescribeRequest,

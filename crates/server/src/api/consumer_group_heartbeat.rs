@@ -11,7 +11,7 @@ use super::groups::ask;
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 1);
 
-/// Takes what a member says of itself, and tells it what to own.
+/// Updates a member's state and returns its assignment.
 pub async fn handle(
     context: &Context,
     request: ConsumerGroupHeartbeatRequest,

@@ -14,7 +14,7 @@ use super::{Context, timeout_from_ms};
 ///
 /// # Errors
 /// NOT_CONTROLLER when another node is the active controller: nothing was done, and the request is
-/// forwarded there. REQUEST_TIMED_OUT where `limit` passed first.
+/// forwarded there. REQUEST_TIMED_OUT if `timeout_ms` passes first.
 pub async fn decide<T, F>(context: &Context, timeout_ms: i32, mut decide: F) -> Result<T, Refusal>
 where
     T: Send + 'static,

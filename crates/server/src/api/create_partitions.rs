@@ -2,7 +2,7 @@
 //!
 //! - 2: flexible; 3: quotas (none here).
 //!
-//! A topic that stands twice in a request is refused, the others are not.
+//! A topic that occurs twice in a request is refused, the others are not.
 
 use millrace_metadata::Refusal;
 use millrace_metadata::decide::{MorePartitions, create_partitions};
@@ -37,7 +37,7 @@ pub async fn handle(
     Ok(CreatePartitionsResponse { results: refused.chain(decided).collect(), ..Default::default() })
 }
 
-/// The answer when no controller gave one.
+/// The response to a request that failed as a whole.
 pub fn refuse(request: &CreatePartitionsRequest, why: Refusal) -> CreatePartitionsResponse {
     let results = request.topics.iter().map(|topic| respond(&topic.name, Err(why.clone())));
     CreatePartitionsResponse { results: results.collect(), ..Default::default() }

@@ -1,12 +1,12 @@
 //! CreateTopics (key 19), versions 2 to 7; the active controller answers.
 //!
-//! - 4: -1 for the default number of partitions and replicas (KIP-464); 5: flexible, the settings of
-//!   what was created (KIP-525); 6: quotas (none here); 7: topic ids (KIP-516).
+//! - 4: -1 for the default number of partitions and replicas (KIP-464); 5: flexible, the settings
+//!   of what was created (KIP-525); 6: quotas (none here); 7: topic ids (KIP-516).
 //!
-//! A name that stands twice in a request is refused, the others are not; where two names differ only
-//! in dots and underscores the second is refused, which Kafka overlooks within one request. The
-//! defaults and the settings that a topic inherits are those of the controller, as in Kafka. Create
-//! topic policies (`create.topic.policy.class.name`) are left out.
+//! A name that occurs twice in a request is refused, the others are not; where two names differ
+//! only in dots and underscores the second is refused, which Kafka overlooks within one request.
+//! The defaults and the settings that a topic inherits are those of the controller, as in Kafka.
+//! Create topic policies (`create.topic.policy.class.name`) are left out.
 
 use std::sync::Arc;
 
@@ -26,7 +26,7 @@ use crate::config::{Settings, describe};
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (2, 7);
 
-/// Creates topics, or says whether it could.
+/// Creates topics, or only validates the request.
 pub async fn handle(
     context: &Context,
     request: &CreateTopicsRequest,
@@ -52,7 +52,7 @@ pub async fn handle(
     Ok(CreateTopicsResponse { topics: decided.chain(refused).collect(), ..Default::default() })
 }
 
-/// The answer when no controller gave one.
+/// The response to a request that failed as a whole.
 pub fn refuse(request: &CreateTopicsRequest, why: Refusal) -> CreateTopicsResponse {
     let topics = request.topics.iter().map(|topic| refusal(&topic.name, why.clone()));
     CreateTopicsResponse { topics: topics.collect(), ..Default::default() }
@@ -63,7 +63,7 @@ fn refusal(name: &str, why: Refusal) -> CreatableTopicResult {
     CreatableTopicResult { name: name.to_owned(), error_code, error_message, ..Default::default() }
 }
 
-/// The topics to decide upon, and the answers for those that need no decision (Kafka method
+/// The topics to create, and the errors for duplicate and reserved names (Kafka method
 /// `ControllerApis.createTopics`).
 fn split_invalid(asked: &[CreatableTopic]) -> (Vec<NewTopic>, Vec<CreatableTopicResult>) {
     let twice = duplicates(asked.iter().map(|topic| topic.name.as_str()));

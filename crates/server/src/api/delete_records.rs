@@ -25,7 +25,7 @@ pub const VERSIONS: (i16, i16) = (0, 2);
 
 /// "Up to the high watermark".
 const HIGH_WATERMARK: i64 = -1;
-/// What is told in place of a low watermark where there is an error.
+/// The low watermark of a partition with an error.
 const NO_LOW_WATERMARK: i64 = -1;
 
 /// Deletes the records before the offsets that are asked for.

@@ -38,7 +38,7 @@ pub async fn handle(
     Ok(DeleteTopicsResponse { responses, ..Default::default() })
 }
 
-/// The answer when no controller gave one.
+/// The response to a request that failed as a whole.
 pub fn refuse(request: &DeleteTopicsRequest, why: Refusal) -> DeleteTopicsResponse {
     let responses = requested(request).map(|(name, id)| respond(name, id, Err(why.clone())));
     DeleteTopicsResponse { responses: responses.collect(), ..Default::default() }

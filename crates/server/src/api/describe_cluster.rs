@@ -2,9 +2,9 @@
 //!
 //! - 1: which kind of node is meant (KIP-919); 2: fenced brokers too (KIP-1073).
 //!
-//! On a listener of brokers it tells of brokers, on one of controllers of controllers; to be asked
-//! for the other kind is an error. The controller that brokers name is a live broker, as in
-//! Metadata; controllers name the active one.
+//! A broker listener lists brokers, and a controller listener lists controllers. A request for the
+//! other kind is an error. The controller that brokers name is a live broker, as in Metadata;
+//! controllers name the active one.
 
 use millrace_metadata::{Image, Listener};
 use millrace_model::{BrokerId, ErrorCode};
@@ -22,7 +22,7 @@ pub const VERSIONS: (i16, i16) = (0, 2);
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 
-/// Tells who belongs to the cluster.
+/// Lists the nodes of the cluster.
 pub async fn handle(context: &Context, request: DescribeClusterRequest) -> DescribeClusterResponse {
     let kind = context.caller.listener_kind;
     if let Some(refusal) = check(kind, context.api_version, request.endpoint_type) {

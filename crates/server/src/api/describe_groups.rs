@@ -1,6 +1,7 @@
 //! DescribeGroups (key 15), versions 0 to 6.
 //!
-//! - 1: throttle time; 3: authorized operations (KIP-430); 4: static members (KIP-345); 5: flexible;
+//! - 1: throttle time; 3: authorized operations (KIP-430); 4: static members (KIP-345); 5:
+//!   flexible;
 //! - 6: GROUP_ID_NOT_FOUND and a message for groups that are not there (KIP-1043).
 
 use millrace_coordinator::group::DescribeGroups;
@@ -13,7 +14,7 @@ use super::{Context, GROUP_OPERATIONS};
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 6);
 
-/// Tells of classic groups and their members.
+/// Describes classic groups and their members.
 pub async fn handle(context: &Context, request: DescribeGroupsRequest) -> DescribeGroupsResponse {
     let mut groups = ask_each(context, request.groups, DescribeGroups).await;
     for group in &mut groups {

@@ -1,10 +1,11 @@
 //! DescribeLogDirs (key 35), versions 1 to 5.
 //!
-//! - 2: flexible; 3: an error of the whole (KIP-784); 4: bytes of the volume (KIP-827);
+//! - 2: flexible; 3: a top-level error (KIP-784); 4: bytes of the volume (KIP-827);
 //! - 5: whether the directory is cordoned (KIP-1066): never here.
 //!
-//! A directory that failed is listed with KAFKA_STORAGE_ERROR and nothing else. Of a replica that is on
-//! its way in the lag in offsets is told as the part of its bytes that is missing.
+//! A directory that failed is listed with KAFKA_STORAGE_ERROR and nothing else. For a replica that
+//! is moving to a directory, the offset lag is estimated from the fraction of its bytes that is not
+//! copied yet.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +22,7 @@ use super::Context;
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (1, 5);
 
-/// Tells what lies in every log directory of this broker.
+/// Lists the replicas in every log directory of this broker.
 pub async fn handle(context: &Context, request: DescribeLogDirsRequest) -> DescribeLogDirsResponse {
     let store = &context.node.broker().store;
     let mut by_directory: BTreeMap<DirectoryId, Vec<ListedLog>> = BTreeMap::new();
@@ -40,7 +41,7 @@ pub async fn handle(context: &Context, request: DescribeLogDirsRequest) -> Descr
     DescribeLogDirsResponse { results, ..Default::default() }
 }
 
-/// A log in a directory, or on its way there.
+/// A log in a directory, or moving to it.
 struct ListedLog {
     log: Arc<Log>,
     future: Option<FutureLog>,

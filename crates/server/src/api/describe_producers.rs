@@ -1,6 +1,6 @@
 //! DescribeProducers (key 61), version 0 (KIP-664).
 //!
-//! Tells which producers wrote to a partition of late, and where their open transactions begin.
+//! Lists the producers that recently wrote to a partition, and where their open transactions begin.
 
 use millrace_model::{ErrorCode, Offset};
 use millrace_protocol::messages::describe_producers_request::DescribeProducersRequest;
@@ -15,7 +15,7 @@ use super::errors::{code_of_read, find_replica};
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 0);
 
-/// Looks at the producers of every partition that is asked for.
+/// Describes the producers of every requested partition.
 pub async fn handle(
     context: &Context,
     request: DescribeProducersRequest,

@@ -3,7 +3,7 @@
 //! - 1: when each replica last fetched and had caught up (KIP-836); 2: directory ids and where the
 //!   voters listen (KIP-853).
 //!
-//! The answer is that of the quorum's leader, at whichever node it is asked for. The topic is
+//! Every node responds with the view of the quorum's leader. The topic is
 //! `__cluster_metadata`, its only partition 0.
 
 use millrace_model::{ErrorCode, Uuid};
@@ -57,6 +57,7 @@ fn unknown(request: &DescribeQuorumRequest) -> DescribeQuorumResponse {
     DescribeQuorumResponse { topics: topics.collect(), ..Default::default() }
 }
 
+/// Versions before 2 have no field for directory ids.
 fn partition(description: &QuorumDescription, with_directories: bool) -> PartitionData {
     let select = |voters: bool| {
         let selected = description.replicas.iter().filter(|replica| replica.voter == voters);
@@ -83,7 +84,7 @@ fn state(replica: &ReplicaProgress, with_directory: bool) -> ReplicaState {
     }
 }
 
-/// The listeners of the voters. A voter that has not registered has its address in the quorum.
+/// The listeners of the voters. An unregistered voter is listed with its quorum address.
 fn nodes(context: &Context, description: &QuorumDescription) -> Vec<Node> {
     let (config, image) = (context.node.config(), context.node.image());
     let listener = |name, host, port| Listener { name, host, port, ..Default::default() };

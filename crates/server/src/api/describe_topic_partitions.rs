@@ -1,8 +1,8 @@
 //! DescribeTopicPartitions (key 75), version 0 (KIP-966).
 //!
 //! Topics come in the order of their names, as many partitions as the request and
-//! `max.request.partition.size.limit` allow, and a cursor to where the next answer begins. No topics
-//! means all. A partition without a leader has leader -1 and, unlike in Metadata, no error.
+//! `max.request.partition.size.limit` allow, and a cursor to where the next answer begins. No
+//! topics means all. A partition without a leader has leader -1 and, unlike in Metadata, no error.
 
 use std::collections::BTreeSet;
 
@@ -21,7 +21,7 @@ use super::{Context, TOPIC_OPERATIONS, broker_numbers};
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 0);
 
-/// Tells of the partitions of topics, from the cursor on.
+/// Describes the partitions of topics, from the cursor on.
 pub async fn handle(
     context: &Context,
     request: DescribeTopicPartitionsRequest,
@@ -53,14 +53,14 @@ pub async fn handle(
 struct Page<'a> {
     image: &'a Image,
     listener: &'a str,
-    /// How many more partitions may be told of.
+    /// How many more partitions fit.
     left: usize,
     topics: Vec<DescribeTopicPartitionsResponseTopic>,
 }
 
 impl Page<'_> {
-    /// Adds the topics of the sorted `names`, starting at the topic and partition `begin`. If the page
-    /// fills up, returns where the next page begins.
+    /// Adds the topics of the sorted `names`, starting at the topic and partition `begin`. If the
+    /// page fills up, returns where the next page begins.
     fn fill<'n>(
         &mut self,
         names: impl Iterator<Item = &'n str>,

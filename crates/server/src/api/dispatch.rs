@@ -1,4 +1,4 @@
-//! Finds the handler for each request, and makes its result an answer.
+//! Finds the handler for each request, and frames its response.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -116,7 +116,8 @@ fn with_metrics(
 /// Time limit for forwarded requests without a timeout of their own.
 const FORWARD_LIMIT: Duration = Duration::from_secs(30);
 
-/// Forwards a client's request to the active controller. If that fails, `refuse` makes the response.
+/// Forwards a client's request to the active controller. If that fails, `refuse` makes the
+/// response.
 async fn forward_or_refuse(
     context: Context,
     key: ApiKey,
@@ -135,7 +136,7 @@ async fn forward_or_refuse(
     })
 }
 
-/// Has the active controller answer a request on the caller's behalf; bodies alone.
+/// Sends a request body to the active controller on the caller's behalf. Returns the response body.
 pub(super) async fn forward(
     context: &Context,
     key: ApiKey,
@@ -156,11 +157,11 @@ pub(super) async fn forward(
     context.node.quorum.forward(forwarded).await
 }
 
-/// Answers a request that another node forwarded here; the body alone.
+/// Answers a request that another node forwarded here. Takes and returns a body without header.
 ///
 /// # Errors
-/// If it is no request that is ever forwarded, or not one at all; `ControllerMoved` where another
-/// node must answer it.
+/// If the request is malformed or not for the controller. `ControllerMoved` if this node is no
+/// longer the active controller.
 pub async fn answer_forwarded(
     context: Context,
     key: i16,

@@ -2,7 +2,8 @@
 //!
 //! - 1: unclean elections (KIP-460), an error for the whole request; 2: flexible.
 //!
-//! Without partitions it is for all; then those that need no election are not told of.
+//! A request without a list of partitions applies to all. Its response omits partitions that need
+//! no election.
 
 use millrace_metadata::Refusal;
 use millrace_metadata::decide::{ElectionKind, ElectionOutcome, elect};
@@ -39,8 +40,8 @@ pub async fn handle(
     Ok(ElectLeadersResponse { replica_election_results, ..Default::default() })
 }
 
-/// The response to a request that failed as a whole. Every named partition gets the error. A request
-/// for all partitions gets a top-level error, which version 0 cannot carry.
+/// The response to a request that failed as a whole. Every named partition gets the error. A
+/// request for all partitions gets a top-level error, which version 0 cannot carry.
 pub fn refuse(request: &ElectLeadersRequest, why: Refusal) -> ElectLeadersResponse {
     let Some(topics) = &request.topic_partitions else {
         return ElectLeadersResponse { error_code: why.code.code(), ..Default::default() };
@@ -52,7 +53,7 @@ pub fn refuse(request: &ElectLeadersRequest, why: Refusal) -> ElectLeadersRespon
     ElectLeadersResponse { replica_election_results: results.collect(), ..Default::default() }
 }
 
-/// The outcomes as the answer groups them; a topic that was named is there even without partitions.
+/// Groups the outcomes by topic. A requested topic is listed even if it has no partitions.
 fn by_topic(
     request: &ElectLeadersRequest,
     outcomes: Vec<ElectionOutcome>,

@@ -70,7 +70,7 @@ fn code_of_log(error: &AppendError) -> ErrorCode {
     }
 }
 
-/// Why a batch for a partition was refused, as Kafka tells it.
+/// Why a batch for a partition was refused, with Kafka's code and message.
 pub fn append_error(failure: AppendFailure, topic: &str, index: i32) -> PartitionError {
     let error = code_of_append(&failure);
     match failure {

@@ -1,8 +1,8 @@
 //! Fetch (key 1), versions 4 to 18.
 //!
 //! The answer waits until `min_bytes` are there, something went wrong, or `max_wait_ms` are over.
-//! Appends and a moved high watermark wake it; nothing polls. The first partition with records gives
-//! at least one batch, however small the limits are, so that a client always makes progress.
+//! Appends and a moved high watermark wake it; nothing polls. The first partition with records
+//! gives at least one batch, however small the limits are, so that a client always makes progress.
 //!
 //! The records of all answers share `MAX_RECORDS_BYTES_IN_FLIGHT`. The more of it is in use, the
 //! smaller are new answers. Clients that stop reading give it back (`connection/records`).
@@ -15,8 +15,8 @@
 //! - 17: directory ids (KIP-853); 18: high watermark of followers (KIP-1166).
 //!
 //! Left out: fetches by Kafka brokers as followers (a replica id of 0 or more) are refused with
-//! CLUSTER_AUTHORIZATION_FAILED: our replicas have their own way. The replica id -2 of Kafka's
-//! replica verification tool reads up to the log end. Tiered storage: there is none.
+//! CLUSTER_AUTHORIZATION_FAILED: Millrace has its own replication protocol. The replica id -2 of
+//! Kafka's replica verification tool reads up to the log end. Tiered storage: there is none.
 
 mod preferred;
 mod read;
@@ -39,10 +39,10 @@ pub use session::FetchSessionCache;
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (4, 18);
 
-/// Reads the request; its answer may wait beside those of other requests.
+/// Reads the request; its answer may wait concurrently with other requests.
 ///
 /// # Errors
-/// If the bytes are no such request.
+/// If the bytes are not a valid request.
 pub fn begin(context: Context, request: RequestFrame) -> Result<PipelinedRequest, RequestError> {
     let decoded: FetchRequest<'_> = decode(&request.frame[request.body_at..], context.api_version)?;
     let params = FetchParams::of(&decoded, context.api_version);
@@ -55,7 +55,7 @@ pub fn begin(context: Context, request: RequestFrame) -> Result<PipelinedRequest
     })))
 }
 
-/// The answer, with holes for the records beside it.
+/// The response, and the records that fill its holes.
 async fn fetch(
     context: &Context,
     params: FetchParams,

@@ -8,7 +8,7 @@
 //! waits for it.
 //!
 //! Left out: coordinators of transactions and share groups. There are none yet, so their keys are
-//! answered with COORDINATOR_NOT_AVAILABLE, which clients take as "ask again".
+//! answered with COORDINATOR_NOT_AVAILABLE, which clients retry.
 
 use millrace_metadata::Image;
 use millrace_model::{ErrorCode, PartitionId};
@@ -28,14 +28,14 @@ pub const VERSIONS: (i16, i16) = (0, 6);
 /// Kafka's text for COORDINATOR_NOT_AVAILABLE.
 const NOT_AVAILABLE: &str = "The coordinator is not available.";
 
-/// From here on several keys may be asked about.
+/// The first version with several keys in a request.
 const FIRST_BATCHED_VERSION: i16 = 4;
 
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
 const SHARE: i8 = 2;
 
-/// Tells which broker coordinates what; INVALID_REQUEST for a kind of key Kafka does not know.
+/// Finds the coordinator of each key; INVALID_REQUEST for a kind of key Kafka does not know.
 pub async fn handle(context: &Context, request: FindCoordinatorRequest) -> FindCoordinatorResponse {
     if request.key_type == GROUP {
         internal::create_missing(context, GROUP_OFFSETS).await;

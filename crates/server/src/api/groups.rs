@@ -40,7 +40,8 @@ async fn ask_partition<R: CallVariant>(
 /// Sends a request to the shard of one partition of `__consumer_offsets`.
 ///
 /// # Errors
-/// If this broker does not coordinate the partition's groups, or what they decided was not committed.
+/// If this broker does not coordinate the partition's groups, or the resulting records were not
+/// committed.
 pub async fn try_partition<R: CallVariant>(
     context: &Context,
     partition: i32,

@@ -12,12 +12,12 @@ use super::groups::ask;
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 4);
 
-/// Keeps a member's session alive, and tells it of a rebalance.
+/// Keeps a member's session alive, and reports a rebalance.
 pub async fn handle(context: &Context, request: HeartbeatRequest) -> HeartbeatResponse {
     let mut response = ask(context, request).await;
     if response.error_code == ErrorCode::CoordinatorLoadInProgress.code() {
-        // The session begins when the group is loaded; until then all is well (Kafka method
-        // `GroupCoordinatorService.heartbeat`).
+        // The session begins when the group is loaded; until then the heartbeat succeeds (Kafka
+        // method `GroupCoordinatorService.heartbeat`).
         response.error_code = ErrorCode::None.code();
     }
     response

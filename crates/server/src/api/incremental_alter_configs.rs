@@ -35,7 +35,7 @@ pub async fn handle(
     Ok(respond(request, alter(context, alterations, request.validate_only, alter_configs).await))
 }
 
-/// The answer when no controller could be reached.
+/// The response to a request that failed as a whole.
 pub fn refuse(
     request: &IncrementalAlterConfigsRequest,
     why: Refusal,

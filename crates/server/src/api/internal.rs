@@ -6,13 +6,13 @@ use super::Context;
 use super::metadata::auto_creation;
 use crate::Config;
 
-/// What groups remember: their members, and the offsets they have committed.
+/// The topic that stores group membership and committed offsets.
 pub const GROUP_OFFSETS: &str = "__consumer_offsets";
 
-/// The name of Kafka's metadata log, which is no topic.
+/// The name of Kafka's metadata log, which is not a topic.
 pub const CLUSTER_METADATA: &str = "__cluster_metadata";
 
-/// The least `segment.bytes` that a topic may have.
+/// The smallest `segment.bytes` that a topic may have.
 const MIN_TOPIC_SEGMENT_BYTES: i64 = 1 << 20;
 
 /// Whether clients may not write to this topic nor make it themselves.
@@ -20,8 +20,8 @@ pub fn is_internal(topic: &str) -> bool {
     matches!(topic, GROUP_OFFSETS | "__transaction_state" | "__share_group_state")
 }
 
-/// Makes an internal topic unless it exists. What came of it is seen in the image: with too few
-/// brokers for its replication factor nothing, as in Kafka.
+/// Creates an internal topic unless it exists; the caller finds the result in the image. As in
+/// Kafka, creation fails if there are fewer brokers than its replication factor.
 pub async fn create_missing(context: &Context, name: &'static str) {
     let exists = || context.node.image().topic_named(name).is_some();
     if exists() {
@@ -34,9 +34,10 @@ pub async fn create_missing(context: &Context, name: &'static str) {
     }
 }
 
-/// The topic of offsets as Kafka makes it (`GroupCoordinatorService.groupMetadataTopicConfigs`). As
-/// there the broker's own setting may be less than a topic's; Kafka then makes no such topic, and
-/// no group ever finds its coordinator. Here the topic gets the least that it may have.
+/// The offsets topic as Kafka creates it (`GroupCoordinatorService.groupMetadataTopicConfigs`).
+///
+/// `offsets.topic.segment.bytes` may be below the minimum of `segment.bytes`. Kafka then fails to
+/// create the topic, and no group finds a coordinator. Millrace raises the value to the minimum.
 fn group_offsets(config: &Config) -> CreatableTopic {
     let segment_bytes = config.offsets.segment_bytes.max(MIN_TOPIC_SEGMENT_BYTES);
     let set = |name: &str, value: &str| CreatableTopicConfig::new(name.into(), Some(value.into()));

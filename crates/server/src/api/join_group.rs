@@ -1,8 +1,8 @@
 //! JoinGroup (key 11), versions 0 to 9.
 //!
 //! - 1: rebalance timeout; 2: throttle time; 4: MEMBER_ID_REQUIRED (KIP-394); 5: static members
-//!   (KIP-345); 6: flexible; 7: protocol type and name (KIP-559); 8: reason (KIP-800); 9: whether the
-//!   leader shall skip the assignment (KIP-814).
+//!   (KIP-345); 6: flexible; 7: protocol type and name (KIP-559); 8: reason (KIP-800); 9: whether
+//!   the leader shall skip the assignment (KIP-814).
 //!
 //! The answer comes when the group's members are known, and holds up the connection until then, as
 //! in Kafka.
@@ -16,11 +16,11 @@ use super::groups::ask;
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 9);
 
-/// Has the group take a member in.
+/// Adds a member to its group.
 pub async fn handle(context: &Context, request: JoinGroupRequest) -> JoinGroupResponse {
     let mut response = ask(context, request).await;
     if context.api_version < 7 {
-        // Null came with that version.
+        // The name is not nullable before version 7.
         response.protocol_name.get_or_insert_default();
     }
     response

@@ -11,7 +11,7 @@ use super::groups::ask;
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 5);
 
-/// Has members leave their group.
+/// Removes members from their group.
 pub async fn handle(context: &Context, request: LeaveGroupRequest) -> LeaveGroupResponse {
     ask(context, request).await
 }

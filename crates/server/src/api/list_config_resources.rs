@@ -22,7 +22,7 @@ const BROKER_LOGGER: i8 = 8;
 const KINDS: [ResourceKind; 4] =
     [ResourceKind::Group, ResourceKind::ClientMetrics, ResourceKind::Broker, ResourceKind::Topic];
 
-/// Lists what has, or may have, settings.
+/// Lists the resources that have, or may have, settings.
 pub async fn handle(
     context: &Context,
     request: ListConfigResourcesRequest,
@@ -39,7 +39,7 @@ pub async fn handle(
     ListConfigResourcesResponse { config_resources: resources.collect(), ..Default::default() }
 }
 
-/// The kinds that are asked for, all if none is; none here if one of them is unknown.
+/// The requested kinds, or all for an empty list. `None` if a kind is unknown.
 fn kinds(api_version: i16, asked: &[i8]) -> Option<Vec<ResourceKind>> {
     if api_version == 0 {
         return Some(vec![ResourceKind::ClientMetrics]);

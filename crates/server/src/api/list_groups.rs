@@ -23,7 +23,7 @@ pub async fn handle(context: &Context, request: ListGroupsRequest) -> ListGroups
     for answer in join_all(asked).await {
         match answer {
             Ok(listed) => response.groups.extend(listed),
-            // Its groups are another broker's to list.
+            // The partition has moved; its new coordinator lists these groups.
             Err(ErrorCode::NotCoordinator) => {}
             Err(error) => {
                 return ListGroupsResponse { error_code: error.code(), ..Default::default() };

@@ -4,9 +4,10 @@
 //!   timestamp (KIP-734); 8: earliest local offset (KIP-405); 9: latest tiered offset (KIP-1005);
 //! - 10: a timeout (KIP-1075); 11: earliest offset to be tiered (KIP-1023).
 //!
-//! Without tiered storage the earliest local offset is the earliest one, and the two of tiering
-//! are -1, as in Kafka. A new leader that does not know yet what is committed answers
-//! OFFSET_NOT_AVAILABLE (LEADER_NOT_AVAILABLE before version 5) where a wrong answer could go back.
+//! Without tiered storage the earliest local offset is the earliest one, and the two tiering
+//! offsets are -1, as in Kafka. A new leader that does not know yet what is committed answers
+//! OFFSET_NOT_AVAILABLE (LEADER_NOT_AVAILABLE before version 5) if its answer could be below an
+//! earlier one.
 
 use millrace_model::{ErrorCode, LeaderEpoch, Offset, Timestamp};
 use millrace_protocol::messages::list_offsets_request::{
@@ -22,7 +23,7 @@ use super::{Context, duplicates, known_epoch};
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (1, 11);
 
-/// The first version that tells leader epochs; earlier ones cannot hold any.
+/// The first version with leader epochs.
 const EPOCHS_FROM: i16 = 4;
 
 const LATEST: i64 = -1;
@@ -68,7 +69,7 @@ pub async fn handle(context: &Context, request: ListOffsetsRequest) -> ListOffse
     ListOffsetsResponse { topics, ..Default::default() }
 }
 
-/// The first version in which a client may ask for this.
+/// The first version in which a client may use this timestamp.
 fn first_version_for(timestamp: i64) -> Option<i16> {
     match timestamp {
         0.. | LATEST | EARLIEST => Some(1),

@@ -1,7 +1,7 @@
 //! ListPartitionReassignments (key 46), version 0 (KIP-455).
 //!
-//! Tells of the reassignments in this node's image. What was to be added and is to leave again,
-//! because another reassignment took the place of the first, is told of as both.
+//! Lists the reassignments in this node's image. If one reassignment was adding a replica and its
+//! replacement drops it, the replica is listed as both adding and removing.
 
 use millrace_metadata::{Image, Partition};
 use millrace_model::PartitionId;
@@ -15,7 +15,7 @@ use super::{Context, broker_numbers};
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 0);
 
-/// Tells of what is being reassigned, among the partitions that are named or everywhere.
+/// Lists the ongoing reassignments of the requested partitions, or of all.
 pub async fn handle(
     context: &Context,
     request: ListPartitionReassignmentsRequest,

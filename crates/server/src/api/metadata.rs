@@ -5,16 +5,16 @@
 //!   may be made; 5: offline replicas (KIP-112);
 //! - 6: LISTENER_NOT_FOUND where it was LEADER_NOT_AVAILABLE before (KIP-302); 7: leader epochs
 //!   (KIP-320); 8: authorized operations (KIP-430), those of the cluster up to 10; 9: flexible;
-//! - 10: topic ids (KIP-516); 12: asked by id; 13: an error of the whole (KIP-1102), never here.
+//! - 10: topic ids (KIP-516); 12: asked by id; 13: a top-level error (KIP-1102), never here.
 //!
-//! Brokers are told as they are reached by the listener that the request came by. The controller
-//! that is named is always a live broker: the active controller where it is one, since requests
-//! to it then need no forwarding, else the broker that answers.
+//! Brokers are listed with their address on the request's listener. The controller id is always
+//! that of a live broker. If the active controller is a broker, it is named, which saves
+//! forwarding; otherwise the responding broker is.
 //!
-//! A topic that is missing and may be made is made before the answer (`auto.create.topics.enable`,
-//! `num.partitions`, `default.replication.factor`), where Kafka answers UNKNOWN_TOPIC_OR_PARTITION
-//! and makes it meanwhile; so do we when that takes long. Internal topics are made by those who
-//! write them.
+//! With `auto.create.topics.enable`, a missing topic is created before the response, with
+//! `num.partitions` and `default.replication.factor`. Kafka answers UNKNOWN_TOPIC_OR_PARTITION and
+//! creates it in the background; Millrace does so only if creation is slow. Metadata requests do
+//! not create internal topics.
 
 use std::collections::BTreeSet;
 
@@ -34,7 +34,7 @@ pub(super) mod auto_creation;
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 13);
 
-/// Tells of brokers and topics, and makes topics that are missing.
+/// Describes brokers and topics, and creates missing topics.
 pub async fn handle(context: &Context, request: MetadataRequest) -> MetadataResponse {
     if let Err(error) = check(&request, context.api_version) {
         return refused(&request, error);
@@ -71,7 +71,7 @@ pub async fn handle(context: &Context, request: MetadataRequest) -> MetadataResp
     response
 }
 
-/// What is asked for.
+/// The requested topics.
 enum Selection<'a> {
     All,
     /// Once each, in the order of the request.
@@ -237,7 +237,7 @@ impl View<'_> {
     }
 }
 
-/// Why a topic of this name is not told of.
+/// The error code for a topic name that is not in the image.
 pub(super) fn missing(name: &str) -> ErrorCode {
     match TopicName::new(name) {
         Ok(_) => ErrorCode::UnknownTopicOrPartition,
@@ -245,13 +245,13 @@ pub(super) fn missing(name: &str) -> ErrorCode {
     }
 }
 
-/// A partition's leader, if it is to be reached through this listener.
+/// A partition's leader, if it is reachable through this listener.
 pub fn reachable_leader(image: &Image, partition: &Partition, listener: &str) -> Option<BrokerId> {
     partition.leader.filter(|leader| endpoint(image, *leader, listener).is_some())
 }
 
-/// The replicas that serve no client: their broker is fenced, gone or not on this listener, or their
-/// directory has failed.
+/// The replicas that serve no client: their broker is fenced, gone or not on this listener, or
+/// their directory has failed.
 pub(super) fn offline_replicas(image: &Image, partition: &Partition, listener: &str) -> Vec<i32> {
     let serves = |id: BrokerId| {
         let place = endpoint(image, id, listener).zip(partition.directory(id));

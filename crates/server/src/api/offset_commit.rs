@@ -3,8 +3,8 @@
 //! - 3: throttle time; 5: no more retention time (KIP-211); 6: leader epochs (KIP-320); 7: static
 //!   members (KIP-345); 8: flexible; 9: consumer groups (KIP-848); 10: topic ids (KIP-848).
 //!
-//! Partitions that do not exist are refused here; what the group says of the others is put behind
-//! them.
+//! Partitions that do not exist are refused here. The coordinator's results follow them in the
+//! response.
 
 use millrace_metadata::Image;
 use millrace_model::{ErrorCode, PartitionId, TopicId};
@@ -21,10 +21,10 @@ use super::groups::ask;
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (2, 10);
 
-/// From here on topics are named by their ids.
+/// From this version on, topics are named by their ids.
 const BY_ID: i16 = 10;
 
-/// Remembers how far a group has come.
+/// Commits a group's offsets.
 pub async fn handle(context: &Context, mut request: OffsetCommitRequest) -> OffsetCommitResponse {
     let image = context.node.image();
     let resolve = |topic| resolve(&image, topic, context.api_version);
@@ -65,7 +65,7 @@ fn resolve(
         .then(|| OffsetCommitResponseTopic::new(topic.name.clone(), topic.topic_id, refused))
 }
 
-/// Adds what the group said, each topic once.
+/// Adds the coordinator's results so that each topic occurs once.
 fn merge(answers: &mut Vec<OffsetCommitResponseTopic>, more: Vec<OffsetCommitResponseTopic>) {
     for topic in more {
         match answers.iter_mut().find(|t| t.name == topic.name && t.topic_id == topic.topic_id) {

@@ -14,7 +14,7 @@ use super::groups::ask;
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 0);
 
-/// Forgets how far a group has come with partitions that none of its members subscribe to.
+/// Deletes a group's offsets for partitions that none of its members subscribe to.
 pub async fn handle(context: &Context, mut request: OffsetDeleteRequest) -> OffsetDeleteResponse {
     let image = context.node.image();
     let mut refused = Vec::new();

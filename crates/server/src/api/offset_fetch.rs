@@ -1,6 +1,6 @@
 //! OffsetFetch (key 9), versions 1 to 10.
 //!
-//! - 2: all topics, and an error of the whole; 3: throttle time; 5: leader epochs (KIP-320);
+//! - 2: all topics, and a top-level error; 3: throttle time; 5: leader epochs (KIP-320);
 //! - 6: flexible; 7: only stable offsets (KIP-447); 8: several groups (KIP-709); 9: consumer groups
 //!   (KIP-848); 10: topic ids (KIP-848).
 
@@ -22,12 +22,12 @@ use super::groups::ask;
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (1, 10);
 
-/// From here on several groups may be asked about.
+/// The first version with several groups in a request.
 const FIRST_BATCHED_VERSION: i16 = 8;
-/// From here on topics are named by their ids.
+/// From this version on, topics are named by their ids.
 const BY_ID: i16 = 10;
 
-/// Tells how far groups have come.
+/// Returns the committed offsets of groups.
 pub async fn handle(context: &Context, request: OffsetFetchRequest) -> OffsetFetchResponse {
     let stable = request.require_stable;
     if context.api_version >= FIRST_BATCHED_VERSION {
@@ -75,8 +75,7 @@ async fn fetch(
     answer
 }
 
-/// Finds the names of topics that are named by ids; takes those out that do not exist, and returns
-/// the answer for them.
+/// Fills in the name for each topic id. Removes unknown topics and returns their responses.
 fn name_topics(
     image: &Image,
     topics: &mut Vec<OffsetFetchRequestTopics>,
@@ -95,7 +94,7 @@ fn name_topics(
     unknown
 }
 
-/// Gives the ids of all topics that a group has offsets of; those that are gone are left out.
+/// Fills in the id for each topic name. Removes deleted topics.
 fn identify_topics(image: &Image, topics: &mut Vec<OffsetFetchResponseTopics>) {
     topics.retain_mut(|topic| match image.topic_named(&topic.name) {
         Some(known) => {

@@ -1,19 +1,19 @@
 //! Produce (key 0), versions 3 to 13.
 //!
-//! Batches are appended while the request is begun, so that requests of one connection are appended
-//! in their order; the answer waits for durability beside those of other requests. The batches stay
-//! where the socket put them: each partition's part of the frame goes to its log.
+//! Batches are appended when the request starts, so the requests of a connection append in order.
+//! Their responses then wait for durability concurrently. Batches are not copied: each partition's
+//! part of the frame goes to its log.
 //!
 //! - 3: transactional ids (KIP-98); 5: log start offset; 7: zstd allowed (KIP-110);
 //! - 8: errors of single records and a message (KIP-467); 9: flexible;
 //! - 10: the current leader and its address with NOT_LEADER_OR_FOLLOWER (KIP-951);
 //! - 11, 12: as 10, for transactions (KIP-890); 13: topic ids (KIP-516).
 //!
-//! A partition that the image wants this broker to lead is waited for a moment, if its log is just
-//! being opened: Kafka answers NOT_LEADER_OR_FOLLOWER. Batches of an idempotent producer are
-//! appended in the order in which the connection brought them (`sent_batches`); a duplicate older
-//! than the last five batches is answered with DUPLICATE_SEQUENCE_NUMBER once it is committed,
-//! which clients count as success. Kafka calls both out of order.
+//! If the image names this broker as leader and the log is still opening, the request waits
+//! briefly; Kafka answers NOT_LEADER_OR_FOLLOWER. Batches of an idempotent producer are appended in
+//! the order of their arrival on the connection (`sent_batches`); a duplicate older than the last
+//! five batches is answered with DUPLICATE_SEQUENCE_NUMBER once it is committed, which clients
+//! count as success. Kafka calls both out of order.
 //!
 //! acks=0 gets no answer; if anything failed the connection is closed, as in Kafka, so that the
 //! client looks for the new leader. Left out: transactional batches, refused with
@@ -39,11 +39,11 @@ pub use sent_batches::SentBatches;
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (3, 13);
 
-/// Appends what the request brings, once its logs are there and have room; the answer follows when
-/// it is durable as far as asked.
+/// Appends the request's batches once their logs are open and have room. The response follows when
+/// `acks` is satisfied.
 ///
 /// # Errors
-/// If the bytes are no such request.
+/// If the bytes are not a valid request.
 pub fn begin(context: Context, request: RequestFrame) -> Result<PipelinedRequest, RequestError> {
     let correlation_id = request.correlation_id;
     let produce = ProduceBatches::split(request, context.api_version)?;
@@ -78,7 +78,7 @@ fn append(
     })
 }
 
-/// What becomes of a connection after a request with acks=0.
+/// Ends a request with acks=0: closes the connection if any partition failed.
 fn finish_without_response(topics: &[TopicOutcome]) -> Reply {
     let partitions = topics.iter().flat_map(|topic| &topic.partitions);
     let failed: Vec<_> = partitions.filter_map(|p| p.outcome.error()).collect();

@@ -1,7 +1,7 @@
 //! SyncGroup (key 14), versions 0 to 5.
 //!
-//! - 1: throttle time; 3: static members (KIP-345); 4: flexible; 5: protocol type and name, required
-//!   (KIP-559).
+//! - 1: throttle time; 3: static members (KIP-345); 4: flexible; 5: protocol type and name,
+//!   required (KIP-559).
 //!
 //! The answer comes when the leader has given the assignment.
 
@@ -14,7 +14,7 @@ use super::groups::ask;
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 5);
 
-/// Takes the leader's assignment, or gives a member its part.
+/// Stores the leader's assignment, and returns the member's part of it.
 pub async fn handle(context: &Context, request: SyncGroupRequest) -> SyncGroupResponse {
     ask(context, request).await
 }

@@ -43,7 +43,7 @@ pub async fn handle(
     Ok(UpdateFeaturesResponse { results: results.collect(), ..Default::default() })
 }
 
-/// The answer when nothing was done.
+/// The response to a request that failed.
 pub fn refuse(_request: &UpdateFeaturesRequest, why: Refusal) -> UpdateFeaturesResponse {
     let (error_code, error_message) = (why.code.code(), why.message);
     UpdateFeaturesResponse { error_code, error_message, ..Default::default() }

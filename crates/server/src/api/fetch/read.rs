@@ -1,8 +1,8 @@
 //! Reads the partitions of a Fetch request once there are enough bytes.
 //!
-//! Records in the log's memory are shared, not copied; others are read from the disk. A request that
-//! waits holds no records. It adds up the bytes it has seen and reads only what was appended since,
-//! then reads everything once more for its answer.
+//! Records in the log's memory are shared, not copied; others are read from the disk. A request
+//! that waits holds no records. It adds up the bytes it has seen and reads only what was appended
+//! since, then reads everything once more for its answer.
 
 use bytes::Bytes;
 use millrace_host::log_limited;
@@ -24,7 +24,7 @@ use crate::api::{Context, known_epoch};
 use crate::connection::memory::MemoryReservation;
 use crate::connection::records::ResponseRecords;
 
-/// What a Fetch request is answered: the partitions, and the records of those that have some, in the
+/// The result of a fetch: the partitions, and the records of those that have some, in the
 /// same order.
 pub type FetchedPartitions = (Vec<(FetchPartition, PartitionData)>, Vec<ResponseRecords>);
 
@@ -40,7 +40,7 @@ struct FetchTarget {
     seen_bytes: usize,
 }
 
-/// What one look at a partition found.
+/// The result of reading a partition once.
 struct PartitionRead {
     data: PartitionData,
     parts: Vec<Bytes>,
@@ -95,7 +95,7 @@ pub async fn read_when_ready(
         if is_watching {
             let _ = tokio::time::timeout_at(deadline, waiter.woken()).await;
         } else {
-            // From now on every change wakes. What came before is found by looking once more.
+            // Later changes wake the waiter. One more read finds the earlier ones.
             for replica in targets.iter().filter_map(|target| target.replica.as_ref().ok()) {
                 replica.watch(&waiter);
             }
@@ -132,7 +132,7 @@ impl FetchTarget {
         FetchTarget { requested, replica, id, next, seen_bytes: 0 }
     }
 
-    /// Adds up what was found. Nothing of it is read again while the request waits.
+    /// Counts the bytes of `read` and skips them for as long as the request waits.
     fn advance(&mut self, read: &PartitionRead) {
         self.seen_bytes += read.bytes;
         self.next = end_of(&read.parts).unwrap_or(self.next);
@@ -145,14 +145,14 @@ impl FetchTarget {
     }
 }
 
-/// The offset behind the last batch.
+/// The offset after the last batch.
 fn end_of(parts: &[Bytes]) -> Option<Offset> {
     let last = batches(parts.last()?).filter_map(Result::ok).last()?;
     last.header().ok().map(|header| header.next_offset())
 }
 
 impl Reader<'_> {
-    /// Looks at every partition once, in turn. `seen_before` bytes count towards the limit.
+    /// Reads every partition once, in turn. `seen_before` bytes count towards the limit.
     async fn read_all(&self, targets: &[FetchTarget], seen_before: usize) -> Vec<PartitionRead> {
         let mut reads = Vec::with_capacity(targets.len());
         let mut seen = seen_before;
@@ -177,7 +177,7 @@ impl Reader<'_> {
         let room = partition_bytes.saturating_sub(target.seen_bytes);
         let room = room.min(self.max_bytes.saturating_sub(seen));
         let request = self.read_request(target, room.min(share), seen == 0);
-        // A client that is sent elsewhere is only told where the log stands.
+        // A client that is redirected to another replica gets offsets but no records.
         let request = match preferred {
             Some(_) => ReadRequest { max_bytes: 0, at_least_one: false, ..request },
             None => request,
@@ -191,7 +191,7 @@ impl Reader<'_> {
         if read.plan.is_empty() {
             return found;
         }
-        // For want of memory the client gets less than it would wait for.
+        // If memory limits the read, waiting for `min_bytes` would not help.
         found.must_answer |= share < room;
         if memory.free_bytes() == 0 {
             if seen > 0 {
@@ -200,10 +200,10 @@ impl Reader<'_> {
             memory.wait_for_room().await;
         }
         found.reservation.grow_to(read.plan.len());
-        // Not every client looks at checksums, and none can know that a batch lies about its offset.
+        // Not every client verifies checksums, and the checksum does not cover a batch's offset.
         match read.plan.load_verified(&self.context.node.host.tasks).await {
             Ok(parts) => found.parts = parts,
-            // What was cut meanwhile is read anew by the client's next request.
+            // The log changed during the read. The client's next request reads it again.
             Err(ReadError::Changed) => {}
             Err(error) => return self.unreadable(target, &error),
         }
@@ -226,7 +226,7 @@ impl Reader<'_> {
                 (_, false) => FetchIsolation::HighWatermark,
             },
             current_leader_epoch: known_epoch(target.requested.current_leader_epoch),
-            // It is the epoch before the requested offset, not before what was seen since.
+            // This epoch applies to the requested offset only, not to a later `next`.
             last_fetched_epoch: last_fetched_epoch.filter(|_| target.seen_bytes == 0),
             allow_follower: params.rack.is_some() || params.replica_id == -2,
         }

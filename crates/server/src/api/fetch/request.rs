@@ -12,9 +12,9 @@ pub struct FetchParams {
     pub replica_id: i32,
     /// How long the answer may wait for `min_bytes`.
     pub max_wait_ms: i32,
-    /// Bytes that are worth an answer.
+    /// The response waits for this many bytes.
     pub min_bytes: i32,
-    /// Bytes that an answer may have.
+    /// The size limit of the response.
     pub max_bytes: i32,
     /// Whether records of open and aborted transactions are left out.
     pub read_committed: bool,

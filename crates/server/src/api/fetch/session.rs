@@ -1,9 +1,9 @@
 //! Incremental fetch sessions (KIP-227; Kafka class `FetchSession`).
 //!
-//! A session remembers which partitions a client fetches and what it was last sent. Requests then name
-//! only partitions that changed, and answers hold only partitions with news. Each broker has its own
-//! sessions, at most `max.incremental.fetch.session.cache.slots`. A client whose session is gone
-//! begins a new one.
+//! A session remembers which partitions a client fetches and what it was last sent. Requests then
+//! name only partitions that changed, and answers hold only changed partitions. Each broker has its
+//! own sessions, at most `max.incremental.fetch.session.cache.slots`. A client whose session is
+//! gone begins a new one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -82,11 +82,11 @@ pub enum FetchContext {
         /// Whether topics are named by id.
         uses_topic_ids: bool,
     },
-    /// Holds partitions with news only.
+    /// Holds changed partitions only.
     Incremental {
         /// Which session.
         id: i32,
-        /// What the next request will bring.
+        /// The session epoch of the next request.
         next_epoch: i32,
     },
 }
@@ -113,7 +113,8 @@ struct FetchSession {
     uses_topic_ids: bool,
     created: Instant,
     last_used: Instant,
-    /// In the order of reading. Partitions that had records go to the end, so that each gets its turn.
+    /// In the order of reading. Partitions that had records go to the end, so that each gets its
+    /// turn.
     partitions: BTreeMap<u64, CachedPartition>,
     places: BTreeMap<(TopicRef, i32), u64>,
     next_place: u64,
@@ -126,15 +127,15 @@ struct CachedPartition {
 }
 
 impl FetchSessionCache {
-    /// A cache of so many sessions.
+    /// A cache of at most `slots` sessions.
     pub fn new(slots: usize, random: Random) -> FetchSessionCache {
         FetchSessionCache { slots, random, sessions: Mutex::new(BTreeMap::new()) }
     }
 
-    /// Looks at the session part of a request that names `requested` and `forgotten`.
+    /// Finds the request's session, adds `requested` to it and removes `forgotten`.
     ///
     /// # Errors
-    /// If there is no such session, or it is at another request. The client begins a new one.
+    /// If there is no such session, or its epoch differs. The client begins a new one.
     pub fn open(
         &self,
         request: SessionRequest,
@@ -172,11 +173,11 @@ impl FetchSessionCache {
         })
     }
 
-    /// Keeps only the results that the answer must hold, and remembers what is sent. Returns the session
-    /// id for the answer.
+    /// Keeps only the results that the answer must hold, and remembers what is sent. Returns the
+    /// session id for the answer.
     ///
     /// # Errors
-    /// If the session has moved on meanwhile.
+    /// If the session was evicted or used by another request meanwhile.
     pub fn answer(
         &self,
         context: FetchContext,
@@ -239,8 +240,9 @@ fn session_at(
     if session.epoch == epoch { Ok(session) } else { Err(ErrorCode::InvalidFetchSessionEpoch) }
 }
 
-/// Makes room for a session with `partitions` partitions. Evicts the one unused for longest, if that is
-/// long enough, else a smaller one that is old enough.
+/// Makes room for a session with `partitions` partitions. Evicts the least recently used session if
+/// it was idle for `SAFE_FROM_EVICTION`. Otherwise evicts the smallest session older than that, if
+/// it is smaller than the new one.
 fn make_room(sessions: &mut Sessions, slots: usize, partitions: usize, now: Instant) -> bool {
     if sessions.len() < slots {
         return true;
@@ -302,7 +304,7 @@ impl FetchSession {
             || cached.last_sent_log_start != data.log_start_offset
             || data.preferred_read_replica >= 0
             || data.diverging_epoch.epoch >= 0;
-        // Once the error is gone, the client must be told so.
+        // After an error, the next response must include the partition, to clear the error.
         cached.last_sent_high_watermark = if failed { -1 } else { data.high_watermark };
         cached.last_sent_log_start = data.log_start_offset;
         if has_records {

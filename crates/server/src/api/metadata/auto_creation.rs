@@ -17,8 +17,8 @@ use crate::api::{Context, create_topics, decode, encode, timeout_from_ms};
 /// How long an answer waits for its topics; clients ask again soon.
 const TIMEOUT_MS: i32 = 2_000;
 
-/// Makes the topics among `names` that do not exist and may be made. What came of it is seen in
-/// the image.
+/// Creates the missing topics among `names`, if that is allowed. The caller finds the result in the
+/// image.
 pub async fn create_missing(context: &Context, names: &[&str]) {
     let config = context.node.config();
     if !config.auto_create_topics {

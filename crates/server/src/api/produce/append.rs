@@ -17,7 +17,7 @@ use crate::api::Context;
 use crate::api::errors::{PartitionError, append_error, code_of_append};
 use crate::api::internal::is_internal;
 
-/// What became of one topic.
+/// The result for one topic.
 pub struct TopicOutcome {
     /// As the request named it.
     pub name: String,
@@ -27,21 +27,21 @@ pub struct TopicOutcome {
     pub partitions: Vec<PartitionOutcome>,
 }
 
-/// What became of one partition.
+/// The result for one partition.
 pub struct PartitionOutcome {
     /// Which partition of the topic.
     pub index: i32,
     /// The partition, if there is one.
     pub partition: Option<PartitionId>,
-    /// What became of it.
+    /// The result of the append.
     pub outcome: AppendOutcome,
 }
 
-/// What became of the batches of one partition.
+/// The state of the batches of one partition.
 pub enum AppendOutcome {
     /// They are in the log.
     Appended(Appended),
-    /// They are in the log, and the client wants to know more.
+    /// They are in the log, and the response waits for their durability.
     AwaitingAcks(Appended, Arc<Replica>, LeaderEpoch),
     /// They are in the log, but not as durable as the client wanted.
     NotDurable(Appended, ErrorCode),
@@ -105,7 +105,7 @@ struct PartitionTarget<'a> {
     name: &'a str,
     id: TopicId,
     index: i32,
-    /// The topic, if there is such a one.
+    /// The topic, if it exists.
     topic_in_image: Option<&'a Topic>,
     /// `None` if the request's `acks` is invalid.
     acks: Option<Acks>,
@@ -173,14 +173,14 @@ fn append_failed(failure: AppendFailure, topic: &str, index: i32) -> (SendOutcom
     (sent, AppendOutcome::Refused(append_error(failure, topic, index)))
 }
 
-/// A wrong clock of this broker makes it refuse all producers, so it must not be silent about it.
+/// If this broker's clock is wrong, it refuses all producers, so the operator needs a warning.
 fn warn_of_clocks(topic: &str, out_of_range: &OutOfRangeTimestamp) {
     log_limited!(
         warn,
         "clocks",
         topic,
-        "refused a batch with records of {}, since the clock of this broker says {} and {} allows no \
-         such difference; if the records' time is right, set the clock",
+        "refused a batch with timestamp {}: this broker's clock shows {}, and the difference \
+         exceeds {}; if the timestamp is right, correct the clock",
         out_of_range.timestamp.to_utc(),
         out_of_range.now.to_utc(),
         out_of_range.setting(),
@@ -196,7 +196,7 @@ fn validate_batch(batches: BytesMut, version: i16) -> Result<UnvalidatedBatch, P
     Ok(batch)
 }
 
-/// Waits for what the client asked for, partition by partition, until the deadline.
+/// Waits for the requested `acks`, partition by partition, until the deadline.
 pub async fn wait_all(topics: &mut [TopicOutcome], acks: i16, deadline: Instant) {
     for partition in topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
         let AppendOutcome::AwaitingAcks(appended, replica, epoch) = &partition.outcome else {

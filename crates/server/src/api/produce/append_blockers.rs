@@ -12,15 +12,15 @@ use super::append::find_topic;
 use super::request::ProduceBatches;
 use crate::api::Context;
 
-/// Why a batch cannot be appended at the moment, though it may well be before long.
+/// A temporary reason why a batch cannot be appended.
 pub enum AppendBlocker {
-    /// Too much waits to be written to the log.
+    /// The log's write queue is full.
     NoRoom(Arc<Log>),
-    /// The image wants this broker to lead the partition, and it does not yet.
+    /// The image names this broker as leader, but the replica is not serving yet.
     NotLeading(PartitionId),
 }
 
-/// What stands in the way of the request.
+/// The blockers of all partitions of the request.
 pub fn find_blockers(context: &Context, produce: &ProduceBatches) -> Vec<AppendBlocker> {
     let image = context.node.image();
     let replicas = &context.node.broker().replicas;
@@ -49,7 +49,7 @@ fn leads(context: &Context, image: &Image, id: PartitionId) -> bool {
 }
 
 impl AppendBlocker {
-    /// Resolves once it is gone, or has lasted too long.
+    /// Resolves once the blocker is gone, or has lasted too long.
     pub async fn wait(self, context: &Context, deadline: Instant) {
         match self {
             AppendBlocker::NoRoom(log) => log.wait_for_queue_capacity().await,
@@ -58,7 +58,7 @@ impl AppendBlocker {
     }
 }
 
-/// Waits for this broker to take up its leadership, as long as the image wants it to.
+/// Waits until the replica serves as leader, or the image no longer names this broker as leader.
 async fn wait_until_leading(context: &Context, id: PartitionId, deadline: Instant) {
     let deadline = deadline.min(context.node.host.clock.now() + LEADERSHIP_WAIT);
     let mut images = context.node.quorum.images();

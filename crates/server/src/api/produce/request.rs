@@ -43,7 +43,7 @@ impl ProduceBatches {
     /// Reads the request and takes its frame apart.
     ///
     /// # Errors
-    /// If the bytes are no such request.
+    /// If the bytes are not a valid request.
     pub fn split(request: RequestFrame, version: i16) -> Result<ProduceBatches, RequestError> {
         let mut frame = request.frame;
         let decoded: ProduceRequest<'_> = decode(&frame[request.body_at..], version)?;

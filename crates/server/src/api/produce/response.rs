@@ -14,10 +14,10 @@ use crate::api::Context;
 use crate::api::errors::PartitionError;
 use crate::node::endpoint;
 
-/// The version from which on the current leader is told.
+/// Since this version the response names the current leader.
 const FIRST_VERSION_WITH_LEADER: i16 = 10;
 
-/// Tells what became of every partition.
+/// Makes the response from the result of every partition.
 pub fn respond(context: &Context, topics: Vec<TopicOutcome>) -> ProduceResponse {
     let image = context.node.image();
     let mut leaders = BTreeSet::new();

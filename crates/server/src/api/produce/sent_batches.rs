@@ -1,20 +1,21 @@
-//! The order in which idempotent producers send their batches by one connection.
+//! The order in which idempotent producers send their batches on one connection.
 //!
-//! A producer has several batches on their way. If the first is refused (the broker does not lead
-//! yet, too few replicas are in sync, the topic is not known yet), or is lost with a leadership,
-//! the second must not be appended before it. A log that does not know the producer takes any
-//! sequence, since topics are made anew and producers are forgotten after a while; the first batch
-//! would then be out of order for ever, and librdkafka takes the acknowledgement of the second for
-//! both. A log that does know the producer would answer OUT_OF_ORDER_SEQUENCE_NUMBER; librdkafka
-//! begins a new producer epoch then, in which it writes once more what may have been written
-//! already.
+//! A producer has several batches in flight. If the first is refused (the broker does not lead
+//! yet, too few replicas are in sync, the topic is not known yet), or is lost in a leader change,
+//! the second must not be appended before it. The log cannot handle this alone:
+//!
+//! - If the log does not know the producer, it accepts any sequence, because topics are recreated
+//!   and producers expire. The first batch would then stay out of order, and librdkafka would count
+//!   the acknowledgement of the second for both.
+//! - If the log knows the producer, it answers OUT_OF_ORDER_SEQUENCE_NUMBER. librdkafka then starts
+//!   a new producer epoch and resends batches that may already be in the log.
 //!
 //! Requests of a connection are served in their order. So the connection knows which batches the
-//! producer has sent here before, and tells the log so ([`PreviousBatch::Sent`]). What the log
-//! lacks is answered with NOT_LEADER_OR_FOLLOWER, which clients answer by sending all again in
-//! their order.
+//! producer has sent here before, and passes that to the log ([`PreviousBatch::Sent`]). If the log
+//! lacks the previous batch, the response is NOT_LEADER_OR_FOLLOWER, and the client resends all
+//! batches in order.
 //!
-//! A batch that comes again without the one before it has a client that gave that one up. The log
+//! If the client resends a batch without its predecessor, it has abandoned the predecessor. The log
 //! then decides alone, as Kafka's does.
 
 use std::collections::BTreeMap;
@@ -41,7 +42,7 @@ pub struct SentTo {
 #[derive(Clone, Copy)]
 struct Progress {
     epoch: ProducerEpoch,
-    /// The sequence behind the newest batch.
+    /// The sequence after the newest batch.
     next: Sequence,
     /// The oldest batch that is not known to be in the log.
     missing: Option<Sequence>,
@@ -59,8 +60,8 @@ pub enum SendOutcome {
 }
 
 impl SentTo {
-    /// The destination of a batch; nothing without idempotence, or where no topic can have the
-    /// name.
+    /// The destination of a batch. `None` if the producer is not idempotent or the topic name is
+    /// too long.
     pub fn of(name: &str, id: TopicId, index: i32, header: &BatchHeader) -> Option<SentTo> {
         let is_ordered = header.has_producer_id() && name.len() <= MAX_TOPIC_NAME_LENGTH;
         let producer = header.producer_id;
@@ -85,14 +86,14 @@ impl Progress {
         self.missing = match (outcome, self.missing) {
             (SendOutcome::Appended, _) => None,
             (SendOutcome::Refused, Some(missing)) if first.is_after(missing) => Some(missing),
-            // If it comes again, the client has given up those before it.
+            // If this batch is resent first, the client has abandoned the earlier ones.
             (SendOutcome::Refused | SendOutcome::PreviousMissing, _) => Some(first),
         };
     }
 }
 
 impl SentBatches {
-    /// Has a batch appended, with what is known of the one before it.
+    /// Calls `append` with what is known about the previous batch, and records the outcome.
     pub fn append<T>(
         &self,
         to: SentTo,
