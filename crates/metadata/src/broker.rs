@@ -4,9 +4,9 @@ use millrace_model::{BrokerEpoch, BrokerId, DirectoryId, ImageVersion, Incarnati
 
 use crate::feature::FeatureRange;
 use crate::partition::UNASSIGNED_DIRECTORY;
-use crate::record::UnknownFields;
+use crate::unknown::UnknownFields;
 
-/// Where a node listens, as it wants to be reached.
+/// An advertised listener of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listener {
     /// The listener's name, for instance `PLAINTEXT`.
@@ -20,7 +20,7 @@ pub struct Listener {
 }
 
 /// A broker's registration (KIP-631).
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Broker {
     /// `node.id`.
     pub id: BrokerId,

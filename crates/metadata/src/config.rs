@@ -36,13 +36,8 @@ pub enum ResourceKind {
 impl ResourceKind {
     /// The kind of this number on the wire.
     pub fn from_code(code: i8) -> Option<ResourceKind> {
-        match code {
-            2 => Some(ResourceKind::Topic),
-            4 => Some(ResourceKind::Broker),
-            16 => Some(ResourceKind::ClientMetrics),
-            32 => Some(ResourceKind::Group),
-            _ => None,
-        }
+        let all = [Self::Topic, Self::Broker, Self::ClientMetrics, Self::Group];
+        all.into_iter().find(|kind| kind.code() == code)
     }
 
     /// The number on the wire.
@@ -71,7 +66,7 @@ impl Resource {
         Resource { kind: ResourceKind::Broker, name: id.to_string() }
     }
 
-    /// What holds for all brokers that have nothing of their own.
+    /// The cluster-wide defaults of all brokers.
     pub fn cluster() -> Resource {
         Resource { kind: ResourceKind::Broker, name: String::new() }
     }

@@ -27,8 +27,8 @@ pub struct FeatureRange {
     pub max: i16,
 }
 
-/// What this build can run: name, lowest and highest version, sorted by name. The features at 0
-/// wait for the APIs that they promise. Level 30 is Kafka's `4.3-IV0`, level 7 its `3.3-IV3`.
+/// What this build can run: name, lowest and highest version, sorted by name. A feature stays at 0
+/// until its APIs are implemented. Level 30 is Kafka's `4.3-IV0`, level 7 its `3.3-IV3`.
 pub const SUPPORTED_FEATURES: &[(&str, i16, i16)] = &[
     (names::ELIGIBLE_LEADER_REPLICAS, 0, 1),
     (names::GROUP, 0, 1),
@@ -41,12 +41,8 @@ pub const SUPPORTED_FEATURES: &[(&str, i16, i16)] = &[
 impl FeatureRange {
     /// What this build can run, as a registration carries it.
     pub fn supported() -> Vec<FeatureRange> {
-        let owned = |(name, min, max): &(&str, i16, i16)| FeatureRange {
-            name: (*name).to_owned(),
-            min: *min,
-            max: *max,
-        };
-        SUPPORTED_FEATURES.iter().map(owned).collect()
+        let rows = SUPPORTED_FEATURES.iter();
+        rows.map(|&(name, min, max)| FeatureRange { name: name.to_owned(), min, max }).collect()
     }
 
     /// Whether `level` lies in the range.

@@ -1,12 +1,12 @@
-//! Cluster state: the facts, the image they add up to, and the controller's decisions.
+//! Cluster state: metadata records, the image they add up to, and the controller's decisions.
 //!
 //! Everything changes in one way. A *decision* (`decide`) is a pure function of an [`Image`] that
 //! returns [`Record`]s and a reply. The records travel through the quorum's log as a [`Batch`], and
 //! every node applies it with [`Image::apply`], the only writer of this state. Two images make a
 //! [`Delta`], which is what a node acts upon.
 //!
-//! **A batch states the image it was decided on.** One decided on any other image than the one it
-//! meets changes nothing, alike on every node, so a deposed controller's late proposal is harmless.
+//! **A batch states the image it was decided on.** Every node skips a batch that was decided on
+//! another image, so a deposed controller's late proposal is harmless.
 //! **The maps are persistent**: an image is a pointer to copy, and a batch costs what it changes.
 //! No clock, no randomness, no I/O: decisions take them as arguments.
 
@@ -19,6 +19,7 @@ mod image;
 mod partition;
 pub mod record;
 mod sessions;
+mod unknown;
 
 pub use broker::{Broker, ControllerRegistration, Listener};
 pub use config::{Resource, ResourceKind, names as config_names};

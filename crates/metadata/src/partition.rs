@@ -1,13 +1,15 @@
-//! A partition's registration: who holds it, who is in sync, who leads.
+//! A partition's registration (replicas, ISR, leader), and changes to it.
 
-use millrace_model::{BrokerId, DirectoryId, Durability, LeaderEpoch, PartitionEpoch, Uuid};
+use millrace_model::{
+    BrokerId, DirectoryId, Durability, LeaderEpoch, PartitionEpoch, PartitionId, Uuid,
+};
 
-use crate::record::{PartitionChange, UnknownFields};
+use crate::unknown::UnknownFields;
 
 /// The replica's broker has yet to choose a directory (Kafka's `DirectoryId.UNASSIGNED`).
 pub const UNASSIGNED_DIRECTORY: DirectoryId = DirectoryId(Uuid::ZERO);
 
-/// Whether a leader was elected cleanly, or must still mend what an unclean election broke.
+/// Whether the leader still has to recover from an unclean election (KIP-704).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Recovery {
     /// The leader holds everything that was acknowledged.
@@ -22,29 +24,29 @@ pub enum Recovery {
 pub struct Partition {
     /// The brokers that hold it; the first is the preferred leader.
     pub replicas: Vec<BrokerId>,
-    /// For each of `replicas` the directory it lies in.
+    /// The log directory of each of `replicas`.
     pub directories: Vec<DirectoryId>,
     /// The replicas that hold everything below the high watermark and follow.
     pub isr: Vec<BrokerId>,
     /// The eligible leader replicas (KIP-966): out of the ISR, yet known to hold everything below
     /// the high watermark, because it could not move since they left.
     pub elr: Vec<BrokerId>,
-    /// When ISR and ELR are empty: who led last.
+    /// The last leader, while ISR and ELR are empty.
     pub last_known_elr: Vec<BrokerId>,
     /// The leader, if a replica can lead.
     pub leader: Option<BrokerId>,
-    /// Raised by every change of leader, and when a leadership must not be mistaken for an older.
+    /// Raised by every change of leader, and when older acknowledgements must stop counting.
     pub leader_epoch: LeaderEpoch,
     /// Raised by every change of this registration.
     pub partition_epoch: PartitionEpoch,
     /// Whether the leader was elected cleanly.
     pub recovery: Recovery,
-    /// Replicas that a reassignment brings.
+    /// Replicas that a reassignment adds.
     pub adding: Vec<BrokerId>,
-    /// Replicas that a reassignment takes away once the added ones are in sync.
+    /// Replicas that a reassignment removes once the added ones are in sync.
     pub removing: Vec<BrokerId>,
-    /// What all acknowledgements that the ISR stands for have meant. After a change of the setting
-    /// to fsync it stays at page-cache until the leader confirms that the ISR holds its log durably.
+    /// The durability that all acknowledged records have. After the setting changes to fsync, this
+    /// stays at page-cache until the leader confirms that the ISR has synced the log.
     pub durability: Durability,
     /// What a newer release wrote and this build does not understand.
     pub unknown: UnknownFields,
@@ -57,7 +59,7 @@ impl Partition {
         self.directories.get(place).copied()
     }
 
-    /// Who should lead when all is well.
+    /// The first replica, which leads when the cluster is balanced.
     pub fn preferred_leader(&self) -> Option<BrokerId> {
         self.replicas.first().copied()
     }
@@ -67,7 +69,7 @@ impl Partition {
         !self.adding.is_empty() || !self.removing.is_empty()
     }
 
-    /// This registration after `change`; epochs are taken as they stand in it.
+    /// This registration after `change`, with the epochs that the change carries.
     #[must_use]
     pub fn changed_by(&self, change: &PartitionChange) -> Partition {
         let pick =
@@ -86,6 +88,70 @@ impl Partition {
             removing: pick(&change.removing, &self.removing),
             durability: change.durability.unwrap_or(self.durability),
             unknown: self.unknown.merged_with(&change.unknown),
+        }
+    }
+}
+
+/// What changed in a partition; `None` means unchanged. The epochs are those after the change, so
+/// that a node that applies it can tell that nothing is missing in between.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PartitionChange {
+    /// Which partition.
+    pub id: PartitionId,
+    /// The epoch after the change: always one more than before.
+    pub partition_epoch: PartitionEpoch,
+    /// The epoch after the change: one more than before if `leader` is given, else as before.
+    pub leader_epoch: LeaderEpoch,
+    /// The leader; given also when the same broker leads on under a new epoch.
+    pub leader: Option<Option<BrokerId>>,
+    /// The replicas.
+    pub replicas: Option<Vec<BrokerId>>,
+    /// The directories of the replicas.
+    pub directories: Option<Vec<DirectoryId>>,
+    /// The in-sync replicas.
+    pub isr: Option<Vec<BrokerId>>,
+    /// The eligible leader replicas.
+    pub elr: Option<Vec<BrokerId>>,
+    /// The last leader, while ISR and ELR are empty.
+    pub last_known_elr: Option<Vec<BrokerId>>,
+    /// Replicas that a reassignment adds.
+    pub adding: Option<Vec<BrokerId>>,
+    /// Replicas that a reassignment removes.
+    pub removing: Option<Vec<BrokerId>>,
+    /// Whether the leader was elected cleanly.
+    pub recovery: Option<Recovery>,
+    /// The durability that all acknowledged records have.
+    pub durability: Option<Durability>,
+    /// What a newer release wrote and this build does not understand.
+    pub unknown: UnknownFields,
+}
+
+impl PartitionChange {
+    /// A change that only raises the partition epoch of `before`.
+    pub fn of(id: PartitionId, before: &Partition) -> PartitionChange {
+        PartitionChange::between(id, before, before)
+    }
+
+    /// The change from `before` to `after`, except for the leader and its epoch.
+    pub(crate) fn between(id: PartitionId, before: &Partition, after: &Partition) -> Self {
+        fn changed<T: Clone + PartialEq>(before: &T, after: &T) -> Option<T> {
+            (before != after).then(|| after.clone())
+        }
+        PartitionChange {
+            id,
+            partition_epoch: before.partition_epoch.next(),
+            leader_epoch: before.leader_epoch,
+            leader: None,
+            replicas: changed(&before.replicas, &after.replicas),
+            directories: changed(&before.directories, &after.directories),
+            isr: changed(&before.isr, &after.isr),
+            elr: changed(&before.elr, &after.elr),
+            last_known_elr: changed(&before.last_known_elr, &after.last_known_elr),
+            adding: changed(&before.adding, &after.adding),
+            removing: changed(&before.removing, &after.removing),
+            recovery: changed(&before.recovery, &after.recovery),
+            durability: changed(&before.durability, &after.durability),
+            unknown: UnknownFields::default(),
         }
     }
 }

@@ -1,23 +1,21 @@
-//! Facts: what the metadata log holds, with stable numbers and an encoding of their own.
+//! The records of the metadata log.
 //!
-//! A record is framed by its type and version, so that a build meeting a type or version from the
-//! future says which one instead of guessing. Within a known record an unknown field survives: it
-//! is kept with the broker, controller, topic or partition and written again.
+//! A record is framed by its type and version, so a build that reads a newer type or version can
+//! name it in its error. An unknown field of a known record is kept with the broker, controller,
+//! topic or partition, and is written again.
 
-mod unknown;
 mod wire;
 
-use bytes::Bytes;
 use millrace_model::{
-    BrokerEpoch, BrokerId, DirectoryId, Durability, ImageVersion, LeaderEpoch, PartitionEpoch,
-    PartitionId, ProducerId, TopicId, TopicName,
+    BrokerEpoch, BrokerId, DirectoryId, ImageVersion, PartitionId, ProducerId, TopicId, TopicName,
 };
 
 use crate::broker::{Broker, ControllerRegistration};
 use crate::config::Resource;
-use crate::partition::{Partition, Recovery};
+use crate::partition::Partition;
 
-pub use unknown::UnknownFields;
+pub use crate::partition::PartitionChange;
+pub use crate::unknown::UnknownFields;
 pub use wire::BatchWriter;
 pub(crate) use wire::RecordFrame;
 
@@ -52,14 +50,14 @@ pub enum Record {
         /// Under which registration.
         epoch: BrokerEpoch,
     },
-    /// A broker serves.
+    /// A broker may lead partitions and join ISRs.
     UnfenceBroker {
         /// Which broker.
         id: BrokerId,
         /// Under which registration.
         epoch: BrokerEpoch,
     },
-    /// A broker hands over what it leads, to stop then.
+    /// A broker begins a controlled shutdown.
     ShutDownBroker {
         /// Which broker.
         id: BrokerId,
@@ -109,72 +107,15 @@ pub enum Record {
         /// Its value; `None` removes it.
         value: Option<String>,
     },
-    /// Producer ids below `next` are given away.
+    /// Producer ids below `next` are allocated.
     ProducerIds {
-        /// The first id that is not given away.
+        /// The first free id.
         next: ProducerId,
-        /// Who got the last block.
+        /// The broker that got the last block.
         broker: BrokerId,
         /// Under which registration.
         broker_epoch: BrokerEpoch,
     },
-}
-
-/// What changed in a partition; `None` means unchanged. The epochs are those after the change, so
-/// that a node that applies it can tell that nothing is missing in between.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PartitionChange {
-    /// Which partition.
-    pub id: PartitionId,
-    /// The epoch after the change: always one more than before.
-    pub partition_epoch: PartitionEpoch,
-    /// The epoch after the change: one more than before if `leader` is given, else as before.
-    pub leader_epoch: LeaderEpoch,
-    /// The leader; given also when the same broker leads on under a new epoch.
-    pub leader: Option<Option<BrokerId>>,
-    /// The replicas.
-    pub replicas: Option<Vec<BrokerId>>,
-    /// The directories of the replicas.
-    pub directories: Option<Vec<DirectoryId>>,
-    /// The in-sync replicas.
-    pub isr: Option<Vec<BrokerId>>,
-    /// The eligible leader replicas.
-    pub elr: Option<Vec<BrokerId>>,
-    /// Who led last.
-    pub last_known_elr: Option<Vec<BrokerId>>,
-    /// Replicas that a reassignment brings.
-    pub adding: Option<Vec<BrokerId>>,
-    /// Replicas that a reassignment takes away.
-    pub removing: Option<Vec<BrokerId>>,
-    /// Whether the leader was elected cleanly.
-    pub recovery: Option<Recovery>,
-    /// What acknowledgements have meant.
-    pub durability: Option<Durability>,
-    /// What a newer release wrote and this build does not understand.
-    pub unknown: UnknownFields,
-}
-
-impl PartitionChange {
-    /// A change of `id` that changes nothing but the partition epoch, which becomes the one after
-    /// that of `before`.
-    pub fn of(id: PartitionId, before: &Partition) -> PartitionChange {
-        PartitionChange {
-            id,
-            partition_epoch: before.partition_epoch.next(),
-            leader_epoch: before.leader_epoch,
-            leader: None,
-            replicas: None,
-            directories: None,
-            isr: None,
-            elr: None,
-            last_known_elr: None,
-            adding: None,
-            removing: None,
-            recovery: None,
-            durability: None,
-            unknown: UnknownFields::default(),
-        }
-    }
 }
 
 /// What one entry of the metadata log holds: records that take effect together.
@@ -182,11 +123,11 @@ impl PartitionChange {
 pub struct Batch {
     /// The version of the image that the records were decided on.
     pub based_on: ImageVersion,
-    /// The facts, in order.
+    /// The records, in order.
     pub records: Vec<Record>,
 }
 
-/// Why bytes are no batch or record of this build.
+/// Why a batch or record cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     /// A record type that this build does not know: the log was written by a newer release.
@@ -215,7 +156,7 @@ pub enum DecodeError {
         /// The greatest version known.
         newest: u32,
     },
-    /// Bytes that are no record.
+    /// The bytes are not a valid record.
     #[error("metadata record {name} is malformed: {why}")]
     Malformed {
         /// The record's name.
@@ -225,7 +166,7 @@ pub enum DecodeError {
     },
 }
 
-/// Why records are not written: releases that read them later might refuse them.
+/// A record or batch exceeds the size that every release can read, so it is not written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{what} has {bytes} bytes, and {limit} are allowed")]
 pub struct TooLarge {
@@ -238,33 +179,8 @@ pub struct TooLarge {
 }
 
 impl Record {
-    /// The stable number of this type of record.
-    pub fn number(&self) -> u32 {
-        wire::number_of(self)
-    }
-
-    /// The name of this type of record, for messages.
-    pub fn name(&self) -> &'static str {
-        wire::name_of(self.number())
-    }
-}
-
-impl Batch {
-    /// The bytes of one log entry.
-    ///
-    /// # Errors
-    /// As [`BatchWriter::add`].
-    pub fn encode(&self) -> Result<Bytes, TooLarge> {
-        let mut writer = BatchWriter::new(self.based_on);
-        writer.add(&self.records)?;
-        Ok(writer.finish())
-    }
-
-    /// Reads the bytes of one log entry, however many they are: what is in the log must be applied.
-    ///
-    /// # Errors
-    /// When they are malformed or written by a newer release.
-    pub fn decode(bytes: Bytes) -> Result<Batch, DecodeError> {
-        wire::decode_batch(bytes)
+    /// A record that sets one setting of `resource`.
+    pub(crate) fn setting(resource: &Resource, name: &str, value: &str) -> Record {
+        Record::Config { resource: resource.clone(), name: name.into(), value: Some(value.into()) }
     }
 }

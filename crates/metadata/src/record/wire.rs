@@ -11,9 +11,9 @@ use millrace_model::ImageVersion;
 use millrace_model::limits::{MAX_METADATA_BATCH_BYTES, MAX_METADATA_RECORD_BYTES};
 use prost::{Message, length_delimiter_len};
 
-use super::{Batch, DecodeError, Record, TooLarge, UnknownFields};
+use super::{Batch, DecodeError, Record, TooLarge};
 
-/// The names of the record types; a type's number is its place here plus one.
+/// The names of the record types. A type's number is its position here plus one.
 const NAMES: &[&str] = &[
     "Cluster",
     "FeatureLevel",
@@ -89,7 +89,7 @@ struct FeatureRange {
     max: i32,
 }
 
-/// Registrations of brokers (tags to 11) and of controllers, which leave out what they lack.
+/// The registration of a broker or controller. A controller leaves the broker's fields unset.
 #[derive(Clone, PartialEq, Message)]
 struct Node {
     #[prost(int32, tag = "1")]
@@ -113,9 +113,9 @@ struct Node {
     #[prost(uint64, tag = "10")]
     registered_at: u64,
     #[prost(bytes = "vec", tag = "11")]
-    short: Vec<u8>,
+    low_space: Vec<u8>,
     #[prost(bytes = "vec", tag = "12")]
-    slow: Vec<u8>,
+    slow_sync: Vec<u8>,
 }
 const NODE_TAGS: u32 = 12;
 
@@ -203,32 +203,57 @@ struct ProducerIds {
     broker_epoch: i64,
 }
 
-pub(super) fn name_of(number: u32) -> &'static str {
-    let place = (number as usize).wrapping_sub(1);
-    NAMES.get(place).copied().unwrap_or("unknown")
-}
+impl Record {
+    /// The stable number of this type of record.
+    pub fn number(&self) -> u32 {
+        match self {
+            Record::Cluster { .. } => 1,
+            Record::FeatureLevel { .. } => 2,
+            Record::RegisterBroker(_) => 3,
+            Record::UnregisterBroker { .. } => 4,
+            Record::FenceBroker { .. } => 5,
+            Record::UnfenceBroker { .. } => 6,
+            Record::ShutDownBroker { .. } => 7,
+            Record::BrokerDirectories { .. } => 8,
+            Record::RegisterController(_) => 9,
+            Record::Topic { .. } => 10,
+            Record::RemoveTopic { .. } => 11,
+            Record::Partition { .. } => 12,
+            Record::PartitionChange(_) => 13,
+            Record::Config { .. } => 14,
+            Record::ProducerIds { .. } => 15,
+        }
+    }
 
-pub(super) fn number_of(record: &Record) -> u32 {
-    match record {
-        Record::Cluster { .. } => 1,
-        Record::FeatureLevel { .. } => 2,
-        Record::RegisterBroker(_) => 3,
-        Record::UnregisterBroker { .. } => 4,
-        Record::FenceBroker { .. } => 5,
-        Record::UnfenceBroker { .. } => 6,
-        Record::ShutDownBroker { .. } => 7,
-        Record::BrokerDirectories { .. } => 8,
-        Record::RegisterController(_) => 9,
-        Record::Topic { .. } => 10,
-        Record::RemoveTopic { .. } => 11,
-        Record::Partition { .. } => 12,
-        Record::PartitionChange(_) => 13,
-        Record::Config { .. } => 14,
-        Record::ProducerIds { .. } => 15,
+    /// The name of this type of record, for messages.
+    pub fn name(&self) -> &'static str {
+        NAMES[self.number() as usize - 1]
     }
 }
 
-/// Writes a batch, a group of records after the other.
+impl Batch {
+    /// The bytes of one log entry.
+    ///
+    /// # Errors
+    /// As [`BatchWriter::add`].
+    pub fn encode(&self) -> Result<Bytes, TooLarge> {
+        let mut writer = BatchWriter::new(self.based_on);
+        writer.add(&self.records)?;
+        Ok(writer.finish())
+    }
+
+    /// Decodes one log entry. There is no size limit here: a committed entry must be applied.
+    ///
+    /// # Errors
+    /// When the entry is malformed or was written by a newer release.
+    pub fn decode(bytes: Bytes) -> Result<Batch, DecodeError> {
+        let frame = BatchFrame::decode(bytes).map_err(|e| malformed("Batch", e))?;
+        let records = frame.records.iter().map(RecordFrame::open).collect::<Result<_, _>>()?;
+        Ok(Batch { based_on: ImageVersion(frame.based_on), records })
+    }
+}
+
+/// Builds a batch from groups of records. A group is added whole or not at all.
 #[derive(Debug)]
 pub struct BatchWriter {
     frame: BatchFrame,
@@ -252,20 +277,17 @@ impl BatchWriter {
     /// # Errors
     /// When one of them, or the batch with them, would be too large; the batch is then as before.
     pub fn add(&mut self, records: &[Record]) -> Result<(), TooLarge> {
-        let count = self.record_count();
+        let mut frames = Vec::new();
         let mut bytes = self.bytes;
         for record in records {
             let frame = RecordFrame::of(record);
             let length = frame.encoded_len();
             bytes += 1 + length_delimiter_len(length) + length;
-            let outcome = check("the batch", bytes, MAX_METADATA_BATCH_BYTES)
-                .and_then(|()| check(record.name(), length, MAX_METADATA_RECORD_BYTES));
-            if outcome.is_err() {
-                self.frame.records.truncate(count);
-                return outcome;
-            }
-            self.frame.records.push(frame);
+            check("the batch", bytes, MAX_METADATA_BATCH_BYTES)?;
+            check(record.name(), length, MAX_METADATA_RECORD_BYTES)?;
+            frames.push(frame);
         }
+        self.frame.records.append(&mut frames);
         self.bytes = bytes;
         Ok(())
     }
@@ -280,41 +302,21 @@ fn check(what: &'static str, bytes: usize, limit: usize) -> Result<(), TooLarge>
     if bytes > limit { Err(TooLarge { what, bytes, limit }) } else { Ok(()) }
 }
 
-pub(super) fn decode_batch(bytes: Bytes) -> Result<Batch, DecodeError> {
-    let frame = BatchFrame::decode(bytes).map_err(|e| malformed("Batch", e))?;
-    let records = frame.records.iter().map(RecordFrame::open);
-    Ok(Batch {
-        based_on: ImageVersion(frame.based_on),
-        records: records.collect::<Result<_, _>>()?,
-    })
-}
-
 impl RecordFrame {
     pub(crate) fn of(record: &Record) -> RecordFrame {
-        RecordFrame {
-            number: number_of(record),
-            version: NEWEST_VERSION,
-            payload: convert::payload_of(record).into(),
-        }
+        let payload = convert::payload_of(record).into();
+        RecordFrame { number: record.number(), version: NEWEST_VERSION, payload }
     }
 
     pub(crate) fn open(&self) -> Result<Record, DecodeError> {
-        let newest = NAMES.len() as u32;
-        if self.number == 0 || self.number > newest {
-            return Err(DecodeError::UnknownType {
-                number: self.number,
-                version: self.version,
-                newest,
-            });
+        let RecordFrame { number, version, .. } = *self;
+        let Some(name) = NAMES.get((number as usize).wrapping_sub(1)) else {
+            return Err(DecodeError::UnknownType { number, version, newest: NAMES.len() as u32 });
+        };
+        if version > NEWEST_VERSION {
+            return Err(DecodeError::UnknownVersion { name, version, newest: NEWEST_VERSION });
         }
-        if self.version > NEWEST_VERSION {
-            return Err(DecodeError::UnknownVersion {
-                name: name_of(self.number),
-                version: self.version,
-                newest: NEWEST_VERSION,
-            });
-        }
-        convert::record_of(self)
+        convert::record_of(number, &self.payload).map_err(|why| malformed(name, why))
     }
 }
 
