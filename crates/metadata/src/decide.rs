@@ -110,15 +110,13 @@ impl Draft {
     }
 
     fn push(&mut self, record: Record) {
-        self.extend(vec![record]);
+        let written = self.image.write(&record, self.image.version().next());
+        written.expect("a decision makes records that fit the image it saw");
+        self.records.push(record);
     }
 
     fn extend(&mut self, records: Vec<Record>) {
-        self.image = self
-            .image
-            .speculate_unchecked(&records)
-            .expect("a decision makes records that fit the image it saw");
-        self.records.extend(records);
+        records.into_iter().for_each(|record| self.push(record));
     }
 
     /// Changes each of these partitions on its own, all in the light of the brokers as they are

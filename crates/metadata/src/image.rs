@@ -3,14 +3,16 @@
 //! An image is immutable and costs a few pointers to copy. Only [`Image::apply`] makes the next.
 
 mod apply;
+mod delta;
 mod index;
+mod settings;
 mod snapshot;
 mod validate;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use imbl::{OrdMap, OrdSet};
+use imbl::OrdMap;
 use millrace_model::{
     BrokerEpoch, BrokerId, ImageVersion, PartitionId, ProducerId, TopicId, TopicName,
 };
@@ -21,8 +23,11 @@ use crate::partition::Partition;
 use crate::record::UnknownFields;
 
 pub use apply::ApplyError;
+pub use delta::{Changed, Delta};
 pub use index::Load;
-pub use snapshot::{SnapshotDecoder, SnapshotError};
+pub use snapshot::SnapshotError;
+
+type PartitionEntry<'a> = (PartitionId, &'a Arc<Partition>);
 
 /// A topic, without its partitions.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,7 +43,7 @@ pub struct Topic {
 }
 
 /// The state of the cluster as of one version of it.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Image {
     version: ImageVersion,
     cluster_id: Option<Arc<str>>,
@@ -128,7 +133,7 @@ impl Image {
     }
 
     /// All partitions, topic by topic.
-    pub fn partitions(&self) -> impl Iterator<Item = (PartitionId, &Arc<Partition>)> {
+    pub fn partitions(&self) -> impl Iterator<Item = PartitionEntry<'_>> {
         self.partitions.iter().map(|(id, p)| (*id, p))
     }
 
@@ -138,33 +143,27 @@ impl Image {
     }
 
     /// The partitions of a topic, from 0.
-    pub fn partitions_of(
-        &self,
-        topic: TopicId,
-    ) -> impl Iterator<Item = (PartitionId, &Arc<Partition>)> {
+    pub fn partitions_of(&self, topic: TopicId) -> impl Iterator<Item = PartitionEntry<'_>> {
         let at = |index| PartitionId { topic, index };
         self.partitions.range(at(0)..=at(i32::MAX)).map(|(id, p)| (*id, p))
     }
 
     /// The partitions of which `broker` holds a replica.
-    pub fn hosted_by(
-        &self,
-        broker: BrokerId,
-    ) -> impl Iterator<Item = (PartitionId, &Arc<Partition>)> {
-        self.index.hosted_by(broker).map(|id| (id, self.expect(id)))
+    pub fn hosted_by(&self, broker: BrokerId) -> impl Iterator<Item = PartitionEntry<'_>> {
+        self.index.hosted_by(broker).map(|id| (id, &self.partitions[&id]))
     }
 
     /// The partitions without a leader.
-    pub fn leaderless(&self) -> impl Iterator<Item = (PartitionId, &Arc<Partition>)> {
-        self.index.leaderless.iter().map(|id| (*id, self.expect(*id)))
+    pub fn leaderless(&self) -> impl Iterator<Item = PartitionEntry<'_>> {
+        self.index.leaderless.iter().map(|id| (*id, &self.partitions[id]))
     }
 
     /// The partitions that are being reassigned.
-    pub fn reassigning(&self) -> impl Iterator<Item = (PartitionId, &Arc<Partition>)> {
-        self.index.reassigning.iter().map(|id| (*id, self.expect(*id)))
+    pub fn reassigning(&self) -> impl Iterator<Item = PartitionEntry<'_>> {
+        self.index.reassigning.iter().map(|id| (*id, &self.partitions[id]))
     }
 
-    /// What a broker carries.
+    /// How many replicas and leaderships a broker has.
     pub fn load(&self, broker: BrokerId) -> Load {
         self.index.loads.get(&broker).copied().unwrap_or_default()
     }
@@ -184,7 +183,7 @@ impl Image {
         self.configs.iter()
     }
 
-    /// The first producer id that was not given away.
+    /// The first free producer id.
     pub fn next_producer_id(&self) -> ProducerId {
         self.next_producer_id
     }
@@ -205,46 +204,4 @@ impl Image {
     pub(crate) fn topic_name(&self, id: PartitionId) -> &TopicName {
         &self.topics.get(&id.topic).expect("a partition has a topic").name
     }
-
-    pub(crate) fn maps(&self) -> Maps<'_> {
-        Maps {
-            features: &self.features,
-            brokers: &self.brokers,
-            controllers: &self.controllers,
-            topics: &self.topics,
-            partitions: &self.partitions,
-            configs: &self.configs,
-        }
-    }
-
-    fn expect(&self, id: PartitionId) -> &Arc<Partition> {
-        self.partitions.get(&id).expect("an index names partitions that exist")
-    }
 }
-
-impl PartialEq for Image {
-    fn eq(&self, other: &Image) -> bool {
-        self.version == other.version
-            && self.cluster_id == other.cluster_id
-            && self.features == other.features
-            && self.brokers == other.brokers
-            && self.controllers == other.controllers
-            && self.topics == other.topics
-            && self.partitions == other.partitions
-            && self.configs == other.configs
-            && self.next_producer_id == other.next_producer_id
-            && self.last_broker_epoch == other.last_broker_epoch
-    }
-}
-
-/// The persistent maps, for the comparison of two images.
-pub(crate) struct Maps<'a> {
-    pub features: &'a OrdMap<String, i16>,
-    pub brokers: &'a OrdMap<BrokerId, Arc<Broker>>,
-    pub controllers: &'a OrdMap<BrokerId, Arc<ControllerRegistration>>,
-    pub topics: &'a OrdMap<TopicId, Arc<Topic>>,
-    pub partitions: &'a OrdMap<PartitionId, Arc<Partition>>,
-    pub configs: &'a OrdMap<Resource, Arc<BTreeMap<String, String>>>,
-}
-
-type PartitionSet = OrdSet<PartitionId>;

@@ -13,7 +13,6 @@
 mod broker;
 mod config;
 pub mod decide;
-mod delta;
 mod feature;
 mod image;
 mod partition;
@@ -24,9 +23,8 @@ mod unknown;
 pub use broker::{Broker, ControllerRegistration, Listener};
 pub use config::{Resource, ResourceKind, names as config_names};
 pub use decide::{Decision, Refusal};
-pub use delta::{BrokerDelta, Delta, PartitionDelta};
 pub use feature::{FeatureRange, SUPPORTED_FEATURES, names as feature_names};
-pub use image::{ApplyError, Image, Load, SnapshotDecoder, SnapshotError, Topic};
+pub use image::{ApplyError, Changed, Delta, Image, Load, SnapshotError, Topic};
 pub use partition::{Partition, Recovery, UNASSIGNED_DIRECTORY};
 pub use record::{
     Batch, BatchWriter, DecodeError, PartitionChange, Record, TooLarge, UnknownFields,

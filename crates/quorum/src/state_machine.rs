@@ -7,10 +7,10 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use millrace_host::{Disk, Host, Tasks};
-use millrace_metadata::{Batch, Image, SnapshotDecoder};
+use millrace_metadata::{Batch, Image};
 use millrace_model::ImageVersion;
 use openraft::OptionalSend;
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
@@ -21,9 +21,6 @@ use crate::error::is_full;
 use crate::types::{
     Applied, LogId, Payload, Proposal, Snapshot, SnapshotMeta, StoredMembership, TypeConfig,
 };
-
-/// Pieces in which an image is encoded.
-const PIECE_BYTES: usize = 256 * 1024;
 
 /// How long a checkpoint that found no space waits before it is tried again.
 const SPACE_PAUSE: Duration = Duration::from_secs(1);
@@ -179,11 +176,7 @@ impl Files {
     }
 
     async fn decode(&self, encoded: Bytes) -> io::Result<Image> {
-        let decoding = self.tasks.blocking(move || {
-            let mut decoder = SnapshotDecoder::new();
-            decoder.push(&encoded)?;
-            decoder.finish()
-        });
+        let decoding = self.tasks.blocking(move || Image::decode_snapshot(encoded));
         let invalid = |error| io::Error::new(io::ErrorKind::InvalidData, error);
         decoding.await.map_err(invalid)
     }
@@ -265,14 +258,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let image = self.image.clone();
-        let encoding = self.files.tasks.blocking(move || {
-            let mut encoded = BytesMut::new();
-            for piece in image.encode_snapshot(PIECE_BYTES) {
-                encoded.extend_from_slice(&piece);
-            }
-            encoded.freeze()
-        });
-        let image = encoding.await;
+        let image = self.files.tasks.blocking(move || image.encode_snapshot()).await;
         let checkpoint = Checkpoint { meta: self.meta.clone(), image: image.clone() };
         self.files.save(checkpoint).await?;
         Ok(Snapshot { meta: self.meta.clone(), snapshot: image })

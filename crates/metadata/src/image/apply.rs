@@ -1,28 +1,25 @@
 //! Applying a batch: the only writer of the image, live and at load.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use millrace_model::{
-    BrokerEpoch, BrokerId, ImageVersion, PartitionId, ProducerId, TopicId, TopicName,
-};
+use millrace_model::{BrokerEpoch, BrokerId, ImageVersion, PartitionId, TopicId};
 
 use super::{Image, Topic};
 use crate::broker::Broker;
 use crate::config::Resource;
 use crate::partition::Partition;
-use crate::record::{Batch, PartitionChange, Record, UnknownFields};
+use crate::record::{Batch, PartitionChange, Record};
 
 /// Why a batch was not applied. The image is as it was before.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ApplyError {
-    /// It was decided on another image. This happens, and is harmless: every node skips the entry
-    /// alike, the image keeps its version, and the proposer decides again.
-    #[error("batch was decided on image version {based_on}, but meets version {image}")]
+    /// The batch was decided on another image. This is harmless: every node skips the entry, the
+    /// image keeps its version, and the proposer decides again.
+    #[error("batch was decided on image version {based_on}, but the image has version {image}")]
     Stale {
-        /// What it was decided on.
+        /// The version that the batch was decided on.
         based_on: ImageVersion,
-        /// What it met.
+        /// The image's version.
         image: ImageVersion,
     },
     /// The log entry is not newer than the image; a bug of the caller.
@@ -30,7 +27,7 @@ pub enum ApplyError {
     OutOfOrder {
         /// The entry's version.
         version: ImageVersion,
-        /// The image's.
+        /// The image's version.
         image: ImageVersion,
     },
     /// A record does not fit the image it was decided on; a bug: stop the process.
@@ -78,8 +75,8 @@ impl Image {
         Ok(next)
     }
 
-    /// The image as it would be after `records`, still under this image's version: what further
-    /// decisions of the same batch are taken on.
+    /// The image as it would be after `records`, still with this image's version. Further decisions
+    /// of the same batch are based on it.
     ///
     /// # Errors
     /// As [`Image::apply`], but never [`ApplyError::Stale`].
@@ -87,252 +84,169 @@ impl Image {
         self.with_records(records, self.version.next())
     }
 
-    /// As [`Image::speculate`], in the middle of a decision, when invariants need not hold yet.
-    pub(crate) fn speculate_unchecked(&self, records: &[Record]) -> Result<Image, ApplyError> {
-        let mut writer = Writer::new(self.clone(), self.version.next());
-        writer.records(records)?;
-        Ok(writer.image)
-    }
-
     fn with_records(&self, records: &[Record], version: ImageVersion) -> Result<Image, ApplyError> {
-        let mut writer = Writer::new(self.clone(), version);
-        writer.records(records)?;
-        writer.check().map_err(ApplyError::Broken)?;
-        Ok(writer.image)
-    }
-}
-
-/// Writes records into an image and remembers what it must check in the end.
-pub(super) struct Writer {
-    pub image: Image,
-    version: ImageVersion,
-    partitions: BTreeSet<PartitionId>,
-    brokers: BTreeSet<BrokerId>,
-}
-
-impl Writer {
-    pub fn new(image: Image, version: ImageVersion) -> Writer {
-        Writer { image, version, partitions: BTreeSet::new(), brokers: BTreeSet::new() }
-    }
-
-    fn records(&mut self, records: &[Record]) -> Result<(), ApplyError> {
+        let mut next = self.clone();
         for record in records {
-            self.record(record).map_err(|why| ApplyError::Misfit { record: record.name(), why })?;
+            let written = next.write(record, version);
+            written.map_err(|why| ApplyError::Misfit { record: record.name(), why })?;
         }
-        Ok(())
+        records.iter().try_for_each(|r| next.check_touched_by(r)).map_err(ApplyError::Broken)?;
+        Ok(next)
     }
 
-    pub fn record(&mut self, record: &Record) -> Result<(), String> {
+    /// Writes one record of the log entry `version`. Invariants are not checked: they hold only at
+    /// the end of a batch. After an error the image must be discarded.
+    pub(crate) fn write(&mut self, record: &Record, version: ImageVersion) -> Result<(), String> {
         match record {
-            Record::Cluster { id } => self.cluster(id),
-            Record::FeatureLevel { name, level } => self.feature(name, *level),
-            Record::RegisterBroker(broker) => self.register(broker),
+            Record::Cluster { id } => match self.cluster_id() {
+                Some(known) if known != id => return Err(format!("the cluster's id is {known}")),
+                _ => self.cluster_id = Some(id.as_str().into()),
+            },
+            Record::FeatureLevel { name, level } => {
+                match level {
+                    ..0 => return Err(format!("level {level} of {name} is negative")),
+                    0 => self.features.remove(name),
+                    1.. => self.features.insert(name.clone(), *level),
+                };
+            }
+            Record::RegisterBroker(broker) => self.register(broker.clone(), version)?,
             Record::UnregisterBroker { id, epoch } => {
-                self.change_broker(*id, *epoch, |_| ())?;
-                self.image.brokers.remove(id);
-                Ok(())
+                self.broker_mut(*id, *epoch)?;
+                self.brokers.remove(id);
             }
-            Record::FenceBroker { id, epoch } => {
-                self.change_broker(*id, *epoch, |broker| broker.fenced = true)
-            }
-            Record::UnfenceBroker { id, epoch } => {
-                self.change_broker(*id, *epoch, |broker| broker.fenced = false)
-            }
+            Record::FenceBroker { id, epoch } => self.broker_mut(*id, *epoch)?.fenced = true,
+            Record::UnfenceBroker { id, epoch } => self.broker_mut(*id, *epoch)?.fenced = false,
             Record::ShutDownBroker { id, epoch } => {
-                self.change_broker(*id, *epoch, |broker| broker.shutting_down = true)
+                self.broker_mut(*id, *epoch)?.shutting_down = true;
             }
             Record::BrokerDirectories { id, epoch, directories } => {
-                self.change_broker(*id, *epoch, |broker| {
-                    broker.directories.clone_from(directories);
-                })
+                self.broker_mut(*id, *epoch)?.directories.clone_from(directories);
             }
             Record::RegisterController(node) => {
-                self.image.controllers.insert(node.id, Arc::new(node.clone()));
-                Ok(())
+                self.controllers.insert(node.id, Arc::new(node.clone()));
             }
-            Record::Topic { id, name, unknown } => self.topic(*id, name, unknown),
-            Record::RemoveTopic { id } => self.remove_topic(*id),
-            Record::Partition { id, partition } => self.partition(*id, partition),
-            Record::PartitionChange(change) => self.change_partition(change),
-            Record::Config { resource, name, value } => {
-                self.config(resource, name, value.as_deref());
-                Ok(())
+            Record::Topic { id, name, unknown } => {
+                let (name, unknown) = (name.clone(), unknown.clone());
+                self.add_topic(Topic { id: *id, name, partitions: 0, unknown })?;
             }
-            Record::ProducerIds { next, .. } => self.producer_ids(*next),
-        }
-    }
-
-    /// Checks what the records touched.
-    pub fn check(&self) -> Result<(), String> {
-        for id in &self.partitions {
-            if let Some(partition) = self.image.partition(*id) {
-                self.image.check_partition(*id, partition)?;
+            Record::RemoveTopic { id } => self.remove_topic(*id)?,
+            Record::Partition { id, partition } => self.add_partition(*id, partition)?,
+            Record::PartitionChange(change) => self.change_partition(change)?,
+            Record::Config { resource, name, value } => self.configure(resource, name, value),
+            Record::ProducerIds { next, .. } if *next <= self.next_producer_id => {
+                return Err(format!("ids up to {} are allocated already", self.next_producer_id));
             }
-        }
-        self.brokers.iter().try_for_each(|id| self.image.check_broker(*id))
-    }
-
-    fn cluster(&mut self, id: &str) -> Result<(), String> {
-        match &self.image.cluster_id {
-            Some(known) if **known != *id => Err(format!("the cluster's id is {known}")),
-            _ => {
-                self.image.cluster_id = Some(id.into());
-                Ok(())
-            }
-        }
-    }
-
-    fn feature(&mut self, name: &str, level: i16) -> Result<(), String> {
-        if level < 0 {
-            return Err(format!("level {level} of {name} is negative"));
-        }
-        if level == 0 {
-            self.image.features.remove(name);
-        } else {
-            self.image.features.insert(name.to_owned(), level);
+            Record::ProducerIds { next, .. } => self.next_producer_id = *next,
         }
         Ok(())
     }
 
-    fn register(&mut self, broker: &Broker) -> Result<(), String> {
-        let known = self.image.broker(broker.id);
-        let same = known.is_some_and(|k| k.epoch == broker.epoch);
-        if same && known.is_some_and(|k| k.incarnation != broker.incarnation) {
+    /// Checks the invariants of the partition or broker that `record` changed.
+    fn check_touched_by(&self, record: &Record) -> Result<(), String> {
+        match record {
+            Record::Partition { id, .. } | Record::PartitionChange(PartitionChange { id, .. }) => {
+                self.partition(*id).map_or(Ok(()), |partition| self.check_partition(*id, partition))
+            }
+            Record::RegisterBroker(Broker { id, .. })
+            | Record::UnregisterBroker { id, .. }
+            | Record::FenceBroker { id, .. }
+            | Record::UnfenceBroker { id, .. }
+            | Record::ShutDownBroker { id, .. }
+            | Record::BrokerDirectories { id, .. } => self.check_broker(*id),
+            _ => Ok(()),
+        }
+    }
+
+    fn register(&mut self, mut broker: Broker, version: ImageVersion) -> Result<(), String> {
+        let same_epoch = self.broker(broker.id).filter(|known| known.epoch == broker.epoch);
+        if same_epoch.is_some_and(|known| known.incarnation != broker.incarnation) {
             return Err(format!("epoch {} is another incarnation's", broker.epoch));
         }
-        if !same && broker.epoch <= self.image.last_broker_epoch {
+        if same_epoch.is_none() && broker.epoch <= self.last_broker_epoch {
             return Err(format!("epoch {} was given before", broker.epoch));
         }
-        let mut broker = broker.clone();
         if broker.registered_at == ImageVersion::default() {
-            broker.registered_at = self.version;
+            broker.registered_at = version;
         }
-        self.image.last_broker_epoch = self.image.last_broker_epoch.max(broker.epoch);
-        self.brokers.insert(broker.id);
-        self.image.brokers.insert(broker.id, Arc::new(broker));
+        self.last_broker_epoch = self.last_broker_epoch.max(broker.epoch);
+        self.brokers.insert(broker.id, Arc::new(broker));
         Ok(())
     }
 
-    fn change_broker(
-        &mut self,
-        id: BrokerId,
-        epoch: BrokerEpoch,
-        change: impl FnOnce(&mut Broker),
-    ) -> Result<(), String> {
-        let Some(known) = self.image.brokers.get_mut(&id) else {
-            return Err(format!("broker {id} is not registered"));
-        };
-        if known.epoch != epoch {
-            return Err(format!("broker {id} has epoch {}, not {epoch}", known.epoch));
+    fn broker_mut(&mut self, id: BrokerId, epoch: BrokerEpoch) -> Result<&mut Broker, String> {
+        match self.brokers.get_mut(&id) {
+            Some(known) if known.epoch == epoch => Ok(Arc::make_mut(known)),
+            Some(known) => Err(format!("broker {id} has epoch {}, not {epoch}", known.epoch)),
+            None => Err(format!("broker {id} is not registered")),
         }
-        change(Arc::make_mut(known));
-        self.brokers.insert(id);
-        Ok(())
     }
 
-    fn topic(
-        &mut self,
-        id: TopicId,
-        name: &TopicName,
-        unknown: &UnknownFields,
-    ) -> Result<(), String> {
-        if self.image.topics.contains_key(&id) || self.image.topics_by_name.contains_key(name) {
+    fn add_topic(&mut self, topic: Topic) -> Result<(), String> {
+        let Topic { id, name, .. } = &topic;
+        if self.topics.contains_key(id) || self.topics_by_name.contains_key(name) {
             return Err(format!("topic {name} ({id}) exists already"));
         }
-        let topic = Topic { id, name: name.clone(), partitions: 0, unknown: unknown.clone() };
-        self.image.topics.insert(id, Arc::new(topic));
-        self.image.topics_by_name.insert(name.clone(), id);
-        self.image.index.add_topic(name);
+        self.topics_by_name.insert(name.clone(), *id);
+        self.index.add_topic(name);
+        self.topics.insert(*id, Arc::new(topic));
         Ok(())
     }
 
     fn remove_topic(&mut self, id: TopicId) -> Result<(), String> {
-        let Some(topic) = self.image.topics.remove(&id) else {
-            return Err(format!("topic {id} does not exist"));
-        };
+        let topic = self.topics.remove(&id).ok_or_else(|| format!("topic {id} does not exist"))?;
         for index in 0..topic.partitions {
             let id = PartitionId { topic: id, index };
-            if let Some(old) = self.image.partitions.remove(&id) {
-                self.image.index.change(id, Some(&old), None);
-            }
+            self.index.change(id, self.partitions.remove(&id).as_deref(), None);
         }
-        self.image.topics_by_name.remove(&topic.name);
-        self.image.index.remove_topic(&topic.name);
-        self.image.configs.remove(&Resource::topic(&topic.name));
+        self.topics_by_name.remove(&topic.name);
+        self.index.remove_topic(&topic.name);
+        self.configs.remove(&Resource::topic(&topic.name));
         Ok(())
     }
 
-    fn partition(&mut self, id: PartitionId, partition: &Partition) -> Result<(), String> {
-        let Some(topic) = self.image.topics.get_mut(&id.topic) else {
+    fn add_partition(&mut self, id: PartitionId, partition: &Partition) -> Result<(), String> {
+        let Some(topic) = self.topics.get_mut(&id.topic) else {
             return Err(format!("topic {} does not exist", id.topic));
         };
         if topic.partitions != id.index {
             return Err(format!("the next partition is {}", topic.partitions));
         }
         Arc::make_mut(topic).partitions += 1;
-        self.image.index.change(id, None, Some(partition));
-        self.image.partitions.insert(id, Arc::new(partition.clone()));
-        self.partitions.insert(id);
+        self.index.change(id, None, Some(partition));
+        self.partitions.insert(id, Arc::new(partition.clone()));
         Ok(())
     }
 
     fn change_partition(&mut self, change: &PartitionChange) -> Result<(), String> {
-        let id = change.id;
-        let Some(known) = self.image.partitions.get_mut(&id) else {
+        let PartitionChange { id, leader_epoch, partition_epoch, .. } = *change;
+        let Some(known) = self.partitions.get_mut(&id) else {
             return Err(format!("partition {id} does not exist"));
         };
         let raised = match change.leader {
             Some(_) => known.leader_epoch.next(),
             None => known.leader_epoch,
         };
-        if change.leader_epoch != raised || change.partition_epoch != known.partition_epoch.next() {
+        if leader_epoch != raised || partition_epoch != known.partition_epoch.next() {
             return Err(format!(
                 "partition {id} has leader epoch {} and partition epoch {}, the change makes \
-                 them {} and {}",
-                known.leader_epoch,
-                known.partition_epoch,
-                change.leader_epoch,
-                change.partition_epoch
+                 them {leader_epoch} and {partition_epoch}",
+                known.leader_epoch, known.partition_epoch,
             ));
         }
         let new = Arc::new(known.changed_by(change));
-        let old = std::mem::replace(known, new.clone());
-        self.image.index.change(id, Some(&old), Some(&new));
-        self.partitions.insert(id);
+        self.index.change(id, Some(known), Some(&new));
+        *known = new;
         Ok(())
     }
 
-    fn config(&mut self, resource: &Resource, name: &str, value: Option<&str>) {
-        let configs = &mut self.image.configs;
+    fn configure(&mut self, resource: &Resource, name: &str, value: &Option<String>) {
+        let settings = Arc::make_mut(self.configs.entry(resource.clone()).or_default());
         match value {
-            Some(value) => {
-                let settings = configs.entry(resource.clone()).or_default();
-                Arc::make_mut(settings).insert(name.to_owned(), value.to_owned());
-            }
-            None => {
-                if let Some(settings) = configs.get_mut(resource) {
-                    Arc::make_mut(settings).remove(name);
-                    if settings.is_empty() {
-                        configs.remove(resource);
-                    }
-                }
-            }
+            Some(value) => settings.insert(name.to_owned(), value.clone()),
+            None => settings.remove(name),
+        };
+        if settings.is_empty() {
+            self.configs.remove(resource);
         }
-    }
-
-    fn producer_ids(&mut self, next: ProducerId) -> Result<(), String> {
-        if next <= self.image.next_producer_id {
-            return Err(format!("ids up to {} are given away", self.image.next_producer_id));
-        }
-        self.image.next_producer_id = next;
-        Ok(())
-    }
-}
-
-impl Writer {
-    /// Sets what a snapshot holds beside records.
-    pub fn restore(&mut self, last_broker_epoch: BrokerEpoch) {
-        self.image.version = self.version;
-        self.image.last_broker_epoch = last_broker_epoch;
     }
 }

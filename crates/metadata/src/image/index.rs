@@ -1,19 +1,18 @@
-//! What can be told from the partitions, kept so that no caller has to go through all of them.
+//! Indexes over the partitions, so that no caller has to scan all of them.
 
 use imbl::{OrdMap, OrdSet};
 use millrace_model::{BrokerId, PartitionId, TopicId, TopicName, Uuid};
 
-use super::PartitionSet;
 use crate::partition::Partition;
 
-/// What a broker carries.
+/// How many replicas and leaderships a broker has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Load {
     /// Replicas it holds.
     pub replicas: usize,
     /// Partitions it leads.
     pub leaders: usize,
-    /// Partitions it should lead when all is well.
+    /// Partitions whose preferred leader it is.
     pub preferred: usize,
     /// Partitions whose preferred leader it is, but which it does not lead.
     pub missed: usize,
@@ -22,8 +21,8 @@ pub struct Load {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Index {
     hosted: OrdSet<(BrokerId, PartitionId)>,
-    pub leaderless: PartitionSet,
-    pub reassigning: PartitionSet,
+    pub leaderless: OrdSet<PartitionId>,
+    pub reassigning: OrdSet<PartitionId>,
     pub loads: OrdMap<BrokerId, Load>,
     /// Topics whose names hold a dot or an underscore, by the form in which they collide.
     collisions: OrdMap<String, OrdSet<TopicName>>,
@@ -31,10 +30,7 @@ pub(super) struct Index {
 
 impl Index {
     pub fn hosted_by(&self, broker: BrokerId) -> impl Iterator<Item = PartitionId> {
-        let at = |id: [u8; 16], index| {
-            let topic = TopicId(Uuid(id));
-            (broker, PartitionId { topic, index })
-        };
+        let at = |id, index| (broker, PartitionId { topic: TopicId(Uuid(id)), index });
         let all = at([0; 16], i32::MIN)..=at([0xff; 16], i32::MAX);
         self.hosted.range(all).map(|(_, id)| *id)
     }
@@ -44,9 +40,8 @@ impl Index {
     }
 
     pub fn add_topic(&mut self, name: &TopicName) {
-        if may_collide(name) {
-            let names = self.collisions.entry(name.collision_key()).or_default();
-            names.insert(name.clone());
+        if name.as_str().contains(['.', '_']) {
+            self.collisions.entry(name.collision_key()).or_default().insert(name.clone());
         }
     }
 
@@ -60,7 +55,7 @@ impl Index {
         }
     }
 
-    /// Takes note that `id` was `old` and is `new`.
+    /// Updates the indexes for a partition that changes from `old` to `new`.
     pub fn change(&mut self, id: PartitionId, old: Option<&Partition>, new: Option<&Partition>) {
         let replicas = |p: Option<&Partition>| p.map_or(&[][..], |p| &p.replicas).to_vec();
         if replicas(old) != replicas(new) {
@@ -94,8 +89,7 @@ impl Index {
                 step(&mut load.missed);
             }
         }
-        let touched = partition.replicas.iter().chain(&partition.leader);
-        for broker in touched {
+        for broker in partition.replicas.iter().chain(&partition.leader) {
             if self.loads.get(broker) == Some(&Load::default()) {
                 self.loads.remove(broker);
             }
@@ -103,11 +97,7 @@ impl Index {
     }
 }
 
-fn may_collide(name: &TopicName) -> bool {
-    name.as_str().contains(['.', '_'])
-}
-
-fn member(set: &mut PartitionSet, id: PartitionId, belongs: bool) {
+fn member(set: &mut OrdSet<PartitionId>, id: PartitionId, belongs: bool) {
     if belongs {
         set.insert(id);
     } else if set.contains(&id) {

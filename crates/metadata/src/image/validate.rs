@@ -1,7 +1,7 @@
 //! The invariants of an image, all in one place.
 //!
-//! Those of a partition or broker are checked whenever a batch touches it, in every build; the
-//! whole image after every batch in debug builds.
+//! Every build checks a partition or broker when a batch changes it. Debug builds also check the
+//! whole image after every batch.
 
 use millrace_model::{BrokerId, PartitionId};
 
@@ -12,14 +12,10 @@ impl Image {
     /// Checks every invariant.
     ///
     /// # Errors
-    /// The first that does not hold, in words.
+    /// A description of the first invariant that does not hold.
     pub fn validate(&self) -> Result<(), String> {
-        for broker in self.brokers.values() {
-            self.check_broker(broker.id)?;
-        }
-        for (id, partition) in self.partitions() {
-            self.check_partition(id, partition)?;
-        }
+        self.brokers.keys().try_for_each(|id| self.check_broker(*id))?;
+        self.partitions().try_for_each(|(id, partition)| self.check_partition(id, partition))?;
         self.check_topics()?;
         self.check_index()
     }
@@ -40,38 +36,22 @@ impl Image {
 
     pub(super) fn check_partition(&self, id: PartitionId, p: &Partition) -> Result<(), String> {
         let rule = |holds: bool, rule: &str| {
-            if holds {
-                return Ok(());
-            }
-            Err(format!("partition {id}: {rule}: {p:?}"))
+            if holds { Ok(()) } else { Err(format!("partition {id}: expected that {rule}: {p:?}")) }
         };
         rule(!p.replicas.is_empty(), "it has replicas")?;
         rule(distinct(&p.replicas), "its replicas are distinct")?;
         rule(p.directories.len() == p.replicas.len(), "each replica has a directory")?;
-        let held = |brokers: &[BrokerId]| brokers.iter().all(|b| p.replicas.contains(b));
-        rule(distinct(&p.isr) && held(&p.isr), "its ISR is a set of replicas")?;
-        rule(distinct(&p.elr) && held(&p.elr), "its ELR is a set of replicas")?;
-        rule(
-            distinct(&p.adding) && distinct(&p.removing) && held(&p.adding) && held(&p.removing),
-            "it adds and removes replicas",
-        )?;
-        let stays = |b: &BrokerId| !p.removing.contains(b);
-        rule(p.replicas.iter().any(stays), "it does not remove them all")?;
-        let apart = |a: &[BrokerId], b: &[BrokerId]| !a.iter().any(|x| b.contains(x));
-        rule(apart(&p.isr, &p.elr), "ISR and ELR are disjoint")?;
-        let min_insync = self.min_insync(self.topic_name(id), p);
-        rule(
-            p.elr.is_empty() || p.isr.len() < min_insync,
-            "an ISR of min.insync.replicas has no ELR beside it",
-        )?;
+        let subset = |set: &[BrokerId]| distinct(set) && set.iter().all(|b| p.replicas.contains(b));
+        rule(subset(&p.isr), "its ISR is a set of replicas")?;
+        rule(subset(&p.elr), "its ELR is a set of replicas")?;
+        rule(subset(&p.adding) && subset(&p.removing), "it adds and removes only replicas")?;
+        rule(p.replicas.iter().any(|b| !p.removing.contains(b)), "it keeps a replica")?;
+        rule(!p.isr.iter().any(|b| p.elr.contains(b)), "ISR and ELR are disjoint")?;
+        let under_min = p.isr.len() < self.min_insync(self.topic_name(id), p);
+        rule(p.elr.is_empty() || under_min, "an ISR of min.insync.replicas has no ELR beside it")?;
         let fenced = |b: &BrokerId| self.broker(*b).is_none_or(|b| b.fenced);
-        rule(
-            p.isr.len() < 2 || !p.isr.iter().any(fenced),
-            "a fenced broker is in no ISR but as its last member",
-        )?;
-        let Some(leader) = p.leader else {
-            return Ok(());
-        };
+        rule(p.isr.len() < 2 || !p.isr.iter().any(fenced), "only the last ISR member is fenced")?;
+        let Some(leader) = p.leader else { return Ok(()) };
         rule(p.isr.contains(&leader), "the leader is in sync")?;
         rule(!fenced(&leader), "the leader is not fenced")?;
         rule(self.serves(leader, p), "the leader's directory is online")
@@ -103,7 +83,7 @@ impl Image {
 
     fn check_topics(&self) -> Result<(), String> {
         if self.topics.len() != self.topics_by_name.len() {
-            return Err("names and topics are not as many".to_owned());
+            return Err("the numbers of topics and of topic names differ".to_owned());
         }
         let mut partitions = 0;
         for topic in self.topics.values() {
@@ -112,7 +92,7 @@ impl Image {
             }
             let numbers = self.partitions_of(topic.id).map(|(id, _)| id.index);
             if !numbers.eq(0..topic.partitions) {
-                return Err(format!("topic {} has not partitions from 0 on", topic.name));
+                return Err(format!("partitions of topic {} are not numbered from 0", topic.name));
             }
             partitions += usize::try_from(topic.partitions).unwrap_or(0);
         }
@@ -130,15 +110,10 @@ impl Image {
         for (id, partition) in self.partitions() {
             fresh.change(id, None, Some(partition));
         }
-        if fresh == self.index {
-            return Ok(());
-        }
-        Err("the index does not tell what the partitions do".to_owned())
+        if fresh == self.index { Ok(()) } else { Err("the index is out of date".to_owned()) }
     }
 }
 
 fn distinct(brokers: &[BrokerId]) -> bool {
-    let rest = |place: usize| &brokers[place + 1..];
-    let mut places = brokers.iter().enumerate();
-    places.all(|(place, broker)| !rest(place).contains(broker))
+    brokers.iter().enumerate().all(|(place, broker)| !brokers[..place].contains(broker))
 }

@@ -1,9 +1,7 @@
 //! Applying batches, comparing images, and snapshots.
 
 use crate::common::*;
-use millrace_metadata::{
-    ApplyError, Batch, Delta, Image, Load, PartitionChange, Record, Resource, SnapshotDecoder,
-};
+use millrace_metadata::{ApplyError, Batch, Delta, Image, Load, PartitionChange, Record, Resource};
 use millrace_model::{BrokerEpoch, ImageVersion, LeaderEpoch};
 
 fn example() -> Image {
@@ -122,31 +120,19 @@ fn a_delta_says_what_differs() {
 }
 
 #[test]
-fn a_snapshot_brings_the_same_image_however_it_is_cut() {
-    let image = example();
-    for piece_bytes in [1, 7, 100, 1 << 20] {
-        let mut decoder = SnapshotDecoder::new();
-        for piece in image.encode_snapshot(piece_bytes) {
-            for byte in piece.chunks(5) {
-                decoder.push(byte).unwrap();
-            }
-        }
-        let read = decoder.finish().unwrap();
+fn a_snapshot_brings_the_same_image() {
+    for image in [example(), Image::default()] {
+        let read = Image::decode_snapshot(image.encode_snapshot()).unwrap();
         assert_eq!(read, image);
         assert!(Delta::between(&image, &read).is_empty());
     }
-    let empty: Vec<_> = Image::default().encode_snapshot(100).collect();
-    let mut decoder = SnapshotDecoder::new();
-    empty.iter().for_each(|piece| decoder.push(piece).unwrap());
-    assert_eq!(decoder.finish().unwrap(), Image::default());
 }
 
 #[test]
-fn a_snapshot_cut_short_is_damaged() {
-    let whole: Vec<u8> = example().encode_snapshot(64).flatten().collect();
+fn a_snapshot_of_the_wrong_length_is_damaged() {
+    let whole = example().encode_snapshot();
     for end in 0..whole.len() {
-        let mut decoder = SnapshotDecoder::new();
-        decoder.push(&whole[..end]).unwrap();
-        assert!(decoder.finish().is_err(), "{end} of {}", whole.len());
+        assert!(Image::decode_snapshot(whole.slice(..end)).is_err(), "{end} of {}", whole.len());
     }
+    assert!(Image::decode_snapshot([&whole[..], &[0]].concat().into()).is_err());
 }

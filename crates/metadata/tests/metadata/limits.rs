@@ -2,7 +2,7 @@
 
 use millrace_metadata::{
     Batch, Broker, ControllerRegistration, FeatureRange, Image, Listener, Partition,
-    PartitionChange, Record, Recovery, Resource, ResourceKind, SnapshotDecoder, UnknownFields,
+    PartitionChange, Record, Recovery, Resource, ResourceKind, UnknownFields,
 };
 use millrace_model::limits::{MAX_METADATA_BATCH_BYTES, MAX_METADATA_RECORD_BYTES};
 use millrace_model::*;
@@ -170,9 +170,7 @@ fn record() -> impl Strategy<Value = Record> {
 }
 
 fn read_snapshot(image: &Image) -> Image {
-    let mut decoder = SnapshotDecoder::new();
-    image.encode_snapshot(1 << 20).for_each(|piece| decoder.push(&piece).unwrap());
-    decoder.finish().unwrap()
+    Image::decode_snapshot(image.encode_snapshot()).unwrap()
 }
 
 proptest! {
