@@ -63,22 +63,14 @@ impl Broker {
         directory == UNASSIGNED_DIRECTORY || self.directories.contains(&directory)
     }
 
-    /// Whether a replica recorded in `directory` can grow.
-    pub fn has_room(&self, directory: DirectoryId) -> bool {
-        self.may_be_outside(directory, &self.short)
-    }
-
-    /// Whether the disk under a replica recorded in `directory` is as quick as it should be.
-    pub fn is_quick(&self, directory: DirectoryId) -> bool {
-        self.may_be_outside(directory, &self.slow)
-    }
-
-    /// Whether a replica recorded in `directory` may lie in none of `these`.
-    fn may_be_outside(&self, directory: DirectoryId, these: &[DirectoryId]) -> bool {
-        match directory {
-            UNASSIGNED_DIRECTORY => self.directories.iter().any(|d| !these.contains(d)),
-            directory => !these.contains(&directory),
-        }
+    /// How degraded a replica recorded in `directory` is. If the broker has yet to choose the
+    /// directory, a problem counts only if all its directories have it.
+    pub(crate) fn degradation(&self, directory: DirectoryId) -> Degradation {
+        let is_among = |affected: &[DirectoryId]| match directory {
+            UNASSIGNED_DIRECTORY => self.directories.iter().all(|d| affected.contains(d)),
+            directory => affected.contains(&directory),
+        };
+        Degradation { low_space: is_among(&self.short), slow_sync: is_among(&self.slow) }
     }
 
     /// Where a new replica goes: the only directory, or left to the broker to choose.
@@ -93,6 +85,19 @@ impl Broker {
     pub fn listener(&self, name: &str) -> Option<&Listener> {
         self.listeners.iter().find(|l| l.name == name)
     }
+}
+
+/// What is wrong with the online directory of a replica. Values sort from healthy to worst, and the
+/// least degraded candidate leads. Low space is worse than slow syncs, because it stops producers.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Degradation {
+    pub low_space: bool,
+    pub slow_sync: bool,
+}
+
+impl Degradation {
+    pub const NONE: Degradation = Degradation { low_space: false, slow_sync: false };
+    pub const WORST: Degradation = Degradation { low_space: true, slow_sync: true };
 }
 
 /// A controller's registration (KIP-919).

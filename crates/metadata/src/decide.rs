@@ -24,7 +24,6 @@ mod producer_ids;
 mod reassign;
 mod register_broker;
 mod register_controller;
-mod unfence;
 mod unregister_broker;
 
 use millrace_model::{BrokerEpoch, BrokerId, ErrorCode, PartitionId};
@@ -32,28 +31,30 @@ use millrace_model::{BrokerEpoch, BrokerId, ErrorCode, PartitionId};
 use change::Change;
 
 pub use alter_partitions::{IsrChange, IsrMember, IsrRequest, PartitionState, alter_partitions};
-pub use balance::{MAX_ELECTIONS_AT_ONCE, balance, bring_back};
+pub use balance::{balance, bring_back};
 pub use bootstrap::bootstrap;
 pub use configs::{AnyConfig, ConfigOp, ConfigRules, alter_configs, replace_configs};
 pub use create_partitions::{MorePartitions, create_partitions};
 pub use create_topics::{CreatedTopic, NewTopic, TopicDefaults, create_topics};
 pub use damage::{DamagedReplica, replicas_damaged};
 pub use delete_topics::delete_topics;
-pub use directories::{assign_directories, directory_failed};
+pub use directories::assign_directories;
 pub use elect::{ElectionKind, ElectionOutcome, elect};
 pub use features::{FeatureUpdate, UpgradeKind, update_features};
 pub use fence::fence;
 pub use heartbeat::{Heartbeat, HeartbeatReply, heartbeat};
-pub use producer_ids::{PRODUCER_ID_BLOCK, allocate_producer_ids};
+pub use producer_ids::allocate_producer_ids;
 pub use reassign::{Reassignment, reassign};
 pub use register_broker::{Registration, register_broker};
 pub use register_controller::register_controller;
 pub use unregister_broker::unregister_broker;
 
+use crate::broker::Broker;
 use crate::image::Image;
+use crate::partition::{Partition, PartitionChange};
 use crate::record::Record;
 
-/// What a decision comes to: the facts that make it true, and what to answer once they are.
+/// The result of a decision: the records to apply, and the reply to send after that.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use]
 pub struct Decision<T> {
@@ -63,13 +64,13 @@ pub struct Decision<T> {
     pub reply: T,
 }
 
-/// Why something asked for is not done.
+/// Why a request is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{code}: {}", message.as_deref().unwrap_or("no further reason"))]
 pub struct Refusal {
     /// The code for the wire.
     pub code: ErrorCode,
-    /// In words, as Kafka words it; `None` where Kafka says nothing beyond the code.
+    /// Kafka's message for this case; `None` if Kafka sends only the code.
     pub message: Option<String>,
 }
 
@@ -79,9 +80,14 @@ impl<T> Decision<T> {
         Decision { records: Vec::new(), reply }
     }
 
-    /// The same facts with another reply.
+    /// The same records with another reply.
     pub fn map<U>(self, reply: impl FnOnce(T) -> U) -> Decision<U> {
         Decision { records: self.records, reply: reply(self.reply) }
+    }
+
+    /// Drops the records if the caller only asked for validation.
+    fn dry_run_if(self, validate_only: bool) -> Decision<T> {
+        if validate_only { Decision::unchanged(self.reply) } else { self }
     }
 }
 
@@ -98,7 +104,7 @@ impl From<ErrorCode> for Refusal {
     }
 }
 
-/// A decision in the making: later steps see what earlier ones did.
+/// A decision in progress. Its image includes its records, so later steps see earlier ones.
 struct Draft {
     image: Image,
     records: Vec<Record>,
@@ -119,16 +125,26 @@ impl Draft {
         records.into_iter().for_each(|record| self.push(record));
     }
 
-    /// Changes each of these partitions on its own, all in the light of the brokers as they are
-    /// now. A partition that comes out as it was makes no record.
+    fn push_change(&mut self, change: Option<PartitionChange>) {
+        change.into_iter().for_each(|change| self.push(Record::PartitionChange(change)));
+    }
+
+    /// Edits each of these partitions. A partition that does not change gets no record.
     fn change_each(&mut self, ids: Vec<PartitionId>, edit: impl Fn(&mut Change<'_>)) {
-        let change = |id: PartitionId| {
+        for id in ids {
             let mut change = Change::of(&self.image, id);
             edit(&mut change);
-            change.record()
-        };
-        let records: Vec<Record> = ids.into_iter().filter_map(change).collect();
-        self.extend(records);
+            self.push_change(change.settle());
+        }
+    }
+
+    /// The partitions that have a replica on `broker` and match `filter`.
+    fn hosted(&self, broker: BrokerId, filter: impl Fn(&Partition) -> bool) -> Vec<PartitionId> {
+        self.image.hosted_by(broker).filter(|(_, p)| filter(p)).map(|(id, _)| id).collect()
+    }
+
+    fn broker(&self, id: BrokerId) -> &Broker {
+        self.image.broker(id).expect("the caller checked that the broker is registered")
     }
 
     fn finish<T>(self, reply: T) -> Decision<T> {
@@ -136,20 +152,38 @@ impl Draft {
     }
 }
 
-/// Refuses a request that a broker makes under a registration that is not its own any more (Kafka
-/// method `ClusterControlManager.checkBrokerEpoch`).
+/// Runs the steps of a decision. If they fail, nothing changes.
+fn all_or_nothing<T>(
+    image: &Image,
+    steps: impl FnOnce(&mut Draft) -> Result<T, Refusal>,
+) -> Decision<Result<T, Refusal>> {
+    let mut draft = Draft::of(image);
+    let reply = steps(&mut draft);
+    if reply.is_ok() { draft.finish(reply) } else { Decision::unchanged(reply) }
+}
+
+fn refuse<T>(code: ErrorCode, message: impl Into<String>) -> Result<T, Refusal> {
+    Err(Refusal::new(code, message))
+}
+
+/// Refuses a request that does not carry the broker's current epoch (Kafka method
+/// `ClusterControlManager.checkBrokerEpoch`).
 fn check_broker_epoch(image: &Image, id: BrokerId, epoch: BrokerEpoch) -> Result<(), Refusal> {
-    let Some(broker) = image.broker(id) else {
-        return Err(Refusal::new(
-            ErrorCode::StaleBrokerEpoch,
-            format!("No broker registration found for broker id {id}"),
-        ));
+    let why = match image.broker(id).map(|broker| broker.epoch) {
+        Some(current) if current == epoch => return Ok(()),
+        Some(current) => format!("Expected broker epoch {current}, but got broker epoch {epoch}"),
+        None => format!("No broker registration found for broker id {id}"),
     };
-    if broker.epoch == epoch {
-        return Ok(());
-    }
-    Err(Refusal::new(
-        ErrorCode::StaleBrokerEpoch,
-        format!("Expected broker epoch {}, but got broker epoch {epoch}", broker.epoch),
-    ))
+    refuse(ErrorCode::StaleBrokerEpoch, why)
+}
+
+fn check_cluster_id(image: &Image, cluster_id: &str) -> Result<(), Refusal> {
+    let Some(known) = image.cluster_id().filter(|id| *id != cluster_id) else { return Ok(()) };
+    let why = format!("Expected cluster ID {known}, but got cluster ID {cluster_id}");
+    refuse(ErrorCode::InconsistentClusterId, why)
+}
+
+fn find_partition(image: &Image, id: PartitionId) -> Result<&Partition, ErrorCode> {
+    image.topic(id.topic).ok_or(ErrorCode::UnknownTopicId)?;
+    Ok(image.partition(id).ok_or(ErrorCode::UnknownTopicOrPartition)?)
 }

@@ -17,7 +17,7 @@ use millrace_model::{
     BrokerEpoch, BrokerId, ImageVersion, PartitionId, ProducerId, TopicId, TopicName,
 };
 
-use crate::broker::{Broker, ControllerRegistration};
+use crate::broker::{Broker, ControllerRegistration, Degradation};
 use crate::config::Resource;
 use crate::partition::Partition;
 use crate::record::UnknownFields;
@@ -203,5 +203,17 @@ impl Image {
     /// The name of the topic that a partition of this image belongs to.
     pub(crate) fn topic_name(&self, id: PartitionId) -> &TopicName {
         &self.topics.get(&id.topic).expect("a partition has a topic").name
+    }
+
+    /// Whether `broker` has its replica of `partition` in an online directory.
+    pub(crate) fn serves(&self, broker: BrokerId, partition: &Partition) -> bool {
+        let replica = self.broker(broker).zip(partition.directory(broker));
+        replica.is_some_and(|(broker, directory)| broker.has_online(directory))
+    }
+
+    /// How degraded the directory of `broker`'s replica of `partition` is.
+    pub(crate) fn degradation(&self, broker: BrokerId, partition: &Partition) -> Degradation {
+        let replica = self.broker(broker).zip(partition.directory(broker));
+        replica.map_or(Degradation::WORST, |(broker, directory)| broker.degradation(directory))
     }
 }

@@ -5,10 +5,9 @@ use millrace_model::{
     BrokerEpoch, BrokerId, Durability, ErrorCode, LeaderEpoch, PartitionEpoch, PartitionId, Planted,
 };
 
-use super::{Change, Decision, Draft, Refusal, check_broker_epoch};
+use super::{Change, Decision, Draft, Refusal, all_or_nothing, check_broker_epoch, find_partition};
 use crate::image::Image;
-use crate::partition::{Partition, Recovery};
-use crate::record::{PartitionChange, Record};
+use crate::partition::{Partition, PartitionChange, Recovery};
 
 /// A member of the ISR that a leader asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,24 +23,24 @@ pub struct IsrMember {
 pub struct IsrChange {
     /// Which partition.
     pub id: PartitionId,
-    /// The leadership.
+    /// The leader epoch of the requester.
     pub leader_epoch: LeaderEpoch,
-    /// The state that is to be changed.
+    /// The epoch of the state to change.
     pub partition_epoch: PartitionEpoch,
     /// The whole new ISR.
     pub isr: Vec<IsrMember>,
-    /// Whether the leader has mended what an unclean election broke.
+    /// Whether the leader has recovered from an unclean election.
     pub recovery: Recovery,
-    /// Every member of this ISR holds durably (by fsync) all that the log held when this leadership
-    /// began: the partition counts as fsync from now on, if that is what is configured and its ELR,
-    /// whose members were not asked, is empty. Worth a request only while the image says otherwise of it.
+    /// Every member of this ISR has synced the log up to the start of this leader epoch. The
+    /// partition's durability becomes fsync if that is configured and the ELR is empty: the leader
+    /// cannot confirm for ELR members. Needed only while the image still says page-cache.
     pub confirms_fsync: bool,
 }
 
 /// The changes that one leader asks for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IsrRequest {
-    /// Who asks.
+    /// The leader.
     pub broker: BrokerId,
     /// Under which registration.
     pub broker_epoch: BrokerEpoch,
@@ -52,13 +51,13 @@ pub struct IsrRequest {
 /// A partition as it is after a change was granted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionState {
-    /// Who leads.
+    /// The leader.
     pub leader: Option<BrokerId>,
     /// Under which epoch.
     pub leader_epoch: LeaderEpoch,
     /// The epoch of this state.
     pub partition_epoch: PartitionEpoch,
-    /// Who is in sync.
+    /// The in-sync replicas.
     pub isr: Vec<BrokerId>,
     /// Whether the leader was elected cleanly.
     pub recovery: Recovery,
@@ -66,78 +65,51 @@ pub struct PartitionState {
 
 impl From<&Partition> for PartitionState {
     fn from(partition: &Partition) -> PartitionState {
-        PartitionState {
-            leader: partition.leader,
-            leader_epoch: partition.leader_epoch,
-            partition_epoch: partition.partition_epoch,
-            isr: partition.isr.clone(),
-            recovery: partition.recovery,
-        }
+        let Partition { leader, leader_epoch, partition_epoch, recovery, .. } = *partition;
+        let isr = partition.isr.clone();
+        PartitionState { leader, leader_epoch, partition_epoch, isr, recovery }
     }
 }
 
 /// Grants or refuses changes of ISRs; the answers are in the order of the request.
 ///
-/// Codes, as Kafka gives them: UNKNOWN_TOPIC_ID, UNKNOWN_TOPIC_OR_PARTITION; NOT_CONTROLLER for
-/// epochs from the future (this image is behind, ask again); FENCED_LEADER_EPOCH and
-/// INVALID_UPDATE_VERSION for old ones; INVALID_REQUEST from who does not lead, or for an ISR that
-/// cannot be; INELIGIBLE_REPLICA for a member that is fenced, shuts down, is slow, or was restarted
-/// since;
-/// NEW_LEADER_ELECTED when the change was granted and cost the leader its leadership. The whole
-/// request is refused with STALE_BROKER_EPOCH when it does not come under the current registration.
+/// Codes, as in Kafka:
+/// - UNKNOWN_TOPIC_ID, UNKNOWN_TOPIC_OR_PARTITION.
+/// - NOT_CONTROLLER: an epoch is newer than this image, so the leader should retry.
+/// - FENCED_LEADER_EPOCH, INVALID_UPDATE_VERSION: an epoch is older than this image.
+/// - INVALID_REQUEST: the broker is not the leader, or the ISR is invalid.
+/// - INELIGIBLE_REPLICA: a member is fenced, is shutting down, has slow syncs, or has restarted.
+/// - NEW_LEADER_ELECTED: the change was granted and moved the leadership.
+/// - STALE_BROKER_EPOCH, for the whole request.
 pub fn alter_partitions(
     image: &Image,
     request: &IsrRequest,
 ) -> Decision<Result<Vec<Result<PartitionState, ErrorCode>>, Refusal>> {
-    if let Err(refusal) = check_broker_epoch(image, request.broker, request.broker_epoch) {
-        return Decision::unchanged(Err(refusal));
-    }
-    let mut draft = Draft::of(image);
-    let changes = request.changes.iter();
-    let answers = changes.map(|change| draft.alter_partition(request.broker, change));
-    let answers = answers.collect();
-    draft.finish(Ok(answers))
+    all_or_nothing(image, |draft| {
+        check_broker_epoch(image, request.broker, request.broker_epoch)?;
+        Ok(request.changes.iter().map(|change| draft.alter_isr(request.broker, change)).collect())
+    })
 }
 
 impl Draft {
-    fn alter_partition(
-        &mut self,
-        leader: BrokerId,
-        asked: &IsrChange,
-    ) -> Result<PartitionState, ErrorCode> {
-        check(&self.image, leader, asked)?;
-        let name = self.image.topic_name(asked.id);
-        let fsync =
-            asked.confirms_fsync && self.image.configured_durability(name) == Durability::Fsync;
-        let before = self.image.partition(asked.id);
-        // What is granted raises the partition epoch, whatever it changes (rule 3): by asking for
-        // the ISR as it is, a leader withdraws an addition that could be granted late.
-        let withdrawal = before.map(|before| PartitionChange::of(asked.id, before));
+    fn alter_isr(&mut self, by: BrokerId, asked: &IsrChange) -> Result<PartitionState, ErrorCode> {
+        check(&self.image, by, asked)?;
+        let durability = self.image.configured_durability(self.image.topic_name(asked.id));
         let mut change = Change::of(&self.image, asked.id);
+        // A granted request always raises the partition epoch (rule 3). So a leader can ask for the
+        // unchanged ISR to withdraw an earlier addition that might still be granted.
+        let epoch_only = PartitionChange::of(asked.id, &change.next);
         change.next.isr = asked.isr.iter().map(|member| member.broker).collect();
         change.next.recovery = asked.recovery;
-        if fsync {
-            change.confirm_fsync();
-        }
-        let withdrawal = withdrawal.map(Record::PartitionChange);
-        let record = change.record().or(withdrawal);
-        self.extend(record.into_iter().collect());
-        let after = self.image.partition(asked.id).expect("a change removes no partition");
-        if after.leader == Some(leader) {
-            Ok(PartitionState::from(&**after))
-        } else {
-            Err(ErrorCode::NewLeaderElected)
-        }
+        change.fsync_confirmed = asked.confirms_fsync && durability == Durability::Fsync;
+        self.push_change(change.settle().or(Some(epoch_only)));
+        let after = find_partition(&self.image, asked.id)?;
+        if after.leader == Some(by) { Ok(after.into()) } else { Err(ErrorCode::NewLeaderElected) }
     }
 }
 
 fn check(image: &Image, leader: BrokerId, asked: &IsrChange) -> Result<(), ErrorCode> {
-    let Some(partition) = image.partition(asked.id) else {
-        return Err(match image.topic(asked.id.topic) {
-            Some(_) => ErrorCode::UnknownTopicOrPartition,
-            None => ErrorCode::UnknownTopicId,
-        });
-    };
+    let partition = find_partition(image, asked.id)?;
     if asked.leader_epoch > partition.leader_epoch
         || asked.partition_epoch > partition.partition_epoch
     {
@@ -160,32 +132,26 @@ fn check(image: &Image, leader: BrokerId, asked: &IsrChange) -> Result<(), Error
 fn check_isr(partition: &Partition, leader: BrokerId, asked: &IsrChange) -> Result<(), ErrorCode> {
     let members: Vec<BrokerId> = asked.isr.iter().map(|member| member.broker).collect();
     let replicas = members.iter().all(|m| partition.replicas.contains(m));
-    let mut seen = members.iter().enumerate();
-    let distinct = seen.all(|(place, m)| !members[..place].contains(m));
-    let recovering = asked.recovery == Recovery::Recovering;
-    let relapse = recovering && partition.recovery == Recovery::Recovered;
-    let sound = replicas
-        && distinct
-        && members.contains(&leader)
-        && !(recovering && members.len() > 1)
-        && !relapse;
-    if sound { Ok(()) } else { Err(ErrorCode::InvalidRequest) }
+    let distinct = members.iter().enumerate().all(|(place, m)| !members[..place].contains(m));
+    // Only an unclean election starts a recovery, and the leader is alone in the ISR until it ends.
+    let may_recover = partition.recovery == Recovery::Recovering && members.len() == 1;
+    let recovery = asked.recovery == Recovery::Recovered || may_recover;
+    let valid = replicas && distinct && members.contains(&leader) && recovery;
+    if valid { Ok(()) } else { Err(ErrorCode::InvalidRequest) }
 }
 
-/// Who is in the ISR may stay while it shuts down; who is added must be active, have its replica at
-/// hand and not be slow; and both must still be the incarnation that the leader saw.
+/// A current member may stay during a controlled shutdown. A new member must be active and have its
+/// replica online. Both must still have the broker epoch that the leader saw.
 fn is_eligible(image: &Image, id: PartitionId, partition: &Partition, member: &IsrMember) -> bool {
-    let Some(broker) = image.broker(member.broker) else {
-        return false;
-    };
+    let Some(broker) = image.broker(member.broker) else { return false };
     if Planted::FencedJoins.is_here() {
         return true;
     }
     let stays = partition.isr.contains(&member.broker) && !broker.fenced;
-    // One that keeps the others waiting is better than too few.
+    // A replica with slow syncs delays acknowledgements, so it joins only an ISR that is too small.
     let min = image.min_insync(image.topic_name(id), partition);
-    let is_wanted =
-        image.is_quick(member.broker, partition) || partition.isr.len() < min.max(QUICK_MEMBERS);
+    let is_slow = image.degradation(member.broker, partition).slow_sync;
+    let is_wanted = !is_slow || partition.isr.len() < min.max(QUICK_MEMBERS);
     let may_join = broker.is_active() && image.serves(member.broker, partition) && is_wanted;
     broker.epoch == member.epoch && (stays || may_join)
 }

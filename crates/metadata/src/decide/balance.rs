@@ -2,63 +2,50 @@
 
 use std::time::Duration;
 
-use millrace_model::{BrokerId, PartitionId};
+use millrace_model::BrokerId;
 
 use super::change::Election;
-use super::{Change, Decision, Draft};
+use super::{Change, Decision};
 use crate::image::Image;
 use crate::record::Record;
 use crate::sessions::Sessions;
 
 /// How many leaders move in one decision, so that a rebalance does not disturb all clients at once
 /// (Kafka's `MAX_ELECTIONS_PER_IMBALANCE`).
-pub const MAX_ELECTIONS_AT_ONCE: usize = 1000;
+const MAX_ELECTIONS_AT_ONCE: usize = 1000;
 
 /// Elects preferred leaders for brokers that miss more than `imbalance_percentage` percent of the
 /// leaderships that should be theirs. Replies whether there is more to do at once.
 pub fn balance(image: &Image, imbalance_percentage: u32) -> Decision<bool> {
-    let mut draft = Draft::of(image);
-    let brokers: Vec<BrokerId> = image.brokers().map(|b| b.id).collect();
-    let mut records: Vec<Record> = Vec::new();
-    for broker in brokers.into_iter().filter(|b| image.is_active(*b)) {
-        let load = image.load(broker);
-        if load.missed * 100 <= load.preferred * imbalance_percentage as usize {
-            continue;
-        }
-        records.extend(returns(image, broker).take(MAX_ELECTIONS_AT_ONCE - records.len()));
-    }
-    let more = records.len() == MAX_ELECTIONS_AT_ONCE;
-    draft.extend(records);
-    draft.finish(more)
-}
-
-/// The elections of `broker` where it should lead, does not, and can.
-fn returns(image: &Image, broker: BrokerId) -> impl Iterator<Item = Record> {
-    let missed = image.hosted_by(broker).filter(move |(_, partition)| {
-        partition.preferred_leader() == Some(broker) && partition.leader != Some(broker)
+    let imbalanced = image.brokers().map(|broker| broker.id).filter(|id| {
+        let load = image.load(*id);
+        image.is_active(*id) && load.missed * 100 > load.preferred * imbalance_percentage as usize
     });
-    missed.filter_map(move |(id, _)| prefer(image, id, broker))
+    let records = preferred_elections(image, imbalanced);
+    Decision { reply: records.len() == MAX_ELECTIONS_AT_ONCE, records }
 }
 
-/// Gives brokers that were short of space, and have had room again for a while, the leaderships
-/// that should be theirs as soon as they are in sync; no percentage matters there.
+/// Returns leaderships to brokers whose degraded directories recovered a while ago, as soon as
+/// their replicas are in sync. The imbalance percentage does not apply.
 pub fn bring_back(image: &Image, sessions: &mut Sessions, now: Duration) -> Decision<()> {
-    let mut draft = Draft::of(image);
-    let mut records: Vec<Record> = Vec::new();
-    for broker in sessions.with_room_again(now) {
-        if image.load(broker).missed == 0 {
-            sessions.settled(broker);
-        }
-        records.extend(returns(image, broker).take(MAX_ELECTIONS_AT_ONCE - records.len()));
+    let recovered = sessions.with_room_again(now);
+    for broker in recovered.iter().filter(|id| image.load(**id).missed == 0) {
+        sessions.settled(*broker);
     }
-    draft.extend(records);
-    draft.finish(())
+    Decision { records: preferred_elections(image, recovered.into_iter()), reply: () }
 }
 
-/// The election of `broker`, if it can lead.
-fn prefer(image: &Image, id: PartitionId, broker: BrokerId) -> Option<Record> {
-    let mut change = Change::of(image, id);
-    change.elect(Election::Preferred);
-    let change = change.settle()?;
-    (change.leader == Some(Some(broker))).then_some(Record::PartitionChange(change))
+/// Elects each of `brokers` where it is the preferred leader and can lead.
+fn preferred_elections(image: &Image, brokers: impl Iterator<Item = BrokerId>) -> Vec<Record> {
+    let missed = brokers.flat_map(|broker| {
+        image.hosted_by(broker).filter(move |(_, partition)| {
+            partition.preferred_leader() == Some(broker) && partition.leader != Some(broker)
+        })
+    });
+    let elections = missed.filter_map(|(id, partition)| {
+        let mut change = Change::of(image, id);
+        change.election = Election::Preferred;
+        change.settle().filter(|change| change.leader == Some(partition.preferred_leader()))
+    });
+    elections.take(MAX_ELECTIONS_AT_ONCE).map(Record::PartitionChange).collect()
 }

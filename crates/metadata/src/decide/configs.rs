@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use millrace_model::{BrokerId, ErrorCode};
 
-use super::{Decision, Draft, Refusal};
+use super::{Decision, Draft, Refusal, refuse};
 use crate::config::{Resource, ResourceKind, names};
 use crate::image::Image;
 use crate::record::Record;
@@ -14,36 +14,35 @@ use crate::record::Record;
 /// Longest value (Kafka writes it with a length of 16 bits).
 const MAX_VALUE_BYTES: usize = i16::MAX as usize;
 
-/// What is to be done with one setting.
+/// The settings of one resource, by name.
+type Settings = BTreeMap<String, String>;
+
+/// An operation on one setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ConfigOp {
-    /// It has this value.
+    /// Sets the value.
     Set(String),
-    /// It has no value of its own.
+    /// Removes the value.
     Delete,
-    /// These values, separated by commas, are added to a list.
+    /// Adds these comma-separated items to a list.
     Append(String),
-    /// These values, separated by commas, are taken from a list.
+    /// Removes these comma-separated items from a list.
     Subtract(String),
 }
 
-/// What the tables of settings know: names, types, defaults and bounds live outside this crate.
+/// Access to the names, types, defaults and bounds of settings, which live outside this crate.
 pub trait ConfigRules {
     /// Whether the setting's value is a list.
     fn is_list(&self, kind: ResourceKind, name: &str) -> bool;
 
-    /// The setting's default, for values to be added to or taken from.
+    /// The setting's default. Append and subtract start from it if no value is set.
     fn default_value(&self, kind: ResourceKind, name: &str) -> Option<String>;
 
-    /// Whether the settings of a resource can stand as they will be.
+    /// Checks the settings that a resource would have after a change.
     ///
     /// # Errors
     /// Mostly INVALID_CONFIG, with the reason.
-    fn validate(
-        &self,
-        resource: &Resource,
-        settings: &BTreeMap<String, String>,
-    ) -> Result<(), Refusal>;
+    fn validate(&self, resource: &Resource, settings: &Settings) -> Result<(), Refusal>;
 }
 
 /// Rules that allow everything, for tests.
@@ -59,11 +58,7 @@ impl ConfigRules for AnyConfig {
         None
     }
 
-    fn validate(
-        &self,
-        _resource: &Resource,
-        _settings: &BTreeMap<String, String>,
-    ) -> Result<(), Refusal> {
+    fn validate(&self, _resource: &Resource, _settings: &Settings) -> Result<(), Refusal> {
         Ok(())
     }
 }
@@ -71,15 +66,21 @@ impl ConfigRules for AnyConfig {
 /// Changes single settings of resources; each resource is changed as a whole or refused.
 ///
 /// In the same batch ELRs are emptied where `min.insync.replicas` changes, leaders are elected where
-/// unclean elections become allowed, and partitions take note when their durability changes.
+/// unclean elections become allowed, and partitions record a change of their durability.
 pub fn alter_configs(
     image: &Image,
     rules: &dyn ConfigRules,
     changes: &[(Resource, Vec<(String, ConfigOp)>)],
     validate_only: bool,
 ) -> Decision<Vec<(Resource, Result<(), Refusal>)>> {
-    change_all(image, rules, changes, validate_only, |draft, resource, ops| {
-        draft.values_after(rules, resource, ops)
+    change_all(image, rules, changes, validate_only, |kind, mut settings, ops| {
+        let mut values = Values::new();
+        for (name, op) in ops {
+            let value = apply_op(rules, kind, name, settings.remove(name), op)?;
+            settings.extend(value.clone().map(|value| (name.clone(), value)));
+            values.push((name.clone(), value));
+        }
+        Ok(values)
     })
 }
 
@@ -87,11 +88,10 @@ pub fn alter_configs(
 pub fn replace_configs(
     image: &Image,
     rules: &dyn ConfigRules,
-    changes: &[(Resource, BTreeMap<String, String>)],
+    changes: &[(Resource, Settings)],
     validate_only: bool,
 ) -> Decision<Vec<(Resource, Result<(), Refusal>)>> {
-    change_all(image, rules, changes, validate_only, |draft, resource, settings| {
-        let known = draft.settings(resource);
+    change_all(image, rules, changes, validate_only, |_, known, settings| {
         let deleted = known.keys().filter(|name| !settings.contains_key(*name));
         let deleted = deleted.map(|name| (name.clone(), None));
         let set = settings.iter().map(|(name, value)| (name.clone(), Some(value.clone())));
@@ -99,7 +99,7 @@ pub fn replace_configs(
     })
 }
 
-/// New values of settings, `None` where one has none any more.
+/// New values of settings; `None` deletes a setting.
 type Values = Vec<(String, Option<String>)>;
 
 fn change_all<Asked>(
@@ -107,12 +107,12 @@ fn change_all<Asked>(
     rules: &dyn ConfigRules,
     changes: &[(Resource, Asked)],
     validate_only: bool,
-    values: impl Fn(&Draft, &Resource, &Asked) -> Result<Values, Refusal>,
+    values: impl Fn(ResourceKind, Settings, &Asked) -> Result<Values, Refusal>,
 ) -> Decision<Vec<(Resource, Result<(), Refusal>)>> {
     let mut draft = Draft::of(image);
     let mut results = Vec::new();
     for (resource, asked) in changes {
-        let result = values(&draft, resource, asked)
+        let result = values(resource.kind, draft.settings(resource), asked)
             .and_then(|values| draft.settings_changed(rules, resource, values))
             .and_then(|records| check_exists(image, resource).map(|()| records))
             .map(|records| draft.extend(records));
@@ -128,68 +128,29 @@ fn change_all<Asked>(
 fn check_exists(image: &Image, resource: &Resource) -> Result<(), Refusal> {
     let name = &resource.name;
     match resource.kind {
-        ResourceKind::Topic if image.topic_named(name).is_none() => Err(Refusal::new(
-            ErrorCode::UnknownTopicOrPartition,
-            format!("The topic '{name}' does not exist."),
-        )),
-        ResourceKind::Broker if !name.is_empty() => {
-            let Ok(id) = name.parse() else {
-                let why = format!("Invalid broker name {name}");
-                return Err(Refusal::new(ErrorCode::InvalidRequest, why));
-            };
-            let id = BrokerId(id);
-            if image.broker(id).is_none() && image.controller(id).is_none() {
-                let why = format!("No node with id {id} found.");
-                return Err(Refusal::new(ErrorCode::BrokerIdNotRegistered, why));
-            }
-            Ok(())
+        ResourceKind::Topic if image.topic_named(name).is_none() => {
+            let why = format!("The topic '{name}' does not exist.");
+            refuse(ErrorCode::UnknownTopicOrPartition, why)
         }
+        ResourceKind::Broker if !name.is_empty() => match name.parse().map(BrokerId) {
+            Ok(id) if image.broker(id).is_some() || image.controller(id).is_some() => Ok(()),
+            Ok(id) => {
+                refuse(ErrorCode::BrokerIdNotRegistered, format!("No node with id {id} found."))
+            }
+            Err(_) => refuse(ErrorCode::InvalidRequest, format!("Invalid broker name {name}")),
+        },
         _ => Ok(()),
     }
 }
 
 impl Draft {
-    fn settings(&self, resource: &Resource) -> BTreeMap<String, String> {
-        let known = self.image.configs_of(resource);
-        known.map(|settings| (**settings).clone()).unwrap_or_default()
+    fn settings(&self, resource: &Resource) -> Settings {
+        self.image.configs_of(resource).map(|known| Settings::clone(known)).unwrap_or_default()
     }
 
-    fn values_after(
-        &self,
-        rules: &dyn ConfigRules,
-        resource: &Resource,
-        ops: &[(String, ConfigOp)],
-    ) -> Result<Values, Refusal> {
-        let mut settings = self.settings(resource);
-        let mut values = Values::new();
-        for (name, op) in ops {
-            let known = settings.get(name).cloned();
-            let value = apply_op(rules, resource.kind, name, known, op)?;
-            match &value {
-                Some(value) => settings.insert(name.clone(), value.clone()),
-                None => settings.remove(name),
-            };
-            values.push((name.clone(), value));
-        }
-        Ok(values)
-    }
-
-    /// Checks new values and makes them so.
-    pub(super) fn change_settings(
-        &mut self,
-        rules: &dyn ConfigRules,
-        resource: &Resource,
-        values: Values,
-    ) -> Result<(), Refusal> {
-        let records = self.settings_changed(rules, resource, values)?;
-        self.extend(records);
-        Ok(())
-    }
-
-    /// Checks new values and returns the records that make them so. Those of a broker make records
-    /// even when they stay as they are, so that a broker reads again what a setting refers to
-    /// (KAFKA-14136).
-    fn settings_changed(
+    /// Checks new values and returns their records. A broker setting gets a record even if its value
+    /// is unchanged, so that the broker reloads the file it names (KAFKA-14136).
+    pub(super) fn settings_changed(
         &self,
         rules: &dyn ConfigRules,
         resource: &Resource,
@@ -227,10 +188,8 @@ fn apply_op(
         ConfigOp::Subtract(items) => ("SUBTRACT", items),
     };
     if !rules.is_list(kind, name) {
-        return Err(Refusal::new(
-            ErrorCode::InvalidConfig,
-            format!("Can't {verb} to key {name} because its type is not LIST."),
-        ));
+        let why = format!("Can't {verb} to key {name} because its type is not LIST.");
+        return refuse(ErrorCode::InvalidConfig, why);
     }
     let present = known.or_else(|| rules.default_value(kind, name)).unwrap_or_default();
     let mut list: Vec<&str> = present.split(',').filter(|item| !item.is_empty()).collect();
@@ -244,29 +203,26 @@ fn apply_op(
     Ok(Some(list.join(",")))
 }
 
-/// What no table of settings can know: how long a value may be, and that the controller alone
-/// resolves the settings of replication (Kafka class `ConfigurationControlManager`).
+/// Checks the length of a value, and that replication settings are not set for a single broker
+/// (Kafka class `ConfigurationControlManager`).
 fn check_value(resource: &Resource, name: &str, value: Option<&str>) -> Result<(), Refusal> {
-    let refuse = |why: String| Err(Refusal::new(ErrorCode::InvalidConfig, why));
-    if value.is_some_and(|value| value.len() > MAX_VALUE_BYTES) {
-        return refuse(format!(
-            "The configuration value cannot be added because it exceeds the maximum value size of \
-             {MAX_VALUE_BYTES} bytes."
-        ));
-    }
     let one_broker = resource.kind == ResourceKind::Broker && !resource.name.is_empty();
     let all_brokers = *resource == Resource::cluster();
-    if one_broker && name == names::MIN_INSYNC_REPLICAS {
-        return refuse(format!("Broker-level {name} cannot be altered while ELR is enabled."));
-    }
-    if all_brokers && name == names::MIN_INSYNC_REPLICAS && value.is_none() {
-        return refuse(format!("Cluster-level {name} cannot be removed while ELR is enabled."));
-    }
-    let replication = [names::DURABILITY, names::UNCLEAN_LEADER_ELECTION];
-    if one_broker && replication.contains(&name) {
-        return refuse(format!(
+    let why = match name {
+        _ if value.is_some_and(|value| value.len() > MAX_VALUE_BYTES) => format!(
+            "The configuration value cannot be added because it exceeds the maximum value size of \
+             {MAX_VALUE_BYTES} bytes."
+        ),
+        names::MIN_INSYNC_REPLICAS if one_broker => {
+            format!("Broker-level {name} cannot be altered while ELR is enabled.")
+        }
+        names::MIN_INSYNC_REPLICAS if all_brokers && value.is_none() => {
+            format!("Cluster-level {name} cannot be removed while ELR is enabled.")
+        }
+        names::DURABILITY | names::UNCLEAN_LEADER_ELECTION if one_broker => format!(
             "Broker-level {name} cannot be altered: it holds for a topic or for the whole cluster."
-        ));
-    }
-    Ok(())
+        ),
+        _ => return Ok(()),
+    };
+    refuse(ErrorCode::InvalidConfig, why)
 }

@@ -1,7 +1,7 @@
 //! Controlled shutdown: a broker hands over what it leads before it stops (KIP-500's `CONTROLLED
 //! SHUTDOWN` state).
 
-use millrace_model::{BrokerId, PartitionId};
+use millrace_model::BrokerId;
 
 use super::Draft;
 use crate::image::Image;
@@ -9,33 +9,24 @@ use crate::partition::Partition;
 use crate::record::Record;
 
 impl Draft {
-    /// Marks a broker as shutting down, if it is not yet, and takes it out of every ISR that has
-    /// another member who can lead. Where it is the only one it leads on for now.
+    /// Marks a broker as shutting down and takes it out of every ISR in which another member can
+    /// lead. Elsewhere it keeps leading for now.
     pub(super) fn hand_over(&mut self, id: BrokerId) {
-        let broker = self.image.broker(id).expect("who shuts down is registered");
-        let epoch = broker.epoch;
-        if !broker.shutting_down {
-            self.push(Record::ShutDownBroker { id, epoch });
+        if !self.broker(id).shutting_down {
+            self.push(Record::ShutDownBroker { id, epoch: self.broker(id).epoch });
         }
-        let another_can = |id: &PartitionId| {
-            let partition = self.image.partition(*id).expect("the index tells so");
-            let mut members = partition.isr.iter();
-            members.any(|m| self.image.is_active(*m) && self.image.serves(*m, partition))
-        };
-        let ready: Vec<_> = self.in_sync_with(id).into_iter().filter(another_can).collect();
+        let ready = self.hosted(id, |p| {
+            let can_lead = |m: &BrokerId| self.image.is_active(*m) && self.image.serves(*m, p);
+            p.isr.contains(&id) && p.isr.iter().any(can_lead)
+        });
         self.change_each(ready, |change| change.without(id));
     }
 }
 
-/// Whether a broker that shuts down leads a partition of which another live broker holds a replica:
-/// that one may yet get in sync, and is waited for.
+/// Whether a stopping broker still leads a partition with a replica on another active broker. That
+/// replica may yet catch up and take over.
 pub(super) fn has_to_wait(image: &Image, id: BrokerId) -> bool {
-    let another = |partition: &Partition| {
-        let mut others = partition.replicas.iter().filter(|r| **r != id);
-        others.any(|other| image.is_active(*other))
-    };
+    let has_other = |p: &Partition| p.replicas.iter().any(|r| *r != id && image.is_active(*r));
     image.load(id).leaders > 0
-        && image
-            .hosted_by(id)
-            .any(|(_, partition)| partition.leader == Some(id) && another(partition))
+        && image.hosted_by(id).any(|(_, p)| p.leader == Some(id) && has_other(p))
 }

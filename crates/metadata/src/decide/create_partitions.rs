@@ -3,8 +3,8 @@
 use millrace_model::{BrokerId, ErrorCode};
 
 use super::create_topics::{MAX_PARTITIONS_AT_ONCE, too_many_partitions};
-use super::place::place;
-use super::{Decision, Draft, Refusal};
+use super::place::{Random, place};
+use super::{Decision, Draft, Refusal, refuse};
 use crate::image::{Image, Topic};
 
 /// How many partitions a topic is to have.
@@ -14,7 +14,7 @@ pub struct MorePartitions {
     pub topic: String,
     /// The new number of partitions.
     pub count: i32,
-    /// The replicas of each partition to add, when they are to be just these.
+    /// The replicas of each new partition, for a manual assignment.
     pub assignments: Option<Vec<Vec<BrokerId>>>,
 }
 
@@ -29,36 +29,24 @@ pub fn create_partitions(
     random: &mut dyn FnMut() -> u64,
 ) -> Decision<Vec<Result<(), Refusal>>> {
     let mut draft = Draft::of(image);
-    let results = topics.iter().map(|topic| draft.grow(topic, random));
-    let results = results.collect();
-    if validate_only {
-        return Decision::unchanged(results);
-    }
-    draft.finish(results)
+    let results = topics.iter().map(|topic| draft.grow(topic, random)).collect();
+    draft.finish(results).dry_run_if(validate_only)
 }
 
 impl Draft {
-    fn grow(
-        &mut self,
-        asked: &MorePartitions,
-        random: &mut dyn FnMut() -> u64,
-    ) -> Result<(), Refusal> {
-        let Some(topic) = self.image.topic_named(&asked.topic).cloned() else {
-            // Kafka says nothing beyond the code here.
-            return Err(ErrorCode::UnknownTopicOrPartition.into());
-        };
+    fn grow(&mut self, asked: &MorePartitions, random: Random<'_>) -> Result<(), Refusal> {
+        let topic = self.image.topic_named(&asked.topic).cloned();
+        let topic = topic.ok_or(ErrorCode::UnknownTopicOrPartition)?;
         let additional = check_count(&topic, asked)?;
         if additional > MAX_PARTITIONS_AT_ONCE {
             return Err(too_many_partitions());
         }
-        let mut known = self.image.partitions_of(topic.id);
-        let factor = known.next().map_or(1, |(_, partition)| partition.replicas.len());
-        drop(known);
+        let factor = self.image.partitions_of(topic.id).next().map_or(1, |(_, p)| p.replicas.len());
         let assignments = match &asked.assignments {
             Some(assignments) => {
                 for (index, replicas) in (topic.partitions..).zip(assignments) {
                     self.check_assignment(replicas, Some(factor))?;
-                    self.check_any_active(index, replicas)?;
+                    self.check_active(index, replicas)?;
                 }
                 assignments.clone()
             }
@@ -76,14 +64,14 @@ fn check_count(topic: &Topic, asked: &MorePartitions) -> Result<usize, Refusal> 
     let has = topic.partitions;
     if asked.count == has {
         let why = format!("Topic already has {has} partition(s).");
-        return Err(Refusal::new(ErrorCode::InvalidPartitions, why));
+        return refuse(ErrorCode::InvalidPartitions, why);
     }
     if asked.count < has {
         let why = format!(
             "The topic {} currently has {has} partition(s); {} would not be an increase.",
             asked.topic, asked.count
         );
-        return Err(Refusal::new(ErrorCode::InvalidPartitions, why));
+        return refuse(ErrorCode::InvalidPartitions, why);
     }
     let additional = usize::try_from(asked.count - has).unwrap_or(usize::MAX);
     match &asked.assignments {
@@ -93,7 +81,7 @@ fn check_count(topic: &Topic, asked: &MorePartitions) -> Result<usize, Refusal> 
                  were specified.",
                 assignments.len()
             );
-            Err(Refusal::new(ErrorCode::InvalidReplicaAssignment, why))
+            refuse(ErrorCode::InvalidReplicaAssignment, why)
         }
         _ => Ok(additional),
     }

@@ -2,16 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use millrace_model::{
-    BrokerId, ErrorCode, LeaderEpoch, PartitionEpoch, PartitionId, TopicId, TopicName, Uuid,
-};
+use millrace_model::{BrokerId, ErrorCode, PartitionId, TopicId, TopicName, Uuid};
 
 use super::configs::ConfigRules;
-use super::place::place;
-use super::{Decision, Draft, Refusal};
+use super::place::{Random, place};
+use super::{Decision, Draft, Refusal, refuse};
 use crate::config::Resource;
 use crate::image::Image;
-use crate::partition::{Partition, Recovery, UNASSIGNED_DIRECTORY};
+use crate::partition::Partition;
 use crate::record::{Record, UnknownFields};
 
 /// How many partitions one request may create.
@@ -26,7 +24,7 @@ pub struct NewTopic {
     pub partitions: i32,
     /// How many replicas each; -1 for the default, and with `assignments`.
     pub replication_factor: i16,
-    /// The replicas of each partition by its number, when they are to be just these.
+    /// The replicas of each partition by its number, for a manual assignment.
     pub assignments: Vec<(i32, Vec<BrokerId>)>,
     /// Its settings; a value of `None` is refused.
     pub configs: Vec<(String, Option<String>)>,
@@ -67,7 +65,8 @@ pub fn create_topics(
     validate_only: bool,
     random: &mut dyn FnMut() -> u64,
 ) -> Decision<Vec<Result<CreatedTopic, Refusal>>> {
-    if wanted(topics, defaults) > MAX_PARTITIONS_AT_ONCE {
+    let counts = topics.iter().map(|topic| partition_count(topic, defaults));
+    if counts.fold(0, usize::saturating_add) > MAX_PARTITIONS_AT_ONCE {
         return Decision::unchanged(vec![Err(too_many_partitions()); topics.len()]);
     }
     let mut draft = Draft::of(image);
@@ -79,23 +78,19 @@ pub fn create_topics(
         Ok(created)
     });
     let results = results.collect();
-    if validate_only {
-        return Decision::unchanged(results);
-    }
-    draft.finish(results)
+    draft.finish(results).dry_run_if(validate_only)
 }
 
 pub(super) fn too_many_partitions() -> Refusal {
     Refusal::new(ErrorCode::PolicyViolation, "Excessively large number of partitions per request.")
 }
 
-fn wanted(topics: &[NewTopic], defaults: TopicDefaults) -> usize {
-    let partitions = topics.iter().map(|topic| match topic.partitions {
+fn partition_count(topic: &NewTopic, defaults: TopicDefaults) -> usize {
+    match topic.partitions {
         _ if !topic.assignments.is_empty() => topic.assignments.len(),
         -1 => usize::try_from(defaults.partitions).unwrap_or(0),
         partitions => usize::try_from(partitions).unwrap_or(0),
-    });
-    partitions.fold(0, usize::saturating_add)
+    }
 }
 
 impl Draft {
@@ -104,128 +99,103 @@ impl Draft {
         rules: &dyn ConfigRules,
         topic: &NewTopic,
         defaults: TopicDefaults,
-        random: &mut dyn FnMut() -> u64,
+        random: Random<'_>,
     ) -> Result<CreatedTopic, Refusal> {
         let name = self.check_name(&topic.name)?;
-        let configs = check_configs(topic)?;
+        check_no_null_configs(topic)?;
         let id = self.fresh_topic_id(random);
         self.push(Record::Topic { id, name: name.clone(), unknown: UnknownFields::default() });
-        // Kafka looks at the settings first, and so tells of what is wrong with them first.
-        self.change_settings(rules, &Resource::topic(&name), configs)?;
+        // Kafka reports an invalid setting before an invalid assignment.
+        self.extend(self.settings_changed(
+            rules,
+            &Resource::topic(&name),
+            topic.configs.clone(),
+        )?);
         let assignments = self.assignments(topic, defaults, random)?;
-        let replication_factor = assignments.first().map_or(0, Vec::len);
-        let partitions = self.add_partitions(id, 0, &assignments);
-        Ok(CreatedTopic {
-            id,
-            name,
-            partitions,
-            replication_factor: i16::try_from(replication_factor).unwrap_or(i16::MAX),
-        })
+        self.add_partitions(id, 0, &assignments);
+        let factor = assignments.first().map_or(0, Vec::len);
+        let replication_factor = i16::try_from(factor).unwrap_or(i16::MAX);
+        Ok(CreatedTopic { id, name, partitions: assignments.len() as i32, replication_factor })
     }
 
     fn check_name(&self, name: &str) -> Result<TopicName, Refusal> {
-        let refuse = |why| Err(Refusal::new(ErrorCode::InvalidTopicException, why));
-        let name = match TopicName::new(name) {
-            Ok(name) => name,
-            Err(why) => return refuse(why.to_string()),
-        };
+        let invalid = |why| refuse(ErrorCode::InvalidTopicException, why);
+        let name = TopicName::new(name).or_else(|why| invalid(why.to_string()))?;
         if self.image.topic_named(name.as_str()).is_some() {
-            return Err(Refusal::new(
-                ErrorCode::TopicAlreadyExists,
-                format!("Topic '{name}' already exists."),
-            ));
+            let why = format!("Topic '{name}' already exists.");
+            return refuse(ErrorCode::TopicAlreadyExists, why);
         }
-        if let Some(other) = self.image.colliding_topic(&name) {
-            return refuse(format!("Topic '{name}' collides with existing topic: {other}"));
+        match self.image.colliding_topic(&name) {
+            Some(other) => invalid(format!("Topic '{name}' collides with existing topic: {other}")),
+            None => Ok(name),
         }
-        Ok(name)
     }
 
     fn assignments(
         &self,
         topic: &NewTopic,
         defaults: TopicDefaults,
-        random: &mut dyn FnMut() -> u64,
+        random: Random<'_>,
     ) -> Result<Vec<Vec<BrokerId>>, Refusal> {
         if !topic.assignments.is_empty() {
             return self.manual_assignments(topic);
         }
         if topic.replication_factor < -1 || topic.replication_factor == 0 {
-            return Err(Refusal::new(
-                ErrorCode::InvalidReplicationFactor,
-                "Replication factor must be larger than 0, or -1 to use the default value.",
-            ));
+            let why = "Replication factor must be larger than 0, or -1 to use the default value.";
+            return refuse(ErrorCode::InvalidReplicationFactor, why);
         }
         if topic.partitions < -1 || topic.partitions == 0 {
-            return Err(Refusal::new(
-                ErrorCode::InvalidPartitions,
-                "Number of partitions was set to an invalid non-positive value.",
-            ));
+            let why = "Number of partitions was set to an invalid non-positive value.";
+            return refuse(ErrorCode::InvalidPartitions, why);
         }
-        let or_default = |asked, default| if asked == -1 { default } else { asked };
-        let partitions = or_default(topic.partitions, defaults.partitions);
         let factor = match topic.replication_factor {
             -1 => defaults.replication_factor,
             asked => asked,
         };
-        let count = usize::try_from(partitions).unwrap_or(0);
-        place(&self.image, None, count, factor, random).map_err(|refusal| {
-            let why = refusal.message.unwrap_or_default();
-            Refusal::new(
-                refusal.code,
-                format!("Unable to replicate the partition {factor} time(s): {why}"),
-            )
+        place(&self.image, None, partition_count(topic, defaults), factor, random).map_err(|e| {
+            let why = e.message.unwrap_or_default();
+            let why = format!("Unable to replicate the partition {factor} time(s): {why}");
+            Refusal::new(e.code, why)
         })
     }
 
     fn manual_assignments(&self, topic: &NewTopic) -> Result<Vec<Vec<BrokerId>>, Refusal> {
-        let invalid = |what| {
+        if topic.replication_factor != -1 || topic.partitions != -1 {
+            let what =
+                if topic.replication_factor != -1 { "replication factor" } else { "numPartitions" };
             let why = format!(
                 "A manual partition assignment was specified, but {what} was not set to -1."
             );
-            Err(Refusal::new(ErrorCode::InvalidRequest, why))
-        };
-        if topic.replication_factor != -1 {
-            return invalid("replication factor");
+            return refuse(ErrorCode::InvalidRequest, why);
         }
-        if topic.partitions != -1 {
-            return invalid("numPartitions");
-        }
-        let refuse = |why| Err(Refusal::new(ErrorCode::InvalidReplicaAssignment, why));
         let mut assignments: BTreeMap<i32, Vec<BrokerId>> = BTreeMap::new();
-        let mut factor = None;
         for (index, replicas) in &topic.assignments {
             if assignments.contains_key(index) {
-                return refuse(format!(
-                    "Found multiple manual partition assignments for partition {index}"
-                ));
+                let why =
+                    format!("Found multiple manual partition assignments for partition {index}");
+                return refuse(ErrorCode::InvalidReplicaAssignment, why);
             }
-            self.check_assignment(replicas, factor)?;
-            factor = Some(replicas.len());
-            self.check_any_active(*index, replicas)?;
+            self.check_assignment(replicas, assignments.values().next().map(Vec::len))?;
+            self.check_active(*index, replicas)?;
             assignments.insert(*index, replicas.clone());
         }
         if !assignments.keys().copied().eq(0..assignments.len() as i32) {
-            return refuse("partitions should be a consecutive 0-based integer sequence".into());
+            let why = "partitions should be a consecutive 0-based integer sequence";
+            return refuse(ErrorCode::InvalidReplicaAssignment, why);
         }
         Ok(assignments.into_values().collect())
     }
 
-    pub(super) fn check_any_active(
-        &self,
-        index: i32,
-        replicas: &[BrokerId],
-    ) -> Result<(), Refusal> {
+    /// Checks that at least one of the replicas is on an active broker.
+    pub(super) fn check_active(&self, index: i32, replicas: &[BrokerId]) -> Result<(), Refusal> {
         if replicas.iter().any(|replica| self.image.is_active(*replica)) {
             return Ok(());
         }
-        Err(Refusal::new(
-            ErrorCode::InvalidReplicaAssignment,
-            format!(
-                "All brokers specified in the manual partition assignment for partition {index} \
-                 are fenced or in controlled shutdown."
-            ),
-        ))
+        let why = format!(
+            "All brokers specified in the manual partition assignment for partition {index} are \
+             fenced or in controlled shutdown."
+        );
+        refuse(ErrorCode::InvalidReplicaAssignment, why)
     }
 
     /// Checks a manual assignment (Kafka method `validateManualPartitionAssignment`).
@@ -261,46 +231,27 @@ impl Draft {
         }
     }
 
-    /// Adds partitions to a topic, numbered from `first`; tells how many the topic has then. Who
-    /// serves is in sync from the start, since there is nothing yet to be behind with.
-    pub(super) fn add_partitions(
-        &mut self,
-        topic: TopicId,
-        first: i32,
-        assignments: &[Vec<BrokerId>],
-    ) -> i32 {
+    /// Adds partitions to a topic, numbered from `first`. The logs are empty, so every replica on an
+    /// active broker starts in the ISR.
+    pub(super) fn add_partitions(&mut self, topic: TopicId, first: i32, placed: &[Vec<BrokerId>]) {
         let name = &self.image.topic(topic).expect("it was created before").name;
         let durability = self.image.configured_durability(name);
-        let directory = |broker: &BrokerId| {
-            let broker = self.image.broker(*broker);
-            broker.map_or(UNASSIGNED_DIRECTORY, |b| b.default_directory())
-        };
-        let partition = |replicas: &Vec<BrokerId>| {
-            let serves = |broker: &BrokerId| self.image.is_active(*broker);
-            let isr: Vec<BrokerId> = replicas.iter().copied().filter(serves).collect();
-            Partition {
-                directories: replicas.iter().map(directory).collect(),
+        for (index, replicas) in (first..).zip(placed) {
+            let isr: Vec<_> =
+                replicas.iter().copied().filter(|b| self.image.is_active(*b)).collect();
+            let partition = Partition {
+                directories: replicas.iter().map(|b| self.broker(*b).default_directory()).collect(),
                 replicas: replicas.clone(),
                 leader: isr.first().copied(),
                 isr,
-                leader_epoch: LeaderEpoch(0),
-                partition_epoch: PartitionEpoch(0),
-                recovery: Recovery::Recovered,
                 durability,
                 ..Partition::default()
-            }
-        };
-        let record = |(index, replicas)| Record::Partition {
-            id: PartitionId { topic, index },
-            partition: partition(replicas),
-        };
-        let records: Vec<_> = (first..).zip(assignments).map(record).collect();
-        let count = first + records.len() as i32;
-        self.extend(records);
-        count
+            };
+            self.push(Record::Partition { id: PartitionId { topic, index }, partition });
+        }
     }
 
-    fn fresh_topic_id(&self, random: &mut dyn FnMut() -> u64) -> TopicId {
+    fn fresh_topic_id(&self, random: Random<'_>) -> TopicId {
         loop {
             let uuid = Uuid::from_random(|| u128::from(random()) << 64 | u128::from(random()));
             if self.image.topic(TopicId(uuid)).is_none() {
@@ -310,14 +261,12 @@ impl Draft {
     }
 }
 
-fn check_configs(topic: &NewTopic) -> Result<Vec<(String, Option<String>)>, Refusal> {
+fn check_no_null_configs(topic: &NewTopic) -> Result<(), Refusal> {
     let nulls = topic.configs.iter().filter(|(_, value)| value.is_none());
     let nulls: Vec<&str> = nulls.map(|(name, _)| name.as_str()).collect();
     if nulls.is_empty() {
-        return Ok(topic.configs.clone());
+        return Ok(());
     }
-    Err(Refusal::new(
-        ErrorCode::InvalidConfig,
-        format!("Null value not supported for topic configs: {}", nulls.join(",")),
-    ))
+    let why = format!("Null value not supported for topic configs: {}", nulls.join(","));
+    refuse(ErrorCode::InvalidConfig, why)
 }

@@ -1,52 +1,40 @@
-//! Replicas that are damaged on their disks and ask to be relieved.
+//! Replicas that their broker found damaged on disk.
 
 use millrace_model::{BrokerEpoch, BrokerId, ErrorCode, LeaderEpoch, PartitionId};
 
-use super::{Change, Decision, Draft, Refusal, check_broker_epoch};
+use super::{Change, Decision, Draft, Refusal, all_or_nothing, check_broker_epoch, find_partition};
 use crate::image::Image;
 
-/// A replica that its broker found damaged, in the leadership that the broker knew then.
+/// A damaged replica, and the leader epoch in which its broker found the damage.
 pub type DamagedReplica = (PartitionId, LeaderEpoch);
 
-/// Takes damaged replicas of a broker out of ISR and ELR, and lets a new leadership begin, in which
-/// what they acknowledged does not count: they can be fetched anew. Each has its own answer.
+/// Takes damaged replicas out of ISR and ELR and raises the leader epoch. Their earlier
+/// acknowledgements then no longer count, so they can fetch the log again.
 ///
-/// Codes: UNKNOWN_TOPIC_ID, UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER for what is not
-/// there; NOT_CONTROLLER for a leadership from the future and FENCED_LEADER_EPOCH for an old one;
-/// ELIGIBLE_LEADERS_NOT_AVAILABLE, and nothing changes, where no other member of ISR and ELR can lead:
-/// what is sound of the replica is worth more than nothing. All is refused with STALE_BROKER_EPOCH when
-/// it does not come under the current registration.
+/// Codes, one for each replica:
+/// - UNKNOWN_TOPIC_ID, UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER: no such replica.
+/// - NOT_CONTROLLER, FENCED_LEADER_EPOCH: the leader epoch is newer or older than this image.
+/// - ELIGIBLE_LEADERS_NOT_AVAILABLE: no other member of ISR or ELR can lead. The replica stays,
+///   because its intact batches may be the only copy.
+///
+/// STALE_BROKER_EPOCH refuses the whole request.
 pub fn replicas_damaged(
     image: &Image,
     id: BrokerId,
     epoch: BrokerEpoch,
     damaged: &[DamagedReplica],
 ) -> Decision<Result<Vec<ErrorCode>, Refusal>> {
-    if let Err(refusal) = check_broker_epoch(image, id, epoch) {
-        return Decision::unchanged(Err(refusal));
-    }
-    let mut draft = Draft::of(image);
-    let codes = damaged.iter().map(|(partition, known)| {
-        let relieved = draft.relieve(id, *partition, *known);
-        relieved.err().unwrap_or(ErrorCode::None)
-    });
-    let codes = codes.collect();
-    draft.finish(Ok(codes))
+    all_or_nothing(image, |draft| {
+        check_broker_epoch(image, id, epoch)?;
+        let results = damaged.iter().map(|replica| draft.drop_damaged(id, *replica));
+        Ok(results.map(|result| result.err().unwrap_or(ErrorCode::None)).collect())
+    })
 }
 
 impl Draft {
-    fn relieve(
-        &mut self,
-        broker: BrokerId,
-        id: PartitionId,
-        known: LeaderEpoch,
-    ) -> Result<(), ErrorCode> {
-        let Some(partition) = self.image.partition(id) else {
-            return Err(match self.image.topic(id.topic) {
-                Some(_) => ErrorCode::UnknownTopicOrPartition,
-                None => ErrorCode::UnknownTopicId,
-            });
-        };
+    fn drop_damaged(&mut self, broker: BrokerId, replica: DamagedReplica) -> Result<(), ErrorCode> {
+        let (id, known) = replica;
+        let partition = find_partition(&self.image, id)?;
         if !partition.replicas.contains(&broker) {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
@@ -57,11 +45,14 @@ impl Draft {
             return Err(ErrorCode::FencedLeaderEpoch);
         }
         let mut change = Change::of(&self.image, id);
-        if !change.relieve(broker) {
+        // ELR members count too: they hold all committed records.
+        let mut members = partition.isr.iter().chain(&partition.elr);
+        if !members.any(|member| *member != broker && change.can_lead(*member)) {
             return Err(ErrorCode::EligibleLeadersNotAvailable);
         }
-        let record = change.record();
-        self.extend(record.into_iter().collect());
+        change.distrust(broker);
+        change.new_epoch = true;
+        self.push_change(change.settle());
         Ok(())
     }
 }

@@ -2,7 +2,7 @@
 
 use millrace_model::{ErrorCode, TopicId};
 
-use super::{Decision, Draft, Refusal};
+use super::{Decision, Draft, Refusal, refuse};
 use crate::image::Image;
 use crate::record::Record;
 
@@ -11,10 +11,7 @@ pub fn delete_topics(image: &Image, topics: &[TopicId]) -> Decision<Vec<Result<(
     let mut draft = Draft::of(image);
     let results = topics.iter().map(|id| {
         if draft.image.topic(*id).is_none() {
-            return Err(Refusal::new(
-                ErrorCode::UnknownTopicId,
-                "This server does not host this topic ID.",
-            ));
+            return refuse(ErrorCode::UnknownTopicId, "This server does not host this topic ID.");
         }
         draft.push(Record::RemoveTopic { id: *id });
         Ok(())

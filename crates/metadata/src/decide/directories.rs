@@ -1,66 +1,39 @@
-//! Log directories: one fails, or a broker says in which it put a replica (KIP-858).
+//! Log directories (KIP-858): which one holds a replica, and which are degraded or offline.
 
 use millrace_model::{BrokerEpoch, BrokerId, DirectoryId, ErrorCode, PartitionId};
 
-use super::{Decision, Draft, Refusal, check_broker_epoch};
-use crate::broker::Broker;
+use super::{Decision, Draft, Refusal, all_or_nothing, check_broker_epoch, find_partition};
+use crate::broker::{Broker, Degradation};
 use crate::image::Image;
 use crate::record::Record;
 
-/// Marks directories of a broker as failed: its replicas there leave the ISRs as if it were fenced.
-///
-/// Refuses with STALE_BROKER_EPOCH what does not come under the current registration.
-pub fn directory_failed(
-    image: &Image,
-    id: BrokerId,
-    epoch: BrokerEpoch,
-    failed: &[DirectoryId],
-) -> Decision<Result<(), Refusal>> {
-    if let Err(refusal) = check_broker_epoch(image, id, epoch) {
-        return Decision::unchanged(Err(refusal));
-    }
-    let mut draft = Draft::of(image);
-    draft.fail_directories(id, failed);
-    draft.finish(Ok(()))
-}
-
 /// Records in which directories a broker put its replicas; each partition has its own answer.
-/// Naming a directory that has failed means that the replica is not at hand.
+/// A replica in an offline directory leaves the ISR.
 ///
-/// Refuses all with STALE_BROKER_EPOCH when it does not come under the current registration.
+/// STALE_BROKER_EPOCH refuses the whole request.
 pub fn assign_directories(
     image: &Image,
     id: BrokerId,
     epoch: BrokerEpoch,
     assignments: &[(PartitionId, DirectoryId)],
 ) -> Decision<Result<Vec<ErrorCode>, Refusal>> {
-    if let Err(refusal) = check_broker_epoch(image, id, epoch) {
-        return Decision::unchanged(Err(refusal));
-    }
-    let mut draft = Draft::of(image);
-    let codes = assignments.iter().map(|(partition, directory)| {
-        let code = check_assignment(&draft.image, id, *partition);
-        if code.is_none() {
-            draft.assign_directory(id, *partition, *directory);
-        }
-        code
-    });
-    let codes = codes.collect();
-    draft.finish(Ok(codes))
-}
-
-fn check_assignment(image: &Image, id: BrokerId, partition: PartitionId) -> ErrorCode {
-    match image.partition(partition) {
-        None if image.topic(partition.topic).is_none() => ErrorCode::UnknownTopicId,
-        None => ErrorCode::UnknownTopicOrPartition,
-        Some(p) if !p.replicas.contains(&id) => ErrorCode::NotLeaderOrFollower,
-        Some(_) => ErrorCode::None,
-    }
+    all_or_nothing(image, |draft| {
+        check_broker_epoch(image, id, epoch)?;
+        let assign = |&(partition, directory)| match find_partition(&draft.image, partition) {
+            Err(code) => code,
+            Ok(known) if !known.replicas.contains(&id) => ErrorCode::NotLeaderOrFollower,
+            Ok(_) => {
+                draft.assign_directory(id, partition, directory);
+                ErrorCode::None
+            }
+        };
+        Ok(assignments.iter().map(assign).collect())
+    })
 }
 
 impl Draft {
     fn assign_directory(&mut self, id: BrokerId, partition: PartitionId, directory: DirectoryId) {
-        let online = self.image.broker(id).is_some_and(|b| b.has_online(directory));
+        let online = self.broker(id).has_online(directory);
         self.change_each(vec![partition], |change| {
             change.set_directory(id, directory);
             if !online {
@@ -69,56 +42,46 @@ impl Draft {
         });
     }
 
-    /// Notes which directories of a broker are short of space, and which are slow. Who leads there hands
-    /// over to members of the ISR that are neither, and slow replicas leave the ISR where enough others
-    /// are in it; and where a directory is better again, this broker may take over. `None` if nothing
-    /// changes, else whether nothing is worse now.
-    pub(super) fn note_condition(
+    /// Records which directories of a broker are degraded, and elects again wherever its replica or
+    /// the leader is degraded. A replica with slow syncs also leaves an ISR that is large enough.
+    ///
+    /// Returns `None` if nothing changed, and otherwise whether the directories only improved.
+    pub(super) fn set_degraded(
         &mut self,
         id: BrokerId,
         short: &[DirectoryId],
         slow: &[DirectoryId],
     ) -> Option<bool> {
-        let broker = self.image.broker(id)?;
-        let own = |told: &[DirectoryId]| -> Vec<DirectoryId> {
-            let directories = broker.directories.iter().copied();
-            directories.filter(|d| told.contains(d)).collect()
+        let broker = self.broker(id);
+        let online = |reported: &[DirectoryId]| -> Vec<DirectoryId> {
+            broker.directories.iter().copied().filter(|d| reported.contains(d)).collect()
         };
-        let (short, slow) = (own(short), own(slow));
+        let (short, slow) = (online(short), online(slow));
         if broker.short == short && broker.slow == slow {
             return None;
         }
         let better = short.iter().all(|d| broker.short.contains(d))
             && slow.iter().all(|d| broker.slow.contains(d));
-        self.push(Record::RegisterBroker(Broker { short, slow, ..(**broker).clone() }));
-        let image = self.image.clone();
-        let concerned = image.hosted_by(id).filter(|(_, partition)| {
-            let is_strained =
-                |member| !image.has_room(member, partition) || !image.is_quick(member, partition);
-            let in_sync = partition.isr.contains(&id);
-            in_sync && (is_strained(id) || partition.leader.is_some_and(is_strained))
+        self.push(Record::RegisterBroker(Broker { short, slow, ..broker.clone() }));
+        let affected = self.hosted(id, |p| {
+            let is_degraded = |member| self.image.degradation(member, p) != Degradation::NONE;
+            p.isr.contains(&id) && (is_degraded(id) || p.leader.is_some_and(is_degraded))
         });
-        let concerned = concerned.map(|(partition, _)| partition).collect();
-        self.change_each(concerned, |change| change.without_slow(id));
+        self.change_each(affected, |change| change.without_slow(id));
         Some(better)
     }
 
+    /// Marks directories as offline. Their replicas leave the ISRs as if the broker were fenced.
     pub(super) fn fail_directories(&mut self, id: BrokerId, failed: &[DirectoryId]) {
-        let Some(broker) = self.image.broker(id) else {
-            return;
-        };
-        let epoch = broker.epoch;
+        let broker = self.broker(id);
         let (lost, left): (Vec<DirectoryId>, Vec<_>) =
             broker.directories.iter().partition(|d| failed.contains(d));
         if lost.is_empty() {
             return;
         }
-        self.push(Record::BrokerDirectories { id, epoch, directories: left });
-        let hosted = self.image.hosted_by(id).filter(|(_, p)| {
-            let there = p.directory(id).is_some_and(|d| lost.contains(&d));
-            there && p.isr.contains(&id)
-        });
-        let hosted = hosted.map(|(partition, _)| partition).collect();
-        self.change_each(hosted, |change| change.without(id));
+        self.push(Record::BrokerDirectories { id, epoch: broker.epoch, directories: left });
+        let is_lost = |directory| lost.contains(&directory);
+        let gone = self.hosted(id, |p| p.isr.contains(&id) && p.directory(id).is_some_and(is_lost));
+        self.change_each(gone, |change| change.without(id));
     }
 }

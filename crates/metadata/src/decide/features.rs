@@ -2,12 +2,12 @@
 
 use millrace_model::{BrokerId, ErrorCode};
 
-use super::{Decision, Draft, Refusal};
+use super::{Decision, Refusal, all_or_nothing, refuse};
 use crate::feature::{FeatureRange, names};
 use crate::image::Image;
 use crate::record::Record;
 
-/// What kind of change an operator has in mind.
+/// The direction of a feature update.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UpgradeKind {
     /// Only to a higher version.
@@ -25,14 +25,14 @@ pub struct FeatureUpdate {
     pub name: String,
     /// Its new version; 0 switches it off.
     pub level: i16,
-    /// What kind of change is meant.
+    /// The direction that the operator allows.
     pub kind: UpgradeKind,
 }
 
 /// Changes finalized features, all or none; `local` is the controller that decides.
 ///
-/// Refuses with INVALID_UPDATE_VERSION what a node cannot run, and a downgrade that is not asked
-/// for as one. `metadata.version` cannot go down: records may have been written that older builds
+/// Refuses with INVALID_UPDATE_VERSION if a node cannot run the version, or if the direction is not
+/// the requested one. `metadata.version` cannot go down: the log may hold records that older builds
 /// do not know.
 pub fn update_features(
     image: &Image,
@@ -40,24 +40,19 @@ pub fn update_features(
     updates: &[FeatureUpdate],
     validate_only: bool,
 ) -> Decision<Result<(), Refusal>> {
-    let mut draft = Draft::of(image);
-    for update in updates {
-        if let Err(why) = check(image, local, update) {
-            let message = format!(
-                "Invalid update version {} for feature {}. {why}",
-                update.level, update.name
-            );
-            let refusal = Refusal::new(ErrorCode::InvalidUpdateVersion, message);
-            return Decision::unchanged(Err(refusal));
+    let decision = all_or_nothing(image, |draft| {
+        for update @ FeatureUpdate { name, level, .. } in updates {
+            if let Err(why) = check(image, local, update) {
+                let why = format!("Invalid update version {level} for feature {name}. {why}");
+                return refuse(ErrorCode::InvalidUpdateVersion, why);
+            }
+            if image.feature(name) != *level {
+                draft.push(Record::FeatureLevel { name: name.clone(), level: *level });
+            }
         }
-        if image.feature(&update.name) != update.level {
-            draft.push(Record::FeatureLevel { name: update.name.clone(), level: update.level });
-        }
-    }
-    if validate_only {
-        return Decision::unchanged(Ok(()));
-    }
-    draft.finish(Ok(()))
+        Ok(())
+    });
+    decision.dry_run_if(validate_only)
 }
 
 fn check(image: &Image, local: BrokerId, update: &FeatureUpdate) -> Result<(), String> {
@@ -65,47 +60,36 @@ fn check(image: &Image, local: BrokerId, update: &FeatureUpdate) -> Result<(), S
     if update.level < 0 {
         return Err("A feature version cannot be less than 0.".to_owned());
     }
-    check_supported(image, local, update)?;
-    let upgrade = update.kind == UpgradeKind::Upgrade;
-    if update.level < present && upgrade {
-        return Err(
-            "Can't downgrade the version of this feature without setting the upgrade type to \
-             either safe or unsafe downgrade."
-                .to_owned(),
-        );
-    }
-    if update.level > present && !upgrade {
-        return Err("Can't downgrade to a newer version.".to_owned());
-    }
-    if update.level < present && update.name == names::METADATA_VERSION {
-        return Err(match update.kind {
-            UpgradeKind::UnsafeDowngrade => {
-                "Unsafe metadata downgrade is not supported in this version.".to_owned()
-            }
-            _ => "Refusing to perform the requested downgrade because it might delete metadata \
-                  information."
-                .to_owned(),
-        });
-    }
-    Ok(())
-}
-
-fn check_supported(image: &Image, local: BrokerId, update: &FeatureUpdate) -> Result<(), String> {
     check_node(format!("Local controller {local}"), &FeatureRange::supported(), update)?;
     for broker in image.brokers() {
         check_node(format!("Broker {}", broker.id), &broker.features, update)?;
     }
     for controller in image.controllers() {
-        let what = format!("Controller {}", controller.id);
-        check_node(what, &controller.features, update)?;
+        check_node(format!("Controller {}", controller.id), &controller.features, update)?;
     }
-    Ok(())
+    let lowers_metadata = update.level < present && update.name == names::METADATA_VERSION;
+    let why = match update.kind {
+        UpgradeKind::Upgrade if update.level < present => {
+            "Can't downgrade the version of this feature without setting the upgrade type to \
+             either safe or unsafe downgrade."
+        }
+        UpgradeKind::Upgrade => return Ok(()),
+        _ if update.level > present => "Can't downgrade to a newer version.",
+        UpgradeKind::UnsafeDowngrade if lowers_metadata => {
+            "Unsafe metadata downgrade is not supported in this version."
+        }
+        UpgradeKind::SafeDowngrade if lowers_metadata => {
+            "Refusing to perform the requested downgrade because it might delete metadata \
+             information."
+        }
+        _ => return Ok(()),
+    };
+    Err(why.to_owned())
 }
 
 fn check_node(what: String, ranges: &[FeatureRange], update: &FeatureUpdate) -> Result<(), String> {
-    // A feature that can only be off is none, as in Kafka (`QuorumFeatures.DISABLED`).
-    let range = ranges.iter().find(|range| range.name == update.name && range.max > 0);
-    match range {
+    // A feature whose highest version is 0 counts as unsupported (Kafka's `QuorumFeatures.DISABLED`).
+    match ranges.iter().find(|range| range.name == update.name && range.max > 0) {
         None if update.level == 0 => Ok(()),
         None => Err(format!("{what} does not support this feature.")),
         Some(range) if range.contains(update.level) => Ok(()),

@@ -1,13 +1,13 @@
-//! Fencing: brokers whose sessions are over leave the ISRs and lead nothing any more (rule 12).
+//! Fencing and unfencing. A fenced broker leaves the ISRs and leads nothing (rule 12).
 
-use millrace_model::{BrokerId, PartitionId};
+use millrace_model::BrokerId;
 
 use super::{Decision, Draft};
 use crate::image::Image;
 use crate::record::Record;
 
 /// Fences those of `brokers` that are registered and not fenced, one after the other, each with the
-/// elections that it causes; replies whom.
+/// elections that it causes. The reply lists the brokers that were fenced.
 pub fn fence(image: &Image, brokers: &[BrokerId]) -> Decision<Vec<BrokerId>> {
     let mut draft = Draft::of(image);
     let mut fenced = Vec::new();
@@ -23,16 +23,15 @@ pub fn fence(image: &Image, brokers: &[BrokerId]) -> Decision<Vec<BrokerId>> {
 impl Draft {
     /// Fences a registered broker.
     pub(super) fn fence(&mut self, id: BrokerId) {
-        let broker = self.image.broker(id).expect("who is fenced is registered");
-        let epoch = broker.epoch;
-        self.push(Record::FenceBroker { id, epoch });
-        self.change_each(self.in_sync_with(id), |change| change.without(id));
+        self.push(Record::FenceBroker { id, epoch: self.broker(id).epoch });
+        self.change_each(self.hosted(id, |p| p.isr.contains(&id)), |change| change.without(id));
     }
 
-    /// The partitions whose ISR holds this broker.
-    pub(super) fn in_sync_with(&self, id: BrokerId) -> Vec<PartitionId> {
-        let hosted = self.image.hosted_by(id);
-        let in_sync = hosted.filter(|(_, partition)| partition.isr.contains(&id));
-        in_sync.map(|(partition, _)| partition).collect()
+    /// Unfences a registered broker and elects it where no other replica could lead.
+    pub(super) fn unfence(&mut self, id: BrokerId) {
+        self.push(Record::UnfenceBroker { id, epoch: self.broker(id).epoch });
+        let waiting = self.image.leaderless().filter(|(_, p)| p.replicas.contains(&id));
+        let waiting = waiting.map(|(partition, _)| partition).collect();
+        self.change_each(waiting, |_| ());
     }
 }

@@ -6,10 +6,11 @@ use millrace_model::{BrokerEpoch, BrokerId, DirectoryId, ImageVersion};
 
 use super::controlled_shutdown::has_to_wait;
 use super::{Decision, Draft, Refusal, check_broker_epoch};
+use crate::broker::Broker;
 use crate::image::Image;
 use crate::sessions::Sessions;
 
-/// What a broker tells.
+/// A broker's periodic report to the controller.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Heartbeat {
     /// Which broker.
@@ -18,7 +19,7 @@ pub struct Heartbeat {
     pub epoch: BrokerEpoch,
     /// The version of the image it has applied.
     pub image_version: ImageVersion,
-    /// How often it sends one.
+    /// The time between its heartbeats.
     pub interval: Duration,
     /// It wants to be fenced, or is not ready to be unfenced.
     pub wants_fence: bool,
@@ -32,24 +33,23 @@ pub struct Heartbeat {
     pub slow_directories: Vec<DirectoryId>,
 }
 
-/// What a broker is told.
+/// The broker's state after its heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HeartbeatReply {
     /// Whether its image holds its own registration.
     pub caught_up: bool,
     /// Whether it is fenced.
     pub fenced: bool,
-    /// Whether it hands over what it leads.
+    /// Whether it is in controlled shutdown.
     pub shutting_down: bool,
     /// It may stop: it leads nothing any more.
     pub should_stop: bool,
 }
 
-/// Takes a heartbeat: keeps the session, unfences a broker whose image holds its registration,
-/// fences or shuts it down at its wish, and marks failed directories, those short of space and slow
-/// ones.
+/// Renews the broker's session and records its offline and degraded directories. Fences or shuts
+/// down the broker on request, and unfences it once its image holds its registration.
 ///
-/// Refuses with STALE_BROKER_EPOCH what does not come under the current registration.
+/// Refuses with STALE_BROKER_EPOCH if the epoch is not the broker's current one.
 pub fn heartbeat(
     image: &Image,
     sessions: &mut Sessions,
@@ -64,35 +64,27 @@ pub fn heartbeat(
     let mut draft = Draft::of(image);
     draft.fail_directories(beat.id, &beat.offline_directories);
     let (short, slow) = (&beat.short_directories, &beat.slow_directories);
-    let changed = draft.note_condition(beat.id, short, slow);
-    if let Some(gained) = changed {
-        sessions.of(beat.id, beat.epoch, now).has_room_since = gained.then_some(now);
+    if let Some(improved) = draft.set_degraded(beat.id, short, slow) {
+        sessions.of(beat.id, beat.epoch, now).has_room_since = improved.then_some(now);
     }
     let should_stop = draft.next_state(sessions, beat, now);
-    let broker = draft.image.broker(beat.id).expect("its epoch was checked");
-    let reply = HeartbeatReply {
-        caught_up: beat.image_version >= broker.registered_at,
-        fenced: broker.fenced,
-        shutting_down: broker.shutting_down,
-        should_stop,
-    };
-    draft.finish(Ok(reply))
+    let Broker { fenced, shutting_down, registered_at, .. } = *draft.broker(beat.id);
+    let caught_up = beat.image_version >= registered_at;
+    draft.finish(Ok(HeartbeatReply { caught_up, fenced, shutting_down, should_stop }))
 }
 
 impl Draft {
-    /// Fences, unfences or shuts down (Kafka method `calculateNextBrokerState`); tells whether the
+    /// Fences, unfences or shuts down (Kafka method `calculateNextBrokerState`). Returns whether the
     /// broker may stop.
     fn next_state(&mut self, sessions: &mut Sessions, beat: &Heartbeat, now: Duration) -> bool {
         let id = beat.id;
-        let broker = self.image.broker(id).expect("its epoch was checked");
+        let broker = self.broker(id);
         if broker.fenced {
-            if beat.wants_shutdown {
-                return true;
-            }
-            if !beat.wants_fence && beat.image_version >= broker.registered_at {
+            let wants_to_serve = !beat.wants_shutdown && !beat.wants_fence;
+            if wants_to_serve && beat.image_version >= broker.registered_at {
                 self.unfence(id);
             }
-            return false;
+            return beat.wants_shutdown;
         }
         if beat.wants_fence {
             self.fence(id);
@@ -106,22 +98,16 @@ impl Draft {
         false
     }
 
-    /// Hands over what the broker leads. It may stop once every other broker knows that there is
-    /// nothing left, so that no client is sent to it any more.
+    /// Hands over the broker's leaderships. The broker may stop once all other brokers have applied
+    /// the handover, so that none of them sends a client to it.
     fn may_stop(&mut self, sessions: &mut Sessions, beat: &Heartbeat, now: Duration) -> bool {
         let led_before = self.image.load(beat.id).leaders;
-        let image = self.image.clone();
         self.hand_over(beat.id);
-        if has_to_wait(&self.image, beat.id) {
+        if has_to_wait(&self.image, beat.id) || self.image.load(beat.id).leaders < led_before {
             return false;
         }
-        let led_after = self.image.load(beat.id).leaders;
-        if led_after < led_before {
-            return false;
-        }
-        let version = image.version();
         let session = sessions.of(beat.id, beat.epoch, now);
-        let handed_over = *session.handed_over.get_or_insert(version);
-        sessions.known_to_all(&image, beat.id, now) >= handed_over
+        let handed_over = *session.handed_over.get_or_insert_with(|| self.image.version());
+        sessions.known_to_all(&self.image, beat.id, now) >= handed_over
     }
 }

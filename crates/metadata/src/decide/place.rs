@@ -1,9 +1,9 @@
 //! Placement of replicas: spread over racks, even in replicas and in leaders.
 //!
-//! The requirements and refusals are those of Kafka's `StripedReplicaPlacer`: no broker twice, a
-//! leader that serves, fenced brokers only when there are not enough others. Where Kafka draws a
-//! random stripe for each topic, this counts: each replica goes to the broker that has the fewest, first of
-//! this topic, then of all, and only then does chance decide. So topics of one partition spread as
+//! The requirements and refusals are those of Kafka's `StripedReplicaPlacer`: no broker twice, an
+//! unfenced leader, and fenced brokers only if there are too few others. Kafka draws a random stripe
+//! for each topic. Here a replica goes to the broker with the fewest replicas of this topic, then
+//! with the fewest overall, and chance only breaks ties. So many topics of one partition spread as
 //! evenly as one topic of many.
 
 use std::collections::BTreeMap;
@@ -13,6 +13,10 @@ use millrace_model::{BrokerId, ErrorCode, TopicId};
 use super::Refusal;
 use crate::image::Image;
 
+/// A source of random numbers.
+pub(super) type Random<'a> = &'a mut dyn FnMut() -> u64;
+
+#[derive(Default)]
 struct Candidate<'a> {
     id: BrokerId,
     rack: Option<&'a str>,
@@ -20,7 +24,7 @@ struct Candidate<'a> {
     /// Of this topic.
     replicas: usize,
     preferred: usize,
-    /// How often it comes second behind each leader, and so would lead when that one dies.
+    /// For each leader, how often this broker is the second replica and so its successor.
     second_behind: BTreeMap<BrokerId, usize>,
     /// Of all topics.
     all_replicas: usize,
@@ -36,7 +40,7 @@ pub(super) fn place(
     topic: Option<TopicId>,
     count: usize,
     replication_factor: i16,
-    random: &mut dyn FnMut() -> u64,
+    random: Random<'_>,
 ) -> Result<Vec<Vec<BrokerId>>, Refusal> {
     let mut candidates = candidates(image, topic);
     let refuse = |why: String| Err(Refusal::new(ErrorCode::InvalidReplicationFactor, why));
@@ -61,21 +65,15 @@ pub(super) fn place(
 
 fn candidates(image: &Image, topic: Option<TopicId>) -> Vec<Candidate<'_>> {
     let usable = image.brokers().filter(|b| !b.shutting_down);
-    let mut candidates: Vec<_> = usable
-        .map(|broker| {
-            let load = image.load(broker.id);
-            Candidate {
-                id: broker.id,
-                rack: broker.rack.as_deref(),
-                fenced: broker.fenced,
-                replicas: 0,
-                preferred: 0,
-                second_behind: BTreeMap::new(),
-                all_replicas: load.replicas,
-                all_preferred: load.preferred,
-            }
-        })
-        .collect();
+    let candidates = usable.map(|broker| Candidate {
+        id: broker.id,
+        rack: broker.rack.as_deref(),
+        fenced: broker.fenced,
+        all_replicas: image.load(broker.id).replicas,
+        all_preferred: image.load(broker.id).preferred,
+        ..Candidate::default()
+    });
+    let mut candidates: Vec<_> = candidates.collect();
     let known = topic.into_iter().flat_map(|id| image.partitions_of(id));
     for (_, partition) in known {
         for (position, replica) in partition.replicas.iter().enumerate() {
@@ -88,49 +86,34 @@ fn candidates(image: &Image, topic: Option<TopicId>) -> Vec<Candidate<'_>> {
     candidates
 }
 
-fn place_one(
-    candidates: &mut [Candidate<'_>],
-    factor: usize,
-    random: &mut dyn FnMut() -> u64,
-) -> Vec<BrokerId> {
+fn place_one(candidates: &mut [Candidate<'_>], factor: usize, random: Random<'_>) -> Vec<BrokerId> {
     let mut replicas: Vec<BrokerId> = Vec::with_capacity(factor);
     let mut racks: Vec<Option<&str>> = Vec::with_capacity(factor);
     while replicas.len() < factor {
         let leader = replicas.first().copied();
-        let merit = |candidate: &Candidate<'_>, chance: u64| {
-            let in_rack = racks.iter().filter(|rack| **rack == candidate.rack).count();
-            match leader {
-                None => (0, [candidate.preferred, candidate.all_preferred, 0, 0], chance),
-                Some(leader) => {
-                    let second = match replicas.len() {
-                        1 => candidate.second_behind.get(&leader).copied().unwrap_or(0),
-                        _ => 0,
-                    };
-                    let fenced = usize::from(candidate.fenced);
-                    // A fenced broker comes last within a rack, as in Kafka.
-                    let counts = [fenced, candidate.replicas, second, candidate.all_replicas];
-                    (in_rack, counts, chance)
-                }
+        let second_behind = leader.filter(|_| replicas.len() == 1);
+        // The lowest rank wins.
+        let rank = |c: &Candidate<'_>| {
+            if leader.is_none() {
+                return [c.preferred, c.all_preferred, 0, 0, 0];
             }
+            let in_rack = racks.iter().filter(|rack| **rack == c.rack).count();
+            let second = second_behind.and_then(|leader| c.second_behind.get(&leader).copied());
+            // A fenced broker comes last within a rack, as in Kafka.
+            [in_rack, usize::from(c.fenced), c.replicas, second.unwrap_or(0), c.all_replicas]
         };
-        let open = candidates
-            .iter()
-            .enumerate()
-            .filter(|(_, c)| !replicas.contains(&c.id) && (leader.is_some() || !c.fenced));
-        let best = open.map(|(place, candidate)| (merit(candidate, random()), place)).min();
-        let (_, place) = best.expect("there are as many brokers as replicas, and one serves");
+        let fits = |c: &Candidate<'_>| !replicas.contains(&c.id) && (leader.is_some() || !c.fenced);
+        let open = candidates.iter().enumerate().filter(|(_, candidate)| fits(candidate));
+        let best = open.map(|(place, candidate)| (rank(candidate), random(), place)).min();
+        let (.., place) = best.expect("there are enough brokers, and one is unfenced");
         let chosen = &mut candidates[place];
         chosen.replicas += 1;
         chosen.all_replicas += 1;
-        match leader {
-            None => {
-                chosen.preferred += 1;
-                chosen.all_preferred += 1;
-            }
-            Some(leader) if replicas.len() == 1 => {
-                *chosen.second_behind.entry(leader).or_default() += 1;
-            }
-            Some(_) => {}
+        if leader.is_none() {
+            chosen.preferred += 1;
+            chosen.all_preferred += 1;
+        } else if let Some(leader) = second_behind {
+            *chosen.second_behind.entry(leader).or_default() += 1;
         }
         replicas.push(chosen.id);
         racks.push(chosen.rack);

@@ -2,12 +2,9 @@
 
 use std::time::Duration;
 
-use millrace_model::{
-    BrokerEpoch, BrokerId, DirectoryId, Durability, ErrorCode, ImageVersion, Incarnation,
-    PartitionId,
-};
+use millrace_model::{BrokerEpoch, BrokerId, DirectoryId, Durability, ErrorCode, Incarnation};
 
-use super::{Decision, Draft, Refusal};
+use super::{Decision, Draft, Refusal, all_or_nothing, check_cluster_id, refuse};
 use crate::broker::{Broker, Listener};
 use crate::feature::{self, FeatureRange};
 use crate::image::Image;
@@ -15,7 +12,7 @@ use crate::partition::{Partition, UNASSIGNED_DIRECTORY};
 use crate::record::Record;
 use crate::sessions::Sessions;
 
-/// What a broker says of itself when it registers.
+/// A broker's request to register.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Registration {
     /// `node.id`.
@@ -32,15 +29,15 @@ pub struct Registration {
     pub features: Vec<FeatureRange>,
     /// Its log directories that are online.
     pub directories: Vec<DirectoryId>,
-    /// Whether it has log directories that it cannot read: then a directory on record that it does
-    /// not name may come back. Else it is gone, and what was in it.
+    /// Whether it has log directories that it cannot read. If so, a recorded directory that is not
+    /// in `directories` may come back. Otherwise that directory and its data are gone.
     pub has_offline_directories: bool,
     /// The epoch under which it stopped, if it stopped cleanly.
     pub clean_shutdown_epoch: Option<BrokerEpoch>,
 }
 
-/// Registers a broker and replies its epoch. A new incarnation begins fenced; whatever the old one
-/// led goes to others or waits. The same incarnation keeps its epoch and its state.
+/// Registers a broker and replies with its epoch. A new incarnation starts fenced and loses the
+/// leaderships of the old one. The same incarnation keeps its epoch and its state.
 ///
 /// Refusals: INCONSISTENT_CLUSTER_ID; DUPLICATE_BROKER_REGISTRATION while another incarnation's
 /// session is alive; INVALID_REGISTRATION for directories; UNSUPPORTED_VERSION when it cannot run a
@@ -51,150 +48,78 @@ pub fn register_broker(
     registration: &Registration,
     now: Duration,
 ) -> Decision<Result<BrokerEpoch, Refusal>> {
-    let checked = check_cluster(image, registration)
-        .and_then(|()| check_incarnation(image, sessions, registration, now))
-        .and_then(|()| check_directories(image, registration))
-        .and_then(|()| check_features(image, registration));
-    if let Err(refusal) = checked {
-        return Decision::unchanged(Err(refusal));
-    }
-    let known = image.broker(registration.id);
-    let same = known.filter(|k| k.incarnation == registration.incarnation);
-    let mut draft = Draft::of(image);
-    let epoch = match same {
-        Some(known) => draft.amend(known, registration),
-        None => draft.begin_incarnation(known.map(|k| &**k), registration),
-    };
-    draft.finish(Ok(epoch))
+    all_or_nothing(image, |draft| {
+        check_cluster_id(image, &registration.cluster_id)?;
+        let known = image.broker(registration.id).map(|known| &**known);
+        let same = known.filter(|k| k.incarnation == registration.incarnation);
+        if known.is_some() && same.is_none() && sessions.is_taken(registration.id, now) {
+            let why = "Another broker is registered with that broker id. If the broker was \
+                       recently restarted this should self-resolve once the heartbeat manager \
+                       expires the broker's session.";
+            return refuse(ErrorCode::DuplicateBrokerRegistration, why);
+        }
+        check_directories(image, registration)?;
+        check_features(image, registration)?;
+        match same {
+            Some(known) => draft.amend(known, registration),
+            None => draft.begin_incarnation(known, registration),
+        }
+        Ok(draft.broker(registration.id).epoch)
+    })
 }
 
 impl Draft {
-    fn amend(&mut self, known: &Broker, registration: &Registration) -> BrokerEpoch {
-        let amended = Broker {
-            listeners: registration.listeners.clone(),
-            rack: registration.rack.clone(),
-            features: sorted(&registration.features),
-            // Directories fail one by one, by heartbeat; those that are back are online.
-            directories: known.directories.clone(),
-            ..known.clone()
-        };
+    /// Updates the registration of a running incarnation. It can lose directories but not gain any.
+    fn amend(&mut self, known: &Broker, registration: &Registration) {
+        let amended = updated(known.clone(), registration);
         if amended != *known {
             self.push(Record::RegisterBroker(amended));
         }
         let gone = known.directories.iter().copied();
         let gone: Vec<_> = gone.filter(|d| !registration.directories.contains(d)).collect();
         self.fail_directories(known.id, &gone);
-        known.epoch
     }
 
-    fn begin_incarnation(
-        &mut self,
-        known: Option<&Broker>,
-        registration: &Registration,
-    ) -> BrokerEpoch {
-        let epoch = self.image.next_broker_epoch();
+    fn begin_incarnation(&mut self, known: Option<&Broker>, registration: &Registration) {
+        let id = registration.id;
         let broker = Broker {
-            id: registration.id,
-            epoch,
+            id,
+            epoch: self.image.next_broker_epoch(),
             incarnation: registration.incarnation,
-            listeners: registration.listeners.clone(),
-            rack: registration.rack.clone(),
-            features: sorted(&registration.features),
             directories: registration.directories.clone(),
-            short: Vec::new(),
-            slow: Vec::new(),
             fenced: true,
-            shutting_down: false,
-            registered_at: ImageVersion::default(),
             unknown: known.map(|k| k.unknown.clone()).unwrap_or_default(),
+            ..Broker::default()
         };
-        let fate = Fate::of(known, registration);
-        let id = broker.id;
         let default_directory = broker.default_directory();
-        self.push(Record::RegisterBroker(broker));
-        let hosted: Vec<PartitionId> = self.image.hosted_by(id).map(|(p, _)| p).collect();
-        let (wiped, kept): (Vec<_>, Vec<_>) = hosted
-            .into_iter()
-            .partition(|p| fate.is_wiped(id, self.image.partition(*p).expect("it is hosted")));
-        let (lost, kept): (Vec<_>, Vec<_>) = kept
-            .into_iter()
-            .partition(|p| fate.is_lost(self.image.partition(*p).expect("it is hosted")));
+        self.push(Record::RegisterBroker(updated(broker, registration)));
+
+        // Rule 14: a replica whose recorded directory is gone for good is empty.
+        let is_online = |directory: &DirectoryId| registration.directories.contains(directory);
+        let all_online = known.is_some_and(|k| k.directories.iter().all(is_online));
+        let is_wiped = |partition: &Partition| match partition.directory(id) {
+            Some(UNASSIGNED_DIRECTORY) => !all_online,
+            Some(directory) => !is_online(&directory) && !registration.has_offline_directories,
+            None => false,
+        };
+        // Rule 13: records in the page cache may not have survived an unclean stop.
+        let clean = known.is_some_and(|k| registration.clean_shutdown_epoch == Some(k.epoch));
+        let is_lost = |p: &Partition| !clean && p.durability == Durability::PageCache;
+
+        let wiped = self.hosted(id, is_wiped);
+        let lost = self.hosted(id, |p| !is_wiped(p) && is_lost(p));
+        let kept = self.hosted(id, |p| !is_wiped(p) && !is_lost(p));
         self.change_each(wiped, |change| change.begin_empty(id, default_directory));
         self.change_each(lost, |change| change.distrust(id));
         self.change_each(kept, |change| change.without(id));
-        epoch
     }
 }
 
-/// What became of the replicas of a broker between two incarnations.
-struct Fate {
-    directories: Vec<DirectoryId>,
-    clean: bool,
-    /// A directory that it does not name may come back.
-    may_return: bool,
-    /// Every directory of the old incarnation is there.
-    all_there: bool,
-}
-
-impl Fate {
-    fn of(known: Option<&Broker>, registration: &Registration) -> Fate {
-        let there = |d: &DirectoryId| registration.directories.contains(d);
-        Fate {
-            directories: registration.directories.clone(),
-            clean: known.is_some_and(|k| registration.clean_shutdown_epoch == Some(k.epoch)),
-            may_return: registration.has_offline_directories,
-            all_there: known.is_some_and(|k| k.directories.iter().all(there)),
-        }
-    }
-
-    /// Rule 14: another directory than the one on record is an empty replica.
-    fn is_wiped(&self, id: BrokerId, partition: &Partition) -> bool {
-        match partition.directory(id) {
-            Some(UNASSIGNED_DIRECTORY) => !self.all_there,
-            Some(directory) => !self.directories.contains(&directory) && !self.may_return,
-            None => false,
-        }
-    }
-
-    /// Rule 13: what was in the page cache may not have survived an unclean stop.
-    fn is_lost(&self, partition: &Partition) -> bool {
-        !self.clean && partition.durability == Durability::PageCache
-    }
-}
-
-fn sorted(features: &[FeatureRange]) -> Vec<FeatureRange> {
-    let mut features = features.to_vec();
+/// `broker` with the listeners, rack and features of `registration`.
+fn updated(broker: Broker, registration: &Registration) -> Broker {
+    let Registration { listeners, rack, mut features, .. } = registration.clone();
     features.sort();
-    features
-}
-
-fn check_cluster(image: &Image, registration: &Registration) -> Result<(), Refusal> {
-    match image.cluster_id() {
-        Some(id) if id != registration.cluster_id => Err(Refusal::new(
-            ErrorCode::InconsistentClusterId,
-            format!("Expected cluster ID {id}, but got cluster ID {}", registration.cluster_id),
-        )),
-        _ => Ok(()),
-    }
-}
-
-fn check_incarnation(
-    image: &Image,
-    sessions: &Sessions,
-    registration: &Registration,
-    now: Duration,
-) -> Result<(), Refusal> {
-    let known = image.broker(registration.id);
-    let other = known.is_some_and(|k| k.incarnation != registration.incarnation);
-    if other && sessions.is_taken(registration.id, now) {
-        return Err(Refusal::new(
-            ErrorCode::DuplicateBrokerRegistration,
-            "Another broker is registered with that broker id. If the broker was recently \
-             restarted this should self-resolve once the heartbeat manager expires the broker's \
-             session.",
-        ));
-    }
-    Ok(())
+    Broker { listeners, rack, features, ..broker }
 }
 
 fn check_directories(image: &Image, registration: &Registration) -> Result<(), Refusal> {
@@ -212,12 +137,9 @@ fn check_directories(image: &Image, registration: &Registration) -> Result<(), R
         if directories[..place].contains(directory) {
             return refuse("Duplicate directory ID in request".to_owned());
         }
-        let others = image.brokers().filter(|b| b.id != registration.id);
-        if let Some(other) = others.into_iter().find(|b| b.directories.contains(directory)) {
-            return refuse(format!(
-                "Broker {} is already registered with directory {directory}",
-                other.id
-            ));
+        let mut others = image.brokers().filter(|b| b.id != registration.id);
+        if let Some(id) = others.find(|b| b.directories.contains(directory)).map(|b| b.id) {
+            return refuse(format!("Broker {id} is already registered with directory {directory}"));
         }
     }
     Ok(())
@@ -229,14 +151,11 @@ fn check_features(image: &Image, registration: &Registration) -> Result<(), Refu
         let lowest = if name == feature::names::METADATA_VERSION { 1 } else { 0 };
         let (min, max) = range.map_or((lowest, lowest), |f| (f.min, f.max));
         if !(min..=max).contains(&level) {
-            return Err(Refusal::new(
-                ErrorCode::UnsupportedVersion,
-                format!(
-                    "Unable to register because the broker does not support finalized version \
-                     {level} of {name}. The broker wants a version between {min} and {max}, \
-                     inclusive."
-                ),
-            ));
+            let why = format!(
+                "Unable to register because the broker does not support finalized version {level} \
+                 of {name}. The broker wants a version between {min} and {max}, inclusive."
+            );
+            return refuse(ErrorCode::UnsupportedVersion, why);
         }
     }
     Ok(())

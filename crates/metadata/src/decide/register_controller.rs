@@ -5,7 +5,7 @@ use crate::broker::ControllerRegistration;
 use crate::image::Image;
 use crate::record::Record;
 
-/// Registers a controller; nothing changes when it is registered alike.
+/// Registers a controller. An identical registration changes nothing.
 pub fn register_controller(image: &Image, controller: &ControllerRegistration) -> Decision<()> {
     if image.controller(controller.id).is_some_and(|c| **c == *controller) {
         return Decision::unchanged(());

@@ -1,8 +1,8 @@
-//! Unregistering: an operator says that a broker is gone for good.
+//! Removal of a broker that is gone for good, at an operator's request.
 
 use millrace_model::{BrokerId, ErrorCode};
 
-use super::{Decision, Draft, Refusal};
+use super::{Decision, Draft, Refusal, refuse};
 use crate::image::Image;
 use crate::record::Record;
 
@@ -10,20 +10,15 @@ use crate::record::Record;
 /// of an ISR: if it comes back, it holds records that no other replica has.
 pub fn unregister_broker(image: &Image, id: BrokerId) -> Decision<Result<(), Refusal>> {
     let Some(broker) = image.broker(id) else {
-        return Decision::unchanged(Err(Refusal::new(
-            ErrorCode::BrokerIdNotRegistered,
-            format!("Broker ID {id} is not currently registered"),
-        )));
+        let why = format!("Broker ID {id} is not currently registered");
+        return Decision::unchanged(refuse(ErrorCode::BrokerIdNotRegistered, why));
     };
     let mut draft = Draft::of(image);
-    let epoch = broker.epoch;
-    draft.push(Record::UnregisterBroker { id, epoch });
-    let hosted = image.hosted_by(id);
-    let counted = hosted.filter(|(_, p)| p.isr.contains(&id) || p.elr.contains(&id));
-    let counted = counted.map(|(partition, _)| partition).collect();
+    draft.push(Record::UnregisterBroker { id, epoch: broker.epoch });
+    let counted = draft.hosted(id, |p| p.isr.contains(&id) || p.elr.contains(&id));
     draft.change_each(counted, |change| {
         change.without(id);
-        change.exclude_from_elr(id);
+        change.distrusted = Some(id);
     });
     draft.finish(Ok(()))
 }

@@ -57,30 +57,6 @@ impl Image {
         rule(self.serves(leader, p), "the leader's directory is online")
     }
 
-    /// Whether `broker` has its replica of `partition` at hand.
-    pub(crate) fn serves(&self, broker: BrokerId, partition: &Partition) -> bool {
-        match (self.broker(broker), partition.directory(broker)) {
-            (Some(broker), Some(directory)) => broker.has_online(directory),
-            _ => false,
-        }
-    }
-
-    /// Whether `broker` has room for its replica of `partition` to grow.
-    pub(crate) fn has_room(&self, broker: BrokerId, partition: &Partition) -> bool {
-        match (self.broker(broker), partition.directory(broker)) {
-            (Some(broker), Some(directory)) => broker.has_room(directory),
-            _ => false,
-        }
-    }
-
-    /// Whether the directory of `broker`'s replica of `partition` syncs quickly.
-    pub(crate) fn is_quick(&self, broker: BrokerId, partition: &Partition) -> bool {
-        match (self.broker(broker), partition.directory(broker)) {
-            (Some(broker), Some(directory)) => broker.is_quick(directory),
-            _ => false,
-        }
-    }
-
     fn check_topics(&self) -> Result<(), String> {
         if self.topics.len() != self.topics_by_name.len() {
             return Err("the numbers of topics and of topic names differ".to_owned());

@@ -254,7 +254,9 @@ fn directories_are_recorded_and_fail() {
     assert_eq!(codes, [ErrorCode::None, unknown[0], unknown[1]]);
     let image = after(&image, decision.records);
     assert_eq!(image.partition(pid(1, 0)).unwrap().directory(b(1)), Some(dir(11)));
-    let failed = directory_failed(&image, b(1), BrokerEpoch(9), &[dir(11)]);
+    let report = Heartbeat { offline_directories: vec![dir(11)], ..beat(&image, 1) };
+    let mut sessions = Sessions::new(Duration::from_secs(1));
+    let failed = heartbeat(&image, &mut sessions, &report, Duration::ZERO);
     let image = after(&image, failed.records);
     assert_eq!(image.partition(pid(1, 0)).unwrap().isr, ids(&[2]));
     assert_eq!(image.partition(pid(1, 1)).unwrap().isr, ids(&[1, 2]));

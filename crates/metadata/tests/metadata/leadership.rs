@@ -93,10 +93,7 @@ fn happen(image: &Image, event: &str) -> Image {
         "fence" => fence(image, &[number()]).records,
         "beat" | "stop" | "short" | "room" | "slow" | "quick" => beat(image, number(), verb),
         "restart" | "crash" | "wipe" => restart(image, number(), verb),
-        "lose-disk" => {
-            let known = image.broker(number()).unwrap();
-            directory_failed(image, known.id, known.epoch, &known.directories).records
-        }
+        "lose-disk" => beat(image, number(), verb),
         "damage" => {
             let known = image.broker(number()).unwrap();
             let epoch = image.partition(pid(1, 0)).unwrap().leader_epoch;
@@ -135,7 +132,7 @@ fn beat(image: &Image, id: BrokerId, verb: &str) -> Vec<Record> {
         interval: Duration::from_millis(100),
         wants_fence: false,
         wants_shutdown: verb == "stop",
-        offline_directories: vec![],
+        offline_directories: if verb == "lose-disk" { known.directories.clone() } else { vec![] },
         short_directories: match verb {
             "short" => known.directories.clone(),
             "room" => vec![],

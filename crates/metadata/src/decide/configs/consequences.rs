@@ -1,8 +1,8 @@
-//! What a change of settings means for partitions; goes into the same batch.
+//! The changes of partitions that follow from a change of settings, in the same batch.
 
 use std::collections::BTreeSet;
 
-use millrace_model::{Durability, PartitionId, TopicId};
+use millrace_model::{Durability, TopicId};
 
 use crate::config::Resource;
 use crate::decide::{Change, Draft};
@@ -30,26 +30,20 @@ impl Settings {
 impl Draft {
     /// Brings partitions in line with the settings that the records so far have changed.
     pub(super) fn settle_consequences(&mut self, before: &Image) {
-        let mut records = Vec::new();
         for topic in self.topics_concerned() {
             let topic = self.image.topic(topic).expect("settings are of topics that exist");
             let (was, is) = (Settings::of(before, topic), Settings::of(&self.image, topic));
-            if was == is {
-                continue;
+            if was != is {
+                let partitions = self.image.partitions_of(topic.id).map(|(id, _)| id).collect();
+                self.change_each(partitions, |change| follow(change, &was, &is));
             }
-            let partitions = self.image.partitions_of(topic.id);
-            let changes = partitions.filter_map(|(id, _)| self.follow(id, &was, &is));
-            records.extend(changes);
         }
-        self.extend(records);
     }
 
     fn topics_concerned(&self) -> BTreeSet<TopicId> {
         let mut topics = BTreeSet::new();
         for record in &self.records {
-            let Record::Config { resource, .. } = record else {
-                continue;
-            };
+            let Record::Config { resource, .. } = record else { continue };
             if *resource == Resource::cluster() {
                 return self.image.topics().map(|topic| topic.id).collect();
             }
@@ -58,23 +52,17 @@ impl Draft {
         }
         topics
     }
+}
 
-    fn follow(&self, id: PartitionId, was: &Settings, is: &Settings) -> Option<Record> {
-        let mut change = Change::of(&self.image, id);
-        let replicas = change.next.replicas.len();
-        if was.min_insync.min(replicas) != is.min_insync.min(replicas) {
-            change.forget_elr();
-        }
-        match (was.durability, is.durability) {
-            (Durability::Fsync, Durability::PageCache) => {
-                change.next.durability = Durability::PageCache;
-            }
-            // What was acknowledged so far may be in page caches only. Under a new epoch every
-            // acknowledgement comes from who knows of fsync; when that covers what the log held at
-            // the epoch's start, the leader confirms.
-            (Durability::PageCache, Durability::Fsync) => change.raise_epoch(),
-            _ => {}
-        }
-        change.record()
+fn follow(change: &mut Change<'_>, was: &Settings, is: &Settings) {
+    let replicas = change.next.replicas.len();
+    change.forget_elr = was.min_insync.min(replicas) != is.min_insync.min(replicas);
+    match (was.durability, is.durability) {
+        (Durability::Fsync, Durability::PageCache) => change.next.durability = is.durability,
+        // Acknowledged records may be in page caches only. In a new leader epoch, every replica
+        // that acknowledges has seen the new setting. Once those acknowledgements reach the start
+        // of the epoch, the leader confirms fsync.
+        (Durability::PageCache, Durability::Fsync) => change.new_epoch = true,
+        _ => {}
     }
 }
