@@ -1,30 +1,25 @@
 //! Checkpoints: the image as of one entry of the log, each in a file of its own.
 //!
 //! A file is `magic u32, length u32, crc32c u32`, then `millrace.raft.CheckpointHeader` of that
-//! length, which tells length and checksum of the image that follows. The newest two are kept: if
+//! length, which holds length and checksum of the image that follows. The newest two are kept: if
 //! the newest cannot be read, the other one and the log make the same image.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
-use bytes::{BufMut, Bytes, BytesMut};
-use millrace_host::{Disk, disk};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use millrace_host::{Disk, disk, log_limited};
 use millrace_rpc::proto::raft;
 use prost::Message;
 
-use crate::types::SnapshotMeta;
-use crate::wire;
+use crate::types::{Snapshot, SnapshotMeta};
+use crate::wire::{self, invalid_data};
 
 const MAGIC: u32 = 0x4d52_4350;
+/// The magic number, and the length and checksum of the header.
+const PREFIX_BYTES: usize = 12;
 const SUFFIX: &str = ".checkpoint";
 const KEPT: usize = 2;
-
-/// A checkpoint that was read and found whole.
-#[derive(Clone, Debug)]
-pub(crate) struct Checkpoint {
-    pub(crate) meta: SnapshotMeta,
-    pub(crate) image: Bytes,
-}
 
 fn path(directory: &Path, meta: &SnapshotMeta) -> PathBuf {
     let (term, index) = meta.last_log_id.map_or((0, 0), |last| (last.leader_id.term, last.index));
@@ -39,66 +34,55 @@ fn names(disk: &dyn Disk, directory: &Path) -> io::Result<Vec<String>> {
 }
 
 /// Writes a checkpoint and removes all but the newest two.
-pub(crate) fn save(disk: &dyn Disk, directory: &Path, checkpoint: &Checkpoint) -> io::Result<()> {
-    let header = raft::CheckpointHeader {
-        meta: Some(wire::encode_meta(&checkpoint.meta)),
-        length: checkpoint.image.len() as u64,
-        checksum: crc32c::crc32c(&checkpoint.image),
-    }
-    .encode_to_vec();
-    let mut content = BytesMut::with_capacity(12 + header.len() + checkpoint.image.len());
+pub(crate) fn save(disk: &dyn Disk, directory: &Path, checkpoint: &Snapshot) -> io::Result<()> {
+    let image = &checkpoint.snapshot;
+    let meta = Some(wire::encode_meta(&checkpoint.meta));
+    let (length, checksum) = (image.len() as u64, crc32c::crc32c(image));
+    let header = raft::CheckpointHeader { meta, length, checksum }.encode_to_vec();
+    let mut content = BytesMut::with_capacity(PREFIX_BYTES + header.len() + image.len());
     content.put_u32(MAGIC);
     content.put_u32(u32::try_from(header.len()).map_err(io::Error::other)?);
     content.put_u32(crc32c::crc32c(&header));
     content.put_slice(&header);
-    content.put_slice(&checkpoint.image);
+    content.put_slice(image);
     disk::replace_file(disk, &path(directory, &checkpoint.meta), content.freeze())?;
-    let names = names(disk, directory)?;
-    for name in names.iter().rev().skip(KEPT) {
+    for name in names(disk, directory)?.iter().rev().skip(KEPT) {
         disk.remove_file(&directory.join(name))?;
     }
     Ok(())
 }
 
-/// The newest checkpoint that can be read; damaged ones are reported and passed over. The caller
-/// finds out whether the log reaches back to what this one holds.
-pub(crate) fn newest(disk: &dyn Disk, directory: &Path) -> io::Result<Option<Checkpoint>> {
+/// The newest readable checkpoint; damaged ones are logged and skipped. The caller must check that
+/// the log continues where this checkpoint ends.
+pub(crate) fn newest(disk: &dyn Disk, directory: &Path) -> io::Result<Option<Snapshot>> {
     for name in names(disk, directory)?.iter().rev() {
         let path = directory.join(name);
         match read(disk, &path) {
-            Ok(checkpoint) => return Ok(Some(checkpoint)),
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-                tracing::error!(%error, path = %path.display(), "a metadata checkpoint is damaged");
+                let path = path.display();
+                log_limited!(error, path, %error, "skipped damaged checkpoint {path}; check the disk");
             }
-            Err(error) => return Err(error),
+            outcome => return outcome.map(Some),
         }
     }
     Ok(None)
 }
 
-fn read(disk: &dyn Disk, path: &Path) -> io::Result<Checkpoint> {
-    let damaged = |what: &str| io::Error::new(io::ErrorKind::InvalidData, what.to_owned());
-    let content = Bytes::from(disk::read_file(disk, path, u64::MAX)?);
-    let number = |at: usize| {
-        let bytes = content.get(at..at + 4).ok_or_else(|| damaged("it is too short"))?;
-        Ok::<u32, io::Error>(u32::from_be_bytes(bytes.try_into().map_err(io::Error::other)?))
-    };
-    if number(0)? != MAGIC {
-        return Err(damaged("it does not begin as a checkpoint does"));
+fn read(disk: &dyn Disk, path: &Path) -> io::Result<Snapshot> {
+    let mut rest = Bytes::from(disk::read_file(disk, path, u64::MAX)?);
+    if rest.len() < PREFIX_BYTES || rest.get_u32() != MAGIC {
+        return Err(invalid_data("it does not begin like a checkpoint"));
     }
-    let end = 12usize.saturating_add(number(4)? as usize);
-    let header = content.get(12..end).ok_or_else(|| damaged("its header is cut off"))?;
-    if crc32c::crc32c(header) != number(8)? {
-        return Err(damaged("the checksum of its header does not match"));
+    let (length, checksum) = (rest.get_u32() as usize, rest.get_u32());
+    if rest.get(..length).map(crc32c::crc32c) != Some(checksum) {
+        return Err(invalid_data("its header is cut off or fails its checksum"));
     }
-    let header = raft::CheckpointHeader::decode(header).map_err(|e| damaged(&e.to_string()))?;
-    let image = content.slice(end..);
-    if image.len() as u64 != header.length || crc32c::crc32c(&image) != header.checksum {
-        return Err(damaged("the checksum of its image does not match"));
+    let header = raft::CheckpointHeader::decode(rest.split_to(length)).map_err(invalid_data)?;
+    if rest.len() as u64 != header.length || crc32c::crc32c(&rest) != header.checksum {
+        return Err(invalid_data("the checksum of its image does not match"));
     }
-    let meta = header.meta.as_ref().ok_or_else(|| damaged("it names no entry"))?;
-    let meta = wire::decode_meta(meta)?;
-    Ok(Checkpoint { meta, image })
+    let meta = header.meta.ok_or_else(|| invalid_data("it names no entry"))?;
+    Ok(Snapshot { meta: wire::decode_meta(&meta)?, snapshot: rest })
 }
 
 #[cfg(test)]
@@ -107,9 +91,9 @@ mod tests {
     use crate::types::log_id;
     use millrace_host::disk::{OpenMode, RealDisk};
 
-    fn checkpoint(index: u64) -> Checkpoint {
+    fn checkpoint(index: u64) -> Snapshot {
         let meta = SnapshotMeta { last_log_id: Some(log_id(1, index)), ..SnapshotMeta::default() };
-        Checkpoint { meta, image: Bytes::from(format!("image {index}")) }
+        Snapshot { meta, snapshot: Bytes::from(format!("image {index}")) }
     }
 
     #[test]
@@ -126,7 +110,7 @@ mod tests {
         let end = file.len().unwrap();
         file.write_at(&[Bytes::from_static(b"x")], end - 1).unwrap();
         let found = newest(&RealDisk, dir.path()).unwrap().unwrap();
-        assert_eq!(found.image, checkpoint(10).image);
+        assert_eq!(found.snapshot, checkpoint(10).snapshot);
         file.set_len(7).unwrap();
         assert_eq!(newest(&RealDisk, dir.path()).unwrap().unwrap().meta, checkpoint(10).meta);
     }

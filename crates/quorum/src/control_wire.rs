@@ -1,4 +1,4 @@
-//! What nodes ask the controller, as the wire carries it.
+//! Conversions between requests to the controller and the messages of `proto/control.proto`.
 
 use bytes::Bytes;
 use millrace_metadata::decide::{
@@ -39,29 +39,19 @@ pub(crate) fn decode_code(code: i32) -> ErrorCode {
 }
 
 fn encode_listener(listener: &Listener) -> wire::Listener {
-    wire::Listener {
-        name: listener.name.clone(),
-        host: listener.host.clone(),
-        port: listener.port.into(),
-        security_protocol: listener.security_protocol.into(),
-    }
+    let Listener { name, host, port, security_protocol } = listener.clone();
+    wire::Listener { name, host, port: port.into(), security_protocol: security_protocol.into() }
 }
 
-fn encode_feature(feature: &FeatureRange) -> wire::FeatureRange {
-    wire::FeatureRange {
-        name: feature.name.clone(),
-        min: feature.min.into(),
-        max: feature.max.into(),
-    }
+fn encode_feature(range: &FeatureRange) -> wire::FeatureRange {
+    wire::FeatureRange { name: range.name.clone(), min: range.min.into(), max: range.max.into() }
 }
 
-pub(crate) fn encode_controller(
-    controller: &ControllerRegistration,
-) -> wire::ControllerRegistration {
+pub(crate) fn encode_controller(node: &ControllerRegistration) -> wire::ControllerRegistration {
     wire::ControllerRegistration {
-        incarnation: encode_uuid(controller.incarnation.0),
-        listeners: controller.listeners.iter().map(encode_listener).collect(),
-        features: controller.features.iter().map(encode_feature).collect(),
+        incarnation: encode_uuid(node.incarnation.0),
+        listeners: node.listeners.iter().map(encode_listener).collect(),
+        features: node.features.iter().map(encode_feature).collect(),
     }
 }
 
@@ -93,20 +83,13 @@ pub(crate) fn encode_registration(registration: &Registration) -> wire::Registra
 }
 
 fn decode_listener(listener: wire::Listener) -> Result<Listener, Malformed> {
-    Ok(Listener {
-        name: listener.name,
-        host: listener.host,
-        port: u16::try_from(listener.port).map_err(|_| Malformed("port"))?,
-        security_protocol: decode_i16(listener.security_protocol)?,
-    })
+    let wire::Listener { name, host, port, security_protocol } = listener;
+    let port = u16::try_from(port).map_err(|_| Malformed("port"))?;
+    Ok(Listener { name, host, port, security_protocol: decode_i16(security_protocol)? })
 }
 
-fn decode_feature(feature: wire::FeatureRange) -> Result<FeatureRange, Malformed> {
-    Ok(FeatureRange {
-        name: feature.name,
-        min: decode_i16(feature.min)?,
-        max: decode_i16(feature.max)?,
-    })
+fn decode_feature(range: wire::FeatureRange) -> Result<FeatureRange, Malformed> {
+    Ok(FeatureRange { name: range.name, min: decode_i16(range.min)?, max: decode_i16(range.max)? })
 }
 
 fn decode_i16(number: i32) -> Result<i16, Malformed> {
@@ -142,30 +125,19 @@ pub(crate) fn encode_state(
     silent: &[BrokerId],
     version: ImageVersion,
 ) -> wire::BrokerState {
-    wire::BrokerState {
-        version: version.get(),
-        silent: silent.iter().map(|id| id.get()).collect(),
-        fenced: reply.fenced,
-        should_stop: reply.should_stop,
-        shutting_down: reply.shutting_down,
-        caught_up: reply.caught_up,
-    }
+    let HeartbeatReply { fenced, should_stop, shutting_down, caught_up } = reply;
+    let silent = silent.iter().map(|id| id.get()).collect();
+    wire::BrokerState { version: version.0, silent, fenced, should_stop, shutting_down, caught_up }
 }
 
 pub(crate) fn encode_isr_request(request: &IsrRequest) -> wire::AlterPartitionsRequest {
+    let member = |m: &IsrMember| wire::IsrMember { broker: m.broker.get(), epoch: m.epoch.get() };
     let change = |change: &IsrChange| wire::IsrChange {
         topic: encode_uuid(change.id.topic.0),
         partition: change.id.index,
         leader_epoch: change.leader_epoch.get(),
         partition_epoch: change.partition_epoch.get(),
-        isr: change
-            .isr
-            .iter()
-            .map(|member| wire::IsrMember {
-                broker: member.broker.get(),
-                epoch: member.epoch.get(),
-            })
-            .collect(),
+        isr: change.isr.iter().map(member).collect(),
         recovering: change.recovery == Recovery::Recovering,
         confirms_fsync: change.confirms_fsync,
     };
@@ -246,12 +218,9 @@ pub(crate) fn forward_error_status(error: &ForwardError) -> Status {
 }
 
 pub(crate) fn decode_forwarded(request: wire::ForwardRequest) -> Result<Forwarded, Status> {
-    let number = |number: i32| {
-        i16::try_from(number).map_err(|_| Status::invalid_argument("an API number of 16 bits"))
-    };
     Ok(Forwarded {
-        api_key: number(request.api_key)?,
-        api_version: number(request.api_version)?,
+        api_key: decode_i16(request.api_key)?,
+        api_version: decode_i16(request.api_version)?,
         principal: request.principal,
         client_id: request.client_id,
         client_address: request.client_address,

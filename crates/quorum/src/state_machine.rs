@@ -4,23 +4,25 @@
 
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
-use millrace_host::{Disk, Host, Tasks};
+use millrace_host::{Disk, Host, Tasks, log_limited};
 use millrace_metadata::{Batch, Image};
 use millrace_model::ImageVersion;
 use openraft::OptionalSend;
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use tokio::sync::watch;
 
-use crate::checkpoint::{self, Checkpoint};
+use crate::checkpoint;
 use crate::error::is_full;
 use crate::types::{
     Applied, LogId, Payload, Proposal, Snapshot, SnapshotMeta, StoredMembership, TypeConfig,
 };
+use crate::wire::invalid_data;
 
 /// How long a checkpoint that found no space waits before it is tried again.
 const SPACE_PAUSE: Duration = Duration::from_secs(1);
@@ -33,7 +35,7 @@ pub(crate) struct AppliedState {
 }
 
 /// How the rest of the node learns what was applied.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(crate) struct Published {
     pub(crate) images: watch::Sender<Arc<Image>>,
     /// Follows `images`: by the time an entry counts as applied, its image is published.
@@ -42,10 +44,7 @@ pub(crate) struct Published {
 
 impl Published {
     pub(crate) fn new() -> Published {
-        Published {
-            images: watch::Sender::new(Arc::default()),
-            applied: watch::Sender::new(AppliedState::default()),
-        }
+        Published::default()
     }
 }
 
@@ -56,52 +55,47 @@ pub(crate) struct Machine {
     published: Published,
 }
 
-/// The checkpoint files and what is known of the newest.
+/// The checkpoint files.
 #[derive(Clone)]
 struct Files {
     disk: Arc<dyn Disk>,
     directory: PathBuf,
     tasks: Tasks,
-    newest: Arc<Mutex<Option<SnapshotMeta>>>,
+    /// Whether a checkpoint was loaded or saved.
+    any: Arc<AtomicBool>,
 }
 
 impl Machine {
-    /// Loads the newest checkpoint. `purged` is where the log begins: without a checkpoint that
-    /// reaches so far the metadata was damaged.
+    /// Loads the newest checkpoint. The log begins after `purged`, so the metadata is damaged if the
+    /// checkpoint ends before that.
     pub(crate) async fn open(
         host: &Host,
         directory: PathBuf,
         purged: Option<LogId>,
         published: Published,
     ) -> io::Result<Machine> {
-        let files = Files {
-            disk: host.disk.clone(),
-            directory,
-            tasks: host.control.clone(),
-            newest: Arc::default(),
-        };
+        let (disk, tasks) = (host.disk.clone(), host.control.clone());
+        let files = Files { disk, directory, tasks, any: Arc::default() };
         let mut machine =
             Machine { files, image: Arc::default(), state: AppliedState::default(), published };
         let found = machine.files.read().await?;
-        let reached = found.as_ref().and_then(|found| found.meta.last_log_id);
-        if purged > reached {
-            let what = format!(
+        if purged > found.as_ref().and_then(|found| found.meta.last_log_id) {
+            return Err(invalid_data(format!(
                 "the metadata log in {} begins after entry {}, and no checkpoint that can be read \
                  holds what came before",
                 machine.files.directory.display(),
                 purged.map_or(0, |purged| purged.index)
-            );
-            return Err(io::Error::new(io::ErrorKind::InvalidData, what));
+            )));
         }
-        if let Some(Checkpoint { meta, image }) = found {
-            let image = machine.files.decode(image).await?;
-            machine.files.set_newest(meta.clone());
-            machine.become_image(image, &meta);
+        if let Some(Snapshot { meta, snapshot }) = found {
+            let image = machine.files.decode(snapshot).await?;
+            machine.files.any.store(true, Ordering::Release);
+            machine.install(image, &meta);
         }
         Ok(machine)
     }
 
-    fn become_image(&mut self, image: Image, meta: &SnapshotMeta) {
+    fn install(&mut self, image: Image, meta: &SnapshotMeta) {
         self.image = Arc::new(image);
         self.state =
             AppliedState { last: meta.last_log_id, membership: meta.last_membership.clone() };
@@ -117,11 +111,10 @@ impl Machine {
         self.published.applied.send_replace(self.state.clone());
     }
 
-    /// Applies one batch; every node comes to the same result.
+    /// Applies one batch, or returns false if it is stale. Every node gets the same result.
     fn apply_batch(&mut self, proposal: Proposal, id: LogId) -> io::Result<bool> {
         let stop = |why: String| {
-            let what = format!("cannot apply entry {} of the metadata log: {why}", id.index);
-            io::Error::new(io::ErrorKind::InvalidData, what)
+            invalid_data(format!("cannot apply entry {} of the metadata log: {why}", id.index))
         };
         let batch = Batch::decode(proposal.0).map_err(|error| stop(error.to_string()))?;
         match self.image.apply(&batch, ImageVersion(id.index + 1)) {
@@ -130,7 +123,7 @@ impl Machine {
                 Ok(true)
             }
             Err(error) if error.is_harmless() => {
-                tracing::info!(entry = id.index, %error, "skipped a batch of a former controller, decided on an older image");
+                tracing::info!(entry = id.index, %error, "skipped a former controller's batch");
                 Ok(false)
             }
             Err(error) => Err(stop(error.to_string())),
@@ -139,46 +132,35 @@ impl Machine {
 }
 
 impl Files {
-    fn lock(&self) -> MutexGuard<'_, Option<SnapshotMeta>> {
-        self.newest.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn set_newest(&self, meta: SnapshotMeta) {
-        *self.lock() = Some(meta);
-    }
-
-    async fn read(&self) -> io::Result<Option<Checkpoint>> {
+    async fn read(&self) -> io::Result<Option<Snapshot>> {
         let (disk, directory) = (self.disk.clone(), self.directory.clone());
         self.tasks.blocking(move || checkpoint::newest(&*disk, &directory)).await
     }
 
-    async fn save(&self, checkpoint: Checkpoint) -> io::Result<()> {
-        let checkpoint = Arc::new(checkpoint);
+    /// Waits while the disk is full. The log keeps the checkpoint's entries until it is saved.
+    async fn save(&self, checkpoint: &Snapshot) -> io::Result<()> {
         loop {
             let (disk, directory) = (self.disk.clone(), self.directory.clone());
             let saved = checkpoint.clone();
             let saving = self.tasks.blocking(move || checkpoint::save(&*disk, &directory, &saved));
             match saving.await {
-                // The log keeps what it would stand for.
                 Err(error) if is_full(&error) => {
-                    tracing::warn!(
-                        "no space is left for a checkpoint of the metadata: trying again until there is"
+                    let path = self.directory.display();
+                    log_limited!(
+                        warn,
+                        path,
+                        "no space is left for a checkpoint; free some in {path}"
                     );
                     tokio::time::sleep(SPACE_PAUSE).await;
                 }
-                outcome => {
-                    outcome?;
-                    self.set_newest(checkpoint.meta.clone());
-                    return Ok(());
-                }
+                outcome => return outcome.map(|()| self.any.store(true, Ordering::Release)),
             }
         }
     }
 
     async fn decode(&self, encoded: Bytes) -> io::Result<Image> {
         let decoding = self.tasks.blocking(move || Image::decode_snapshot(encoded));
-        let invalid = |error| io::Error::new(io::ErrorKind::InvalidData, error);
-        decoding.await.map_err(invalid)
+        decoding.await.map_err(invalid_data)
     }
 }
 
@@ -206,12 +188,10 @@ impl RaftStateMachine<TypeConfig> for Machine {
                 }
             };
             self.state.last = Some(entry.log_id);
-            if let Some(responder) = responder {
-                let version = self.image.version();
-                replies.push((responder, Applied { version, accepted }));
-            }
+            let applied = Applied { version: self.image.version(), accepted };
+            replies.extend(responder.map(|responder| (responder, applied)));
         }
-        // When a caller gets its reply, the image is published.
+        // Publish first, so that a caller sees its own change when it gets the reply.
         self.publish();
         for (responder, applied) in replies {
             responder.send(applied);
@@ -220,29 +200,20 @@ impl RaftStateMachine<TypeConfig> for Machine {
     }
 
     async fn get_snapshot_builder(&mut self) -> Builder {
-        Builder {
-            files: self.files.clone(),
-            image: self.image.clone(),
-            meta: SnapshotMeta {
-                last_log_id: self.state.last,
-                last_membership: self.state.membership.clone(),
-            },
-        }
+        let AppliedState { last, membership } = self.state.clone();
+        let meta = SnapshotMeta { last_log_id: last, last_membership: membership };
+        Builder { files: self.files.clone(), image: self.image.clone(), meta }
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, encoded: Bytes) -> io::Result<()> {
         let image = self.files.decode(encoded.clone()).await?;
-        self.files.save(Checkpoint { meta: meta.clone(), image: encoded }).await?;
-        self.become_image(image, meta);
+        self.files.save(&Snapshot { meta: meta.clone(), snapshot: encoded }).await?;
+        self.install(image, meta);
         Ok(())
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
-        if self.files.lock().is_none() {
-            return Ok(None);
-        }
-        let found = self.files.read().await?;
-        Ok(found.map(|Checkpoint { meta, image }| Snapshot { meta, snapshot: image }))
+        if self.files.any.load(Ordering::Acquire) { self.files.read().await } else { Ok(None) }
     }
 }
 
@@ -259,8 +230,8 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let image = self.image.clone();
         let image = self.files.tasks.blocking(move || image.encode_snapshot()).await;
-        let checkpoint = Checkpoint { meta: self.meta.clone(), image: image.clone() };
-        self.files.save(checkpoint).await?;
-        Ok(Snapshot { meta: self.meta.clone(), snapshot: image })
+        let checkpoint = Snapshot { meta: self.meta.clone(), snapshot: image };
+        self.files.save(&checkpoint).await?;
+        Ok(checkpoint)
     }
 }

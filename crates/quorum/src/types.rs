@@ -7,8 +7,8 @@ use millrace_model::{BrokerId, DirectoryId, ImageVersion};
 use openraft::impls::leader_id_std;
 use openraft::vote::RaftLeaderId;
 
-/// Who takes part in the quorum: a node together with its metadata directory, since a wiped disk
-/// must never vote under an identity that may have voted.
+/// A member of the quorum: a node together with its metadata directory. A node with a wiped disk
+/// gets a new identity, so it cannot vote twice in one term.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RaftId {
     /// The node's number.
@@ -54,7 +54,7 @@ impl fmt::Display for Proposal {
     }
 }
 
-/// What applying an entry came to.
+/// The result of applying an entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Applied {
     /// The version of the image after it.

@@ -1,7 +1,7 @@
 //! The quorum's encodings: how openraft's values look on the wire and on disk.
 //!
-//! Both use the messages of `proto/raft.proto`, never an image of openraft's own types, so that an
-//! upgrade of openraft changes neither.
+//! Both use the messages of `proto/raft.proto`, not openraft's own serialization, so an upgrade of
+//! openraft changes neither.
 
 use bytes::Bytes;
 use millrace_model::{BrokerId, DirectoryId, Uuid};
@@ -16,14 +16,14 @@ use crate::types::{
     Vote, log_id,
 };
 
-/// What a peer or a disk said makes no sense.
+/// A message from a peer or from disk lacks this part, or has an invalid one.
 #[derive(Debug, Error)]
 #[error("malformed {0}")]
 pub(crate) struct Malformed(pub(crate) &'static str);
 
 impl From<Malformed> for std::io::Error {
     fn from(malformed: Malformed) -> Self {
-        std::io::Error::new(std::io::ErrorKind::InvalidData, malformed)
+        invalid_data(malformed)
     }
 }
 
@@ -33,22 +33,23 @@ impl From<Malformed> for millrace_rpc::tonic::Status {
     }
 }
 
+/// The error for damaged data on disk.
+pub(crate) fn invalid_data(why: impl ToString) -> std::io::Error {
+    std::io::Error::new(std::io::ErrorKind::InvalidData, why.to_string())
+}
+
 pub(crate) fn encode_id(id: &RaftId) -> raft::Id {
     raft::Id { node: id.node.get(), directory: Bytes::copy_from_slice(&id.directory.0.0) }
 }
 
 pub(crate) fn decode_id(id: &raft::Id) -> Result<RaftId, Malformed> {
-    let directory: [u8; 16] =
-        id.directory.as_ref().try_into().map_err(|_| Malformed("directory id"))?;
+    let directory = id.directory[..].try_into().map_err(|_| Malformed("directory id"))?;
     Ok(RaftId { node: BrokerId(id.node), directory: DirectoryId(Uuid(directory)) })
 }
 
 pub(crate) fn encode_vote(vote: &Vote) -> raft::Vote {
-    raft::Vote {
-        term: vote.leader_id().term,
-        leader: Some(encode_id(&vote.leader_id().voted_for)),
-        committed: vote.is_committed(),
-    }
+    let LeaderId { term, voted_for } = vote.leader_id();
+    raft::Vote { term: *term, leader: Some(encode_id(voted_for)), committed: vote.is_committed() }
 }
 
 pub(crate) fn decode_vote(vote: &raft::Vote) -> Result<Vote, Malformed> {
@@ -69,21 +70,17 @@ pub(crate) fn decode_log_id(id: &raft::LogId) -> LogId {
     log_id(id.term, id.index)
 }
 
-pub(crate) fn encode_membership(membership: &Membership) -> raft::Membership {
+fn encode_membership(membership: &Membership) -> raft::Membership {
     let sets = membership.get_joint_config().iter();
+    let voters = sets.map(|set| raft::VoterSet { ids: set.iter().map(encode_id).collect() });
     let members = membership.nodes().map(|(id, place)| raft::Member {
         id: Some(encode_id(id)),
         node: Some(raft::Node { host: place.host.clone(), port: place.port.into() }),
     });
-    raft::Membership {
-        voters: sets
-            .map(|set| raft::VoterSet { ids: set.iter().map(encode_id).collect() })
-            .collect(),
-        members: members.collect(),
-    }
+    raft::Membership { voters: voters.collect(), members: members.collect() }
 }
 
-pub(crate) fn decode_membership(membership: &raft::Membership) -> Result<Membership, Malformed> {
+fn decode_membership(membership: &raft::Membership) -> Result<Membership, Malformed> {
     let mut sets = Vec::new();
     for set in &membership.voters {
         sets.push(set.ids.iter().map(decode_id).collect::<Result<_, _>>()?);
@@ -101,10 +98,8 @@ pub(crate) fn decode_membership(membership: &raft::Membership) -> Result<Members
 
 pub(crate) fn decode_place(node: Option<&raft::Node>) -> Result<Place, Malformed> {
     let node = node.ok_or(Malformed("node"))?;
-    Ok(Place {
-        host: node.host.clone(),
-        port: u16::try_from(node.port).map_err(|_| Malformed("port"))?,
-    })
+    let port = u16::try_from(node.port).map_err(|_| Malformed("port"))?;
+    Ok(Place { host: node.host.clone(), port })
 }
 
 pub(crate) fn encode_entry(entry: &Entry) -> raft::Entry {
@@ -139,13 +134,9 @@ pub(crate) fn encode_meta(meta: &SnapshotMeta) -> raft::SnapshotMeta {
 pub(crate) fn decode_meta(meta: &raft::SnapshotMeta) -> Result<SnapshotMeta, Malformed> {
     let stored = meta.membership.as_ref().ok_or(Malformed("snapshot"))?;
     let membership = decode_membership(stored.membership.as_ref().ok_or(Malformed("snapshot"))?)?;
-    Ok(SnapshotMeta {
-        last_log_id: meta.last.as_ref().map(decode_log_id),
-        last_membership: StoredMembership::new(
-            stored.log_id.as_ref().map(decode_log_id),
-            membership,
-        ),
-    })
+    let log_id = stored.log_id.as_ref().map(decode_log_id);
+    let last_log_id = meta.last.as_ref().map(decode_log_id);
+    Ok(SnapshotMeta { last_log_id, last_membership: StoredMembership::new(log_id, membership) })
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
-//! What the log holds, in memory: where each entry is, and the newest entries themselves.
+//! The in-memory index of the log: where each entry is, and a cache of the newest entries.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -14,10 +14,19 @@ use crate::types::{LogId, Vote, log_id};
 const CACHE_BYTES: usize = 2 * 1024 * 1024;
 
 /// Where an entry's frame is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone)]
 pub(super) struct Location {
+    /// The first index of its segment.
     pub(super) segment: u64,
+    pub(super) file: Arc<dyn DiskFile>,
     pub(super) position: u64,
+}
+
+/// An entry on its way to the disk; the ticket names its slot in the index.
+pub(super) struct Queued {
+    pub(super) ticket: u64,
+    pub(super) index: u64,
+    pub(super) entry: Bytes,
 }
 
 struct Slot {
@@ -33,7 +42,8 @@ struct Slot {
 /// An entry, or where to read it.
 pub(super) enum Found {
     Entry(Bytes),
-    Stored { file: Arc<dyn DiskFile>, position: u64, length: usize },
+    /// The location of the frame, and the length of the entry.
+    Stored(Location, usize),
 }
 
 #[derive(Default)]
@@ -43,7 +53,6 @@ pub(super) struct Index {
     /// The index of the first slot.
     first: u64,
     slots: VecDeque<Slot>,
-    segments: BTreeMap<u64, Arc<dyn DiskFile>>,
     next_ticket: u64,
     cached_bytes: usize,
     /// No slot before this index has its entry in memory.
@@ -57,10 +66,7 @@ impl Index {
     }
 
     pub(super) fn last(&self) -> Option<LogId> {
-        match self.slots.back() {
-            Some(slot) => Some(log_id(slot.term, self.end() - 1)),
-            None => self.purged,
-        }
+        self.slots.back().map(|slot| log_id(slot.term, self.end() - 1)).or(self.purged)
     }
 
     /// The index after the last entry.
@@ -77,45 +83,26 @@ impl Index {
         assert_eq!(id.index, self.end(), "the log has no holes");
         let ticket = self.next_ticket;
         self.next_ticket += 1;
-        self.cached_bytes += entry.len();
-        self.slots.push_back(Slot {
-            term: id.leader_id.term,
-            ticket,
-            length: entry.len(),
-            location: None,
-            entry: Some(entry),
-        });
+        let (term, length) = (id.leader_id.term, entry.len());
+        self.cached_bytes += length;
+        self.slots.push_back(Slot { term, ticket, length, location: None, entry: Some(entry) });
         ticket
     }
 
-    /// Adds an entry found on disk at a start.
+    /// Adds an entry that recovery found on disk.
     pub(super) fn push_stored(&mut self, id: LogId, length: usize, location: Location) {
         assert_eq!(id.index, self.end(), "the log has no holes");
-        self.slots.push_back(Slot {
-            term: id.leader_id.term,
-            ticket: u64::MAX,
-            length,
-            location: Some(location),
-            entry: None,
-        });
+        let (term, location) = (id.leader_id.term, Some(location));
+        self.slots.push_back(Slot { term, ticket: u64::MAX, length, location, entry: None });
         self.cached_from = self.end();
     }
 
-    pub(super) fn add_segment(&mut self, first: u64, file: Arc<dyn DiskFile>) {
-        self.segments.insert(first, file);
-    }
-
-    pub(super) fn remove_segment(&mut self, first: u64) {
-        self.segments.remove(&first);
-    }
-
-    /// These entries are durable now. A slot that was cut off and filled anew has another ticket.
-    pub(super) fn written(&mut self, written: &[(u64, u64, Location)]) {
-        for (ticket, index, location) in written {
-            if let Some(slot) = self.slot_mut(*index)
-                && slot.ticket == *ticket
-            {
-                slot.location = Some(*location);
+    /// Records where entries were synced. A slot that was truncated and filled again meanwhile has
+    /// another ticket, and is skipped.
+    pub(super) fn written(&mut self, entries: &[Queued], locations: Vec<Location>) {
+        for (queued, location) in entries.iter().zip(locations) {
+            if let Some(slot) = self.slot_mut(queued.index).filter(|s| s.ticket == queued.ticket) {
+                slot.location = Some(location);
             }
         }
         self.evict();
@@ -127,29 +114,21 @@ impl Index {
     }
 
     fn evict(&mut self) {
-        while self.cached_bytes > CACHE_BYTES && self.cached_from < self.end() {
-            let from = self.cached_from;
-            let Some(slot) = self.slot_mut(from) else {
-                break;
-            };
-            if slot.location.is_none() {
-                break;
-            }
-            let freed = slot.entry.take().map_or(0, |entry| entry.len());
-            self.cached_bytes -= freed;
+        while self.cached_bytes > CACHE_BYTES
+            && let Some(slot) = self.slot_mut(self.cached_from)
+            && slot.location.is_some()
+        {
+            self.cached_bytes -= slot.entry.take().map_or(0, |entry| entry.len());
             self.cached_from += 1;
         }
     }
 
-    /// Where the durable frames of a segment end.
-    pub(super) fn end_of_segment(&self, first: u64) -> u64 {
-        let durable = self.slots.iter().rev().filter_map(|slot| {
-            let location = slot.location?;
-            Some((location, slot.length))
-        });
-        let mut of_segment = durable.filter(|(location, _)| location.segment == first);
-        let last = of_segment.next();
-        last.map_or(0, |(location, length)| location.position + (HEADER_BYTES + length) as u64)
+    /// Where the durable frames of a segment end; `None` if the log has no entry there.
+    pub(super) fn end_of_segment(&self, first: u64) -> Option<u64> {
+        self.slots.iter().rev().find_map(|slot| {
+            let location = slot.location.as_ref().filter(|location| location.segment == first)?;
+            Some(location.position + (HEADER_BYTES + slot.length) as u64)
+        })
     }
 
     pub(super) fn truncate(&mut self, from: u64) {
@@ -173,7 +152,7 @@ impl Index {
         self.purged = Some(upto);
     }
 
-    /// Where a range must end for its entries to have at most this many bytes, or to be a single one.
+    /// The end of the longest prefix of `range` that fits in `bytes`, but at least one entry.
     pub(super) fn end_within(&self, range: Range<u64>, bytes: usize) -> u64 {
         let first = range.start.max(self.first);
         let skipped = usize::try_from(first - self.first).unwrap_or(usize::MAX);
@@ -190,13 +169,9 @@ impl Index {
         let range = range.start.max(self.first)..range.end.min(self.end());
         let found = range.map(|index| {
             let slot = &self.slots[usize::try_from(index - self.first).expect("it is in memory")];
-            match (&slot.entry, slot.location) {
+            match (&slot.entry, &slot.location) {
                 (Some(entry), _) => Found::Entry(entry.clone()),
-                (None, Some(Location { segment, position })) => Found::Stored {
-                    file: self.segments[&segment].clone(),
-                    position,
-                    length: slot.length,
-                },
+                (None, Some(location)) => Found::Stored(location.clone(), slot.length),
                 (None, None) => unreachable!("an entry is in memory until it is durable"),
             }
         });

@@ -1,74 +1,85 @@
-//! The file `quorum-state`: whom the directory belongs to, the vote, and where the log begins.
+//! The file `quorum-state`: the directory's owner, the vote, and where the log begins.
 //!
 //! `crc32c u32` and then `millrace.raft.State`; always replaced as a whole.
 
 use std::io;
 use std::path::Path;
 
-use bytes::{BufMut, Bytes, BytesMut};
 use millrace_host::{Disk, disk};
 use millrace_rpc::proto::raft;
 use prost::Message;
 
+use crate::error::is_full;
 use crate::types::{LogId, RaftId, Vote};
-use crate::wire;
+use crate::wire::{self, invalid_data};
 
 const NAME: &str = "quorum-state";
 const VERSION: u32 = 1;
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct QuorumState {
+/// The node and cluster that a log belongs to.
+pub(crate) struct Owner {
     pub(crate) cluster_id: String,
     pub(crate) id: RaftId,
-    pub(crate) vote: Option<Vote>,
-    pub(crate) purged: Option<LogId>,
-    pub(crate) log_reached: Option<u64>,
+}
+
+pub(super) struct QuorumState {
+    owner: Owner,
+    pub(super) vote: Option<Vote>,
+    pub(super) purged: Option<LogId>,
+    /// An index that was durable. A log that ends before it is damaged.
+    pub(super) log_reached: Option<u64>,
 }
 
 impl QuorumState {
-    pub(super) fn load(disk: &dyn Disk, directory: &Path) -> io::Result<Option<QuorumState>> {
+    /// Reads the state, or begins an empty one. Refuses the state of another owner.
+    pub(super) fn load(disk: &dyn Disk, directory: &Path, owner: Owner) -> io::Result<QuorumState> {
         let path = directory.join(NAME);
         if !disk.exists(&path) {
-            return Ok(None);
+            return Ok(QuorumState { owner, vote: None, purged: None, log_reached: None });
         }
-        let damaged = |why: String| {
-            let what = format!("{} is damaged: {why}", path.display());
-            io::Error::new(io::ErrorKind::InvalidData, what)
-        };
+        let damaged = |why: &str| invalid_data(format!("{} is damaged: {why}", path.display()));
         let content = disk::read_file(disk, &path, u64::MAX)?;
-        let Some((sum, content)) = content.split_first_chunk::<4>() else {
-            return Err(damaged("it is too short".to_owned()));
-        };
+        let (sum, content) = content.split_first_chunk().ok_or_else(|| damaged("it is cut off"))?;
         if u32::from_be_bytes(*sum) != crc32c::crc32c(content) {
-            return Err(damaged("its checksum does not match".to_owned()));
+            return Err(damaged("its checksum does not match"));
         }
-        let state = raft::State::decode(content).map_err(|error| damaged(error.to_string()))?;
-        if state.version != VERSION {
-            return Err(damaged(format!("version {} is not known", state.version)));
+        let stored = raft::State::decode(content).map_err(|error| damaged(&error.to_string()))?;
+        if stored.version != VERSION {
+            return Err(damaged(&format!("version {} is not known", stored.version)));
         }
-        let id = state.id.as_ref().ok_or_else(|| damaged("no id".to_owned()))?;
-        Ok(Some(QuorumState {
-            cluster_id: state.cluster_id.clone(),
-            id: wire::decode_id(id)?,
-            vote: state.vote.as_ref().map(wire::decode_vote).transpose()?,
-            purged: state.purged.as_ref().map(wire::decode_log_id),
-            log_reached: state.log_reached,
-        }))
+        let id = wire::decode_id(&stored.id.ok_or_else(|| damaged("it has no node id"))?)?;
+        if stored.cluster_id != owner.cluster_id || id != owner.id {
+            return Err(invalid_data(format!(
+                "the metadata in {} belongs to node {id} of cluster {}, this is node {} of \
+                 cluster {}",
+                directory.display(),
+                stored.cluster_id,
+                owner.id,
+                owner.cluster_id
+            )));
+        }
+        let vote = stored.vote.as_ref().map(wire::decode_vote).transpose()?;
+        let purged = stored.purged.as_ref().map(wire::decode_log_id);
+        let state = QuorumState { owner, vote, purged, log_reached: stored.log_reached };
+        // If the directory sync after the last rename failed, the disk may still hold the previous
+        // vote, and only writing the file again repairs that. A full disk must not stop the start.
+        match state.save(disk, directory) {
+            Err(error) if !is_full(&error) => Err(error),
+            _ => Ok(state),
+        }
     }
 
     pub(super) fn save(&self, disk: &dyn Disk, directory: &Path) -> io::Result<()> {
         let state = raft::State {
             version: VERSION,
-            cluster_id: self.cluster_id.clone(),
-            id: Some(wire::encode_id(&self.id)),
+            cluster_id: self.owner.cluster_id.clone(),
+            id: Some(wire::encode_id(&self.owner.id)),
             vote: self.vote.as_ref().map(wire::encode_vote),
             purged: self.purged.as_ref().map(wire::encode_log_id),
             log_reached: self.log_reached,
         };
         let encoded = state.encode_to_vec();
-        let mut content = BytesMut::with_capacity(4 + encoded.len());
-        content.put_u32(crc32c::crc32c(&encoded));
-        content.put_slice(&encoded);
-        disk::replace_file(disk, &directory.join(NAME), Bytes::from(content))
+        let content = [&crc32c::crc32c(&encoded).to_be_bytes()[..], &encoded].concat();
+        disk::replace_file(disk, &directory.join(NAME), content.into())
     }
 }

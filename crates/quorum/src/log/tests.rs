@@ -1,10 +1,10 @@
 //! openraft's conformance suite, and what happens to the log when the power goes.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use millrace_host::disk::sim::{DiskFault, DiskOperation, SimDisk};
-use millrace_host::disk::{OpenMode, RealDisk};
+use millrace_host::disk::{Disk, OpenMode, RealDisk};
 use millrace_model::{BrokerId, DirectoryId};
 use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage};
 use openraft::testing::log::{StoreBuilder, Suite};
@@ -16,7 +16,7 @@ use tokio::runtime::Handle;
 use super::segment::HEADER_BYTES;
 use super::*;
 use crate::state_machine::{Machine, Published};
-use crate::types::{Payload, Proposal, log_id};
+use crate::types::{Payload, Proposal, RaftId, log_id};
 
 impl From<u64> for RaftId {
     fn from(number: u64) -> RaftId {
@@ -143,7 +143,7 @@ async fn what_finds_no_space_waits_in_its_order() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_stops_does_not_wait_for_space() {
+async fn a_stopping_node_does_not_wait_for_space() {
     let sim = SimDisk::new(1);
     let tasks = Tasks::simulated(Duration::from_millis(1));
     let host = Host { disk: sim.mount(), ..Host::real(tasks.clone(), tasks) };

@@ -1,80 +1,75 @@
-//! The thread that writes the log: whatever queued up is one group commit.
+//! Recovery of the log, and the thread that writes it in group commits.
 //!
-//! A full disk is no failure, since nothing was promised of what did not fit: room for the next
-//! entries is set aside ahead of them, and beyond that everything waits in its order until there is
-//! space.
+//! A full disk is not a failure, because the entries that did not fit were never reported as
+//! durable. The writer reserves space ahead. When that is used up, writes wait in order.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
-use bytes::Bytes;
 use millrace_host::disk::OpenMode;
-use millrace_host::{Disk, DiskFile};
+use millrace_host::{Disk, DiskFile, Mutex, log_limited};
 use millrace_model::Planted;
+use millrace_rpc::proto::raft;
 use openraft::storage::IOFlushed;
+use prost::Message;
 use tokio::sync::{Notify, oneshot};
 
-use super::index::{Index, Location};
+use super::index::{Index, Location, Queued};
 use super::segment::{self, HEADER_BYTES};
-use super::state::QuorumState;
+use super::state::{Owner, QuorumState};
 use crate::error::is_full;
 use crate::types::{LogId, TypeConfig, Vote};
+use crate::wire::{self, invalid_data};
 
 /// A new segment begins beyond this size.
 const SEGMENT_BYTES: u64 = 8 * 1024 * 1024;
 
-/// Room that is set aside for entries to come: enough for the changes of some thousand partitions,
-/// such as their leaders' moving away from this very disk.
+/// Space reserved for future entries. It holds changes of a few thousand partitions, such as the
+/// elections that move leaders away from this disk when it is full.
 const AHEAD_BYTES: u64 = 1024 * 1024;
 
-/// An entry on its way to the disk; the ticket names its slot in the index.
-pub(super) struct Queued {
-    pub(super) ticket: u64,
-    pub(super) index: u64,
-    pub(super) entry: Bytes,
-}
-
-pub(super) type Done = oneshot::Sender<io::Result<()>>;
-
 pub(super) enum Job {
-    Append(Vec<Queued>, IOFlushed<TypeConfig>),
-    /// Removes this index and all after it.
-    Truncate(u64, Done),
-    /// Forgets everything up to here.
-    Purge(LogId, Done),
-    Vote(Vote, Done),
-    /// There may be space for what waits.
+    Write(Write),
+    /// Tries the writes that wait for space again.
     Retry,
     /// The node stops: writes that find no space fail instead of waiting.
     Stop,
 }
 
-impl Job {
-    /// Whether it only has the others looked at again.
-    fn is_signal(&self) -> bool {
-        matches!(self, Job::Retry | Job::Stop)
-    }
+pub(super) enum Write {
+    Append(Vec<Queued>, IOFlushed<TypeConfig>),
+    Update(Update, oneshot::Sender<io::Result<()>>),
 }
 
+#[derive(Clone, Copy)]
+pub(super) enum Update {
+    /// Removes this index and all after it.
+    Truncate(u64),
+    /// Removes this entry and all before it.
+    Purge(LogId),
+    Vote(Vote),
+}
+
+/// The segment that takes new entries.
 struct Active {
     first: u64,
     file: Arc<dyn DiskFile>,
+    /// Where the last synced entry ends.
     end: u64,
-    durable: u64,
-    /// How far room is set aside.
+    /// Where the reserved space ends.
     reserved: u64,
 }
 
 impl Active {
     fn new(first: u64, file: Arc<dyn DiskFile>, end: u64) -> Active {
-        let mut active = Active { first, file, end, durable: end, reserved: 0 };
+        let mut active = Active { first, file, end, reserved: 0 };
         active.reserve(end);
         active
     }
 
-    /// Sets room aside beyond `end`; where that is not possible it is found entry by entry.
+    /// Reserves space beyond `end`. If that fails, each write allocates its own.
     fn reserve(&mut self, end: u64) {
         if end >= self.reserved {
             self.reserved = end + AHEAD_BYTES;
@@ -86,67 +81,120 @@ impl Active {
 pub(super) struct Writer {
     disk: Arc<dyn Disk>,
     directory: PathBuf,
-    index: Arc<Mutex<Index>>,
+    pub(super) index: Arc<Mutex<Index>>,
     state: QuorumState,
     /// Every segment before the active one: first index to file and where it ends.
     older: BTreeMap<u64, (Arc<dyn DiskFile>, u64)>,
     active: Option<Active>,
     last: Option<u64>,
     failed: Option<String>,
-    /// What waits for space, in order.
-    stalled: VecDeque<Job>,
-    /// The node stops; it must not wait for space that may never be.
+    /// Writes that wait for space, in order.
+    stalled: VecDeque<Write>,
+    /// The node is stopping, so writes must not wait for space.
     stopping: bool,
-    /// Told when something waits: a [`Job::Retry`] is wanted then.
+    /// Notified while writes wait, to request a [`Job::Retry`].
     on_stall: Arc<Notify>,
 }
 
 impl Writer {
-    pub(super) fn new(
+    /// Recovers the log in `directory`, or begins an empty one.
+    pub(super) fn open(
         disk: Arc<dyn Disk>,
         directory: PathBuf,
-        index: Arc<Mutex<Index>>,
-        state: QuorumState,
-        segments: Vec<(u64, Arc<dyn DiskFile>, u64)>,
-        last: Option<u64>,
+        owner: Owner,
         on_stall: Arc<Notify>,
-    ) -> Writer {
-        let mut older: BTreeMap<_, _> =
-            segments.into_iter().map(|(first, file, end)| (first, (file, end))).collect();
-        let active = older.pop_last();
-        let active = active.map(|(first, (file, end))| Active::new(first, file, end));
-        Writer {
+    ) -> io::Result<Writer> {
+        disk.create_directories(&directory)?;
+        let state = QuorumState::load(&*disk, &directory, owner)?;
+        let mut writer = Writer {
             disk,
             directory,
-            index,
+            index: Arc::new(Mutex::new(Index::new(state.purged, state.vote))),
             state,
-            older,
-            active,
-            last,
+            older: BTreeMap::new(),
+            active: None,
+            last: None,
             failed: None,
             stalled: VecDeque::new(),
             stopping: false,
             on_stall,
-        }
+        };
+        writer.recover()?;
+        Ok(writer)
     }
 
-    /// Does all that queued up: appends that follow each other share one sync.
+    fn recover(&mut self) -> io::Result<()> {
+        let files = self.disk.list(&self.directory)?;
+        let mut firsts: Vec<_> =
+            files.iter().filter_map(|f| segment::first_index(&f.name)).collect();
+        firsts.sort_unstable();
+        let directory = self.directory.display();
+        let mut index = self.index.lock();
+        let mut expected = None;
+        for &first in &firsts {
+            let path = segment::path(&self.directory, first);
+            let scanned = segment::scan(&*self.disk, &path, firsts.last() == Some(&first))?;
+            let begins = expected.unwrap_or_else(|| index.end().min(first));
+            if first != begins {
+                let what = format!("entries {begins} to {first} are missing in {directory}");
+                return Err(invalid_data(what));
+            }
+            add_to_index(&mut index, first, &scanned)?;
+            expected = Some(first + scanned.frames.len() as u64);
+            if scanned.frames.is_empty() {
+                // The sync of its directory entry may have failed. The next append creates it again.
+                self.disk.remove_file(&path)?;
+            } else {
+                self.older.insert(first, (scanned.file, scanned.end));
+            }
+        }
+        let end = index.end();
+        self.last = index.last().map(|last| last.index);
+        drop(index);
+        if let Some(reached) = self.state.log_reached.filter(|reached| *reached >= end) {
+            return Err(invalid_data(format!(
+                "the metadata log in {directory} ends before entry {reached}, though it held more"
+            )));
+        }
+        if expected.is_some_and(|expected| expected < end) {
+            // A snapshot replaced all these entries, and the purge was interrupted.
+            self.remove_all_segments()?;
+            self.sync_directory()?;
+        }
+        self.activate_newest();
+        Ok(())
+    }
+
+    fn activate_newest(&mut self) {
+        let newest = self.older.pop_last();
+        self.active = newest.map(|(first, (file, end))| Active::new(first, file, end));
+    }
+
+    /// Runs the queued jobs. Consecutive appends share one sync.
     pub(super) fn handle(&mut self, jobs: Vec<Job>) {
         let waited = !self.stalled.is_empty();
-        self.stopping |= jobs.iter().any(|job| matches!(job, Job::Stop));
         let mut rest = std::mem::take(&mut self.stalled);
-        rest.extend(jobs.into_iter().filter(|job| !job.is_signal()));
-        let mut appends = Vec::new();
-        while let Some(job) = rest.pop_front() {
-            if let Job::Append(queued, done) = job {
-                appends.push((queued, done));
-                continue;
+        for job in jobs {
+            match job {
+                Job::Write(write) => rest.push_back(write),
+                Job::Retry => {}
+                Job::Stop => self.stopping = true,
             }
-            self.commit(&mut appends);
-            let again = if self.stalled.is_empty() { self.control(job) } else { Some(job) };
-            self.stalled.extend(again);
-            if !self.stalled.is_empty() {
-                break;
+        }
+        let mut appends = Vec::new();
+        while self.stalled.is_empty()
+            && let Some(write) = rest.pop_front()
+        {
+            match write {
+                Write::Append(queued, done) => appends.push((queued, done)),
+                Write::Update(update, done) => {
+                    self.commit(&mut appends);
+                    match self.try_update(update) {
+                        // The caller may have stopped waiting.
+                        Some(outcome) => _ = done.send(outcome),
+                        None => self.stalled.push_back(Write::Update(update, done)),
+                    }
+                }
             }
         }
         self.commit(&mut appends);
@@ -155,54 +203,46 @@ impl Writer {
             if waited {
                 tracing::info!("there is space for the metadata log again");
             }
-            return;
-        }
-        if self.stopping {
+        } else if self.stopping {
             self.fail_stalled();
-            return;
+        } else {
+            if !waited {
+                let path = self.directory.display();
+                log_limited!(
+                    warn,
+                    path,
+                    "no space is left for the metadata log; free some in {path}"
+                );
+            }
+            self.on_stall.notify_one();
         }
-        if !waited {
-            tracing::warn!("no space is left for the metadata log: it waits until there is some");
-        }
-        self.on_stall.notify_one();
     }
 
-    /// Answers what waits for space that it never was written.
     fn fail_stalled(&mut self) {
         let error = || io::Error::new(io::ErrorKind::StorageFull, "the node stops on a full disk");
-        for job in self.stalled.drain(..) {
-            match job {
-                Job::Append(_, done) => done.io_completed(Err(error())),
-                Job::Truncate(_, done) | Job::Vote(_, done) | Job::Purge(_, done) => {
-                    // The caller may have given up waiting.
-                    let _ = done.send(Err(error()));
-                }
-                Job::Retry | Job::Stop => {}
+        for write in self.stalled.drain(..) {
+            match write {
+                Write::Append(_, done) => done.io_completed(Err(error())),
+                Write::Update(_, done) => _ = done.send(Err(error())),
             }
         }
     }
 
-    /// Does what is no append; gives it back if it must wait for space.
-    fn control(&mut self, job: Job) -> Option<Job> {
-        let (done, outcome) = match job {
-            Job::Append(..) | Job::Retry | Job::Stop => return Some(job),
-            Job::Truncate(from, done) => match self.attempt(|writer| writer.truncate(from)) {
-                Err(error) if is_full(&error) => return Some(Job::Truncate(from, done)),
-                outcome => (done, outcome),
-            },
-            Job::Vote(vote, done) => match self.attempt(|writer| writer.save_vote(vote)) {
-                Err(error) if is_full(&error) => return Some(Job::Vote(vote, done)),
-                outcome => (done, outcome),
-            },
-            Job::Purge(upto, done) => match self.attempt(|writer| writer.purge(upto)) {
-                // It only makes room; the next one makes up for it.
-                Err(error) if is_full(&error) => (done, Ok(())),
-                outcome => (done, outcome),
-            },
-        };
-        // The caller may have given up waiting.
-        let _ = done.send(outcome);
-        None
+    /// Returns `None` if the update must wait, for space or behind earlier writes.
+    fn try_update(&mut self, update: Update) -> Option<io::Result<()>> {
+        if !self.stalled.is_empty() {
+            return None;
+        }
+        let outcome = self.attempt(|writer| match update {
+            Update::Truncate(from) => writer.truncate(from),
+            Update::Purge(upto) => writer.purge(upto),
+            Update::Vote(vote) => writer.save_vote(vote),
+        });
+        match outcome {
+            // A purge does not wait: it only frees space, and the next purge covers its entries.
+            Err(error) if is_full(&error) => matches!(update, Update::Purge(_)).then_some(Ok(())),
+            outcome => Some(outcome),
+        }
     }
 
     /// After one failure the state of the disk is unknown, so nothing is tried again.
@@ -211,16 +251,15 @@ impl Writer {
             return Err(io::Error::other(why.clone()));
         }
         let done = work(self);
-        if let Err(error) = &done
-            && !is_full(error)
-        {
-            tracing::error!(%error, "the metadata log cannot be written");
+        if let Some(error) = done.as_ref().err().filter(|error| !is_full(error)) {
+            let path = self.directory.display();
+            tracing::error!(%error, %path, "the metadata log cannot be written; check the disk");
             self.failed = Some(format!("the metadata log failed before: {error}"));
         }
         done
     }
 
-    /// Writes what is to be appended, and tells that it is durable; what finds no space waits.
+    /// Writes and syncs the appends, and completes them. Those that do not fit wait for space.
     fn commit(&mut self, appends: &mut Vec<(Vec<Queued>, IOFlushed<TypeConfig>)>) {
         if appends.is_empty() {
             return;
@@ -240,7 +279,7 @@ impl Writer {
                 Err(error) if end > written && is_full(error) => {
                     let after = waiting.split_off(end - written);
                     let own = std::mem::replace(&mut waiting, after);
-                    self.stalled.push_back(Job::Append(own, done));
+                    self.stalled.push_back(Write::Append(own, done));
                     written = end;
                 }
                 Err(error) if end > written => {
@@ -258,17 +297,15 @@ impl Writer {
             let mut buffers = Vec::with_capacity(2 * rest.len());
             let mut locations = Vec::with_capacity(rest.len());
             let mut end = active.end;
-            let mut taken = 0;
             for queued in *rest {
-                if taken > 0 && end >= SEGMENT_BYTES {
+                if !locations.is_empty() && end >= SEGMENT_BYTES {
                     break;
                 }
-                buffers.push(segment::encode(queued.index, active.durable, &queued.entry));
+                buffers.push(segment::encode(queued.index, active.end, &queued.entry));
                 buffers.push(queued.entry.clone());
-                let location = Location { segment: active.first, position: end };
-                locations.push((queued.ticket, queued.index, location));
+                let file = active.file.clone();
+                locations.push(Location { segment: active.first, file, position: end });
                 end += (HEADER_BYTES + queued.entry.len()) as u64;
-                taken += 1;
             }
             active.reserve(end);
             active.file.write_at(&buffers, active.end)?;
@@ -276,11 +313,11 @@ impl Writer {
                 active.file.sync_data()?;
             }
             active.end = end;
-            active.durable = end;
-            // Only a help for who reads it after a crash: without it the entries are as durable.
+            // The mark only helps recovery to detect damage. The entries are durable without it.
             let _ = active.file.write_at(&[segment::mark(end)], end);
+            let taken = locations.len();
             self.last = Some(rest[taken - 1].index);
-            lock(&self.index).written(&locations);
+            self.index.lock().written(rest, locations);
             *rest = &rest[taken..];
         }
         Ok(())
@@ -293,7 +330,7 @@ impl Writer {
             self.state.log_reached = self.last;
             self.state.save(&*self.disk, &self.directory)?;
             if let Some(full) = self.active.take() {
-                // Gives back what was set aside and not used.
+                // Frees the unused reserved space.
                 let _ = full.file.set_len(full.end);
                 self.older.insert(full.first, (full.file, full.end));
             }
@@ -302,7 +339,6 @@ impl Writer {
             let path = segment::path(&self.directory, index);
             let file = self.disk.open(&path, OpenMode::CreateNew)?;
             self.sync_directory()?;
-            lock(&self.index).add_segment(index, file.clone());
             self.active = Some(Active::new(index, file, 0));
         }
         Ok(self.active.as_mut().expect("it was just made"))
@@ -313,25 +349,23 @@ impl Writer {
             self.state.log_reached = from.checked_sub(1);
             self.state.save(&*self.disk, &self.directory)?;
         }
-        // From the end backwards: at no moment is there a hole.
-        while let Some(active) = &self.active
-            && active.first >= from
-        {
-            let first = active.first;
-            self.remove_segment(first)?;
-            let newest = self.older.pop_last();
-            self.active = newest.map(|(first, (file, end))| Active::new(first, file, end));
+        // Segments are removed newest first, so a crash leaves no hole.
+        while let Some(active) = self.active.as_ref().filter(|active| active.first >= from) {
+            self.remove_segment(active.first)?;
+            self.activate_newest();
         }
-        let cut = self.active.as_ref().map(|active| lock(&self.index).end_of_segment(active.first));
-        match (&mut self.active, cut) {
-            // What is left in the files was purged already; the next entry begins a segment.
-            (Some(_), Some(0)) => self.remove_all_segments()?,
-            (Some(active), Some(cut)) if cut < active.end => {
-                active.file.set_len(cut)?;
-                active.file.sync_data()?;
-                *active = Active::new(active.first, active.file.clone(), cut);
+        if let Some(active) = &mut self.active {
+            let cut = self.index.lock().end_of_segment(active.first);
+            match cut {
+                // All remaining entries were purged already. The next entry begins a new segment.
+                None => self.remove_all_segments()?,
+                Some(cut) if cut < active.end => {
+                    active.file.set_len(cut)?;
+                    active.file.sync_data()?;
+                    *active = Active::new(active.first, active.file.clone(), cut);
+                }
+                Some(_) => {}
             }
-            _ => {}
         }
         self.last = from.checked_sub(1);
         self.sync_directory()
@@ -366,8 +400,7 @@ impl Writer {
         self.state.save(&*self.disk, &self.directory)
     }
 
-    fn remove_segment(&mut self, first: u64) -> io::Result<()> {
-        lock(&self.index).remove_segment(first);
+    fn remove_segment(&self, first: u64) -> io::Result<()> {
         self.disk.remove_file(&segment::path(&self.directory, first))
     }
 
@@ -375,10 +408,7 @@ impl Writer {
         while let Some((first, _)) = self.older.pop_first() {
             self.remove_segment(first)?;
         }
-        match self.active.take() {
-            Some(active) => self.remove_segment(active.first),
-            None => Ok(()),
-        }
+        self.active.take().map_or(Ok(()), |active| self.remove_segment(active.first))
     }
 
     fn sync_directory(&self) -> io::Result<()> {
@@ -386,6 +416,18 @@ impl Writer {
     }
 }
 
-fn lock(index: &Mutex<Index>) -> std::sync::MutexGuard<'_, Index> {
-    index.lock().unwrap_or_else(PoisonError::into_inner)
+/// Checks that a segment's entries are numbered from `first`, and indexes those not yet purged.
+fn add_to_index(index: &mut Index, first: u64, scanned: &segment::Scanned) -> io::Result<()> {
+    for (next, frame) in (first..).zip(&scanned.frames) {
+        let entry = raft::Entry::decode(frame.entry.clone()).ok();
+        let id = entry.and_then(|entry| entry.log_id).map(|id| wire::decode_log_id(&id));
+        let Some(id) = id.filter(|id| id.index == next && frame.index == next) else {
+            return Err(invalid_data(format!("entry {next} of the metadata log is damaged")));
+        };
+        if next >= index.end() {
+            let (file, position) = (scanned.file.clone(), frame.position);
+            index.push_stored(id, frame.entry.len(), Location { segment: first, file, position });
+        }
+    }
+    Ok(())
 }
