@@ -36,10 +36,8 @@ pub struct Broker {
     pub features: Vec<FeatureRange>,
     /// The log directories that are online.
     pub directories: Vec<DirectoryId>,
-    /// Those of them that are short of space and take no records from producers.
-    pub short: Vec<DirectoryId>,
-    /// Those of them whose syncs take long: their replicas leave ISRs while enough others are in sync.
-    pub slow: Vec<DirectoryId>,
+    /// Those of them that are degraded.
+    pub degraded: DegradedDirectories,
     /// A fenced broker leads nothing, joins no ISR and is shown to no client.
     pub fenced: bool,
     /// In controlled shutdown: hands over what it leads and joins no ISR.
@@ -70,7 +68,8 @@ impl Broker {
             UNASSIGNED_DIRECTORY => self.directories.iter().all(|d| affected.contains(d)),
             directory => affected.contains(&directory),
         };
-        Degradation { low_space: is_among(&self.short), slow_sync: is_among(&self.slow) }
+        let DegradedDirectories { low_space, slow_sync } = &self.degraded;
+        Degradation { low_space: is_among(low_space), slow_sync: is_among(slow_sync) }
     }
 
     /// Where a new replica goes: the only directory, or left to the broker to choose.
@@ -84,6 +83,30 @@ impl Broker {
     /// The listener of this name.
     pub fn listener(&self, name: &str) -> Option<&Listener> {
         self.listeners.iter().find(|l| l.name == name)
+    }
+}
+
+/// The log directories of a broker that are online but degraded, by cause. A directory can have
+/// both causes. A degraded replica does not lead while a healthy member of the ISR can.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DegradedDirectories {
+    /// Low on space. They take no records from producers.
+    pub low_space: Vec<DirectoryId>,
+    /// Slow to sync. Their replicas also leave the ISR if enough other members remain.
+    pub slow_sync: Vec<DirectoryId>,
+}
+
+impl DegradedDirectories {
+    /// Only the entries for `directories`, in that order.
+    pub(crate) fn among(&self, directories: &[DirectoryId]) -> DegradedDirectories {
+        let keep = |list: &[_]| directories.iter().copied().filter(|d| list.contains(d)).collect();
+        DegradedDirectories { low_space: keep(&self.low_space), slow_sync: keep(&self.slow_sync) }
+    }
+
+    /// Whether `other` has every entry of these.
+    pub(crate) fn is_subset(&self, other: &DegradedDirectories) -> bool {
+        self.low_space.iter().all(|d| other.low_space.contains(d))
+            && self.slow_sync.iter().all(|d| other.slow_sync.contains(d))
     }
 }
 

@@ -20,7 +20,7 @@ pub mod record;
 mod sessions;
 mod unknown;
 
-pub use broker::{Broker, ControllerRegistration, Listener};
+pub use broker::{Broker, ControllerRegistration, DegradedDirectories, Listener};
 pub use config::{Resource, ResourceKind, names as config_names};
 pub use decide::{Decision, Refusal};
 pub use feature::{FeatureRange, SUPPORTED_FEATURES, names as feature_names};

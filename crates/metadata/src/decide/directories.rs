@@ -3,7 +3,7 @@
 use millrace_model::{BrokerEpoch, BrokerId, DirectoryId, ErrorCode, PartitionId};
 
 use super::{Decision, Draft, Refusal, all_or_nothing, check_broker_epoch, find_partition};
-use crate::broker::{Broker, Degradation};
+use crate::broker::{Broker, Degradation, DegradedDirectories};
 use crate::image::Image;
 use crate::record::Record;
 
@@ -49,26 +49,21 @@ impl Draft {
     pub(super) fn set_degraded(
         &mut self,
         id: BrokerId,
-        short: &[DirectoryId],
-        slow: &[DirectoryId],
+        reported: &DegradedDirectories,
     ) -> Option<bool> {
         let broker = self.broker(id);
-        let online = |reported: &[DirectoryId]| -> Vec<DirectoryId> {
-            broker.directories.iter().copied().filter(|d| reported.contains(d)).collect()
-        };
-        let (short, slow) = (online(short), online(slow));
-        if broker.short == short && broker.slow == slow {
+        let degraded = reported.among(&broker.directories);
+        if degraded == broker.degraded {
             return None;
         }
-        let better = short.iter().all(|d| broker.short.contains(d))
-            && slow.iter().all(|d| broker.slow.contains(d));
-        self.push(Record::RegisterBroker(Broker { short, slow, ..broker.clone() }));
+        let improved = degraded.is_subset(&broker.degraded);
+        self.push(Record::RegisterBroker(Broker { degraded, ..broker.clone() }));
         let affected = self.hosted(id, |p| {
             let is_degraded = |member| self.image.degradation(member, p) != Degradation::NONE;
             p.isr.contains(&id) && (is_degraded(id) || p.leader.is_some_and(is_degraded))
         });
         self.change_each(affected, |change| change.without_slow(id));
-        Some(better)
+        Some(improved)
     }
 
     /// Marks directories as offline. Their replicas leave the ISRs as if the broker were fenced.

@@ -6,7 +6,7 @@ use millrace_model::{BrokerEpoch, BrokerId, DirectoryId, ImageVersion};
 
 use super::controlled_shutdown::has_to_wait;
 use super::{Decision, Draft, Refusal, check_broker_epoch};
-use crate::broker::Broker;
+use crate::broker::{Broker, DegradedDirectories};
 use crate::image::Image;
 use crate::sessions::Sessions;
 
@@ -27,10 +27,8 @@ pub struct Heartbeat {
     pub wants_shutdown: bool,
     /// Its directories that have failed.
     pub offline_directories: Vec<DirectoryId>,
-    /// Its directories that are short of space.
-    pub short_directories: Vec<DirectoryId>,
-    /// Its directories whose syncs take long.
-    pub slow_directories: Vec<DirectoryId>,
+    /// Its directories that are degraded.
+    pub degraded: DegradedDirectories,
 }
 
 /// The broker's state after its heartbeat.
@@ -63,8 +61,7 @@ pub fn heartbeat(
     sessions.of(beat.id, beat.epoch, now).interval = Some(beat.interval);
     let mut draft = Draft::of(image);
     draft.fail_directories(beat.id, &beat.offline_directories);
-    let (short, slow) = (&beat.short_directories, &beat.slow_directories);
-    if let Some(improved) = draft.set_degraded(beat.id, short, slow) {
+    if let Some(improved) = draft.set_degraded(beat.id, &beat.degraded) {
         sessions.of(beat.id, beat.epoch, now).has_room_since = improved.then_some(now);
     }
     let should_stop = draft.next_state(sessions, beat, now);

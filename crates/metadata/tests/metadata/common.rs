@@ -1,7 +1,8 @@
 //! What the tests of this crate share: names for small clusters, and a builder of images.
 
 use millrace_metadata::{
-    Batch, Broker, FeatureRange, Image, Listener, Partition, Record, UnknownFields,
+    Batch, Broker, DegradedDirectories, FeatureRange, Image, Listener, Partition, Record,
+    UnknownFields,
 };
 use millrace_model::{
     BrokerEpoch, BrokerId, DirectoryId, ImageVersion, Incarnation, LeaderEpoch, PartitionEpoch,
@@ -48,8 +49,7 @@ pub fn broker(id: i32, epoch: i64) -> Broker {
         rack: None,
         features: FeatureRange::supported(),
         directories: vec![dir(id)],
-        short: vec![],
-        slow: vec![],
+        degraded: DegradedDirectories::default(),
         fenced: false,
         shutting_down: false,
         registered_at: ImageVersion(0),

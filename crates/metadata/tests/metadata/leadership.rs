@@ -8,7 +8,7 @@ use millrace_metadata::*;
 use millrace_model::*;
 
 /// A cluster of brokers 1 to 4 with one partition, told in words: `1,2,3 isr 1,2 elr 3 leader 1`.
-/// After that what is special: `min 2`, `page-cache`, `unclean`, `fenced 2,4`, `short 1` (of
+/// After that what is special: `min 2`, `page-cache`, `unclean`, `fenced 2,4`, `low 1` (on
 /// space), `adding 4`, `removing 1`, `epoch 4`, `last 1`, `recovering`.
 fn world(text: &str) -> Image {
     let words: Vec<&str> = text.split(' ').collect();
@@ -28,8 +28,10 @@ fn world(text: &str) -> Image {
     for id in 1..=4 {
         records.push(Record::RegisterBroker(Broker {
             fenced: list("fenced").contains(&id),
-            short: list("short").contains(&id).then_some(dir(id)).into_iter().collect(),
-            slow: list("slow").contains(&id).then_some(dir(id)).into_iter().collect(),
+            degraded: DegradedDirectories {
+                low_space: list("low").contains(&id).then_some(dir(id)).into_iter().collect(),
+                slow_sync: list("slow").contains(&id).then_some(dir(id)).into_iter().collect(),
+            },
             ..broker(id, i64::from(id))
         }));
     }
@@ -82,7 +84,7 @@ fn told(image: &Image) -> String {
     text
 }
 
-/// One event: `fence 1`, `beat 1`, `short 1`, `room 1`, `stop 1`, `restart 1`, `crash 1`, `wipe 1`,
+/// One event: `fence 1`, `beat 1`, `low 1`, `freed 1`, `stop 1`, `restart 1`, `crash 1`, `wipe 1`,
 /// `lose-disk 1`, `damage 1`, `unregister 1`, `prefer`, `order`, `join 2` or `leave 2` (asked for by
 /// the leader), `move 2,3`,
 /// `cancel`, or a setting, `name=value`.
@@ -91,7 +93,7 @@ fn happen(image: &Image, event: &str) -> Image {
     let number = || BrokerId(object.parse().unwrap());
     let records = match verb {
         "fence" => fence(image, &[number()]).records,
-        "beat" | "stop" | "short" | "room" | "slow" | "quick" => beat(image, number(), verb),
+        "beat" | "stop" | "low" | "freed" | "slow" | "fast" => beat(image, number(), verb),
         "restart" | "crash" | "wipe" => restart(image, number(), verb),
         "lose-disk" => beat(image, number(), verb),
         "damage" => {
@@ -133,15 +135,17 @@ fn beat(image: &Image, id: BrokerId, verb: &str) -> Vec<Record> {
         wants_fence: false,
         wants_shutdown: verb == "stop",
         offline_directories: if verb == "lose-disk" { known.directories.clone() } else { vec![] },
-        short_directories: match verb {
-            "short" => known.directories.clone(),
-            "room" => vec![],
-            _ => known.short.clone(),
-        },
-        slow_directories: match verb {
-            "slow" => known.directories.clone(),
-            "quick" => vec![],
-            _ => known.slow.clone(),
+        degraded: DegradedDirectories {
+            low_space: match verb {
+                "low" => known.directories.clone(),
+                "freed" => vec![],
+                _ => known.degraded.low_space.clone(),
+            },
+            slow_sync: match verb {
+                "slow" => known.directories.clone(),
+                "fast" => vec![],
+                _ => known.degraded.slow_sync.clone(),
+            },
         },
     };
     let mut sessions = Sessions::new(Duration::from_secs(1));
@@ -213,32 +217,32 @@ fn fencing_moves_leaders_in_replica_order_and_keeps_the_last_member() {
 }
 
 #[test]
-fn leaders_leave_brokers_that_are_short_of_space_while_others_have_room() {
+fn leaders_leave_brokers_that_are_low_on_space_while_others_are_healthy() {
     let full = "1,2,3 isr 1,2,3 leader 1";
-    check(full, "short 1", "1,2,3 isr 1,2,3 leader 2 epoch 1");
-    check(full, "short 2; short 1", "1,2,3 isr 1,2,3 leader 3 epoch 1");
-    check(full, "short 2", "1,2,3 isr 1,2,3 leader 1 epoch 0");
-    // Where all brokers are short of space, nothing moves.
-    check(full, "short 1; short 2; short 3", "1,2,3 isr 1,2,3 leader 3 epoch 2");
-    check("1,2 isr 1 leader 1", "short 1", "1,2 isr 1 leader 1 epoch 0");
+    check(full, "low 1", "1,2,3 isr 1,2,3 leader 2 epoch 1");
+    check(full, "low 2; low 1", "1,2,3 isr 1,2,3 leader 3 epoch 1");
+    check(full, "low 2", "1,2,3 isr 1,2,3 leader 1 epoch 0");
+    // Where all brokers are low on space, nothing moves.
+    check(full, "low 1; low 2; low 3", "1,2,3 isr 1,2,3 leader 3 epoch 2");
+    check("1,2 isr 1 leader 1", "low 1", "1,2 isr 1 leader 1 epoch 0");
     // A dead leader is replaced by a broker with space, else by any that is left.
-    check("1,2,3 isr 1,2,3 leader 1 short 2", "fence 1", "1,2,3 isr 2,3 leader 3 epoch 1");
-    check("1,2,3 isr 1,2 leader 1 short 2", "fence 1", "1,2,3 isr 2 leader 2 epoch 1");
+    check("1,2,3 isr 1,2,3 leader 1 low 2", "fence 1", "1,2,3 isr 2,3 leader 3 epoch 1");
+    check("1,2,3 isr 1,2 leader 1 low 2", "fence 1", "1,2,3 isr 2 leader 2 epoch 1");
     check(
-        "1,2,3 isr 1 elr 2,3 min 3 leader 1 short 2",
+        "1,2,3 isr 1 elr 2,3 min 3 leader 1 low 2",
         "fence 1",
         "1,2,3 isr 3 elr 2,1 leader 3 epoch 1",
     );
-    // One with room takes over once it is in sync, or once it has room.
-    check("1,2,3 isr 1 leader 1 short 1", "join 2", "1,2,3 isr 1,2 leader 2 epoch 1");
-    check("1,2,3 isr 1,2 leader 1 short 1,2", "room 2", "1,2,3 isr 1,2 leader 2 epoch 1");
-    // The preferred leader is not preferred to others while it is short.
-    check(full, "short 1; prefer", "1,2,3 isr 1,2,3 leader 2 epoch 1");
-    check(full, "short 1; room 1; prefer", "1,2,3 isr 1,2,3 leader 1 epoch 2");
+    // A replica takes over once it is both healthy and in sync.
+    check("1,2,3 isr 1 leader 1 low 1", "join 2", "1,2,3 isr 1,2 leader 2 epoch 1");
+    check("1,2,3 isr 1,2 leader 1 low 1,2", "freed 2", "1,2,3 isr 1,2 leader 2 epoch 1");
+    // The preferred leader is not preferred to others while it is low on space.
+    check(full, "low 1; prefer", "1,2,3 isr 1,2,3 leader 2 epoch 1");
+    check(full, "low 1; freed 1; prefer", "1,2,3 isr 1,2,3 leader 1 epoch 2");
 }
 
 #[test]
-fn slow_replicas_lead_nothing_and_leave_the_isr_while_others_are_quick() {
+fn slow_replicas_lead_nothing_and_leave_the_isr_while_others_are_healthy() {
     let full = "1,2,3 isr 1,2,3 leader 1";
     check(full, "slow 1", "1,2,3 isr 2,3 leader 2 epoch 1");
     check(full, "slow 2", "1,2,3 isr 1,3 leader 1 epoch 0");
@@ -250,19 +254,19 @@ fn slow_replicas_lead_nothing_and_leave_the_isr_while_others_are_quick() {
     check("1 isr 1 leader 1", "slow 1", "1 isr 1 leader 1 epoch 0");
     // Where all are slow, nothing moves.
     check("1,2,3 isr 1,2,3 leader 1 slow 2,3", "slow 1", "1,2,3 isr 1,2,3 leader 1 epoch 0");
-    // Who is slow has room at least.
-    check("1,2,3 isr 1,2 leader 1 short 2", "slow 1", "1,2,3 isr 1,2 leader 1 epoch 0");
-    // It joins again when it is quick, before that only where too few are left.
+    // A slow replica leads before one that is low on space.
+    check("1,2,3 isr 1,2 leader 1 low 2", "slow 1", "1,2,3 isr 1,2 leader 1 epoch 0");
+    // It joins again when it is fast, before that only where too few are left.
     check("1,2,3 isr 1,3 leader 1 slow 2", "join 2", "1,2,3 isr 1,3 leader 1 epoch 0");
-    check("1,2,3 isr 1,3 leader 1 slow 2", "quick 2; join 2", "1,2,3 isr 1,3,2 leader 1 epoch 0");
+    check("1,2,3 isr 1,3 leader 1 slow 2", "fast 2; join 2", "1,2,3 isr 1,3,2 leader 1 epoch 0");
     check("1,2,3 isr 1 leader 1 slow 2", "join 2", "1,2,3 isr 1,2 leader 1 epoch 0");
 }
 
 #[test]
-fn leaders_come_back_to_who_has_room_again() {
+fn leaders_come_back_to_a_broker_whose_directory_recovered() {
     let mut image = world("1,2,3 isr 1,2,3 leader 1");
     let mut sessions = Sessions::new(Duration::from_secs(1));
-    let mut tell = |image: &Image, short: &[DirectoryId], at: u64| {
+    let mut tell = |image: &Image, low: &[DirectoryId], at: u64| {
         let beat = Heartbeat {
             id: BrokerId(1),
             epoch: image.broker(BrokerId(1)).unwrap().epoch,
@@ -271,15 +275,14 @@ fn leaders_come_back_to_who_has_room_again() {
             wants_fence: false,
             wants_shutdown: false,
             offline_directories: vec![],
-            short_directories: short.to_vec(),
-            slow_directories: vec![],
+            degraded: DegradedDirectories { low_space: low.to_vec(), slow_sync: vec![] },
         };
         let now = Duration::from_secs(at);
         let image = after(image, heartbeat(image, &mut sessions, &beat, now).records);
-        let image = after(&image, bring_back(&image, &mut sessions, now).records);
+        let image = after(&image, restore_leaders(&image, &mut sessions, now).records);
         (told(&image), image)
     };
-    for (at, short, leader) in [
+    for (at, low, leader) in [
         (10, true, 2),
         (11, false, 2),
         // A broker that only just has space does not move leaders to and fro.
@@ -289,8 +292,8 @@ fn leaders_come_back_to_who_has_room_again() {
         (16, false, 1),
     ] {
         let directories = [dir(1)];
-        let short = if short { &directories[..] } else { &[] };
-        let (text, next) = tell(&image, short, at);
+        let low = if low { &directories[..] } else { &[] };
+        let (text, next) = tell(&image, low, at);
         assert!(text.contains(&format!("leader {leader} ")), "at {at}: {text}");
         image = next;
     }
@@ -382,7 +385,7 @@ fn an_unclean_stop_costs_its_places_where_the_page_cache_was_trusted() {
 }
 
 #[test]
-fn a_damaged_replica_is_relieved_where_another_one_can_take_its_place() {
+fn a_damaged_replica_leaves_the_isr_where_another_one_can_take_its_place() {
     let full = "1,2,3 isr 1,2,3 leader 1 min 2";
     check(full, "damage 1", "1,2,3 isr 2,3 leader 2 epoch 1");
     // A new leadership, in which its acknowledgements do not count.

@@ -1,8 +1,8 @@
 //! Whatever is written can be read again: by a node that applies it, and from a snapshot.
 
 use millrace_metadata::{
-    Batch, Broker, ControllerRegistration, FeatureRange, Image, Listener, Partition,
-    PartitionChange, Record, Recovery, Resource, ResourceKind, UnknownFields,
+    Batch, Broker, ControllerRegistration, DegradedDirectories, FeatureRange, Image, Listener,
+    Partition, PartitionChange, Record, Recovery, Resource, ResourceKind, UnknownFields,
 };
 use millrace_model::limits::{MAX_METADATA_BATCH_BYTES, MAX_METADATA_RECORD_BYTES};
 use millrace_model::*;
@@ -61,8 +61,7 @@ fn broker() -> impl Strategy<Value = Broker> {
         rack,
         features: lists.1,
         directories: lists.2,
-        short: lists.3,
-        slow: lists.4,
+        degraded: DegradedDirectories { low_space: lists.3, slow_sync: lists.4 },
         fenced: flags.0,
         shutting_down: flags.1,
         registered_at: ImageVersion(flags.2),

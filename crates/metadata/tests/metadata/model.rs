@@ -261,15 +261,17 @@ impl World {
             wants_fence: false,
             wants_shutdown,
             offline_directories: vec![],
-            short_directories: if (self.image.version().get() / 3) % 4 == node as u64 {
-                vec![self.nodes[&node].directory]
-            } else {
-                vec![]
-            },
-            slow_directories: if (self.image.version().get() / 7) % 5 == node as u64 {
-                vec![self.nodes[&node].directory]
-            } else {
-                vec![]
+            degraded: DegradedDirectories {
+                low_space: if (self.image.version().get() / 3) % 4 == node as u64 {
+                    vec![self.nodes[&node].directory]
+                } else {
+                    vec![]
+                },
+                slow_sync: if (self.image.version().get() / 7) % 5 == node as u64 {
+                    vec![self.nodes[&node].directory]
+                } else {
+                    vec![]
+                },
             },
         };
         let mut sessions = Sessions::new(Duration::from_secs(1));

@@ -6,7 +6,7 @@ use millrace_model::{
 };
 use prost::Message;
 
-use crate::broker::{Broker, ControllerRegistration, Listener};
+use crate::broker::{Broker, ControllerRegistration, DegradedDirectories, Listener};
 use crate::config::{Resource, ResourceKind};
 use crate::feature::FeatureRange;
 use crate::partition::{Partition, PartitionChange, Recovery};
@@ -136,8 +136,8 @@ fn broker_message(broker: &Broker) -> super::Node {
         fenced: broker.fenced,
         shutting_down: broker.shutting_down,
         registered_at: broker.registered_at.get(),
-        low_space: join(&broker.short),
-        slow_sync: join(&broker.slow),
+        low_space: join(&broker.degraded.low_space),
+        slow_sync: join(&broker.degraded.slow_sync),
     }
 }
 
@@ -217,8 +217,10 @@ fn decode_node(payload: &[u8]) -> Decoded<Broker> {
         fenced: node.fenced,
         shutting_down: node.shutting_down,
         registered_at: ImageVersion(node.registered_at),
-        short: directories(&node.low_space)?,
-        slow: directories(&node.slow_sync)?,
+        degraded: DegradedDirectories {
+            low_space: directories(&node.low_space)?,
+            slow_sync: directories(&node.slow_sync)?,
+        },
         unknown: UnknownFields::beyond(super::NODE_TAGS, payload)?,
     })
 }
