@@ -4,6 +4,7 @@
 //! cluster: [`Host::real`] is the actual machine, and a simulation provides its own parts. This crate
 //! knows neither partitions nor brokers. [`properties`] reads settings before there is a host.
 
+mod active_clock;
 pub mod disk;
 mod essential;
 mod lock;
@@ -16,6 +17,7 @@ mod time;
 
 use std::sync::Arc;
 
+pub use active_clock::ActiveClock;
 pub use disk::{Disk, DiskDirectory, DiskFile};
 pub use lock::{Mutex, RwLock};
 pub use network::{BoxListener, BoxStream, Network};

@@ -29,4 +29,4 @@ pub use partition::{Partition, Recovery, UNASSIGNED_DIRECTORY};
 pub use record::{
     Batch, BatchWriter, DecodeError, PartitionChange, Record, TooLarge, UnknownFields,
 };
-pub use sessions::{Session, Sessions, silence};
+pub use sessions::Sessions;

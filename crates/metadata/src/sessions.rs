@@ -1,262 +1,196 @@
-//! Sessions of brokers with the active controller: soft state, gone with the controller.
+//! The active controller's sessions with brokers. They are not replicated: a new controller starts anew.
 //!
-//! Times are counted from any fixed moment of this process, by a clock that never goes back.
+//! A broker's state follows from its [`Contact`]. All times are on the controller's active clock, which
+//! stands still while the process is paused.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
+use millrace_model::liveness::{Contact, PeerState, QUORUM_TIMEOUT, RECONNECT_GRACE, Timeouts};
 use millrace_model::{BrokerEpoch, BrokerId, ImageVersion};
 
 use crate::image::Image;
 
-/// How long after its stream ended a broker may come back before it is fenced.
-pub const STREAM_GRACE: Duration = Duration::from_millis(250);
-
-/// A broker that was short of space leads again after it has had room for so long: what only just
-/// fits had better not move leaders to and fro.
-pub const ROOM_PROBATION: Duration = Duration::from_secs(3);
-
-/// What it has not got back by then it gets by the ordinary balance, if at all.
-const ROOM_LIMIT: Duration = Duration::from_secs(600);
-
-/// The longest step between two moments at which the controller is known to have run; of a longer
-/// one the rest is not held against the brokers.
-const LONGEST_STEP: Duration = Duration::from_millis(200);
-
-/// If no majority of the quorum has answered for this long, the controller itself may be cut off, so
-/// missing heartbeats do not count against brokers.
-const DEAF: Duration = Duration::from_millis(400);
-
-/// How long after its last message a sender of one message every `interval` counts as silent.
-pub fn silence(interval: Duration) -> Duration {
-    interval * 5 / 2
-}
+/// A broker gets its leaderships back this long after its directories became healthy. The delay keeps
+/// leaders from moving to and fro. Afterwards the ordinary rebalance does the rest.
+const LEADER_RETURN: Range<Duration> = Duration::from_secs(3)..Duration::from_secs(600);
 
 /// What the controller knows of one broker beside the image.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Session {
-    /// The registration that this is the session of.
-    pub epoch: BrokerEpoch,
-    /// When the broker was last heard of.
-    pub last_heard: Duration,
-    /// How often it means to be heard of, once it has said so.
-    pub interval: Option<Duration>,
-    /// When its stream ended, if it did and no other has begun.
-    pub stream_ended: Option<Duration>,
+#[derive(Clone, Debug)]
+pub(crate) struct BrokerSession {
+    epoch: BrokerEpoch,
+    contact: Contact<Duration>,
+    /// Open streams. A new one can open before the controller sees the old one close.
+    streams: usize,
     /// The version of the image that the broker has applied.
-    pub image_version: ImageVersion,
-    /// In controlled shutdown: the version of the image that first had it leading nothing.
-    pub handed_over: Option<ImageVersion>,
-    /// Since when it has room again that it lacked before, as long as it is to get back what it
-    /// led.
-    pub has_room_since: Option<Duration>,
+    image_version: ImageVersion,
+    /// The broker's heartbeat interval, known from its first heartbeat.
+    pub(crate) interval: Option<Duration>,
+    /// In controlled shutdown: the first version of the image in which the broker leads nothing.
+    pub(crate) handed_over: Option<ImageVersion>,
+    /// When a degraded directory became healthy, until the broker has its leaderships back.
+    pub(crate) has_room_since: Option<Duration>,
 }
 
 /// The sessions of all brokers.
 #[derive(Clone, Debug)]
 pub struct Sessions {
     timeout: Duration,
-    brokers: BTreeMap<BrokerId, Session>,
-    last_step: Option<Duration>,
-    /// When the newest message left that a majority of the quorum has answered.
-    answered: Duration,
-    /// Until when missing heartbeats do not count, since this controller may have been cut off.
-    excused_until: Duration,
+    brokers: BTreeMap<BrokerId, BrokerSession>,
+    /// The controller's contact with a majority of the voters.
+    majority: Contact<Duration>,
+    /// Until then missing heartbeats do not count, since the controller was cut off or paused.
+    grace_until: Duration,
 }
 
 impl Sessions {
-    /// No session yet; one ends when nothing was heard for `timeout`.
+    /// No sessions yet. A session expires after `timeout` without a heartbeat.
     pub fn new(timeout: Duration) -> Sessions {
-        Sessions {
-            timeout,
-            brokers: BTreeMap::new(),
-            last_step: None,
-            answered: Duration::ZERO,
-            excused_until: Duration::ZERO,
-        }
+        let majority = Contact::new(Duration::ZERO);
+        Sessions { timeout, brokers: BTreeMap::new(), majority, grace_until: Duration::ZERO }
     }
 
-    /// Begins anew when this node becomes the active controller: every broker that is not fenced
-    /// gets a whole session from now.
+    /// This node has become the active controller: every unfenced broker gets a whole session from now.
     pub fn activate(&mut self, image: &Image, now: Duration) {
-        self.brokers.clear();
-        self.last_step = Some(now);
-        (self.answered, self.excused_until) = (now, now);
-        for broker in image.brokers().filter(|b| !b.fenced) {
-            self.brokers.insert(broker.id, Session::new(broker.epoch, now));
+        self.majority.confirm(now);
+        for broker in image.brokers().filter(|broker| !broker.fenced) {
+            self.of(broker.id, broker.epoch, now);
         }
     }
 
-    /// To be called whenever the controller runs, at least every 100 ms: time in which it did not
-    /// run does not count against a session.
-    pub fn step(&mut self, now: Duration) {
-        let last = self.last_step.replace(now).unwrap_or(now);
-        let lost = now.saturating_sub(last).saturating_sub(LONGEST_STEP);
-        for session in self.brokers.values_mut() {
-            session.last_heard += lost;
-            session.stream_ended = session.stream_ended.map(|at| at + lost);
+    /// A majority of the voters has answered what the controller sent at `sent_at`.
+    pub fn majority_answered(&mut self, sent_at: Duration, now: Duration) {
+        if self.majority.is_dead(QUORUM_TIMEOUT, sent_at) {
+            self.grant_grace(now);
         }
+        self.majority.confirm(sent_at);
     }
 
-    /// A majority of the quorum has answered what this controller sent at `sent`: others hear it, and
-    /// it hears them. What brokers did not say counts only as far as that reaches. Where it has just
-    /// begun to hear again, the brokers' words may come a moment after the quorum's.
-    pub fn majority_answered(&mut self, sent: Duration, now: Duration) {
-        if sent > self.answered + DEAF {
-            self.excused_until = now + STREAM_GRACE;
-        }
-        self.answered = self.answered.max(sent);
+    /// The controller was cut off or paused until now. Heartbeats may need a moment to arrive again.
+    pub fn grant_grace(&mut self, now: Duration) {
+        self.grace_until = now + RECONNECT_GRACE;
     }
 
-    /// The broker was heard of, under this registration.
-    pub fn heard(
-        &mut self,
-        id: BrokerId,
-        epoch: BrokerEpoch,
-        version: ImageVersion,
-        now: Duration,
-    ) {
+    /// A heartbeat has arrived from a broker that has applied the image `at`.
+    pub fn heard(&mut self, id: BrokerId, epoch: BrokerEpoch, at: ImageVersion, now: Duration) {
         let session = self.of(id, epoch, now);
-        session.last_heard = session.last_heard.max(now);
-        session.image_version = session.image_version.max(version);
+        session.contact.confirm(now);
+        session.image_version = session.image_version.max(at);
     }
 
-    /// A stream from the broker began. That does not make its session last longer, for it does not
-    /// prove that the broker hears anything; heartbeats do, since each waits for an answer.
+    /// The broker has opened a stream. That does not extend its session, since it does not prove that
+    /// the broker receives anything. A heartbeat does: it is sent only after a reply.
     pub fn stream_began(&mut self, id: BrokerId, epoch: BrokerEpoch, now: Duration) {
-        self.of(id, epoch, now).stream_ended = None;
+        let session = self.of(id, epoch, now);
+        session.streams += 1;
+        session.contact.ends_at = None;
     }
 
-    /// The last stream from the broker ended.
-    pub fn stream_ended(&mut self, id: BrokerId, epoch: BrokerEpoch, now: Duration) {
-        if let Some(session) = self.brokers.get_mut(&id).filter(|s| s.epoch == epoch) {
-            session.stream_ended.get_or_insert(now);
+    /// A stream of the broker has ended. Returns whether it was the last one.
+    pub fn stream_ended(&mut self, id: BrokerId, epoch: BrokerEpoch, now: Duration) -> bool {
+        let Some(session) = self.brokers.get_mut(&id).filter(|s| s.epoch == epoch) else {
+            return false;
+        };
+        session.streams = session.streams.saturating_sub(1);
+        if session.streams == 0 {
+            session.contact.ends_at.get_or_insert(now + RECONNECT_GRACE);
         }
+        session.streams == 0
     }
 
-    /// The broker is known to be gone, for instance because it refuses connections: its session is
-    /// over now.
-    pub fn gone(&mut self, id: BrokerId) {
-        self.brokers.remove(&id);
+    /// A probe has found the broker dead. Ends its session, unless it has a stream again; returns
+    /// whether it did.
+    pub fn end(&mut self, id: BrokerId, epoch: BrokerEpoch) -> bool {
+        self.brokers.get(&id).is_some_and(|s| s.epoch == epoch && s.streams == 0)
+            && self.brokers.remove(&id).is_some()
     }
 
-    /// A broker's session.
-    pub fn get(&self, id: BrokerId) -> Option<&Session> {
-        self.brokers.get(&id)
+    fn is_live(&self, id: BrokerId, now: Duration) -> bool {
+        self.brokers.get(&id).is_some_and(|session| !session.contact.is_dead(self.timeout, now))
     }
 
-    /// Whether the broker's session lasts.
-    pub fn is_live(&self, id: BrokerId, now: Duration) -> bool {
-        self.get(id).is_some_and(|s| now < s.ends(self.timeout))
+    /// Whether a process may still use this broker id, so that a second one must not register.
+    pub(crate) fn is_taken(&self, id: BrokerId, now: Duration) -> bool {
+        self.is_live(id, now) && self.brokers[&id].contact.ends_at.is_none()
     }
 
-    /// Whether a process is at the other end of the broker's session, as far as one can tell: a
-    /// second one must not take its place. There is none after the stream has ended.
-    pub fn is_taken(&self, id: BrokerId, now: Duration) -> bool {
-        self.is_live(id, now) && self.get(id).is_some_and(|s| s.stream_ended.is_none())
-    }
-
-    /// The brokers to fence: not fenced in the image, and gone, or without a session that lasts
-    /// though others have been heard since.
+    /// The brokers to fence.
     pub fn expired(&self, image: &Image, now: Duration) -> Vec<BrokerId> {
-        let serving = image.brokers().filter(|b| !b.fenced).map(|b| b.id);
-        let over = |id: &BrokerId| match self.get(*id) {
-            Some(session) => !self.is_live(*id, now) && self.counts(session, self.timeout / 2, now),
-            None => true,
+        let unfenced = image.brokers().filter(|broker| !broker.fenced).map(|broker| broker.id);
+        unfenced.filter(|id| self.state(*id, now) == PeerState::Dead).collect()
+    }
+
+    /// The active brokers that clients should not be sent to.
+    pub fn suspects(&self, image: &Image, now: Duration) -> Vec<BrokerId> {
+        let active = self.brokers.keys().copied().filter(|id| image.is_active(*id));
+        active.filter(|id| self.state(*id, now) != PeerState::Alive).collect()
+    }
+
+    /// The controller may itself be cut off. So missing heartbeats count against a broker only if its
+    /// stream closed, or if a majority of the voters still answered well after the last of them.
+    fn state(&self, id: BrokerId, now: Duration) -> PeerState {
+        let Some(BrokerSession { contact, interval, .. }) = self.brokers.get(&id) else {
+            return PeerState::Dead;
         };
-        serving.filter(over).collect()
-    }
-
-    /// Whether a broker's silence is its own: a majority was heard that long after it.
-    fn counts(&self, session: &Session, after: Duration, now: Duration) -> bool {
-        // A stream that ended was heard to end.
-        let since = session.last_heard + after;
-        now >= self.excused_until && (session.stream_ended.is_some() || self.answered >= since)
-    }
-
-    /// The brokers that serve and have missed two heartbeats, though their sessions last. Nothing is
-    /// decided from that: clients had better not be sent there.
-    pub fn silent(&self, image: &Image, now: Duration) -> Vec<BrokerId> {
-        let sessions = self.brokers.iter();
-        let silent = sessions.filter(|(id, session)| {
-            let most = session.patience() * 3 / 4;
-            image.is_active(**id) && session.is_silent(now) && self.counts(session, most, now)
-        });
-        silent.map(|(id, _)| *id).collect()
-    }
-
-    /// The brokers that have had room again for a while, and did not lack it meanwhile.
-    pub fn with_room_again(&self, now: Duration) -> Vec<BrokerId> {
-        let back = |session: &Session| {
-            let since = session.has_room_since;
-            since.is_some_and(|since| (since + ROOM_PROBATION..since + ROOM_LIMIT).contains(&now))
+        let timeouts = match interval {
+            Some(interval) => Timeouts::of_session(*interval, self.timeout),
+            None => Timeouts { suspect_after: RECONNECT_GRACE, dead_after: self.timeout },
         };
-        let sessions = self.brokers.iter();
-        let with_room = sessions.filter(|(_, session)| back(session));
-        with_room.map(|(id, _)| *id).collect()
-    }
-
-    /// The broker has got back what it is to get back for having room.
-    pub(crate) fn settled(&mut self, id: BrokerId) {
-        if let Some(session) = self.brokers.get_mut(&id) {
-            session.has_room_since = None;
+        let answered_for = self.majority.confirmed_at.saturating_sub(contact.confirmed_at);
+        let counts = |least| contact.ends_at.is_some() || answered_for >= least;
+        match contact.state(timeouts, now) {
+            state if state == PeerState::Alive || now < self.grace_until => PeerState::Alive,
+            PeerState::Dead if counts(timeouts.dead_after / 2) => PeerState::Dead,
+            _ if counts(timeouts.suspect_after * 3 / 4) => PeerState::Suspect,
+            _ => PeerState::Alive,
         }
     }
 
-    /// When the next session may end, of those that last beyond `after`.
+    /// The brokers that are due to get their leaderships back.
+    pub fn with_room_again(&self, now: Duration) -> Vec<BrokerId> {
+        let is_due = |since| LEADER_RETURN.contains(&now.saturating_sub(since));
+        let due = self.brokers.iter().filter(|(_, s)| s.has_room_since.is_some_and(is_due));
+        due.map(|(id, _)| *id).collect()
+    }
+
+    /// The broker has its leaderships back.
+    pub(crate) fn settled(&mut self, id: BrokerId) {
+        self.brokers.entry(id).and_modify(|session| session.has_room_since = None);
+    }
+
+    /// When the next session expires, of those that last beyond `after`.
     pub fn next_deadline(&self, after: Duration) -> Option<Duration> {
-        let ends = self.brokers.values().map(|s| s.ends(self.timeout));
+        let ends = self.brokers.values().map(|session| session.contact.expires_at(self.timeout));
         ends.filter(|end| *end > after).min()
     }
 
-    /// The lowest image version among live sessions of brokers that serve, `except` left out:
-    /// all these brokers have applied it.
+    /// The newest version of the image that all live, active brokers but `except` have applied.
     pub fn known_to_all(&self, image: &Image, except: BrokerId, now: Duration) -> ImageVersion {
-        let others = self
-            .brokers
-            .iter()
-            .filter(|(id, _)| **id != except && self.is_live(**id, now) && image.is_active(**id));
-        let versions = others.map(|(_, session)| session.image_version);
-        versions.min().unwrap_or(ImageVersion(u64::MAX))
+        let counts = |id| id != except && self.is_live(id, now) && image.is_active(id);
+        let others = self.brokers.iter().filter(|(id, _)| counts(**id));
+        others.map(|(_, session)| session.image_version).min().unwrap_or(ImageVersion(u64::MAX))
     }
 
     /// The session of this registration; begins it if it is new.
-    pub(crate) fn of(&mut self, id: BrokerId, epoch: BrokerEpoch, now: Duration) -> &mut Session {
-        let fresh = Session::new(epoch, now);
-        let session = self.brokers.entry(id).or_insert_with(|| fresh.clone());
-        if session.epoch != epoch {
-            *session = fresh;
+    pub(crate) fn of(
+        &mut self,
+        id: BrokerId,
+        epoch: BrokerEpoch,
+        now: Duration,
+    ) -> &mut BrokerSession {
+        if self.brokers.get(&id).is_some_and(|session| session.epoch != epoch) {
+            self.brokers.remove(&id);
         }
-        session
-    }
-}
-
-impl Session {
-    fn new(epoch: BrokerEpoch, now: Duration) -> Session {
-        Session {
+        self.brokers.entry(id).or_insert_with(|| BrokerSession {
             epoch,
-            last_heard: now,
-            interval: None,
-            stream_ended: None,
+            contact: Contact::new(now),
+            streams: 0,
             image_version: ImageVersion::default(),
+            interval: None,
             handed_over: None,
             has_room_since: None,
-        }
-    }
-
-    /// A broker that has sent nothing to this controller yet has as long as after the end of a stream.
-    fn patience(&self) -> Duration {
-        self.interval.map_or(STREAM_GRACE, silence)
-    }
-
-    fn is_silent(&self, now: Duration) -> bool {
-        now.saturating_sub(self.last_heard) > self.patience()
-    }
-
-    fn ends(&self, timeout: Duration) -> Duration {
-        let silent = self.last_heard + timeout;
-        let cut = self.stream_ended.map(|at| at + STREAM_GRACE);
-        cut.map_or(silent, |cut| cut.min(silent))
+        })
     }
 }
 
@@ -273,7 +207,6 @@ mod tests {
 
     fn sessions() -> Sessions {
         let mut sessions = Sessions::new(ms(1000));
-        sessions.step(ms(0));
         sessions.heard(ID, EPOCH, ImageVersion(3), ms(0));
         sessions
     }
@@ -286,11 +219,15 @@ mod tests {
     }
 
     #[test]
-    fn time_in_which_the_controller_did_not_run_does_not_count() {
+    fn a_broker_with_a_second_stream_outlives_the_first_and_its_probe() {
         let mut sessions = sessions();
-        sessions.step(ms(5000));
-        assert!(sessions.is_live(ID, ms(5700)));
-        assert!(!sessions.is_live(ID, ms(5800)));
+        sessions.stream_began(ID, EPOCH, ms(0));
+        sessions.stream_began(ID, EPOCH, ms(50));
+        assert!(!sessions.stream_ended(ID, EPOCH, ms(60)));
+        assert!(!sessions.end(ID, EPOCH) && sessions.is_live(ID, ms(999)));
+        assert!(sessions.stream_ended(ID, EPOCH, ms(70)));
+        assert!(!sessions.end(ID, BrokerEpoch(6)), "the probe was of an older registration");
+        assert!(sessions.end(ID, EPOCH) && !sessions.is_live(ID, ms(70)));
     }
 
     #[test]
@@ -327,7 +264,7 @@ mod tests {
     fn a_new_registration_begins_a_new_session() {
         let mut sessions = sessions();
         sessions.heard(ID, BrokerEpoch(9), ImageVersion(1), ms(50));
-        let session = sessions.get(ID).unwrap();
+        let session = &sessions.brokers[&ID];
         assert_eq!((session.epoch, session.image_version), (BrokerEpoch(9), ImageVersion(1)));
     }
 }

@@ -8,6 +8,7 @@ mod durability;
 mod error;
 mod id;
 pub mod limits;
+pub mod liveness;
 mod number;
 mod planted;
 mod time;

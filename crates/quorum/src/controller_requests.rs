@@ -3,7 +3,6 @@
 //! A request is a message of `control.proto`. The node that asks sends it again until a controller has
 //! answered; where the controller runs on that very node, the message does not leave it.
 
-use std::future::Future;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -20,20 +19,23 @@ use millrace_rpc::{ChannelPurpose, PeerChannel, PeerIdentity};
 use tokio::time::Instant;
 
 use crate::control_wire::{self, decode_code, decode_partition, decode_uuid, encode_uuid};
+use crate::describe::{self, QuorumDescription};
 use crate::error::{ControllerRequestError, ForwardError};
 use crate::options::Forwarded;
-use crate::session_server::decide_error_status;
 use crate::wire::Malformed;
 use crate::{Quorum, QuorumInner};
 
 /// How long a node's own request to the controller may take, retries included.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Largest request of a client that fits a message to the controller, with who asked.
+/// Largest request of a client that fits a message to the controller, beside the client's identity.
 const MAX_FORWARDED_BYTES: usize = limits::MAX_PEER_MESSAGE_BYTES - 1024 * 1024;
 
 /// How long to wait before the next attempt.
 const RETRY_INTERVAL: Duration = Duration::from_millis(15);
+
+/// A request that may be done twice is also retried if the connection broke before the answer.
+const IDEMPOTENT: &[Code] = &[Code::Aborted, Code::Unavailable];
 
 type Client = ControlClient<PeerChannel>;
 
@@ -44,7 +46,7 @@ pub(crate) trait ControllerRequest: Clone + Send + Sync + 'static {
     /// The message that answers it.
     type Reply: Default + Send + 'static;
 
-    /// What the message asks for when this node sent it.
+    /// The decision that the node `from` asks for.
     fn decision(self, from: PeerIdentity) -> Result<Decide<Self::Reply>, Status>;
 
     /// Sends it to the controller on another node.
@@ -58,33 +60,26 @@ pub(crate) trait ControllerRequest: Clone + Send + Sync + 'static {
     fn outcome(reply: &mut Self::Reply) -> (&mut u64, &mut Option<wire::Refused>);
 }
 
-macro_rules! controller_request {
-    ($request:ident, $reply:ident, $method:ident, |$message:ident, $from:ident| $decision:expr) => {
-        impl ControllerRequest for wire::$request {
-            type Reply = wire::$reply;
+/// The items of [`ControllerRequest`] that follow from the method in `control.proto`.
+macro_rules! grpc_method {
+    ($method:ident -> $reply:ident) => {
+        type Reply = wire::$reply;
 
-            fn decision(self, $from: PeerIdentity) -> Result<Decide<wire::$reply>, Status> {
-                let $message = self;
-                $decision
-            }
+        async fn send(self, client: &mut Client) -> Result<Response<wire::$reply>, Status> {
+            client.$method(self).await
+        }
 
-            async fn send(self, client: &mut Client) -> Result<Response<wire::$reply>, Status> {
-                client.$method(self).await
-            }
-
-            fn outcome(reply: &mut wire::$reply) -> (&mut u64, &mut Option<wire::Refused>) {
-                (&mut reply.version, &mut reply.refused)
-            }
+        fn outcome(reply: &mut wire::$reply) -> (&mut u64, &mut Option<wire::Refused>) {
+            (&mut reply.version, &mut reply.refused)
         }
     };
 }
 
-controller_request!(
-    AlterPartitionsRequest,
-    AlterPartitionsReply,
-    alter_partitions,
-    |message, from| {
-        let request = control_wire::decode_isr_request(from.node, &message)?;
+impl ControllerRequest for wire::AlterPartitionsRequest {
+    grpc_method!(alter_partitions -> AlterPartitionsReply);
+
+    fn decision(self, from: PeerIdentity) -> Result<Decide<Self::Reply>, Status> {
+        let request = control_wire::decode_isr_request(from.node, &self)?;
         Ok(Box::new(move |image| {
             decide::alter_partitions(image, &request).map(|granted| {
                 let outcomes = granted?.iter().map(control_wire::encode_isr_outcome).collect();
@@ -92,14 +87,13 @@ controller_request!(
             })
         }))
     }
-);
+}
 
-controller_request!(
-    AllocateProducerIdsRequest,
-    AllocateProducerIdsReply,
-    allocate_producer_ids,
-    |message, from| {
-        let epoch = BrokerEpoch(message.broker_epoch);
+impl ControllerRequest for wire::AllocateProducerIdsRequest {
+    grpc_method!(allocate_producer_ids -> AllocateProducerIdsReply);
+
+    fn decision(self, from: PeerIdentity) -> Result<Decide<Self::Reply>, Status> {
+        let epoch = BrokerEpoch(self.broker_epoch);
         Ok(Box::new(move |image| {
             decide::allocate_producer_ids(image, from.node, epoch).map(|block| {
                 let Range { start: first, end } = block?;
@@ -108,15 +102,14 @@ controller_request!(
             })
         }))
     }
-);
+}
 
-controller_request!(
-    AssignDirectoriesRequest,
-    AssignDirectoriesReply,
-    assign_directories,
-    |message, from| {
-        let epoch = BrokerEpoch(message.broker_epoch);
-        let assignments = message.assignments.iter().map(|assignment| {
+impl ControllerRequest for wire::AssignDirectoriesRequest {
+    grpc_method!(assign_directories -> AssignDirectoriesReply);
+
+    fn decision(self, from: PeerIdentity) -> Result<Decide<Self::Reply>, Status> {
+        let epoch = BrokerEpoch(self.broker_epoch);
+        let assignments = self.assignments.iter().map(|assignment| {
             let id = decode_partition(&assignment.topic, assignment.partition)?;
             Ok((id, DirectoryId(decode_uuid(&assignment.directory)?)))
         });
@@ -128,15 +121,14 @@ controller_request!(
             })
         }))
     }
-);
+}
 
-controller_request!(
-    ReplicasDamagedRequest,
-    ReplicasDamagedReply,
-    replicas_damaged,
-    |message, from| {
-        let epoch = BrokerEpoch(message.broker_epoch);
-        let damaged = message.replicas.iter().map(|damaged| {
+impl ControllerRequest for wire::ReplicasDamagedRequest {
+    grpc_method!(replicas_damaged -> ReplicasDamagedReply);
+
+    fn decision(self, from: PeerIdentity) -> Result<Decide<Self::Reply>, Status> {
+        let epoch = BrokerEpoch(self.broker_epoch);
+        let damaged = self.replicas.iter().map(|damaged| {
             let id = decode_partition(&damaged.topic, damaged.partition)?;
             Ok((id, LeaderEpoch(damaged.leader_epoch)))
         });
@@ -148,14 +140,13 @@ controller_request!(
             })
         }))
     }
-);
+}
 
-controller_request!(
-    ControllerRegistration,
-    RegisterControllerReply,
-    register_controller,
-    |message, from| {
-        let registration = control_wire::decode_controller(from.node, message)?;
+impl ControllerRequest for wire::ControllerRegistration {
+    grpc_method!(register_controller -> RegisterControllerReply);
+
+    fn decision(self, from: PeerIdentity) -> Result<Decide<Self::Reply>, Status> {
+        let registration = control_wire::decode_controller(from.node, self)?;
         if registration.incarnation != from.incarnation {
             return Err(Status::invalid_argument("the registration is of another incarnation"));
         }
@@ -164,137 +155,68 @@ controller_request!(
             registered.map(|()| Ok(wire::RegisterControllerReply::default()))
         }))
     }
-);
+}
 
 fn encode_codes(codes: &[ErrorCode]) -> Vec<i32> {
     codes.iter().map(|code| (*code as i16).into()).collect()
-}
-
-/// One attempt's end.
-enum Attempt<T> {
-    Done(T),
-    /// Certainly not done: try again, perhaps elsewhere.
-    Retry,
-    Failed(Status),
-}
-
-impl<T> From<Result<T, Status>> for Attempt<T> {
-    fn from(answer: Result<T, Status>) -> Attempt<T> {
-        match answer {
-            Ok(done) => Attempt::Done(done),
-            Err(status) if status.code() == Code::Aborted => Attempt::Retry,
-            Err(status) => Attempt::Failed(status),
-        }
-    }
-}
-
-impl<T> Attempt<T> {
-    /// What may be done twice is asked again also when the connection broke before the answer.
-    fn repeatable(self) -> Attempt<T> {
-        match self {
-            Attempt::Failed(status) if status.code() == Code::Unavailable => Attempt::Retry,
-            other => other,
-        }
-    }
-
-    fn into_result(self) -> Result<T, ControllerRequestError> {
-        match self {
-            Attempt::Done(done) => Ok(done),
-            Attempt::Retry => unavailable("no controller is active"),
-            Attempt::Failed(status) => unavailable(status),
-        }
-    }
 }
 
 fn unavailable<T>(why: impl ToString) -> Result<T, ControllerRequestError> {
     Err(ControllerRequestError::Unavailable(why.to_string()))
 }
 
+fn no_controller() -> Status {
+    Status::aborted("no controller is active")
+}
+
 impl QuorumInner {
-    /// A client of the active controller on another node; `None` while there is none to be reached.
-    async fn controller_client(&self) -> Option<Client> {
-        let leader = self.leader_id().filter(|leader| *leader != self.peers.me)?;
-        let channel = self.peers.channels.channel(leader.node, ChannelPurpose::Control);
-        channel.connect().await.ok()?;
-        let client = ControlClient::new(channel)
-            .max_decoding_message_size(limits::MAX_PEER_MESSAGE_BYTES)
-            .max_encoding_message_size(limits::MAX_PEER_MESSAGE_BYTES);
-        Some(client)
+    /// A client of the active controller on another node.
+    async fn controller_client(&self) -> Result<Client, Status> {
+        let leader = self.member.other_leader().ok_or_else(no_controller)?;
+        let channel = self.member.peers.channels.channel(leader, ChannelPurpose::Control);
+        channel.connect().await.map_err(|_| no_controller())?;
+        let limit = limits::MAX_PEER_MESSAGE_BYTES;
+        Ok(Client::new(channel).max_decoding_message_size(limit).max_encoding_message_size(limit))
     }
 
-    /// Asks again until it is done, has failed, or `deadline` passes.
-    async fn retry_until<T, F>(
+    /// Repeats `attempt` while it fails with one of the codes `retried`. Returns `Aborted` at `deadline`.
+    async fn retry<T, F: Future<Output = Result<T, Status>>>(
         &self,
         deadline: Instant,
-        mut attempt: impl FnMut() -> F,
-    ) -> Attempt<T>
-    where
-        F: Future<Output = Attempt<T>>,
-    {
+        retried: &[Code],
+        attempt: impl Fn() -> F,
+    ) -> Result<T, Status> {
+        let mut status = self.member.status.clone();
         let asking = async {
             loop {
                 match attempt().await {
-                    Attempt::Retry => {}
+                    Err(error) if retried.contains(&error.code()) => status.mark_unchanged(),
                     ended => return ended,
                 }
-                let mut quorum_status = self.quorum_status.clone();
-                quorum_status.mark_unchanged();
                 // Once openraft has stopped here, no controller will be found any more.
-                if let Ok(Err(_)) =
-                    tokio::time::timeout(RETRY_INTERVAL, quorum_status.changed()).await
-                {
-                    return Attempt::Retry;
+                if let Ok(Err(_)) = tokio::time::timeout(RETRY_INTERVAL, status.changed()).await {
+                    return Err(no_controller());
                 }
             }
         };
-        tokio::time::timeout_at(deadline, asking).await.unwrap_or(Attempt::Retry)
+        tokio::time::timeout_at(deadline, asking).await.map_err(|_| no_controller())?
     }
 
-    /// Waits until this node's image has come to `version`.
-    async fn wait_for_image(&self, version: ImageVersion, deadline: Instant) -> Result<(), ()> {
+    /// Whether this node's image reaches `version` before `deadline`.
+    async fn reaches(&self, version: u64, deadline: Instant) -> bool {
         let mut images = self.images();
-        let reaching = images.wait_for(|image| image.version() >= version);
-        match tokio::time::timeout_at(deadline, reaching).await {
-            Ok(Ok(_)) => Ok(()),
-            _ => Err(()),
-        }
+        let reaching = images.wait_for(|image| image.version() >= ImageVersion(version));
+        matches!(tokio::time::timeout_at(deadline, reaching).await, Ok(Ok(_)))
     }
 
-    pub(crate) async fn forward(&self, request: Forwarded) -> Result<Bytes, ForwardError> {
-        if request.body.len() > MAX_FORWARDED_BYTES {
-            return Err(ForwardError::TooLarge(request.body.len()));
-        }
-        let limit = Duration::from_millis(request.deadline_ms);
-        let deadline = self.host.clock.now() + limit;
-        let attempt = || async {
-            if self.is_active() {
-                return match self.forward.handle(request.clone()).await {
-                    Err(ForwardError::NoController) => Attempt::Retry,
-                    Err(error) => Attempt::Failed(control_wire::forward_error_status(&error)),
-                    Ok(done) => Attempt::Done(done),
-                };
-            }
-            let Some(mut client) = self.controller_client().await else {
-                return Attempt::Retry;
-            };
-            let answer = client.forward(control_wire::encode_forwarded(&request)).await;
-            let answer = answer.map(|reply| {
-                let reply = reply.into_inner();
-                (reply.body, ImageVersion(reply.version))
-            });
-            Attempt::from(answer)
-        };
-        match self.retry_until(deadline, attempt).await {
-            Attempt::Done((body, version)) => match self.wait_for_image(version, deadline).await {
-                Ok(()) => Ok(body),
-                Err(()) => Err(ForwardError::Unconfirmed("this node lags behind".to_owned())),
-            },
-            Attempt::Retry => Err(ForwardError::NoController),
-            Attempt::Failed(status) if status.code() == Code::Unimplemented => {
-                Err(ForwardError::Unsupported(status.message().to_owned()))
-            }
-            Attempt::Failed(status) => Err(ForwardError::Unconfirmed(status.to_string())),
-        }
+    /// Answers a client's request on the active controller.
+    pub(crate) async fn answer_forwarded(
+        &self,
+        request: Forwarded,
+    ) -> Result<wire::ForwardReply, Status> {
+        let answer = self.member.options.forward.handle(request).await;
+        let (body, version) = answer.map_err(|error| control_wire::forward_error_status(&error))?;
+        Ok(wire::ForwardReply { body, version: version.get() })
     }
 
     /// Decides what a node asked for, if this node is the active controller.
@@ -304,9 +226,8 @@ impl QuorumInner {
         from: PeerIdentity,
     ) -> Result<R::Reply, Status> {
         let mut decide = request.decision(from)?;
-        let deadline = self.host.clock.now() + REQUEST_TIMEOUT;
-        let decided = self.decide(deadline, move |image, _, _| decide(image)).await;
-        let (answer, at) = decided.map_err(|error| decide_error_status(&error))?;
+        let deadline = self.member.host.clock.now() + REQUEST_TIMEOUT;
+        let (answer, at) = self.decide(deadline, move |image, _, _| decide(image)).await?;
         let mut reply = R::Reply::default();
         let refused = answer.map(|answer| reply = answer).err();
         let (version, refusal) = R::outcome(&mut reply);
@@ -320,54 +241,81 @@ impl QuorumInner {
         request: R,
     ) -> Result<R::Reply, ControllerRequestError> {
         let attempt = || async {
-            let answer = if self.is_active() {
-                self.answer(request.clone(), self.peer()).await
-            } else if let Some(mut client) = self.controller_client().await {
-                request.clone().send(&mut client).await.map(Response::into_inner)
-            } else {
-                return Attempt::Retry;
-            };
-            Attempt::from(answer).repeatable()
-        };
-        let deadline = self.host.clock.now() + REQUEST_TIMEOUT;
-        let mut reply = self.retry_until(deadline, attempt).await.into_result()?;
-        match R::outcome(&mut reply).1.take() {
-            Some(refused) => {
-                Err(ControllerRequestError::Refused(control_wire::decode_refusal(refused)))
+            if self.is_active() {
+                return self.answer(request.clone(), self.identity()).await;
             }
+            Ok(request.clone().send(&mut self.controller_client().await?).await?.into_inner())
+        };
+        let deadline = self.member.host.clock.now() + REQUEST_TIMEOUT;
+        let mut reply = self
+            .retry(deadline, IDEMPOTENT, attempt)
+            .await
+            .or_else(|error| unavailable(error.message()))?;
+        match R::outcome(&mut reply).1.take().map(control_wire::decode_refusal) {
+            Some(refusal) => Err(ControllerRequestError::Refused(refusal)),
             None => Ok(reply),
         }
     }
 
-    /// Tells where this controller listens and what it can run; returns once this node knows that
-    /// it is told.
+    /// Registers this controller; returns once this node's image holds the registration.
     pub(crate) async fn register_controller(
         &self,
         registration: &ControllerRegistration,
     ) -> Result<(), ControllerRequestError> {
         let reply = self.ask(control_wire::encode_controller(registration)).await?;
-        let deadline = self.host.clock.now() + REQUEST_TIMEOUT;
-        let reached = self.wait_for_image(ImageVersion(reply.version), deadline).await;
-        reached.or_else(|()| unavailable("this node lags behind"))
-    }
-
-    /// The leader's own view of the quorum.
-    pub(crate) async fn describe_remote(
-        &self,
-    ) -> Result<wire::DescribeReply, ControllerRequestError> {
-        let deadline = self.host.clock.now() + REQUEST_TIMEOUT;
-        let attempt = || async {
-            let Some(mut client) = self.controller_client().await else {
-                return Attempt::Retry;
-            };
-            let answer = client.describe(wire::DescribeRequest {}).await;
-            Attempt::from(answer.map(Response::into_inner)).repeatable()
-        };
-        self.retry_until(deadline, attempt).await.into_result()
+        let deadline = self.member.host.clock.now() + REQUEST_TIMEOUT;
+        let reached = self.reaches(reply.version, deadline).await;
+        if reached { Ok(()) } else { unavailable("this node lags behind") }
     }
 }
 
 impl Quorum {
+    /// Has the active controller answer a client's request, wherever it is, and returns once this
+    /// node's image holds what was done.
+    ///
+    /// # Errors
+    /// [`ForwardError::NoController`] if no controller answered before the deadline.
+    pub async fn forward(&self, request: Forwarded) -> Result<Bytes, ForwardError> {
+        if request.body.len() > MAX_FORWARDED_BYTES {
+            return Err(ForwardError::TooLarge(request.body.len()));
+        }
+        let deadline = self.0.member.host.clock.now() + Duration::from_millis(request.deadline_ms);
+        let attempt = || async {
+            if self.is_active() {
+                return self.0.answer_forwarded(request.clone()).await;
+            }
+            let mut client = self.0.controller_client().await?;
+            Ok(client.forward(control_wire::encode_forwarded(&request)).await?.into_inner())
+        };
+        let reply = self.0.retry(deadline, &[Code::Aborted], attempt).await;
+        let reply = reply.map_err(|error| match error.code() {
+            Code::Aborted => ForwardError::NoController,
+            Code::Unimplemented => ForwardError::Unsupported(error.message().to_owned()),
+            _ => ForwardError::Unconfirmed(error.to_string()),
+        })?;
+        if !self.0.reaches(reply.version, deadline).await {
+            return Err(ForwardError::Unconfirmed("this node lags behind".to_owned()));
+        }
+        Ok(reply.body)
+    }
+
+    /// The state of the quorum, as its leader sees it.
+    ///
+    /// # Errors
+    /// If no leader answers.
+    pub async fn describe(&self) -> Result<QuorumDescription, ControllerRequestError> {
+        let attempt = || async {
+            if let Some(reply) = describe::local(&self.0) {
+                return Ok(reply);
+            }
+            let mut client = self.0.controller_client().await?;
+            Ok(client.describe(wire::DescribeRequest {}).await?.into_inner())
+        };
+        let deadline = self.0.member.host.clock.now() + REQUEST_TIMEOUT;
+        let reply = self.0.retry(deadline, IDEMPOTENT, attempt).await;
+        describe::decode(reply.or_else(|error| unavailable(error.message()))?).or_else(unavailable)
+    }
+
     /// Asks the controller for changes of ISRs; the answers are in the order of the request.
     ///
     /// # Errors
@@ -432,7 +380,7 @@ impl Quorum {
     }
 
     fn own_epoch(&self) -> Result<i64, ControllerRequestError> {
-        let epoch = self.0.own_epoch.borrow().map(BrokerEpoch::get);
+        let epoch = self.0.own_epoch.lock().map(BrokerEpoch::get);
         epoch.map_or_else(|| unavailable("this broker is not registered"), Ok)
     }
 }

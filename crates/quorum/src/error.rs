@@ -4,6 +4,7 @@ use std::io;
 
 use millrace_metadata::{Refusal, TooLarge};
 use millrace_model::BrokerId;
+use millrace_rpc::tonic::Status;
 use thiserror::Error;
 
 /// Why this node cannot take part in the quorum.
@@ -41,6 +42,19 @@ pub enum DecideError {
     /// The decision does not fit the image; a bug.
     #[error("the decision does not fit the cluster's state: {0}")]
     Invalid(String),
+}
+
+/// `Aborted` tells the caller that nothing was done, so that it can retry.
+impl From<DecideError> for Status {
+    fn from(error: DecideError) -> Status {
+        let why = error.to_string();
+        match error {
+            DecideError::NotController { .. } => Status::aborted(why),
+            DecideError::Unconfirmed | DecideError::TimedOut => Status::deadline_exceeded(why),
+            DecideError::TooLarge(_) => Status::resource_exhausted(why),
+            DecideError::Invalid(_) => Status::internal(why),
+        }
+    }
 }
 
 /// Why a forwarded request has no answer.

@@ -1,9 +1,11 @@
-//! Asking other nodes who they are, whether they live, and whom they follow.
+//! Asking other nodes who they are, which leader they follow, and whether they are alive.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::join_all;
 use millrace_host::log_limited;
+use millrace_model::liveness::{PeerState, SLOW_PROBE_TIMEOUT};
 use millrace_model::{BrokerId, Incarnation};
 use millrace_rpc::proto::control::control_client::ControlClient;
 use millrace_rpc::proto::control::{HelloReply, HelloRequest};
@@ -15,33 +17,24 @@ use crate::peers::Peers;
 use crate::types::{Place, RaftId};
 use crate::wire::{self, Malformed};
 
-/// What a node says of itself.
+/// A node's answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Hello {
     pub(crate) id: RaftId,
     /// This run of its process.
     pub(crate) incarnation: Incarnation,
+    /// Its metadata log has no entries.
     pub(crate) empty: bool,
+    /// It has not voted either.
     pub(crate) pristine: bool,
     pub(crate) leader: Option<(RaftId, Place)>,
 }
 
 impl Hello {
-    /// Whether it says that it leads the quorum as this member.
+    /// Whether the node is this member and leads the quorum.
     pub(crate) fn leads_as(&self, leader: RaftId) -> bool {
         self.id == leader && self.leader.as_ref().is_some_and(|(id, _)| *id == leader)
     }
-}
-
-/// What asking a node came to.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum ProbeResult {
-    /// A process answers there, which need not be the one that was there before.
-    Answered(Hello),
-    /// Nothing listens at its address any more.
-    Refused,
-    /// It did not answer in time.
-    Silent,
 }
 
 fn decode(reply: &HelloReply) -> Result<Hello, Malformed> {
@@ -58,7 +51,7 @@ fn decode(reply: &HelloReply) -> Result<Hello, Malformed> {
     })
 }
 
-/// Asks through a channel; an answer from before the connection broke may be missing once.
+/// Asks through a channel. It retries, since the first call may only reveal that the connection broke.
 pub(crate) async fn ask(channel: PeerChannel, limit: Duration) -> Result<Hello, ConnectionFailure> {
     let place = || "the peer".to_owned();
     let asking = async {
@@ -90,27 +83,46 @@ pub(crate) async fn ask(channel: PeerChannel, limit: Duration) -> Result<Hello, 
     tokio::time::timeout(limit, asking).await.unwrap_or_else(|_| slow())
 }
 
-/// Asks these nodes at the same time; those that did not answer are `None`.
+/// Asks these nodes at the same time, and returns the answers that came in time.
 pub(crate) async fn ask_all(
     peers: &Peers,
     nodes: impl Iterator<Item = BrokerId>,
     limit: Duration,
-) -> Vec<Option<Hello>> {
+) -> Vec<Hello> {
     let asking = nodes.map(|node| async move {
         let answer = ask(peers.channels.channel(node, ChannelPurpose::Control), limit).await;
         answer.ok().filter(|hello| hello.id.node == node)
     });
-    join_all(asking).await
+    join_all(asking).await.into_iter().flatten().collect()
 }
 
-/// Finds out whether a node lives, and who it is.
-pub(crate) async fn probe(peers: &Peers, node: BrokerId, limit: Duration) -> ProbeResult {
+/// Those of `nodes` that do not answer.
+pub(crate) async fn unreachable(
+    peers: &Peers,
+    mut nodes: BTreeSet<BrokerId>,
+) -> BTreeSet<BrokerId> {
+    nodes.remove(&peers.me.node);
+    for hello in ask_all(peers, nodes.iter().copied(), SLOW_PROBE_TIMEOUT).await {
+        nodes.remove(&hello.id.node);
+    }
+    nodes
+}
+
+/// Finds a peer's state without waiting for its timeout. The peer is dead if its machine refuses the
+/// connection or the answer is not the expected one, as after a restart. This is what makes the failover
+/// after a crash take milliseconds. Without an answer the peer is only suspect.
+pub(crate) async fn probe(
+    peers: &Peers,
+    node: BrokerId,
+    limit: Duration,
+    is_expected: impl Fn(&Hello) -> bool,
+) -> PeerState {
     match ask(peers.channels.channel(node, ChannelPurpose::Control), limit).await {
-        Ok(hello) => ProbeResult::Answered(hello),
-        Err(ConnectionFailure::Refused(_)) => ProbeResult::Refused,
+        Ok(hello) if is_expected(&hello) => PeerState::Alive,
+        Ok(_) | Err(ConnectionFailure::Refused(_)) => PeerState::Dead,
         Err(failure) => {
             tracing::debug!(%node, %failure, "a node does not answer");
-            ProbeResult::Silent
+            PeerState::Suspect
         }
     }
 }

@@ -3,6 +3,7 @@
 //! - The log, the vote and checkpoints on disk: `log`, `checkpoint`; the state machine: `state_machine`.
 //! - Calls between members: `network`, `raft_service`; becoming a member: `formation`; elections
 //!   sooner than by timeout: `elections`.
+//! - Whether the leader and the controller are alive: `liveness`; probes: `hello`.
 //! - The active controller, one task on the leader that decides: `controller`; what brokers ask of
 //!   it: `controller_session` and `session_server`, `controller_requests` and `control_service`.
 //!
@@ -21,7 +22,9 @@ mod elections;
 mod error;
 mod formation;
 mod hello;
+mod liveness;
 mod log;
+mod member;
 mod network;
 mod options;
 mod peers;
@@ -38,9 +41,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use millrace_host::Host;
-use millrace_metadata::decide::Registration;
+use millrace_host::Mutex;
 use millrace_metadata::{Decision, Image, Sessions};
 use millrace_model::{BrokerEpoch, BrokerId, ImageVersion, limits};
 use millrace_rpc::proto::control::control_server::ControlServer;
@@ -58,12 +59,10 @@ pub use self::options::{
 pub use self::types::{Place, RaftId};
 
 use self::control_service::ControlService;
-use self::controller::{ControllerEvent, ControllerHandle, new_decision};
+use self::controller::{ControllerEvent, ControllerHandle, DecisionResult, new_decision};
 use self::log::LogStore;
-use self::peers::Peers;
-use self::quorum_status::QuorumStatus;
+use self::member::Member;
 use self::raft_service::RaftService;
-use self::session_server::BrokerSessionServer;
 use self::state_machine::{Machine, Published};
 use self::types::TypeConfig;
 
@@ -74,25 +73,14 @@ pub(crate) type Raft = openraft::Raft<TypeConfig, Machine>;
 pub struct Quorum(Arc<QuorumInner>);
 
 pub(crate) struct QuorumInner {
-    raft: Raft,
+    member: Member,
     log: LogStore,
-    host: Host,
-    peers: Peers,
-    quorum_status: watch::Receiver<QuorumStatus>,
     published: Published,
-    settings: SessionTimeouts,
-    /// Where this node may be the active controller.
+    /// `None` on a node without the controller role.
     controller: Option<ControllerHandle>,
-    forward: Arc<dyn ForwardHandler>,
     membership_change: Arc<tokio::sync::Mutex<()>>,
-    contacts: describe::MemberContacts,
-    own_epoch: watch::Sender<Option<BrokerEpoch>>,
-}
-
-/// Times of a broker's session.
-pub(crate) struct SessionTimeouts {
-    session_timeout: Duration,
-    heartbeat_interval: Duration,
+    contacts: Arc<describe::MemberContacts>,
+    own_epoch: Mutex<Option<BrokerEpoch>>,
 }
 
 impl QuorumInner {
@@ -100,50 +88,23 @@ impl QuorumInner {
         self.published.images.subscribe()
     }
 
-    fn leader_id(&self) -> Option<RaftId> {
-        self.quorum_status.borrow().leader
-    }
-
     fn is_active(&self) -> bool {
         self.controller.as_ref().is_some_and(|controller| controller.active.borrow().is_some())
     }
 
-    fn peer(&self) -> PeerIdentity {
-        let identity = self.peers.channels.identity();
-        PeerIdentity {
-            node: identity.node,
-            directory: identity.directory,
-            incarnation: identity.incarnation,
-        }
+    fn identity(&self) -> PeerIdentity {
+        let me = self.member.peers.channels.identity();
+        PeerIdentity { node: me.node, directory: me.directory, incarnation: me.incarnation }
     }
 
-    fn session_server(&self) -> Option<BrokerSessionServer> {
-        Some(BrokerSessionServer {
-            controller: self.controller.clone()?,
-            clock: self.host.clock.clone(),
-            cluster_id: self.peers.channels.identity().cluster_id.clone(),
-        })
-    }
-
-    async fn decide<T, F>(
+    async fn decide<T: Send + 'static>(
         &self,
         deadline: Instant,
-        decide: F,
-    ) -> Result<(T, ImageVersion), DecideError>
-    where
-        T: Send + 'static,
-        F: FnMut(&Image, &mut Sessions, Duration) -> Decision<T> + Send + 'static,
-    {
-        let leader = || self.leader_id().filter(|l| *l != self.peers.me).map(|l| l.node);
-        let not_here = || DecideError::NotController { leader: leader() };
-        let controller = self.controller.as_ref().ok_or_else(not_here)?;
+        decide: impl FnMut(&Image, &mut Sessions, Duration) -> Decision<T> + Send + 'static,
+    ) -> DecisionResult<T> {
+        let controller = self.controller.as_ref().ok_or_else(|| self.member.not_controller())?;
         let (pending, answer) = new_decision(deadline, decide);
-        let deciding = async {
-            if !controller.send(ControllerEvent::Decide(pending)).await {
-                return Err(not_here());
-            }
-            answer.await.map_err(|_| not_here())?
-        };
+        let deciding = controller.ask(ControllerEvent::Decide(pending), answer);
         let decided = tokio::time::timeout_at(deadline, deciding).await;
         decided.unwrap_or(Err(DecideError::Unconfirmed))
     }
@@ -154,12 +115,7 @@ impl Quorum {
     pub fn routes(&self) -> Routes {
         let inner = &self.0;
         let limit = limits::MAX_PEER_MESSAGE_BYTES;
-        let raft = RaftService {
-            raft: inner.raft.clone(),
-            peers: inner.peers.clone(),
-            quorum_status: inner.quorum_status.clone(),
-            host: inner.host.clone(),
-        };
+        let raft = RaftService { member: inner.member.clone() };
         let raft =
             RaftServer::new(raft).max_decoding_message_size(limit).max_encoding_message_size(limit);
         let control = ControlServer::new(ControlService(inner.clone()))
@@ -180,12 +136,7 @@ impl Quorum {
 
     /// The node that leads the quorum, as far as this one knows.
     pub fn leader(&self) -> Option<BrokerId> {
-        self.0.leader_id().map(|leader| leader.node)
-    }
-
-    /// The quorum's term, which is the controller epoch.
-    pub fn term(&self) -> u64 {
-        self.0.quorum_status.borrow().term
+        self.0.member.status.borrow().leader.map(|leader| leader.node)
     }
 
     /// Whether this node is the active controller.
@@ -195,30 +146,20 @@ impl Quorum {
 
     /// Whether this node is part of the quorum, as a voter or as a learner.
     pub fn is_member(&self) -> bool {
-        self.0.quorum_status.borrow().is_member()
+        self.0.member.status.borrow().is_member()
     }
 
-    /// Whether this node votes and each voter is another node. That is not so while a voter whose
-    /// disk was lost still counts beside, or in the place of, the one with a new disk.
+    /// Whether this node votes, and no node id has two voters, as it has while a lost disk is replaced.
     pub fn is_complete(&self) -> bool {
-        let quorum_status = self.0.quorum_status.borrow();
+        let status = self.0.member.status.borrow();
         let mut seen = BTreeSet::new();
-        let mut voters = quorum_status.membership.voter_ids();
-        quorum_status.is_voter() && voters.all(|voter| seen.insert(voter.node))
-    }
-
-    /// The term in which this node is the active controller; for a node that never can be one the
-    /// channel is closed at `None`.
-    pub fn active(&self) -> watch::Receiver<Option<u64>> {
-        match &self.0.controller {
-            Some(controller) => controller.active.clone(),
-            None => watch::channel(None).1,
-        }
+        let mut voters = status.membership.voter_ids();
+        status.is_voter() && voters.all(|voter| seen.insert(voter.node))
     }
 
     /// Takes a decision on the active controller, which must be this node; resolves when its
     /// records are committed and applied here. `decide` gets the image, the brokers' sessions and
-    /// the moment that sessions count by; it is called again when its batch met another image.
+    /// the time on their clock. It is called again if the image changed before its batch was applied.
     ///
     /// # Errors
     /// [`DecideError::NotController`] where nothing was done; [`DecideError::Unconfirmed`] where
@@ -235,20 +176,11 @@ impl Quorum {
         self.0.decide(deadline, decide).await
     }
 
-    /// Has the active controller answer a client's request, wherever it is, and returns once this
-    /// node's image holds what was done.
-    ///
-    /// # Errors
-    /// [`ForwardError::NoController`] where nothing was done before the deadline.
-    pub async fn forward(&self, request: Forwarded) -> Result<Bytes, ForwardError> {
-        self.0.forward(request).await
-    }
-
     /// How long ago this node last heard from an active controller that a majority of the voters
     /// answers; before the first time, how long ago this node started. A controller that loses its
     /// majority still counts for the session timeout.
     pub fn time_since_controller(&self) -> Duration {
-        self.0.peers.time_since_controller()
+        self.0.member.peers.liveness.time_since_majority()
     }
 
     /// Whether this node has heard from such a controller within [`limits::CONTROLLER_LOST_AFTER`].
@@ -256,54 +188,31 @@ impl Quorum {
         self.time_since_controller() < limits::CONTROLLER_LOST_AFTER
     }
 
-    /// Registers this broker and keeps its session with the active controller. The registration's
-    /// incarnation must be that of the channels' identity.
-    pub fn start_session(&self, registration: Registration) -> ControllerSession {
-        let session = ControllerSession::start(self.0.clone(), registration);
-        let (mut state, inner) = (session.state(), Arc::downgrade(&self.0));
-        let host = &self.0.host;
-        host.spawn_essential(&host.control, "broker epoch", async move {
-            while state.changed().await.is_ok() {
-                let Some(inner) = inner.upgrade() else { return };
-                inner.own_epoch.send_replace(state.borrow_and_update().epoch);
-            }
-        });
-        session
-    }
-
-    /// The state of the quorum, as its leader sees it.
-    ///
-    /// # Errors
-    /// Where no leader answers.
-    pub async fn describe(&self) -> Result<QuorumDescription, ControllerRequestError> {
-        if let Some(description) = describe::local(&self.0) {
-            return Ok(description);
-        }
-        let reply = self.0.describe_remote().await?;
-        describe::decode(reply)
-            .map_err(|error| ControllerRequestError::Unavailable(error.to_string()))
+    /// Probes `nodes`, and returns those that do not answer within half a second.
+    pub async fn unreachable(&self, nodes: BTreeSet<BrokerId>) -> BTreeSet<BrokerId> {
+        hello::unreachable(&self.0.member.peers, nodes).await
     }
 
     /// Resolves when the quorum cannot go on here (a failed disk, metadata of a newer release); the
     /// process must stop then.
     pub async fn failed(&self) -> QuorumError {
-        let mut quorum_status = self.0.quorum_status.clone();
-        let stopped = quorum_status.wait_for(|quorum_status| quorum_status.stopped.is_some()).await;
-        let why = stopped.ok().and_then(|quorum_status| quorum_status.stopped.clone());
+        let mut status = self.0.member.status.clone();
+        let stopped = status.wait_for(|status| status.stopped.is_some()).await;
+        let why = stopped.ok().and_then(|status| status.stopped.clone());
         QuorumError::Stopped(why.unwrap_or_else(|| "it was dropped".to_owned()))
     }
 
     /// Hands the leadership of the quorum over, if this node has it and another voter can take it,
     /// and waits a moment for the new leader.
     pub async fn resign(&self) {
-        start::resign(&self.0).await;
+        start::resign(self.0.member.clone()).await;
     }
 
     /// Stops taking part; what was confirmed is durable already.
     pub async fn stop(&self) {
         self.0.log.stop_waiting();
-        let raft = self.0.raft.clone();
-        let stopping = self.0.host.control.spawn(async move { raft.shutdown().await });
+        let raft = self.0.member.raft.clone();
+        let stopping = self.0.member.host.control.spawn(async move { raft.shutdown().await });
         if let Ok(Err(error)) = stopping.await {
             tracing::debug!(%error, "the quorum stopped in a panic");
         }

@@ -1,6 +1,5 @@
 //! How this node calls the others of the quorum.
 
-use std::future::Future;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -46,21 +45,16 @@ pub(crate) fn transfer_time(bytes: usize) -> Duration {
 
 type CallError = RPCError<TypeConfig>;
 
-/// Makes a client for each member.
-pub(crate) struct Network {
-    pub(crate) peers: Peers,
-}
-
-impl RaftNetworkFactory<TypeConfig> for Network {
+impl RaftNetworkFactory<TypeConfig> for Peers {
     type Network = PeerClient;
 
     async fn new_client(&mut self, target: RaftId, node: &Place) -> PeerClient {
-        self.peers.learn_address(target.node, node);
+        self.learn_address(target.node, node);
         PeerClient {
-            peers: self.peers.clone(),
+            peers: self.clone(),
             target,
-            calls: self.peers.channels.channel(target.node, ChannelPurpose::Raft),
-            snapshots: self.peers.channels.channel(target.node, ChannelPurpose::Control),
+            calls: self.channels.channel(target.node, ChannelPurpose::Raft),
+            snapshots: self.channels.channel(target.node, ChannelPurpose::Control),
             acknowledged: None,
         }
     }
@@ -130,8 +124,8 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, CallError> {
-        if self.peers.is_stepping_aside() {
-            return Err(failed(&Status::unavailable("this leader is silent")));
+        if self.peers.liveness.is_stepping_aside() {
+            return Err(failed(&Status::unavailable("this leader steps aside")));
         }
         let request = raft::AppendRequest {
             to: Some(wire::encode_id(&self.target)),
@@ -157,7 +151,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
                 self.acknowledged = self.acknowledged.max(last);
                 Ok(AppendEntriesResponse::Success)
             }
-            // openraft takes it for a bug, and this leader would end.
+            // Passed on, this conflict would stop openraft on the leader.
             Some(Outcome::Conflict(_)) if self.acknowledged >= rpc.prev_log_id => {
                 let node = self.target.node;
                 log_limited!(

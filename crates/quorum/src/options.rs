@@ -71,7 +71,7 @@ pub struct Bootstrap {
 /// Times of the quorum.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Timing {
-    /// The leader says this often that it lives.
+    /// The interval of the leader's heartbeats.
     pub heartbeat: Duration,
     /// A silent leader is replaced after this at the earliest,
     pub election_min: Duration,
@@ -96,7 +96,7 @@ impl Default for Timing {
 }
 
 impl Timing {
-    /// How long a leader counts on not being replaced after a majority has heard it.
+    /// How long a voter refuses other candidates after a message of its leader.
     pub(crate) fn lease(&self) -> Duration {
         self.election_max / 2
     }

@@ -9,14 +9,14 @@ use tokio::sync::watch;
 use crate::Raft;
 use crate::types::{RaftId, StoredMembership, Vote};
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub(crate) struct QuorumStatus {
     pub(crate) me: RaftId,
     pub(crate) term: u64,
     /// The vote for the leader or for a candidate.
     pub(crate) vote: Vote,
     pub(crate) leader: Option<RaftId>,
-    pub(crate) last_log: Option<u64>,
+    has_log: bool,
     pub(crate) membership: Arc<StoredMembership>,
     /// Why openraft stopped, if it did.
     pub(crate) stopped: Option<String>,
@@ -32,19 +32,10 @@ impl QuorumStatus {
             term: server.vote.leader_id().term,
             vote: server.vote,
             leader: server.current_leader,
-            last_log: last_log.map(|last| last.index),
+            has_log: last_log.is_some(),
             membership: server.membership_config.clone(),
             stopped: None,
         }
-    }
-
-    fn differs(&self, other: &QuorumStatus) -> bool {
-        self.term != other.term
-            || self.vote != other.vote
-            || self.leader != other.leader
-            || self.last_log.is_some() != other.last_log.is_some()
-            || self.membership.log_id() != other.membership.log_id()
-            || self.stopped != other.stopped
     }
 
     /// The term in which this node leads, if it does.
@@ -61,8 +52,7 @@ impl QuorumStatus {
     }
 }
 
-/// Follows openraft's metrics; ends with it. Those of the server change with the standing only, and
-/// not, as the others do, with every message.
+/// Follows openraft's server metrics until it stops. Its other metrics change with every message.
 pub(crate) fn follow(raft: &Raft, host: &Host) -> watch::Receiver<QuorumStatus> {
     let (sender, receiver) = watch::channel(QuorumStatus::of(raft));
     let raft = raft.clone();
@@ -70,34 +60,19 @@ pub(crate) fn follow(raft: &Raft, host: &Host) -> watch::Receiver<QuorumStatus> 
         let (mut server, mut data) = (raft.server_metrics(), raft.data_metrics());
         loop {
             let now = QuorumStatus::of(&raft);
-            let empty = now.last_log.is_none();
-            sender.send_if_modified(|quorum_status| {
-                let changed = quorum_status.differs(&now);
-                *quorum_status = now;
-                changed
-            });
-            // Whether there is a log at all matters once.
-            let changed = if empty {
-                tokio::select! {
-                    biased;
-                    changed = server.changed() => changed,
-                    changed = data.changed() => changed,
-                }
-            } else {
-                server.changed().await
+            sender.send_if_modified(|status| std::mem::replace(status, now.clone()) != now);
+            let changed = tokio::select! {
+                biased;
+                changed = server.changed() => changed,
+                changed = data.changed(), if !now.has_log => changed,
             };
             if changed.is_err() {
                 break;
             }
         }
         let why = raft.metrics().borrow_watched().running_state.clone().err();
-        sender.send_modify(|quorum_status| {
-            *quorum_status = QuorumStatus::of(&raft);
-            quorum_status.stopped = Some(match why {
-                Some(fatal) => fatal.to_string(),
-                None => "it was shut down".to_owned(),
-            });
-        });
+        let why = why.map_or_else(|| "it was shut down".to_owned(), |fatal| fatal.to_string());
+        sender.send_replace(QuorumStatus { stopped: Some(why), ..QuorumStatus::of(&raft) });
     });
     receiver
 }

@@ -1,7 +1,6 @@
 //! The quorum's own calls, as this node answers them.
 
 use bytes::BytesMut;
-use millrace_host::Host;
 use millrace_model::limits::MAX_METADATA_SNAPSHOT_BYTES;
 use millrace_rpc::proto::raft;
 use millrace_rpc::proto::raft::append_reply::Outcome;
@@ -10,20 +9,14 @@ use millrace_rpc::tonic::{Request, Response, Status, Streaming, async_trait};
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest,
 };
-use tokio::sync::watch;
 
-use crate::Raft;
 use crate::elections;
-use crate::peers::Peers;
-use crate::quorum_status::QuorumStatus;
+use crate::member::Member;
 use crate::types::{LogId, Snapshot, SnapshotMeta, TypeConfig, Vote};
 use crate::wire;
 
 pub(crate) struct RaftService {
-    pub(crate) raft: Raft,
-    pub(crate) peers: Peers,
-    pub(crate) quorum_status: watch::Receiver<QuorumStatus>,
-    pub(crate) host: Host,
+    pub(crate) member: Member,
 }
 
 impl RaftService {
@@ -31,18 +24,18 @@ impl RaftService {
     /// have been wiped, and it has another identity now.
     fn check_target(&self, to: Option<&raft::Id>) -> Result<(), Status> {
         let to = wire::decode_id(to.ok_or(wire::Malformed("target"))?)?;
-        if to != self.peers.me {
-            let what = format!("this is {}, the call is for {to}", self.peers.me);
+        if to != self.member.peers.me {
+            let what = format!("this is {}, the call is for {to}", self.member.peers.me);
             return Err(Status::failed_precondition(what));
         }
         Ok(())
     }
 
-    /// The log lacks an entry that this node acknowledged to the very leader that sent the call. Its
-    /// vote could cost the cluster what was confirmed by it.
+    /// The log lacks an entry that this node acknowledged to the calling leader. With its vote, a
+    /// leader could be elected that lacks committed entries.
     fn end_for_lost_entries(&self, missing: Option<LogId>) {
         let index = missing.map_or(0, |id| id.index);
-        (self.host.fatal)(&format!(
+        (self.member.host.fatal)(&format!(
             "the metadata log lacks entry {index}, which this node had acknowledged as written: the \
              disk does not keep what it reports as written. Replace it, and start this node with an \
              empty metadata directory; it then joins the quorum anew"
@@ -72,16 +65,16 @@ impl Service for RaftService {
             leader_commit: request.committed.as_ref().map(wire::decode_log_id),
             entries: entries.collect::<Result<_, _>>()?,
         };
-        let outcome = match self.raft.append_entries(rpc).await.map_err(stopped)? {
+        let outcome = match self.member.raft.append_entries(rpc).await.map_err(stopped)? {
             AppendEntriesResponse::Success | AppendEntriesResponse::PartialSuccess(_) => {
-                self.peers.note_leader_contact(vote.leader_id().voted_for);
+                self.member.peers.liveness.confirm_leader(vote.leader_id().voted_for);
                 Outcome::Success(true)
             }
             AppendEntriesResponse::Conflict => {
                 if acknowledged.is_some() && acknowledged >= previous {
                     self.end_for_lost_entries(previous);
                 }
-                self.peers.note_leader_contact(vote.leader_id().voted_for);
+                self.member.peers.liveness.confirm_leader(vote.leader_id().voted_for);
                 Outcome::Conflict(true)
             }
             AppendEntriesResponse::HigherVote(vote) => Outcome::Higher(wire::encode_vote(&vote)),
@@ -101,11 +94,10 @@ impl Service for RaftService {
             leadership_transfer: request.leadership_transfer,
         };
         let answer = if request.pre_vote {
-            let quorum_status = self.quorum_status.borrow().clone();
-            elections::recheck_leader(&self.raft, &self.peers, &quorum_status).await;
-            self.raft.pre_vote(rpc).await
+            elections::recheck_leader(&self.member).await;
+            self.member.raft.pre_vote(rpc).await
         } else {
-            self.raft.vote(rpc).await
+            self.member.raft.vote(rpc).await
         };
         let answer = answer.map_err(stopped)?;
         Ok(Response::new(raft::VoteReply {
@@ -120,8 +112,8 @@ impl Service for RaftService {
         request: Request<Streaming<raft::SnapshotChunk>>,
     ) -> Result<Response<raft::SnapshotReply>, Status> {
         let (vote, snapshot) = self.receive(request.into_inner()).await?;
-        self.peers.note_leader_contact(vote.leader_id().voted_for);
-        let installing = self.raft.install_full_snapshot(vote, snapshot);
+        self.member.peers.liveness.confirm_leader(vote.leader_id().voted_for);
+        let installing = self.member.raft.install_full_snapshot(vote, snapshot);
         let answer = installing.await.map_err(stopped)?;
         let vote = Some(wire::encode_vote(&answer.vote));
         Ok(Response::new(raft::SnapshotReply { vote }))
@@ -135,13 +127,13 @@ impl Service for RaftService {
         let from = wire::decode_some_vote(request.from.as_ref())?;
         let to = wire::decode_id(request.to.as_ref().ok_or(wire::Malformed("target"))?)?;
         let last = request.last.as_ref().map(wire::decode_log_id);
-        // A leader that names itself gives up; the request takes back the lease it has here.
-        let quorum_status = self.quorum_status.borrow().clone();
-        let is_isolated = from.leader_id().voted_for == to && from == quorum_status.vote;
+        // A leader that names itself has lost its majority. The request drops its lease.
+        let status = self.member.status.borrow().clone();
+        let is_isolated = from.leader_id().voted_for == to && from == status.vote;
         let rpc = TransferLeaderRequest::new(from, to, last);
-        let answer = self.raft.handle_transfer_leader(rpc).await.map_err(stopped)?;
-        if is_isolated && to != self.peers.me {
-            self.peers.note_leader_isolated();
+        let answer = self.member.raft.handle_transfer_leader(rpc).await.map_err(stopped)?;
+        if is_isolated && to != self.member.peers.me {
+            self.member.peers.liveness.note_leader_isolated(to);
         }
         let refusal = answer.err().map(|refusal| refusal.to_string()).unwrap_or_default();
         Ok(Response::new(raft::TransferReply { refusal }))
@@ -166,7 +158,7 @@ impl RaftService {
                 return Err(Status::resource_exhausted("the snapshot is too large"));
             }
             data.extend_from_slice(&chunk.data);
-            if let (true, Some((vote, meta))) = (chunk.last, begun.take_if(|_| chunk.last)) {
+            if let Some((vote, meta)) = begun.take_if(|_| chunk.last) {
                 if crc32c::crc32c(&data) != chunk.checksum {
                     return Err(Status::data_loss("the snapshot's checksum does not match"));
                 }

@@ -1,26 +1,23 @@
 //! Starting this node's part in the quorum, and handing its leadership over before a stop.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{Config, SnapshotPolicy};
 
-use crate::controller::{ControllerSettings, ControllerTask};
+use crate::controller::ControllerTask;
 use crate::elections::Elections;
 use crate::error::QuorumError;
 use crate::formation::Formation;
 use crate::log::{LogStore, Owner};
-use crate::network::Network;
+use crate::member::Member;
 use crate::options::{QuorumOptions, Timing};
 use crate::peers::Peers;
 use crate::state_machine::{Machine, Published};
-use crate::tick_control::TickControl;
-use crate::types::RaftId;
 use crate::{
-    Quorum, QuorumInner, Raft, SessionTimeouts, controller_loss, controller_registration, describe,
-    quorum_status,
+    Quorum, QuorumInner, Raft, controller_loss, controller_registration, describe, quorum_status,
+    tick_control,
 };
 
 /// The quorum's directory within the metadata directory.
@@ -47,9 +44,9 @@ impl Quorum {
     }
 }
 
-/// openraft counts a follower's patience from the end of the leader's lease, which lasts the
-/// longest election timeout: half of what is wanted in all. The shortest one is also how long it
-/// waits for a vote, which the voter's disk has to keep first.
+/// openraft starts a follower's election timeout when the leader's lease ends, and the lease lasts its
+/// longest election timeout. So each is half of the configured time. The shortest timeout also limits the
+/// wait for a vote, which the voter must sync first.
 fn config(timing: &Timing, cluster_id: &str) -> Result<Config, QuorumError> {
     let ms = |span: Duration| u64::try_from(span.as_millis()).unwrap_or(u64::MAX);
     let lease = ms(timing.lease());
@@ -60,7 +57,7 @@ fn config(timing: &Timing, cluster_id: &str) -> Result<Config, QuorumError> {
             .saturating_sub(lease)
             .max(ms(timing.heartbeat) + 1),
         election_timeout_max: lease,
-        // It would have a leader fall silent whose followers answer late, on a busy machine.
+        // On a busy machine this would stop the heartbeats of a leader whose followers answer late.
         quorum_loss_probe_interval: None,
         enable_pre_vote: Some(true),
         enable_leader_restore: Some(false),
@@ -77,118 +74,56 @@ fn config(timing: &Timing, cluster_id: &str) -> Result<Config, QuorumError> {
 }
 
 async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
-    let identity = options.channels.identity().clone();
-    let me = RaftId { node: identity.node, directory: identity.directory };
-    let configured: BTreeMap<_, _> =
-        options.voters.iter().map(|voter| (voter.id, voter.place.clone())).collect();
     if options.voters.is_empty() && options.bootstrap_servers.is_empty() {
         return Err(QuorumError::Options("neither voters nor bootstrap servers".to_owned()));
     }
-    let host = options.host.clone();
-    let peers = Peers::new(me, options.channels.clone(), configured, host.clock.clone());
+    let (host, peers) = (options.host.clone(), Peers::new(&options));
+    let cluster_id = &options.channels.identity().cluster_id;
     let directory = options.metadata_dir.join(DIRECTORY);
-    let owner = Owner { cluster_id: identity.cluster_id.to_string(), id: me };
+    let owner = Owner { cluster_id: cluster_id.to_string(), id: peers.me };
     let log = LogStore::open(&host, &directory, owner).await?;
     let published = Published::new();
     let machine = Machine::open(&host, directory, log.purged(), published.clone()).await?;
-    let config = Arc::new(config(&options.timing, &identity.cluster_id)?);
-    let network = Network { peers: peers.clone() };
-    let raft = Raft::new(me, config, network, log.clone(), machine).await;
+    let config = Arc::new(config(&options.timing, cluster_id)?);
+    let raft = Raft::new(peers.me, config, peers.clone(), log.clone(), machine).await;
     let raft = raft.map_err(|error| QuorumError::Stopped(error.to_string()))?;
-    if !options.is_controller {
-        // Ticks are for leaders and for those who may become one.
-        raft.runtime_config().tick(false);
+    let status = quorum_status::follow(&raft, &host);
+    let member = Member { raft, host, peers, options: Arc::new(options), status };
+    let is_controller = member.options.is_controller;
+    let inner = Arc::new(QuorumInner {
+        controller: is_controller.then(|| ControllerTask::start(&member, &published)),
+        member: member.clone(),
+        log: log.clone(),
+        published,
+        membership_change: Arc::default(),
+        contacts: Arc::default(),
+        own_epoch: Default::default(),
+    });
+    member.spawn("quorum formation", Formation { member: member.clone(), log }.run());
+    member.spawn("controller watch", controller_loss::report(member.clone()));
+    member.spawn("quorum elections", Elections::new(member.clone()).run());
+    if is_controller {
+        member.spawn("quorum heartbeats", tick_control::run(member.clone()));
+    } else {
+        // Only a node that can become the leader needs openraft's timer.
+        member.raft.runtime_config().tick(false);
     }
-    let registration = options.registration.clone().filter(|_| options.is_controller);
-    let inner = assemble(options, raft, log, peers, published);
-    if let Some(registration) = registration {
-        let keeping =
-            controller_registration::keep_registered(Arc::downgrade(&inner), registration);
-        host.spawn_essential(&host.control, "controller registration", keeping);
+    if let Some(registration) = member.options.registration.clone().filter(|_| is_controller) {
+        let task = controller_registration::keep_registered(Arc::downgrade(&inner), registration);
+        member.spawn("controller registration", task);
     }
-    let tracking = describe::track_members(Arc::downgrade(&inner));
-    host.spawn_essential(&host.control, "quorum member tracking", tracking);
+    member.spawn("quorum members", describe::track_members(member.clone(), inner.contacts.clone()));
     Ok(Quorum(inner))
 }
 
-fn assemble(
-    options: QuorumOptions,
-    raft: Raft,
-    log: LogStore,
-    peers: Peers,
-    published: Published,
-) -> Arc<QuorumInner> {
-    let host = options.host;
-    let quorum_status = quorum_status::follow(&raft, &host);
-    let (heartbeat, tick_after_silence) =
-        (options.timing.heartbeat, options.timing.election_min / 2);
-    let settings = ControllerSettings {
-        timing: options.timing,
-        session_timeout: options.session_timeout,
-        rebalance: options.balance,
-        bootstrap: options.bootstrap,
-        registration: options.registration,
-    };
-    let controller = options.is_controller.then(|| {
-        let (raft, peers) = (raft.clone(), peers.clone());
-        ControllerTask::start(raft, &host, peers, quorum_status.clone(), &published, settings)
-    });
-    let formation = Formation {
-        raft: raft.clone(),
-        log: log.clone(),
-        host: host.clone(),
-        peers: peers.clone(),
-        quorum_status: quorum_status.clone(),
-        voters: options.voters,
-        bootstrap_servers: options.bootstrap_servers,
-        place: options.place,
-        is_controller: options.is_controller,
-    };
-    host.spawn_essential(&host.control, "quorum formation", formation.run());
-    let reporting = controller_loss::report(peers.clone(), quorum_status.clone());
-    host.spawn_essential(&host.control, "controller watch", reporting);
-    let elections =
-        Elections::new(raft.clone(), host.clone(), peers.clone(), quorum_status.clone());
-    host.spawn_essential(&host.control, "quorum elections", elections.run());
-    if options.is_controller {
-        let tick_control = TickControl {
-            raft: raft.clone(),
-            host: host.clone(),
-            peers: peers.clone(),
-            quorum_status: quorum_status.clone(),
-            heartbeat,
-            tick_after_silence,
-        };
-        host.spawn_essential(&host.control, "quorum heartbeats", tick_control.run());
-    }
-    Arc::new(QuorumInner {
-        raft,
-        log,
-        host,
-        peers,
-        quorum_status,
-        published,
-        settings: SessionTimeouts {
-            session_timeout: options.session_timeout,
-            heartbeat_interval: options.heartbeat_interval,
-        },
-        controller,
-        forward: options.forward,
-        membership_change: Arc::default(),
-        contacts: describe::MemberContacts::default(),
-        own_epoch: tokio::sync::watch::Sender::new(None),
-    })
-}
-
-/// Hands the leadership to the voter that has come farthest.
-pub(crate) async fn resign(inner: &QuorumInner) {
-    let mut quorum_status = inner.quorum_status.clone();
-    let now = quorum_status.borrow_and_update().clone();
+/// Transfers the leadership to the voter with the longest log.
+pub(crate) async fn resign(Member { raft, mut status, .. }: Member) {
+    let now = status.borrow_and_update().clone();
     if now.leads().is_none() {
         return;
     }
     let successor = {
-        let metrics = inner.raft.metrics();
+        let metrics = raft.metrics();
         let metrics = metrics.borrow_watched();
         let matched = metrics.replication.iter().flatten();
         let voters = matched.filter(|(id, _)| {
@@ -197,9 +132,8 @@ pub(crate) async fn resign(inner: &QuorumInner) {
         voters.max_by_key(|(_, matched)| **matched).map(|(id, _)| *id)
     };
     let Some(successor) = successor else { return };
-    if inner.raft.trigger().transfer_leader(successor).await.is_ok() {
-        let handed_over =
-            quorum_status.wait_for(|s| s.leader.is_some_and(|leader| leader != now.me));
+    if raft.trigger().transfer_leader(successor).await.is_ok() {
+        let handed_over = status.wait_for(|s| s.leader.is_some_and(|leader| leader != now.me));
         let _ = tokio::time::timeout(RESIGN_LIMIT, handed_over).await;
     }
 }

@@ -96,6 +96,10 @@ fn decode_membership(membership: &raft::Membership) -> Result<Membership, Malfor
     Membership::new(sets, members).map_err(|_| Malformed("membership"))
 }
 
+pub(crate) fn encode_place(place: &Place) -> raft::Node {
+    raft::Node { host: place.host.clone(), port: place.port.into() }
+}
+
 pub(crate) fn decode_place(node: Option<&raft::Node>) -> Result<Place, Malformed> {
     let node = node.ok_or(Malformed("node"))?;
     let port = u16::try_from(node.port).map_err(|_| Malformed("port"))?;

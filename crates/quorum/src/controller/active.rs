@@ -1,205 +1,180 @@
 //! One term as the active controller.
 
 use std::collections::VecDeque;
-use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, OptionFuture};
+use millrace_host::ActiveClock;
 use millrace_metadata::{BatchWriter, Decision, Image, Sessions, decide};
+use millrace_model::liveness::{
+    LONGEST_SWEEP_GAP, PREVIOUS_LEADER_PROBE_TIMEOUT, PeerState, RECONNECT_GRACE, SWEEP_INTERVAL,
+    Timeouts,
+};
 use millrace_model::{BrokerEpoch, BrokerId};
 use openraft::errors::{ClientWriteError, RaftError};
+use tokio::sync::oneshot::{self, error::TryRecvError};
 use tokio::time::{Instant, Interval, interval_at};
 
-use super::{ControllerEvent, ControllerTask, PendingDecision, new_decision};
-use crate::Raft;
+use super::{ControllerEvent, ControllerTask, DecisionResult, PendingDecision, new_decision};
 use crate::error::DecideError;
-use crate::hello::{self, ProbeResult};
+use crate::member::Member;
 use crate::network::transfer_time;
 use crate::options::Bootstrap;
-use crate::types::{Applied, Proposal, TypeConfig};
+use crate::types::{Applied, Proposal};
+use crate::{elections, hello};
 
-/// Sessions are looked at when one may end, when heartbeats come, and this often at least: time in
-/// which the controller does not run does not count against them, so it must be seen to run.
-const SWEEP_INTERVAL: Duration = Duration::from_millis(125);
-
-/// They are looked at no more often than this.
+/// Sessions are checked after each event and when one may expire, but no more often than this.
 const MIN_SWEEP_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Records of one batch; what is beyond goes into the next.
 const MAX_RECORDS: usize = 20_000;
 
-/// How often brokers that have room again are looked at: they may not be in sync yet.
+/// How often leaderships are offered to brokers that are healthy again; these may not be in sync yet.
 const LEADER_RETURN_INTERVAL: Duration = Duration::from_secs(1);
-
-/// How long the controller that fell silent before this one is given to answer.
-const PREVIOUS_LEADER_PROBE_TIMEOUT: Duration = Duration::from_millis(200);
-
-/// A broker that has not come to a new controller by then is probed once more: it may have died
-/// between the first probe and its session.
-const SECOND_PROBE_DELAY: Duration = Duration::from_millis(250);
-
-/// How long a broker whose stream ended is probed.
-const PROBE_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Longest wait of a decision of the controller's own.
 const OWN_DECISION_TIMEOUT: Duration = Duration::from_secs(60);
 
-enum ProposalOutcome {
-    Applied(Applied),
-    /// Certainly not done, and not this node's to do.
-    NotLeader,
-    /// Perhaps done.
-    Unknown,
+struct InFlightBatch {
+    outcome: BoxFuture<'static, Result<Applied, DecideError>>,
+    decisions: Vec<Box<dyn PendingDecision>>,
 }
 
-struct InFlightBatch {
-    outcome: BoxFuture<'static, ProposalOutcome>,
-    decisions: Vec<Box<dyn PendingDecision>>,
+/// Why the controller probes a broker.
+#[derive(Clone, Copy)]
+enum Probe {
+    /// The broker has no stream. If it does not answer, its session decides.
+    NoStream { delay: Duration },
+    /// The broker was the controller and has missed an election timeout. If it does not answer, it is dead.
+    PreviousLeader,
 }
 
 pub(super) struct ActiveController<'a> {
     controller: &'a mut ControllerTask,
+    member: Member,
     term: u64,
+    /// The clock of `sessions`.
+    clock: ActiveClock,
     sessions: Sessions,
     queue: VecDeque<Box<dyn PendingDecision>>,
     in_flight: Option<InFlightBatch>,
-    /// A decision to fence is queued or in flight.
-    pending_fence: Option<tokio::sync::oneshot::Receiver<()>>,
+    /// The answer to the last decision to fence.
+    fencing: Option<oneshot::Receiver<DecisionResult<()>>>,
     last_sweep: Instant,
-    rebalance: Option<Interval>,
-    /// When leaderships were last brought back to brokers with room again.
+    next_sweep: Instant,
+    /// When leaderships were last offered to brokers that are healthy again.
     leaders_returned_at: Instant,
 }
 
 impl<'a> ActiveController<'a> {
     pub(super) fn new(controller: &'a mut ControllerTask, term: u64) -> ActiveController<'a> {
-        let last_sweep = controller.host.clock.now();
-        let rebalance = controller.settings.rebalance.map(|rebalance| {
-            interval_at(controller.host.clock.now() + rebalance.interval, rebalance.interval)
-        });
-        let sessions = Sessions::new(controller.settings.session_timeout);
+        let member = controller.member.clone();
+        let now = member.host.clock.now();
         ActiveController {
+            clock: ActiveClock::new(member.host.clock.clone(), LONGEST_SWEEP_GAP),
+            sessions: Sessions::new(member.options.session_timeout),
             controller,
+            member,
             term,
-            sessions,
             queue: VecDeque::new(),
             in_flight: None,
-            pending_fence: None,
-            last_sweep,
-            rebalance,
-            leaders_returned_at: last_sweep,
+            fencing: None,
+            last_sweep: now,
+            next_sweep: now + SWEEP_INTERVAL,
+            leaders_returned_at: now,
         }
     }
 
     pub(super) async fn run(mut self) {
         self.start_sessions();
         self.bootstrap_cluster();
-        while self.controller.quorum_status.borrow_and_update().leads() == Some(self.term) {
+        let every = self.member.options.balance.map(|balance| balance.interval);
+        let mut rebalance = every.map(|every| interval_at(self.last_sweep + every, every));
+        while self.member.status.borrow_and_update().leads() == Some(self.term) {
             if self.in_flight.is_none() {
                 self.propose();
             }
-            let next_sweep = self.next_sweep();
+            let outcome =
+                OptionFuture::from(self.in_flight.as_mut().map(|batch| &mut batch.outcome));
+            let rebalance = OptionFuture::from(rebalance.as_mut().map(Interval::tick));
             tokio::select! {
                 biased;
-                changed = self.controller.quorum_status.changed() => {
-                    if changed.is_err() {
-                        break;
+                changed = self.member.status.changed() => if changed.is_err() { break },
+                Some(outcome) = outcome => self.finish_batch(outcome),
+                () = tokio::time::sleep_until(self.next_sweep) => self.sweep(),
+                Some(_) = rebalance => self.propose_rebalance(),
+                event = self.controller.events.recv() => {
+                    let Some(event) = event else { break };
+                    self.handle_event(event);
+                    if self.member.host.clock.now() >= self.last_sweep + MIN_SWEEP_INTERVAL {
+                        self.sweep();
                     }
                 }
-                outcome = outcome_of(&mut self.in_flight) => self.finish_batch(outcome),
-                () = tokio::time::sleep_until(next_sweep) => self.sweep(),
-                () = next_balance(&mut self.rebalance) => self.propose_rebalance(),
-                event = self.controller.events.recv() => match event {
-                    Some(event) => {
-                        self.handle_event(event);
-                        if self.controller.host.clock.now() >= self.last_sweep + MIN_SWEEP_INTERVAL {
-                            self.sweep();
-                        }
-                    }
-                    None => break,
-                },
             }
         }
-        self.fail_pending_decisions();
+        self.finish_batch(Err(DecideError::Unconfirmed));
+        for decision in self.queue {
+            decision.resolve(Err(self.member.not_controller()));
+        }
     }
 
-    fn next_sweep(&self) -> Instant {
-        let least = self.last_sweep + SWEEP_INTERVAL;
-        let last_sweep = self.last_sweep.duration_since(self.controller.started_at);
-        let ends = self.sessions.next_deadline(last_sweep);
-        let ends = ends.map_or(least, |ends| self.controller.started_at + ends);
-        ends.min(least).max(self.last_sweep + MIN_SWEEP_INTERVAL)
+    /// The state of this leader's majority. If it is suspect, openraft accepts no proposal. If it is
+    /// dead, another node may be the controller, so this one must not confirm any broker's session.
+    fn majority(&self) -> PeerState {
+        let Member { options, host, .. } = &self.member;
+        let (suspect_after, dead_after) = (options.timing.lease(), options.session_timeout);
+        self.member.majority().state(Timeouts { suspect_after, dead_after }, host.clock.now())
     }
 
+    /// Acts on the liveness of the majority and of the brokers.
     fn sweep(&mut self) {
-        self.last_sweep = self.controller.host.clock.now();
-        let answered = self.last_sweep.checked_sub(self.controller.time_since_majority_ack());
-        answered.into_iter().for_each(|at| self.controller.peers.note_controller(at));
-        if self.controller.is_isolated() {
-            self.controller.step_aside();
+        let was_paused = self.clock.beat();
+        let (now, answered_at) = (self.clock.now(), self.member.majority().confirmed_at);
+        self.last_sweep = self.member.host.clock.now();
+        if was_paused {
+            self.sessions.grant_grace(now);
         }
-        self.fence_expired_brokers();
-        if !self.controller.has_lease() {
-            return;
-        }
-        if self.rebalance.is_some()
-            && self.last_sweep >= self.leaders_returned_at + LEADER_RETURN_INTERVAL
-        {
-            self.leaders_returned_at = self.last_sweep;
-            let now = self.controller.now();
-            if !self.sessions.with_room_again(now).is_empty() {
-                self.queue_own_decision(decide::bring_back);
+        self.member.peers.liveness.confirm_majority(answered_at);
+        self.sessions.majority_answered(now.saturating_sub(self.last_sweep - answered_at), now);
+        let wait = self.sessions.next_deadline(now).map_or(SWEEP_INTERVAL, |end| end - now);
+        self.next_sweep = self.last_sweep + wait.clamp(MIN_SWEEP_INTERVAL, SWEEP_INTERVAL);
+        match self.majority() {
+            PeerState::Alive => {
+                self.fence_expired_brokers(now);
+                self.return_leaders(now);
             }
+            PeerState::Suspect => {}
+            PeerState::Dead => elections::step_aside(&self.member),
         }
     }
 
     fn start_sessions(&mut self) {
         let image = self.controller.image();
-        let now = self.controller.now();
-        self.sessions.activate(&image, now);
-        let previous_leader = self.controller.peers.previous_leader().map(|id| id.node);
-        let me = self.controller.peers.channels.identity();
-        let (me, incarnation) = (me.node, me.incarnation);
+        self.sessions.activate(&image, self.clock.now());
+        let previous_leader = self.member.peers.liveness.last_leader().map(|(id, _)| id.node);
+        let me = self.member.peers.channels.identity();
         for broker in image.brokers().filter(|broker| !broker.fenced) {
-            if broker.id == me {
-                // Left behind by the run of this process before this one.
-                if broker.incarnation != incarnation {
-                    self.sessions.gone(me);
+            if broker.id == me.node {
+                if broker.incarnation != me.incarnation {
+                    self.sessions.end(broker.id, broker.epoch);
                 }
             } else if Some(broker.id) == previous_leader {
-                self.probe(
-                    broker.id,
-                    broker.epoch,
-                    Duration::ZERO,
-                    PREVIOUS_LEADER_PROBE_TIMEOUT,
-                    true,
-                );
+                self.probe(broker.id, broker.epoch, Probe::PreviousLeader);
             } else {
-                for after in [Duration::ZERO, SECOND_PROBE_DELAY] {
-                    self.probe(broker.id, broker.epoch, after, PROBE_TIMEOUT, false);
+                // Twice, since the broker may die after the first probe and before it opens a stream.
+                for delay in [Duration::ZERO, RECONNECT_GRACE] {
+                    self.probe(broker.id, broker.epoch, Probe::NoStream { delay });
                 }
             }
         }
     }
 
-    fn fail_pending_decisions(&mut self) {
-        let leader = self.controller.quorum_status.borrow().leader.map(|leader| leader.node);
-        let leader = leader.filter(|leader| *leader != self.controller.peers.me.node);
-        for decision in self.queue.drain(..) {
-            decision.resolve(Err(DecideError::NotController { leader }));
-        }
-        for decision in self.in_flight.take().into_iter().flat_map(|f| f.decisions) {
-            decision.resolve(Err(DecideError::Unconfirmed));
-        }
-    }
-
     fn handle_event(&mut self, event: ControllerEvent) {
-        let now = self.controller.now();
-        self.controller.count_streams(&event);
+        let now = self.clock.now();
         match event {
             ControllerEvent::Decide(_) | ControllerEvent::Heartbeat(..)
-                if self.controller.is_isolated() =>
+                if self.majority() == PeerState::Dead =>
             {
                 self.controller.refuse(event);
             }
@@ -207,97 +182,79 @@ impl<'a> ActiveController<'a> {
             ControllerEvent::Heartbeat(beat, pending) => {
                 let image = self.controller.image();
                 if image.broker(beat.id).is_some_and(|broker| broker.epoch == beat.epoch) {
-                    // Counts from its arrival, however long the decision takes.
+                    // A heartbeat counts from its arrival, however long the decision takes.
                     self.sessions.heard(beat.id, beat.epoch, beat.image_version, now);
                 }
                 self.queue.push_back(pending);
             }
-            ControllerEvent::SessionStreamOpened(id, epoch) => {
-                self.sessions.stream_began(id, epoch, now)
-            }
-            ControllerEvent::SessionStreamClosed(id, epoch) => {
-                if !self.controller.has_stream(id, epoch) {
-                    self.sessions.stream_ended(id, epoch, now);
-                    self.probe(id, epoch, Duration::ZERO, PROBE_TIMEOUT, false);
+            ControllerEvent::StreamOpened { id, epoch, term } => {
+                if term == Some(self.term) {
+                    self.sessions.stream_began(id, epoch, now);
                 }
             }
-            ControllerEvent::BrokerGone(id, epoch) => {
-                let counts = self.sessions.get(id).is_some_and(|s| s.epoch == epoch);
-                if counts && !self.controller.has_stream(id, epoch) {
+            ControllerEvent::StreamClosed { id, epoch, term } => {
+                if term == Some(self.term) && self.sessions.stream_ended(id, epoch, now) {
+                    self.probe(id, epoch, Probe::NoStream { delay: Duration::ZERO });
+                }
+            }
+            ControllerEvent::BrokerDead(id, epoch) => {
+                if self.sessions.end(id, epoch) {
                     tracing::info!(broker = %id, "a broker does not answer any more: fencing it");
-                    self.sessions.gone(id);
-                    self.fence_expired_brokers();
+                    self.sweep();
                 }
             }
         }
     }
 
-    /// Finds out, beside this task, whether a broker is there; silence counts where `is_timeout_fatal`.
-    fn probe(
-        &self,
-        id: BrokerId,
-        epoch: BrokerEpoch,
-        after: Duration,
-        limit: Duration,
-        is_timeout_fatal: bool,
-    ) {
-        let Some(inbox) = self.controller.inbox.upgrade() else {
-            return;
-        };
+    /// Finds out in another task whether the registered process still runs.
+    fn probe(&self, id: BrokerId, epoch: BrokerEpoch, why: Probe) {
         let image = self.controller.image();
         let registered = image.broker(id).filter(|broker| broker.epoch == epoch);
-        let Some(incarnation) = registered.map(|broker| broker.incarnation) else {
-            return;
+        let Some((broker, inbox)) = registered.zip(self.controller.inbox.upgrade()) else { return };
+        let (incarnation, peers) = (broker.incarnation, self.member.peers.clone());
+        let (delay, limit) = match why {
+            Probe::NoStream { delay } => (delay, RECONNECT_GRACE),
+            Probe::PreviousLeader => (Duration::ZERO, PREVIOUS_LEADER_PROBE_TIMEOUT),
         };
-        let peers = self.controller.peers.clone();
-        self.controller.host.control.spawn(async move {
-            tokio::time::sleep(after).await;
-            let gone = match hello::probe(&peers, id, limit).await {
-                // Another run of its process answers: the registered one has ended.
-                ProbeResult::Answered(hello) => hello.incarnation != incarnation,
-                ProbeResult::Refused => true,
-                ProbeResult::Silent => is_timeout_fatal,
-            };
-            if gone {
+        self.member.host.control.spawn(async move {
+            tokio::time::sleep(delay).await;
+            let probing = hello::probe(&peers, id, limit, |hello| hello.incarnation == incarnation);
+            if let (PeerState::Dead, _) | (PeerState::Suspect, Probe::PreviousLeader) =
+                (probing.await, why)
+            {
                 // The controller task may have ended.
-                let _ = inbox.send(ControllerEvent::BrokerGone(id, epoch)).await;
+                let _ = inbox.send(ControllerEvent::BrokerDead(id, epoch)).await;
             }
         });
     }
 
-    /// Fences the brokers whose session is over. A controller that no majority answers fences
-    /// none: it may itself be cut off.
-    fn fence_expired_brokers(&mut self) {
-        let now = self.controller.now();
-        self.sessions.step(now);
-        let answered = now.saturating_sub(self.controller.time_since_majority_ack());
-        self.sessions.majority_answered(answered, now);
-        if !self.controller.has_lease() {
+    fn fence_expired_brokers(&mut self, now: Duration) {
+        self.fencing.take_if(|answer| answer.try_recv() != Err(TryRecvError::Empty));
+        if self.fencing.is_some() || self.sessions.expired(&self.controller.image(), now).is_empty()
+        {
             return;
         }
-        if let Some(pending_fence) = &mut self.pending_fence {
-            if pending_fence.try_recv() == Err(tokio::sync::oneshot::error::TryRecvError::Empty) {
-                return;
-            }
-            self.pending_fence = None;
-        }
-        if self.sessions.expired(&self.controller.image(), now).is_empty() {
-            return;
-        }
-        let (done, pending_fence) = tokio::sync::oneshot::channel::<()>();
-        self.pending_fence = Some(pending_fence);
-        self.queue_own_decision(move |image, sessions, now| {
-            let _until_resolved = &done;
+        self.fencing = Some(self.queue_own_decision(|image, sessions, now| {
             let decision = decide::fence(image, &sessions.expired(image, now));
             if !decision.reply.is_empty() {
                 tracing::info!(brokers = ?decision.reply, "fencing brokers whose session is over");
             }
             decision.map(drop)
-        });
+        }));
+    }
+
+    fn return_leaders(&mut self, now: Duration) {
+        let is_due = self.last_sweep >= self.leaders_returned_at + LEADER_RETURN_INTERVAL;
+        if is_due && self.member.options.balance.is_some() {
+            self.leaders_returned_at = self.last_sweep;
+            if !self.sessions.with_room_again(now).is_empty() {
+                self.queue_own_decision(decide::bring_back);
+            }
+        }
     }
 
     fn propose_rebalance(&mut self) {
-        if let Some(rebalance) = self.controller.settings.rebalance {
+        if let Some(rebalance) = self.member.options.balance {
             self.queue_own_decision(move |image, _, _| {
                 decide::balance(image, rebalance.percentage).map(drop)
             });
@@ -306,17 +263,17 @@ impl<'a> ActiveController<'a> {
 
     /// The first decisions of a new controller: the cluster exists, and this controller is registered.
     fn bootstrap_cluster(&mut self) {
-        let bootstrap = self.controller.settings.bootstrap.clone();
-        let cluster_id = self.controller.peers.channels.identity().cluster_id.clone();
+        let bootstrap = self.member.options.bootstrap.clone();
+        let cluster_id = self.member.peers.channels.identity().cluster_id.clone();
         self.queue_own_decision(move |image, _, _| {
             let Bootstrap { features, settings } = &bootstrap;
             let decision = decide::bootstrap(image, &cluster_id, features, settings);
             if let Err(refusal) = &decision.reply {
-                tracing::error!(%refusal, "the metadata is another cluster's");
+                tracing::error!(%refusal, "the metadata log belongs to another cluster; check the cluster id and metadata.log.dir");
             }
             decision.map(drop)
         });
-        if let Some(registration) = self.controller.settings.registration.clone() {
+        if let Some(registration) = self.member.options.registration.clone() {
             self.queue_own_decision(move |image, _, _| {
                 decide::register_controller(image, &registration)
             });
@@ -326,9 +283,11 @@ impl<'a> ActiveController<'a> {
     fn queue_own_decision(
         &mut self,
         decide: impl FnMut(&Image, &mut Sessions, Duration) -> Decision<()> + Send + 'static,
-    ) {
-        let deadline = self.controller.host.clock.now() + OWN_DECISION_TIMEOUT;
-        self.queue.push_back(new_decision(deadline, decide).0);
+    ) -> oneshot::Receiver<DecisionResult<()>> {
+        let deadline = self.member.host.clock.now() + OWN_DECISION_TIMEOUT;
+        let (pending, answer) = new_decision(deadline, decide);
+        self.queue.push_back(pending);
+        answer
     }
 
     /// Decides what has queued up and proposes it as one batch.
@@ -336,7 +295,7 @@ impl<'a> ActiveController<'a> {
         let base = self.controller.image();
         let mut image = Arc::clone(&base);
         let (mut batch, mut decisions) = (BatchWriter::new(base.version()), Vec::new());
-        let (now, instant) = (self.controller.now(), self.controller.host.clock.now());
+        let (now, instant) = (self.clock.now(), self.member.host.clock.now());
         while batch.record_count() < MAX_RECORDS
             && let Some(mut pending) = self.queue.pop_front()
         {
@@ -344,9 +303,9 @@ impl<'a> ActiveController<'a> {
                 pending.resolve(Err(DecideError::TimedOut));
                 continue;
             }
-            let made = pending.decide(&image, &mut self.sessions, now);
-            if !made.is_empty() {
-                let next = match image.speculate(&made) {
+            let records = pending.decide(&image, &mut self.sessions, now);
+            if !records.is_empty() {
+                let next = match image.speculate(&records) {
                     Ok(next) => next,
                     Err(error) => {
                         tracing::error!(%error, "a decision does not fit the image it saw");
@@ -354,7 +313,7 @@ impl<'a> ActiveController<'a> {
                         continue;
                     }
                 };
-                if let Err(error) = batch.add(&made) {
+                if let Err(error) = batch.add(&records) {
                     if batch.record_count() > 0 {
                         // It may fit the next batch, and is decided again for it.
                         self.queue.push_front(pending);
@@ -375,73 +334,29 @@ impl<'a> ActiveController<'a> {
             return;
         }
         let batch = batch.finish();
-        let limit = self.controller.settings.timing.proposal + transfer_time(batch.len());
-        let outcome = write(self.controller.raft.clone(), Proposal(batch), limit);
+        let limit = self.member.options.timing.proposal + transfer_time(batch.len());
+        let outcome = write(self.member.clone(), Proposal(batch), limit);
         self.in_flight = Some(InFlightBatch { outcome: Box::pin(outcome), decisions });
     }
 
-    /// What became of the batch in flight.
-    fn finish_batch(&mut self, outcome: ProposalOutcome) {
-        let Some(InFlightBatch { decisions, .. }) = self.in_flight.take() else {
-            return;
-        };
-        match outcome {
-            ProposalOutcome::Applied(Applied { version, accepted: true }) => {
-                for decision in decisions {
-                    decision.resolve(Ok(version));
-                }
-            }
-            // It met another image: take the decisions again, before those that came later.
-            ProposalOutcome::Applied(_) => {
-                for decision in decisions.into_iter().rev() {
-                    self.queue.push_front(decision);
-                }
-            }
-            ProposalOutcome::NotLeader => {
-                let leader =
-                    self.controller.quorum_status.borrow().leader.map(|leader| leader.node);
-                let leader = leader.filter(|leader| *leader != self.controller.peers.me.node);
-                for decision in decisions {
-                    decision.resolve(Err(DecideError::NotController { leader }));
-                }
-            }
-            ProposalOutcome::Unknown => {
-                for decision in decisions {
-                    decision.resolve(Err(DecideError::Unconfirmed));
-                }
-            }
+    fn finish_batch(&mut self, outcome: Result<Applied, DecideError>) {
+        let Some(InFlightBatch { decisions, .. }) = self.in_flight.take() else { return };
+        if let Ok(Applied { accepted: false, .. }) = outcome {
+            // The image had changed. These requests are decided again, before those that came later.
+            decisions.into_iter().rev().for_each(|decision| self.queue.push_front(decision));
+        } else {
+            let version = outcome.map(|applied| applied.version);
+            decisions.into_iter().for_each(|decision| decision.resolve(version.clone()));
         }
     }
 }
 
-async fn outcome_of(in_flight: &mut Option<InFlightBatch>) -> ProposalOutcome {
-    match in_flight {
-        Some(in_flight) => (&mut in_flight.outcome).await,
-        None => pending().await,
-    }
-}
-
-async fn next_balance(rebalance: &mut Option<Interval>) {
-    match rebalance {
-        Some(rebalance) => {
-            rebalance.tick().await;
+async fn write(member: Member, batch: Proposal, limit: Duration) -> Result<Applied, DecideError> {
+    match tokio::time::timeout(limit, member.raft.client_write(batch)).await {
+        Ok(Ok(response)) => Ok(response.data),
+        Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_)))) => {
+            Err(member.not_controller())
         }
-        None => pending().await,
-    }
-}
-
-async fn write(raft: Raft, proposal: Proposal, limit: Duration) -> ProposalOutcome {
-    let written = tokio::time::timeout(limit, raft.client_write(proposal)).await;
-    match written {
-        Ok(Ok(response)) => ProposalOutcome::Applied(response.data),
-        Ok(Err(RaftError::APIError(error))) => refused(&error),
-        Ok(Err(RaftError::Fatal(_))) | Err(_) => ProposalOutcome::Unknown,
-    }
-}
-
-fn refused(error: &ClientWriteError<TypeConfig>) -> ProposalOutcome {
-    match error {
-        ClientWriteError::ForwardToLeader(_) => ProposalOutcome::NotLeader,
-        _ => ProposalOutcome::Unknown,
+        Ok(Err(_)) | Err(_) => Err(DecideError::Unconfirmed),
     }
 }

@@ -9,8 +9,8 @@ use tokio::time::Instant;
 
 use crate::error::DecideError;
 
-/// A decision whose reply type only the caller knows. It is decided again when its batch
-/// met another image.
+/// A decision whose reply type only the caller knows. It is decided again if the image changed
+/// before its batch was applied.
 pub(crate) trait PendingDecision: Send {
     /// Decides, keeps the reply, and returns the records.
     fn decide(&mut self, image: &Image, sessions: &mut Sessions, now: Duration) -> Vec<Record>;
@@ -20,7 +20,7 @@ pub(crate) trait PendingDecision: Send {
     fn deadline(&self) -> Instant;
 }
 
-type DecisionResult<T> = Result<(T, ImageVersion), DecideError>;
+pub(crate) type DecisionResult<T> = Result<(T, ImageVersion), DecideError>;
 
 struct TypedDecision<T, F> {
     decide: F,

@@ -121,6 +121,24 @@ fn stopped_as_a_broker() {
 }
 
 #[test]
+fn a_pause_of_the_only_controller_fences_no_broker() {
+    trace();
+    let (cluster, sessions) = registered(1, 3);
+    cluster.confirm("before", "1");
+    let version = cluster.quorum(1).image().version();
+    let frozen = cluster.freeze(1);
+    until("two session timeouts without the controller", || {
+        (sessions[1].last_controller_contact().elapsed() > Duration::from_secs(2)).then_some(())
+    });
+    let resumed = tokio::time::Instant::now();
+    drop(frozen);
+    until("every broker to have fresh metadata", || {
+        sessions.iter().all(|session| session.metadata_fresh_at() > resumed).then_some(())
+    });
+    assert_eq!(cluster.quorum(1).image().version(), version, "the controller wrote a record");
+}
+
+#[test]
 fn killed_and_started_again_at_once() {
     trace();
     let (mut cluster, mut sessions) = registered(3, 3);

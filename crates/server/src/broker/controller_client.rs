@@ -107,7 +107,7 @@ impl ControllerLink for ControllerClient {
         if let Some(session) = self.session.get() {
             session.report_failed_directories(&[directory]);
         }
-        // The controller may not have heard yet of all that was there.
+        // The controller may not know yet that these logs were in the directory.
         for log in self.store.logs() {
             if log.directory_id() == directory {
                 self.opened(log.id(), directory);
@@ -129,8 +129,7 @@ pub(super) fn report_directory_health(session: &ControllerSession, store: &Store
     );
 }
 
-/// The change as the controller knows it. A leader that asks for anything has taken over, so what
-/// an unclean election broke is mended.
+/// A leader that requests a change has taken over, so its recovery from an unclean election is done.
 fn to_controller_change(change: IsrChange) -> decide::IsrChange {
     decide::IsrChange {
         id: change.id,

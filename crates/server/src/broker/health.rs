@@ -100,25 +100,15 @@ impl NodeHealth {
         groups
     }
 
-    /// Brokers that this node cannot connect to. Only looked for while no majority of the controllers
+    /// Brokers that do not answer. They are probed only while no majority of the controllers
     /// answers, since no broker is fenced then.
     async fn unreachable_brokers(&self) -> BTreeSet<BrokerId> {
         if self.node.quorum.has_controller() {
             return BTreeSet::new();
         }
-        let (image, config) = (self.node.image(), self.node.config());
-        let others = image.brokers().filter(|of| !of.fenced && of.id != self.node.id);
-        let attempts = others.map(|broker| {
-            let listener = broker.listener(&config.inter_broker_listener);
-            let listener = listener.or_else(|| broker.listeners.first());
-            async move {
-                let at = listener?;
-                let connecting = self.node.host.network.connect(&at.host, at.port);
-                let connected = tokio::time::timeout(HEALTH_QUERY_TIMEOUT, connecting).await;
-                (!matches!(connected, Ok(Ok(_)))).then_some(broker.id)
-            }
-        });
-        join_all(attempts).await.into_iter().flatten().collect()
+        let image = self.node.image();
+        let unfenced = image.brokers().filter(|of| !of.fenced).map(|of| of.id).collect();
+        self.node.quorum.unreachable(unfenced).await
     }
 
     fn snapshot(&self, unreachable: BTreeSet<BrokerId>) -> Snapshot {

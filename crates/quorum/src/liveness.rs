@@ -1,0 +1,287 @@
+//! This node's failure detector: all that it knows about the quorum's leader and the active controller.
+//!
+//! The Raft service, the broker's session and the controller report evidence here. Elections,
+//! replication, Metadata answers and `/ready` read the conclusions. The rule and its times are in
+//! [`millrace_model::liveness`]. The controller's contacts with brokers follow the same rule; they are in
+//! [`millrace_metadata::Sessions`], because pure decisions read them.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use millrace_host::{Clock, Mutex};
+use millrace_model::liveness::{
+    Contact, ISOLATION_MEMORY, PeerState, QUORUM_TIMEOUT, STEP_ASIDE_INTERVAL, STEP_ASIDE_TIME,
+    Timeouts,
+};
+use millrace_model::{BrokerId, ImageVersion};
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use crate::types::RaftId;
+
+pub(crate) struct Liveness {
+    clock: Clock,
+    /// The timeouts of a broker's session with the controller.
+    pub(crate) session_timeouts: Timeouts,
+    /// Changes with each Raft heartbeat that this node sends or receives. Other periodic work runs then,
+    /// since waking an idle process costs more than the work.
+    pub(crate) heartbeats: watch::Sender<()>,
+    /// Changes when the leader reports that it has lost its majority.
+    pub(crate) leader_isolated: watch::Sender<()>,
+    /// Whether this broker has a stream to a controller that is alive.
+    pub(crate) controller_reachable: watch::Sender<bool>,
+    quorum: Mutex<QuorumEvidence>,
+    session: Mutex<SessionEvidence>,
+}
+
+struct QuorumEvidence {
+    /// The last other node that led.
+    leader: Option<(RaftId, Contact<Instant>)>,
+    /// Any controller that had a majority. It begins with the start of this node.
+    majority: Contact<Instant>,
+    /// A leader that reported the loss of its majority, and until when that is remembered.
+    isolated: Option<(RaftId, Instant)>,
+    /// When this node last stepped aside as the leader.
+    stepped_aside_at: Option<Instant>,
+}
+
+struct SessionEvidence {
+    controller: Contact<Instant>,
+    /// When this broker last had all metadata that the controller had. A reply alone does not prove
+    /// that: after a network partition, replies arrive before the missed records do.
+    metadata: Contact<Instant>,
+    /// The send time of an answered heartbeat, which confirms `metadata` once the image has this version.
+    awaited: Option<(Instant, ImageVersion)>,
+    /// The brokers that the controller suspects.
+    suspects: BTreeSet<BrokerId>,
+    /// A controller that was suspect when it was replaced, and until when its successor may not know.
+    replaced: Option<(BrokerId, Instant)>,
+}
+
+impl SessionEvidence {
+    fn new(now: Instant) -> SessionEvidence {
+        let (controller, metadata) = (Contact::new(now), Contact::new(now));
+        SessionEvidence { controller, metadata, awaited: None, suspects: [].into(), replaced: None }
+    }
+}
+
+// The quorum's leader and its majority.
+impl Liveness {
+    pub(crate) fn new(clock: Clock, session_timeouts: Timeouts) -> Liveness {
+        let majority = Contact::new(clock.now());
+        let quorum =
+            QuorumEvidence { leader: None, majority, isolated: None, stepped_aside_at: None };
+        Liveness {
+            quorum: Mutex::new(quorum),
+            session: Mutex::new(SessionEvidence::new(clock.now())),
+            clock,
+            session_timeouts,
+            heartbeats: watch::Sender::default(),
+            leader_isolated: watch::Sender::default(),
+            controller_reachable: watch::Sender::default(),
+        }
+    }
+
+    /// A message of the leader has arrived.
+    pub(crate) fn confirm_leader(&self, leader: RaftId) {
+        let now = self.clock.now();
+        let mut quorum = self.quorum.lock();
+        quorum.leader = Some((leader, Contact::new(now)));
+        if quorum.isolated.is_none_or(|(id, until)| id != leader || until <= now) {
+            quorum.majority.confirm(now);
+        }
+        self.heartbeats.send_replace(());
+    }
+
+    /// The leader is dead until its next message.
+    pub(crate) fn note_leader_gone(&self) {
+        if let Some((_, contact)) = &mut self.quorum.lock().leader {
+            contact.ends_at = Some(self.clock.now());
+        }
+    }
+
+    /// The leader has reported the loss of its majority.
+    pub(crate) fn note_leader_isolated(&self, leader: RaftId) {
+        self.quorum.lock().isolated = Some((leader, self.clock.now() + ISOLATION_MEMORY));
+        self.note_leader_gone();
+        self.leader_isolated.send_replace(());
+    }
+
+    /// The last other node that led, alive or not.
+    pub(crate) fn last_leader(&self) -> Option<(RaftId, Contact<Instant>)> {
+        self.quorum.lock().leader
+    }
+
+    /// That node, unless it is dead.
+    pub(crate) fn live_leader(&self) -> Option<RaftId> {
+        let (leader, contact) = self.last_leader()?;
+        (!contact.is_dead(QUORUM_TIMEOUT, self.clock.now())).then_some(leader)
+    }
+
+    /// A controller had a majority at `at`.
+    pub(crate) fn confirm_majority(&self, at: Instant) {
+        self.quorum.lock().majority.confirm(at);
+    }
+
+    /// How long ago a controller was last known to have a majority.
+    pub(crate) fn time_since_majority(&self) -> Duration {
+        self.clock.now().saturating_duration_since(self.quorum.lock().majority.confirmed_at)
+    }
+
+    /// Stops this leader's messages for a while, so that the voters that still receive them can elect
+    /// another. Returns false if it did so too recently.
+    pub(crate) fn step_aside(&self) -> bool {
+        let now = self.clock.now();
+        let mut quorum = self.quorum.lock();
+        let is_due = quorum.stepped_aside_at.is_none_or(|at| now >= at + STEP_ASIDE_INTERVAL);
+        if is_due {
+            quorum.stepped_aside_at = Some(now);
+        }
+        is_due
+    }
+
+    pub(crate) fn is_stepping_aside(&self) -> bool {
+        let since = self.quorum.lock().stepped_aside_at;
+        since.is_some_and(|at| self.clock.now() < at + STEP_ASIDE_TIME)
+    }
+}
+
+// This broker's session with the controller.
+impl Liveness {
+    /// The session's contacts count from now.
+    pub(crate) fn begin_session(&self) {
+        *self.session.lock() = SessionEvidence::new(self.clock.now());
+    }
+
+    /// The controller was active at `at`. It had the image `version` when it answered the request that
+    /// was sent at `sent_at`.
+    pub(crate) fn confirm_controller(&self, at: Instant, sent_at: Instant, version: ImageVersion) {
+        self.confirm_majority(at);
+        let mut session = self.session.lock();
+        session.controller.confirm(at);
+        // An older reply stays: the image might never reach the newest version of a busy controller.
+        session.awaited.get_or_insert_with(|| (sent_at.min(at), version));
+    }
+
+    /// This broker has applied the image `own`.
+    pub(crate) fn note_image(&self, own: ImageVersion) {
+        let mut session = self.session.lock();
+        if let Some((sent_at, _)) = session.awaited.take_if(|(_, version)| *version <= own) {
+            session.metadata.confirm(sent_at);
+        }
+    }
+
+    pub(crate) fn set_controller_reachable(&self, now: bool) {
+        self.controller_reachable.send_if_modified(|was| std::mem::replace(was, now) != now);
+    }
+
+    pub(crate) fn note_suspects(&self, suspects: BTreeSet<BrokerId>) {
+        self.session.lock().suspects = suspects;
+    }
+
+    /// The other node `controller` is no longer the controller.
+    pub(crate) fn note_controller_replaced(&self, controller: BrokerId) {
+        let (mut session, now) = (self.session.lock(), self.clock.now());
+        if session.controller.state(self.session_timeouts, now) == PeerState::Suspect {
+            session.replaced = Some((controller, now + 2 * self.session_timeouts.suspect_after));
+        }
+    }
+
+    pub(crate) fn controller_confirmed_at(&self) -> Instant {
+        self.session.lock().controller.confirmed_at
+    }
+
+    pub(crate) fn metadata_fresh_at(&self) -> Instant {
+        self.session.lock().metadata.confirmed_at
+    }
+
+    /// The suspect brokers. `controller` is the controller, if that is another node.
+    ///
+    /// If the controller seems dead, it is more likely that this broker is cut off. It then suspects no
+    /// broker: librdkafka forgets the brokers that Metadata leaves out, and would stay here.
+    pub(crate) fn suspects(&self, controller: Option<BrokerId>) -> BTreeSet<BrokerId> {
+        let is_reachable = *self.controller_reachable.borrow();
+        let (session, now) = (self.session.lock(), self.clock.now());
+        let state = session.controller.state(self.session_timeouts, now);
+        let mut suspects = if is_reachable { session.suspects.clone() } else { BTreeSet::new() };
+        suspects.extend(controller.filter(|_| state == PeerState::Suspect));
+        suspects.extend(session.replaced.filter(|(_, until)| now < *until).map(|(id, _)| id));
+        suspects
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use millrace_model::{DirectoryId, Uuid};
+    use tokio::time::advance;
+
+    use super::*;
+
+    const LEADER: RaftId = RaftId { node: BrokerId(1), directory: DirectoryId(Uuid([1; 16])) };
+
+    fn ms(ms: u64) -> Duration {
+        Duration::from_millis(ms)
+    }
+
+    fn liveness() -> Liveness {
+        Liveness::new(Clock::real(), Timeouts::of_session(ms(100), ms(1000)))
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_reply_counts_once_the_image_has_its_version() {
+        let (liveness, began) = (liveness(), Instant::now());
+        let reply = |sent, version, own| {
+            liveness.confirm_controller(began + ms(sent + 5), began + ms(sent), version);
+            liveness.note_image(own);
+        };
+        let [old, mid, new] = [7, 8, 9].map(ImageVersion);
+        reply(100, old, old);
+        assert_eq!(liveness.metadata_fresh_at(), began + ms(100));
+        reply(200, new, old);
+        reply(300, new, mid);
+        assert_eq!(liveness.metadata_fresh_at(), began + ms(100), "records are missing");
+        liveness.note_image(new);
+        assert_eq!(liveness.metadata_fresh_at(), began + ms(200));
+        reply(400, new, new);
+        assert_eq!(liveness.metadata_fresh_at(), began + ms(400));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn messages_of_an_isolated_leader_do_not_prove_a_majority() {
+        let liveness = liveness();
+        liveness.confirm_leader(LEADER);
+        liveness.note_leader_isolated(LEADER);
+        assert_eq!(liveness.live_leader(), None);
+        advance(ms(2000)).await;
+        liveness.confirm_leader(LEADER);
+        assert_eq!(liveness.live_leader(), Some(LEADER));
+        assert_eq!(liveness.time_since_majority(), ms(2000));
+        advance(ms(1000)).await;
+        assert_eq!(liveness.live_leader(), None);
+        liveness.confirm_leader(LEADER);
+        assert_eq!(liveness.time_since_majority(), ms(0));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_broker_that_is_cut_off_suspects_no_other() {
+        let liveness = liveness();
+        liveness.set_controller_reachable(true);
+        liveness.note_suspects([BrokerId(3)].into());
+        assert_eq!(liveness.suspects(Some(LEADER.node)), [BrokerId(3)].into());
+        advance(ms(300)).await;
+        liveness.set_controller_reachable(false);
+        assert_eq!(liveness.suspects(Some(LEADER.node)), [LEADER.node].into());
+        advance(ms(700)).await;
+        assert_eq!(liveness.suspects(Some(LEADER.node)), [].into());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_replaced_controller_stays_suspect_until_its_successor_can_know() {
+        let liveness = liveness();
+        advance(ms(700)).await;
+        liveness.note_controller_replaced(LEADER.node);
+        assert_eq!(liveness.suspects(None), [LEADER.node].into());
+        advance(ms(500)).await;
+        assert_eq!(liveness.suspects(None), [].into());
+    }
+}

@@ -1,0 +1,64 @@
+//! This node as a member of the quorum: what every task of this crate works with.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use millrace_host::Host;
+use millrace_model::BrokerId;
+use millrace_model::liveness::Contact;
+use openraft::Instant as _;
+use openraft::async_runtime::watch::WatchReceiver;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use crate::Raft;
+use crate::error::DecideError;
+use crate::options::QuorumOptions;
+use crate::peers::Peers;
+use crate::quorum_status::QuorumStatus;
+
+/// Each task has a clone, so that it sees each change of the status.
+#[derive(Clone)]
+pub(crate) struct Member {
+    pub(crate) raft: Raft,
+    pub(crate) host: Host,
+    pub(crate) peers: Peers,
+    pub(crate) options: Arc<QuorumOptions>,
+    pub(crate) status: watch::Receiver<QuorumStatus>,
+}
+
+impl Member {
+    /// The current status, marked as seen; `None` once openraft has stopped.
+    pub(crate) fn running_status(&mut self) -> Option<QuorumStatus> {
+        Some(self.status.borrow_and_update().clone()).filter(|status| status.stopped.is_none())
+    }
+
+    /// The leader, if that is another node.
+    pub(crate) fn other_leader(&self) -> Option<BrokerId> {
+        self.status.borrow().leader.filter(|leader| *leader != self.peers.me).map(|id| id.node)
+    }
+
+    pub(crate) fn not_controller(&self) -> DecideError {
+        DecideError::NotController { leader: self.other_leader() }
+    }
+
+    /// This leader's contact with a majority of the voters. It is confirmed as of the send time of the
+    /// newest message that a majority has answered.
+    pub(crate) fn majority(&self) -> Contact<Instant> {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let alone = metrics.membership_config.voter_ids().count() <= 1;
+        let acked = metrics.last_quorum_acked.as_ref().filter(|_| !alone);
+        let age = acked.map_or(Duration::ZERO, |acked| acked.elapsed());
+        Contact::new(self.host.clock.now() - age)
+    }
+
+    /// Starts a task without which the node cannot run.
+    pub(crate) fn spawn(
+        &self,
+        name: &'static str,
+        task: impl Future<Output = ()> + Send + 'static,
+    ) {
+        self.host.spawn_essential(&self.host.control, name, task);
+    }
+}
