@@ -90,6 +90,8 @@ const TROUBLE: Duration = Duration::from_secs(if cases::OPTIMIZED { 20 } else { 
 const HEALING: Duration = Duration::from_secs(40);
 /// How long the others may take to replace a broker that receives nothing.
 const FAILOVER: Duration = Duration::from_secs(2);
+/// By then a new controller suspects a broker whose session has not moved to it.
+const SESSION_MOVE: Duration = Duration::from_millis(300);
 /// What a slow disk takes at least.
 const SLOW_DISK: Duration = Duration::from_millis(700);
 /// How long others may wait for a slow disk.
@@ -324,7 +326,16 @@ impl Run {
             let image = run.cluster.newest_image();
             image.is_some_and(|image| image.broker(deaf).is_some_and(|broker| broker.fenced))
         })?;
-        self.progress(FAILOVER)?;
+        let fenced_at = self.cluster.now;
+        while self.cluster.now < fenced_at + SESSION_MOVE {
+            self.step()?;
+            let nodes = self.cluster.nodes();
+            let mut hidden = nodes.iter().flat_map(|(_, node)| node.unreachable_brokers());
+            if let Some(id) = hidden.find(|id| *id != deaf) {
+                return Err(format!("broker {id} is healthy, and hidden from clients"));
+            }
+        }
+        self.progress(FAILOVER - SESSION_MOVE)?;
         // The deaf broker must not tell clients that it is the only one.
         self.until("the deaf one to doubt its own word", FAILOVER, |run| {
             let mut nodes = run.cluster.nodes().into_iter();

@@ -25,6 +25,7 @@ use tokio::time::{Instant, sleep_until};
 use crate::control_wire::{self, encode_uuid};
 use crate::member::Member;
 use crate::session_server::{self, Messages, STREAM_DEPTH};
+use crate::types::RaftId;
 use crate::{Quorum, QuorumInner};
 
 /// Least time between two heartbeats.
@@ -202,9 +203,9 @@ struct SessionTask {
 
 impl SessionTask {
     async fn run(mut self) {
-        let mut member = self.inner.member.clone();
+        let member = self.inner.member.clone();
         loop {
-            if let Err(status) = self.run_stream(&mut member).await {
+            if let Err(status) = self.follow_controller(&member).await {
                 tracing::debug!(%status, "no session with the controller");
             }
             member.peers.liveness.set_controller_reachable(false);
@@ -213,14 +214,30 @@ impl SessionTask {
         }
     }
 
+    /// Keeps a stream to the present controller. A new controller also ends the wait for the stream to
+    /// open: it would fence a broker that waited a whole session for its predecessor.
+    async fn follow_controller(&mut self, member: &Member) -> Result<(), Status> {
+        let mut status = member.status.clone();
+        let leader = status.borrow().leader;
+        let leader = leader.ok_or_else(|| Status::unavailable("no controller is known"))?;
+        tokio::select! {
+            biased;
+            ended = self.run_stream(member, leader) => return ended,
+            _ = status.wait_for(|status| status.leader != Some(leader)) => {}
+        }
+        if leader.node != member.peers.me.node {
+            member.peers.liveness.note_controller_replaced(leader.node);
+        }
+        Err(Status::aborted("the controller has changed"))
+    }
+
     /// Opens a stream to the active controller, which begins with the registration.
     async fn open(
         &self,
+        leader: RaftId,
         mut heartbeats: mpsc::Receiver<Up>,
     ) -> Result<Messages<SessionDown>, Status> {
-        let Member { peers, status, .. } = &self.inner.member;
-        let leader = status.borrow().leader;
-        let leader = leader.ok_or_else(|| Status::unavailable("no controller is known"))?;
+        let peers = &self.inner.member.peers;
         let first = Up::Registration(control_wire::encode_registration(&self.registration));
         let up = futures::stream::iter([first]).chain(poll_fn(move |cx| heartbeats.poll_recv(cx)));
         let up = up.map(|message| SessionUp { message: Some(message) });
@@ -231,17 +248,16 @@ impl SessionTask {
         Ok(ControlClient::new(channel).session(up).await?.into_inner().boxed())
     }
 
-    async fn run_stream(&mut self, member: &mut Member) -> Result<(), Status> {
+    async fn run_stream(&mut self, member: &Member, leader: RaftId) -> Result<(), Status> {
         let (clock, liveness) = (&member.host.clock, &member.peers.liveness);
         let ended = || Status::unavailable("the stream ended");
         let timed_out = || Status::deadline_exceeded("the controller does not answer");
         let (interval, timeouts) = (member.options.heartbeat_interval, liveness.session_timeouts);
         let (up, heartbeats) = mpsc::channel(STREAM_DEPTH);
         let mut sent_at = clock.now();
-        let opening = tokio::time::timeout(timeouts.dead_after, self.open(heartbeats));
+        let opening = tokio::time::timeout(timeouts.dead_after, self.open(leader, heartbeats));
         let mut replies = opening.await.map_err(|_| timed_out())??;
-        let leader = member.status.borrow_and_update().leader;
-        let is_local = leader == Some(member.peers.me);
+        let is_local = leader == member.peers.me;
         let mut raft_heartbeats = liveness.heartbeats.subscribe();
         let mut timer = HeartbeatTimer::new(interval, timeouts, clock.now());
         loop {
@@ -257,15 +273,6 @@ impl SessionTask {
                     liveness.confirm_controller(at, sent_at, version);
                     liveness.note_image(self.images.borrow().version());
                     liveness.set_controller_reachable(true);
-                }
-                changed = member.status.changed() => {
-                    changed.map_err(|_| ended())?;
-                    if member.status.borrow_and_update().leader != leader {
-                        if let Some(former) = leader.filter(|id| id.node != member.peers.me.node) {
-                            liveness.note_controller_replaced(former.node);
-                        }
-                        return Err(Status::aborted("the controller has changed"));
-                    }
                 }
                 Ok(()) = self.heartbeat.changed() => timer.send_early(Duration::ZERO),
                 Ok(()) = self.images.changed() => {
