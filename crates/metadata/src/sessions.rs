@@ -30,7 +30,7 @@ pub(crate) struct BrokerSession {
     /// In controlled shutdown: the first version of the image in which the broker leads nothing.
     pub(crate) handed_over: Option<ImageVersion>,
     /// When a degraded directory became healthy, until the broker has its leaderships back.
-    pub(crate) has_room_since: Option<Duration>,
+    pub(crate) healthy_since: Option<Duration>,
 }
 
 /// The sessions of all brokers.
@@ -73,7 +73,7 @@ impl Sessions {
     }
 
     /// A heartbeat has arrived from a broker that has applied the image `at`.
-    pub fn heard(&mut self, id: BrokerId, epoch: BrokerEpoch, at: ImageVersion, now: Duration) {
+    pub fn confirm(&mut self, id: BrokerId, epoch: BrokerEpoch, at: ImageVersion, now: Duration) {
         let session = self.of(id, epoch, now);
         session.contact.confirm(now);
         session.image_version = session.image_version.max(at);
@@ -148,15 +148,15 @@ impl Sessions {
     }
 
     /// The brokers that are due to get their leaderships back.
-    pub fn with_room_again(&self, now: Duration) -> Vec<BrokerId> {
+    pub fn healthy_again(&self, now: Duration) -> Vec<BrokerId> {
         let is_due = |since| LEADER_RETURN.contains(&now.saturating_sub(since));
-        let due = self.brokers.iter().filter(|(_, s)| s.has_room_since.is_some_and(is_due));
+        let due = self.brokers.iter().filter(|(_, s)| s.healthy_since.is_some_and(is_due));
         due.map(|(id, _)| *id).collect()
     }
 
     /// The broker has its leaderships back.
     pub(crate) fn settled(&mut self, id: BrokerId) {
-        self.brokers.entry(id).and_modify(|session| session.has_room_since = None);
+        self.brokers.entry(id).and_modify(|session| session.healthy_since = None);
     }
 
     /// When the next session expires, of those that last beyond `after`.
@@ -189,7 +189,7 @@ impl Sessions {
             image_version: ImageVersion::default(),
             interval: None,
             handed_over: None,
-            has_room_since: None,
+            healthy_since: None,
         })
     }
 }
@@ -207,7 +207,7 @@ mod tests {
 
     fn sessions() -> Sessions {
         let mut sessions = Sessions::new(ms(1000));
-        sessions.heard(ID, EPOCH, ImageVersion(3), ms(0));
+        sessions.confirm(ID, EPOCH, ImageVersion(3), ms(0));
         sessions
     }
 
@@ -245,7 +245,7 @@ mod tests {
     #[test]
     fn the_next_end_is_that_of_a_session_that_lasts() {
         let mut sessions = sessions();
-        sessions.heard(BrokerId(2), EPOCH, ImageVersion(3), ms(400));
+        sessions.confirm(BrokerId(2), EPOCH, ImageVersion(3), ms(400));
         assert_eq!(sessions.next_deadline(ms(0)), Some(ms(1000)));
         // A broker that has been silent for long has no deadline any more.
         assert_eq!(sessions.next_deadline(ms(1000)), Some(ms(1400)));
@@ -263,7 +263,7 @@ mod tests {
     #[test]
     fn a_new_registration_begins_a_new_session() {
         let mut sessions = sessions();
-        sessions.heard(ID, BrokerEpoch(9), ImageVersion(1), ms(50));
+        sessions.confirm(ID, BrokerEpoch(9), ImageVersion(1), ms(50));
         let session = &sessions.brokers[&ID];
         assert_eq!((session.epoch, session.image_version), (BrokerEpoch(9), ImageVersion(1)));
     }

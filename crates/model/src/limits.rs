@@ -165,9 +165,9 @@ pub const SLOW_SYNC: std::time::Duration = std::time::Duration::from_millis(500)
 pub const SLOW_AFTER: std::time::Duration = std::time::Duration::from_secs(2);
 
 /// A slow directory is healthy again after this long without a slow group commit.
-pub const QUICK_AFTER: std::time::Duration = std::time::Duration::from_secs(5);
+pub const HEALTHY_AFTER: std::time::Duration = std::time::Duration::from_secs(5);
 
 /// A replica on a slow disk leaves the ISR if at least this many healthy members remain, and at
 /// least `min.insync.replicas`. The leader asks for the change and the controller decides by the
 /// same number.
-pub const QUICK_MEMBERS: usize = 2;
+pub const MIN_HEALTHY_ISR: usize = 2;

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures::stream::{StreamExt, poll_fn};
 use millrace_metadata::decide::Registration;
-use millrace_metadata::{Image, Refusal};
+use millrace_metadata::{DegradedDirectories, Image, Refusal};
 use millrace_model::liveness::Timeouts;
 use millrace_model::{BrokerEpoch, BrokerId, DirectoryId, ImageVersion};
 use millrace_rpc::ChannelPurpose;
@@ -131,15 +131,12 @@ impl ControllerSession {
     }
 
     /// Reports which log directories are low on space now, and which are slow.
-    pub fn report_directory_health(
-        &self,
-        low_space: BTreeSet<DirectoryId>,
-        slow: BTreeSet<DirectoryId>,
-    ) {
+    pub fn report_directory_health(&self, degraded: &DegradedDirectories) {
+        let encode = |ids: &[DirectoryId]| ids.iter().map(|id| encode_uuid(id.0)).collect();
         self.heartbeat.send_if_modified(|heartbeat| {
             let before = heartbeat.clone();
-            heartbeat.short_directories = low_space.iter().map(|id| encode_uuid(id.0)).collect();
-            heartbeat.slow_directories = slow.iter().map(|id| encode_uuid(id.0)).collect();
+            heartbeat.short_directories = encode(&degraded.low_space);
+            heartbeat.slow_directories = encode(&degraded.slow_sync);
             *heartbeat != before
         });
     }

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use futures::stream::{BoxStream, StreamExt, poll_fn};
-use millrace_metadata::Refusal;
 use millrace_metadata::decide::{self, Heartbeat};
+use millrace_metadata::{DegradedDirectories, Refusal};
 use millrace_model::{BrokerEpoch, ImageVersion};
 use millrace_rpc::PeerIdentity;
 use millrace_rpc::proto::control::session_down::Message as Down;
@@ -106,8 +106,10 @@ impl SessionStream {
                 wants_fence: beat.wants_fence,
                 wants_shutdown: beat.wants_shutdown,
                 offline_directories: decode_directories(&beat.offline_directories)?,
-                short_directories: decode_directories(&beat.short_directories)?,
-                slow_directories: decode_directories(&beat.slow_directories)?,
+                degraded: DegradedDirectories {
+                    low_space: decode_directories(&beat.short_directories)?,
+                    slow_sync: decode_directories(&beat.slow_directories)?,
+                },
             };
             let arrived = beat.clone();
             let deadline = self.member.host.clock.now() + ANSWER_TIMEOUT;

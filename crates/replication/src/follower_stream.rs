@@ -210,7 +210,7 @@ impl FollowerStream {
     /// When the newest message was sent that the follower has answered. The time at which an answer
     /// arrives does not count: a delayed answer does not prove that the follower can be reached
     /// now.
-    pub(crate) fn last_heard(&self) -> Option<Instant> {
+    pub(crate) fn confirmed_at(&self) -> Option<Instant> {
         *self.heard.lock()
     }
 

@@ -16,7 +16,6 @@
 //! - The cost of a message depends on what changed, not on how many partitions its stream serves.
 //! - This crate does not know the metadata. The server's reconciler assigns replicas to it.
 
-mod clock;
 mod core;
 mod failure;
 mod follower_stream;

@@ -5,13 +5,13 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use millrace_host::ActiveClock;
 use millrace_model::{BrokerId, DirectoryId, LeaderEpoch, Offset, PartitionId};
 use millrace_rpc::Routes;
 use millrace_storage::StoreEvents;
 use tokio::sync::mpsc::{self, UnboundedReceiver};
 use tokio::time::Instant;
 
-use crate::clock::ActiveClock;
 use crate::core::{Assignment, IsrChange, Leadership, View};
 use crate::metrics::ReplicationMetrics;
 use crate::options::{AssignedReplica, ReplicaOptions, ThrottleRates};
@@ -103,7 +103,7 @@ impl Replicas {
     /// Starts without replicas; [`Replicas::update`] adds them. `events` are those of the store.
     pub fn start(options: ReplicaOptions, events: &Events) -> Replicas {
         let beat = beat(options.settings.session_timeout);
-        let clock = ActiveClock::new(options.host.clock.clone(), beat);
+        let clock = ActiveClock::new(options.host.clock.clone(), 3 * beat);
         let (isr_changes, requested) = mpsc::unbounded_channel();
         let (tick_list, added) = mpsc::unbounded_channel();
         let shared = Shared::new(options, clock, tick_list, isr_changes);

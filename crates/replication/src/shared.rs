@@ -5,14 +5,13 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-use millrace_host::{Host, Mutex, RwLock};
+use millrace_host::{ActiveClock, Host, Mutex, RwLock};
 use millrace_model::{BrokerId, PartitionId};
 use millrace_rpc::PeerChannels;
 use millrace_storage::Store;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
-use crate::clock::ActiveClock;
 use crate::core::{IsrChange, Rules, View};
 use crate::follower_stream::FollowerStream;
 use crate::leader_connection::LeaderConnection;

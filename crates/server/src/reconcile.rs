@@ -204,7 +204,7 @@ fn cluster_view(image: &Image, own_epoch: Option<BrokerEpoch>) -> ClusterView {
             epoch: broker.epoch,
             fenced: broker.fenced,
             shutting_down: broker.shutting_down,
-            slow: !broker.slow.is_empty(),
+            slow: !broker.degraded.slow_sync.is_empty(),
         };
         (broker.id, view)
     };

@@ -5,7 +5,7 @@
 //! previous commit. A directory is slow when all waits were long for a while, or when nothing was
 //! written for as long.
 
-use millrace_model::limits::{QUICK_AFTER, SLOW_AFTER, SLOW_SYNC};
+use millrace_model::limits::{HEALTHY_AFTER, SLOW_AFTER, SLOW_SYNC};
 use tokio::time::Instant;
 
 /// The recent group commits of a directory.
@@ -50,7 +50,7 @@ impl SyncHealth {
         if let Some((at, _)) = self.stuck.filter(|(at, _)| passed(*at) >= SLOW_AFTER) {
             self.long(at, now);
         }
-        self.slow &= self.last.is_some_and(|last| passed(last) < QUICK_AFTER);
+        self.slow &= self.last.is_some_and(|last| passed(last) < HEALTHY_AFTER);
     }
 }
 
@@ -105,9 +105,9 @@ mod tests {
         assert!(!sync_health.slow, "one has ended meanwhile");
         sync_health.check(true, now + SLOW_AFTER + GAP);
         assert!(sync_health.slow);
-        sync_health.check(true, now + 10 * QUICK_AFTER);
+        sync_health.check(true, now + 10 * HEALTHY_AFTER);
         assert!(sync_health.slow, "it still writes nothing");
-        sync_health.check(false, now + 11 * QUICK_AFTER);
+        sync_health.check(false, now + 11 * HEALTHY_AFTER);
         assert!(!sync_health.slow, "no batch has waited since");
     }
 }

@@ -1,6 +1,6 @@
 //! Changes of ISRs, asked for by leaders (rules 10 and 12; Kafka's AlterPartition).
 
-use millrace_model::limits::QUICK_MEMBERS;
+use millrace_model::limits::MIN_HEALTHY_ISR;
 use millrace_model::{
     BrokerEpoch, BrokerId, Durability, ErrorCode, LeaderEpoch, PartitionEpoch, PartitionId, Planted,
 };
@@ -151,7 +151,7 @@ fn is_eligible(image: &Image, id: PartitionId, partition: &Partition, member: &I
     // A replica with slow syncs delays acknowledgements, so it joins only an ISR that is too small.
     let min = image.min_insync(image.topic_name(id), partition);
     let is_slow = image.degradation(member.broker, partition).slow_sync;
-    let is_wanted = !is_slow || partition.isr.len() < min.max(QUICK_MEMBERS);
+    let is_wanted = !is_slow || partition.isr.len() < min.max(MIN_HEALTHY_ISR);
     let may_join = broker.is_active() && image.serves(member.broker, partition) && is_wanted;
     broker.epoch == member.epoch && (stays || may_join)
 }

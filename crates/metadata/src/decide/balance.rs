@@ -28,7 +28,7 @@ pub fn balance(image: &Image, imbalance_percentage: u32) -> Decision<bool> {
 /// Returns leaderships to brokers whose degraded directories recovered a while ago, as soon as
 /// their replicas are in sync. The imbalance percentage does not apply.
 pub fn restore_leaders(image: &Image, sessions: &mut Sessions, now: Duration) -> Decision<()> {
-    let recovered = sessions.with_room_again(now);
+    let recovered = sessions.healthy_again(now);
     for broker in recovered.iter().filter(|id| image.load(**id).missed == 0) {
         sessions.settled(*broker);
     }

@@ -3,7 +3,7 @@
 //! A decision edits only what it is about. [`Change::settle`] derives the consequences for the ELR,
 //! the leader, the epochs and a running reassignment.
 
-use millrace_model::limits::QUICK_MEMBERS;
+use millrace_model::limits::MIN_HEALTHY_ISR;
 use millrace_model::{BrokerId, DirectoryId, Durability, PartitionId};
 
 use crate::image::Image;
@@ -70,7 +70,7 @@ impl<'a> Change<'a> {
     pub fn without_slow(&mut self, broker: BrokerId) {
         let is_slow = |member| self.image.degradation(member, &self.next).slow_sync;
         let remaining = self.next.isr.iter().filter(|member| !is_slow(**member)).count();
-        if is_slow(broker) && remaining >= self.min_insync(&self.next).max(QUICK_MEMBERS) {
+        if is_slow(broker) && remaining >= self.min_insync(&self.next).max(MIN_HEALTHY_ISR) {
             self.without(broker);
         }
     }

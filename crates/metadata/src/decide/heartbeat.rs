@@ -57,12 +57,12 @@ pub fn heartbeat(
     if let Err(refusal) = check_broker_epoch(image, beat.id, beat.epoch) {
         return Decision::unchanged(Err(refusal));
     }
-    sessions.heard(beat.id, beat.epoch, beat.image_version, now);
+    sessions.confirm(beat.id, beat.epoch, beat.image_version, now);
     sessions.of(beat.id, beat.epoch, now).interval = Some(beat.interval);
     let mut draft = Draft::of(image);
     draft.fail_directories(beat.id, &beat.offline_directories);
     if let Some(improved) = draft.set_degraded(beat.id, &beat.degraded) {
-        sessions.of(beat.id, beat.epoch, now).has_room_since = improved.then_some(now);
+        sessions.of(beat.id, beat.epoch, now).healthy_since = improved.then_some(now);
     }
     let should_stop = draft.next_state(sessions, beat, now);
     let Broker { fenced, shutting_down, registered_at, .. } = *draft.broker(beat.id);

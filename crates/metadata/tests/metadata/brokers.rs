@@ -67,7 +67,6 @@ fn registrations_that_cannot_be_are_refused() {
 fn a_second_process_does_not_take_the_place_of_one_that_is_there() {
     let image = cluster(&[1]);
     let mut sessions = sessions();
-    sessions.step(NOW);
     sessions.stream_began(b(1), BrokerEpoch(1), NOW);
     let register =
         |sessions: &Sessions| register_broker(&image, sessions, &registration(1, 77), NOW).reply;
@@ -150,23 +149,22 @@ fn a_broker_that_missed_two_heartbeats_is_silent_until_the_next() {
     sessions.activate(&image, NOW);
     let ms = Duration::from_millis;
     let beats = |sessions: &mut Sessions, id, now| {
-        sessions.step(now);
         sessions.majority_answered(now, now);
         assert!(heartbeat(&image, sessions, &beat(&image, id), now).reply.is_ok());
     };
     sessions.majority_answered(NOW + ms(240), NOW + ms(260));
-    assert_eq!(sessions.silent(&image, NOW + ms(260)), [b(1), b(2)]);
+    assert_eq!(sessions.suspects(&image, NOW + ms(260)), [b(1), b(2)]);
     for id in [1, 2] {
         beats(&mut sessions, id, NOW);
     }
     for step in 1..=3 {
         beats(&mut sessions, 2, NOW + ms(100 * step));
-        let silent = sessions.silent(&image, NOW + ms(100 * step));
+        let silent = sessions.suspects(&image, NOW + ms(100 * step));
         assert_eq!(silent, if step < 3 { vec![] } else { vec![b(1)] });
         assert!(sessions.expired(&image, NOW + ms(100 * step)).is_empty());
     }
     beats(&mut sessions, 1, NOW + ms(310));
-    assert!(sessions.silent(&image, NOW + ms(310)).is_empty());
+    assert!(sessions.suspects(&image, NOW + ms(310)).is_empty());
 }
 
 /// At what millisecond, and what.
@@ -182,7 +180,6 @@ fn deaf_until(hears_again: u64, dead: Option<i32>) -> (Option<At<Vec<i32>>>, Vec
     let (mut silent, mut expired) = (None, Vec::new());
     for step in 0..300 {
         let (at, now) = (step * 10, NOW + Duration::from_millis(step * 10));
-        sessions.step(now);
         let hears = at == 0 || at >= hears_again;
         if hears && at % 100 == 0 {
             sessions.majority_answered(now, now);
@@ -193,7 +190,7 @@ fn deaf_until(hears_again: u64, dead: Option<i32>) -> (Option<At<Vec<i32>>>, Vec
             assert!(heartbeat(&image, &mut sessions, &beat, now).reply.is_ok());
         }
         let numbers = |ids: Vec<BrokerId>| ids.into_iter().map(BrokerId::get);
-        let named: Vec<i32> = numbers(sessions.silent(&image, now)).collect();
+        let named: Vec<i32> = numbers(sessions.suspects(&image, now)).collect();
         if !named.is_empty() {
             silent.get_or_insert((at, named));
         }
@@ -223,9 +220,8 @@ fn a_controller_that_is_cut_off_takes_no_broker_for_silent_or_dead() {
 fn a_broker_may_stop_when_all_brokers_know_what_it_handed_over() {
     let image = with_topic(&cluster(&[1, 2]), 1, "t", vec![partition(&[1, 2], &[1, 2])]);
     let mut sessions = sessions();
-    sessions.step(NOW);
     let stop = |image: &Image| Heartbeat { wants_shutdown: true, ..beat(image, 1) };
-    sessions.heard(b(2), BrokerEpoch(2), image.version(), NOW);
+    sessions.confirm(b(2), BrokerEpoch(2), image.version(), NOW);
     let decision = heartbeat(&image, &mut sessions, &stop(&image), NOW);
     let reply = decision.reply.unwrap();
     assert!(reply.shutting_down && !reply.should_stop);
@@ -233,7 +229,7 @@ fn a_broker_may_stop_when_all_brokers_know_what_it_handed_over() {
     assert_eq!(image.partition(pid(1, 0)).unwrap().leader, Some(b(2)));
     // Broker 2 has not seen it yet.
     assert!(!heartbeat(&image, &mut sessions, &stop(&image), NOW).reply.unwrap().should_stop);
-    sessions.heard(b(2), BrokerEpoch(2), image.version(), NOW);
+    sessions.confirm(b(2), BrokerEpoch(2), image.version(), NOW);
     let decision = heartbeat(&image, &mut sessions, &stop(&image), NOW);
     assert!(decision.reply.unwrap().should_stop);
     assert!(after(&image, decision.records).broker(b(1)).unwrap().fenced);

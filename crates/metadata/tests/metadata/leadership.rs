@@ -300,7 +300,7 @@ fn leaders_come_back_to_a_broker_whose_directory_recovered() {
     // Nothing is left to do.
     let again = tell(&image, &[], 17).1;
     assert_eq!(again.version(), image.version());
-    assert!(sessions.with_room_again(Duration::from_secs(17)).is_empty());
+    assert!(sessions.healthy_again(Duration::from_secs(17)).is_empty());
 }
 
 #[test]

@@ -183,7 +183,7 @@ impl<'a> ActiveController<'a> {
                 let image = self.controller.image();
                 if image.broker(beat.id).is_some_and(|broker| broker.epoch == beat.epoch) {
                     // A heartbeat counts from its arrival, however long the decision takes.
-                    self.sessions.heard(beat.id, beat.epoch, beat.image_version, now);
+                    self.sessions.confirm(beat.id, beat.epoch, beat.image_version, now);
                 }
                 self.queue.push_back(pending);
             }
@@ -247,8 +247,8 @@ impl<'a> ActiveController<'a> {
         let is_due = self.last_sweep >= self.leaders_returned_at + LEADER_RETURN_INTERVAL;
         if is_due && self.member.options.balance.is_some() {
             self.leaders_returned_at = self.last_sweep;
-            if !self.sessions.with_room_again(now).is_empty() {
-                self.queue_own_decision(decide::bring_back);
+            if !self.sessions.healthy_again(now).is_empty() {
+                self.queue_own_decision(decide::restore_leaders);
             }
         }
     }

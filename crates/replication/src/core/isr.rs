@@ -1,6 +1,6 @@
 //! How a leader moves the high watermark and requests changes of the ISR (rules 3 and 5).
 
-use millrace_model::limits::QUICK_MEMBERS;
+use millrace_model::limits::MIN_HEALTHY_ISR;
 use millrace_model::{BrokerEpoch, BrokerId, Offset, Planted};
 
 use super::leader::{Leader, Phase};
@@ -129,7 +129,7 @@ impl Core {
             // The controller refuses a slow replica where the ISR has enough members. Asking all
             // the same would leave the addition pending.
             let is_wanted = !follower.is_slow
-                || leader.image.isr.len() < leader.image.min_isr.max(QUICK_MEMBERS);
+                || leader.image.isr.len() < leader.image.min_isr.max(MIN_HEALTHY_ISR);
             if outside && is_wanted && follower.may_join && caught_up && !lags(follower) {
                 isr.push(follower.id);
             }

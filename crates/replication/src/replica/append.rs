@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use millrace_model::liveness::Contact;
 use millrace_model::{BrokerId, LeaderEpoch, Offset, Planted};
 use millrace_protocol::batch::UnvalidatedBatch;
 use millrace_storage::{AppendError, Appended, PreviousBatch};
@@ -124,26 +125,27 @@ impl Replica {
 
     fn may_have_successor(&self, inner: &Inner) -> bool {
         let others = inner.core.others_in_sync();
-        let followed = others.map(|id| inner.last_heard(id)).min().flatten();
+        let followed = others.map(|id| inner.confirmed_at(id)).min().flatten();
         self.contact_lost(inner, followed)
     }
 
     /// Whether for a session this broker's metadata was stale, and no other ISR member answered.
     /// Its callers then get an error, so that they look for another leader.
     fn is_isolated(&self, inner: &Inner) -> bool {
-        self.contact_lost(inner, inner.last_heard_of_any())
+        self.contact_lost(inner, inner.latest_confirmation())
     }
 
     fn contact_lost(&self, inner: &Inner, followed: Option<Instant>) -> bool {
+        let timeout = self.shared.settings.session_timeout;
         inner.core.has_possible_successor()
-            && self.shared.host.clock.now() > self.contact_lost_at(followed)
+            && self.contact(followed).is_dead(timeout, self.shared.host.clock.now())
     }
 
-    /// One session after the later of `followed` and the last time that the metadata was fresh.
-    fn contact_lost_at(&self, followed: Option<Instant>) -> Instant {
-        let known = self.shared.link.metadata_fresh_at();
-        followed.map_or(known, |followed| followed.max(known))
-            + self.shared.settings.session_timeout
+    /// This leader's contact with the cluster. Fresh metadata confirms it, and so do followers that
+    /// answered a message sent at `followed`.
+    fn contact(&self, followed: Option<Instant>) -> Contact<Instant> {
+        let fresh_at = self.shared.link.metadata_fresh_at();
+        Contact::new(followed.map_or(fresh_at, |followed| followed.max(fresh_at)))
     }
 
     /// Waits until everything up to `last`, appended in the leader epoch `epoch`, is acknowledged
@@ -183,7 +185,8 @@ impl Replica {
             if self.is_isolated(&inner) {
                 return Err(AppendFailure::NotLeader);
             }
-            let until = self.contact_lost_at(inner.last_heard_of_any());
+            let contact = self.contact(inner.latest_confirmation());
+            let until = contact.expires_at(self.shared.settings.session_timeout);
             next_check = until.max(next_check) + LEAST_WAIT;
         }
     }
@@ -191,13 +194,13 @@ impl Replica {
 
 impl Inner {
     /// When the newest message was sent that this follower has answered.
-    fn last_heard(&self, follower: BrokerId) -> Option<Instant> {
-        self.route(follower)?.stream.last_heard()
+    fn confirmed_at(&self, follower: BrokerId) -> Option<Instant> {
+        self.route(follower)?.stream.confirmed_at()
     }
 
-    fn last_heard_of_any(&self) -> Option<Instant> {
+    fn latest_confirmation(&self) -> Option<Instant> {
         let others = self.core.others_in_sync();
-        others.filter_map(|id| self.last_heard(id)).max()
+        others.filter_map(|id| self.confirmed_at(id)).max()
     }
 
     pub(super) fn not_leading(&self) -> AppendFailure {

@@ -7,7 +7,7 @@ use super::metadata::auto_creation;
 use crate::Config;
 
 /// The topic that stores group membership and committed offsets.
-pub const GROUP_OFFSETS: &str = "__consumer_offsets";
+pub const GROUP_OFFSETS: &str = crate::config::OffsetsTopic::NAME;
 
 /// The name of Kafka's metadata log, which is not a topic.
 pub const CLUSTER_METADATA: &str = "__cluster_metadata";

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use futures::future::BoxFuture;
 use millrace_host::Clock;
-use millrace_metadata::{Recovery, decide};
+use millrace_metadata::{DegradedDirectories, Recovery, decide};
 use millrace_model::{BrokerId, DirectoryId, ErrorCode, LeaderEpoch, PartitionId};
 use millrace_quorum::{ControllerSession, Quorum};
 use millrace_replication::{ControllerLink, IsrChange};
@@ -123,10 +123,10 @@ pub(super) fn report_directory_health(session: &ControllerSession, store: &Store
         let those = directories.iter().filter(|directory| directory.health == health);
         those.map(|directory| directory.id).collect()
     };
-    session.report_directory_health(
-        these(DirectoryHealth::LowSpace),
-        these(DirectoryHealth::SlowSync),
-    );
+    session.report_directory_health(&DegradedDirectories {
+        low_space: these(DirectoryHealth::LowSpace),
+        slow_sync: these(DirectoryHealth::SlowSync),
+    });
 }
 
 /// A leader that requests a change has taken over, so its recovery from an unclean election is done.
