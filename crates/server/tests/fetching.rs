@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use millrace_model::Timestamp;
+use millrace_model::limits::MAX_RECORDS_BYTES_IN_FLIGHT;
 use millrace_protocol::batch::BatchBuilder;
 use millrace_protocol::compression::Compression;
 use millrace_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
@@ -113,7 +114,7 @@ async fn an_answer_stays_whole_when_its_records_are_deleted() {
 
     let mut stopped = node.connect().await;
     let sent = stopped.send(VERSION, &fetch(1)).await;
-    until(|| memory.used_bytes() > 0).await;
+    until(|| stopped.has_answer_begun()).await;
     until(|| memory.used_bytes() == 0).await;
     assert_eq!(delete(&mut wire, 2, "t", -1).await, (0, 40));
     let segments = || {
@@ -125,8 +126,45 @@ async fn an_answer_stays_whole_when_its_records_are_deleted() {
     assert!(received == whole, "{} bytes instead of {}", received.len(), whole.len());
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn readers_that_stop_hold_bounded_memory_while_others_are_served() {
+    let node = TestNode::start("millrace.tail.bytes=1048576\n").await;
+    let mut wire = node.connect().await;
+    create(&mut wire, "t", 1).await;
+    let mut batch = 0;
+    for _ in 0..20 {
+        batch = produce(&mut wire, 1_000_000).await;
+    }
+    let sent = wire.send(VERSION, &fetch(1)).await;
+    let whole = receive_records(&mut wire, sent).await;
+    let memory = &node.broker.node().records_memory;
+    // Together they ask for more than twice the limit.
+    let mut stopped = Vec::new();
+    for _ in 0..16 {
+        let mut reader = node.connect().await;
+        let sent = reader.send(VERSION, &fetch(1)).await;
+        stopped.push((reader, sent));
+    }
+    until(|| {
+        // Each of the two threads may take the last room.
+        let used = memory.used_bytes();
+        assert!(used <= MAX_RECORDS_BYTES_IN_FLIGHT + 2 * batch, "{used} bytes are held");
+        stopped.iter().all(|(reader, _)| reader.has_answer_begun())
+    })
+    .await;
+    let sent = wire.send(VERSION, &fetch(1)).await;
+    assert!(receive_records(&mut wire, sent).await.len() >= batch);
+    until(|| memory.used_bytes() == 0).await;
+    for (mut reader, sent) in stopped {
+        let received = receive_records(&mut reader, sent).await;
+        assert!(received.len() >= batch && whole.starts_with(&received));
+    }
+}
+
 async fn until(holds: impl Fn() -> bool) {
+    let began = tokio::time::Instant::now();
     while !holds() {
+        assert!(began.elapsed() < Duration::from_secs(60), "waited for a minute");
         tokio::time::sleep(Duration::from_millis(2)).await;
     }
 }

@@ -1,6 +1,7 @@
 //! A client that speaks the raw protocol, one request after the other or pipelined.
 
 use bytes::{Bytes, BytesMut};
+use futures::FutureExt;
 use millrace_protocol::api::ApiKey;
 use millrace_protocol::header::{decode_response_header, start_request};
 use millrace_protocol::{Decode, Message, Reader};
@@ -33,6 +34,11 @@ impl Wire {
 
     pub async fn send_bytes(&mut self, bytes: &[u8]) {
         self.stream.write_all(bytes).await.unwrap();
+    }
+
+    /// Whether bytes of an answer have arrived. They stay unread.
+    pub fn has_answer_begun(&self) -> bool {
+        matches!(self.stream.peek(&mut [0]).now_or_never(), Some(Ok(1)))
     }
 
     /// The next frame, without its length; none at the end of the stream.
