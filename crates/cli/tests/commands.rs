@@ -3,6 +3,8 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
+use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
@@ -13,13 +15,13 @@ use tempfile::TempDir;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// A node that is a whole cluster, and a shell in its folder.
+/// A node, and a shell in its folder.
 struct Node {
     folder: TempDir,
     client_port: u16,
     controller_port: u16,
     http_port: u16,
-    _process: Process,
+    process: Process,
 }
 
 /// What a command line printed, and its exit status.
@@ -39,12 +41,32 @@ fn shell(folder: &Path, server: &str, line: &str) -> Command {
 }
 
 impl Node {
+    /// A node that is a whole cluster.
     fn start(more_properties: &str) -> Node {
+        let [node] = Node::cluster(more_properties);
+        node
+    }
+
+    /// Nodes with the ids 1 to `N`, each broker and controller, once they serve clients.
+    fn cluster<const N: usize>(more_properties: &str) -> [Node; N] {
+        let voter_ports = [(); N].map(|()| ports::free());
+        let mut nodes =
+            std::array::from_fn(|index| Node::launch(index + 1, &voter_ports, more_properties));
+        for node in &mut nodes {
+            node.wait_logged("Kafka Server started");
+        }
+        nodes
+    }
+
+    fn launch(id: usize, voter_ports: &[u16], more_properties: &str) -> Node {
         let folder = tempfile::tempdir().unwrap();
-        let [client_port, controller_port, http_port] = [(); 3].map(|()| ports::free());
+        let [client_port, http_port] = [(); 2].map(|()| ports::free());
+        let controller_port = voter_ports[id - 1];
+        let voters = voter_ports.iter().zip(1..).map(|(port, id)| format!("{id}@127.0.0.1:{port}"));
+        let voters = voters.collect::<Vec<_>>().join(",");
         let properties = format!(
-            "process.roles=broker,controller\nnode.id=1\n\
-             controller.quorum.voters=1@127.0.0.1:{controller_port}\n\
+            "process.roles=broker,controller\nnode.id={id}\n\
+             controller.quorum.voters={voters}\n\
              listeners=PLAINTEXT://127.0.0.1:{client_port},CONTROLLER://127.0.0.1:{controller_port}\n\
              controller.listener.names=CONTROLLER\nlog.dirs=data\n\
              listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT\n\
@@ -52,16 +74,40 @@ impl Node {
              millrace.http.listener=127.0.0.1:{http_port}\n{more_properties}"
         );
         fs::write(folder.path().join("server.properties"), properties).unwrap();
-        let line = "millrace format -t \"$(millrace random-uuid)\" -c server.properties && \
+        let line = "millrace format -t pdsRlKyZQWSKJHVWdtpZqg -c server.properties && \
                     exec millrace start server.properties";
         let log = folder.path().join("log");
-        let mut process = Process::start(shell(folder.path(), "", line), &log);
-        wait::until("the node to serve clients", MINUTE, || {
-            let log = process.output();
-            assert!(process.is_running(), "{log}");
-            if log.contains("Kafka Server started") { Ok(()) } else { Err(log) }
+        let process = Process::start(shell(folder.path(), "", line), &log);
+        Node { folder, client_port, controller_port, http_port, process }
+    }
+
+    fn wait_logged(&mut self, words: &str) {
+        wait::until(words, MINUTE, || {
+            let log = self.process.output();
+            assert!(self.process.is_running(), "{log}");
+            if log.contains(words) { Ok(()) } else { Err(log) }
         });
-        Node { folder, client_port, controller_port, http_port, _process: process }
+    }
+
+    /// Waits until `millrace health`, which asks `/ready`, ends with this status.
+    fn wait_health(&self, status: i32) -> Printed {
+        wait::until("another answer of /ready", MINUTE, || {
+            let printed = self.run_at(self.http_port, "millrace health --http $SERVER");
+            if printed.status == Some(status) {
+                Ok(printed)
+            } else {
+                Err(printed.output + &printed.errors)
+            }
+        })
+    }
+
+    fn gauge(&self, name: &str) -> u64 {
+        let mut stream = TcpStream::connect(("127.0.0.1", self.http_port)).unwrap();
+        stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").unwrap();
+        let mut page = String::new();
+        stream.read_to_string(&mut page).unwrap();
+        let value = page.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok());
+        value.unwrap_or_else(|| panic!("no {name} in {page}"))
     }
 
     /// Runs a command line in which `$SERVER` is the node's address for clients.
@@ -201,4 +247,41 @@ fn records_that_are_not_there_are_deleted_at_once() {
     assert_eq!(delete("t", 3), "partition: t-0\tlow_watermark: 3");
     assert_eq!(delete("t", 1), "partition: t-0\tlow_watermark: 3");
     assert!(delete("missing", 0).contains("UNKNOWN_TOPIC_OR_PARTITION"));
+}
+
+#[test]
+fn a_node_without_a_majority_of_the_controllers_says_so() {
+    const NO_MAJORITY: &str = "no majority of the controllers answers";
+    const SILENCE: &str = "millrace_controller_silence_seconds";
+    let [mut node, mut second, mut third] = Node::cluster("");
+    let create = "millrace topics --bootstrap-server $SERVER --create";
+    node.expect(&format!("{create} --topic t --replica-assignment 1:2,2:3"));
+    node.expect("millrace topics --bootstrap-server $SERVER --describe --topic t");
+    node.wait_health(0);
+    second.process.kill();
+    third.process.kill();
+
+    let errors = node.wait_health(1).errors;
+    assert!(errors.contains(NO_MAJORITY), "{errors}");
+    node.wait_logged(NO_MAJORITY);
+    assert_eq!(node.gauge("millrace_offline_partitions"), 1);
+    assert_eq!(node.gauge("millrace_under_replicated_partitions"), 1);
+    let producers = ["t", "new"].map(|topic| {
+        let line = format!("exec millrace produce --bootstrap-server $SERVER --topic {topic} <<<1");
+        let command = shell(node.folder.path(), &format!("127.0.0.1:{}", node.client_port), &line);
+        Process::start(command, &node.folder.path().join(topic))
+    });
+    for producer in producers {
+        wait::until("the producer to name the cause", MINUTE, || {
+            let printed = producer.output();
+            if printed.contains("majority of the controllers") { Ok(()) } else { Err(printed) }
+        });
+    }
+    let silence = node.gauge(SILENCE);
+    assert!(silence >= 2, "{silence}");
+
+    let start = shell(second.folder.path(), "", "exec millrace start server.properties");
+    second.process = Process::start(start, &second.folder.path().join("log"));
+    node.wait_health(0);
+    assert!(node.gauge(SILENCE) < silence);
 }

@@ -321,7 +321,13 @@ impl ClusterClient {
             if self.0.machine.clock.now() >= deadline {
                 return seen;
             }
-            retries.failed(&name, problem);
+            if create && problem.code() == Some(ErrorCode::UnknownTopicOrPartition) {
+                let hint = "brokers create it only with auto.create.topics.enable=true and a \
+                            majority of the controllers";
+                retries.failed(&name, &format_args!("{problem}; {hint}"));
+            } else {
+                retries.failed(&name, problem);
+            }
             tokio::time::sleep(RETRY_BACKOFF).await;
         }
     }
