@@ -8,7 +8,7 @@ use crate::source::{Source, Tree};
 /// For each crate the pairs of top-level modules that need each other, directly or through others.
 /// Lower a number when a circle is gone. A crate that is not here may have none.
 const LIMITS: &[(&str, usize)] =
-    &[("coordinator", 1), ("metadata", 10), ("replication", 45), ("server", 10), ("storage", 11)];
+    &[("coordinator", 1), ("replication", 6), ("server", 3), ("storage", 11)];
 
 /// Crates with more such pairs than they may have.
 pub fn too_many(tree: &Tree) -> Vec<String> {

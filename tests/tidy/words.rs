@@ -11,10 +11,6 @@ const WORDS: &[&str] = &["nobody", "whoever", "somebody", "everybody", "anybody"
 /// How many of these words each crate, and `tests/`, still has. Lower a number when some are gone; a
 /// crate that is not here may have none.
 const LIMITS: &[(&str, usize)] = &[
-    ("replication", 55),
-    ("rpc", 2),
-    ("server", 32),
-    ("storage", 4),
     // The name of a group in golden files.
     ("tests", 2),
 ];

@@ -156,7 +156,7 @@ async fn a_failed_directory_takes_only_its_replicas() {
     let metrics = on.get("/metrics").await;
     assert!(metrics.contains("millrace_log_directories_offline 1\n"), "{metrics}");
 
-    // The controller knows whom nobody else can replace.
+    // The controller knows which replicas have no replacement.
     let request = MetadataRequest {
         topics: Some(vec![MetadataRequestTopic {
             name: Some("t".to_owned()),

@@ -132,7 +132,7 @@ async fn a_topic_made_anew_takes_any_sequence() {
     assert_eq!(produce(&mut wire, "t", 7, 3).await, Ok(1));
 }
 
-/// The logs of a new topic are being opened when its first batches come; nobody is refused for
+/// The logs of a new topic are being opened when its first batches come; no batch is refused for
 /// that before the time that a broker has to take up a leadership is over, and the order stays.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn batches_wait_for_a_log_that_is_being_opened() {
