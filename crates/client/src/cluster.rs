@@ -95,6 +95,9 @@ struct MetadataCache {
     connections: BTreeMap<BrokerNode, Connection>,
     /// How often the metadata of a broker were wrong: the next question goes to another broker.
     stale_answers: usize,
+    /// Whether the last question is counted there. Several partitions may report the same stale answer,
+    /// and counting each could lead back to the same broker.
+    is_counted_stale: bool,
 }
 
 impl ClusterClient {
@@ -192,7 +195,9 @@ impl ClusterClient {
     pub async fn any_broker(&self) -> Result<Connection, ClientError> {
         let mut candidates = self.nodes();
         if !candidates.is_empty() {
-            let first = self.cache().stale_answers % candidates.len();
+            let mut cache = self.cache();
+            cache.is_counted_stale = false;
+            let first = cache.stale_answers % candidates.len();
             candidates.rotate_left(first);
         }
         candidates.extend(self.0.bootstrap.iter().cloned());
@@ -349,7 +354,10 @@ impl ClusterClient {
     /// Notes that a broker's metadata were wrong, for instance because it is cut off from the cluster:
     /// the next question goes to another broker.
     pub(crate) fn note_stale_metadata(&self) {
-        self.cache().stale_answers += 1;
+        let mut cache = self.cache();
+        if !std::mem::replace(&mut cache.is_counted_stale, true) {
+            cache.stale_answers += 1;
+        }
     }
 
     /// Asks another broker for a topic's metadata, a moment after a retriable error.
