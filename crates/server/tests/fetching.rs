@@ -25,6 +25,10 @@ const VERSION: i16 = 12;
 
 /// Appends one record of so many bytes, and returns the size of its batch.
 async fn produce(wire: &mut Wire, bytes: usize) -> usize {
+    produce_to(wire, 0, bytes).await
+}
+
+async fn produce_to(wire: &mut Wire, index: i32, bytes: usize) -> usize {
     let mut batch = BatchBuilder::compressed(Compression::None);
     let value: Vec<u8> = (0..bytes).map(|n| (n % 251) as u8).collect();
     batch.push(Timestamp(1_000), None, Some(&value), &[]);
@@ -35,6 +39,7 @@ async fn produce(wire: &mut Wire, bytes: usize) -> usize {
         topic_data: vec![TopicProduceData {
             name: "t",
             partition_data: vec![PartitionProduceData {
+                index,
                 records: Some(&records),
                 ..Default::default()
             }],
@@ -167,4 +172,28 @@ async fn until(holds: impl Fn() -> bool) {
         assert!(began.elapsed() < Duration::from_secs(60), "waited for a minute");
         tokio::time::sleep(Duration::from_millis(2)).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stopped_reader_holds_no_memory_for_small_partitions() {
+    let node = TestNode::start("").await;
+    let mut wire = node.connect().await;
+    create(&mut wire, "t", 4).await;
+    // The first partition fills the socket.
+    for _ in 0..20 {
+        produce(&mut wire, 1_000_000).await;
+    }
+    let mut request = fetch(1);
+    for (partition, bytes) in [(1, 1_000), (2, 3_000), (3, 9_000)] {
+        produce_to(&mut wire, partition, bytes).await;
+        let partitions = &mut request.topics[0].partitions;
+        partitions.push(FetchPartition { partition, ..partitions[0].clone() });
+    }
+    let whole: FetchResponse = wire.ask(VERSION, &request).await;
+    let mut reader = node.connect().await;
+    let sent = reader.send(VERSION, &request).await;
+    until(|| reader.has_answer_begun()).await;
+    until(|| node.broker.node().records_memory.used_bytes() == 0).await;
+    let resumed: FetchResponse = reader.receive(VERSION, sent).await;
+    assert!(resumed == whole, "the answer changed while the reader was stopped");
 }

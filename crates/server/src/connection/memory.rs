@@ -59,6 +59,11 @@ impl MemoryReservation {
         MemoryReservation { memory: memory.clone(), bytes: 0 }
     }
 
+    /// Whether the share is zero bytes.
+    pub fn is_empty(&self) -> bool {
+        self.bytes == 0
+    }
+
     /// Makes the share `bytes`, if it is not larger already.
     pub fn grow_to(&mut self, bytes: usize) {
         if bytes > self.bytes {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use millrace_host::BoxStream;
-use millrace_model::limits::{MAX_SOCKET_SLICES, RECORDS_HOLD_LIMIT};
+use millrace_model::limits::{MAX_SOCKET_SLICES, RECORDS_HOLD_LIMIT, STALLED_ANSWER_BYTES};
 use tokio::io::AsyncWriteExt;
 use tokio::time::sleep;
 
@@ -153,7 +153,8 @@ fn advance(segments: &mut VecDeque<ResponseSegment>, mut written: usize) {
     }
 }
 
-/// Releases the memory of all unsent records.
+/// Releases the memory of all unsent records. Only the first segment keeps a few bytes: writing these
+/// shows when the client reads again.
 ///
 /// # Errors
 /// If the log no longer holds them, and other clients need the memory.
@@ -161,11 +162,11 @@ async fn release(
     segments: &mut VecDeque<ResponseSegment>,
     limits: &ConnectionLimits,
 ) -> io::Result<()> {
-    for segment in segments {
+    for (index, segment) in segments.iter_mut().enumerate() {
         if let ResponseSegment::Records(records) = segment
             && records.can_release()
         {
-            records.release().await;
+            records.release(if index == 0 { STALLED_ANSWER_BYTES } else { 0 }).await;
             if records.can_release() && limits.records_memory.free_bytes() == 0 {
                 return Err(io::Error::other("the client is slow, and its records were deleted"));
             }

@@ -11,9 +11,7 @@ use std::sync::Arc;
 
 use bytes::{Buf, Bytes, BytesMut};
 use millrace_model::Offset;
-use millrace_model::limits::{
-    MEMORY_WAIT, MIN_SEGMENT_BYTES, RECORDS_PIECE_BYTES, STALLED_ANSWER_BYTES,
-};
+use millrace_model::limits::{MEMORY_WAIT, MIN_SEGMENT_BYTES, RECORDS_PIECE_BYTES};
 use millrace_storage::{FileRange, Log};
 use tokio::time::timeout;
 
@@ -90,7 +88,7 @@ impl ResponseRecords {
 
     /// Whether there is memory to give back.
     pub fn can_release(&self) -> bool {
-        self.held_bytes > STALLED_ANSWER_BYTES
+        self.held_bytes > 0 && !self.reservation.is_empty()
     }
 
     /// Drops the next `len` bytes, which the socket has taken.
@@ -113,14 +111,13 @@ impl ResponseRecords {
         }
     }
 
-    /// Releases the memory except for a few bytes. Writing these shows when the client reads again.
+    /// Releases the memory except for the next `keep` bytes.
     /// Does nothing while the files do not hold the same bytes.
-    pub async fn release(&mut self) {
+    pub async fn release(&mut self, keep: usize) {
         let Some(mut ranges) = self.locate().await else {
             return;
         };
-        let Some(first) = ranges.first_mut().map(|range| range.split_to(STALLED_ANSWER_BYTES))
-        else {
+        let Some(first) = ranges.first_mut().map(|range| range.split_to(keep)) else {
             return;
         };
         let mut next = BytesMut::with_capacity(first.len());
@@ -178,7 +175,7 @@ impl ResponseRecords {
 
     fn hold(&mut self, bytes: Bytes, range: FileRange) {
         self.held_bytes = bytes.len();
-        self.held.push_back(bytes);
+        self.held.extend(Some(bytes).filter(|bytes| !bytes.is_empty()));
         self.source = Source::File(range);
     }
 }
