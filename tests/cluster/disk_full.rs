@@ -1,8 +1,13 @@
 //! A broker's disk fills up, with its metadata on it: it refuses writes and lives on, the others lead
 //! instead of it, and when there is space again everything is as before by itself. (R30)
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::delete_records_request::{
+    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
+};
+use kafka_protocol::protocol::StrBytes;
 use millrace_testkit::admin::{Admin, NewTopic, PartitionState};
 use millrace_testkit::{Cluster, Options, wait};
 use millrace_tests::load::send_one;
@@ -66,6 +71,7 @@ fn all_disks_full() {
     let admin = run.cluster.admin();
     admin.create_topic(&asked).expect("it can be made");
     run.cluster.wait_in_sync("asked", MINUTE);
+    send_one(&run.cluster.bootstrap(), "asked", 0, b"to delete", "all").expect("there is space");
     run.strike_all(|_| disks.iter().for_each(SmallDisk::fill));
     // No broker has more room than another, and producers get a retriable error.
     wait::until("a refusal", MINUTE, || {
@@ -77,12 +83,33 @@ fn all_disks_full() {
             other => Err(format!("{other:?}")),
         }
     });
+    deletion_is_refused_at_once(&run.cluster);
     for id in run.cluster.ids() {
         assert!(run.cluster.node_mut(id).is_running(), "node {id} ended");
     }
     disks.iter().for_each(SmallDisk::free);
     run.wait_progress(MINUTE);
     run.finish().expect_sound();
+}
+
+/// The new log start cannot be written, and the operator learns that long before the request's timeout.
+fn deletion_is_refused_at_once(cluster: &Cluster) {
+    let topic = DeleteRecordsTopic::default()
+        .with_name(StrBytes::from_static_str("asked").into())
+        .with_partitions(vec![DeleteRecordsPartition::default().with_offset(-1)]);
+    let request = DeleteRecordsRequest::default().with_topics(vec![topic]).with_timeout_ms(30_000);
+    // Leaders may still move, since the brokers report their full disks one after the other.
+    wait::until("a refused deletion", MINUTE, || {
+        let leader = Admin::new(vec![cluster.node(cluster.leader_of("asked", 0)).client_port()]);
+        let began = Instant::now();
+        let code = leader.ask(&request, 2)?.topics[0].partitions[0].error_code;
+        assert!(began.elapsed() < Duration::from_secs(10), "{:?}", began.elapsed());
+        if code == ResponseError::KafkaStorageError.code() {
+            Ok(())
+        } else {
+            Err(format!("error code {code}"))
+        }
+    });
 }
 
 #[test]

@@ -58,6 +58,7 @@ impl ClusterClient {
             };
             let limit = match error.code() {
                 Some(ErrorCode::UnknownTopicOrPartition) => NEW_TOPIC_DELAY,
+                Some(ErrorCode::KafkaStorageError) => return Err(error),
                 _ => self.request_timeout(),
             };
             if self.machine().clock.now() - began >= limit {

@@ -75,6 +75,10 @@ pub const MAX_SENT_PARTITIONS: usize = 10_000;
 /// too.
 pub const LEADERSHIP_WAIT: std::time::Duration = std::time::Duration::from_secs(1);
 
+/// How long DeleteRecords waits on a disk that is short of space. If the new log start cannot be
+/// written by then, the operator must free space first.
+pub const FULL_DISK_DELETE_WAIT: std::time::Duration = std::time::Duration::from_secs(1);
+
 /// Requests of one connection that are processed at once. Further ones wait in the socket. Clients
 /// have five (idempotent producers) to some dozens (librdkafka) in flight.
 pub const MAX_REQUESTS_IN_FLIGHT: usize = 64;

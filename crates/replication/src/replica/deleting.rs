@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use millrace_model::Offset;
+use millrace_model::limits::FULL_DISK_DELETE_WAIT;
+use millrace_storage::AppendError;
 use tokio::time::Instant;
 
 use super::{LogRef, Replica};
@@ -37,7 +39,7 @@ impl Replica {
     /// records.
     ///
     /// # Errors
-    /// After the deadline, the records may still be deleted.
+    /// After a timeout or on a full disk, the records may still be deleted.
     pub async fn delete_records(
         self: &Arc<Self>,
         to: Option<Offset>,
@@ -46,6 +48,12 @@ impl Replica {
         let waiter = Waiter::new();
         self.watch(&waiter);
         let to = self.advance_log_start(to)?;
+        let (deadline, failure) = if self.log().lacks_space() {
+            let soon = self.shared.host.clock.now() + FULL_DISK_DELETE_WAIT;
+            (deadline.min(soon), AppendFailure::Log(AppendError::NoSpace))
+        } else {
+            (deadline, AppendFailure::TimedOut)
+        };
         loop {
             let low = {
                 let inner = self.lock();
@@ -56,7 +64,7 @@ impl Replica {
             match low {
                 Some(low) if low >= to => return Ok(low),
                 _ if tokio::time::timeout_at(deadline, waiter.woken()).await.is_ok() => {}
-                _ => return Err(AppendFailure::TimedOut.into()),
+                _ => return Err(failure.into()),
             }
         }
     }
