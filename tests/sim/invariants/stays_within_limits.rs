@@ -17,18 +17,24 @@ impl Invariant for Check {
         }
         for broker in &view.brokers {
             let config = broker.node.config();
+            let limit = |name| -> usize {
+                let value = config.settings.value(name).and_then(|value| value.parse().ok());
+                value.expect("the setting is a number with a default")
+            };
+            let (most_tails, most_files) =
+                (limit("millrace.tail.bytes"), limit("millrace.open.files"));
             let store = &broker.node.broker().store;
             let (tails, files) = (store.tail_bytes(), store.open_files());
-            if tails as u64 > config.tail_bytes {
+            if tails > most_tails {
                 findings.push(format!(
                     "broker {} holds {tails} bytes of tails, and may hold {}",
-                    broker.id, config.tail_bytes
+                    broker.id, most_tails
                 ));
             }
-            if files > config.open_files {
+            if files > most_files {
                 findings.push(format!(
                     "broker {} has {files} files open, and may have {}",
-                    broker.id, config.open_files
+                    broker.id, most_files
                 ));
             }
         }
