@@ -76,7 +76,11 @@ fn explain(code: ErrorCode, message: Option<&str>) -> String {
         ErrorCode::NotEnoughReplicas | ErrorCode::NotEnoughReplicasAfterAppend => {
             "fewer replicas are in sync than min.insync.replicas asks for"
         }
-        ErrorCode::CoordinatorNotAvailable => "the group has no coordinator yet",
+        // The broker's message only repeats the code.
+        ErrorCode::CoordinatorNotAvailable => {
+            return ": the group has no coordinator yet; it needs a majority of the controllers, and \
+                    offsets.topic.replication.factor brokers".to_owned();
+        }
         _ => "",
     };
     match message.unwrap_or(known) {

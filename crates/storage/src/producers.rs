@@ -7,7 +7,8 @@
 //!
 //! A batch older than those five is a duplicate too, if the log has all sequences from there on. Its
 //! offset is unknown by then. Kafka calls such a batch out of order. Then librdkafka's producer fails
-//! for good, and Java's sends the batch again until its time is over.
+//! for good, and those of Java and franz-go write the records twice. Snapshots hold only five batches,
+//! so a batch older than those of the snapshot that the log started from is still out of order.
 
 mod snapshot;
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{BoxFuture, OptionFuture};
-use millrace_host::ActiveClock;
+use millrace_host::{ActiveClock, log_limited};
 use millrace_metadata::{BatchWriter, Decision, Image, Sessions, decide};
 use millrace_model::liveness::{
     LONGEST_SWEEP_GAP, PREVIOUS_LEADER_PROBE_TIMEOUT, PeerState, RECONNECT_GRACE, SWEEP_INTERVAL,
@@ -308,7 +308,7 @@ impl<'a> ActiveController<'a> {
                 let next = match image.speculate(&records) {
                     Ok(next) => next,
                     Err(error) => {
-                        tracing::error!(%error, "a decision does not fit the image it saw");
+                        log_limited!(error, self.term, %error, "a decision does not fit the image it saw");
                         pending.resolve(Err(DecideError::Invalid(error.to_string())));
                         continue;
                     }
@@ -319,7 +319,7 @@ impl<'a> ActiveController<'a> {
                         self.queue.push_front(pending);
                         break;
                     }
-                    tracing::warn!(%error, "refused a change of the metadata that is too large");
+                    log_limited!(warn, self.term, %error, "refused a change of the metadata that is too large");
                     pending.resolve(Err(DecideError::TooLarge(error)));
                     continue;
                 }
