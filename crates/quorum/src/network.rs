@@ -1,9 +1,11 @@
 //! How this node calls the others of the quorum.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use millrace_host::log_limited;
+use millrace_host::{Mutex, log_limited};
 use millrace_model::limits;
 use millrace_rpc::proto::raft;
 use millrace_rpc::proto::raft::append_reply::Outcome;
@@ -45,17 +47,33 @@ pub(crate) fn transfer_time(bytes: usize) -> Duration {
 
 type CallError = RPCError<TypeConfig>;
 
-impl RaftNetworkFactory<TypeConfig> for Peers {
+/// The newest term in which a member has acknowledged entries to this node, and the last of them.
+type Acknowledged = Arc<Mutex<(u64, Option<LogId>)>>;
+
+/// Makes the clients of the members.
+pub(crate) struct Network {
+    peers: Peers,
+    /// Shared by all clients of a member: openraft has one for entries and another for heartbeats.
+    acknowledged: BTreeMap<RaftId, Acknowledged>,
+}
+
+impl Network {
+    pub(crate) fn new(peers: Peers) -> Network {
+        Network { peers, acknowledged: BTreeMap::new() }
+    }
+}
+
+impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = PeerClient;
 
     async fn new_client(&mut self, target: RaftId, node: &Place) -> PeerClient {
-        self.learn_address(target.node, node);
+        self.peers.learn_address(target.node, node);
         PeerClient {
-            peers: self.clone(),
+            peers: self.peers.clone(),
             target,
-            calls: self.channels.channel(target.node, ChannelPurpose::Raft),
-            snapshots: self.channels.channel(target.node, ChannelPurpose::Control),
-            acknowledged: None,
+            calls: self.peers.channels.channel(target.node, ChannelPurpose::Raft),
+            snapshots: self.peers.channels.channel(target.node, ChannelPurpose::Control),
+            acknowledged: self.acknowledged.entry(target).or_default().clone(),
         }
     }
 }
@@ -66,8 +84,7 @@ pub(crate) struct PeerClient {
     target: RaftId,
     calls: PeerChannel,
     snapshots: PeerChannel,
-    /// The last entry that the member has acknowledged to this leader.
-    acknowledged: Option<LogId>,
+    acknowledged: Acknowledged,
 }
 
 impl PeerClient {
@@ -127,13 +144,16 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         if self.peers.liveness.is_stepping_aside() {
             return Err(failed(&Status::unavailable("this leader steps aside")));
         }
+        let term = rpc.vote.leader_id().term;
+        let (acknowledged_in, acknowledged) = *self.acknowledged.lock();
+        let acknowledged = acknowledged.filter(|_| acknowledged_in == term);
         let request = raft::AppendRequest {
             to: Some(wire::encode_id(&self.target)),
             vote: Some(wire::encode_vote(&rpc.vote)),
             previous: rpc.prev_log_id.as_ref().map(wire::encode_log_id),
             committed: rpc.leader_commit.as_ref().map(wire::encode_log_id),
             entries: rpc.entries.iter().map(wire::encode_entry).collect(),
-            acknowledged: self.acknowledged.as_ref().map(wire::encode_log_id),
+            acknowledged: acknowledged.as_ref().map(wire::encode_log_id),
         };
         let bytes = request.encoded_len();
         let limit = if rpc.entries.is_empty() {
@@ -148,11 +168,12 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         match reply.outcome {
             Some(Outcome::Success(_)) => {
                 let last = rpc.entries.last().map(|entry| entry.log_id).or(rpc.prev_log_id);
-                self.acknowledged = self.acknowledged.max(last);
+                let mut newest = self.acknowledged.lock();
+                *newest = (term, last).max(*newest);
                 Ok(AppendEntriesResponse::Success)
             }
             // Passed on, this conflict would stop openraft on the leader.
-            Some(Outcome::Conflict(_)) if self.acknowledged >= rpc.prev_log_id => {
+            Some(Outcome::Conflict(_)) if acknowledged >= rpc.prev_log_id => {
                 let node = self.target.node;
                 log_limited!(
                     error,

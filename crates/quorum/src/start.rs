@@ -12,6 +12,7 @@ use crate::error::QuorumError;
 use crate::formation::Formation;
 use crate::log::{LogStore, Owner};
 use crate::member::Member;
+use crate::network::Network;
 use crate::options::{QuorumOptions, Timing};
 use crate::peers::Peers;
 use crate::state_machine::{Machine, Published};
@@ -85,7 +86,8 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
     let published = Published::new();
     let machine = Machine::open(&host, directory, log.purged(), published.clone()).await?;
     let config = Arc::new(config(&options.timing, cluster_id)?);
-    let raft = Raft::new(peers.me, config, peers.clone(), log.clone(), machine).await;
+    let network = Network::new(peers.clone());
+    let raft = Raft::new(peers.me, config, network, log.clone(), machine).await;
     let raft = raft.map_err(|error| QuorumError::Stopped(error.to_string()))?;
     let status = quorum_status::follow(&raft, &host);
     let member = Member { raft, host, peers, options: Arc::new(options), status };

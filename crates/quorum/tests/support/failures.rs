@@ -301,7 +301,11 @@ fn a_voter_whose_disk_lost_what_it_acknowledged_ends_and_says_so() {
     let files = std::fs::read_dir(&folder).unwrap().map(|file| file.unwrap().path());
     let before: Vec<_> = files.map(|file| (file.clone(), std::fs::read(file).unwrap())).collect();
     cluster.confirm("late", "1");
-    cluster.wait_for_setting("late", "1");
+    until("the controller to have every acknowledgement", || {
+        let quorum = cluster.quorum(controller).clone();
+        let state = cluster.on(controller, async move { quorum.describe().await }).ok()?;
+        state.replicas.iter().all(|voter| voter.log_end >= state.high_watermark).then_some(())
+    });
     cluster.kill(voter);
     before.iter().for_each(|(file, content)| std::fs::write(file, content).unwrap());
     cluster.start(voter).unwrap();
