@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{Config, SnapshotPolicy};
 
@@ -37,11 +38,13 @@ impl Quorum {
     ///
     /// # Errors
     /// If the metadata on disk is damaged, belongs to another node or cluster, or cannot be read.
-    pub async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
+    // Not an `async fn`, or each crate that calls it would compile openraft again.
+    #[inline(never)]
+    pub fn start(options: QuorumOptions) -> BoxFuture<'static, Result<Quorum, QuorumError>> {
         // openraft spawns its tasks where it is started.
         let starting = options.host.control.clone().spawn(start(options));
         let ended = |error: tokio::task::JoinError| QuorumError::Stopped(error.to_string());
-        starting.await.map_err(ended)?
+        Box::pin(async move { starting.await.map_err(ended)? })
     }
 }
 

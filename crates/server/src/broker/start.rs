@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
+use futures::future::BoxFuture;
 use millrace_host::Host;
 use millrace_model::Incarnation;
 use millrace_model::limits::{MAX_RECORDS_BYTES_IN_FLIGHT, MAX_REQUEST_BYTES_IN_FLIGHT};
@@ -38,7 +39,13 @@ impl Broker {
     /// # Errors
     /// If the node cannot work as it is configured: a port is taken, or a directory is unusable or
     /// belongs to another cluster.
-    pub async fn start(config: Config, host: Host) -> Result<Broker, StartError> {
+    // Boxed, since an `async fn` and all that it awaits are compiled again in each crate that calls it.
+    #[inline(never)]
+    pub fn start(config: Config, host: Host) -> BoxFuture<'static, Result<Broker, StartError>> {
+        Box::pin(Broker::open(config, host))
+    }
+
+    async fn open(config: Config, host: Host) -> Result<Broker, StartError> {
         let opening = (config.clone(), host.clone());
         let opened = host.control.blocking(move || format::open(&opening.0, &opening.1));
         let directories = opened.await.map_err(|error| StartError(error.0))?;
