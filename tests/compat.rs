@@ -1,7 +1,7 @@
 //! Other people's clients and tools, unmodified, against three brokers; the output of stock tools
 //! is compared with what they print against stock Kafka (`compat/golden`).
 //!
-//! One cluster and one JVM serve all cases, which run in their order. With
+//! Two lists of cases run side by side, each in its order on one cluster and one JVM. With
 //! `MILLRACE_TEST_SYSTEM=stock MILLRACE_TEST_GOLDEN=write` (`tests/run golden`) the cluster is stock
 //! Kafka and the golden files are written.
 
@@ -51,23 +51,46 @@ const CASES: &[&[Case]] = &[
     tool_inspect::CASES,
     tool_groups::CASES,
     clients::CASES,
-    groups::CASES,
     quick_start::CASES,
 ];
+
+/// These kill brokers and wait for sessions to end.
+const GROUP_CASES: &[&[Case]] = &[groups::CASES];
 
 /// Prints what libtest prints, since scripts read it.
 #[allow(clippy::print_stdout)]
 fn main() -> ExitCode {
     let filter =
         std::env::args().skip(1).find(|word| !word.starts_with('-') && word.parse::<u8>().is_err());
-    let cases = CASES.iter().copied().flatten();
-    let wanted: Vec<&Case> = cases
-        .filter(|(name, _)| filter.as_ref().is_none_or(|part| name.contains(part.as_str())))
-        .collect();
-    println!("running {} tests", wanted.len());
-    let mut bench = Bench::start();
+    let is_wanted = |case: &&Case| filter.as_ref().is_none_or(|part| case.0.contains(part));
+    let lists: [Vec<&Case>; 2] =
+        [CASES, GROUP_CASES].map(|list| list.iter().copied().flatten().filter(is_wanted).collect());
+    let count = lists.iter().map(Vec::len).sum::<usize>();
+    println!("running {count} tests");
+    // Both start first, since a start compiles the Java classes that cases use.
+    let lists = lists.iter().filter(|cases| !cases.is_empty());
+    let benches: Vec<_> = lists.map(|cases| (Bench::start(), cases)).collect();
+    let failures: Vec<&str> = std::thread::scope(|scope| {
+        let threads: Vec<_> =
+            benches.into_iter().map(|(bench, cases)| scope.spawn(|| run(bench, cases))).collect();
+        threads.into_iter().flat_map(|thread| thread.join().expect("panics are caught")).collect()
+    });
+    for name in &failures {
+        println!("    {name}");
+    }
+    let (passed, failed) = (count - failures.len(), failures.len());
+    let verdict = if failed == 0 { "ok" } else { "FAILED" };
+    println!(
+        "test result: {verdict}. {passed} passed; {failed} failed; 0 ignored; 0 measured; 0 filtered out"
+    );
+    if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+/// Runs the cases in their order, and returns the names of those that failed.
+#[allow(clippy::print_stdout)]
+fn run(mut bench: Bench, cases: &[&Case]) -> Vec<&'static str> {
     let mut failures = Vec::new();
-    for (name, case) in &wanted {
+    for (name, case) in cases {
         let began = Instant::now();
         let sound = catch_unwind(AssertUnwindSafe(|| case(&mut bench))).is_ok();
         if !sound {
@@ -77,14 +100,5 @@ fn main() -> ExitCode {
         println!("test {name} ... {verdict} ({:.1} s)", began.elapsed().as_secs_f64());
     }
     bench.keep_if(!failures.is_empty());
-    drop(bench);
-    for name in &failures {
-        println!("    {name}");
-    }
-    let (passed, failed) = (wanted.len() - failures.len(), failures.len());
-    let verdict = if failed == 0 { "ok" } else { "FAILED" };
-    println!(
-        "test result: {verdict}. {passed} passed; {failed} failed; 0 ignored; 0 measured; 0 filtered out"
-    );
-    if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    failures
 }

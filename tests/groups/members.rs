@@ -211,6 +211,5 @@ fn java() -> Command {
     command.arg("GroupMember");
     command.env("CLASSPATH", system::top().join("target/test-classes"));
     command.env("KAFKA_HEAP_OPTS", "-Xmx256M");
-    command.env("KAFKA_JVM_PERFORMANCE_OPTS", "-XX:+UseSerialGC");
     command
 }

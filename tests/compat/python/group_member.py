@@ -89,9 +89,12 @@ def by_kafka_python(index, name):
         reconnect_backoff_max_ms=200,
         metadata_max_age_ms=2000,
     )
+    # Without metadata, kafka-python 3.0 assigns nothing and joins again. If a poll times out during that
+    # second join, the client never finishes it. So the metadata comes first.
+    consumer.partitions_for_topic(topic)
     owned = None
     while not stopping.is_set():
-        polled = consumer.poll(timeout_ms=100, max_records=100)
+        polled = consumer.poll(timeout_ms=1000, max_records=100)
         now_owned = len(consumer.assignment())
         if now_owned != owned:
             owned = now_owned
