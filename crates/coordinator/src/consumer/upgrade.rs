@@ -2,6 +2,7 @@
 //! methods `validateOnlineUpgrade`, `convertToConsumerGroup`). Its members stay, keep their
 //! partitions, and use the classic protocol until they are restarted.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -34,7 +35,17 @@ pub(super) fn create_or_upgrade<'a>(
         return Ok(GroupDraft::new(shard, id, None));
     };
     let restore = || ClassicGroup::new(shard.replicated.classic(id), shard.context.wall);
-    let group = view.active.cloned().unwrap_or_else(restore);
+    let group = view.active.map_or_else(|| Cow::Owned(restore()), Cow::Borrowed);
+    let refuse = |why: Obstacle| {
+        let message = format!("Cannot upgrade classic group {id} to consumer group because {why}.");
+        ApiError::err(ErrorCode::GroupIdNotFound, message)
+    };
+    if !group.view().is_empty()
+        && let Err(why) = check_upgrade(&group, shard.context)
+    {
+        return refuse(why);
+    }
+    let group = group.into_owned();
     let mut draft = GroupDraft::new(shard, id, None);
     draft.records.push(classic::record(id, None));
     draft.is_atomic = true;
@@ -42,8 +53,7 @@ pub(super) fn create_or_upgrade<'a>(
         return Ok(draft);
     }
     if let Err(why) = convert(&mut draft, &group) {
-        let message = format!("Cannot upgrade classic group {id} to consumer group because {why}.");
-        return ApiError::err(ErrorCode::GroupIdNotFound, message);
+        return refuse(why);
     }
     let soft = draft.soft.group(id);
     if let Some(active) = &mut soft.classic {
@@ -55,9 +65,8 @@ pub(super) fn create_or_upgrade<'a>(
     Ok(draft)
 }
 
-/// Adds the members with their partitions; the classic generation becomes their epoch.
-fn convert(draft: &mut GroupDraft<'_>, group: &ClassicGroup) -> Result<(), Obstacle> {
-    let (id, Context { topics, settings, .. }) = (draft.id, draft.context);
+fn check_upgrade(group: &ClassicGroup, context: Context<'_>) -> Result<(), Obstacle> {
+    let settings = context.settings;
     if !settings.consumer_migration.upgrades() {
         return Err("online upgrade is disabled");
     }
@@ -67,6 +76,12 @@ fn convert(draft: &mut GroupDraft<'_>, group: &ClassicGroup) -> Result<(), Obsta
     if group.members.len() > settings.consumer_max_size {
         return Err("the group size exceeds the consumer group maximum size");
     }
+    Ok(())
+}
+
+/// Adds the members with their partitions; the classic generation becomes their epoch.
+fn convert(draft: &mut GroupDraft<'_>, group: &ClassicGroup) -> Result<(), Obstacle> {
+    let (id, Context { topics, .. }) = (draft.id, draft.context);
     // Generation 0 has never been given to a member, and epoch 0 means that a member joins.
     let epoch = group.generation.max(1);
     let mut members = Vec::new();

@@ -1,5 +1,7 @@
 //! A member of a classic group (Kafka class `ClassicGroupMember`).
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use millrace_model::Timestamp;
 
@@ -39,14 +41,9 @@ impl Protocols {
     /// Copies the strategies, since the request's bytes keep its whole frame in memory. Of a
     /// repeated name the first counts (Kafka has a set here).
     pub fn from_request(protocols: &[JoinGroupRequestProtocol]) -> Protocols {
-        let mut list: Vec<(String, Bytes)> = Vec::new();
-        for protocol in protocols {
-            if !list.iter().any(|(name, _)| *name == protocol.name) {
-                let metadata = Bytes::copy_from_slice(&protocol.metadata);
-                list.push((protocol.name.clone(), metadata));
-            }
-        }
-        Protocols(list)
+        let mut seen = BTreeSet::new();
+        let distinct = protocols.iter().filter(|protocol| seen.insert(&protocol.name));
+        Protocols(distinct.map(|p| (p.name.clone(), Bytes::copy_from_slice(&p.metadata))).collect())
     }
 
     pub fn names(&self) -> impl Iterator<Item = &str> {
