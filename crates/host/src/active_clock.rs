@@ -43,13 +43,12 @@ impl ActiveClock {
         Duration::from_micros(ran.saturating_sub(self.lost_us.load(Ordering::Acquire)))
     }
 
-    /// Notes that the process runs. Returns whether it was paused since the last beat.
-    pub fn beat(&self) -> bool {
+    /// Notes that the process runs.
+    pub fn beat(&self) {
         let raw = self.raw_us();
         let lost = raw.saturating_sub(self.latest_us());
         self.lost_us.fetch_add(lost, Ordering::AcqRel);
         self.beat_us.store(raw, Ordering::Release);
-        lost > 0
     }
 }
 
@@ -66,12 +65,12 @@ mod tests {
         let clock = ActiveClock::new(Clock::real(), Duration::from_millis(300));
         for _ in 0..10 {
             tokio::time::advance(Duration::from_millis(100)).await;
-            assert!(!clock.beat());
+            clock.beat();
         }
         assert_eq!(clock.now(), Duration::from_secs(1));
         tokio::time::advance(Duration::from_secs(10)).await;
         assert_eq!(clock.now(), Duration::from_millis(1300));
-        assert!(clock.beat());
+        clock.beat();
         assert_eq!(clock.now(), Duration::from_millis(1300));
     }
 }

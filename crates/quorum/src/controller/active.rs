@@ -8,8 +8,8 @@ use futures::future::{BoxFuture, OptionFuture};
 use millrace_host::{ActiveClock, log_limited};
 use millrace_metadata::{BatchWriter, Decision, Image, Sessions, decide};
 use millrace_model::liveness::{
-    LONGEST_SWEEP_GAP, PREVIOUS_LEADER_PROBE_TIMEOUT, PeerState, RECONNECT_GRACE, SWEEP_INTERVAL,
-    Timeouts,
+    LONGEST_SWEEP_GAP, PREVIOUS_LEADER_PROBE_TIMEOUT, PeerState, QUORUM_TIMEOUT, RECONNECT_GRACE,
+    SWEEP_INTERVAL, Timeouts,
 };
 use millrace_model::{BrokerEpoch, BrokerId};
 use openraft::errors::{ClientWriteError, RaftError};
@@ -129,7 +129,8 @@ impl<'a> ActiveController<'a> {
 
     /// Acts on the liveness of the majority and of the brokers.
     fn sweep(&mut self) {
-        let was_paused = self.clock.beat();
+        self.clock.beat();
+        let was_paused = self.member.host.clock.now() > self.last_sweep + QUORUM_TIMEOUT;
         let (now, answered_at) = (self.clock.now(), self.member.majority().confirmed_at);
         self.last_sweep = self.member.host.clock.now();
         if was_paused {
