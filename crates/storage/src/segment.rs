@@ -1,4 +1,4 @@
-//! One segment of a log: its state in memory, and params it is loaded from disk.
+//! One segment of a log: its state in memory, and how it is loaded from disk.
 
 use std::io;
 

@@ -66,7 +66,7 @@ pub(crate) fn read_checkpoints(folder: &Folder) -> Result<Checkpoints, StorageEr
         };
         let offsets = offsets.inspect_err(|why| {
             tracing::error!(file = %path.display(), why, "ignoring a damaged checkpoint file; it will be written again");
-});
+        });
         for (log, offset) in offsets.unwrap_or_default() {
             *field(checkpoints.entry(log).or_default()) = Some(offset);
         }
