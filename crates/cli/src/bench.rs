@@ -9,12 +9,12 @@ mod client;
 mod consume;
 mod disk;
 mod e2e;
-mod gauge;
 mod live;
 mod load;
-mod pace;
 mod produce;
 mod report;
+mod schedule;
+mod stats;
 mod topic;
 
 use clap::{Args, Subcommand, ValueEnum};

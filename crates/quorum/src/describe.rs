@@ -12,7 +12,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 
 use crate::QuorumInner;
 use crate::member::Member;
-use crate::types::{Place, RaftId};
+use crate::types::{NodeAddress, RaftId};
 use crate::wire::{Malformed, decode_id, decode_place, encode_id, encode_place};
 
 /// How often the leader notes which members are caught up; it also does so for each request.
@@ -26,7 +26,7 @@ pub struct ReplicaProgress {
     /// Its metadata directory.
     pub directory: DirectoryId,
     /// Where it listens for the quorum.
-    pub place: Place,
+    pub place: NodeAddress,
     /// A voter, or an observer.
     pub voter: bool,
     /// Its log end offset, -1 while it is not known.
@@ -111,7 +111,7 @@ pub(crate) fn local(inner: &QuorumInner) -> Option<wire::DescribeReply> {
     // A change counts once it is committed: before, it must not be relied upon.
     let membership = &metrics.committed_membership_config;
     let wall = inner.member.host.clock.wall();
-    let progress = |(id, place): (&RaftId, &Place)| {
+    let progress = |(id, place): (&RaftId, &NodeAddress)| {
         let (matched, (fetch, caught_up)) = if *id == inner.member.peers.me {
             (metrics.last_log_index, (wall, wall))
         } else {

@@ -20,7 +20,7 @@ use crate::hello::{self, Hello};
 use crate::log::LogStore;
 use crate::member::Member;
 use crate::quorum_status::QuorumStatus;
-use crate::types::{Place, RaftId};
+use crate::types::{NodeAddress, RaftId};
 use crate::wire;
 
 /// How long joining may take; it includes catching up with the log.
@@ -156,13 +156,13 @@ impl Formation {
     }
 }
 
-async fn ask_at(member: &Member, place: &Place) -> Option<Hello> {
+async fn ask_at(member: &Member, place: &NodeAddress) -> Option<Hello> {
     let channel = member.peers.channels.channel_to_address(&place.host, place.port);
     hello::ask(channel, SLOW_PROBE_TIMEOUT).await.ok()
 }
 
 /// A running member that has the same node id as `id` and another metadata directory.
-pub(crate) async fn find_duplicate(member: &Member, id: RaftId) -> Option<(RaftId, Place)> {
+pub(crate) async fn find_duplicate(member: &Member, id: RaftId) -> Option<(RaftId, NodeAddress)> {
     let members = member.status.borrow().membership.clone();
     for (other, place) in members.nodes().filter(|(m, _)| m.node == id.node && **m != id) {
         if ask_at(member, place).await.is_some_and(|hello| hello.id == *other) {
@@ -178,7 +178,7 @@ pub(crate) async fn admit(
     member: Member,
     lock: OwnedMutexGuard<()>,
     id: RaftId,
-    place: Place,
+    place: NodeAddress,
     voter: bool,
 ) -> Result<(), String> {
     let membership = member.status.borrow().membership.clone();

@@ -14,7 +14,7 @@ use millrace_rpc::{ChannelPurpose, ConnectionFailure, PeerChannel};
 
 use crate::control_wire;
 use crate::peers::Peers;
-use crate::types::{Place, RaftId};
+use crate::types::{NodeAddress, RaftId};
 use crate::wire::{self, Malformed};
 
 /// A node's answer.
@@ -27,7 +27,7 @@ pub(crate) struct Hello {
     pub(crate) empty: bool,
     /// It has not voted either.
     pub(crate) pristine: bool,
-    pub(crate) leader: Option<(RaftId, Place)>,
+    pub(crate) leader: Option<(RaftId, NodeAddress)>,
 }
 
 impl Hello {

@@ -56,7 +56,7 @@ pub use self::error::{ControllerRequestError, DecideError, ForwardError, QuorumE
 pub use self::options::{
     Balance, Bootstrap, ForwardHandler, Forwarded, QuorumOptions, Timing, Voter,
 };
-pub use self::types::{Place, RaftId};
+pub use self::types::{NodeAddress, RaftId};
 
 use self::control_service::ControlService;
 use self::controller::{ControllerEvent, ControllerHandle, DecisionResult, new_decision};

@@ -25,7 +25,7 @@ use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use prost::Message;
 use tokio::sync::{Notify, oneshot};
 
-use self::index::{Found, Index, Queued};
+use self::index::{EntryLookup, Index, Queued};
 pub(crate) use self::state::Owner;
 use self::writer::{Job, Update, Write, Writer};
 use crate::types::{Entry, LogId, TypeConfig, Vote};
@@ -127,7 +127,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
             Bound::Unbounded => u64::MAX,
         };
         let found = self.index.lock().find(start..end);
-        if found.iter().all(|found| matches!(found, Found::Entry(_))) {
+        if found.iter().all(|found| matches!(found, EntryLookup::Entry(_))) {
             return found.into_iter().map(load).collect();
         }
         self.tasks.blocking(move || found.into_iter().map(load).collect()).await
@@ -144,10 +144,10 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 }
 
-fn load(found: Found) -> io::Result<Entry> {
+fn load(found: EntryLookup) -> io::Result<Entry> {
     let encoded = match found {
-        Found::Entry(entry) => entry,
-        Found::Stored(location, length) => {
+        EntryLookup::Entry(entry) => entry,
+        EntryLookup::Stored(location, length) => {
             segment::read(&*location.file, location.position, length)?
         }
     };

@@ -21,7 +21,7 @@ use openraft::raft::{
 use prost::Message;
 
 use crate::peers::Peers;
-use crate::types::{LogId, Place, RaftId, Snapshot, TypeConfig, Vote};
+use crate::types::{LogId, NodeAddress, RaftId, Snapshot, TypeConfig, Vote};
 use crate::wire;
 
 /// Bytes of a snapshot in one message.
@@ -66,7 +66,7 @@ impl Network {
 impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = PeerClient;
 
-    async fn new_client(&mut self, target: RaftId, node: &Place) -> PeerClient {
+    async fn new_client(&mut self, target: RaftId, node: &NodeAddress) -> PeerClient {
         self.peers.learn_address(target.node, node);
         PeerClient {
             peers: self.peers.clone(),

@@ -12,7 +12,7 @@ use millrace_model::{BrokerId, DirectoryId, ImageVersion};
 use millrace_rpc::PeerChannels;
 
 use crate::error::ForwardError;
-use crate::types::Place;
+use crate::types::NodeAddress;
 
 /// A voter, as the configuration names it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,7 +20,7 @@ pub struct Voter {
     /// `node.id`.
     pub id: BrokerId,
     /// Where its controller listener is.
-    pub place: Place,
+    pub place: NodeAddress,
     /// Its metadata directory, where the quorum was formatted with it
     /// (`format --initial-controllers`); `controller.quorum.voters` does not tell.
     pub directory: Option<DirectoryId>,
@@ -31,12 +31,12 @@ pub struct QuorumOptions {
     /// `controller.quorum.voters`, or the initial controllers of a formatted quorum.
     pub voters: Vec<Voter>,
     /// `controller.quorum.bootstrap.servers`: whom to ask where no voters are configured.
-    pub bootstrap_servers: Vec<Place>,
+    pub bootstrap_servers: Vec<NodeAddress>,
     /// Whether `process.roles` holds `controller`.
     pub is_controller: bool,
     /// Where the others of the quorum reach this node: its controller listener, or the
     /// inter-broker listener of a node without one.
-    pub place: Place,
+    pub place: NodeAddress,
     /// `metadata.log.dir`; the quorum keeps its files in `__millrace_metadata` within.
     pub metadata_dir: PathBuf,
     /// The machine.

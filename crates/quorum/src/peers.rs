@@ -9,7 +9,7 @@ use millrace_rpc::{PeerChannels, PeerListener};
 
 use crate::liveness::Liveness;
 use crate::options::{QuorumOptions, Voter};
-use crate::types::{Place, RaftId};
+use crate::types::{NodeAddress, RaftId};
 
 /// Clones share their state.
 #[derive(Clone)]
@@ -37,7 +37,7 @@ impl Peers {
     }
 
     /// Sets a member's address, unless the configuration gives one.
-    pub(crate) fn learn_address(&self, node: BrokerId, place: &Place) {
+    pub(crate) fn learn_address(&self, node: BrokerId, place: &NodeAddress) {
         if !self.configured.contains(&node) && place.port != 0 {
             self.channels.set_address(node, PeerListener::Controller, &place.host, place.port);
         }

@@ -25,14 +25,14 @@ impl fmt::Display for RaftId {
 
 /// Where a member of the quorum listens.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Place {
+pub struct NodeAddress {
     /// A name or an address.
     pub host: String,
     /// The port of its listener for peers.
     pub port: u16,
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for NodeAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}", self.host, self.port)
     }
@@ -69,7 +69,7 @@ openraft::declare_raft_types!(
         D = Proposal,
         R = Applied,
         NodeId = RaftId,
-        Node = Place,
+        Node = NodeAddress,
         LeaderId = leader_id_std::LeaderId<u64, RaftId>,
 );
 
@@ -78,11 +78,11 @@ pub(crate) type Term = <LeaderId as RaftLeaderId>::Committed;
 pub(crate) type LogId = openraft::LogId<Term>;
 pub(crate) type Vote = openraft::Vote<LeaderId>;
 pub(crate) type Entry = <TypeConfig as openraft::RaftTypeConfig>::Entry;
-pub(crate) type Payload = openraft::EntryPayload<Proposal, RaftId, Place>;
-pub(crate) type Membership = openraft::Membership<RaftId, Place>;
-pub(crate) type StoredMembership = openraft::StoredMembership<Term, RaftId, Place>;
-pub(crate) type SnapshotMeta = openraft::storage::SnapshotMeta<Term, RaftId, Place>;
-pub(crate) type Snapshot = openraft::storage::Snapshot<Term, RaftId, Place, Bytes>;
+pub(crate) type Payload = openraft::EntryPayload<Proposal, RaftId, NodeAddress>;
+pub(crate) type Membership = openraft::Membership<RaftId, NodeAddress>;
+pub(crate) type StoredMembership = openraft::StoredMembership<Term, RaftId, NodeAddress>;
+pub(crate) type SnapshotMeta = openraft::storage::SnapshotMeta<Term, RaftId, NodeAddress>;
+pub(crate) type Snapshot = openraft::storage::Snapshot<Term, RaftId, NodeAddress, Bytes>;
 
 /// A log id of a term and an index.
 pub(crate) fn log_id(term: u64, index: u64) -> LogId {

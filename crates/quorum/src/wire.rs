@@ -12,8 +12,8 @@ use openraft::vote::RaftVote;
 use thiserror::Error;
 
 use crate::types::{
-    Entry, LogId, Membership, Payload, Place, Proposal, RaftId, SnapshotMeta, StoredMembership,
-    Vote, log_id,
+    Entry, LogId, Membership, NodeAddress, Payload, Proposal, RaftId, SnapshotMeta,
+    StoredMembership, Vote, log_id,
 };
 
 /// A message from a peer or from disk lacks this part, or has an invalid one.
@@ -96,14 +96,14 @@ fn decode_membership(membership: &raft::Membership) -> Result<Membership, Malfor
     Membership::new(sets, members).map_err(|_| Malformed("membership"))
 }
 
-pub(crate) fn encode_place(place: &Place) -> raft::Node {
+pub(crate) fn encode_place(place: &NodeAddress) -> raft::Node {
     raft::Node { host: place.host.clone(), port: place.port.into() }
 }
 
-pub(crate) fn decode_place(node: Option<&raft::Node>) -> Result<Place, Malformed> {
+pub(crate) fn decode_place(node: Option<&raft::Node>) -> Result<NodeAddress, Malformed> {
     let node = node.ok_or(Malformed("node"))?;
     let port = u16::try_from(node.port).map_err(|_| Malformed("port"))?;
-    Ok(Place { host: node.host.clone(), port })
+    Ok(NodeAddress { host: node.host.clone(), port })
 }
 
 pub(crate) fn encode_entry(entry: &Entry) -> raft::Entry {
@@ -152,7 +152,7 @@ mod tests {
     fn entries_and_snapshots_survive_the_wire() {
         let id =
             |node| RaftId { node: BrokerId(node), directory: DirectoryId(Uuid([node as u8; 16])) };
-        let place = |port| Place { host: "localhost".into(), port };
+        let place = |port| NodeAddress { host: "localhost".into(), port };
         let nodes = BTreeMap::from([(id(1), place(1)), (id(2), place(2)), (id(9), place(9))]);
         let sets = vec![BTreeSet::from([id(1)]), BTreeSet::from([id(1), id(2)])];
         let membership = Membership::new(sets, nodes).unwrap();

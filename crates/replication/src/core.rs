@@ -177,7 +177,7 @@ pub struct Following {
 /// The role of a replica.
 #[derive(Debug)]
 #[cfg_attr(test, derive(Clone))]
-pub(crate) enum State {
+pub(crate) enum RoleState {
     /// It has no assignment.
     Idle,
     /// It leads, or is about to.
@@ -188,24 +188,24 @@ pub(crate) enum State {
     Offline,
 }
 
-impl State {
+impl RoleState {
     fn leader(&self) -> Option<&Leader> {
-        if let State::Leader(leader) = self { Some(leader) } else { None }
+        if let RoleState::Leader(leader) = self { Some(leader) } else { None }
     }
 
     /// On the leader of `epoch`: the progress of this follower.
     fn progress(&mut self, epoch: LeaderEpoch, id: BrokerId) -> Option<&mut Progress> {
         match self {
-            State::Leader(leader) if leader.image.epoch == epoch => leader.follower_mut(id),
+            RoleState::Leader(leader) if leader.image.epoch == epoch => leader.follower_mut(id),
             _ => None,
         }
     }
 
     fn epochs(&self) -> (LeaderEpoch, PartitionEpoch) {
         match self {
-            State::Leader(leader) => (leader.image.epoch, leader.image.partition_epoch),
-            State::Follower(follower) => (follower.image.epoch, follower.image.partition_epoch),
-            State::Idle | State::Offline => (LeaderEpoch::NONE, PartitionEpoch(-1)),
+            RoleState::Leader(leader) => (leader.image.epoch, leader.image.partition_epoch),
+            RoleState::Follower(follower) => (follower.image.epoch, follower.image.partition_epoch),
+            RoleState::Idle | RoleState::Offline => (LeaderEpoch::NONE, PartitionEpoch(-1)),
         }
     }
 }
@@ -222,7 +222,7 @@ pub struct Core {
     /// Whether everything below the durable end is synced to the disk.
     synced: bool,
     high_watermark: Offset,
-    state: State,
+    state: RoleState,
     /// The running job. While it changes the log, nothing else may.
     job: Option<Job>,
     /// A newer assignment, which waits for the job or for a newer image.
@@ -242,7 +242,7 @@ impl Core {
             bounds: LogBounds::default(),
             synced: false,
             high_watermark: Offset::ZERO,
-            state: State::Idle,
+            state: RoleState::Idle,
             job: Some(Job::Open),
             waiting: None,
             rounds: 0,
@@ -292,11 +292,11 @@ impl Core {
     ) {
         let own_changed = self.view.own_epoch != view.own_epoch;
         self.view = view;
-        if own_changed && let State::Follower(follower) = &mut self.state {
+        if own_changed && let RoleState::Follower(follower) = &mut self.state {
             // Leaders drop messages on streams of the old broker epoch.
             follower.stage = Stage::Detached;
         }
-        if let State::Leader(leader) = &mut self.state {
+        if let RoleState::Leader(leader) = &mut self.state {
             for follower in &mut leader.followers {
                 let was_gone = follower.is_gone;
                 follower.apply_view(&self.view);
@@ -311,13 +311,13 @@ impl Core {
     /// The partition has left this broker. A running job may end.
     pub fn stop(&mut self, fx: &mut Effects) {
         self.waiting = None;
-        self.become_state(State::Idle, fx);
+        self.become_state(RoleState::Idle, fx);
     }
 
     /// The log's directory has failed.
     pub fn fail(&mut self, fx: &mut Effects) {
         self.waiting = None;
-        self.become_state(State::Offline, fx);
+        self.become_state(RoleState::Offline, fx);
     }
 
     /// The job has succeeded; `log` shows the result.
@@ -347,9 +347,9 @@ impl Core {
         self.synced = log.synced();
         fx.durable_moved |= before.durable_end != self.bounds.durable_end;
         match &mut self.state {
-            State::Leader(_) => self.leader_log_moved(before, now, fx),
-            State::Follower(_) => self.acknowledge(log, fx),
-            State::Idle | State::Offline => {}
+            RoleState::Leader(_) => self.leader_log_moved(before, now, fx),
+            RoleState::Follower(_) => self.acknowledge(log, fx),
+            RoleState::Idle | RoleState::Offline => {}
         }
         self.validate();
     }
@@ -363,7 +363,7 @@ impl Core {
 
     /// Takes the waiting assignment up, if that is possible by now.
     fn take_waiting(&mut self, log: &dyn LogView, now: ActiveTime, fx: &mut Effects) {
-        if self.job.is_some() || matches!(self.state, State::Offline) {
+        if self.job.is_some() || matches!(self.state, RoleState::Offline) {
             return;
         }
         // After a restart, the image on the disk may show a leadership that has ended (rule 1).
@@ -372,28 +372,30 @@ impl Core {
         }
         match (self.waiting.take(), &mut self.state) {
             (None, _) => {}
-            (Some(Assignment::Lead(lead)), State::Leader(old)) if old.image.epoch == lead.epoch => {
+            (Some(Assignment::Lead(lead)), RoleState::Leader(old))
+                if old.image.epoch == lead.epoch =>
+            {
                 self.update_leadership(lead, now, fx);
             }
             (Some(Assignment::Lead(lead)), _) => self.lead(lead, log, now, fx),
-            (Some(Assignment::Follow(follow)), State::Follower(old))
+            (Some(Assignment::Follow(follow)), RoleState::Follower(old))
                 if (old.image.epoch, old.image.leader) == (follow.epoch, follow.leader) =>
             {
                 old.image = follow;
             }
             (Some(Assignment::Follow(image)), _) => {
                 let follower = Follower { image, joined: false, stage: Stage::Detached };
-                self.become_state(State::Follower(follower), fx);
+                self.become_state(RoleState::Follower(follower), fx);
             }
         }
         self.repair(log, fx);
     }
 
-    fn become_state(&mut self, next: State, fx: &mut Effects) {
+    fn become_state(&mut self, next: RoleState, fx: &mut Effects) {
         let legal = match (&self.state, &next) {
-            (State::Offline, _) => false,
-            (State::Idle, _) | (_, State::Idle | State::Offline) => true,
-            (State::Leader(now), State::Leader(next)) => now.image.epoch < next.image.epoch,
+            (RoleState::Offline, _) => false,
+            (RoleState::Idle, _) | (_, RoleState::Idle | RoleState::Offline) => true,
+            (RoleState::Leader(now), RoleState::Leader(next)) => now.image.epoch < next.image.epoch,
             (now, next) => now.epochs().0 <= next.epochs().0,
         };
         if legal {
@@ -415,7 +417,7 @@ impl Core {
     /// The leader it follows, and the leader epoch.
     pub fn following(&self) -> Option<(BrokerId, LeaderEpoch)> {
         match &self.state {
-            State::Follower(follower) => Some((follower.image.leader?, follower.image.epoch)),
+            RoleState::Follower(follower) => Some((follower.image.leader?, follower.image.epoch)),
             _ => None,
         }
     }
@@ -436,9 +438,9 @@ impl Core {
         assert!(self.high_watermark <= log_end, "{}: high watermark beyond the log", self.id);
         assert!(self.high_watermark >= log_start, "{}: high watermark below the log", self.id);
         match &self.state {
-            State::Leader(leader) => leader.validate(self.me, &self.bounds),
-            State::Follower(follower) => follower.stage.validate(&self.bounds, self.job),
-            State::Idle | State::Offline => {}
+            RoleState::Leader(leader) => leader.validate(self.me, &self.bounds),
+            RoleState::Follower(follower) => follower.stage.validate(&self.bounds, self.job),
+            RoleState::Idle | RoleState::Offline => {}
         }
     }
 }

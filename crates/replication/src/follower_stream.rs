@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 use crate::core::message::{MessageToFollower, StreamId};
 use crate::leader_connection::keep_alive_due;
 use crate::replica::{NextMessage, Replica, StreamKind};
-use crate::shared::Shared;
+use crate::shared::ReplicationContext;
 use crate::wire;
 
 /// Most advances in one message.
@@ -33,7 +33,7 @@ pub(crate) struct FollowerStream {
     pub(crate) peer: BrokerId,
     pub(crate) broker_epoch: BrokerEpoch,
     pub(crate) id: StreamId,
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<ReplicationContext>,
     pub(crate) live: SendQueue,
     pub(crate) catch_up: SendQueue,
     began: Instant,
@@ -184,7 +184,7 @@ impl SendQueue {
 
 impl FollowerStream {
     pub(crate) fn new(
-        shared: &Arc<Shared>,
+        shared: &Arc<ReplicationContext>,
         peer: BrokerId,
         broker_epoch: BrokerEpoch,
         id: StreamId,

@@ -18,7 +18,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::core::message::{Ack, Join, MessageToLeader, Refusal, StreamId};
 use crate::replica::{Replica, handle_leader_message};
-use crate::shared::Shared;
+use crate::shared::ReplicationContext;
 use crate::wire;
 
 /// The delay before a broken stream is opened again. It doubles with each failure.
@@ -51,7 +51,10 @@ struct PendingMessages {
 
 impl LeaderConnection {
     /// Makes a connection. It opens a stream once a replica follows the leader.
-    pub(crate) fn start(shared: &Arc<Shared>, leader: BrokerId) -> Arc<LeaderConnection> {
+    pub(crate) fn start(
+        shared: &Arc<ReplicationContext>,
+        leader: BrokerId,
+    ) -> Arc<LeaderConnection> {
         let connection = Arc::new(LeaderConnection { leader, ..LeaderConnection::default() });
         let task = ConnectionTask { shared: shared.clone(), connection: connection.clone() };
         let task = shared.stopping.clone().run_until_cancelled_owned(task.run());
@@ -123,7 +126,7 @@ struct ReceiveProgress {
 
 /// Keeps a stream to the leader open while one is needed.
 struct ConnectionTask {
-    shared: Arc<Shared>,
+    shared: Arc<ReplicationContext>,
     connection: Arc<LeaderConnection>,
 }
 

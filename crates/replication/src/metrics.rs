@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use crate::core::Role;
-use crate::shared::Shared;
+use crate::shared::ReplicationContext;
 
 /// Counts over all replicas of a broker; names follow Kafka's metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -29,7 +29,7 @@ pub struct ReplicationMetrics {
 }
 
 impl ReplicationMetrics {
-    pub(crate) fn of(shared: &Shared) -> ReplicationMetrics {
+    pub(crate) fn of(shared: &ReplicationContext) -> ReplicationMetrics {
         let mut metrics = ReplicationMetrics {
             isr_shrinks: shared.isr_shrinks.load(Ordering::Relaxed),
             isr_expands: shared.isr_expands.load(Ordering::Relaxed),

@@ -8,7 +8,7 @@ use millrace_rpc::proto::replication::replication_server::SERVICE_NAME;
 use millrace_rpc::tonic::Status;
 use millrace_rpc::{ChannelPurpose, IncomingMessages, OutgoingMessages, encode_message};
 
-use crate::shared::Shared;
+use crate::shared::ReplicationContext;
 use crate::wire;
 
 /// The method's name in `proto/`.
@@ -16,7 +16,7 @@ pub(crate) const METHOD: &str = "Ends";
 
 /// Asks a leader; see [`crate::Replicas::fetch_high_watermarks`].
 pub(crate) async fn fetch(
-    shared: &Shared,
+    shared: &ReplicationContext,
     leader: BrokerId,
     ids: &[PartitionId],
 ) -> Vec<Option<Offset>> {
@@ -28,7 +28,11 @@ pub(crate) async fn fetch(
     (0..ids.len()).map(|at| ends.get(at).copied().filter(|end| *end >= 0).map(Offset)).collect()
 }
 
-async fn ask(shared: &Shared, leader: BrokerId, ids: &[PartitionId]) -> Result<Vec<i64>, Status> {
+async fn ask(
+    shared: &ReplicationContext,
+    leader: BrokerId,
+    ids: &[PartitionId],
+) -> Result<Vec<i64>, Status> {
     let request = proto::EndsRequest { partitions: ids.iter().map(|id| wire::name(*id)).collect() };
     let channel = shared.channels.channel(leader, ChannelPurpose::CatchUp);
     let limit = MAX_PEER_MESSAGE_BYTES;
@@ -39,7 +43,7 @@ async fn ask(shared: &Shared, leader: BrokerId, ids: &[PartitionId]) -> Result<V
 
 /// Answers a request for high watermarks.
 pub(crate) async fn answer(
-    shared: &Shared,
+    shared: &ReplicationContext,
     mut inbound: IncomingMessages,
 ) -> Result<OutgoingMessages, Status> {
     let request = inbound.next::<proto::EndsRequest>().await?;

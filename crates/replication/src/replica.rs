@@ -23,7 +23,7 @@ use tokio::time::Instant;
 use crate::core::{ActiveTime, Core, Effects, LogBounds, LogView, ReplicaState};
 use crate::leader_connection::LeaderConnection;
 use crate::options::{AssignedReplica, ThrottledTraffic};
-use crate::shared::Shared;
+use crate::shared::ReplicationContext;
 use crate::waiting::{OffsetWaiters, Waiter, Wakeup};
 pub(crate) use actions::Actions;
 pub use append::Acks;
@@ -38,13 +38,13 @@ pub struct Replica {
     topic: TopicName,
     /// The recorded log directory.
     directory: Option<DirectoryId>,
-    shared: Arc<Shared>,
+    shared: Arc<ReplicationContext>,
     log: OnceLock<Arc<Log>>,
-    inner: Mutex<Inner>,
+    inner: Mutex<LockedReplica>,
 }
 
 /// The state behind the lock.
-pub(crate) struct Inner {
+pub(crate) struct LockedReplica {
     pub(crate) core: Core,
     settings: LogSettings,
     /// Whether everything durable is synced to the disk. After a change to fsync that takes a
@@ -114,9 +114,9 @@ impl LogView for LogRef<'_> {
 }
 
 impl Replica {
-    pub(crate) fn new(assigned: &AssignedReplica, shared: Arc<Shared>) -> Arc<Replica> {
+    pub(crate) fn new(assigned: &AssignedReplica, shared: Arc<ReplicationContext>) -> Arc<Replica> {
         let core = Core::new(assigned.id, shared.node, shared.rules, shared.view.read().clone());
-        let inner = Inner {
+        let inner = LockedReplica {
             core,
             settings: assigned.settings.clone(),
             synced: false,
@@ -178,7 +178,7 @@ impl Replica {
         watchers.push(Arc::downgrade(&waiter.0));
     }
 
-    pub(crate) fn lock(&self) -> MutexGuard<'_, Inner> {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, LockedReplica> {
         self.inner.lock()
     }
 
@@ -186,7 +186,7 @@ impl Replica {
     pub(crate) fn decide<T>(
         self: &Arc<Self>,
         actions: &mut Actions,
-        decision: impl FnOnce(&mut Inner, &LogRef<'_>, ActiveTime, &mut Effects) -> T,
+        decision: impl FnOnce(&mut LockedReplica, &LogRef<'_>, ActiveTime, &mut Effects) -> T,
     ) -> T {
         let now = self.shared.clock.now();
         let mut fx = Effects::default();
@@ -217,7 +217,7 @@ impl Replica {
     /// Takes a decision under the lock, and then runs its effects.
     pub(crate) fn act<T>(
         self: &Arc<Self>,
-        decision: impl FnOnce(&mut Inner, &LogRef<'_>, ActiveTime, &mut Effects) -> T,
+        decision: impl FnOnce(&mut LockedReplica, &LogRef<'_>, ActiveTime, &mut Effects) -> T,
     ) -> T {
         let mut actions = Actions::default();
         let value = self.decide(&mut actions, decision);

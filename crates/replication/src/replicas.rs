@@ -16,7 +16,7 @@ use crate::core::{Assignment, IsrChange, Leadership, View};
 use crate::metrics::ReplicationMetrics;
 use crate::options::{AssignedReplica, ReplicaOptions, ThrottleRates};
 use crate::replica::{Actions, Replica};
-use crate::shared::Shared;
+use crate::shared::ReplicationContext;
 use crate::{remote_high_watermarks, service};
 
 /// The brokers as the newest image shows them, and this one as the controller registered it.
@@ -30,16 +30,16 @@ const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// All replicas of one broker; cheap to clone.
 #[derive(Clone)]
-pub struct Replicas(pub(crate) Arc<Shared>);
+pub struct Replicas(pub(crate) Arc<ReplicationContext>);
 
 /// Receives the events of a [`millrace_storage::Store`]. It is made before the store, and bound to
 /// the replicas when they start. Earlier events are not needed: a replica reads its log's bounds
 /// when it opens the log.
 #[derive(Default)]
-pub struct Events(OnceLock<Weak<Shared>>);
+pub struct Events(OnceLock<Weak<ReplicationContext>>);
 
 impl Events {
-    fn shared(&self) -> Option<Arc<Shared>> {
+    fn shared(&self) -> Option<Arc<ReplicationContext>> {
         self.0.get()?.upgrade()
     }
 
@@ -106,7 +106,7 @@ impl Replicas {
         let clock = ActiveClock::new(options.host.clock.clone(), 3 * beat);
         let (isr_changes, requested) = mpsc::unbounded_channel();
         let (tick_list, added) = mpsc::unbounded_channel();
-        let shared = Shared::new(options, clock, tick_list, isr_changes);
+        let shared = ReplicationContext::new(options, clock, tick_list, isr_changes);
         if events.0.set(Arc::downgrade(&shared)).is_err() {
             tracing::error!("the events of the store belong to other replicas already");
         }
@@ -267,7 +267,11 @@ fn beat(session: Duration) -> Duration {
 }
 
 /// Ticks the replicas that need it. While there are none, the task sleeps.
-async fn tick(shared: Arc<Shared>, beat: Duration, mut added: UnboundedReceiver<Arc<Replica>>) {
+async fn tick(
+    shared: Arc<ReplicationContext>,
+    beat: Duration,
+    mut added: UnboundedReceiver<Arc<Replica>>,
+) {
     let mut replicas = Vec::new();
     loop {
         if replicas.is_empty() {
@@ -284,7 +288,10 @@ async fn tick(shared: Arc<Shared>, beat: Duration, mut added: UnboundedReceiver<
 }
 
 /// Sends ISR changes to the controller, all waiting ones in one request.
-async fn alter_isrs(shared: Arc<Shared>, mut queue: UnboundedReceiver<(Arc<Replica>, IsrChange)>) {
+async fn alter_isrs(
+    shared: Arc<ReplicationContext>,
+    mut queue: UnboundedReceiver<(Arc<Replica>, IsrChange)>,
+) {
     let mut batch = Vec::new();
     while queue.recv_many(&mut batch, MAX_CHANGES).await > 0 {
         // Of each partition only the newest request counts.

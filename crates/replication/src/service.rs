@@ -14,19 +14,19 @@ use crate::core::message::{MessageToFollower, Refusal, RefusalReason, StreamId};
 use crate::follower_stream::FollowerStream;
 use crate::remote_high_watermarks;
 use crate::replica::Actions;
-use crate::shared::Shared;
+use crate::shared::ReplicationContext;
 use crate::wire;
 
 /// How long a follower may take to send its first message on a call.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The services to serve.
-pub(crate) fn routes(shared: &Arc<Shared>) -> Routes {
+pub(crate) fn routes(shared: &Arc<ReplicationContext>) -> Routes {
     millrace_rpc::streaming_routes(Service(shared.clone()))
 }
 
 #[derive(Clone)]
-struct Service(Arc<Shared>);
+struct Service(Arc<ReplicationContext>);
 
 /// Reads the first message of a call, which identifies the stream.
 async fn read_hello(call: &mut IncomingCall) -> Result<(BrokerEpoch, StreamId), Status> {

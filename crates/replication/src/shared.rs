@@ -27,7 +27,7 @@ const ISR_BACKOFF: Duration = Duration::from_millis(100);
 const SHARDS: usize = 64;
 
 /// The shared state.
-pub(crate) struct Shared {
+pub(crate) struct ReplicationContext {
     pub(crate) node: BrokerId,
     pub(crate) host: Host,
     pub(crate) store: Store,
@@ -60,15 +60,15 @@ fn shard(id: PartitionId) -> usize {
         % SHARDS
 }
 
-impl Shared {
+impl ReplicationContext {
     pub(crate) fn new(
         options: ReplicaOptions,
         clock: ActiveClock,
         tick_list: mpsc::UnboundedSender<Arc<Replica>>,
         isr_changes: mpsc::UnboundedSender<(Arc<Replica>, IsrChange)>,
-    ) -> Arc<Shared> {
+    ) -> Arc<ReplicationContext> {
         let ReplicaSettings { lag_max, session_timeout: session, .. } = options.settings;
-        Arc::new(Shared {
+        Arc::new(ReplicationContext {
             node: options.node,
             host: options.host,
             store: options.store,

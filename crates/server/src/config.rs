@@ -28,7 +28,7 @@ use std::time::Duration;
 
 use millrace_metadata::Image;
 use millrace_model::BrokerId;
-use millrace_quorum::{Place, Voter};
+use millrace_quorum::{NodeAddress, Voter};
 
 pub use groups::{OffsetsTopic, check_group, group_settings};
 pub use log_settings::{log_settings, rate, reconfigure_store, store_options};
@@ -96,7 +96,7 @@ pub struct Config {
     /// `controller.quorum.voters`; empty where the quorum is found by its bootstrap servers.
     pub quorum_voters: Vec<Voter>,
     /// `controller.quorum.bootstrap.servers`.
-    pub quorum_bootstrap_servers: Vec<Place>,
+    pub quorum_bootstrap_servers: Vec<NodeAddress>,
     /// `log.dirs`, or `log.dir`.
     pub log_dirs: Vec<PathBuf>,
     /// `metadata.log.dir`, or the first of the log directories.

@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 
 use millrace_host::{Disk, Host};
 use millrace_model::{DirectoryId, Planted, Uuid};
-use millrace_quorum::Place;
+use millrace_quorum::NodeAddress;
 use millrace_storage::{MetaProperties, StorageError};
 
 use crate::config::{Config, ConfigError, refuse};
@@ -149,7 +149,7 @@ fn needs_initial_controllers(config: &Config, options: &FormatOptions) -> bool {
 /// `--standalone`, which Kafka demands.
 fn is_its_own_bootstrap(config: &Config) -> bool {
     config.advertised_listeners.iter().any(|own| {
-        let place = Place { host: own.host.clone(), port: own.port };
+        let place = NodeAddress { host: own.host.clone(), port: own.port };
         config.is_controller_listener(&own.name) && config.quorum_bootstrap_servers == [place]
     })
 }

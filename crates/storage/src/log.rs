@@ -71,14 +71,14 @@ pub struct Log {
     /// A number of this log that no other log of this run has.
     pub(crate) number: u64,
     pub(crate) context: Arc<StoreContext>,
-    place: RwLock<Arc<Place>>,
+    place: RwLock<Arc<LogLocation>>,
     state: Mutex<LogState>,
     me: Weak<Log>,
 }
 
 /// Where the files of a log are, and their writer. It changes when the log moves to another
 /// directory; no write is pending then.
-pub(crate) struct Place {
+pub(crate) struct LogLocation {
     pub(crate) directory: Arc<Directory>,
     pub(crate) writer: Worker<Job>,
     /// The number by which the open files of this log are cached.
@@ -95,7 +95,7 @@ impl Log {
     ) -> Arc<Log> {
         let context = directory.context.clone();
         let number = context.next_log.fetch_add(1, Ordering::Relaxed);
-        let place = RwLock::new(Arc::new(Place { directory, writer, files: number }));
+        let place = RwLock::new(Arc::new(LogLocation { directory, writer, files: number }));
         let state = Mutex::new(state);
         Arc::new_cyclic(|me| Log { id, topic, number, context, place, state, me: me.clone() })
     }
@@ -104,14 +104,14 @@ impl Log {
         self.state.lock()
     }
 
-    pub(crate) fn place(&self) -> Arc<Place> {
+    pub(crate) fn place(&self) -> Arc<LogLocation> {
         self.place.read().clone()
     }
 
     /// Moves the log to `directory`. The caller has stopped all changes of the log.
     pub(crate) fn relocated(&self, directory: Arc<Directory>, writer: Worker<Job>) {
         let files = self.context.next_log.fetch_add(1, Ordering::Relaxed);
-        *self.place.write() = Arc::new(Place { directory, writer, files });
+        *self.place.write() = Arc::new(LogLocation { directory, writer, files });
     }
 
     pub(crate) fn directory(&self) -> Arc<Directory> {

@@ -42,14 +42,14 @@ pub(crate) struct SegmentVerifier {
     expected: Offset,
     /// The gap before the last batch. If the next batch does not fit, the last batch had a wrong
     /// offset.
-    gap: Option<Place>,
+    gap: Option<BatchPosition>,
     found: Vec<DamagedRange>,
     /// The end of the last damaged range is not known yet. It is the next batch that fits.
     open: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Place {
+struct BatchPosition {
     offset: Offset,
     position: u64,
 }
@@ -148,7 +148,7 @@ impl SegmentVerifier {
 
     fn pass(&mut self, position: u64, header: &Header) {
         let (offset, begins) = (self.expected, header.base_offset);
-        self.gap = (begins > offset).then_some(Place { offset, position });
+        self.gap = (begins > offset).then_some(BatchPosition { offset, position });
         self.close(begins, position);
         self.expected = header.next_offset();
     }
@@ -166,7 +166,7 @@ impl SegmentVerifier {
         }
         let offset = self.expected;
         let resume = position + header.size as u64;
-        self.add(Place { offset, position }, offset.next(), resume);
+        self.add(BatchPosition { offset, position }, offset.next(), resume);
         self.open = true;
     }
 
@@ -190,7 +190,7 @@ impl SegmentVerifier {
             warn, self.log.id(), directory = %self.log.path().display(), segment = %self.segment,
             position, %offset, why, "a batch is damaged; check the disk"
         );
-        self.add(Place { offset, position }, to, at);
+        self.add(BatchPosition { offset, position }, to, at);
         self.open = false;
         (self.at, self.expected) = (at, to.max(offset));
         Ok(())
@@ -231,7 +231,7 @@ impl SegmentVerifier {
         }
     }
 
-    fn add(&mut self, from: Place, to: Offset, resume: u64) {
+    fn add(&mut self, from: BatchPosition, to: Offset, resume: u64) {
         if from.offset >= self.next {
             return;
         }

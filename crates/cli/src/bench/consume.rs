@@ -8,10 +8,10 @@ use millrace_model::Offset;
 use serde_json::json;
 
 use super::ReportArgs;
-use super::gauge::Gauge;
 use super::live::{Live, Stop};
-use super::pace::Window;
 use super::report::{ProcessorTime, Report, verdict};
+use super::schedule::Window;
+use super::stats::BenchStats;
 use crate::connect::Bootstrap;
 use crate::failure::Failure;
 
@@ -63,9 +63,9 @@ pub async fn run(args: ConsumeArgs) -> Result<(), Failure> {
     let shares = share_out(&cluster, &topic, consumers).await?;
     let window = window(&args)?;
     let stop = Stop::on_interrupt();
-    let gauge = Gauge::new(window, consumers);
+    let stats = BenchStats::new(window, consumers);
     let processor = ProcessorTime::start();
-    let live = Live::show(&args.report_args, &gauge);
+    let live = Live::show(&args.report_args, &stats);
     let mut tasks = Vec::new();
     for (index, share) in shares.into_iter().enumerate() {
         let reader = Reader {
@@ -80,7 +80,7 @@ pub async fn run(args: ConsumeArgs) -> Result<(), Failure> {
             index,
             again: args.duration.is_some(),
             most: args.records,
-            gauge: gauge.clone(),
+            stats: stats.clone(),
             stop: stop.clone(),
         };
         tasks.push(tokio::spawn(reader.run()));
@@ -98,10 +98,10 @@ pub async fn run(args: ConsumeArgs) -> Result<(), Failure> {
         "max_partition_bytes": args.max_partition_bytes,
     });
     let mut report = Report::of("consume", settings);
-    report.throughput(&gauge);
+    report.throughput(&stats);
     report.client(processor.cores());
     report.print(&args.report_args);
-    verdict(&gauge, 0, &stop)
+    verdict(&stats, 0, &stop)
 }
 
 fn window(args: &ConsumeArgs) -> Result<Window, Failure> {
@@ -157,7 +157,7 @@ struct Reader {
     index: usize,
     again: bool,
     most: Option<u64>,
-    gauge: Gauge,
+    stats: BenchStats,
     stop: Stop,
 }
 
@@ -176,7 +176,7 @@ impl Reader {
                 for fetched in consumer.poll_batches().await? {
                     let counted = fetched.count_records()?;
                     let bytes = fetched.batches.len() as u64;
-                    self.gauge.read(self.index, counted, bytes);
+                    self.stats.read(self.index, counted, bytes);
                 }
                 if self.is_over() {
                     return Ok(());
@@ -190,8 +190,8 @@ impl Reader {
 
     fn is_over(&self) -> bool {
         self.stop.is_set()
-            || self.gauge.window().is_over(Instant::now())
-            || self.most.is_some_and(|most| self.gauge.totals().records >= most)
+            || self.stats.window().is_over(Instant::now())
+            || self.most.is_some_and(|most| self.stats.totals().records >= most)
     }
 
     fn is_through(&self, consumer: &Consumer) -> bool {

@@ -9,9 +9,9 @@ use std::time::Instant;
 use clap::{Args, ValueEnum};
 use serde_json::json;
 
-use super::gauge::Latencies;
 use super::load::letters;
 use super::report::{Report, rounded};
+use super::stats::Latencies;
 use super::{Output, ReportArgs};
 use crate::failure::Failure;
 

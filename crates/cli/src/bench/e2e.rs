@@ -13,11 +13,11 @@ use serde_json::json;
 
 use super::ReportArgs;
 use super::client::ProducerArgs;
-use super::gauge::Gauge;
 use super::live::{Live, Stop};
 use super::load::{Load, LoadArgs, Pool};
 use super::produce::rate;
 use super::report::{ProcessorTime, Report, merge, verdict};
+use super::stats::BenchStats;
 use super::topic::TopicArgs;
 use crate::connect::Bootstrap;
 use crate::failure::Failure;
@@ -66,7 +66,7 @@ pub async fn run(args: E2eArgs) -> Result<(), Failure> {
     let tails = tails(&args, &cluster, &topic.partitions, consumers).await?;
     let stop = Stop::on_interrupt();
     let window = args.load.window()?;
-    let (acked, arrived) = (Gauge::new(window, producers), Gauge::new(window, consumers));
+    let (acked, arrived) = (BenchStats::new(window, producers), BenchStats::new(window, consumers));
     let run = Arc::new(Run {
         id: cluster.machine().random.u64(),
         epoch: Instant::now(),
@@ -87,7 +87,7 @@ pub async fn run(args: E2eArgs) -> Result<(), Failure> {
         topic: args.topic.topic.clone(),
         rate: rate(args.throughput)?,
         producers,
-        gauge: acked.clone(),
+        stats: acked.clone(),
         stop: stop.clone(),
         args: args.load.clone(),
     };
@@ -214,12 +214,17 @@ impl Run {
         Some((producer as usize, number(12)?, due))
     }
 
-    async fn read(&self, mut tail: Consumer, index: usize, gauge: &Gauge) -> Result<(), Failure> {
+    async fn read(
+        &self,
+        mut tail: Consumer,
+        index: usize,
+        stats: &BenchStats,
+    ) -> Result<(), Failure> {
         while !self.over.load(Ordering::Relaxed) {
             for record in tail.poll().await? {
                 let value = record.value.unwrap_or_default();
                 if let Some((producer, number, due)) = self.recognise(&value) {
-                    gauge.done(index, due, value.len() as u64);
+                    stats.done(index, due, value.len() as u64);
                     locked(&self.seen).note(producer, number);
                 }
             }

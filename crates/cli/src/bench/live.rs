@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use super::gauge::Gauge;
+use super::stats::BenchStats;
 use super::{INTERRUPTED, ReportArgs};
 
 /// Erases what stands on the terminal's line.
@@ -40,18 +40,18 @@ impl Stop {
 pub struct Live(Option<tokio::task::JoinHandle<()>>);
 
 impl Live {
-    /// Shows `gauge` if standard error is a terminal.
-    pub fn show(report_args: &ReportArgs, gauge: &Gauge) -> Live {
+    /// Shows `stats` if standard error is a terminal.
+    pub fn show(report_args: &ReportArgs, stats: &BenchStats) -> Live {
         if report_args.quiet || !std::io::stderr().is_terminal() {
             return Live(None);
         }
-        let gauge = gauge.clone();
+        let stats = stats.clone();
         Live(Some(tokio::spawn(async move {
             let mut seconds = tokio::time::interval(Duration::from_secs(1));
             seconds.tick().await;
             loop {
                 seconds.tick().await;
-                eprint!("{ERASE}{}", line(&gauge));
+                eprint!("{ERASE}{}", line(&stats));
                 let _ = std::io::stderr().flush();
             }
         })))
@@ -67,10 +67,10 @@ impl Drop for Live {
     }
 }
 
-fn line(gauge: &Gauge) -> String {
-    let second = gauge.second();
+fn line(stats: &BenchStats) -> String {
+    let second = stats.second();
     let now = std::time::Instant::now();
-    let start = gauge.window().start();
+    let start = stats.window().start();
     let mut line = match now.checked_duration_since(start) {
         Some(since) => format!("{:>4} s ", since.as_secs()),
         None => "warm-up".to_owned(),

@@ -10,9 +10,9 @@ use clap::Args;
 use millrace_client::{ClusterClient, Producer, ProducerOptions, ProducerRecord};
 use tokio::runtime::Handle;
 
-use super::gauge::Gauge;
 use super::live::Stop;
-use super::pace::{Pacer, Window};
+use super::schedule::{Pacer, Window};
+use super::stats::BenchStats;
 use crate::failure::Failure;
 
 /// Random letters that payloads are cut from.
@@ -66,7 +66,7 @@ pub struct Load {
     /// Records a second of all producers; as fast as they go where there is none.
     pub rate: Option<f64>,
     pub producers: usize,
-    pub gauge: Gauge,
+    pub stats: BenchStats,
     pub stop: Stop,
 }
 
@@ -104,7 +104,7 @@ impl Load {
             ended?;
         }
         // Each record has an outcome by the end of its delivery timeout.
-        while self.gauge.unsettled() > 0 {
+        while self.stats.unsettled() > 0 {
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
         Ok(())
@@ -123,7 +123,7 @@ struct Worker {
 
 impl Worker {
     fn run(mut self, runtime: &Handle) -> Result<(), Failure> {
-        let window = *self.load.gauge.window();
+        let window = *self.load.stats.window();
         let wanted = self.load.args.records;
         for number in 0.. {
             let intended = self.pacer.wait();
@@ -145,17 +145,17 @@ impl Worker {
         let value = (self.mark)(self.index, number, intended);
         let bytes = value.len() as u64;
         let record = ProducerRecord { value: Some(value), ..ProducerRecord::default() };
-        let (gauge, index) = (self.load.gauge.clone(), self.index);
+        let (stats, index) = (self.load.stats.clone(), self.index);
         let acknowledged = self.acknowledged.clone();
-        gauge.sent();
+        stats.sent();
         let done = move |outcome: millrace_client::SendResult| match outcome {
             Ok(_) => {
-                gauge.done(index, intended, bytes);
+                stats.done(index, intended, bytes);
                 if let Some(acknowledged) = acknowledged {
                     acknowledged(index, number);
                 }
             }
-            Err(error) => gauge.failed(index, &error),
+            Err(error) => stats.failed(index, &error),
         };
         let sending = self.producer.send_with_callback(&self.load.topic, record, done);
         Ok(runtime.block_on(sending)?)

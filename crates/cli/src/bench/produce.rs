@@ -8,10 +8,10 @@ use serde_json::json;
 
 use super::ReportArgs;
 use super::client::ProducerArgs;
-use super::gauge::Gauge;
 use super::live::{Live, Stop};
 use super::load::{Load, LoadArgs, Pool};
 use super::report::{ProcessorTime, Report, merge, verdict};
+use super::stats::BenchStats;
 use super::topic::TopicArgs;
 use crate::connect::Bootstrap;
 use crate::failure::Failure;
@@ -51,14 +51,14 @@ pub async fn run(args: ProduceArgs) -> Result<(), Failure> {
     let topic = args.topic.ready(&cluster).await?;
     let producers = usize::from(args.producer.producers);
     let stop = Stop::on_interrupt();
-    let gauge = Gauge::new(args.load.window()?, producers);
+    let stats = BenchStats::new(args.load.window()?, producers);
     let load = Load {
         cluster: cluster.clone(),
         options,
         topic: args.topic.topic.clone(),
         rate: rate(args.throughput)?,
         producers,
-        gauge: gauge.clone(),
+        stats: stats.clone(),
         stop: stop.clone(),
         args: args.load.clone(),
     };
@@ -66,7 +66,7 @@ pub async fn run(args: ProduceArgs) -> Result<(), Failure> {
     let bytes = args.load.record_size;
     let mark = move |_, number, _| pool.piece(number, bytes);
     let processor = ProcessorTime::start();
-    let live = Live::show(&args.report_args, &gauge);
+    let live = Live::show(&args.report_args, &stats);
     load.run(Arc::new(mark), None).await?;
     drop(live);
     let mut settings = args.producer.settings();
@@ -78,13 +78,13 @@ pub async fn run(args: ProduceArgs) -> Result<(), Failure> {
     });
     merge(&mut settings, topic_settings);
     let mut report = Report::of("produce", settings);
-    report.throughput(&gauge);
+    report.throughput(&stats);
     let label = if args.throughput > 0.0 { "latency" } else { "in queue" };
-    report.latencies(label, "latency_ms", &gauge.totals().latencies);
+    report.latencies(label, "latency_ms", &stats.totals().latencies);
     report.client(processor.cores());
     report.print(&args.report_args);
     args.topic.end(&cluster).await?;
-    verdict(&gauge, 0, &stop)
+    verdict(&stats, 0, &stop)
 }
 
 /// Records a second; none where there is no limit.

@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use super::gauge::{Gauge, Latencies};
 use super::live::Stop;
+use super::stats::{BenchStats, Latencies};
 use super::{INTERRUPTED, Output, RECORDS_LOST, ReportArgs};
 use crate::failure::Failure;
 
@@ -37,9 +37,9 @@ impl Report {
     }
 
     /// Counts and rates of what fell into the window.
-    pub fn throughput(&mut self, gauge: &Gauge) {
-        let totals = gauge.totals();
-        let seconds = gauge.window().length(totals.last, Instant::now());
+    pub fn throughput(&mut self, stats: &BenchStats) {
+        let totals = stats.totals();
+        let seconds = stats.window().length(totals.last, Instant::now());
         let seconds = seconds.as_secs_f64().max(1e-6);
         let (records, failed) = (totals.records, totals.failed);
         let rate = records as f64 / seconds;
@@ -100,11 +100,11 @@ impl Report {
 }
 
 /// How a bench ends once its result is printed.
-pub fn verdict(gauge: &Gauge, lost: u64, stop: &Stop) -> Result<(), Failure> {
-    let failed = gauge.totals().failed;
+pub fn verdict(stats: &BenchStats, lost: u64, stop: &Stop) -> Result<(), Failure> {
+    let failed = stats.totals().failed;
     let failure = |message, exit_code| Err(Failure { message, exit_code });
     if failed > 0 {
-        let why = gauge.first_error().unwrap_or_default();
+        let why = stats.first_error().unwrap_or_default();
         return failure(format!("{failed} records were not written: {why}"), RECORDS_LOST);
     }
     if lost > 0 {

@@ -40,7 +40,7 @@ struct Slot {
 }
 
 /// An entry, or where to read it.
-pub(super) enum Found {
+pub(super) enum EntryLookup {
     Entry(Bytes),
     /// The location of the frame, and the length of the entry.
     Stored(Location, usize),
@@ -165,13 +165,13 @@ impl Index {
     }
 
     /// The entries of a range, as far as the log has them.
-    pub(super) fn find(&self, range: Range<u64>) -> Vec<Found> {
+    pub(super) fn find(&self, range: Range<u64>) -> Vec<EntryLookup> {
         let range = range.start.max(self.first)..range.end.min(self.end());
         let found = range.map(|index| {
             let slot = &self.slots[usize::try_from(index - self.first).expect("it is in memory")];
             match (&slot.entry, &slot.location) {
-                (Some(entry), _) => Found::Entry(entry.clone()),
-                (None, Some(location)) => Found::Stored(location.clone(), slot.length),
+                (Some(entry), _) => EntryLookup::Entry(entry.clone()),
+                (None, Some(location)) => EntryLookup::Stored(location.clone(), slot.length),
                 (None, None) => unreachable!("an entry is in memory until it is durable"),
             }
         });

@@ -14,8 +14,8 @@ use millrace_metadata::decide::{self, Registration};
 use millrace_metadata::{Decision, Image, Record, Resource};
 use millrace_model::{BrokerId, DirectoryId, ImageVersion, Incarnation, PartitionId, Uuid};
 use millrace_quorum::{
-    Bootstrap, ControllerSession, DecideError, ForwardError, ForwardHandler, Forwarded, Place,
-    Quorum, QuorumError, QuorumOptions, Timing, Voter,
+    Bootstrap, ControllerSession, DecideError, ForwardError, ForwardHandler, Forwarded,
+    NodeAddress, Quorum, QuorumError, QuorumOptions, Timing, Voter,
 };
 use millrace_rpc::{NodeIdentity, PeerChannels, PeerServer};
 use tempfile::TempDir;
@@ -140,8 +140,8 @@ impl Cluster {
         }
     }
 
-    fn place(&self, id: i32) -> Place {
-        Place { host: "127.0.0.1".into(), port: self.ports[id as usize - 1] }
+    fn place(&self, id: i32) -> NodeAddress {
+        NodeAddress { host: "127.0.0.1".into(), port: self.ports[id as usize - 1] }
     }
 
     pub fn folder(&self, id: i32) -> PathBuf {

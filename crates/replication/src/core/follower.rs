@@ -6,7 +6,7 @@ use super::message::{
     Ack, Join, LeaderOffsets, MessageHeader, MessageToLeader, Refusal, RefusalReason, StreamId,
     Truncate,
 };
-use super::{Core, Effects, Following, Job, LogBounds, LogView, State};
+use super::{Core, Effects, Following, Job, LogBounds, LogView, RoleState};
 
 /// What a follower has acknowledged: its durable end, whether that is synced, and its log start.
 pub(crate) type Acknowledged = (Offset, bool, Offset);
@@ -66,7 +66,7 @@ impl Core {
         log: &dyn LogView,
         fx: &mut Effects,
     ) {
-        let State::Follower(follower) = &self.state else {
+        let RoleState::Follower(follower) = &self.state else {
             return;
         };
         if follower.image.leader != Some(leader) || follower.stage.stream() >= Some(stream) {
@@ -114,11 +114,15 @@ impl Core {
 
     /// `Detached` on a replica that does not follow.
     fn stage(&self) -> Stage {
-        if let State::Follower(follower) = &self.state { follower.stage } else { Stage::Detached }
+        if let RoleState::Follower(follower) = &self.state {
+            follower.stage
+        } else {
+            Stage::Detached
+        }
     }
 
     fn set_stage(&mut self, stage: Stage) {
-        if let State::Follower(follower) = &mut self.state {
+        if let RoleState::Follower(follower) = &mut self.state {
             follower.stage = stage;
             follower.joined |= matches!(stage, Stage::Joining { .. });
         }
@@ -149,7 +153,7 @@ impl Core {
     /// Whether a message of a leader answers this follower's newest join (rules 6 and 16). The
     /// caller must drop any other message.
     pub(crate) fn accepts(&self, from: BrokerId, header: &MessageHeader) -> bool {
-        let State::Follower(follower) = &self.state else {
+        let RoleState::Follower(follower) = &self.state else {
             return false;
         };
         let mut answers_join = self.following() == Some((from, header.epoch))

@@ -4,7 +4,7 @@ use millrace_model::limits::MIN_HEALTHY_ISR;
 use millrace_model::{BrokerEpoch, BrokerId, Offset, Planted};
 
 use super::leader::{Leader, Phase};
-use super::{ActiveTime, Core, Effects, IsrChange, Progress, State};
+use super::{ActiveTime, Core, Effects, IsrChange, Progress, RoleState};
 
 /// The request to the controller. There is one at a time (rule 5).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,7 +20,7 @@ pub(crate) enum Request {
 impl Core {
     /// Moves the high watermark, if more is committed by now (rule 3).
     pub(super) fn move_high_watermark(&mut self, fx: &mut Effects) {
-        let State::Leader(leader) = &mut self.state else {
+        let RoleState::Leader(leader) = &mut self.state else {
             return;
         };
         if leader.phase == Phase::Preparing || !self.view.shows(self.me) {
@@ -58,7 +58,7 @@ impl Core {
 
     /// Asks the controller for another ISR, if that should change (rule 5).
     pub fn ask_for_isr(&mut self, now: ActiveTime, fx: &mut Effects) {
-        let State::Leader(leader) = &self.state else {
+        let RoleState::Leader(leader) = &self.state else {
             return;
         };
         let free = matches!(leader.request, Request::None(from) if from <= now);
@@ -85,7 +85,7 @@ impl Core {
             isr: isr.iter().map(|id| (*id, broker_epoch(*id).unwrap_or(BrokerEpoch(-1)))).collect(),
             confirms_fsync,
         });
-        let State::Leader(leader) = &mut self.state else {
+        let RoleState::Leader(leader) = &mut self.state else {
             return;
         };
         leader.pending.extend(added);
@@ -147,7 +147,7 @@ impl Core {
         fx: &mut Effects,
     ) {
         let is_current = self.state.epochs() == (request.leader_epoch, request.partition_epoch);
-        let State::Leader(leader) = &mut self.state else {
+        let RoleState::Leader(leader) = &mut self.state else {
             return;
         };
         if !is_current || leader.request != Request::InFlight {

@@ -8,7 +8,8 @@ use super::message::{
     Truncate,
 };
 use super::{
-    ActiveTime, Core, Effects, Job, Leadership, LogBounds, LogMatch, LogView, Progress, State, View,
+    ActiveTime, Core, Effects, Job, Leadership, LogBounds, LogMatch, LogView, Progress, RoleState,
+    View,
 };
 
 /// The phase of a leadership.
@@ -112,7 +113,7 @@ impl Core {
         };
         leader.track_followers(self.me, &self.view, log_end, now);
         let epoch = leader.image.epoch;
-        self.become_state(State::Leader(Box::new(leader)), fx);
+        self.become_state(RoleState::Leader(Box::new(leader)), fx);
         if self.epoch() == epoch {
             fx.start_epoch = Some(epoch);
             fx.job = Some(Job::MakeDurable(epoch));
@@ -127,7 +128,7 @@ impl Core {
         now: ActiveTime,
         fx: &mut Effects,
     ) {
-        let State::Leader(leader) = &mut self.state else {
+        let RoleState::Leader(leader) = &mut self.state else {
             return;
         };
         if leader.image.epoch == epoch && leader.phase == Phase::Preparing {
@@ -148,7 +149,7 @@ impl Core {
         fx: &mut Effects,
     ) {
         let log_end = self.bounds.log_end;
-        let State::Leader(leader) = &mut self.state else {
+        let RoleState::Leader(leader) = &mut self.state else {
             return;
         };
         leader.image.min_isr = lead.min_isr;
@@ -165,7 +166,7 @@ impl Core {
     }
 
     pub(super) fn leader_log_moved(&mut self, old: LogBounds, now: ActiveTime, fx: &mut Effects) {
-        let State::Leader(leader) = &mut self.state else {
+        let RoleState::Leader(leader) = &mut self.state else {
             return;
         };
         let awaits_fsync = leader.unconfirmed.is_some();
@@ -236,7 +237,7 @@ impl Core {
         }
         follower.acknowledged(ack.durable_end, log_end, now);
         self.move_high_watermark(fx);
-        let State::Leader(leader) = &self.state else {
+        let RoleState::Leader(leader) = &self.state else {
             return;
         };
         if !leader.image.isr.contains(&from) || leader.unconfirmed.is_some() {
@@ -308,7 +309,7 @@ impl Core {
     /// Whether [`Core::ask_for_isr`] must be called regularly, because time alone can change
     /// something: a follower may lag for too long, a caller may give up, or a request is due later.
     pub fn needs_tick(&self, now: ActiveTime) -> bool {
-        let State::Leader(leader) = &self.state else {
+        let RoleState::Leader(leader) = &self.state else {
             return false;
         };
         let lacks_records = |f: &Progress| f.durable_end != Some(self.bounds.log_end);
@@ -321,7 +322,7 @@ impl Core {
 
     /// Whether the follower has acknowledged everything that was sent to it.
     pub fn has_acknowledged_all_sent(&self, id: BrokerId) -> bool {
-        let State::Leader(leader) = &self.state else {
+        let RoleState::Leader(leader) = &self.state else {
             return true;
         };
         leader.follower(id).is_none_or(|follower| match follower.state {

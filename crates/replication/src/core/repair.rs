@@ -8,12 +8,12 @@
 
 use millrace_model::{BrokerId, LeaderEpoch, Planted};
 
-use super::{Assignment, Core, Effects, Following, Job, LogView, Role, State};
+use super::{Assignment, Core, Effects, Following, Job, LogView, Role, RoleState};
 
 impl Core {
     /// Truncates a damaged log, if the replica need not keep it.
     pub(super) fn repair(&mut self, log: &dyn LogView, fx: &mut Effects) {
-        let State::Follower(follower) = &self.state else {
+        let RoleState::Follower(follower) = &self.state else {
             return;
         };
         let mut unknown_to_leader = !follower.joined;

@@ -2,7 +2,7 @@
 
 use millrace_model::{BrokerId, LeaderEpoch, Offset, PartitionEpoch};
 
-use super::{ActiveTime, Core, LogBounds, Progress, State};
+use super::{ActiveTime, Core, LogBounds, Progress, RoleState};
 
 /// The role of a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -100,10 +100,10 @@ impl Core {
     /// Its role.
     pub fn role(&self) -> Role {
         match &self.state {
-            State::Idle => Role::Idle,
-            State::Leader(_) => Role::Leader { serving: self.serving().is_some() },
-            State::Follower(follower) => Role::Follower(follower.image.leader),
-            State::Offline => Role::Offline,
+            RoleState::Idle => Role::Idle,
+            RoleState::Leader(_) => Role::Leader { serving: self.serving().is_some() },
+            RoleState::Follower(follower) => Role::Follower(follower.image.leader),
+            RoleState::Offline => Role::Offline,
         }
     }
 

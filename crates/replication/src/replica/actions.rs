@@ -5,12 +5,12 @@ use std::sync::{Arc, Weak};
 use millrace_model::{BrokerId, PartitionId};
 use tokio::sync::oneshot;
 
-use super::{Inner, Replica, StreamKind};
+use super::{LockedReplica, Replica, StreamKind};
 use crate::core::message::{MessageToFollower, MessageToLeader};
 use crate::core::{Effects, IsrChange, Job, Role};
 use crate::follower_stream::{FollowerStream, SendQueueKind};
 use crate::leader_connection::LeaderConnection;
-use crate::shared::Shared;
+use crate::shared::ReplicationContext;
 use crate::waiting::Wakeup;
 
 /// The effects of one or more decisions.
@@ -29,7 +29,7 @@ pub(crate) struct Actions {
 }
 
 impl Actions {
-    pub(crate) fn run(self, shared: &Arc<Shared>) {
+    pub(crate) fn run(self, shared: &Arc<ReplicationContext>) {
         if let Some(why) = self.fatal {
             (shared.host.fatal)(&why);
         }
@@ -68,7 +68,7 @@ impl Replica {
     /// Adds the effects of the core, while the lock is still held.
     pub(super) fn collect_effects(
         self: &Arc<Self>,
-        inner: &mut Inner,
+        inner: &mut LockedReplica,
         fx: &mut Effects,
         actions: &mut Actions,
     ) {

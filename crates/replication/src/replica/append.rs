@@ -9,7 +9,7 @@ use millrace_protocol::batch::UnvalidatedBatch;
 use millrace_storage::{AppendError, Appended, PreviousBatch};
 use tokio::time::Instant;
 
-use super::{Inner, Replica};
+use super::{LockedReplica, Replica};
 use crate::core::Role;
 use crate::failure::AppendFailure;
 
@@ -91,7 +91,7 @@ impl Replica {
     }
 
     /// Checks that this broker leads (rule 1), and that the ISR is large enough for acks=all.
-    fn may_append(&self, inner: &Inner, acks: Acks) -> Result<LeaderEpoch, AppendFailure> {
+    fn may_append(&self, inner: &LockedReplica, acks: Acks) -> Result<LeaderEpoch, AppendFailure> {
         let Some(epoch) = inner.core.serving() else {
             let waits = inner.core.role() == Role::Leader { serving: false };
             if waits && self.log.get().is_some_and(|log| log.lacks_space()) {
@@ -123,7 +123,7 @@ impl Replica {
         self.may_have_successor(&self.lock())
     }
 
-    fn may_have_successor(&self, inner: &Inner) -> bool {
+    fn may_have_successor(&self, inner: &LockedReplica) -> bool {
         let others = inner.core.others_in_sync();
         let followed = others.map(|id| inner.confirmed_at(id)).min().flatten();
         self.contact_lost(inner, followed)
@@ -131,11 +131,11 @@ impl Replica {
 
     /// Whether for a session this broker's metadata was stale, and no other ISR member answered.
     /// Its callers then get an error, so that they look for another leader.
-    fn is_isolated(&self, inner: &Inner) -> bool {
+    fn is_isolated(&self, inner: &LockedReplica) -> bool {
         self.contact_lost(inner, inner.latest_confirmation())
     }
 
-    fn contact_lost(&self, inner: &Inner, followed: Option<Instant>) -> bool {
+    fn contact_lost(&self, inner: &LockedReplica, followed: Option<Instant>) -> bool {
         let timeout = self.shared.settings.session_timeout;
         inner.core.has_possible_successor()
             && self.contact(followed).is_dead(timeout, self.shared.host.clock.now())
@@ -192,7 +192,7 @@ impl Replica {
     }
 }
 
-impl Inner {
+impl LockedReplica {
     /// When the newest message was sent that this follower has answered.
     fn confirmed_at(&self, follower: BrokerId) -> Option<Instant> {
         self.route(follower)?.stream.confirmed_at()

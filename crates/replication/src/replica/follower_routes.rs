@@ -9,7 +9,7 @@ use millrace_rpc::proto::replication as proto;
 use millrace_storage::{ReadError, ReadPlan};
 use tokio::time::Instant;
 
-use super::{Actions, Inner, Replica};
+use super::{Actions, LockedReplica, Replica};
 use crate::core::message::{Ack, Join};
 use crate::core::{Effects, Outgoing, Role};
 use crate::follower_stream::{FollowerStream, SendQueueKind};
@@ -45,7 +45,7 @@ pub(crate) enum NextMessage {
     Load(ReadPlan, Outgoing),
 }
 
-impl Inner {
+impl LockedReplica {
     pub(super) fn route(&self, follower: BrokerId) -> Option<&FollowerRoute> {
         self.follower_routes.iter().find(|route| route.stream.peer == follower)
     }
@@ -169,7 +169,7 @@ impl Replica {
     }
 
     /// How many bytes may be sent to a follower now, or when to ask again.
-    fn room(&self, inner: &Inner, to: BrokerId) -> Result<usize, Instant> {
+    fn room(&self, inner: &LockedReplica, to: BrokerId) -> Result<usize, Instant> {
         let chunk = self.shared.settings.chunk_bytes;
         let Some(limits) = inner.limits(to) else {
             return Ok(chunk);
@@ -180,7 +180,7 @@ impl Replica {
 
     fn batches(
         &self,
-        inner: &mut Inner,
+        inner: &mut LockedReplica,
         to: BrokerId,
         next: &Outgoing,
         parts: Vec<Bytes>,
@@ -199,7 +199,7 @@ impl Replica {
 
     fn read_failed(
         &self,
-        inner: &mut Inner,
+        inner: &mut LockedReplica,
         to: &FollowerStream,
         error: &ReadError,
         fx: &mut Effects,

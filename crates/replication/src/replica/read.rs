@@ -3,7 +3,7 @@
 use millrace_model::{LeaderEpoch, Offset, Planted};
 use millrace_storage::{Bounds, ReadError, ReadPlan};
 
-use super::{Inner, Replica};
+use super::{LockedReplica, Replica};
 use crate::core::Role;
 use crate::failure::ReadFailure;
 
@@ -144,7 +144,7 @@ impl Replica {
     }
 }
 
-impl Inner {
+impl LockedReplica {
     fn check_reader(
         &self,
         known: Option<LeaderEpoch>,

@@ -9,12 +9,12 @@ use millrace_rpc::proto::replication as proto;
 
 use super::{Actions, Replica};
 use crate::core::message::{LeaderOffsets, MessageHeader, StreamId};
-use crate::shared::Shared;
+use crate::shared::ReplicationContext;
 use crate::wire;
 
 /// Handles a message, and returns the bytes of its batches once their logs have room for more.
 pub(crate) async fn handle_leader_message(
-    shared: &Arc<Shared>,
+    shared: &Arc<ReplicationContext>,
     leader: BrokerId,
     stream: StreamId,
     message: proto::LeaderMessage,

@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_metadata::{ControllerRegistration, FeatureRange, Listener, config_names};
-use millrace_quorum::{Balance, Bootstrap, ForwardHandler, Place, QuorumOptions, Timing, Voter};
+use millrace_quorum::{
+    Balance, Bootstrap, ForwardHandler, NodeAddress, QuorumOptions, Timing, Voter,
+};
 
 use super::start::NodeResources;
 use crate::config::Endpoint;
@@ -34,7 +36,8 @@ pub(super) fn options(
             name == config.inter_broker_listener
         }
     });
-    let place = listeners.first().map(|first| Place { host: first.host.clone(), port: first.port });
+    let place =
+        listeners.first().map(|first| NodeAddress { host: first.host.clone(), port: first.port });
     QuorumOptions {
         voters: voters(resources),
         bootstrap_servers: config.quorum_bootstrap_servers.clone(),
@@ -70,7 +73,7 @@ fn voters(resources: &NodeResources) -> Vec<Voter> {
     let configured = &resources.config.quorum_voters;
     let formatted = resources.directories.bootstrap.controllers.iter().map(|controller| Voter {
         id: controller.id,
-        place: Place { host: controller.host.clone(), port: controller.port },
+        place: NodeAddress { host: controller.host.clone(), port: controller.port },
         directory: Some(controller.directory),
     });
     if configured.is_empty() { formatted.collect() } else { configured.clone() }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::str::FromStr;
 
 use millrace_model::BrokerId;
-use millrace_quorum::{Place, Voter};
+use millrace_quorum::{NodeAddress, Voter};
 
 /// The type of a property's value (`ConfigDef.Type`), with its number in DescribeConfigs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -198,10 +198,10 @@ pub(super) fn split_address(text: &str) -> Option<(String, u16)> {
 }
 
 /// Reads `host:port` with a host that is not empty.
-pub(crate) fn parse_place(text: &str) -> Option<Place> {
+pub(crate) fn parse_place(text: &str) -> Option<NodeAddress> {
     split_address(text)
         .filter(|(host, _)| !host.is_empty())
-        .map(|(host, port)| Place { host, port })
+        .map(|(host, port)| NodeAddress { host, port })
 }
 
 fn check_offset_reset(name: &str, text: &str) -> Result<(), String> {

@@ -8,7 +8,7 @@ use millrace_host::disk::{read_file, replace_file};
 use millrace_host::{Disk, properties};
 use millrace_metadata::feature_names;
 use millrace_model::{BrokerId, DirectoryId};
-use millrace_quorum::Place;
+use millrace_quorum::NodeAddress;
 
 use super::{ConfigError, features, refuse};
 use crate::Config;
@@ -125,7 +125,7 @@ fn parse_controller(entry: &str) -> Result<InitialController, ConfigError> {
         return refuse(format!("Failed to parse node id in dynamic voter string {entry}."));
     };
     let (address, directory) = rest.rsplit_once(':').unwrap_or_default();
-    let Some(Place { host, port }) = parse_place(address) else {
+    let Some(NodeAddress { host, port }) = parse_place(address) else {
         return refuse("No colon following port could be found.");
     };
     let Ok(directory) = directory.parse() else {

@@ -4,7 +4,7 @@ use millrace_model::{BrokerId, LeaderEpoch};
 
 use super::disk::Entry;
 use super::world::World;
-use crate::core::State;
+use crate::core::RoleState;
 
 /// A batch that some leader counted as committed, and the earliest leadership that did.
 #[derive(Clone, Copy, Debug)]
@@ -32,7 +32,7 @@ fn one_leader_an_epoch(world: &World) -> Result<(), String> {
         ));
     }
     let leading = |id: usize| match &world.nodes[id].core.as_ref()?.state {
-        State::Leader(leader) => Some(leader.image.epoch),
+        RoleState::Leader(leader) => Some(leader.image.epoch),
         _ => None,
     };
     for id in 0..world.nodes.len() {
@@ -49,7 +49,7 @@ fn note_commits(world: &mut World) -> Result<(), String> {
     for id in 0..world.nodes.len() {
         let node = &world.nodes[id];
         let Some(core) = &node.core else { continue };
-        let State::Leader(leader) = &core.state else {
+        let RoleState::Leader(leader) = &core.state else {
             continue;
         };
         let hw = core.high_watermark().0 as usize;
@@ -100,7 +100,7 @@ fn note_commits(world: &mut World) -> Result<(), String> {
 fn committed_is_for_ever(world: &World) -> Result<(), String> {
     for (id, node) in world.nodes.iter().enumerate() {
         let Some(core) = &node.core else { continue };
-        let State::Leader(leader) = &core.state else {
+        let RoleState::Leader(leader) = &core.state else {
             continue;
         };
         for (offset, committed) in world.committed.iter().enumerate() {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use hdrhistogram::Histogram;
 use millrace_host::Mutex;
 
-use super::pace::Window;
+use super::schedule::Window;
 
 /// Latencies are kept in microseconds, to three digits.
 const DIGITS: u8 = 3;
@@ -66,9 +66,9 @@ impl Latencies {
 
 /// Counts of a bench, shared by all who do its work; clones share them.
 #[derive(Clone)]
-pub struct Gauge(Arc<Shared>);
+pub struct BenchStats(Arc<SharedStats>);
 
-struct Shared {
+struct SharedStats {
     window: Window,
     /// One for each worker, so that they do not wait for one another.
     parts: Vec<Mutex<Part>>,
@@ -111,10 +111,10 @@ pub struct Second {
     pub bytes: u64,
 }
 
-impl Gauge {
-    /// A gauge for so many workers, which counts what falls into `window`.
-    pub fn new(window: Window, workers: usize) -> Gauge {
-        Gauge(Arc::new(Shared {
+impl BenchStats {
+    /// Counts for so many workers, of what falls into `window`.
+    pub fn new(window: Window, workers: usize) -> BenchStats {
+        BenchStats(Arc::new(SharedStats {
             window,
             parts: (0..workers).map(|_| Mutex::default()).collect(),
             sent: AtomicU64::new(0),
@@ -246,23 +246,23 @@ mod tests {
         let start = Instant::now();
         let at = |ms: u64| start + Duration::from_millis(ms);
         let window = Window::timed(start, Duration::from_millis(50), Duration::from_secs(3600));
-        let gauge = Gauge::new(window, 2);
+        let stats = BenchStats::new(window, 2);
         while Instant::now() < at(60) {
             std::thread::sleep(Duration::from_millis(5));
         }
         for (worker, intended) in [(0, at(10)), (1, at(51)), (0, at(55))] {
-            gauge.sent();
-            gauge.done(worker, intended, 7);
+            stats.sent();
+            stats.done(worker, intended, 7);
         }
-        gauge.sent();
-        gauge.failed(0, &"why");
-        let totals = gauge.totals();
+        stats.sent();
+        stats.failed(0, &"why");
+        let totals = stats.totals();
         // A rate is of what came in the window, latencies are of what began in it.
         assert_eq!((totals.records, totals.bytes, totals.failed), (3, 21, 1));
         assert!(totals.latencies.max_ms() < 1000.0 && !totals.latencies.is_empty());
         assert_eq!(totals.latencies.0.len(), 2);
-        assert_eq!(gauge.unsettled(), 0);
-        assert_eq!(gauge.second().records, 3);
-        assert_eq!(gauge.second().records, 0);
+        assert_eq!(stats.unsettled(), 0);
+        assert_eq!(stats.second().records, 3);
+        assert_eq!(stats.second().records, 0);
     }
 }
