@@ -74,6 +74,7 @@ const REGRESSIONS: &[(u64, &str)] = &[
         21_001_753,
         "a restarted broker deleted a log that had left it once and come back, by images of before",
     ),
+    (32_000_336, "a retry that came after a later batch was taken for the producer's oldest"),
 ];
 const OUT_OF_ORDER: &str =
     "a batch that was sent again to a broker that had come back was an error";

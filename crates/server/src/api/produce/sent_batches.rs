@@ -15,13 +15,15 @@
 //! lacks the previous batch, the response is NOT_LEADER_OR_FOLLOWER, and the client resends all
 //! batches in order.
 //!
-//! If the client resends a batch without its predecessor, it has abandoned the predecessor. The log
-//! then decides alone, as Kafka's does.
+//! Responses are in order too, so a client learns of the missing batch before it learns that a later
+//! one was deferred. If it resends the deferred batch without any earlier one, it has abandoned those.
+//! The log then decides alone, as Kafka's does. The order of other retries proves nothing, since a
+//! client retries each batch when its response arrives.
 
 use std::collections::BTreeMap;
 
 use millrace_host::Mutex;
-use millrace_model::limits::{MAX_SENT_PARTITIONS, MAX_TOPIC_NAME_LENGTH};
+use millrace_model::limits::{MAX_SENT_PARTITIONS, MAX_TOPIC_NAME_LENGTH, REMEMBERED_BATCHES};
 use millrace_model::{Planted, ProducerEpoch, ProducerId, Sequence, TopicId};
 use millrace_protocol::batch::BatchHeader;
 use millrace_storage::PreviousBatch;
@@ -39,13 +41,16 @@ pub struct SentTo {
     name: String,
 }
 
-#[derive(Clone, Copy)]
 struct Progress {
     epoch: ProducerEpoch,
     /// The sequence after the newest batch.
     next: Sequence,
-    /// The oldest batch that is not known to be in the log.
-    missing: Option<Sequence>,
+    /// The batch that later ones must follow: the oldest that failed, else the last that was appended.
+    base: Sequence,
+    /// The sequence after the last batch, if that was appended.
+    expected: Option<Sequence>,
+    /// Batches that got [`SendOutcome::PreviousMissing`], and before which none was resent since.
+    deferred: Vec<Sequence>,
 }
 
 /// How an append ended, as far as the order is concerned.
@@ -70,11 +75,13 @@ impl SentTo {
 }
 
 impl Progress {
+    fn new(epoch: ProducerEpoch, first: Sequence) -> Progress {
+        Progress { epoch, next: first, base: first, expected: None, deferred: Vec::new() }
+    }
+
     fn previous(&self, first: Sequence) -> PreviousBatch {
-        let is_sent = match self.missing {
-            Some(missing) => first.is_after(missing),
-            None => first == self.next,
-        };
+        let skips = first.is_after(self.next) && self.expected.is_some();
+        let is_sent = first.is_after(self.base) && !skips && !self.deferred.contains(&first);
         if is_sent && !Planted::ForgottenRefusal.is_here() {
             PreviousBatch::Sent
         } else {
@@ -82,13 +89,21 @@ impl Progress {
         }
     }
 
-    fn note(&mut self, first: Sequence, outcome: SendOutcome) {
-        self.missing = match (outcome, self.missing) {
-            (SendOutcome::Appended, _) => None,
-            (SendOutcome::Refused, Some(missing)) if first.is_after(missing) => Some(missing),
-            // If this batch is resent first, the client has abandoned the earlier ones.
-            (SendOutcome::Refused | SendOutcome::PreviousMissing, _) => Some(first),
-        };
+    fn note(&mut self, first: Sequence, behind: Sequence, outcome: SendOutcome) {
+        let is_appended = outcome == SendOutcome::Appended;
+        let is_in_order = is_appended || self.expected == Some(first);
+        if is_in_order || self.previous(first) == PreviousBatch::Unknown {
+            self.base = first;
+        }
+        self.expected = is_appended.then_some(behind);
+        self.deferred.retain(|batch| batch.is_after(self.base) && first.is_after(*batch));
+        if outcome == SendOutcome::PreviousMissing {
+            // A producer has no more batches in flight.
+            if self.deferred.len() == REMEMBERED_BATCHES {
+                self.deferred.remove(0);
+            }
+            self.deferred.push(first);
+        }
     }
 }
 
@@ -107,13 +122,12 @@ impl SentBatches {
         if sent.len() >= MAX_SENT_PARTITIONS && !sent.contains_key(&to) {
             sent.pop_first();
         }
-        let begun = Progress { epoch, next: first, missing: Some(first) };
-        let progress = sent.entry(to).or_insert(begun);
+        let progress = sent.entry(to).or_insert_with(|| Progress::new(epoch, first));
         if progress.epoch != epoch {
-            *progress = begun;
+            *progress = Progress::new(epoch, first);
         }
         let (outcome, value) = append(progress.previous(first));
-        progress.note(first, outcome);
+        progress.note(first, behind, outcome);
         if behind.is_after(progress.next) {
             progress.next = behind;
         }
@@ -160,9 +174,9 @@ mod tests {
             (6, Sent, PreviousMissing),
             (5, Unknown, Appended),
             (8, Sent, PreviousMissing),
-            (6, Unknown, Appended),
-            (7, Unknown, Appended),
-            (8, Unknown, Appended),
+            (6, Sent, Appended),
+            (7, Sent, Appended),
+            (8, Sent, Appended),
             (9, Sent, Appended),
         ]);
     }
@@ -174,8 +188,8 @@ mod tests {
             (1, Sent, Appended),
             (2, Sent, PreviousMissing),
             (0, Unknown, Appended),
-            (1, Unknown, Appended),
-            (2, Unknown, Appended),
+            (1, Sent, Appended),
+            (2, Sent, Appended),
             (3, Sent, Appended),
         ]);
     }
@@ -190,6 +204,26 @@ mod tests {
             (2, Sent, Appended),
             (9, Unknown, Refused),
         ]);
+    }
+
+    #[test]
+    fn retries_in_another_order_do_not_overtake_a_refused_batch() {
+        let refused = [(0, Unknown, Refused), (1, Sent, Refused), (2, Sent, Refused)];
+        check(
+            &[
+                refused,
+                [
+                    (2, Sent, PreviousMissing),
+                    (1, Sent, PreviousMissing),
+                    (2, Sent, PreviousMissing),
+                ],
+            ]
+            .concat(),
+        );
+        check(
+            &[refused, [(0, Unknown, Appended), (2, Sent, PreviousMissing), (1, Sent, Appended)]]
+                .concat(),
+        );
     }
 
     #[test]
