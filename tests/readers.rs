@@ -148,7 +148,8 @@ pub fn read_back(
     limit: Duration,
 ) -> (Log, Vec<Corrupt>) {
     let mut settings = consumer_settings(bootstrap);
-    settings.set("enable.partition.eof", "true");
+    // By default librdkafka pauses for a second whenever its queue is full.
+    settings.set("enable.partition.eof", "true").set("fetch.queue.backoff.ms", "10");
     let consumer = consumer(&settings, topic, partitions);
     let began = Instant::now();
     let mut log: Log = (0..partitions).map(|p| (p, Vec::new())).collect();
