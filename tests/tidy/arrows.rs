@@ -2,7 +2,7 @@
 
 use crate::source::Tree;
 
-const PURE: &[&str] = &["model", "protocol", "metadata", "coordinator"];
+const PURE: &[&str] = &["model", "protocol", "metadata", "coordinator", "security"];
 
 /// What a pure crate must not even link: with these in reach, time, I/O or chance creep in.
 const IMPURE: &[&str] =
@@ -14,6 +14,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("protocol", &["model"]),
     ("metadata", &["model"]),
     ("coordinator", &["model", "protocol"]),
+    ("security", &["model"]),
     ("host", &["model"]),
     ("storage", &["model", "protocol", "host"]),
     ("rpc", &["model", "host"]),
@@ -26,6 +27,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "protocol",
             "metadata",
             "coordinator",
+            "security",
             "host",
             "storage",
             "rpc",
@@ -33,9 +35,9 @@ const ARROWS: &[(&str, &[&str])] = &[
             "replication",
         ],
     ),
-    ("client", &["model", "protocol", "host"]),
+    ("client", &["model", "protocol", "security", "host"]),
     // The binary builds the real host that the broker runs on.
-    ("cli", &["server", "client", "model", "host"]),
+    ("cli", &["server", "client", "model", "security", "host"]),
 ];
 
 /// Crates that may use any other, since only tests use them.

@@ -1,0 +1,1 @@
+//! SASL mechanisms, JAAS entries and name mapping, without I/O.
