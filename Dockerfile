@@ -1,22 +1,32 @@
-# The image of Millrace: one static binary. `docker compose up --build` builds it from source;
-# `--build-arg BIN=prebuilt` takes the binary from dist/ instead.
+# The image of Millrace. `docker compose up --build` builds it from source; `--build-arg BIN=prebuilt`
+# takes the binary from dist/ instead. `--build-arg RUNTIME=IMAGE` chooses another base, even `scratch`:
+# the binary is then static, and has no GSSAPI.
 ARG RUST=rust:1.95-slim-bookworm
-ARG RUNTIME=debian:bookworm-slim
+ARG RUNTIME=minimal
 ARG BIN=source
 
 FROM ${RUST} AS source
 WORKDIR /src
 RUN apt-get update && apt-get install -y --no-install-recommends build-essential cmake
 COPY . .
+ARG RUNTIME
 RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/src/target \
-    RUSTFLAGS="-C target-feature=+crt-static" \
-    cargo build --release --locked --package millrace-cli --target x86_64-unknown-linux-gnu \
+    if [ "$RUNTIME" != minimal ]; then export RUSTFLAGS="-C target-feature=+crt-static"; fi \
+    && cargo build --release --locked --package millrace-cli --target x86_64-unknown-linux-gnu \
     && mkdir -p /out/data && cp target/x86_64-unknown-linux-gnu/release/millrace /out/
 
 FROM scratch AS prebuilt
 COPY dist/ /out/
 
 FROM ${BIN} AS bin
+
+FROM debian:bookworm-slim AS packages
+RUN apt-get update && apt-get install -y --no-install-recommends busybox ca-certificates libgssapi-krb5-2
+COPY deploy/image/collect-root /
+RUN /collect-root /out
+
+FROM scratch AS minimal
+COPY --from=packages /out/ /
 
 FROM ${RUNTIME} AS runtime
 COPY --from=bin --chown=10001:10001 /out/data /data

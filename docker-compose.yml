@@ -34,7 +34,7 @@ services:
       context: .
       args:
         BIN: ${BIN:-source}
-        RUNTIME: ${RUNTIME:-debian:bookworm-slim}
+        RUNTIME: ${RUNTIME:-minimal}
     environment:
       <<: *environment
       KAFKA_NODE_ID: 1
