@@ -75,6 +75,14 @@ impl Tasks {
         }
     }
 
+    /// How many threads run the tasks.
+    pub fn threads(&self) -> usize {
+        match &self.0 {
+            Executor::Runtime(runtime) => runtime.metrics().num_workers(),
+            Executor::Simulated { .. } => 1,
+        }
+    }
+
     /// Gives the processor to another thread. Long background work calls this often: a thread that
     /// wakes up may otherwise wait milliseconds until the running one has used up its time slice.
     pub fn yield_thread(&self) {
