@@ -1,5 +1,8 @@
 //! Which crate may list which: the table of the architecture.
 
+use std::collections::BTreeSet;
+use std::process::Command;
+
 use crate::source::Tree;
 
 const PURE: &[&str] = &["model", "protocol", "metadata", "coordinator", "security"];
@@ -96,27 +99,53 @@ pub fn impure_dependencies(tree: &Tree) -> Vec<String> {
     findings
 }
 
-/// Packages that Cargo.lock should hold once, or not at all.
-pub fn duplicate_stacks(tree: &Tree) -> Vec<String> {
-    let lock = tree.text("Cargo.lock").unwrap_or_default();
-    let packages = || lock.lines().filter_map(|line| line.strip_prefix("name = "));
-    let count = |name: &str| packages().filter(|is| is.trim_matches('"') == name).count();
+/// The packages that are compiled for this machine, one a line. Cargo.lock also has optional
+/// dependencies that no feature turns on.
+pub fn linked_packages() -> String {
+    let listed = Command::new(env!("CARGO"))
+        .args(["tree", "--locked", "--workspace", "--edges", "normal,dev", "--prefix", "none"])
+        .current_dir(env!("CARGO_MANIFEST_DIR"))
+        .output()
+        .expect("cargo has built this test");
+    assert!(listed.status.success(), "{}", String::from_utf8_lossy(&listed.stderr));
+    String::from_utf8_lossy(&listed.stdout).into_owned()
+}
+
+/// Those of [`linked_packages`] that should be there once, or not at all.
+pub fn duplicate_stacks(linked: &str) -> Vec<String> {
+    let versions = |name: &str| {
+        let lines = linked.lines().filter_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+        lines.map(|rest| rest.split(' ').next()).collect::<BTreeSet<_>>().len()
+    };
     let mut findings: Vec<String> = SINGLE
         .iter()
-        .filter(|name| count(name) > 1)
+        .filter(|name| versions(name) > 1)
         .map(|name| {
             format!(
-                "Cargo.lock: {name} is there in two versions; that is two stacks to build, to \
-                 link and to keep safe"
+                "{name} is linked in two versions; that is two stacks to build and to keep safe"
             )
         })
         .collect();
-    if count("ring") > 0 {
+    if versions("ring") > 0 {
         findings.push(
-            "Cargo.lock: ring is linked; two TLS providers in one graph panic at first use, and \
-             ours is aws-lc-rs"
+            "ring is linked (see `cargo tree -i ring`); two TLS providers in one graph panic at \
+             first use, and ours is aws-lc-rs"
                 .to_owned(),
         );
+    }
+    findings
+}
+
+/// Crates other than `host` that list rustls or one of its family.
+pub fn tls_outside_host(tree: &Tree) -> Vec<String> {
+    let mut findings = Vec::new();
+    for (name, manifest) in tree.manifests() {
+        if name != "host" && dependencies(manifest).iter().any(|used| used.contains("rustls")) {
+            findings.push(format!(
+                "crates/{name}/Cargo.toml: only host may name rustls; use host::tls, so that all \
+                 certificates are judged by the same rules"
+            ));
+        }
     }
     findings
 }
