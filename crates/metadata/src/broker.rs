@@ -2,7 +2,7 @@
 
 use millrace_model::{BrokerEpoch, BrokerId, DirectoryId, ImageVersion, Incarnation};
 
-use crate::feature::FeatureRange;
+use crate::feature::{self, FeatureRange};
 use crate::partition::UNASSIGNED_DIRECTORY;
 use crate::unknown::UnknownFields;
 
@@ -30,6 +30,9 @@ pub struct Broker {
     pub incarnation: Incarnation,
     /// Where clients and peers reach it.
     pub listeners: Vec<Listener>,
+    /// The name of the listener on which it serves other nodes. `None` if the broker, or the
+    /// controller that registered it, runs a release without this field.
+    pub node_listener: Option<String>,
     /// `broker.rack`.
     pub rack: Option<String>,
     /// What it can run, sorted by name.
@@ -78,6 +81,11 @@ impl Broker {
             [only] => *only,
             _ => UNASSIGNED_DIRECTORY,
         }
+    }
+
+    /// Whether it can run this level of a feature.
+    pub fn supports(&self, feature: &str, level: i16) -> bool {
+        feature::supports(&self.features, feature, level)
     }
 
     /// The listener of this name.

@@ -4,6 +4,7 @@
 //! happened until the records are applied. Each verb takes the image first; time, randomness and
 //! soft state (sessions) are arguments.
 
+mod acls;
 mod alter_partitions;
 mod balance;
 mod bootstrap;
@@ -21,15 +22,21 @@ mod fence;
 mod heartbeat;
 mod place;
 mod producer_ids;
+mod quotas;
 mod reassign;
 mod register_broker;
 mod register_controller;
+mod releases;
+mod scram_users;
+mod security_limits;
+mod tokens;
 mod unregister_broker;
 
 use millrace_model::{BrokerEpoch, BrokerId, ErrorCode, PartitionId};
 
 use change::Change;
 
+pub use acls::{create_acls, delete_acls};
 pub use alter_partitions::{IsrChange, IsrMember, IsrRequest, PartitionState, alter_partitions};
 pub use balance::{balance, restore_leaders};
 pub use bootstrap::bootstrap;
@@ -44,9 +51,13 @@ pub use features::{FeatureUpdate, UpgradeKind, update_features};
 pub use fence::fence;
 pub use heartbeat::{Heartbeat, HeartbeatReply, heartbeat};
 pub use producer_ids::allocate_producer_ids;
+pub use quotas::{QuotaChange, alter_quotas};
 pub use reassign::{Reassignment, reassign};
 pub use register_broker::{Registration, register_broker};
 pub use register_controller::register_controller;
+pub use scram_users::{ScramChange, alter_scram_users};
+pub use security_limits::check_change_count;
+pub use tokens::{create_token, remove_expired_tokens, set_token_expiry};
 pub use unregister_broker::unregister_broker;
 
 use crate::broker::Broker;
@@ -73,6 +84,9 @@ pub struct Refusal {
     /// Kafka's message for this case; `None` if Kafka sends only the code.
     pub message: Option<String>,
 }
+
+/// The outcome of each change of a request, in order, unless the request is refused as a whole.
+pub type Outcomes = Result<Vec<Result<(), Refusal>>, Refusal>;
 
 impl<T> Decision<T> {
     /// Nothing changes.

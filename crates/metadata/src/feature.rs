@@ -35,14 +35,29 @@ pub const SUPPORTED_FEATURES: &[(&str, i16, i16)] = &[
     (names::METADATA_VERSION, 7, 30),
     (names::SHARE, 0, 0),
     (names::STREAMS, 0, 0),
-    (names::TRANSACTION, 0, 0),
+    (names::TRANSACTION, 0, 2),
 ];
+
+/// Which types of record the metadata log may hold. The controller raises this feature when it
+/// first needs a newer type. Only nodes know it: clients neither see nor change it.
+pub(crate) const RECORDS_FEATURE: &str = "millrace.records.version";
+
+/// The level of [`RECORDS_FEATURE`] with ACLs, SCRAM users, delegation tokens and quotas.
+pub(crate) const SECURITY_RECORDS: i16 = 1;
+
+/// Whether a node with `ranges` can run a level. A feature that it does not name has only level 0.
+pub(crate) fn supports(ranges: &[FeatureRange], name: &str, level: i16) -> bool {
+    ranges.iter().find(|range| range.name == name).map_or(level == 0, |range| range.contains(level))
+}
 
 impl FeatureRange {
     /// What this build can run, as a registration carries it.
     pub fn supported() -> Vec<FeatureRange> {
-        let rows = SUPPORTED_FEATURES.iter();
-        rows.map(|&(name, min, max)| FeatureRange { name: name.to_owned(), min, max }).collect()
+        let rows = SUPPORTED_FEATURES.iter().chain(&[(RECORDS_FEATURE, 0, SECURITY_RECORDS)]);
+        let ranges = rows.map(|&(name, min, max)| FeatureRange { name: name.to_owned(), min, max });
+        let mut ranges = Vec::from_iter(ranges);
+        ranges.sort();
+        ranges
     }
 
     /// Whether `level` lies in the range.

@@ -5,6 +5,7 @@
 mod apply;
 mod delta;
 mod index;
+mod security;
 mod settings;
 mod snapshot;
 mod validate;
@@ -19,6 +20,7 @@ use millrace_model::{
 
 use crate::broker::{Broker, ControllerRegistration, Degradation};
 use crate::config::Resource;
+use crate::feature::RECORDS_FEATURE;
 use crate::partition::Partition;
 use crate::record::UnknownFields;
 
@@ -54,6 +56,7 @@ pub struct Image {
     topics_by_name: OrdMap<TopicName, TopicId>,
     partitions: OrdMap<PartitionId, Arc<Partition>>,
     configs: OrdMap<Resource, Arc<BTreeMap<String, String>>>,
+    security: security::Security,
     next_producer_id: ProducerId,
     /// The greatest broker epoch ever given, so that none is given twice.
     last_broker_epoch: BrokerEpoch,
@@ -76,9 +79,10 @@ impl Image {
         self.features.get(name).copied().unwrap_or(0)
     }
 
-    /// All finalized features.
+    /// The finalized features that clients see.
     pub fn features(&self) -> impl Iterator<Item = (&str, i16)> {
-        self.features.iter().map(|(name, level)| (name.as_str(), *level))
+        let public = self.features.iter().filter(|(name, _)| *name != RECORDS_FEATURE);
+        public.map(|(name, level)| (name.as_str(), *level))
     }
 
     /// A broker's registration.

@@ -6,13 +6,18 @@
 
 mod wire;
 
+use std::sync::Arc;
+
 use millrace_model::{
     BrokerEpoch, BrokerId, DirectoryId, ImageVersion, PartitionId, ProducerId, TopicId, TopicName,
 };
 
+use crate::acl::Acl;
 use crate::broker::{Broker, ControllerRegistration};
 use crate::config::Resource;
+use crate::credential::{DelegationToken, ScramMechanism, ScramUser};
 use crate::partition::Partition;
+use crate::quota::{QuotaEntity, QuotaKind, QuotaValue};
 
 pub use crate::partition::PartitionChange;
 pub use crate::unknown::UnknownFields;
@@ -115,6 +120,43 @@ pub enum Record {
         broker: BrokerId,
         /// Under which registration.
         broker_epoch: BrokerEpoch,
+    },
+    /// An ACL, credential or quota changed.
+    Security(SecurityRecord),
+}
+
+/// A fact about the rights of clients. Not every release can read these records; see
+/// [`Image::has_security_records`](crate::Image::has_security_records).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SecurityRecord {
+    /// An ACL exists.
+    Acl(Arc<Acl>),
+    /// An ACL is gone.
+    RemoveAcl(Arc<Acl>),
+    /// A user has this credential, in place of a former one of the same mechanism.
+    ScramUser(Arc<ScramUser>),
+    /// A user's credential is gone.
+    RemoveScramUser {
+        /// Which user.
+        name: String,
+        /// Which of its credentials.
+        mechanism: ScramMechanism,
+    },
+    /// A delegation token is new, or has a new expiry.
+    DelegationToken(Arc<DelegationToken>),
+    /// A delegation token is gone.
+    RemoveDelegationToken {
+        /// Which token.
+        id: String,
+    },
+    /// A quota has this value, or none.
+    Quota {
+        /// Whose quota.
+        entity: QuotaEntity,
+        /// What it limits.
+        kind: QuotaKind,
+        /// Its value; `None` removes it.
+        value: Option<QuotaValue>,
     },
 }
 

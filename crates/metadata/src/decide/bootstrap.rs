@@ -2,8 +2,9 @@
 
 use super::{Decision, Refusal, all_or_nothing, check_cluster_id};
 use crate::config::{Resource, names};
+use crate::credential::ScramUser;
 use crate::image::Image;
-use crate::record::Record;
+use crate::record::{Record, SecurityRecord};
 
 /// Forms the cluster in an empty image: its id, the features that it runs, and the settings that
 /// hold for all brokers from the start.
@@ -13,12 +14,15 @@ use crate::record::Record;
 /// broker's file overrides. `min.insync.replicas` is always recorded, as 1 by default. If the
 /// cluster is already formed, nothing changes.
 ///
+/// `users` are those of `format --add-scram`. With any, only nodes that can read them may join.
+///
 /// Refuses with INCONSISTENT_CLUSTER_ID when the image is another cluster's.
 pub fn bootstrap(
     image: &Image,
     cluster_id: &str,
     features: &[(String, i16)],
     settings: &[(String, String)],
+    users: &[ScramUser],
 ) -> Decision<Result<(), Refusal>> {
     all_or_nothing(image, |draft| {
         if image.cluster_id().is_some() {
@@ -31,6 +35,9 @@ pub fn bootstrap(
         draft.push(Record::setting(&Resource::cluster(), names::MIN_INSYNC_REPLICAS, "1"));
         for (name, value) in settings {
             draft.push(Record::setting(&Resource::cluster(), name, value));
+        }
+        for user in users {
+            draft.push_security(SecurityRecord::ScramUser(user.clone().into()));
         }
         Ok(())
     })

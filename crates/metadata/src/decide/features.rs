@@ -3,7 +3,7 @@
 use millrace_model::{BrokerId, ErrorCode};
 
 use super::{Decision, Refusal, all_or_nothing, refuse};
-use crate::feature::{FeatureRange, names};
+use crate::feature::{FeatureRange, RECORDS_FEATURE, names};
 use crate::image::Image;
 use crate::record::Record;
 
@@ -59,6 +59,9 @@ fn check(image: &Image, local: BrokerId, update: &FeatureUpdate) -> Result<(), S
     let present = image.feature(&update.name);
     if update.level < 0 {
         return Err("A feature version cannot be less than 0.".to_owned());
+    }
+    if update.name == RECORDS_FEATURE {
+        return Err("Only the controller changes this feature.".to_owned());
     }
     check_node(format!("Local controller {local}"), &FeatureRange::supported(), update)?;
     for broker in image.brokers() {

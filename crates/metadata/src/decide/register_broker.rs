@@ -23,6 +23,8 @@ pub struct Registration {
     pub incarnation: Incarnation,
     /// Where it is reached.
     pub listeners: Vec<Listener>,
+    /// The name of the listener on which it serves other nodes; an older release sends none.
+    pub node_listener: Option<String>,
     /// `broker.rack`.
     pub rack: Option<String>,
     /// What it can run.
@@ -59,7 +61,8 @@ pub fn register_broker(
             return refuse(ErrorCode::DuplicateBrokerRegistration, why);
         }
         check_directories(image, registration)?;
-        check_features(image, registration)?;
+        draft.admit_release(&registration.features)?;
+        check_features(&draft.image, registration)?;
         match same {
             Some(known) => draft.amend(known, registration),
             None => draft.begin_incarnation(known, registration),
@@ -117,9 +120,9 @@ impl Draft {
 
 /// `broker` with the listeners, rack and features of `registration`.
 fn updated(broker: Broker, registration: &Registration) -> Broker {
-    let Registration { listeners, rack, mut features, .. } = registration.clone();
+    let Registration { listeners, node_listener, rack, mut features, .. } = registration.clone();
     features.sort();
-    Broker { listeners, rack, features, ..broker }
+    Broker { listeners, node_listener, rack, features, ..broker }
 }
 
 fn check_directories(image: &Image, registration: &Registration) -> Result<(), Refusal> {

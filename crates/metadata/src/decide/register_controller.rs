@@ -1,14 +1,22 @@
 //! Registration of controllers: where tools reach them and what they can run (KIP-919).
 
-use super::Decision;
+use super::{Decision, Refusal, all_or_nothing};
 use crate::broker::ControllerRegistration;
 use crate::image::Image;
 use crate::record::Record;
 
 /// Registers a controller. An identical registration changes nothing.
-pub fn register_controller(image: &Image, controller: &ControllerRegistration) -> Decision<()> {
-    if image.controller(controller.id).is_some_and(|c| **c == *controller) {
-        return Decision::unchanged(());
-    }
-    Decision { records: vec![Record::RegisterController(controller.clone())], reply: () }
+///
+/// Refuses with UNSUPPORTED_VERSION if the controller cannot read the records of the cluster.
+pub fn register_controller(
+    image: &Image,
+    controller: &ControllerRegistration,
+) -> Decision<Result<(), Refusal>> {
+    all_or_nothing(image, |draft| {
+        draft.admit_release(&controller.features)?;
+        if image.controller(controller.id).is_none_or(|known| **known != *controller) {
+            draft.push(Record::RegisterController(controller.clone()));
+        }
+        Ok(())
+    })
 }

@@ -137,6 +137,10 @@ impl Image {
                 return Err(format!("ids up to {} are allocated already", self.next_producer_id));
             }
             Record::ProducerIds { next, .. } => self.next_producer_id = *next,
+            Record::Security(_) if !self.has_security_records() => {
+                return Err("no feature level announces this type of record".to_owned());
+            }
+            Record::Security(record) => self.security.write(record)?,
         }
         Ok(())
     }

@@ -22,6 +22,8 @@ pub struct Changed<K, V> {
 }
 
 /// The differences between two images. Each list is sorted by key.
+///
+/// ACLs, credentials and quotas are left out: nodes look them up in the newest image.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Delta {
     /// Brokers registered, changed or gone.

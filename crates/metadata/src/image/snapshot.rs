@@ -52,7 +52,7 @@ impl Image {
     /// The image as records, in an order in which they can be applied to an empty image.
     pub fn records(&self) -> impl Iterator<Item = Record> + '_ {
         let cluster = self.cluster_id.iter().map(|id| Record::Cluster { id: id.to_string() });
-        let feature = |(name, level): (&str, _)| Record::FeatureLevel { name: name.into(), level };
+        let feature = |(name, level)| Record::FeatureLevel { name, level };
         let producer_ids = (self.next_producer_id.get() > 0).then_some(Record::ProducerIds {
             next: self.next_producer_id,
             broker: BrokerId::NONE,
@@ -69,11 +69,12 @@ impl Image {
             std::iter::once(Record::Topic { id, name, unknown }).chain(partitions)
         });
         cluster
-            .chain(self.features().map(feature))
+            .chain(self.features.clone().into_iter().map(feature))
             .chain(self.brokers().map(|b| Record::RegisterBroker((**b).clone())))
             .chain(self.controllers().map(|c| Record::RegisterController((**c).clone())))
             .chain(producer_ids)
             .chain(settings)
+            .chain(self.security.records().map(Record::Security))
             .chain(topics)
     }
 

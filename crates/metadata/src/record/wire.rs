@@ -5,13 +5,17 @@
 //! both. Where that message has a list inside a message, absence means "unchanged".
 
 mod convert;
+mod security;
 
 use bytes::Bytes;
 use millrace_model::ImageVersion;
 use millrace_model::limits::{MAX_METADATA_BATCH_BYTES, MAX_METADATA_RECORD_BYTES};
 use prost::{Message, length_delimiter_len};
 
-use super::{Batch, DecodeError, Record, TooLarge};
+use super::{Batch, DecodeError, Record, SecurityRecord, TooLarge};
+
+/// The error says why the payload is malformed.
+type Decoded<T> = Result<T, Box<dyn std::error::Error>>;
 
 /// The names of the record types. A type's number is its position here plus one.
 const NAMES: &[&str] = &[
@@ -30,6 +34,13 @@ const NAMES: &[&str] = &[
     "PartitionChange",
     "Config",
     "ProducerIds",
+    "Acl",
+    "RemoveAcl",
+    "ScramUser",
+    "RemoveScramUser",
+    "DelegationToken",
+    "RemoveDelegationToken",
+    "Quota",
 ];
 
 /// The version that every record is written in today.
@@ -116,8 +127,10 @@ struct Node {
     low_space: Vec<u8>,
     #[prost(bytes = "vec", tag = "12")]
     slow_sync: Vec<u8>,
+    #[prost(string, optional, tag = "13")]
+    node_listener: Option<String>,
 }
-const NODE_TAGS: u32 = 12;
+const NODE_TAGS: u32 = 13;
 
 /// What happened to a broker under one registration.
 #[derive(Clone, PartialEq, Message)]
@@ -222,6 +235,13 @@ impl Record {
             Record::PartitionChange(_) => 13,
             Record::Config { .. } => 14,
             Record::ProducerIds { .. } => 15,
+            Record::Security(SecurityRecord::Acl(_)) => 16,
+            Record::Security(SecurityRecord::RemoveAcl(_)) => 17,
+            Record::Security(SecurityRecord::ScramUser(_)) => 18,
+            Record::Security(SecurityRecord::RemoveScramUser { .. }) => 19,
+            Record::Security(SecurityRecord::DelegationToken(_)) => 20,
+            Record::Security(SecurityRecord::RemoveDelegationToken { .. }) => 21,
+            Record::Security(SecurityRecord::Quota { .. }) => 22,
         }
     }
 

@@ -13,13 +13,14 @@ fn sessions() -> Sessions {
     Sessions::new(Duration::from_secs(1))
 }
 
-fn registration(id: i32, incarnation: u128) -> Registration {
+pub fn registration(id: i32, incarnation: u128) -> Registration {
     let node = broker(id, 0);
     Registration {
         id: b(id),
         cluster_id: "test".into(),
         incarnation: Incarnation(uuid(incarnation)),
         listeners: node.listeners,
+        node_listener: None,
         rack: None,
         features: node.features,
         directories: node.directories,
@@ -270,11 +271,11 @@ fn producer_ids_come_in_blocks() {
 
 #[test]
 fn features_change_as_far_as_all_nodes_can() {
-    let formed = bootstrap(&Image::default(), "test", &[("metadata.version".into(), 29)], &[]);
+    let formed = bootstrap(&Image::default(), "test", &[("metadata.version".into(), 29)], &[], &[]);
     let image = after(&Image::default(), formed.records);
     let image = after(&image, vec![Record::RegisterBroker(broker(1, 9))]);
-    assert_eq!(bootstrap(&image, "test", &[], &[]).records, []);
-    let other = bootstrap(&image, "other", &[], &[]).reply.unwrap_err();
+    assert_eq!(bootstrap(&image, "test", &[], &[], &[]).records, []);
+    let other = bootstrap(&image, "other", &[], &[], &[]).reply.unwrap_err();
     assert_eq!(other.code, ErrorCode::InconsistentClusterId);
     let check = |name: &str, level, kind, why: &str| {
         let update = FeatureUpdate { name: name.into(), level, kind };

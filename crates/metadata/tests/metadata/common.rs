@@ -1,12 +1,13 @@
 //! What the tests of this crate share: names for small clusters, and a builder of images.
 
 use millrace_metadata::{
-    Batch, Broker, DegradedDirectories, FeatureRange, Image, Listener, Partition, Record,
-    UnknownFields,
+    Acl, Batch, Broker, Decision, DegradedDirectories, DelegationToken, FeatureRange, Image,
+    Listener, Partition, Record, ScramMechanism, ScramUser, UnknownFields,
 };
 use millrace_model::{
-    BrokerEpoch, BrokerId, DirectoryId, ImageVersion, Incarnation, LeaderEpoch, PartitionEpoch,
-    PartitionId, TopicId, TopicName, Uuid,
+    BrokerEpoch, BrokerId, DirectoryId, ImageVersion, Incarnation, LeaderEpoch, Operation,
+    PartitionEpoch, PartitionId, PatternKind, Permission, Principal, ResourceKind, Timestamp,
+    TopicId, TopicName, Uuid,
 };
 
 pub fn b(id: i32) -> BrokerId {
@@ -46,6 +47,7 @@ pub fn broker(id: i32, epoch: i64) -> Broker {
             port: 9092,
             security_protocol: 0,
         }],
+        node_listener: None,
         rack: None,
         features: FeatureRange::supported(),
         directories: vec![dir(id)],
@@ -104,4 +106,50 @@ pub fn with_topic(image: &Image, number: u128, name: &str, partitions: Vec<Parti
         records.push(Record::Partition { id: pid(number, index as i32), partition });
     }
     after(image, records)
+}
+
+/// A rule from its permission, pattern kind, resource kind, name, principal, host and operation.
+pub fn acl(text: &str) -> Acl {
+    let words: Vec<&str> = text.split(' ').collect();
+    Acl {
+        permission: Permission::parse(words[0]).unwrap(),
+        pattern: PatternKind::parse(words[1]).unwrap(),
+        kind: ResourceKind::parse(words[2]).unwrap(),
+        name: words[3].into(),
+        principal: words[4].into(),
+        host: words[5].into(),
+        operation: Operation::parse(words[6]).unwrap(),
+    }
+}
+
+pub fn scram_user(name: &str) -> ScramUser {
+    ScramUser {
+        name: name.into(),
+        mechanism: ScramMechanism::Sha512,
+        iterations: 4096,
+        salt: vec![1],
+        stored_key: vec![2].into(),
+        server_key: vec![3].into(),
+    }
+}
+
+/// A token that is valid until 20 ms, and can be renewed until 100 ms.
+pub fn token(id: &str) -> DelegationToken {
+    DelegationToken {
+        id: id.into(),
+        owner: Principal::user("owner"),
+        requester: Principal::user("requester"),
+        renewers: vec![Principal::user("renewer")],
+        issued_at: Timestamp(10),
+        expires_at: Timestamp(20),
+        max_expires_at: Timestamp(100),
+    }
+}
+
+/// Applies a decision, checks that a snapshot keeps its effect, and returns its reply.
+pub fn commit<T>(image: &mut Image, decide: impl FnOnce(&Image) -> Decision<T>) -> T {
+    let Decision { records, reply } = decide(image);
+    *image = after(image, records);
+    assert_eq!(Image::decode_snapshot(image.encode_snapshot()).unwrap(), *image);
+    reply
 }

@@ -161,6 +161,7 @@ fn restart(image: &Image, id: BrokerId, how: &str) -> Vec<Record> {
         cluster_id: "test".into(),
         incarnation: Incarnation(uuid(fresh)),
         listeners: known.listeners.clone(),
+        node_listener: None,
         rack: None,
         features: FeatureRange::supported(),
         directories: vec![directory],

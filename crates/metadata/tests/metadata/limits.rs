@@ -58,6 +58,7 @@ fn broker() -> impl Strategy<Value = Broker> {
         epoch: BrokerEpoch(epoch),
         incarnation: Incarnation(incarnation),
         listeners: lists.0,
+        node_listener: rack.as_ref().map(|text| text.chars().rev().collect()),
         rack,
         features: lists.1,
         directories: lists.2,

@@ -299,6 +299,7 @@ impl World {
             cluster_id: "test".into(),
             incarnation: Incarnation(uuid(fresh)),
             listeners: vec![],
+            node_listener: None,
             rack: None,
             features: FeatureRange::supported(),
             directories: vec![node.directory],

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::common::*;
 use millrace_metadata::decide::*;
-use millrace_metadata::*;
+use millrace_metadata::{ResourceKind, *};
 use millrace_model::*;
 
 fn image() -> Image {

@@ -6,14 +6,12 @@ use millrace_model::{
 };
 use prost::Message;
 
+use super::{Decoded, security};
 use crate::broker::{Broker, ControllerRegistration, DegradedDirectories, Listener};
 use crate::config::{Resource, ResourceKind};
 use crate::feature::FeatureRange;
 use crate::partition::{Partition, PartitionChange, Recovery};
 use crate::record::{Record, UnknownFields};
-
-/// The error says why the payload is malformed.
-type Decoded<T> = Result<T, Box<dyn std::error::Error>>;
 
 /// The code of a value is its position in these tables.
 const RECOVERIES: [Recovery; 2] = [Recovery::Recovered, Recovery::Recovering];
@@ -53,6 +51,7 @@ pub(super) fn payload_of(record: &Record) -> Vec<u8> {
             super::ProducerIds { next: next.0, broker: broker.0, broker_epoch: broker_epoch.0 }
                 .encode_to_vec()
         }
+        Record::Security(record) => security::payload_of(record),
     }
 }
 
@@ -92,11 +91,12 @@ pub(super) fn record_of(number: u32, payload: &[u8]) -> Decoded<Record> {
             let kind = known.ok_or_else(|| format!("resource kind {kind} is not known"))?;
             Record::Config { resource: Resource { kind, name: resource }, name, value }
         }
-        _ => {
+        15 => {
             let ids = super::ProducerIds::decode(payload)?;
             let (broker, broker_epoch) = (BrokerId(ids.broker), BrokerEpoch(ids.broker_epoch));
             Record::ProducerIds { next: ProducerId(ids.next), broker, broker_epoch }
         }
+        _ => Record::Security(security::record_of(number, payload)?),
     })
 }
 
@@ -130,6 +130,7 @@ fn broker_message(broker: &Broker) -> super::Node {
         epoch: broker.epoch.get(),
         incarnation: broker.incarnation.0.0.to_vec(),
         listeners: broker.listeners.iter().map(listener_message).collect(),
+        node_listener: broker.node_listener.clone(),
         rack: broker.rack.clone(),
         features: broker.features.iter().map(feature_message).collect(),
         directories: join(&broker.directories),
@@ -211,6 +212,7 @@ fn decode_node(payload: &[u8]) -> Decoded<Broker> {
         epoch: BrokerEpoch(node.epoch),
         incarnation: Incarnation(uuid(&node.incarnation)?),
         listeners: node.listeners.into_iter().map(listener).collect::<Decoded<_>>()?,
+        node_listener: node.node_listener,
         rack: node.rack,
         features: node.features.into_iter().map(feature).collect::<Decoded<_>>()?,
         directories: directories(&node.directories)?,

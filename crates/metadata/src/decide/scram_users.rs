@@ -1,0 +1,60 @@
+//! Sets and deletes SCRAM credentials (KIP-554, Kafka class `ScramControlManager`).
+
+use std::sync::Arc;
+
+use millrace_model::limits::MAX_SCRAM_CREDENTIALS;
+use millrace_model::{BrokerId, ErrorCode};
+
+use super::releases::if_all_can_read;
+use super::security_limits::{check_change_count, check_room, check_size};
+use super::{Decision, Draft, Outcomes, Refusal, refuse};
+use crate::credential::{ScramMechanism, ScramUser};
+use crate::image::Image;
+use crate::record::SecurityRecord;
+
+/// A change of one credential.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ScramChange {
+    /// Adds the credential, or replaces the user's credential of the same mechanism.
+    Set(ScramUser),
+    /// Deletes the credential of this user and mechanism.
+    Delete(String, ScramMechanism),
+}
+
+/// Changes credentials. The caller derives the keys and checks their parameters.
+///
+/// A change is refused with RESOURCE_NOT_FOUND if there is nothing to delete, or with
+/// POLICY_VIOLATION at a limit. All are refused with UNSUPPORTED_VERSION while a broker or voter
+/// cannot read credentials.
+pub fn alter_scram_users(
+    image: &Image,
+    voters: &[BrokerId],
+    changes: &[ScramChange],
+) -> Decision<Outcomes> {
+    if_all_can_read(image, voters, |draft| {
+        check_change_count(changes.len())?;
+        let outcomes = changes.iter().map(|change| match change {
+            ScramChange::Set(user) => set(draft, user),
+            ScramChange::Delete(name, mechanism) => delete(draft, name, *mechanism),
+        });
+        Ok(outcomes.collect())
+    })
+}
+
+fn set(draft: &mut Draft, user: &ScramUser) -> Result<(), Refusal> {
+    check_size("credential", user.name.len() + user.salt.len())?;
+    if draft.image.scram_user(&user.name, user.mechanism).is_none() {
+        check_room("SCRAM credentials", draft.image.scram_users().len(), MAX_SCRAM_CREDENTIALS)?;
+    }
+    draft.push_security(SecurityRecord::ScramUser(Arc::new(user.clone())));
+    Ok(())
+}
+
+fn delete(draft: &mut Draft, name: &str, mechanism: ScramMechanism) -> Result<(), Refusal> {
+    if draft.image.scram_user(name, mechanism).is_none() {
+        let why = "Attempt to delete a user credential that does not exist";
+        return refuse(ErrorCode::ResourceNotFound, why);
+    }
+    draft.push_security(SecurityRecord::RemoveScramUser { name: name.to_owned(), mechanism });
+    Ok(())
+}

@@ -1,0 +1,102 @@
+//! Clusters in which some nodes run a release without security records and transactions.
+
+use std::time::Duration;
+
+use millrace_metadata::decide::*;
+use millrace_metadata::feature_names::TRANSACTION;
+use millrace_metadata::*;
+use millrace_model::{ErrorCode, Incarnation};
+
+use crate::brokers::registration;
+use crate::common::*;
+
+fn older() -> Vec<FeatureRange> {
+    vec![FeatureRange { name: TRANSACTION.into(), min: 0, max: 0 }]
+}
+
+fn join_broker(image: &mut Image, features: Vec<FeatureRange>) -> Result<(), ErrorCode> {
+    let node = Registration { features, ..registration(2, 2) };
+    let sessions = Sessions::new(Duration::from_secs(1));
+    let reply = commit(image, |image| register_broker(image, &sessions, &node, Duration::ZERO));
+    reply.map(drop).map_err(|why| why.code)
+}
+
+fn join_voter(image: &mut Image, features: Vec<FeatureRange>) -> Result<(), ErrorCode> {
+    let node = ControllerRegistration {
+        id: b(9),
+        incarnation: Incarnation(uuid(9)),
+        listeners: Vec::new(),
+        features,
+        unknown: UnknownFields::default(),
+    };
+    commit(image, |image| register_controller(image, &node)).map_err(|why| why.code)
+}
+
+fn rule() -> Acl {
+    acl("Allow Literal Topic t User:x * Read")
+}
+
+fn check_all_refused(image: &Image, why: &str) {
+    let voters = [b(9)];
+    let quota = QuotaChange {
+        entity: vec![("user".into(), None)],
+        values: vec![("request_percentage".into(), Some(1.0))],
+    };
+    for decision in [
+        create_acls(image, &voters, &[rule()]).map(Result::err),
+        alter_scram_users(image, &voters, &[ScramChange::Set(scram_user("u"))]).map(Result::err),
+        create_token(image, &voters, &token("t")).map(Result::err),
+        alter_quotas(image, &voters, &[quota], false).map(Result::err),
+    ] {
+        let refusal = decision.reply.unwrap();
+        assert_eq!((refusal.code, decision.records), (ErrorCode::UnsupportedVersion, vec![]));
+        assert!(refusal.to_string().contains(why), "{refusal}");
+    }
+}
+
+#[test]
+fn security_records_wait_for_every_node_and_then_keep_older_nodes_out() {
+    let mut image = cluster(&[1]);
+    join_broker(&mut image, older()).unwrap();
+    check_all_refused(&image, "node 2 runs an older release");
+    join_broker(&mut image, FeatureRange::supported()).unwrap();
+    check_all_refused(&image, "node 9 has never registered");
+    join_voter(&mut image, older()).unwrap();
+    check_all_refused(&image, "node 9 runs an older release");
+    join_voter(&mut image, FeatureRange::supported()).unwrap();
+    commit(&mut image, |image| create_acls(image, &[b(9)], &[rule()])).unwrap();
+    // The log still has the record of a deleted rule.
+    commit(&mut image, |image| delete_acls(image, &[rule().into()])).unwrap();
+    assert_eq!(join_broker(&mut image, older()), Err(ErrorCode::UnsupportedVersion));
+    assert_eq!(join_voter(&mut image, older()), Err(ErrorCode::UnsupportedVersion));
+
+    assert_eq!(image.features().count(), 0, "clients see no new feature");
+    let name = "millrace.records.version".to_owned();
+    let downgrade = FeatureUpdate { name, level: 0, kind: UpgradeKind::UnsafeDowngrade };
+    assert!(update_features(&image, b(9), &[downgrade], false).reply.is_err());
+}
+
+#[test]
+fn the_transaction_version_gives_way_to_an_older_node_until_it_is_used() {
+    let level = Record::FeatureLevel { name: TRANSACTION.into(), level: 2 };
+    let fresh = after(&cluster(&[1]), vec![level]);
+    for join in [join_broker, join_voter] {
+        let mut image = fresh.clone();
+        join(&mut image, FeatureRange::supported()).unwrap();
+        assert_eq!(image.feature(TRANSACTION), 2);
+        join(&mut image, older()).unwrap();
+        assert_eq!(image.feature(TRANSACTION), 0);
+    }
+    let mut used = with_topic(&fresh, 1, "__transaction_state", vec![partition(&[1], &[1])]);
+    assert_eq!(join_broker(&mut used, older()), Err(ErrorCode::UnsupportedVersion));
+    assert_eq!(used.feature(TRANSACTION), 2);
+}
+
+#[test]
+fn a_registration_names_the_listener_for_nodes() {
+    let mut image = cluster(&[1]);
+    let node = Registration { node_listener: Some("INTERNAL".into()), ..registration(2, 2) };
+    let sessions = Sessions::new(Duration::from_secs(1));
+    commit(&mut image, |image| register_broker(image, &sessions, &node, Duration::ZERO)).unwrap();
+    assert_eq!(image.broker(b(2)).unwrap().node_listener, node.node_listener);
+}
