@@ -21,6 +21,7 @@ pub(crate) mod state;
 pub(crate) mod sync;
 pub(crate) mod timers;
 pub(crate) mod topics;
+mod visible_topics;
 
 pub use crate::consumer::DescribeConsumerGroups;
 pub use delete::DeleteGroups;
@@ -33,6 +34,7 @@ pub use record::{Record, RecordError};
 pub use request::{Call, CallVariant, ClientInfo, ClusterEvent, GroupRequest, Request, Response};
 pub use settings::{GroupSettings, MigrationPolicy, Settings};
 pub use topics::{ClusterView, Topic, Topics};
+pub use visible_topics::VisibleTopics;
 
 /// The partition of `__consumer_offsets` that a group belongs to, among `partitions`.
 ///

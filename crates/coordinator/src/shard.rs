@@ -7,6 +7,11 @@ use millrace_model::{Offset, ProducerEpoch, ProducerId, Timestamp};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReplyTo(pub u64);
 
+impl ReplyTo {
+    /// The broker itself, for work that must wait for a commit. Such a reply never times out.
+    pub const BROKER: ReplyTo = ReplyTo(u64::MAX);
+}
+
 /// What a shard is asked to decide on.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Input<Request, ClusterEvent> {

@@ -1,4 +1,8 @@
-//! The messages of Kafka's protocol and the records of `__consumer_offsets` that groups use.
+//! The messages of Kafka's protocol and the records of `__consumer_offsets` that groups use, and
+//! the framing of all coordinators' records.
+
+use bytes::Bytes;
+use millrace_protocol::{Decode, DecodeError, EncodeError, Message, Reader, Writer};
 
 pub(crate) use millrace_protocol::messages::{
     consumer_group_current_member_assignment_key::ConsumerGroupCurrentMemberAssignmentKey,
@@ -53,3 +57,33 @@ pub(crate) use millrace_protocol::messages::{
 pub(crate) use millrace_protocol::messages::{
     consumer_protocol_subscription, offset_commit_request, sync_group_request,
 };
+
+/// Keys are never flexible; their one version is the type's number.
+pub(crate) fn key_bytes<T: Message>(key: &T) -> Result<Bytes, EncodeError> {
+    let mut writer = Writer::new();
+    writer.i16(T::API_KEY);
+    key.encode(&mut writer, T::VERSIONS.0)?;
+    Ok(writer.into_bytes())
+}
+
+pub(crate) fn value_bytes<T: Message>(value: &T, version: i16) -> Result<Bytes, EncodeError> {
+    let mut writer = Writer::new();
+    writer.i16(version);
+    value.encode(&mut writer, version)?;
+    Ok(writer.into_bytes())
+}
+
+pub(crate) fn read_key<'a, T: Decode<'a>>(key: &mut Reader<'a>) -> Result<T, DecodeError> {
+    T::decode(key, T::VERSIONS.0)
+}
+
+pub(crate) fn read_value<'a, T: Decode<'a>>(
+    value: Option<&'a [u8]>,
+) -> Result<Option<T>, DecodeError> {
+    let Some(value) = value else {
+        return Ok(None);
+    };
+    let mut value = Reader::new(value);
+    let version = value.i16()?;
+    T::decode(&mut value, version.min(T::VERSIONS.1)).map(Some)
+}

@@ -3,7 +3,7 @@
 //! From version 2 a caller may ask for all offsets of the group, and from 7 for stable ones only.
 //! From version 9 it may name its member id and epoch, which are checked.
 
-use millrace_model::{ErrorCode, Uuid};
+use millrace_model::{ErrorCode, Planted, Uuid};
 
 use super::GroupRequest;
 use super::decision::{Caller, Decision, GroupView, Outcome};
@@ -114,7 +114,9 @@ impl Reader<'_> {
         partition: i32,
         committed: Option<&CommittedOffset>,
     ) -> OffsetFetchResponsePartitions {
-        let unstable = self.require_stable && self.offsets.is_pending(self.group, topic, partition);
+        let unstable = self.require_stable
+            && self.offsets.is_pending(self.group, topic, partition)
+            && !Planted::UnstableOffsetsServed.is_here();
         let committed = committed.filter(|_| !unstable);
         OffsetFetchResponsePartitions {
             partition_index: partition,

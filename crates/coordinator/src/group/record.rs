@@ -3,9 +3,9 @@
 //! record's type, and a value that begins with its version; no value is a tombstone.
 
 use bytes::Bytes;
-use millrace_protocol::{Decode, DecodeError, EncodeError, Message, Reader, Writer};
+use millrace_protocol::{DecodeError, EncodeError, Message, Reader};
 
-use crate::wire;
+use crate::wire::{self, key_bytes, read_key, read_value, value_bytes};
 
 /// Versions in which values are written, as by a Kafka 4.3 broker.
 const OFFSET_COMMIT_VERSION: i16 = 4;
@@ -115,34 +115,6 @@ fn offset_commit_version(value: &wire::OffsetCommitValue) -> i16 {
 
 fn first<T>(_: &T) -> i16 {
     0
-}
-
-/// Keys are never flexible; their one version is the type's number.
-fn key_bytes<T: Message>(key: &T) -> Result<Bytes, EncodeError> {
-    let mut writer = Writer::new();
-    writer.i16(T::API_KEY);
-    key.encode(&mut writer, T::VERSIONS.0)?;
-    Ok(writer.into_bytes())
-}
-
-fn value_bytes<T: Message>(value: &T, version: i16) -> Result<Bytes, EncodeError> {
-    let mut writer = Writer::new();
-    writer.i16(version);
-    value.encode(&mut writer, version)?;
-    Ok(writer.into_bytes())
-}
-
-fn read_key<'a, T: Decode<'a>>(key: &mut Reader<'a>) -> Result<T, DecodeError> {
-    T::decode(key, T::VERSIONS.0)
-}
-
-fn read_value<'a, T: Decode<'a>>(value: Option<&'a [u8]>) -> Result<Option<T>, DecodeError> {
-    let Some(value) = value else {
-        return Ok(None);
-    };
-    let mut value = Reader::new(value);
-    let version = value.i16()?;
-    T::decode(&mut value, version.min(T::VERSIONS.1)).map(Some)
 }
 
 /// Kafka 0.8 wrote offsets with keys of type 0; they mean the same as today's.

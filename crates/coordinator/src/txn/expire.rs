@@ -1,0 +1,58 @@
+//! What happens when time passes: transactions time out (rule 7), idle ids expire (rule 10), and
+//! requests stop waiting.
+
+use millrace_model::{ErrorCode, Planted, Timestamp};
+
+use super::decision::Decision;
+use super::{Outcome, Record, Response, Settings, State, Transaction};
+use crate::shard::{Now, ReplyTo};
+
+/// If the log refuses a record that no client asked for, it is written again after this long.
+const RETRY_MS: i64 = 200;
+
+/// When this state changes without a request, by the steady clock. A record from a coordinator whose
+/// clock was ahead does not make the wait longer than the timeout.
+pub(super) fn deadline(of: &Transaction, now: Now, settings: Settings) -> Option<Timestamp> {
+    let (since, limit_ms) = match of.state {
+        State::Ongoing if Planted::NoTransactionTimeout.is_here() => return None,
+        State::Ongoing => (of.started, of.timeout_ms),
+        State::Prepare(_) => return of.partitions.is_empty().then_some(now.steady),
+        State::Empty | State::Complete(_) => (of.updated, settings.id_expiration_ms),
+    };
+    let passed_ms = now.wall.get().saturating_sub(since.get()).max(0);
+    Some(Timestamp(now.steady.get() + i64::from(limit_ms).saturating_sub(passed_ms).max(0)))
+}
+
+impl Decision<'_> {
+    /// Does what is due.
+    pub fn tick(&mut self) {
+        let now = self.now.steady;
+        while let Some(waiter) = self.soft.waiters.pop_front_if(|waiter| waiter.until <= now) {
+            let refused = Response::Refused(ErrorCode::ConcurrentTransactions);
+            self.effects.replies.push((waiter.reply_to, refused));
+        }
+        if self.soft.deadline.is_some_and(|deadline| deadline <= now) {
+            self.advance();
+        }
+    }
+
+    /// Writes the state that follows without a request.
+    pub fn advance(&mut self) {
+        let Some(current) = self.current.clone() else { return };
+        // Applying the record replaces this deadline.
+        self.soft.deadline = Some(Timestamp(self.now.steady.get() + RETRY_MS));
+        match current.state {
+            State::Ongoing if Planted::TimeoutKeepsEpoch.is_here() => {
+                self.write(current.with_state(State::Prepare(Outcome::Abort)));
+            }
+            State::Ongoing => {
+                self.write(current.fenced(Outcome::Abort, Some(current.producer)));
+                self.effects.replies.push((ReplyTo::BROKER, Response::TimedOut(self.id.clone())));
+            }
+            State::Prepare(outcome) => self.complete(&current, outcome),
+            State::Empty | State::Complete(_) => {
+                self.effects.records.push(Record { id: self.id.clone(), transaction: None });
+            }
+        }
+    }
+}

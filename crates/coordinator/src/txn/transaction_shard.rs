@@ -1,0 +1,150 @@
+//! The shard of one partition of `__transaction_state`: dispatches inputs, applies records, and
+//! keeps the deadlines in order, so that idle ids cost no time.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use millrace_model::{ErrorCode, Timestamp};
+
+use super::decision::{Decision, SoftState};
+use super::describe::describe;
+use super::{
+    Confirmed, Record, Request, Response, Settings, State, Transaction, TransactionCounts, expire,
+};
+use crate::shard::{Input, Now, RecordOrigin, Shard, TransactionMarker};
+
+type Effects = crate::shard::Effects<Record, Response>;
+
+/// The transactional ids of one partition. A tick handles one id.
+#[derive(Debug, Default)]
+pub struct TransactionShard {
+    entries: BTreeMap<Arc<str>, Entry>,
+    /// [`Entry::due`] of all entries.
+    timers: BTreeSet<(Timestamp, Arc<str>)>,
+    /// Time and settings of the newest decision; `None` while the log is being loaded.
+    context: Option<(Now, Settings)>,
+}
+
+#[derive(Debug)]
+struct Entry {
+    transaction: Arc<Transaction>,
+    soft: SoftState,
+}
+
+impl Entry {
+    /// When the id needs a tick.
+    fn due(&self) -> Option<Timestamp> {
+        let waiter = self.soft.waiters.front().map(|waiter| waiter.until);
+        waiter.into_iter().chain(self.soft.deadline).min()
+    }
+}
+
+impl Shard for TransactionShard {
+    type Request = Request;
+    type Response = Response;
+    type Record = Record;
+    type ClusterEvent = Confirmed;
+    type ClusterView<'a> = Settings;
+
+    fn handle(&mut self, input: Input<Request, Confirmed>, now: Now, view: Settings) -> Effects {
+        self.context = Some((now, view));
+        match input {
+            Input::Request { reply_to, request: Request::Change(id, change) } => {
+                self.decide(&id, |decision| decision.request(reply_to, change))
+            }
+            Input::Request { reply_to, request: Request::Describe(id) } => {
+                let response = match self.entries.get(&id) {
+                    Some(one) => Response::Described(describe(&id, &one.transaction, &one.soft)),
+                    None => Response::Refused(ErrorCode::TransactionalIdNotFound),
+                };
+                Effects::reply(reply_to, response)
+            }
+            Input::Request { reply_to, request: Request::List(filter) } => {
+                let all = self.entries.iter();
+                let lines = all.filter_map(|(id, one)| filter.list(id, &one.transaction, now.wall));
+                Effects::reply(reply_to, Response::Listed(lines.collect()))
+            }
+            Input::ClusterEvent(confirmed) => {
+                self.decide(&confirmed.id, |decision| decision.confirm(&confirmed))
+            }
+            Input::Loaded => self.resume(now, view),
+            Input::Tick => match self.timers.first().cloned() {
+                Some((_, id)) => self.decide(&id, |decision| decision.tick()),
+                None => Effects::default(),
+            },
+        }
+    }
+
+    fn replay(&mut self, Record { id, transaction }: Record, _: RecordOrigin) {
+        let before = self.take(&id);
+        let Some(transaction) = transaction else { return };
+        let goes_on = transaction.state == State::Ongoing
+            && before.as_ref().is_some_and(|before| before.transaction.state == State::Ongoing);
+        let mut soft = before.map(|before| before.soft).unwrap_or_default();
+        if let Some((now, settings)) = self.context.filter(|_| !goes_on) {
+            soft.deadline = expire::deadline(&transaction, now, settings);
+        }
+        soft.unconfirmed = match transaction.state {
+            State::Prepare(_) => transaction.partitions.clone(),
+            _ => BTreeSet::new(),
+        };
+        self.put(id, Entry { transaction, soft });
+    }
+
+    /// `__transaction_state` takes part in no transaction, so a marker there ends nothing.
+    fn replay_marker(&mut self, _: TransactionMarker) {}
+
+    fn next_deadline(&self) -> Option<Timestamp> {
+        self.timers.first().map(|(due, _)| *due)
+    }
+}
+
+impl TransactionShard {
+    /// Counts for metrics. Goes through all ids.
+    pub fn counts(&self) -> TransactionCounts {
+        let transactions = self.entries.values().map(|entry| &*entry.transaction);
+        transactions.fold(TransactionCounts::default(), TransactionCounts::add)
+    }
+
+    /// After the log was loaded: sets the deadlines, and sends the markers of all decided
+    /// transactions again, since confirmations are not in the log.
+    fn resume(&mut self, now: Now, settings: Settings) -> Effects {
+        let mut effects = Effects::default();
+        for (id, mut entry) in std::mem::take(&mut self.entries) {
+            entry.soft.deadline = expire::deadline(&entry.transaction, now, settings);
+            self.put(id.clone(), entry);
+            effects.replies.extend(self.decide(&id, |decision| decision.send_markers()).replies);
+        }
+        effects
+    }
+
+    /// Runs a decision about one id. It changes only the id's soft state.
+    fn decide(&mut self, id: &Arc<str>, verb: impl FnOnce(&mut Decision<'_>)) -> Effects {
+        let (now, settings) = self.context.expect("every input sets it");
+        let (applied, soft) = self.take(id).map(|entry| (entry.transaction, entry.soft)).unzip();
+        let mut soft = soft.unwrap_or_default();
+        let (current, effects) = (applied.clone(), Effects::default());
+        let mut decision = Decision { id, current, soft: &mut soft, now, settings, effects };
+        verb(&mut decision);
+        let effects = decision.effects;
+        if let Some(transaction) = applied {
+            self.put(id.clone(), Entry { transaction, soft });
+        }
+        effects
+    }
+
+    /// Removes an entry with its timer.
+    fn take(&mut self, id: &str) -> Option<Entry> {
+        let (id, entry) = self.entries.remove_entry(id)?;
+        if let Some(due) = entry.due() {
+            self.timers.remove(&(due, id));
+        }
+        Some(entry)
+    }
+
+    /// Inserts an entry with its timer.
+    fn put(&mut self, id: Arc<str>, entry: Entry) {
+        self.timers.extend(entry.due().map(|due| (due, id.clone())));
+        self.entries.insert(id, entry);
+    }
+}
