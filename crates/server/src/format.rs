@@ -1,20 +1,21 @@
 //! Formatting writes into each log directory which cluster and node it belongs to.
 //!
 //! `meta.properties` (version 1, as Kafka writes it) has the identity of a directory.
-//! `bootstrap.properties` in the metadata directory has the first features of the cluster and, unless
-//! `controller.quorum.voters` names them, its first controllers. Output and errors are those of
-//! `kafka-storage.sh format`.
+//! `bootstrap.properties` in the metadata directory has the first features and SCRAM users of the
+//! cluster and, unless `controller.quorum.voters` names them, its first controllers. Output and
+//! errors are those of `kafka-storage.sh format`, but the output leaves out the users' keys.
 
 mod bootstrap;
 mod features;
 mod open;
 #[cfg(test)]
 mod tests;
+mod users;
 
 use std::path::{Path, PathBuf};
 
 use millrace_host::{Disk, Host};
-use millrace_model::{DirectoryId, Planted, Uuid};
+use millrace_model::{DirectoryId, Planted, Secret, Uuid};
 use millrace_quorum::NodeAddress;
 use millrace_storage::{MetaProperties, StorageError};
 
@@ -39,6 +40,8 @@ pub struct FormatOptions {
     pub features: Vec<String>,
     /// `--release-version`.
     pub release_version: Option<String>,
+    /// `--add-scram`, each: for instance `SCRAM-SHA-512=[name=admin,password=secret]`.
+    pub add_scram: Vec<Secret>,
 }
 
 /// Formats the directories of `config`. Returns the lines to print. Waits for the disk.
@@ -53,7 +56,8 @@ pub fn format(
 ) -> Result<Vec<String>, ConfigError> {
     check_options(config, options)?;
     let features = features::finalized(options, config)?;
-    let bootstrap = Bootstrap { features, controllers: controllers(config, options, host)? };
+    let users = users::parse(&options.add_scram, host)?;
+    let bootstrap = Bootstrap { features, users, controllers: controllers(config, options, host)? };
     let mut empty = Vec::new();
     for path in directories(config) {
         match read_identity(&*host.disk, &path)? {

@@ -6,11 +6,11 @@ use std::path::Path;
 use bytes::Bytes;
 use millrace_host::disk::{read_file, replace_file};
 use millrace_host::{Disk, properties};
-use millrace_metadata::feature_names;
+use millrace_metadata::{ScramUser, feature_names};
 use millrace_model::{BrokerId, DirectoryId};
 use millrace_quorum::NodeAddress;
 
-use super::{ConfigError, features, refuse};
+use super::{ConfigError, features, refuse, users};
 use crate::Config;
 use crate::config::valid::parse_place;
 
@@ -18,11 +18,13 @@ const FILE: &str = "bootstrap.properties";
 
 const MAX_FILE_BYTES: u64 = 1 << 20;
 
-/// The first features and controllers of a cluster.
+/// The first features, users and controllers of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Bootstrap {
     /// Finalized features with their levels.
     pub features: Vec<(String, i16)>,
+    /// The SCRAM users of `--add-scram`.
+    pub users: Vec<ScramUser>,
     /// The first voters, where `controller.quorum.voters` does not name them; empty on a node that
     /// joins an existing quorum.
     pub controllers: Vec<InitialController>,
@@ -44,10 +46,7 @@ pub struct InitialController {
 impl Bootstrap {
     /// The features of a directory that has no such file, for instance because Kafka formatted it.
     pub(super) fn unwritten() -> Bootstrap {
-        Bootstrap {
-            features: features::defaults(features::latest_level()),
-            controllers: Vec::new(),
-        }
+        Bootstrap { features: features::defaults(features::latest_level()), ..Bootstrap::default() }
     }
 
     pub(super) fn metadata_level(&self) -> i16 {
@@ -62,11 +61,16 @@ impl Bootstrap {
             self.features.iter().map(|(name, level)| format!("{name}={level}")).collect();
         let controllers: Vec<String> =
             self.controllers.iter().map(InitialController::to_text).collect();
+        let users: Vec<String> = self.users.iter().map(users::to_text).collect();
         let text = format!(
-            "#\nversion=1\nfeatures={}\ncontrollers={}\n",
+            "#\nversion=1\nfeatures={}\ncontrollers={}\nusers={}\n",
             properties::escape_value(&features.join(",")),
-            properties::escape_value(&controllers.join(","))
+            properties::escape_value(&controllers.join(",")),
+            properties::escape_value(&users.join(","))
         );
+        if text.len() as u64 > MAX_FILE_BYTES {
+            return Err(io::Error::other("too many users; add the others with kafka-configs.sh"));
+        }
         replace_file(disk, &directory.join(FILE), Bytes::from(text))
     }
 
@@ -92,7 +96,9 @@ impl Bootstrap {
                 .and_then(|(name, level)| Some((name.to_owned(), level.parse().ok()?)));
             features.push(parsed.ok_or_else(|| broken(format!("no feature: {entry}")))?);
         }
-        Ok(Bootstrap { features, controllers: parse_controllers(&of("controllers"))? })
+        let users: Option<_> = of("users").split_terminator(',').map(users::from_text).collect();
+        let users = users.ok_or_else(|| broken("a user cannot be read".to_owned()))?;
+        Ok(Bootstrap { features, users, controllers: parse_controllers(&of("controllers"))? })
     }
 }
 

@@ -22,6 +22,9 @@ const LEVEL_WITH_ELR: i16 = 26;
 /// From this level on (4.0-IV0) a new cluster has the consumer protocol (KIP-848).
 const LEVEL_WITH_CONSUMER_GROUPS: i16 = 22;
 
+/// From this level on (4.0-IV2) a new cluster has `transaction.version` 2 (KIP-890).
+const LEVEL_WITH_TRANSACTIONS_V2: i16 = 24;
+
 const KRAFT: &str = "kraft.version";
 
 /// The name of a metadata version.
@@ -98,10 +101,12 @@ pub(super) fn finalized(
 pub(super) fn defaults(metadata_level: i16) -> Vec<(String, i16)> {
     let elr = i16::from(metadata_level >= LEVEL_WITH_ELR);
     let groups = i16::from(metadata_level >= LEVEL_WITH_CONSUMER_GROUPS);
+    let transactions = if metadata_level >= LEVEL_WITH_TRANSACTIONS_V2 { 2 } else { 0 };
     vec![
         (feature_names::ELIGIBLE_LEADER_REPLICAS.to_owned(), elr),
         (feature_names::GROUP.to_owned(), groups),
         (feature_names::METADATA_VERSION.to_owned(), metadata_level),
+        (feature_names::TRANSACTION.to_owned(), transactions),
     ]
 }
 

@@ -189,7 +189,11 @@ fn an_older_release_names_its_last_level() {
     let opened = open(&place.config(VOTERS), &place.host).expect("formatted");
     assert_eq!(
         opened.bootstrap.features,
-        [("group.version".to_owned(), 1), ("metadata.version".to_owned(), 25)]
+        [
+            ("group.version".to_owned(), 1),
+            ("metadata.version".to_owned(), 25),
+            ("transaction.version".to_owned(), 2)
+        ]
     );
 }
 
@@ -205,4 +209,24 @@ fn a_start_formats_when_it_knows_the_cluster() {
     config.cluster_id = Some("other".to_owned());
     let refused = open(&config, &place.host).expect_err("another cluster's directory");
     assert!(refused.0.starts_with("Invalid cluster.id in: "), "{refused}");
+}
+
+#[test]
+fn users_are_kept_as_keys_and_never_as_passwords() {
+    let place = Place::new();
+    let config = place.config(VOTERS);
+    let with = |users: &[&str]| FormatOptions {
+        add_scram: users.iter().copied().map(Secret::from).collect(),
+        ..options()
+    };
+    let good = "SCRAM-SHA-256=[name=\"a:b,c\",password=pencil,salt=\"c2FsdA==\"]";
+    let refusal = place.format(&config, &with(&[good, "SCRAM-SHA-256=[password=pencil]"]));
+    assert_eq!(refusal.unwrap_err(), "--add-scram number 2 is not valid: name is missing.");
+    let replaced = good.replace("pencil", "earlier");
+    let lines = place.format(&config, &with(&[&replaced, good])).expect("formatted");
+    let expected = users::parse(&[good.into()], &place.host).expect("valid");
+    assert_eq!((expected[0].name.as_str(), &expected[0].salt[..]), ("a:b,c", &b"salt"[..]));
+    assert_eq!(open(&config, &place.host).expect("formatted").bootstrap.users, expected);
+    let file = std::fs::read_to_string(config.metadata_log_dir.join("bootstrap.properties"));
+    assert!(!(file.expect("written") + &lines.concat()).contains("pencil"));
 }
