@@ -49,7 +49,7 @@ pub(crate) fn join(
     let old = lookup::find_or_create(&mut draft, claim)?;
     let updated = updated_member(&old, request, client, &subscription, &draft);
     let updated = Some(updated).filter(|updated| *updated != *old);
-    let subscription_changed = update_subscription(&mut draft, id, &old, updated)?;
+    let subscription_changed = update_subscription(&mut draft, client, id, &old, updated)?;
     let up_to_date = draft.state.assignment_epoch >= draft.state.epoch;
     if !downgrades {
         target::update(&mut draft);

@@ -4,6 +4,9 @@
 //! Kafka resolves on another thread and bumps the epoch in a later decision. Here an expression is
 //! resolved in the heartbeat that brings it: matching is linear and its automaton bounded, so that
 //! a pass over ten thousand topics takes a millisecond or so.
+//!
+//! As in Kafka, an expression matches only topics that the member whose heartbeat resolves it may
+//! describe. A topic without a verdict keeps its state, and the next heartbeat resolves again.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,6 +15,7 @@ use millrace_model::ErrorCode;
 
 use super::draft::{ApiError, GroupDraft};
 use super::records;
+use crate::group::VisibleTopics;
 use crate::regex::{InvalidExpression, TopicExpression};
 
 /// Least time between two passes for expressions that are resolved already, as in Kafka.
@@ -27,7 +31,7 @@ pub(super) fn validate(text: &str) -> Result<(), ApiError> {
 
 /// Resolves new expressions and, when a refresh is due, all of them; returns whether the group's
 /// topics have changed.
-pub(super) fn resolve(draft: &mut GroupDraft<'_>) -> bool {
+pub(super) fn resolve(draft: &mut GroupDraft<'_>, visible: &VisibleTopics) -> bool {
     if draft.state.indexes.expressions.is_empty() {
         return false;
     }
@@ -40,16 +44,23 @@ pub(super) fn resolve(draft: &mut GroupDraft<'_>) -> bool {
     }
     let version = draft.context.topics.version();
     let now = draft.context.wall;
-    let mut changed = false;
-    for (expression, topics) in wanted.iter().zip(matching(draft, &wanted)) {
+    let (mut changed, mut undecided) = (false, false);
+    for (expression, mut topics) in wanted.iter().zip(matching(draft, &wanted)) {
         let known = draft.state.expressions.get(expression);
+        topics.retain(|name| {
+            let verdict = visible.contains(name);
+            undecided |= verdict.is_none();
+            verdict.unwrap_or_else(|| known.is_some_and(|known| known.topics.contains(name)))
+        });
         if known.is_none_or(|known| *known.topics != topics) {
             changed = true;
             let record = records::regular_expression(draft.id, expression, &topics, version, now);
             draft.add_record(record);
         }
     }
-    if all && !changed {
+    if undecided {
+        draft.soft.group(draft.id).last_resolved = None;
+    } else if all && !changed {
         // Only if no record was written, since appending it may fail.
         draft.soft.group(draft.id).last_resolved = Some((version, now));
     }

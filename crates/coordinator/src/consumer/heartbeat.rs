@@ -141,7 +141,7 @@ fn join_or_continue(
     };
     let old = lookup::find_or_create(&mut draft, claim)?;
     let updated = updated_member(&old, request, client, &draft);
-    let subscription_changed = update_subscription(&mut draft, id, &old, updated)?;
+    let subscription_changed = update_subscription(&mut draft, client, id, &old, updated)?;
     target::update(&mut draft);
 
     let before = draft.state.members.get(id).cloned().unwrap_or_else(|| old.clone());
@@ -217,6 +217,7 @@ fn has_topic_names(names: &[String], member: &ConsumerGroupMember) -> bool {
 /// Returns whether the member's subscription has changed.
 pub(super) fn update_subscription(
     draft: &mut GroupDraft<'_>,
+    client: &ClientInfo,
     id: &str,
     old: &ConsumerGroupMember,
     updated: Option<ConsumerGroupMember>,
@@ -237,7 +238,7 @@ pub(super) fn update_subscription(
             draft.drop_unused_expressions();
         }
     }
-    let resolved = expressions::resolve(draft);
+    let resolved = expressions::resolve(draft, &client.visible_topics);
     let after = draft.state.indexes.subscription_bytes;
     if after > before && after > MAX_GROUP_SUBSCRIPTION_BYTES {
         let message = "The subscriptions of the group's members take too much memory.";

@@ -9,6 +9,7 @@ use super::decision::{Caller, Decision, Outcome};
 use super::delete::DeleteGroups;
 use super::describe::DescribeGroups;
 use super::fetch::FetchOffsets;
+use super::visible_topics::VisibleTopics;
 use crate::consumer::DescribeConsumerGroups;
 use crate::wire;
 
@@ -23,6 +24,8 @@ pub struct ClientInfo {
     pub client_host: String,
     /// A fresh random identity: a member id is made of it, where one is needed.
     pub fresh_id: Uuid,
+    /// The topics that the client may describe.
+    pub visible_topics: VisibleTopics,
 }
 
 /// A request to the shard of its group.

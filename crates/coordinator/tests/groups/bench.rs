@@ -74,6 +74,7 @@ impl Bench {
             client_id: client.to_owned(),
             client_host: "/127.0.0.1".to_owned(),
             fresh_id: Uuid(self.fresh.to_be_bytes()),
+            ..ClientInfo::default()
         };
         let request = Request { client, call };
         (reply_to, self.give(Input::Request { reply_to, request }))

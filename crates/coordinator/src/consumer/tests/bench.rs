@@ -126,6 +126,7 @@ impl Bench {
             client_id: client.to_owned(),
             client_host: "/127.0.0.1".to_owned(),
             fresh_id: Uuid(u128::from(0xf000 + self.asked).to_be_bytes()),
+            ..ClientInfo::default()
         };
         let request = Request { client, call };
         let reply_to = ReplyTo(self.asked);
