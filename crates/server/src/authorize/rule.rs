@@ -1,0 +1,68 @@
+//! The reason for a verdict, as the audit log names it.
+
+use std::fmt;
+
+use millrace_metadata::Verdict;
+
+/// What decided a question.
+#[derive(Clone, Debug)]
+pub enum Rule {
+    /// The node has no authorizer.
+    NoAuthorizer,
+    /// The principal is in `super.users`.
+    SuperUser,
+    /// The principal is a node, whose rights are fixed.
+    Node {
+        /// The verdict.
+        allows: bool,
+    },
+    /// The image has not caught up yet.
+    NotLoaded,
+    /// The ACLs.
+    Acls {
+        /// What the ACLs say.
+        verdict: Verdict,
+        /// `allow.everyone.if.no.acl.found`.
+        allow_if_no_acl: bool,
+    },
+    /// The policy service.
+    Policy {
+        /// The verdict.
+        allows: bool,
+    },
+    /// The policy service gave no verdict in time.
+    NoAnswer,
+}
+
+impl Rule {
+    /// The verdict.
+    pub fn allows(&self) -> bool {
+        match self {
+            Rule::NoAuthorizer | Rule::SuperUser => true,
+            Rule::NotLoaded | Rule::NoAnswer => false,
+            Rule::Node { allows } | Rule::Policy { allows } => *allows,
+            Rule::Acls { verdict, allow_if_no_acl } => verdict.allows(*allow_if_no_acl),
+        }
+    }
+}
+
+impl fmt::Display for Rule {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Rule::NoAuthorizer => f.write_str("no authorizer"),
+            Rule::SuperUser => f.write_str("super.users"),
+            Rule::Node { .. } => f.write_str("the fixed rights of a node"),
+            Rule::NotLoaded => f.write_str("only super.users may act until the ACLs are loaded"),
+            Rule::Acls { verdict: Verdict::Allowed(acl) | Verdict::Denied(acl), .. } => acl.fmt(f),
+            Rule::Acls { verdict: Verdict::NoMatch, .. } => {
+                f.write_str("no ACL of the resource allows it")
+            }
+            Rule::Acls { verdict: Verdict::NoAcl, allow_if_no_acl } => write!(
+                f,
+                "the resource has no ACL, and allow.everyone.if.no.acl.found={allow_if_no_acl}"
+            ),
+            Rule::Policy { .. } => f.write_str("the policy service"),
+            Rule::NoAnswer => f.write_str("the policy service did not answer"),
+        }
+    }
+}
