@@ -16,7 +16,7 @@ use millrace_protocol::messages::alter_configs_response::{
     AlterConfigsResourceResponse, AlterConfigsResponse,
 };
 
-use super::alterations::{Alteration, Altered, alter};
+use super::alterations::{Alteration, Altered, alter, audit};
 use super::{Context, code_and_message};
 
 /// The versions that are served.
@@ -28,7 +28,14 @@ pub async fn handle(
     request: &AlterConfigsRequest,
 ) -> Result<AlterConfigsResponse, Refusal> {
     let alterations = request.resources.iter().map(read).collect();
-    Ok(respond(request, alter(context, alterations, request.validate_only, replace_configs).await))
+    let results = alter(context, alterations, request.validate_only, replace_configs).await;
+    for (resource, result) in request.resources.iter().zip(&results) {
+        if result.is_ok() && !request.validate_only {
+            let changes = resource.configs.iter().map(|c| ("set", &*c.name, c.value.as_deref()));
+            audit(context, (resource.resource_type, &resource.resource_name), "replaced", changes);
+        }
+    }
+    Ok(respond(request, results))
 }
 
 /// The response to a request that failed as a whole.

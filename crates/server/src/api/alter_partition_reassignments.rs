@@ -7,12 +7,13 @@
 
 use millrace_metadata::Refusal;
 use millrace_metadata::decide::{Reassignment, reassign};
+use millrace_model::Operation;
 use millrace_protocol::messages::alter_partition_reassignments_request::AlterPartitionReassignmentsRequest;
 use millrace_protocol::messages::alter_partition_reassignments_response::{
     AlterPartitionReassignmentsResponse, ReassignablePartitionResponse, ReassignableTopicResponse,
 };
 
-use super::{Context, broker_ids, code_and_message, decide};
+use super::{Context, broker_ids, broker_numbers, code_and_message, decide};
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 1);
@@ -22,8 +23,16 @@ pub async fn handle(
     context: &Context,
     request: &AlterPartitionReassignmentsRequest,
 ) -> Result<AlterPartitionReassignmentsResponse, Refusal> {
-    let asked = asked(request);
-    let results = decide(context, request.timeout_ms, move |image| reassign(image, &asked)).await?;
+    let moves = asked(request);
+    let results = decide(context, request.timeout_ms, move |image| reassign(image, &moves)).await?;
+    for (done, _) in asked(request).iter().zip(&results).filter(|(_, result)| result.is_ok()) {
+        let Reassignment { topic, index, replicas, .. } = done;
+        let change = match replicas {
+            Some(to) => format!("reassigned {topic}-{index} to {:?}", broker_numbers(to)),
+            None => format!("cancelled the reassignment of {topic}-{index}"),
+        };
+        context.audit_cluster_change(Operation::Alter, change);
+    }
     Ok(respond(request, results))
 }
 

@@ -9,7 +9,8 @@
 
 use std::collections::BTreeMap;
 
-use millrace_model::ErrorCode;
+use millrace_metadata::Refusal;
+use millrace_model::{ErrorCode, Operation, PartitionId};
 use millrace_protocol::messages::alter_replica_log_dirs_request::AlterReplicaLogDirsRequest;
 use millrace_protocol::messages::alter_replica_log_dirs_response::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult, AlterReplicaLogDirsResponse,
@@ -17,7 +18,7 @@ use millrace_protocol::messages::alter_replica_log_dirs_response::{
 use millrace_storage::MoveRefusal;
 
 use super::Context;
-use super::errors::find_replica;
+use super::errors::replica_of;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (1, 2);
@@ -27,20 +28,32 @@ pub async fn handle(
     context: &Context,
     request: AlterReplicaLogDirsRequest,
 ) -> AlterReplicaLogDirsResponse {
+    respond(&request, |path, topic, index| begin(context, path, topic, index))
+}
+
+/// The response to a request that failed as a whole.
+pub fn refuse(request: &AlterReplicaLogDirsRequest, why: Refusal) -> AlterReplicaLogDirsResponse {
+    respond(request, |_, _, _| Err(why.code))
+}
+
+fn respond(
+    request: &AlterReplicaLogDirsRequest,
+    outcome: impl Fn(&str, &str, i32) -> Result<(), ErrorCode>,
+) -> AlterReplicaLogDirsResponse {
     // As in Kafka, the directory named last counts where a replica is named twice.
-    let mut wanted: BTreeMap<(String, i32), String> = BTreeMap::new();
-    for directory in request.dirs {
-        for topic in directory.topics {
-            for index in topic.partitions {
-                wanted.insert((topic.name.clone(), index), directory.path.clone());
+    let mut wanted: BTreeMap<(&str, i32), &str> = BTreeMap::new();
+    for directory in &request.dirs {
+        for topic in &directory.topics {
+            for &index in &topic.partitions {
+                wanted.insert((&topic.name, index), &directory.path);
             }
         }
     }
     let mut topics: BTreeMap<String, Vec<AlterReplicaLogDirPartitionResult>> = BTreeMap::new();
     for ((topic, index), path) in wanted {
-        let error = begin(context, &path, &topic, index).err().unwrap_or(ErrorCode::None);
+        let error = outcome(path, topic, index).err().unwrap_or(ErrorCode::None);
         let result = AlterReplicaLogDirPartitionResult::new(index, error.code());
-        topics.entry(topic).or_default().push(result);
+        topics.entry(topic.to_owned()).or_default().push(result);
     }
     let result = |(name, partitions)| AlterReplicaLogDirTopicResult::new(name, partitions);
     let results = topics.into_iter().map(result).collect();
@@ -54,12 +67,18 @@ fn begin(context: &Context, path: &str, topic: &str, index: i32) -> Result<(), E
     let named = directories.iter().find(|state| state.path.as_os_str() == path);
     let path = &named.ok_or(ErrorCode::LogDirNotFound)?.path;
     store.check_directory(path).map_err(code_of)?;
-    let replica = find_replica(context, topic, index).map_err(|error| match error {
+    let image = context.node.image();
+    let known = image.topic_named(topic).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    let id = PartitionId { topic: known.id, index };
+    let replica = replica_of(context, &image, id).map_err(|error| match error {
         // Kafka uses this code for older clients.
         ErrorCode::NotLeaderOrFollower => ErrorCode::ReplicaNotAvailable,
         error => error,
     })?;
-    store.move_log(replica.id(), path).map_err(code_of)
+    store.move_log(replica.id(), path).map_err(code_of)?;
+    let change = format_args!("began to move {topic}-{index} to {}", path.display());
+    context.audit_cluster_change(Operation::Alter, change);
+    Ok(())
 }
 
 fn code_of(refusal: MoveRefusal) -> ErrorCode {

@@ -7,10 +7,12 @@
 
 use millrace_metadata::decide::ConfigRules;
 use millrace_metadata::{Decision, Image, Refusal, Resource, ResourceKind};
-use millrace_model::ErrorCode;
+use millrace_model::{ErrorCode, Operation, ResourceKind as AclKind};
 
 use super::{Context, decide, duplicates};
+use crate::authorize::CLUSTER;
 use crate::config::rules::TableRules;
+use crate::config::table::{Scope, property};
 
 /// How long the decision may take: these requests carry no timeout of their own.
 const TIMEOUT_MS: i32 = 30_000;
@@ -35,6 +37,63 @@ pub type Decide<T> =
 /// Refuses with INVALID_REQUEST.
 pub fn refuse<T>(why: impl Into<String>) -> Result<T, Refusal> {
     Err(Refusal::new(ErrorCode::InvalidRequest, why))
+}
+
+/// The resource whose rights protect the settings of a resource with this type and name.
+fn protected_by((kind, name): (i8, &str)) -> (AclKind, &str) {
+    match ResourceKind::from_code(kind) {
+        Some(ResourceKind::Topic) => (AclKind::Topic, name),
+        Some(ResourceKind::Group) => (AclKind::Group, name),
+        _ => (AclKind::Cluster, CLUSTER),
+    }
+}
+
+/// Requires a right on the settings of each resource, given by type and name.
+pub async fn authorize(
+    context: &Context,
+    operation: Operation,
+    keys: Vec<(i8, &str)>,
+) -> Vec<Result<(), Refusal>> {
+    let resources: Vec<_> = keys.into_iter().map(protected_by).collect();
+    let mut results = vec![Ok(()); resources.len()];
+    for kind in [AclKind::Cluster, AclKind::Topic, AclKind::Group] {
+        let names = resources.iter().filter(|(of, _)| *of == kind).map(|(_, name)| *name);
+        let grants = context.authorize_each(operation, kind, names).await;
+        for ((of, name), result) in resources.iter().zip(&mut results) {
+            if *of == kind
+                && let Err(error) = grants.get(name)
+            {
+                *result = Err(Refusal::new(error, format!("{kind} authorization failed.")));
+            }
+        }
+    }
+    results
+}
+
+/// Audits the change of a resource's settings. A value is shown only if it is known to be no secret.
+pub fn audit<'a>(
+    context: &Context,
+    key: (i8, &str),
+    verb: &str,
+    changes: impl Iterator<Item = (&'static str, &'a str, Option<&'a str>)>,
+) {
+    let (scope, what) = match ResourceKind::from_code(key.0) {
+        Some(ResourceKind::Topic) => (Scope::Topic, "topic "),
+        Some(ResourceKind::Group) => (Scope::Group, "group "),
+        Some(ResourceKind::ClientMetrics) => (Scope::ClientMetrics, "client metrics "),
+        _ if key.1.is_empty() => (Scope::Broker, "all brokers"),
+        _ => (Scope::Broker, "broker "),
+    };
+    let is_public = |name| property(scope, name).is_some_and(|row| !row.is_sensitive());
+    let changes = changes.map(|(operation, name, value)| match value {
+        Some(value) if is_public(name) => format!("{operation} {name}={value}"),
+        Some(_) => format!("{operation} {name}=[hidden]"),
+        None => format!("{operation} {name}"),
+    });
+    let changes = changes.collect::<Vec<_>>().join(", ");
+    let (kind, name) = protected_by(key);
+    let change = format_args!("{verb} the settings of {what}{}: {changes}", key.1);
+    context.audit_change(Operation::AlterConfigs, kind, name, change);
 }
 
 /// Checks a resource's type, name and setting names.
@@ -75,12 +134,15 @@ pub async fn alter<T: Send + 'static>(
     change: Decide<T>,
 ) -> Vec<Altered> {
     let twice = duplicates(alterations.iter().map(|alteration| alteration.key));
+    let keys = alterations.iter().map(|alteration| alteration.key).collect();
+    let granted = authorize(context, Operation::AlterConfigs, keys).await;
     let mut valid = Vec::new();
-    let check = |Alteration { key, settings, changes }| {
+    let check = |(Alteration { key, settings, changes }, granted): (_, Altered)| {
+        granted?;
         valid.push((check_resource(key.0, key.1, twice.contains(&key), &settings)?, changes?));
         Ok(())
     };
-    let mut results: Vec<Altered> = alterations.into_iter().map(check).collect();
+    let mut results: Vec<Altered> = alterations.into_iter().zip(granted).map(check).collect();
     if valid.is_empty() {
         return results;
     }

@@ -1,32 +1,26 @@
-//! The authorized-operations bits of Metadata, DescribeCluster and DescribeGroups (KIP-430).
-//!
-//! Without an authorizer everything is allowed, and stock Kafka sets the bit of every operation
-//! that the resource knows (classes `AuthHelper`, `AclEntry`); the bit is the number of the
-//! operation in `AclOperation`.
+//! The authorized operations that responses report (KIP-430). They are checked without audit.
 
-const READ: i32 = 1 << 3;
-const WRITE: i32 = 1 << 4;
-const CREATE: i32 = 1 << 5;
-const DELETE: i32 = 1 << 6;
-const ALTER: i32 = 1 << 7;
-const DESCRIBE: i32 = 1 << 8;
-const CLUSTER_ACTION: i32 = 1 << 9;
-const DESCRIBE_CONFIGS: i32 = 1 << 10;
-const ALTER_CONFIGS: i32 = 1 << 11;
-const IDEMPOTENT_WRITE: i32 = 1 << 12;
+use millrace_model::{Operation, ResourceKind};
 
-/// What may be done with a topic.
-pub const TOPIC_OPERATIONS: i32 =
-    READ | WRITE | CREATE | DELETE | ALTER | DESCRIBE | DESCRIBE_CONFIGS | ALTER_CONFIGS;
+use super::Context;
+use crate::authorize::CLUSTER;
 
-/// What may be done with the cluster.
-pub const CLUSTER_OPERATIONS: i32 = CREATE
-    | ALTER
-    | DESCRIBE
-    | CLUSTER_ACTION
-    | DESCRIBE_CONFIGS
-    | ALTER_CONFIGS
-    | IDEMPOTENT_WRITE;
+/// Sets the field of each resource to the bits of the operations that the client may do with it.
+pub async fn report(context: &Context, kind: ResourceKind, mut fields: Vec<(&str, &mut i32)>) {
+    fields.iter_mut().for_each(|(_, bits)| **bits = 0);
+    for &operation in kind.operations() {
+        let grants = context.filter(operation, kind, fields.iter().map(|(name, _)| *name)).await;
+        for (_, bits) in fields.iter_mut().filter(|(name, _)| grants.allows(name)) {
+            **bits |= operation.bit();
+        }
+    }
+}
 
-/// What may be done with a group.
-pub const GROUP_OPERATIONS: i32 = READ | DELETE | DESCRIBE | DESCRIBE_CONFIGS | ALTER_CONFIGS;
+/// The bits for the cluster; none if the client may not describe it.
+pub async fn on_cluster(context: &Context) -> i32 {
+    let mut bits = 0;
+    if context.may_on_cluster(Operation::Describe).await {
+        report(context, ResourceKind::Cluster, vec![(CLUSTER, &mut bits)]).await;
+    }
+    bits
+}

@@ -3,11 +3,14 @@
 //! - 1: which protocol a member uses (KIP-1099).
 
 use millrace_coordinator::group::DescribeConsumerGroups;
+use millrace_model::{ErrorCode, Operation, ResourceKind};
 use millrace_protocol::messages::consumer_group_describe_request::ConsumerGroupDescribeRequest;
-use millrace_protocol::messages::consumer_group_describe_response::ConsumerGroupDescribeResponse;
+use millrace_protocol::messages::consumer_group_describe_response::{
+    ConsumerGroupDescribeResponse, DescribedGroup,
+};
 
 use super::groups::ask_each;
-use super::{Context, GROUP_OPERATIONS};
+use super::{Context, authorized};
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 1);
@@ -17,11 +20,37 @@ pub async fn handle(
     context: &Context,
     request: ConsumerGroupDescribeRequest,
 ) -> ConsumerGroupDescribeResponse {
-    let mut groups = ask_each(context, request.group_ids, DescribeConsumerGroups).await;
-    for group in &mut groups {
-        if request.include_authorized_operations && group.error_code == 0 {
-            group.authorized_operations = GROUP_OPERATIONS;
-        }
+    let mut groups =
+        ask_each(context, Operation::Describe, request.group_ids, DescribeConsumerGroups).await;
+    hide_denied_topics(context, &mut groups).await;
+    if request.include_authorized_operations {
+        let found = groups.iter_mut().filter(|group| group.error_code == 0);
+        let fields = found.map(|group| (&*group.group_id, &mut group.authorized_operations));
+        authorized::report(context, ResourceKind::Group, fields.collect()).await;
     }
     ConsumerGroupDescribeResponse { groups, ..Default::default() }
+}
+
+/// Replaces each group by an error if the client may not describe one of its assigned topics.
+async fn hide_denied_topics(context: &Context, groups: &mut [DescribedGroup]) {
+    let names = groups.iter().flat_map(assigned_topics);
+    let grants = context.authorize_each(Operation::Describe, ResourceKind::Topic, names).await;
+    for group in groups {
+        if assigned_topics(group).any(|name| !grants.allows(name)) {
+            let why =
+                "The group has described topic(s) that the client is not authorized to describe.";
+            *group = DescribedGroup {
+                group_id: group.group_id.clone(),
+                error_code: ErrorCode::TopicAuthorizationFailed.code(),
+                error_message: Some(why.to_owned()),
+                ..Default::default()
+            };
+        }
+    }
+}
+
+fn assigned_topics(group: &DescribedGroup) -> impl Iterator<Item = &str> {
+    let members = group.members.iter();
+    let assignments = members.flat_map(|member| [&member.assignment, &member.target_assignment]);
+    assignments.flat_map(|of| &of.topic_partitions).map(|topic| topic.topic_name.as_str())
 }

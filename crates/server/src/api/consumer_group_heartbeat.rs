@@ -1,7 +1,11 @@
 //! ConsumerGroupHeartbeat (key 68), versions 0 and 1 (KIP-848).
 //!
 //! - 1: topics by regular expression (KIP-848), and members make their own ids (KIP-1082).
+//!
+//! A regular expression matches only topics that the member may describe.
 
+use millrace_coordinator::group::GroupRequest;
+use millrace_model::{ErrorCode, Operation, ResourceKind};
 use millrace_protocol::messages::consumer_group_heartbeat_request::ConsumerGroupHeartbeatRequest;
 use millrace_protocol::messages::consumer_group_heartbeat_response::ConsumerGroupHeartbeatResponse;
 
@@ -16,5 +20,19 @@ pub async fn handle(
     context: &Context,
     request: ConsumerGroupHeartbeatRequest,
 ) -> ConsumerGroupHeartbeatResponse {
-    ask(context, request).await
+    match authorize(context, &request).await {
+        Ok(()) => ask(context, request).await,
+        Err(error) => request.refuse(error),
+    }
+}
+
+async fn authorize(
+    context: &Context,
+    request: &ConsumerGroupHeartbeatRequest,
+) -> Result<(), ErrorCode> {
+    context.authorize(Operation::Read, ResourceKind::Group, &request.group_id).await?;
+    let topics = request.subscribed_topic_names.as_deref().unwrap_or_default();
+    let names = topics.iter().map(String::as_str);
+    let grants = context.authorize_each(Operation::Describe, ResourceKind::Topic, names).await;
+    topics.iter().try_for_each(|name| grants.get(name).map(drop))
 }

@@ -1,12 +1,12 @@
 //! CreatePartitions (key 37), versions 0 to 3 (KIP-195); the active controller answers.
 //!
-//! - 2: flexible; 3: quotas (none here).
+//! - 2: flexible; 3: quotas (KIP-599).
 //!
 //! A topic that occurs twice in a request is refused, the others are not.
 
-use millrace_metadata::Refusal;
 use millrace_metadata::decide::{MorePartitions, create_partitions};
-use millrace_model::ErrorCode;
+use millrace_metadata::{Image, Refusal};
+use millrace_model::{ErrorCode, Operation, ResourceKind};
 use millrace_protocol::messages::create_partitions_request::{
     CreatePartitionsRequest, CreatePartitionsTopic,
 };
@@ -14,10 +14,14 @@ use millrace_protocol::messages::create_partitions_response::{
     CreatePartitionsResponse, CreatePartitionsTopicResult,
 };
 
-use super::{Context, broker_ids, code_and_message, decide, duplicates};
+use super::internal::TRANSACTION_STATE;
+use super::{Context, broker_ids, code_and_message, duplicates, mutations};
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 3);
+
+const FIXED_PARTITIONS: &str = "The partitions of __transaction_state are fixed: transactional \
+                                ids would move away from their open transactions.";
 
 /// Adds partitions to topics, or only validates the request.
 pub async fn handle(
@@ -25,16 +29,37 @@ pub async fn handle(
     request: &CreatePartitionsRequest,
 ) -> Result<CreatePartitionsResponse, Refusal> {
     let twice = duplicates(request.topics.iter().map(|topic| topic.name.as_str()));
-    let unique = || request.topics.iter().filter(|topic| !twice.contains(topic.name.as_str()));
-    let topics: Vec<MorePartitions> = unique().map(wanted).collect();
+    let names = request.topics.iter().map(|topic| topic.name.as_str());
+    let grants = context.authorize_each(Operation::Alter, ResourceKind::Topic, names).await;
+    let unique = request.topics.iter().filter(|topic| !twice.contains(topic.name.as_str()));
+    let check = |name: &str| match grants.get(name)?.name() {
+        TRANSACTION_STATE => Err(Refusal::new(ErrorCode::InvalidPartitions, FIXED_PARTITIONS)),
+        _ => Ok(()),
+    };
+    let (allowed, refused): (Vec<_>, Vec<_>) = unique.partition(|topic| check(&topic.name).is_ok());
+    let topics = allowed.iter().copied().map(wanted).collect();
     let (random, validate_only) = (context.node.host.random.clone(), request.validate_only);
-    let grow =
-        move |image: &_| create_partitions(image, &topics, validate_only, &mut || random.u64());
-    let grown = decide(context, request.timeout_ms, grow).await?;
+    let grow = move |image: &_, topics: &[_]| {
+        create_partitions(image, topics, validate_only, &mut || random.u64())
+    };
+    let cost = |image: &Image, more: &MorePartitions, (): &()| {
+        image.topic_named(&more.topic).map_or(0, |topic| more.count - topic.partitions)
+    };
+    let (timeout_ms, refuses) = (request.timeout_ms, context.api_version >= 3);
+    let (grown, throttle_time_ms) =
+        mutations::decide(context, timeout_ms, refuses, topics, grow, cost).await?;
     let duplicate = Refusal::new(ErrorCode::InvalidRequest, "Duplicate topic name.");
-    let refused = twice.iter().map(|name| respond(name, Err(duplicate.clone())));
-    let decided = unique().zip(grown).map(|(topic, grown)| respond(&topic.name, grown));
-    Ok(CreatePartitionsResponse { results: refused.chain(decided).collect(), ..Default::default() })
+    let mut results =
+        Vec::from_iter(twice.iter().map(|name| respond(name, Err(duplicate.clone()))));
+    results.extend(refused.into_iter().map(|topic| respond(&topic.name, check(&topic.name))));
+    for (topic, grown) in allowed.into_iter().zip(grown) {
+        if grown.is_ok() && !validate_only {
+            let change = format_args!("raised the number of partitions to {}", topic.count);
+            context.audit_change(Operation::Alter, ResourceKind::Topic, &topic.name, change);
+        }
+        results.push(respond(&topic.name, grown));
+    }
+    Ok(CreatePartitionsResponse { throttle_time_ms, results, ..Default::default() })
 }
 
 /// The response to a request that failed as a whole.

@@ -1,25 +1,23 @@
 //! CreateTopics (key 19), versions 2 to 7; the active controller answers.
 //!
 //! - 4: -1 for the default number of partitions and replicas (KIP-464); 5: flexible, the settings
-//!   of what was created (KIP-525); 6: quotas (none here); 7: topic ids (KIP-516).
+//!   of what was created (KIP-525); 6: quotas (KIP-599); 7: topic ids (KIP-516).
 //!
 //! A name that occurs twice in a request is refused, the others are not; where two names differ
 //! only in dots and underscores the second is refused, which Kafka overlooks within one request.
 //! The defaults and the settings that a topic inherits are those of the controller, as in Kafka.
 //! Create topic policies (`create.topic.policy.class.name`) are left out.
 
-use std::sync::Arc;
-
 use millrace_metadata::Refusal;
 use millrace_metadata::decide::{CreatedTopic, NewTopic, TopicDefaults, create_topics};
-use millrace_model::ErrorCode;
+use millrace_model::{ErrorCode, Operation, ResourceKind};
 use millrace_protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
 use millrace_protocol::messages::create_topics_response::{
     CreatableTopicConfigs, CreatableTopicResult, CreateTopicsResponse,
 };
 
 use super::internal::CLUSTER_METADATA;
-use super::{Context, broker_ids, decide, duplicates};
+use super::{Context, broker_ids, duplicates, mutations};
 use crate::config::rules::TableRules;
 use crate::config::{Settings, describe};
 
@@ -31,25 +29,42 @@ pub async fn handle(
     context: &Context,
     request: &CreateTopicsRequest,
 ) -> Result<CreateTopicsResponse, Refusal> {
-    let (topics, refused) = split_invalid(&request.topics);
+    let (mut wanted, mut refused) = split_invalid(&request.topics);
+    let names = Vec::from_iter(wanted.iter().map(|topic| topic.name.as_str()));
+    let grants =
+        context.authorize_cluster_or_topics(Operation::Create, Operation::Create, &names).await;
+    let describable = context.filter(Operation::DescribeConfigs, ResourceKind::Topic, names).await;
+    let denied = Refusal::new(ErrorCode::TopicAuthorizationFailed, "Authorization failed.");
+    for topic in wanted.extract_if(.., |topic| !grants.allows(&topic.name)) {
+        refused.push(refusal(&topic.name, denied.clone()));
+    }
     let config = context.node.config();
     let defaults = TopicDefaults {
         partitions: config.num_partitions,
         replication_factor: config.default_replication_factor,
     };
-    let wanted = Arc::new(topics);
-    let (topics, settings) = (wanted.clone(), config.settings.clone());
+    let settings = config.settings.clone();
     let (random, validate_only) = (context.node.host.random.clone(), request.validate_only);
-    let create = move |image: &_| {
+    let create = move |image: &_, topics: &[NewTopic]| {
         let rules = TableRules { settings: &config.settings };
-        create_topics(image, &rules, &topics, defaults, validate_only, &mut || random.u64())
+        create_topics(image, &rules, topics, defaults, validate_only, &mut || random.u64())
     };
-    let results = decide(context, request.timeout_ms, create).await?;
-    let decided = wanted.iter().zip(results).map(|(topic, result)| match result {
-        Ok(created) => respond(&settings, topic, created),
-        Err(why) => refusal(&topic.name, why),
+    let cost = |_: &_, _: &_, created: &CreatedTopic| created.partitions;
+    let (timeout_ms, refuses) = (request.timeout_ms, context.api_version >= 6);
+    let (results, throttle_time_ms) =
+        mutations::decide(context, timeout_ms, refuses, wanted.clone(), create, cost).await?;
+    let decided = wanted.iter().zip(results).map(|(topic, result)| {
+        if let (Ok(created), false) = (&result, validate_only) {
+            audit(context, &topic.name, created);
+        }
+        match result {
+            Ok(created) if describable.allows(&topic.name) => respond(&settings, topic, created),
+            Ok(created) => respond_without_settings(topic, &created),
+            Err(why) => refusal(&topic.name, why),
+        }
     });
-    Ok(CreateTopicsResponse { topics: decided.chain(refused).collect(), ..Default::default() })
+    let topics = decided.chain(refused).collect();
+    Ok(CreateTopicsResponse { throttle_time_ms, topics, ..Default::default() })
 }
 
 /// The response to a request that failed as a whole.
@@ -91,6 +106,22 @@ fn wanted(topic: &CreatableTopic) -> NewTopic {
         replication_factor: topic.replication_factor,
         assignments: assignments.map(|a| (a.partition_index, broker_ids(&a.broker_ids))).collect(),
         configs: configs.map(|config| (config.name.clone(), config.value.clone())).collect(),
+    }
+}
+
+fn audit(context: &Context, name: &str, created: &CreatedTopic) {
+    let (partitions, replicas) = (created.partitions, created.replication_factor);
+    let change = format_args!("created the topic: partitions {partitions}, replicas {replicas}");
+    context.audit_change(Operation::Create, ResourceKind::Topic, name, change);
+}
+
+fn respond_without_settings(topic: &NewTopic, created: &CreatedTopic) -> CreatableTopicResult {
+    CreatableTopicResult {
+        name: topic.name.clone(),
+        topic_id: created.id.0,
+        error_message: None,
+        topic_config_error_code: ErrorCode::TopicAuthorizationFailed.code(),
+        ..Default::default()
     }
 }
 

@@ -3,6 +3,7 @@
 //! - 2: flexible.
 
 use millrace_coordinator::group::DeleteGroups;
+use millrace_model::{Operation, ResourceKind};
 use millrace_protocol::messages::delete_groups_request::DeleteGroupsRequest;
 use millrace_protocol::messages::delete_groups_response::DeleteGroupsResponse;
 
@@ -14,6 +15,14 @@ pub const VERSIONS: (i16, i16) = (0, 2);
 
 /// Deletes groups without members, and their offsets.
 pub async fn handle(context: &Context, request: DeleteGroupsRequest) -> DeleteGroupsResponse {
-    let results = ask_each(context, request.groups_names, DeleteGroups).await;
+    let results = ask_each(context, Operation::Delete, request.groups_names, DeleteGroups).await;
+    for group in results.iter().filter(|group| group.error_code == 0) {
+        context.audit_change(
+            Operation::Delete,
+            ResourceKind::Group,
+            &group.group_id,
+            "deleted the group",
+        );
+    }
     DeleteGroupsResponse { results, ..Default::default() }
 }

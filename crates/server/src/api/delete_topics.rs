@@ -1,6 +1,6 @@
 //! DeleteTopics (key 20), versions 1 to 6; the active controller answers.
 //!
-//! - 3: TOPIC_DELETION_DISABLED; 4: flexible; 5: messages, quotas (none here); 6: by id (KIP-516).
+//! - 3: TOPIC_DELETION_DISABLED; 4: flexible; 5: messages, quotas (KIP-599); 6: by id (KIP-516).
 //!
 //! A topic that is named twice, by name or by id or by both, is refused. The order of the answers
 //! means nothing; Kafka shuffles them.
@@ -9,13 +9,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_metadata::decide::delete_topics;
 use millrace_metadata::{Decision, Image, Refusal};
-use millrace_model::{ErrorCode, TopicId, Uuid};
+use millrace_model::{ErrorCode, Operation, ResourceKind, TopicId, Uuid};
 use millrace_protocol::messages::delete_topics_request::DeleteTopicsRequest;
 use millrace_protocol::messages::delete_topics_response::{
     DeletableTopicResult, DeleteTopicsResponse,
 };
 
-use super::{Context, code_and_message, decide, duplicates};
+use super::{Context, code_and_message, decide, duplicates, mutations};
+use crate::authorize::Grants;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (1, 6);
@@ -33,9 +34,30 @@ pub async fn handle(
         return Err(Refusal::new(error, "Topic deletion is disabled."));
     }
     let asked = Deletions::of(request);
-    let delete = move |image: &_| asked.decide(image);
-    let responses = decide(context, request.timeout_ms, delete).await?;
-    Ok(DeleteTopicsResponse { responses, ..Default::default() })
+    // Only a decision is sure to see every topic that an earlier controller created.
+    let timeout_ms = request.timeout_ms;
+    let image = decide(context, timeout_ms, |image| Decision::unchanged(image.clone())).await?;
+    let names = asked.names_in(&image);
+    let deletable =
+        context.authorize_cluster_or_topics(Operation::Delete, Operation::Delete, &names).await;
+    let describable = if context.may_on_cluster(Operation::Delete).await {
+        deletable.clone()
+    } else {
+        context.filter(Operation::Describe, ResourceKind::Topic, names).await
+    };
+    let (found, mut responses) = asked.resolve(&image, &deletable, &describable);
+    let ids = found.keys().copied().map(TopicId).collect();
+    let cost = |image: &Image, id: &TopicId, (): &()| image.topic(*id).map_or(0, |t| t.partitions);
+    let refuses = context.api_version >= 5;
+    let (results, throttle_time_ms) =
+        mutations::decide(context, timeout_ms, refuses, ids, delete_topics, cost).await?;
+    for ((id, name), result) in found.into_iter().zip(results) {
+        if result.is_ok() {
+            context.audit_change(Operation::Delete, ResourceKind::Topic, name, "deleted the topic");
+        }
+        responses.push(respond(Some(name), id, result));
+    }
+    Ok(DeleteTopicsResponse { throttle_time_ms, responses, ..Default::default() })
 }
 
 /// The response to a request that failed as a whole.
@@ -58,6 +80,11 @@ fn respond(name: Option<&str>, id: Uuid, result: Result<(), Refusal>) -> Deletab
 
 fn invalid(name: Option<&str>, id: Uuid, why: &str) -> DeletableTopicResult {
     respond(name, id, Err(Refusal::new(ErrorCode::InvalidRequest, why)))
+}
+
+fn denied(name: Option<&str>, id: Uuid) -> DeletableTopicResult {
+    let why = Refusal::new(ErrorCode::TopicAuthorizationFailed, "Topic authorization failed.");
+    respond(name, id, Err(why))
 }
 
 /// A request after the checks that need no image (Kafka method `ControllerApis.deleteTopics`).
@@ -89,20 +116,45 @@ impl Deletions {
         Deletions { names: names.map(str::to_owned).collect(), ids, ids_twice, refused }
     }
 
-    fn decide(&self, image: &Image) -> Decision<Vec<DeletableTopicResult>> {
+    fn names_in<'a>(&'a self, image: &'a Image) -> Vec<&'a str> {
+        let of_ids =
+            self.ids.iter().filter_map(|id| Some(image.topic(TopicId(*id))?.name.as_str()));
+        self.names.iter().map(String::as_str).chain(of_ids).collect()
+    }
+
+    /// The topics to delete, and the responses for the others. A client learns neither the name nor
+    /// the existence of a topic that it may not describe.
+    fn resolve<'a>(
+        &'a self,
+        image: &'a Image,
+        deletable: &Grants,
+        describable: &Grants,
+    ) -> (BTreeMap<Uuid, &'a str>, Vec<DeletableTopicResult>) {
         let mut responses = self.refused.clone();
         let mut found = BTreeMap::new();
         for &id in &self.ids {
-            if let Some(topic) = image.topic(TopicId(id)) {
-                found.insert(id, topic.name.as_str());
-            } else {
+            let Some(name) = image.topic(TopicId(id)).map(|topic| topic.name.as_str()) else {
                 let why = "This server does not host this topic ID.";
-                let why = Refusal::new(ErrorCode::UnknownTopicId, why);
-                responses.push(respond(None, id, Err(why)));
+                responses.push(respond(
+                    None,
+                    id,
+                    Err(Refusal::new(ErrorCode::UnknownTopicId, why)),
+                ));
+                continue;
+            };
+            if deletable.allows(name) {
+                found.insert(id, name);
+            } else {
+                responses.push(denied(describable.allows(name).then_some(name), id));
             }
         }
         for name in &self.names {
-            let Some(id) = image.topic_named(name).map(|topic| topic.id.0) else {
+            let id = image.topic_named(name).map(|topic| topic.id.0);
+            if !describable.allows(name) || (id.is_some() && !deletable.allows(name)) {
+                responses.push(denied(Some(name), Uuid::ZERO));
+                continue;
+            }
+            let Some(id) = id else {
                 let why = "This server does not host this topic-partition.";
                 let why = Refusal::new(ErrorCode::UnknownTopicOrPartition, why);
                 responses.push(respond(Some(name), Uuid::ZERO, Err(why)));
@@ -115,11 +167,6 @@ impl Deletions {
                 found.insert(id, name);
             }
         }
-        let ids: Vec<TopicId> = found.keys().copied().map(TopicId).collect();
-        delete_topics(image, &ids).map(|results| {
-            let results = found.into_iter().zip(results);
-            responses.extend(results.map(|((id, name), result)| respond(Some(name), id, result)));
-            responses
-        })
+        (found, responses)
     }
 }

@@ -4,17 +4,17 @@
 //!
 //! A broker listener lists brokers, and a controller listener lists controllers. A request for the
 //! other kind is an error. The controller that brokers name is a live broker, as in Metadata;
-//! controllers name the active one.
+//! controllers name the active one. Only a controller listener requires a right, Alter on Cluster.
 
 use millrace_metadata::{Image, Listener};
-use millrace_model::{BrokerId, ErrorCode};
+use millrace_model::{BrokerId, ErrorCode, Operation};
 use millrace_protocol::messages::describe_cluster_request::DescribeClusterRequest;
 use millrace_protocol::messages::describe_cluster_response::{
     DescribeClusterBroker, DescribeClusterResponse,
 };
 
 use super::metadata::named_controller;
-use super::{CLUSTER_OPERATIONS, Context, ListenerKind};
+use super::{Context, ListenerKind, authorized};
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 2);
@@ -25,6 +25,11 @@ const CONTROLLERS: i8 = 2;
 /// Lists the nodes of the cluster.
 pub async fn handle(context: &Context, request: DescribeClusterRequest) -> DescribeClusterResponse {
     let kind = context.caller.listener_kind;
+    if kind == ListenerKind::Controller
+        && let Err(error) = context.authorize_cluster(Operation::Alter).await
+    {
+        return DescribeClusterResponse { error_code: error.code(), ..Default::default() };
+    }
     if let Some(refusal) = check(kind, context.api_version, request.endpoint_type) {
         return refusal;
     }
@@ -48,7 +53,7 @@ pub async fn handle(context: &Context, request: DescribeClusterRequest) -> Descr
         ..Default::default()
     };
     if request.include_cluster_authorized_operations {
-        response.cluster_authorized_operations = CLUSTER_OPERATIONS;
+        response.cluster_authorized_operations = authorized::on_cluster(context).await;
     }
     response
 }

@@ -7,7 +7,7 @@
 //! stands for the settings of all brokers. Log levels (BROKER_LOGGER) are refused as INVALID_REQUEST.
 
 use millrace_metadata::{Image, Refusal, Resource, ResourceKind};
-use millrace_model::{ErrorCode, TopicName};
+use millrace_model::{ErrorCode, Operation, TopicName};
 use millrace_protocol::messages::describe_configs_request::{
     DescribeConfigsRequest, DescribeConfigsResource,
 };
@@ -17,7 +17,7 @@ use millrace_protocol::messages::describe_configs_response::{
 };
 
 use super::Context;
-use super::alterations::refuse;
+use super::alterations::{authorize, refuse};
 use crate::config::Settings;
 use crate::config::describe::{self, Described};
 
@@ -28,12 +28,15 @@ const BROKER_LOGGER: i8 = 8;
 
 /// Describes every resource that is asked for.
 pub async fn handle(context: &Context, request: DescribeConfigsRequest) -> DescribeConfigsResponse {
+    let keys = request.resources.iter().map(|of| (of.resource_type, of.resource_name.as_str()));
+    let granted = authorize(context, Operation::DescribeConfigs, keys.collect()).await;
     let image = context.node.image();
     let id = context.node.id;
     // The image may be newer than the settings that this node has applied.
     let settings = context.node.config().settings.at_image(&image, Some(id));
-    let results = request.resources.iter().map(|resource| {
-        let described = describe_resource(&image, &settings, id.get(), resource).map(|described| {
+    let results = request.resources.iter().zip(granted).map(|(resource, granted)| {
+        let all = granted.and_then(|()| describe_resource(&image, &settings, id.get(), resource));
+        let described = all.map(|described| {
             let wanted = described.into_iter().filter(|entry| is_wanted(resource, entry));
             wanted.map(|entry| respond(entry, &request)).collect()
         });

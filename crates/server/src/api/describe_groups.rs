@@ -5,22 +5,23 @@
 //! - 6: GROUP_ID_NOT_FOUND and a message for groups that are not there (KIP-1043).
 
 use millrace_coordinator::group::DescribeGroups;
+use millrace_model::{Operation, ResourceKind};
 use millrace_protocol::messages::describe_groups_request::DescribeGroupsRequest;
 use millrace_protocol::messages::describe_groups_response::DescribeGroupsResponse;
 
 use super::groups::ask_each;
-use super::{Context, GROUP_OPERATIONS};
+use super::{Context, authorized};
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 6);
 
 /// Describes classic groups and their members.
 pub async fn handle(context: &Context, request: DescribeGroupsRequest) -> DescribeGroupsResponse {
-    let mut groups = ask_each(context, request.groups, DescribeGroups).await;
-    for group in &mut groups {
-        if request.include_authorized_operations && group.error_code == 0 {
-            group.authorized_operations = GROUP_OPERATIONS;
-        }
+    let mut groups = ask_each(context, Operation::Describe, request.groups, DescribeGroups).await;
+    if request.include_authorized_operations {
+        let found = groups.iter_mut().filter(|group| group.error_code == 0);
+        let fields = found.map(|group| (&*group.group_id, &mut group.authorized_operations));
+        authorized::report(context, ResourceKind::Group, fields.collect()).await;
     }
     DescribeGroupsResponse { groups, ..Default::default() }
 }

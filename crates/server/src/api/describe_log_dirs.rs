@@ -10,6 +10,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use millrace_metadata::Refusal;
 use millrace_model::{DirectoryId, ErrorCode};
 use millrace_protocol::messages::describe_log_dirs_request::DescribeLogDirsRequest;
 use millrace_protocol::messages::describe_log_dirs_response::{
@@ -39,6 +40,11 @@ pub async fn handle(context: &Context, request: DescribeLogDirsRequest) -> Descr
         results.push(describe(context, directory, logs).await);
     }
     DescribeLogDirsResponse { results, ..Default::default() }
+}
+
+/// The response to a request that failed as a whole.
+pub fn refuse(_request: &DescribeLogDirsRequest, why: Refusal) -> DescribeLogDirsResponse {
+    DescribeLogDirsResponse { error_code: why.code.code(), ..Default::default() }
 }
 
 /// A log in a directory, or moving to it.

@@ -6,6 +6,7 @@
 //! Every node responds with the view of the quorum's leader. The topic is
 //! `__cluster_metadata`, its only partition 0.
 
+use millrace_metadata::Refusal;
 use millrace_model::{ErrorCode, Uuid};
 use millrace_protocol::messages::describe_quorum_request::DescribeQuorumRequest;
 use millrace_protocol::messages::describe_quorum_response::{
@@ -35,6 +36,12 @@ pub async fn handle(context: &Context, request: DescribeQuorumRequest) -> Descri
     };
     let topics = vec![TopicData::new(CLUSTER_METADATA.to_owned(), vec![partition])];
     DescribeQuorumResponse { topics, nodes, ..Default::default() }
+}
+
+/// The response to a request that failed as a whole.
+pub fn refuse(_request: &DescribeQuorumRequest, why: Refusal) -> DescribeQuorumResponse {
+    let (error_code, error_message) = (why.code.code(), why.message);
+    DescribeQuorumResponse { error_code, error_message, ..Default::default() }
 }
 
 fn asks_for_metadata(request: &DescribeQuorumRequest) -> bool {

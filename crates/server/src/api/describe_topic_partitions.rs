@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use millrace_metadata::Image;
-use millrace_model::{BrokerId, ErrorCode, PartitionId};
+use millrace_model::{BrokerId, ErrorCode, Operation, PartitionId, ResourceKind};
 use millrace_protocol::messages::describe_topic_partitions_request::DescribeTopicPartitionsRequest;
 use millrace_protocol::messages::describe_topic_partitions_response::{
     Cursor, DescribeTopicPartitionsResponse, DescribeTopicPartitionsResponsePartition,
@@ -16,7 +16,7 @@ use millrace_protocol::messages::describe_topic_partitions_response::{
 
 use super::internal::is_internal;
 use super::metadata::{missing, offline_replicas, reachable_leader};
-use super::{Context, TOPIC_OPERATIONS, broker_numbers};
+use super::{Context, authorized, broker_numbers};
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 0);
@@ -30,23 +30,40 @@ pub async fn handle(
     let cursor = request.cursor.as_ref().map(|at| (at.topic_name.as_str(), at.partition_index));
     let is_requested = |name| names.is_empty() || names.contains(name);
     if cursor.is_some_and(|(name, index)| index < 0 || !is_requested(name)) {
-        let topics = request.topics.iter().map(|topic| DescribeTopicPartitionsResponseTopic {
-            error_code: ErrorCode::InvalidRequest.code(),
-            name: Some(topic.name.clone()),
-            ..Default::default()
-        });
+        let topics =
+            request.topics.iter().map(|topic| refused(&topic.name, ErrorCode::InvalidRequest));
         return DescribeTopicPartitionsResponse { topics: topics.collect(), ..Default::default() };
     }
     let asked = usize::try_from(request.response_partition_limit).unwrap_or(0);
     let left = asked.min(context.node.config().limits.request_partitions).max(1);
     let image = context.node.image();
     let mut page = Page { image: &image, listener: context.listener(), left, topics: Vec::new() };
-    let next_cursor = if names.is_empty() {
-        page.fill(image.topics().map(|topic| topic.name.as_str()), cursor.unwrap_or_default())
+    let (operation, kind) = (Operation::Describe, ResourceKind::Topic);
+    let begin = cursor.unwrap_or_default();
+    let (wanted, grants): (Vec<&str>, _) = if names.is_empty() {
+        let all = image.topics().map(|topic| topic.name.as_str());
+        let wanted: Vec<&str> = all.skip_while(|name| *name < begin.0).collect();
+        let grants = context.filter(operation, kind, wanted.iter().copied());
+        (wanted, grants)
     } else {
-        page.fill(names.into_iter(), cursor.unwrap_or_default())
+        let wanted = names.range(begin.0..).copied();
+        (wanted.clone().collect(), context.authorize_each(operation, kind, wanted))
     };
-    DescribeTopicPartitionsResponse { topics: page.topics, next_cursor, ..Default::default() }
+    let grants = grants.await;
+    let next_cursor = page.fill(wanted.into_iter().filter(|name| grants.allows(name)), begin);
+    let mut topics = page.topics;
+    let fields = topics
+        .iter_mut()
+        .filter_map(|topic| Some((topic.name.as_deref()?, &mut topic.topic_authorized_operations)));
+    authorized::report(context, kind, fields.collect()).await;
+    let denied = names.range(begin.0..).filter(|name| !grants.allows(name));
+    topics.extend(denied.map(|name| refused(name, ErrorCode::TopicAuthorizationFailed)));
+    DescribeTopicPartitionsResponse { topics, next_cursor, ..Default::default() }
+}
+
+fn refused(name: &str, error: ErrorCode) -> DescribeTopicPartitionsResponseTopic {
+    let (error_code, name) = (error.code(), Some(name.to_owned()));
+    DescribeTopicPartitionsResponseTopic { error_code, name, ..Default::default() }
 }
 
 /// An answer that is being filled.
@@ -66,14 +83,13 @@ impl Page<'_> {
         names: impl Iterator<Item = &'n str>,
         begin: (&str, i32),
     ) -> Option<Cursor> {
-        for name in names.skip_while(|name| *name < begin.0) {
+        for name in names {
             if self.left == 0 {
                 return Some(Cursor::new(name.to_owned(), 0));
             }
             let mut described = DescribeTopicPartitionsResponseTopic {
                 name: Some(name.to_owned()),
                 is_internal: is_internal(name),
-                topic_authorized_operations: TOPIC_OPERATIONS,
                 ..Default::default()
             };
             let Some(topic) = self.image.topic_named(name) else {

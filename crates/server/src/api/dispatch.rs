@@ -1,4 +1,5 @@
-//! Finds the handler for each request, and frames its response.
+//! Finds the handler for each request, checks the right that its API needs on the cluster, and
+//! frames its response.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,12 +12,13 @@ use millrace_model::ErrorCode;
 use millrace_protocol::Reader;
 use millrace_protocol::api::ApiKey;
 use millrace_protocol::header::{RequestHeader, decode_request_header, start_response};
-use millrace_quorum::{ForwardError, Forwarded};
+use millrace_quorum::ForwardError;
 use tokio::time::Instant;
 
 use super::{
-    API_TABLE, Api, Caller, Context, ErrorResponder, Handler, PipelinedRequest, RequestError,
-    RequestFrame, ResponseFuture, api_versions, reply, response_segments,
+    API_TABLE, Access, Api, Caller, Context, ErrorResponder, Handler, PipelinedRequest,
+    RequestError, RequestFrame, ResponseBodyFuture, ResponseFuture, api_versions, own_stores,
+    reply, response_segments,
 };
 use crate::connection::{DispatchedRequest, Reply, RequestService, ResponseSegment};
 use crate::node::Node;
@@ -30,23 +32,25 @@ pub struct ClientService {
 impl ClientService {
     /// A service for a connection of `caller`.
     pub fn new(node: Arc<Node>, caller: Caller) -> ClientService {
-        let sent_batches = Arc::default();
-        let context = Context { node, api_version: 0, caller, moved: None, sent_batches };
-        ClientService { context }
+        ClientService { context: Context::new(node, caller) }
     }
 
-    fn dispatch(&mut self, mut frame: BytesMut) -> Result<DispatchedRequest, RequestError> {
+    fn dispatch(
+        &mut self,
+        mut frame: BytesMut,
+        began: Instant,
+    ) -> Result<DispatchedRequest, RequestError> {
         let node = self.context.node.clone();
-        let began = node.host.clock.now();
         node.metrics.request_received(frame.len());
         let mut reader = Reader::new(&frame);
         let RequestHeader { api_key: key, api_version: version, correlation_id, client_id, .. } =
             decode_request_header(&mut reader)?;
         let body_at = frame.len() - reader.remaining();
-        self.context.api_version = version;
+        (self.context.api_key, self.context.api_version) = (key, version);
         if self.context.caller.client_id.as_deref() != client_id {
             self.context.caller.client_id = client_id.map(Arc::from);
         }
+        node.quotas.refresh(&mut self.context.meter, &self.context.caller);
         if key == ApiKey::ApiVersions && version > api_versions::VERSIONS.1 {
             let answer = reply(key, 0, correlation_id, &api_versions::unsupported(), Vec::new());
             return Ok(DispatchedRequest::Barrier(Box::pin(async move { answer })));
@@ -57,7 +61,7 @@ impl ClientService {
             return Err(RequestError::NotServed { key: key.code(), version });
         };
         let measured = move |answer| with_metrics(node, key, began, answer);
-        let body = match api.handler {
+        let body: ResponseBodyFuture = match api.handler {
             Handler::Pipelined(begin) => {
                 let pipelined = move |answer| DispatchedRequest::Pipelined(measured(answer));
                 let request = RequestFrame { frame, body_at, correlation_id };
@@ -70,14 +74,17 @@ impl ClientService {
                     }
                 });
             }
-            Handler::Serial(handle) => handle(context, frame.split_off(body_at).freeze()),
+            Handler::Serial(handle) => {
+                Box::pin(answer(api, handle, context, frame.split_off(body_at).freeze()))
+            }
             Handler::Controller { refuse, .. } => {
                 Box::pin(forward_or_refuse(context, key, frame.split_off(body_at).freeze(), refuse))
             }
         };
+        let meter = self.context.meter.clone();
         Ok(DispatchedRequest::Barrier(measured(Box::pin(async move {
             let mut writer = start_response(key, version, correlation_id);
-            writer.share(&body.await?);
+            writer.share(&meter.throttle_response(key, version, body.await?));
             Ok(Reply::Segments(response_segments(writer, Vec::new())))
         }))))
     }
@@ -85,13 +92,35 @@ impl ClientService {
 
 impl RequestService for ClientService {
     fn begin(&mut self, frame: BytesMut) -> Result<DispatchedRequest, RequestError> {
-        self.dispatch(frame).inspect_err(|_| self.context.node.metrics.request_malformed())
+        let began = self.context.node.host.clock.now();
+        let dispatched = self.dispatch(frame, began);
+        let request = dispatched.inspect_err(|_| self.context.node.metrics.request_malformed())?;
+        Ok(self.context.meter.timed(began, request))
     }
 }
 
 fn find_api(key: i16, version: i16) -> Option<&'static Api> {
     let api = &API_TABLE[API_TABLE.binary_search_by_key(&key, |api| api.key.code()).ok()?];
     (api.versions.0..=api.versions.1).contains(&version).then_some(api)
+}
+
+/// Runs the handler of a request on this node, unless the client lacks the API's right on the cluster.
+async fn answer(
+    api: &Api,
+    handle: fn(Context, Bytes) -> ResponseBodyFuture,
+    mut context: Context,
+    body: Bytes,
+) -> Result<Bytes, RequestError> {
+    if context.node.authorizer.is_enabled() {
+        context.acls = Some(context.node.image().acls().clone());
+    }
+    if let Access::Cluster(operation, refuse) = api.access
+        && let Err(error) = context.authorize_cluster(operation).await
+    {
+        let why = format!("Request {} needs {} permission.", api.key.name(), operation.constant());
+        return refuse(&context, &body, Refusal::new(error, why));
+    }
+    handle(context, body).await
 }
 
 /// Counts the answer in the metrics.
@@ -124,12 +153,16 @@ async fn forward_or_refuse(
     body: Bytes,
     refuse: ErrorResponder,
 ) -> Result<Bytes, RequestError> {
+    if let Err(why) = own_stores::check(&context, key, &body).await {
+        return refuse(&context, &body, why);
+    }
     let forwarded = forward(&context, key, context.api_version, body.clone(), FORWARD_LIMIT).await;
     forwarded.or_else(|error| {
         log_limited!(warn, key.name(), api = key.name(), %error,
             "cannot forward a request to the controller; check that a majority of voters is up");
         let code = match error {
             ForwardError::TooLarge(_) => ErrorCode::PolicyViolation,
+            ForwardError::Unsupported(_) => ErrorCode::UnsupportedVersion,
             _ => ErrorCode::RequestTimedOut,
         };
         refuse(&context, &body, Refusal::new(code, error.to_string()))
@@ -144,20 +177,11 @@ pub(super) async fn forward(
     body: Bytes,
     limit: Duration,
 ) -> Result<Bytes, ForwardError> {
-    let caller = &context.caller;
-    let forwarded = Forwarded {
-        api_key: key.code(),
-        api_version: version,
-        principal: caller.principal.to_string(),
-        client_id: caller.client_id.as_deref().unwrap_or_default().to_owned(),
-        client_address: caller.address.to_string(),
-        body,
-        deadline_ms: u64::try_from(limit.as_millis()).unwrap_or(u64::MAX),
-    };
-    context.node.quorum.forward(forwarded).await
+    context.node.quorum.forward(context.caller.forwarded_request(key, version, body, limit)).await
 }
 
 /// Answers a request that another node forwarded here. Takes and returns a body without header.
+/// The rights are those of the client that sent the request to the other node.
 ///
 /// # Errors
 /// If the request is malformed or not for the controller. `ControllerMoved` if this node is no
@@ -168,11 +192,20 @@ pub async fn answer_forwarded(
     body: Bytes,
 ) -> Result<Bytes, RequestError> {
     let version = context.api_version;
-    let handler = find_api(key, version).map(|api| &api.handler);
-    let Some(Handler::Controller { handle, .. }) = handler else {
+    let Some(api @ Api { handler: Handler::Controller { handle, .. }, .. }) =
+        find_api(key, version)
+    else {
         return Err(RequestError::NotServed { key, version });
     };
+    if context.node.authorizer.is_enabled() {
+        // Only the active controller is sure to have the newest ACLs.
+        if !context.node.quorum.is_active() {
+            return Err(RequestError::ControllerMoved);
+        }
+        context.node.authorizer.acls_loaded();
+    }
     let moved = Arc::new(AtomicBool::new(false));
-    let answer = handle(Context { moved: Some(moved.clone()), ..context }, body).await;
+    let context = Context { api_key: api.key, moved: Some(moved.clone()), ..context };
+    let answer = answer(api, *handle, context, body).await;
     if moved.load(Ordering::Relaxed) { Err(RequestError::ControllerMoved) } else { answer }
 }

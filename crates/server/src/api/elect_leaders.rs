@@ -7,7 +7,7 @@
 
 use millrace_metadata::Refusal;
 use millrace_metadata::decide::{ElectionKind, ElectionOutcome, elect};
-use millrace_model::ErrorCode;
+use millrace_model::{ErrorCode, Operation};
 use millrace_protocol::messages::elect_leaders_request::ElectLeadersRequest;
 use millrace_protocol::messages::elect_leaders_response::{
     ElectLeadersResponse, PartitionResult, ReplicaElectionResult,
@@ -23,6 +23,11 @@ pub async fn handle(
     context: &Context,
     request: &ElectLeadersRequest,
 ) -> Result<ElectLeadersResponse, Refusal> {
+    // The dispatcher cannot answer a denial here, since `refuse` does not know the version.
+    if let Err(error) = context.authorize_cluster(Operation::Alter).await {
+        let error_code = if context.api_version >= 1 { error.code() } else { 0 };
+        return Ok(ElectLeadersResponse { error_code, ..refuse(request, error.into()) });
+    }
     let kind = match request.election_type {
         0 => ElectionKind::Preferred,
         1 => ElectionKind::Unclean,
@@ -36,6 +41,10 @@ pub async fn handle(
     });
     let elect = move |image: &_| elect(image, kind, partitions.as_deref());
     let outcomes = decide(context, request.timeout_ms, elect).await?;
+    for ElectionOutcome { topic, index, .. } in outcomes.iter().filter(|of| of.result.is_ok()) {
+        let change = format_args!("elected a leader of {topic}-{index} ({kind:?})");
+        context.audit_cluster_change(Operation::Alter, change);
+    }
     let replica_election_results = by_topic(request, outcomes);
     Ok(ElectLeadersResponse { replica_election_results, ..Default::default() })
 }

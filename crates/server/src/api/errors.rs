@@ -9,6 +9,8 @@ use millrace_replication::{AppendFailure, ReadFailure, Replica};
 use millrace_storage::AppendError;
 
 use super::Context;
+pub use crate::append_errors::code_of_append;
+use crate::authorize::Granted;
 
 /// Why one partition of a request was refused.
 #[derive(Clone, Debug)]
@@ -37,36 +39,6 @@ impl From<ErrorCode> for PartitionError {
 impl From<Refusal> for PartitionError {
     fn from(Refusal { code, message, records, .. }: Refusal) -> PartitionError {
         PartitionError { error: code, message: Some(message), records }
-    }
-}
-
-/// The code for batches that were not appended, or are not known to be committed.
-pub fn code_of_append(failure: &AppendFailure) -> ErrorCode {
-    match failure {
-        AppendFailure::NotLeader => ErrorCode::NotLeaderOrFollower,
-        AppendFailure::NotEnoughReplicas { .. } => ErrorCode::NotEnoughReplicas,
-        AppendFailure::NotEnoughReplicasAfterAppend { .. } => {
-            ErrorCode::NotEnoughReplicasAfterAppend
-        }
-        AppendFailure::TimedOut => ErrorCode::RequestTimedOut,
-        AppendFailure::Offline => ErrorCode::KafkaStorageError,
-        AppendFailure::Log(error) => code_of_log(error),
-    }
-}
-
-fn code_of_log(error: &AppendError) -> ErrorCode {
-    match error {
-        AppendError::Refused(refusal) => refusal.code,
-        AppendError::Corrupt(_) => ErrorCode::CorruptMessage,
-        AppendError::LargerThanSegment { .. } => ErrorCode::RecordListTooLarge,
-        AppendError::OutOfOrderSequence(_) => ErrorCode::OutOfOrderSequenceNumber,
-        AppendError::InvalidProducerEpoch(_) => ErrorCode::InvalidProducerEpoch,
-        AppendError::PreviousBatchMissing
-        | AppendError::FencedEpoch { .. }
-        | AppendError::NotContiguous { .. }
-        | AppendError::Busy => ErrorCode::NotLeaderOrFollower,
-        AppendError::NoSpace | AppendError::Offline => ErrorCode::KafkaStorageError,
-        AppendError::Deleted => ErrorCode::UnknownTopicOrPartition,
     }
 }
 
@@ -108,9 +80,9 @@ pub type ReplicaLookup = Result<Arc<Replica>, ErrorCode>;
 /// # Errors
 /// UNKNOWN_TOPIC_OR_PARTITION where the cluster has no such partition, NOT_LEADER_OR_FOLLOWER where
 /// it is elsewhere.
-pub fn find_replica(context: &Context, topic: &str, index: i32) -> ReplicaLookup {
+pub fn find_replica(context: &Context, topic: Granted<'_>, index: i32) -> ReplicaLookup {
     let image = context.node.image();
-    let topic = image.topic_named(topic).ok_or(ErrorCode::UnknownTopicOrPartition)?.id;
+    let topic = image.topic_named(topic.name()).ok_or(ErrorCode::UnknownTopicOrPartition)?.id;
     replica_of(context, &image, PartitionId { topic, index })
 }
 

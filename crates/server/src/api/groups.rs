@@ -1,15 +1,15 @@
 //! Shared by the group APIs: sends a request to the coordinator of its group.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 
 use futures::future::join_all;
 use millrace_coordinator::group::{self, CallVariant, Request};
 use millrace_metadata::Image;
-use millrace_model::ErrorCode;
+use millrace_model::{ErrorCode, Operation, ResourceKind};
 
 use super::Context;
 use super::internal::GROUP_OFFSETS;
+use crate::authorize::java_address;
 
 /// The partition of `__consumer_offsets` that a group belongs to.
 pub fn partition_of(context: &Context, image: &Image, group: &str) -> i32 {
@@ -18,8 +18,17 @@ pub fn partition_of(context: &Context, image: &Image, group: &str) -> i32 {
     group::partition_of(group, topic.map_or_else(configured, |topic| topic.partitions))
 }
 
-/// Sends a request about one group to its coordinator, if that is this broker; errors are in the
-/// answer.
+/// Like [`ask`], for a request that needs Read on its group and no other right.
+pub async fn ask_as_member<R: CallVariant>(context: &Context, request: R) -> R::Response {
+    let group = request.group().unwrap_or_default();
+    if let Err(error) = context.authorize(Operation::Read, ResourceKind::Group, group).await {
+        return request.refuse(error);
+    }
+    ask(context, request).await
+}
+
+/// Sends an authorized request about one group to its coordinator, if that is this broker; errors
+/// are in the answer.
 pub async fn ask<R: CallVariant>(context: &Context, request: R) -> R::Response {
     let group = request.group().unwrap_or_default();
     let partition = partition_of(context, &context.node.image(), group);
@@ -53,11 +62,17 @@ pub async fn try_partition<R: CallVariant>(
 }
 
 /// Sends a request about several groups to their coordinators, each with the groups that it has.
+/// Groups on which the client lacks `operation` are refused.
 pub async fn ask_each<R: CallVariant<Response = Vec<Answer>>, Answer>(
     context: &Context,
+    operation: Operation,
     groups: Vec<String>,
     request: fn(Vec<String>) -> R,
 ) -> Vec<Answer> {
+    let names = groups.iter().map(String::as_str);
+    let grants = context.authorize_each(operation, ResourceKind::Group, names).await;
+    let (groups, denied): (Vec<_>, _) = groups.into_iter().partition(|group| grants.allows(group));
+    let refused = request(denied).refuse(ErrorCode::GroupAuthorizationFailed);
     let image = context.node.image();
     let mut by_partition: BTreeMap<i32, Vec<String>> = BTreeMap::new();
     for group in groups {
@@ -66,7 +81,8 @@ pub async fn ask_each<R: CallVariant<Response = Vec<Answer>>, Answer>(
     }
     let asked = by_partition.into_iter();
     let asked = asked.map(|(partition, groups)| ask_partition(context, partition, request(groups)));
-    join_all(asked).await.into_iter().flatten().collect()
+    let answers = join_all(asked).await.into_iter().flatten();
+    refused.into_iter().chain(answers).collect()
 }
 
 fn client_info<R: CallVariant>(context: &Context) -> group::ClientInfo {
@@ -79,33 +95,6 @@ fn client_info<R: CallVariant>(context: &Context) -> group::ClientInfo {
         client_id: caller.client_id.as_deref().unwrap_or_default().to_owned(),
         client_host: java_address(caller.address.ip()),
         fresh_id: context.node.host.random.uuid(),
-    }
-}
-
-/// An address as Java prints one without a name (`InetAddress.toString`).
-fn java_address(address: IpAddr) -> String {
-    match address.to_canonical() {
-        IpAddr::V4(address) => format!("/{address}"),
-        IpAddr::V6(address) => {
-            let parts = address.segments().map(|part| format!("{part:x}"));
-            format!("/{}", parts.join(":"))
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn addresses_are_printed_as_java_does() {
-        for (address, expected) in [
-            ("127.0.0.1", "/127.0.0.1"),
-            ("::1", "/0:0:0:0:0:0:0:1"),
-            ("::ffff:10.0.0.7", "/10.0.0.7"),
-            ("2001:db8::a", "/2001:db8:0:0:0:0:0:a"),
-        ] {
-            assert_eq!(java_address(address.parse().unwrap()), expected);
-        }
+        visible_topics: context.visible_topics(),
     }
 }

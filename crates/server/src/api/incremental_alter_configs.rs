@@ -15,14 +15,14 @@ use millrace_protocol::messages::incremental_alter_configs_response::{
     AlterConfigsResourceResponse, IncrementalAlterConfigsResponse,
 };
 
-use super::alterations::{self, Alteration, Altered, alter};
+use super::alterations::{self, Alteration, Altered, alter, audit};
 use super::{Context, code_and_message};
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 1);
 
-const SET: i8 = 0;
-const DELETE: i8 = 1;
+pub(super) const SET: i8 = 0;
+pub(super) const DELETE: i8 = 1;
 const APPEND: i8 = 2;
 const SUBTRACT: i8 = 3;
 
@@ -32,7 +32,14 @@ pub async fn handle(
     request: &IncrementalAlterConfigsRequest,
 ) -> Result<IncrementalAlterConfigsResponse, Refusal> {
     let alterations = request.resources.iter().map(read).collect();
-    Ok(respond(request, alter(context, alterations, request.validate_only, alter_configs).await))
+    let results = alter(context, alterations, request.validate_only, alter_configs).await;
+    for (resource, result) in request.resources.iter().zip(&results) {
+        if result.is_ok() && !request.validate_only {
+            let changes = resource.configs.iter().map(audited);
+            audit(context, (resource.resource_type, &resource.resource_name), "changed", changes);
+        }
+    }
+    Ok(respond(request, results))
 }
 
 /// The response to a request that failed as a whole.
@@ -61,6 +68,16 @@ fn operation(config: &AlterableConfig) -> Result<ConfigOp, Refusal> {
         APPEND => Ok(ConfigOp::Append(value)),
         SUBTRACT => Ok(ConfigOp::Subtract(value)),
         other => alterations::refuse(format!("Unknown operations type {other}")),
+    }
+}
+
+fn audited(config: &AlterableConfig) -> (&'static str, &str, Option<&str>) {
+    let (name, value) = (config.name.as_str(), config.value.as_deref());
+    match config.config_operation {
+        DELETE => ("delete", name, None),
+        APPEND => ("append", name, value),
+        SUBTRACT => ("subtract", name, value),
+        _ => ("set", name, value),
     }
 }
 

@@ -11,14 +11,14 @@ use millrace_protocol::messages::join_group_request::JoinGroupRequest;
 use millrace_protocol::messages::join_group_response::JoinGroupResponse;
 
 use super::Context;
-use super::groups::ask;
+use super::groups::ask_as_member;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 9);
 
 /// Adds a member to its group.
 pub async fn handle(context: &Context, request: JoinGroupRequest) -> JoinGroupResponse {
-    let mut response = ask(context, request).await;
+    let mut response = ask_as_member(context, request).await;
     if context.api_version < 7 {
         // The name is not nullable before version 7.
         response.protocol_name.get_or_insert_default();

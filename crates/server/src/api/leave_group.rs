@@ -6,12 +6,12 @@ use millrace_protocol::messages::leave_group_request::LeaveGroupRequest;
 use millrace_protocol::messages::leave_group_response::LeaveGroupResponse;
 
 use super::Context;
-use super::groups::ask;
+use super::groups::ask_as_member;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 5);
 
 /// Removes members from their group.
 pub async fn handle(context: &Context, request: LeaveGroupRequest) -> LeaveGroupResponse {
-    ask(context, request).await
+    ask_as_member(context, request).await
 }

@@ -4,7 +4,7 @@
 //!
 //! Log levels of brokers (BROKER_LOGGER) cannot be described here, so none are listed.
 
-use millrace_metadata::{Image, ResourceKind};
+use millrace_metadata::{Image, Refusal, ResourceKind};
 use millrace_model::ErrorCode;
 use millrace_protocol::messages::list_config_resources_request::ListConfigResourcesRequest;
 use millrace_protocol::messages::list_config_resources_response::{
@@ -37,6 +37,11 @@ pub async fn handle(
         names.map(move |name| ConfigResource::new(name, kind.code()))
     });
     ListConfigResourcesResponse { config_resources: resources.collect(), ..Default::default() }
+}
+
+/// The response to a request that failed as a whole.
+pub fn refuse(_request: &ListConfigResourcesRequest, why: Refusal) -> ListConfigResourcesResponse {
+    ListConfigResourcesResponse { error_code: why.code.code(), ..Default::default() }
 }
 
 /// The requested kinds, or all for an empty list. `None` if a kind is unknown.

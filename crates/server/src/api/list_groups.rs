@@ -2,10 +2,10 @@
 //!
 //! - 1: throttle time; 3: flexible; 4: states (KIP-518); 5: types (KIP-848).
 //!
-//! Each broker lists the groups that it coordinates.
+//! Each broker lists the groups that it coordinates and the client may describe.
 
 use futures::future::join_all;
-use millrace_model::ErrorCode;
+use millrace_model::{ErrorCode, Operation, ResourceKind};
 use millrace_protocol::messages::list_groups_request::ListGroupsRequest;
 use millrace_protocol::messages::list_groups_response::ListGroupsResponse;
 
@@ -29,6 +29,11 @@ pub async fn handle(context: &Context, request: ListGroupsRequest) -> ListGroups
                 return ListGroupsResponse { error_code: error.code(), ..Default::default() };
             }
         }
+    }
+    if !context.may_on_cluster(Operation::Describe).await {
+        let names = response.groups.iter().map(|group| group.group_id.as_str());
+        let grants = context.filter(Operation::Describe, ResourceKind::Group, names).await;
+        response.groups.retain(|group| grants.allows(&group.group_id));
     }
     response
 }

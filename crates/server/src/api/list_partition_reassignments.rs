@@ -3,7 +3,7 @@
 //! Lists the reassignments in this node's image. If one reassignment was adding a replica and its
 //! replacement drops it, the replica is listed as both adding and removing.
 
-use millrace_metadata::{Image, Partition};
+use millrace_metadata::{Image, Partition, Refusal};
 use millrace_model::PartitionId;
 use millrace_protocol::messages::list_partition_reassignments_request::ListPartitionReassignmentsRequest;
 use millrace_protocol::messages::list_partition_reassignments_response::{
@@ -28,6 +28,15 @@ pub async fn handle(
         }
     };
     ListPartitionReassignmentsResponse { error_message: None, topics, ..Default::default() }
+}
+
+/// The response to a request that failed as a whole.
+pub fn refuse(
+    _request: &ListPartitionReassignmentsRequest,
+    why: Refusal,
+) -> ListPartitionReassignmentsResponse {
+    let (error_code, error_message) = (why.code.code(), why.message);
+    ListPartitionReassignmentsResponse { error_code, error_message, ..Default::default() }
 }
 
 fn everywhere(image: &Image) -> Vec<OngoingTopicReassignment> {

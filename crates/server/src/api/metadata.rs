@@ -15,18 +15,22 @@
 //! `num.partitions` and `default.replication.factor`. Kafka answers UNKNOWN_TOPIC_OR_PARTITION and
 //! creates it in the background; Millrace does so only if creation is slow. Metadata requests do
 //! not create internal topics.
+//!
+//! A list of all topics has only those that the client may describe. A topic that it names and may
+//! not describe gets TOPIC_AUTHORIZATION_FAILED, whether it exists or not.
 
 use std::collections::BTreeSet;
 
 use millrace_metadata::{Image, Partition, Topic};
-use millrace_model::{BrokerId, ErrorCode, TopicId, TopicName};
+use millrace_model::{BrokerId, ErrorCode, Operation, ResourceKind, TopicId, TopicName};
 use millrace_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
 use millrace_protocol::messages::metadata_response::{
     MetadataResponse, MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
 
 use super::internal::is_internal;
-use super::{CLUSTER_OPERATIONS, Context, TOPIC_OPERATIONS};
+use super::{Context, authorized};
+use crate::authorize::Grants;
 use crate::node::endpoint;
 
 pub(super) mod auto_creation;
@@ -40,23 +44,31 @@ pub async fn handle(context: &Context, request: MetadataRequest) -> MetadataResp
         return refused(&request, error);
     }
     let wanted = Selection::of(&request, context.api_version);
+    let mut image = context.node.image();
+    let grants = wanted.authorize(context, &image).await;
+    let mut not_creatable = BTreeSet::new();
     if let Selection::Named(names) = &wanted
         && request.allow_auto_topic_creation
     {
-        auto_creation::create_missing(context, names).await;
+        not_creatable = auto_creation::create_missing(context, names, &grants).await;
+        image = context.node.image();
     }
-    let image = context.node.image();
     let view = View {
         image: &image,
+        grants,
+        not_creatable,
         unreachable: context.node.unreachable_brokers(),
         listener: context.listener(),
         api_version: context.api_version,
     };
     let mut topics = view.topics(&wanted);
     if request.include_topic_authorized_operations {
-        for topic in topics.iter_mut().filter(|topic| topic.name.is_some()) {
-            topic.topic_authorized_operations = TOPIC_OPERATIONS;
-        }
+        let denied = ErrorCode::TopicAuthorizationFailed.code();
+        let fields =
+            topics.iter_mut().filter(|topic| topic.error_code != denied).filter_map(|topic| {
+                Some((topic.name.as_deref()?, &mut topic.topic_authorized_operations))
+            });
+        authorized::report(context, ResourceKind::Topic, fields.collect()).await;
     }
     let mut response = MetadataResponse {
         brokers: view.brokers(),
@@ -66,7 +78,7 @@ pub async fn handle(context: &Context, request: MetadataRequest) -> MetadataResp
         ..Default::default()
     };
     if request.include_cluster_authorized_operations {
-        response.cluster_authorized_operations = CLUSTER_OPERATIONS;
+        response.cluster_authorized_operations = authorized::on_cluster(context).await;
     }
     response
 }
@@ -92,6 +104,24 @@ impl Selection<'_> {
         }
         let names = topics.iter().filter_map(|topic| topic.name.as_deref());
         Selection::Named(distinct(names))
+    }
+
+    /// The selected topics that the client may describe.
+    async fn authorize(&self, context: &Context, image: &Image) -> Grants {
+        let (operation, kind) = (Operation::Describe, ResourceKind::Topic);
+        let grants = match self {
+            Selection::All => {
+                context.filter(operation, kind, image.topics().map(|topic| topic.name.as_str()))
+            }
+            Selection::Named(names) => {
+                context.authorize_each(operation, kind, names.iter().copied())
+            }
+            Selection::Ids(ids) => {
+                let names = ids.iter().filter_map(|id| Some(image.topic(*id)?.name.as_str()));
+                context.authorize_each(operation, kind, names)
+            }
+        };
+        grants.await
     }
 }
 
@@ -130,9 +160,13 @@ pub(super) fn named_controller(context: &Context, image: &Image) -> i32 {
     named.map_or(-1, BrokerId::get)
 }
 
-/// The cluster as clients of one listener see it.
+/// The cluster as one client sees it.
 struct View<'a> {
     image: &'a Image,
+    /// The topics that the client may describe.
+    grants: Grants,
+    /// Missing topics that the client may not create.
+    not_creatable: BTreeSet<&'a str>,
     /// Brokers that miss heartbeats. They are left out.
     unreachable: BTreeSet<BrokerId>,
     listener: &'a str,
@@ -156,13 +190,21 @@ impl View<'_> {
 
     fn topics(&self, wanted: &Selection<'_>) -> Vec<MetadataResponseTopic> {
         match wanted {
-            Selection::All => self.image.topics().map(|topic| self.topic(topic)).collect(),
+            Selection::All => {
+                let shown = self.image.topics().filter(|t| self.grants.allows(t.name.as_str()));
+                shown.map(|topic| self.topic(topic)).collect()
+            }
             Selection::Named(names) => names.iter().map(|name| self.named(name)).collect(),
             Selection::Ids(ids) => ids.iter().map(|id| self.identified(*id)).collect(),
         }
     }
 
     fn named(&self, name: &str) -> MetadataResponseTopic {
+        if !self.grants.allows(name) || self.not_creatable.contains(name) {
+            let (error_code, name) =
+                (ErrorCode::TopicAuthorizationFailed.code(), Some(name.into()));
+            return MetadataResponseTopic { error_code, name, ..Default::default() };
+        }
         match self.image.topic_named(name) {
             Some(topic) => self.topic(topic),
             None => MetadataResponseTopic {
@@ -175,15 +217,12 @@ impl View<'_> {
     }
 
     fn identified(&self, id: TopicId) -> MetadataResponseTopic {
-        match self.image.topic(id) {
-            Some(topic) => self.topic(topic),
-            None => MetadataResponseTopic {
-                error_code: ErrorCode::UnknownTopicId.code(),
-                name: None,
-                topic_id: id.0,
-                ..Default::default()
-            },
-        }
+        let error_code = match self.image.topic(id) {
+            Some(topic) if self.grants.allows(topic.name.as_str()) => return self.topic(topic),
+            Some(_) => ErrorCode::TopicAuthorizationFailed.code(),
+            None => ErrorCode::UnknownTopicId.code(),
+        };
+        MetadataResponseTopic { error_code, name: None, topic_id: id.0, ..Default::default() }
     }
 
     fn topic(&self, topic: &Topic) -> MetadataResponseTopic {

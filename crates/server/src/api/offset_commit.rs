@@ -6,8 +6,9 @@
 //! Partitions that do not exist are refused here. The coordinator's results follow them in the
 //! response.
 
-use millrace_metadata::Image;
-use millrace_model::{ErrorCode, PartitionId, TopicId};
+use millrace_coordinator::group::GroupRequest;
+use millrace_metadata::{Image, Topic};
+use millrace_model::{ErrorCode, Operation, PartitionId, ResourceKind, TopicId};
 use millrace_protocol::messages::offset_commit_request::{
     OffsetCommitRequest, OffsetCommitRequestTopic,
 };
@@ -17,6 +18,7 @@ use millrace_protocol::messages::offset_commit_response::{
 
 use super::Context;
 use super::groups::ask;
+use crate::authorize::Grants;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (2, 10);
@@ -26,8 +28,17 @@ const BY_ID: i16 = 10;
 
 /// Commits a group's offsets.
 pub async fn handle(context: &Context, mut request: OffsetCommitRequest) -> OffsetCommitResponse {
-    let image = context.node.image();
-    let resolve = |topic| resolve(&image, topic, context.api_version);
+    let group = context.authorize(Operation::Read, ResourceKind::Group, &request.group_id).await;
+    if let Err(error) = group {
+        return request.refuse(error);
+    }
+    let (image, version) = (context.node.image(), context.api_version);
+    let names = request.topics.iter().filter_map(|topic| match version {
+        BY_ID.. => Some(find_topic(&image, topic, version)?.name.as_str()),
+        _ => Some(topic.name.as_str()),
+    });
+    let grants = context.authorize_each(Operation::Read, ResourceKind::Topic, names).await;
+    let resolve = |topic| resolve(&image, &grants, topic, version);
     let mut refused: Vec<_> = request.topics.iter_mut().filter_map(resolve).collect();
     request.topics.retain(|topic| !topic.partitions.is_empty());
     if request.topics.is_empty() {
@@ -39,22 +50,35 @@ pub async fn handle(context: &Context, mut request: OffsetCommitRequest) -> Offs
     response
 }
 
-/// Fills in the name and id of `topic`, and removes the partitions that do not exist. Returns the
-/// response for the removed partitions.
+fn find_topic<'a>(
+    image: &'a Image,
+    topic: &OffsetCommitRequestTopic,
+    version: i16,
+) -> Option<&'a Topic> {
+    match version {
+        BY_ID.. => image.topic(TopicId(topic.topic_id)).map(AsRef::as_ref),
+        _ => image.topic_named(&topic.name).map(AsRef::as_ref),
+    }
+}
+
+/// Fills in the name and id of `topic`, and removes the partitions that are denied or do not exist.
+/// Returns the response for the removed partitions.
 fn resolve(
     image: &Image,
+    grants: &Grants,
     topic: &mut OffsetCommitRequestTopic,
     version: i16,
 ) -> Option<OffsetCommitResponseTopic> {
-    let known = match version {
-        BY_ID.. => image.topic(TopicId(topic.topic_id)),
-        _ => image.topic_named(&topic.name),
+    let known = find_topic(image, topic, version);
+    let granted = match known {
+        Some(known) => grants.get(known.name.as_str()),
+        None if version >= BY_ID => Err(ErrorCode::UnknownTopicId),
+        None => grants.get(&topic.name),
     };
-    let mut error = ErrorCode::UnknownTopicOrPartition;
-    match known {
-        Some(known) => (topic.name, topic.topic_id) = (known.name.as_str().to_owned(), known.id.0),
-        None if version >= BY_ID => error = ErrorCode::UnknownTopicId,
-        None => {}
+    let error = granted.err().unwrap_or(ErrorCode::UnknownTopicOrPartition);
+    let known = granted.ok().and(known);
+    if let Some(known) = known {
+        (topic.name, topic.topic_id) = (known.name.as_str().to_owned(), known.id.0);
     }
     let find = |index| image.partition(PartitionId { topic: known?.id, index });
     let missing = topic.partitions.extract_if(.., |p| find(p.partition_index).is_none());

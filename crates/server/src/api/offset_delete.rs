@@ -2,7 +2,8 @@
 //!
 //! Topics and partitions that do not exist are refused here.
 
-use millrace_model::{ErrorCode, PartitionId};
+use millrace_coordinator::group::GroupRequest;
+use millrace_model::{ErrorCode, Operation, PartitionId, ResourceKind};
 use millrace_protocol::messages::offset_delete_request::OffsetDeleteRequest;
 use millrace_protocol::messages::offset_delete_response::{
     OffsetDeleteResponse, OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
@@ -16,13 +17,21 @@ pub const VERSIONS: (i16, i16) = (0, 0);
 
 /// Deletes a group's offsets for partitions that none of its members subscribe to.
 pub async fn handle(context: &Context, mut request: OffsetDeleteRequest) -> OffsetDeleteResponse {
+    let group = request.group_id.clone();
+    if let Err(error) = context.authorize(Operation::Delete, ResourceKind::Group, &group).await {
+        return request.refuse(error);
+    }
+    let names = request.topics.iter().map(|topic| topic.name.as_str());
+    let grants = context.authorize_each(Operation::Read, ResourceKind::Topic, names).await;
     let image = context.node.image();
     let mut refused = Vec::new();
     for topic in &mut request.topics {
-        let id = image.topic_named(&topic.name).map(|topic| topic.id);
+        let granted = grants.get(&topic.name);
+        let id =
+            granted.ok().and_then(|topic| image.topic_named(topic.name())).map(|topic| topic.id);
         let find = |index| image.partition(PartitionId { topic: id?, index });
         let missing = topic.partitions.extract_if(.., |p| find(p.partition_index).is_none());
-        let code = ErrorCode::UnknownTopicOrPartition.code();
+        let code = granted.err().unwrap_or(ErrorCode::UnknownTopicOrPartition).code();
         let missing: Vec<_> =
             missing.map(|p| OffsetDeleteResponsePartition::new(p.partition_index, code)).collect();
         if !missing.is_empty() {
@@ -35,6 +44,7 @@ pub async fn handle(context: &Context, mut request: OffsetDeleteRequest) -> Offs
     }
     let mut response = ask(context, request).await;
     if response.error_code == 0 {
+        response.topics.iter().for_each(|topic| audit(context, &group, topic));
         for topic in refused {
             match response.topics.iter_mut().find(|known| known.name == topic.name) {
                 Some(known) => known.partitions.extend(topic.partitions),
@@ -43,4 +53,13 @@ pub async fn handle(context: &Context, mut request: OffsetDeleteRequest) -> Offs
         }
     }
     response
+}
+
+fn audit(context: &Context, group: &str, topic: &OffsetDeleteResponseTopic) {
+    let deleted = topic.partitions.iter().filter(|partition| partition.error_code == 0);
+    let deleted: Vec<i32> = deleted.map(|partition| partition.partition_index).collect();
+    if !deleted.is_empty() {
+        let change = format_args!("deleted the offsets of {}, partitions {deleted:?}", topic.name);
+        context.audit_change(Operation::Delete, ResourceKind::Group, group, change);
+    }
 }

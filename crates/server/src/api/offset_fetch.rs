@@ -7,7 +7,7 @@
 use futures::future::join_all;
 use millrace_coordinator::group::FetchOffsets;
 use millrace_metadata::Image;
-use millrace_model::{ErrorCode, TopicId, Uuid};
+use millrace_model::{ErrorCode, Operation, ResourceKind, TopicId, Uuid};
 use millrace_protocol::messages::offset_fetch_request::{
     OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics,
 };
@@ -56,21 +56,42 @@ async fn fetch(
     mut group: OffsetFetchRequestGroup,
     require_stable: bool,
 ) -> OffsetFetchResponseGroup {
-    if context.api_version < BY_ID {
-        return ask(context, FetchOffsets { group, require_stable }).await;
+    let granted =
+        context.authorize(Operation::Describe, ResourceKind::Group, &group.group_id).await;
+    if let Err(error) = granted {
+        let (group_id, error_code) = (group.group_id, error.code());
+        return OffsetFetchResponseGroup { group_id, error_code, ..Default::default() };
     }
-    let image = context.node.image();
-    let unknown = group.topics.as_mut().map(|topics| name_topics(&image, topics));
-    let mut answer = match (&group.topics, &unknown) {
-        (Some(known), Some(unknown)) if known.is_empty() && !unknown.is_empty() => {
-            OffsetFetchResponseGroup { group_id: group.group_id, ..Default::default() }
-        }
-        _ => ask(context, FetchOffsets { group, require_stable }).await,
+    let Some(topics) = &mut group.topics else {
+        return fetch_all(context, FetchOffsets { group, require_stable }).await;
     };
-    match unknown {
-        None => identify_topics(&image, &mut answer.topics),
-        Some(unknown) if answer.error_code == 0 => answer.topics.extend(unknown),
-        Some(_) => {}
+    let mut refused = match context.api_version {
+        BY_ID.. => name_topics(&context.node.image(), topics),
+        _ => Vec::new(),
+    };
+    let names = topics.iter().map(|topic| topic.name.as_str());
+    let grants = context.authorize_each(Operation::Describe, ResourceKind::Topic, names).await;
+    let denied = topics.extract_if(.., |topic| !grants.allows(&topic.name));
+    refused.extend(denied.map(|topic| failed(&topic, ErrorCode::TopicAuthorizationFailed.code())));
+    let mut answer = if topics.is_empty() && !refused.is_empty() {
+        OffsetFetchResponseGroup { group_id: group.group_id, ..Default::default() }
+    } else {
+        ask(context, FetchOffsets { group, require_stable }).await
+    };
+    if answer.error_code == 0 {
+        answer.topics.extend(refused);
+    }
+    answer
+}
+
+/// The offsets of all topics that the client may describe.
+async fn fetch_all(context: &Context, request: FetchOffsets) -> OffsetFetchResponseGroup {
+    let mut answer = ask(context, request).await;
+    let names = answer.topics.iter().map(|topic| topic.name.as_str());
+    let grants = context.filter(Operation::Describe, ResourceKind::Topic, names).await;
+    answer.topics.retain(|topic| grants.allows(&topic.name));
+    if context.api_version >= BY_ID {
+        identify_topics(&context.node.image(), &mut answer.topics);
     }
     answer
 }

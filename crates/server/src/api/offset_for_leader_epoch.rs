@@ -7,7 +7,7 @@
 //! removed all records of the requested epoch, the answer is that epoch and the first offset of the
 //! next one; -1 would make the client reset its position.
 
-use millrace_model::{ErrorCode, LeaderEpoch, Offset};
+use millrace_model::{ErrorCode, LeaderEpoch, Offset, Operation};
 use millrace_protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition,
 };
@@ -17,6 +17,7 @@ use millrace_protocol::messages::offset_for_leader_epoch_response::{
 
 use super::errors::{code_of_read, find_replica};
 use super::{Context, known_epoch};
+use crate::authorize::Granted;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (2, 4);
@@ -26,15 +27,24 @@ pub async fn handle(
     context: &Context,
     request: OffsetForLeaderEpochRequest,
 ) -> OffsetForLeaderEpochResponse {
+    let names = Vec::from_iter(request.topics.iter().map(|topic| topic.topic.as_str()));
+    let (on_cluster, on_topic) = (Operation::ClusterAction, Operation::Describe);
+    let grants = context.authorize_cluster_or_topics(on_cluster, on_topic, &names).await;
     let topics = request.topics.iter().map(|topic| {
-        let partitions = topic.partitions.iter().map(|asked| respond(context, &topic.topic, asked));
+        let granted = grants.get(&topic.topic);
+        let partitions = topic.partitions.iter().map(|asked| respond(context, granted, asked));
         OffsetForLeaderTopicResult::new(topic.topic.clone(), partitions.collect())
     });
     OffsetForLeaderEpochResponse { topics: topics.collect(), ..Default::default() }
 }
 
-fn respond(context: &Context, topic: &str, asked: &OffsetForLeaderPartition) -> EpochEndOffset {
-    let found = find_replica(context, topic, asked.partition).and_then(|replica| {
+fn respond(
+    context: &Context,
+    topic: Result<Granted<'_>, ErrorCode>,
+    asked: &OffsetForLeaderPartition,
+) -> EpochEndOffset {
+    let found = topic.and_then(|topic| {
+        let replica = find_replica(context, topic, asked.partition)?;
         let checked = replica.offsets(known_epoch(asked.current_leader_epoch), false);
         checked.map_err(|failure| code_of_read(&failure))?;
         Ok(replica.log().epoch_end_for_clients(LeaderEpoch(asked.leader_epoch)))

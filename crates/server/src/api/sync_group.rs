@@ -9,12 +9,12 @@ use millrace_protocol::messages::sync_group_request::SyncGroupRequest;
 use millrace_protocol::messages::sync_group_response::SyncGroupResponse;
 
 use super::Context;
-use super::groups::ask;
+use super::groups::ask_as_member;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 5);
 
 /// Stores the leader's assignment, and returns the member's part of it.
 pub async fn handle(context: &Context, request: SyncGroupRequest) -> SyncGroupResponse {
-    ask(context, request).await
+    ask_as_member(context, request).await
 }

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use millrace_metadata::Refusal;
 use millrace_metadata::decide::{FeatureUpdate, UpgradeKind, update_features};
-use millrace_model::ErrorCode;
+use millrace_model::{ErrorCode, Operation};
 use millrace_protocol::messages::update_features_request::{
     FeatureUpdateKey, UpdateFeaturesRequest,
 };
@@ -36,6 +36,10 @@ pub async fn handle(
             why.message.unwrap_or_default()
         );
         return Err(Refusal::new(why.code, message));
+    }
+    for update in request.feature_updates.iter().filter(|_| !validate_only) {
+        let change = format_args!("set feature {} to {}", update.feature, update.max_version_level);
+        context.audit_cluster_change(Operation::Alter, change);
     }
     let listed = request.feature_updates.iter().filter(|_| context.api_version < 2);
     let code = ErrorCode::None.code();

@@ -1,34 +1,43 @@
 //! Topics that are created because a client asked about them (Kafka class
 //! `DefaultAutoTopicCreationManager`).
 
+use std::collections::BTreeSet;
 use std::error::Error;
+use std::sync::Arc;
 
 use millrace_host::log_limited;
 use millrace_metadata::Refusal;
-use millrace_model::{ErrorCode, TopicName};
+use millrace_model::{ErrorCode, Operation, Principal, TopicName};
 use millrace_protocol::api::ApiKey;
 use millrace_protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
 use millrace_protocol::messages::create_topics_response::CreateTopicsResponse;
 
 use crate::api::dispatch::forward;
 use crate::api::internal::is_internal;
-use crate::api::{Context, create_topics, decode, encode, timeout_from_ms};
+use crate::api::{Context, Session, create_topics, decode, encode, timeout_from_ms};
+use crate::authorize::{Grants, NODE_PRINCIPAL_KIND};
 
 /// How long an answer waits for its topics; clients ask again soon.
 const TIMEOUT_MS: i32 = 2_000;
 
-/// Creates the missing topics among `names`, if that is allowed. The caller finds the result in the
-/// image.
-pub async fn create_missing(context: &Context, names: &[&str]) {
-    let config = context.node.config();
-    if !config.auto_create_topics {
-        return;
+/// Creates the missing topics among `names` that are `describable`, if the broker creates topics.
+/// The caller finds the result in the image. Returns the names that the client may not create.
+pub async fn create_missing<'a>(
+    context: &Context,
+    names: &[&'a str],
+    describable: &Grants,
+) -> BTreeSet<&'a str> {
+    let (config, image) = (context.node.config(), context.node.image());
+    let is_missing = |name: &&str| describable.allows(name) && image.topic_named(name).is_none();
+    let missing: Vec<&str> = names.iter().copied().filter(is_missing).collect();
+    if !config.auto_create_topics || missing.is_empty() {
+        return BTreeSet::new();
     }
-    let image = context.node.image();
-    let missing = names.iter().filter(|name| {
-        image.topic_named(name).is_none() && !is_internal(name) && TopicName::new(name).is_ok()
-    });
+    let grants =
+        context.authorize_cluster_or_topics(Operation::Create, Operation::Create, &missing).await;
     let topics: Vec<CreatableTopic> = missing
+        .iter()
+        .filter(|name| grants.allows(name) && !is_internal(name) && TopicName::new(name).is_ok())
         .map(|name| CreatableTopic {
             name: (*name).to_owned(),
             num_partitions: config.num_partitions,
@@ -37,12 +46,23 @@ pub async fn create_missing(context: &Context, names: &[&str]) {
         })
         .collect();
     if !topics.is_empty() {
-        create(context, topics).await;
+        request_creation(context, topics).await;
     }
+    missing.into_iter().filter(|name| !grants.allows(name)).collect()
+}
+
+/// Creates internal topics in the name of this node, so the client needs no right to create them.
+pub async fn create(context: &Context, topics: Vec<CreatableTopic>) {
+    let node = Principal::new(NODE_PRINCIPAL_KIND, &context.node.id.to_string());
+    let Session { address, ref listener, listener_kind, protocol, .. } = *context.caller;
+    let session = Session::new(node, address, listener.clone(), listener_kind, protocol);
+    let mut as_node = context.clone();
+    as_node.caller.session = Arc::new(session);
+    request_creation(&as_node, topics).await;
 }
 
 /// Asks the controller to create `topics` and waits briefly for it. Failures are only logged.
-pub async fn create(context: &Context, topics: Vec<CreatableTopic>) {
+async fn request_creation(context: &Context, topics: Vec<CreatableTopic>) {
     let request = CreateTopicsRequest { topics, timeout_ms: TIMEOUT_MS, ..Default::default() };
     let response = send(context, &request).await.unwrap_or_else(|error| {
         let why = Refusal::new(ErrorCode::RequestTimedOut, error.to_string());
