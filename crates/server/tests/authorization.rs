@@ -1,0 +1,10 @@
+//! What clients may do under ACLs or a policy service, and what the audit log says about it.
+
+#[macro_use]
+mod call;
+mod acls;
+mod audit;
+mod bench;
+mod matrix;
+mod policy_service;
+mod requests;

@@ -1,0 +1,181 @@
+//! What the matrix does not show: withdrawn rights, hidden names, and work on a client's behalf.
+
+use millrace_model::{Operation, Uuid};
+use millrace_server::audit::{Audit, Requester};
+use millrace_server::authorize::Authorizer;
+
+use super::bench::{Bench, until};
+use super::requests::{CONSUMERS, GROUP, TOPIC, batch, request};
+use crate::topics::create;
+
+#[tokio::test]
+async fn a_withdrawn_right_holds_for_the_next_request_of_an_open_connection() {
+    let mut bench = Bench::start("").await;
+    let id = create(&mut bench.admin, TOPIC, 1).await;
+    let alice = &mut bench.login("alice").await;
+    let produce = request("Produce", "", 13, id);
+    bench.add(&["Allow alice Write Topic topic-a", "Allow alice Read Topic topic-a"]).await;
+    produce.by(alice).await.succeeds();
+    let open = call!(Fetch 12; session_epoch: 0,
+        topics[topic: TOPIC, partitions[fetch_offset: 1, partition_max_bytes: 1_000]]);
+    let session = i32::try_from(open.by(alice).await.succeeds().numbers("session_id")[0]).unwrap();
+    let go_on = |epoch| call!(Fetch 12; session_id: session, session_epoch: epoch);
+    go_on(1).by(alice).await.succeeds();
+
+    bench.remove(Some("alice")).await;
+    produce.by(alice).await.fails(29);
+    assert_eq!(produce.by(&mut bench.admin).await.numbers("base_offset"), [1]);
+    let denied = go_on(2).by(alice).await.fails(29);
+    assert!(!denied.shows("value") && denied.numbers("high_watermark") == [-1], "{denied:?}");
+
+    bench.add(&["Allow alice Read Topic *"]).await;
+    assert!(go_on(3).by(alice).await.succeeds().shows("value"));
+    produce.by(alice).await.fails(29);
+}
+
+#[tokio::test]
+async fn rights_on_a_topic_make_neither_a_follower_nor_a_transaction() {
+    let mut bench = Bench::start("").await;
+    let id = create(&mut bench.admin, TOPIC, 1).await;
+    bench.add(&["Allow alice All Topic *", "Allow alice Write TransactionalId own"]).await;
+    let alice = &mut bench.login("alice").await;
+    request("Produce", "", 12, id).by(alice).await.succeeds();
+    // CVE-2018-1288: a client fetched as a follower.
+    assert!(!request("Fetch", "follower", 12, id).by(alice).await.fails(29).shows("value"));
+    // CVE-2018-17196: the header of a request hid a transactional batch.
+    let (plain, transactional) = (batch(false), batch(true));
+    for header in [None, Some("foreign")] {
+        let produce = call!(Produce 11; transactional_id: header, acks: -1, topic_data[name: TOPIC,
+            partition_data[records: Some(&plain)],
+            partition_data[index: 1, records: Some(&transactional)]]);
+        produce.by(alice).await.fails(53);
+    }
+    assert_eq!(request("Produce", "", 12, id).by(alice).await.numbers("base_offset"), [1]);
+}
+
+/// CVE-2024-27309: after the removal of one rule, Kafka took a DENY of the resource for an ALLOW.
+#[tokio::test]
+async fn a_deny_outlasts_removals_snapshots_and_a_restart() {
+    let settings =
+        "allow.everyone.if.no.acl.found=true\nmillrace.metadata.entries.between.snapshots=10";
+    let mut bench = Bench::start(settings).await;
+    let describe = request("Metadata", "", 12, create(&mut bench.admin, TOPIC, 1).await);
+    describe.by(&mut bench.login("alice").await).await.succeeds();
+    bench.add(&["Allow * Read Topic topic-a", "Deny alice All Topic topic-a"]).await;
+    for _ in 0..10 {
+        bench.add(&["Deny bob All Topic topic-a"]).await;
+        bench.remove(Some("bob")).await;
+    }
+    bench.node = bench.node.restart().await;
+    describe.by(&mut bench.login("alice").await).await.fails(29);
+    describe.by(&mut bench.login("bob").await).await.succeeds();
+}
+
+#[tokio::test]
+async fn a_denial_tells_neither_that_a_topic_exists_nor_its_name_or_id() {
+    let mut bench = Bench::start("").await;
+    let alice = &mut bench.login("alice").await;
+    bench.add(&["Allow alice All Group *", "Allow alice All TransactionalId *"]).await;
+    let by_name = [
+        ("Metadata", "", 12),
+        ("Produce", "", 12),
+        ("Fetch", "", 12),
+        ("ListOffsets", "", 9),
+        ("OffsetCommit", "", 9),
+        ("OffsetFetch", "", 9),
+        ("OffsetDelete", "", 0),
+        ("DeleteTopics", TOPIC, 6),
+        ("DeleteRecords", "", 2),
+        ("CreatePartitions", "", 3),
+        ("DescribeConfigs", "", 4),
+        ("AlterConfigs", "", 2),
+        ("DescribeProducers", "", 0),
+        ("DescribeTopicPartitions", "", 0),
+        ("OffsetForLeaderEpoch", "", 4),
+        ("AddPartitionsToTxn", "", 3),
+        ("TxnOffsetCommit", "", 4),
+    ];
+    let mut while_missing = Vec::new();
+    for (api, variant, version) in by_name {
+        let call = request(api, variant, version, Uuid::ZERO);
+        while_missing.push((call.by(alice).await.fails(29), call));
+    }
+    let id = create(&mut bench.admin, TOPIC, 1).await;
+    for (expected, call) in while_missing {
+        assert_eq!(call.by(alice).await.0, expected.0);
+    }
+    let delete = call!(DeleteTopics 6; timeout_ms: 10_000, topics[name: None, topic_id: id]);
+    for by_id in [&delete, &request("Metadata", "by-id", 12, id), &request("Produce", "", 13, id)] {
+        assert!(!by_id.by(alice).await.fails(29).shows(TOPIC));
+    }
+    bench.add(&["Allow alice Describe Topic topic-a"]).await;
+    assert!(delete.by(alice).await.fails(29).shows(TOPIC));
+    let described = request("Metadata", "by-id", 12, id).by(alice).await.succeeds();
+    assert_eq!(described.numbers("partition_index"), [0]);
+}
+
+#[tokio::test]
+async fn a_consumer_gets_its_coordinator_and_only_the_topics_that_it_may_describe() {
+    let mut bench = Bench::start("").await;
+    let id = create(&mut bench.admin, TOPIC, 1).await;
+    create(&mut bench.admin, "topic-secret", 1).await;
+    bench.add(&["Allow alice Read Group group-", "Allow alice Read Topic topic-a"]).await;
+    let alice = &mut bench.login("alice").await;
+    let own = call!(CreateTopics 7; topics[name = "__consumer_offsets", num_partitions: 1]);
+    own.by(alice).await.fails(29);
+    until(&[], request("FindCoordinator", "", 4, id), alice).await;
+    let join = call!(ConsumerGroupHeartbeat 1; group_id = CONSUMERS, member_id = "m",
+        rebalance_timeout_ms: 1, subscribed_topic_regex = ".*", topic_partitions: Some(Vec::new()));
+    let joined = until(&[], join, alice).await;
+    assert!(joined.shows(&format!("{id:?}")) && joined.0.matches("topic_id").count() == 1);
+
+    request("OffsetCommit", "", 9, id).by(alice).await.succeeds();
+    let bits = i64::from(Operation::Read.bit() | Operation::Describe.bit());
+    for call in [
+        call!(Metadata 12; topics: None, include_topic_authorized_operations: true),
+        call!(DescribeTopicPartitions 0;),
+        call!(DescribeGroups 5; groups = GROUP, include_authorized_operations: true),
+        call!(ConsumerGroupDescribe 1; group_ids = CONSUMERS, include_authorized_operations: true),
+    ] {
+        let answer = call.by(alice).await.succeeds();
+        assert_eq!(answer.numbers("authorized_operations")[0], bits, "{answer:?}");
+        assert!(!answer.shows("secret"));
+    }
+}
+
+#[tokio::test]
+async fn an_authorizer_fails_closed_at_its_start() {
+    let bench = Bench::start("allow.everyone.if.no.acl.found=true").await;
+    let node = bench.node.broker.node();
+    let start = async |name: &str, value: &str| {
+        let changed = [(name.to_owned(), value.to_owned())].into();
+        let settings = node.config().settings.with_dynamic(&changed, &Default::default());
+        Authorizer::new(&settings, &node.host, Audit::start(&settings, &node.host).await?).await
+    };
+    for (name, value, words) in [
+        ("authorizer.class.name", "kafka.security.authorizer.AclAuthorizer", "no Java classes"),
+        ("authorizer.class.name", "", "super.users would have no effect"),
+        ("authorizer.class.name", "org.openpolicyagent.kafka.OpaAuthorizer", "opa.authorizer.url"),
+        ("super.users", "admin", "Write User:admin"),
+        ("early.start.listeners", "CONTROLLER,USERS", "Remove USERS"),
+        ("millrace.audit.file", bench.node.path().to_str().unwrap(), "Cannot open"),
+    ] {
+        let error = start(name, value).await.err().unwrap().to_string();
+        assert!(error.contains(words), "{error}");
+    }
+    let authorizer = start("super.users", "User:admin").await.unwrap();
+    let admits = async |user| {
+        let requester = Requester {
+            principal: millrace_model::Principal::user(user),
+            address: ([127, 0, 0, 1], 1).into(),
+            listener: "CONTROLLER".into(),
+            protocol: "SSL",
+            client_id: None,
+            api: None,
+        };
+        authorizer.admits_node(&node.image(), &requester).await
+    };
+    assert!(admits("admin").await && !admits("alice").await);
+    authorizer.acls_loaded();
+    assert!(admits("alice").await);
+}

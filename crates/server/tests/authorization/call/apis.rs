@@ -1,0 +1,123 @@
+//! The request and response of each API, under one name.
+
+macro_rules! apis {
+    ($($api:ident: $from:ident::$request:ident, $to:ident::$response:ident;)*) => {$(
+        #[allow(non_snake_case, reason = "named as the API")]
+        pub mod $api {
+            pub use millrace_protocol::messages::$from::$request as Request;
+            pub use millrace_protocol::messages::$to::$response as Response;
+        }
+    )*};
+}
+
+apis! {
+    AddOffsetsToTxn: add_offsets_to_txn_request::AddOffsetsToTxnRequest,
+        add_offsets_to_txn_response::AddOffsetsToTxnResponse;
+    AddPartitionsToTxn: add_partitions_to_txn_request::AddPartitionsToTxnRequest,
+        add_partitions_to_txn_response::AddPartitionsToTxnResponse;
+    AlterClientQuotas: alter_client_quotas_request::AlterClientQuotasRequest,
+        alter_client_quotas_response::AlterClientQuotasResponse;
+    AlterConfigs: alter_configs_request::AlterConfigsRequest,
+        alter_configs_response::AlterConfigsResponse;
+    AlterPartitionReassignments:
+        alter_partition_reassignments_request::AlterPartitionReassignmentsRequest,
+        alter_partition_reassignments_response::AlterPartitionReassignmentsResponse;
+    AlterReplicaLogDirs: alter_replica_log_dirs_request::AlterReplicaLogDirsRequest,
+        alter_replica_log_dirs_response::AlterReplicaLogDirsResponse;
+    AlterUserScramCredentials:
+        alter_user_scram_credentials_request::AlterUserScramCredentialsRequest,
+        alter_user_scram_credentials_response::AlterUserScramCredentialsResponse;
+    ApiVersions: api_versions_request::ApiVersionsRequest,
+        api_versions_response::ApiVersionsResponse;
+    ConsumerGroupDescribe: consumer_group_describe_request::ConsumerGroupDescribeRequest,
+        consumer_group_describe_response::ConsumerGroupDescribeResponse;
+    ConsumerGroupHeartbeat: consumer_group_heartbeat_request::ConsumerGroupHeartbeatRequest,
+        consumer_group_heartbeat_response::ConsumerGroupHeartbeatResponse;
+    CreateAcls: create_acls_request::CreateAclsRequest, create_acls_response::CreateAclsResponse;
+    CreateDelegationToken: create_delegation_token_request::CreateDelegationTokenRequest,
+        create_delegation_token_response::CreateDelegationTokenResponse;
+    CreatePartitions: create_partitions_request::CreatePartitionsRequest,
+        create_partitions_response::CreatePartitionsResponse;
+    CreateTopics: create_topics_request::CreateTopicsRequest,
+        create_topics_response::CreateTopicsResponse;
+    DeleteAcls: delete_acls_request::DeleteAclsRequest, delete_acls_response::DeleteAclsResponse;
+    DeleteGroups: delete_groups_request::DeleteGroupsRequest,
+        delete_groups_response::DeleteGroupsResponse;
+    DeleteRecords: delete_records_request::DeleteRecordsRequest,
+        delete_records_response::DeleteRecordsResponse;
+    DeleteTopics: delete_topics_request::DeleteTopicsRequest,
+        delete_topics_response::DeleteTopicsResponse;
+    DescribeAcls: describe_acls_request::DescribeAclsRequest,
+        describe_acls_response::DescribeAclsResponse;
+    DescribeClientQuotas: describe_client_quotas_request::DescribeClientQuotasRequest,
+        describe_client_quotas_response::DescribeClientQuotasResponse;
+    DescribeCluster: describe_cluster_request::DescribeClusterRequest,
+        describe_cluster_response::DescribeClusterResponse;
+    DescribeConfigs: describe_configs_request::DescribeConfigsRequest,
+        describe_configs_response::DescribeConfigsResponse;
+    DescribeDelegationToken: describe_delegation_token_request::DescribeDelegationTokenRequest,
+        describe_delegation_token_response::DescribeDelegationTokenResponse;
+    DescribeGroups: describe_groups_request::DescribeGroupsRequest,
+        describe_groups_response::DescribeGroupsResponse;
+    DescribeLogDirs: describe_log_dirs_request::DescribeLogDirsRequest,
+        describe_log_dirs_response::DescribeLogDirsResponse;
+    DescribeProducers: describe_producers_request::DescribeProducersRequest,
+        describe_producers_response::DescribeProducersResponse;
+    DescribeQuorum: describe_quorum_request::DescribeQuorumRequest,
+        describe_quorum_response::DescribeQuorumResponse;
+    DescribeTopicPartitions: describe_topic_partitions_request::DescribeTopicPartitionsRequest,
+        describe_topic_partitions_response::DescribeTopicPartitionsResponse;
+    DescribeTransactions: describe_transactions_request::DescribeTransactionsRequest,
+        describe_transactions_response::DescribeTransactionsResponse;
+    DescribeUserScramCredentials:
+        describe_user_scram_credentials_request::DescribeUserScramCredentialsRequest,
+        describe_user_scram_credentials_response::DescribeUserScramCredentialsResponse;
+    ElectLeaders: elect_leaders_request::ElectLeadersRequest,
+        elect_leaders_response::ElectLeadersResponse;
+    EndTxn: end_txn_request::EndTxnRequest, end_txn_response::EndTxnResponse;
+    ExpireDelegationToken: expire_delegation_token_request::ExpireDelegationTokenRequest,
+        expire_delegation_token_response::ExpireDelegationTokenResponse;
+    Fetch: fetch_request::FetchRequest, fetch_response::FetchResponse;
+    FindCoordinator: find_coordinator_request::FindCoordinatorRequest,
+        find_coordinator_response::FindCoordinatorResponse;
+    Heartbeat: heartbeat_request::HeartbeatRequest, heartbeat_response::HeartbeatResponse;
+    IncrementalAlterConfigs: incremental_alter_configs_request::IncrementalAlterConfigsRequest,
+        incremental_alter_configs_response::IncrementalAlterConfigsResponse;
+    InitProducerId: init_producer_id_request::InitProducerIdRequest,
+        init_producer_id_response::InitProducerIdResponse;
+    JoinGroup: join_group_request::JoinGroupRequest, join_group_response::JoinGroupResponse;
+    LeaveGroup: leave_group_request::LeaveGroupRequest, leave_group_response::LeaveGroupResponse;
+    ListConfigResources: list_config_resources_request::ListConfigResourcesRequest,
+        list_config_resources_response::ListConfigResourcesResponse;
+    ListGroups: list_groups_request::ListGroupsRequest, list_groups_response::ListGroupsResponse;
+    ListOffsets: list_offsets_request::ListOffsetsRequest,
+        list_offsets_response::ListOffsetsResponse;
+    ListPartitionReassignments:
+        list_partition_reassignments_request::ListPartitionReassignmentsRequest,
+        list_partition_reassignments_response::ListPartitionReassignmentsResponse;
+    ListTransactions: list_transactions_request::ListTransactionsRequest,
+        list_transactions_response::ListTransactionsResponse;
+    Metadata: metadata_request::MetadataRequest, metadata_response::MetadataResponse;
+    OffsetCommit: offset_commit_request::OffsetCommitRequest,
+        offset_commit_response::OffsetCommitResponse;
+    OffsetDelete: offset_delete_request::OffsetDeleteRequest,
+        offset_delete_response::OffsetDeleteResponse;
+    OffsetFetch: offset_fetch_request::OffsetFetchRequest,
+        offset_fetch_response::OffsetFetchResponse;
+    OffsetForLeaderEpoch: offset_for_leader_epoch_request::OffsetForLeaderEpochRequest,
+        offset_for_leader_epoch_response::OffsetForLeaderEpochResponse;
+    Produce: produce_request::ProduceRequest, produce_response::ProduceResponse;
+    RenewDelegationToken: renew_delegation_token_request::RenewDelegationTokenRequest,
+        renew_delegation_token_response::RenewDelegationTokenResponse;
+    SaslAuthenticate: sasl_authenticate_request::SaslAuthenticateRequest,
+        sasl_authenticate_response::SaslAuthenticateResponse;
+    SaslHandshake: sasl_handshake_request::SaslHandshakeRequest,
+        sasl_handshake_response::SaslHandshakeResponse;
+    SyncGroup: sync_group_request::SyncGroupRequest, sync_group_response::SyncGroupResponse;
+    TxnOffsetCommit: txn_offset_commit_request::TxnOffsetCommitRequest,
+        txn_offset_commit_response::TxnOffsetCommitResponse;
+    UpdateFeatures: update_features_request::UpdateFeaturesRequest,
+        update_features_response::UpdateFeaturesResponse;
+    WriteTxnMarkers: write_txn_markers_request::WriteTxnMarkersRequest,
+        write_txn_markers_response::WriteTxnMarkersResponse;
+}
