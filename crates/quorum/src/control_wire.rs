@@ -79,6 +79,7 @@ pub(crate) fn encode_registration(registration: &Registration) -> wire::Registra
         directories: registration.directories.iter().map(|d| encode_uuid(d.0)).collect(),
         clean_shutdown_epoch: registration.clean_shutdown_epoch.map(|epoch| epoch.get()),
         has_offline_directories: registration.has_offline_directories,
+        node_listener: registration.node_listener.clone(),
     }
 }
 
@@ -112,6 +113,7 @@ pub(crate) fn decode_registration(
         features: features.collect::<Result<_, Malformed>>()?,
         directories: decode_directories(&registration.directories)?,
         has_offline_directories: registration.has_offline_directories,
+        node_listener: registration.node_listener.clone(),
         clean_shutdown_epoch: registration.clean_shutdown_epoch.map(BrokerEpoch),
     })
 }
@@ -222,6 +224,9 @@ pub(crate) fn decode_forwarded(request: wire::ForwardRequest) -> Result<Forwarde
         api_key: decode_i16(request.api_key)?,
         api_version: decode_i16(request.api_version)?,
         principal: request.principal,
+        by_token: request.by_token,
+        listener: request.listener,
+        security_protocol: decode_i16(request.security_protocol)?,
         client_id: request.client_id,
         client_address: request.client_address,
         body: request.body,
@@ -234,6 +239,9 @@ pub(crate) fn encode_forwarded(request: &Forwarded) -> wire::ForwardRequest {
         api_key: request.api_key.into(),
         api_version: request.api_version.into(),
         principal: request.principal.clone(),
+        by_token: request.by_token,
+        listener: request.listener.clone(),
+        security_protocol: request.security_protocol.into(),
         client_id: request.client_id.clone(),
         client_address: request.client_address.clone(),
         body: request.body.clone(),

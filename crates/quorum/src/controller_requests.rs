@@ -152,7 +152,7 @@ impl ControllerRequest for wire::ControllerRegistration {
         }
         Ok(Box::new(move |image| {
             let registered = decide::register_controller(image, &registration);
-            registered.map(|()| Ok(wire::RegisterControllerReply::default()))
+            registered.map(|reply| reply.map(|()| wire::RegisterControllerReply::default()))
         }))
     }
 }

@@ -58,7 +58,11 @@ impl Elections {
     pub(crate) async fn run(mut self) {
         while let Some(status) = self.member.running_status() {
             for (id, place) in status.membership.nodes() {
-                self.member.peers.learn_address(id.node, place);
+                if status.membership.voter_ids().any(|voter| voter == *id) {
+                    self.member.peers.learn_voter(id.node, place);
+                } else {
+                    self.member.peers.learn_address(id.node, place);
+                }
             }
             self.note_candidacy(&status);
             let known = status.leader.filter(|leader| *leader != status.me);

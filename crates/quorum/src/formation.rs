@@ -129,7 +129,7 @@ impl Formation {
         else {
             return false;
         };
-        self.member.peers.learn_address(leader.node, &place);
+        self.member.peers.learn_voter(leader.node, &place);
         let request = JoinRequest {
             id: Some(wire::encode_id(&self.member.peers.me)),
             place: Some(wire::encode_place(&self.member.options.place)),

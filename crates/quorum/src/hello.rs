@@ -57,7 +57,14 @@ pub(crate) async fn ask(channel: PeerChannel, limit: Duration) -> Result<Hello, 
     let asking = async {
         let mut failure = ConnectionFailure::NoAddress;
         for _ in 0..3 {
-            channel.connect().await?;
+            match channel.connect().await {
+                // A process that dies during the login refuses the next connection.
+                Err(broken @ ConnectionFailure::Broken(..)) => {
+                    failure = broken;
+                    continue;
+                }
+                connected => connected?,
+            }
             match ControlClient::new(channel.clone()).hello(HelloRequest {}).await {
                 Ok(reply) => {
                     return decode(&reply.into_inner())

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use millrace_host::Host;
-use millrace_metadata::ControllerRegistration;
+use millrace_metadata::{ControllerRegistration, ScramUser};
 use millrace_model::{BrokerId, DirectoryId, ImageVersion};
 use millrace_rpc::PeerChannels;
 
@@ -66,6 +66,8 @@ pub struct Bootstrap {
     pub features: Vec<(String, i16)>,
     /// Cluster-wide settings.
     pub settings: Vec<(String, String)>,
+    /// The users of `format --add-scram`.
+    pub users: Vec<ScramUser>,
 }
 
 /// Times of the quorum.
@@ -120,6 +122,12 @@ pub struct Forwarded {
     pub api_version: i16,
     /// Who asks, for instance `User:ANONYMOUS`.
     pub principal: String,
+    /// Whether the client has logged in with a delegation token.
+    pub by_token: bool,
+    /// The listener that the client reached.
+    pub listener: String,
+    /// Kafka's number of the connection's security protocol.
+    pub security_protocol: i16,
     /// `client.id`.
     pub client_id: String,
     /// The client's address.

@@ -10,20 +10,25 @@ use http::{HeaderMap, Request, Response, Uri};
 use hyper::body::Incoming;
 use hyper::client::conn::http2::{Builder, SendRequest};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use millrace_host::{Host, Mutex, Tasks};
-use millrace_model::limits;
+use millrace_host::{BoxStream, Mutex, Network, Tasks};
+use millrace_model::{BrokerId, limits};
 use thiserror::Error;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
+use tokio::time::timeout;
 use tonic::Status;
 use tonic::body::Body;
 use tower::Service;
 
+use crate::dial::{Callee, Dial, PeerListener};
 use crate::executor::TaskExecutor;
 use crate::server::{KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT};
 
-/// How long connecting may take, with name resolution and handshake.
+/// How long connecting may take, with name resolution.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How long TLS and the login may take after that. A login may have to ask a Kerberos server.
+const AUTHENTICATION_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The authority in the URI of every call. It does not matter, since the connection has a peer
 /// already.
@@ -47,7 +52,7 @@ pub enum ConnectionFailure {
     /// Any other failure, such as a timeout.
     #[error("cannot connect to {0}: {1}")]
     Unreachable(String, String),
-    /// An established connection ended.
+    /// An established connection ended, or its authentication failed.
     #[error("connection to {0} broke: {1}")]
     Broken(String, String),
 }
@@ -76,10 +81,18 @@ impl ConnectionState {
 #[derive(Clone)]
 pub struct PeerChannel(Arc<ChannelInner>);
 
+/// What stays the same for all connections of a channel.
+pub(crate) struct ChannelOptions {
+    pub(crate) network: Arc<dyn Network>,
+    pub(crate) dial: Arc<dyn Dial>,
+    pub(crate) tasks: Tasks,
+    pub(crate) headers: HeaderMap,
+    pub(crate) node: Option<BrokerId>,
+    pub(crate) listener: PeerListener,
+}
+
 struct ChannelInner {
-    host: Host,
-    tasks: Tasks,
-    headers: HeaderMap,
+    options: ChannelOptions,
     state: Mutex<ChannelState>,
     connection_state: watch::Sender<ConnectionState>,
 }
@@ -103,16 +116,9 @@ impl ChannelState {
 }
 
 impl PeerChannel {
-    pub(crate) fn new(
-        host: Host,
-        tasks: Tasks,
-        headers: HeaderMap,
-        address: Option<PeerAddress>,
-    ) -> PeerChannel {
+    pub(crate) fn new(options: ChannelOptions, address: Option<PeerAddress>) -> PeerChannel {
         PeerChannel(Arc::new(ChannelInner {
-            host,
-            tasks,
-            headers,
+            options,
             state: Mutex::new(ChannelState { address, attempt: 0, sender: None, connection: None }),
             connection_state: watch::Sender::new(ConnectionState::Idle),
         }))
@@ -171,20 +177,35 @@ impl ChannelInner {
             let address = state.address.clone().ok_or(ConnectionFailure::NoAddress)?;
             state.drop_connection();
             self.connection_state.send_replace(ConnectionState::Connecting(state.attempt));
-            self.tasks.spawn(self.clone().run_attempt(state.attempt, address));
+            self.options.tasks.spawn(self.clone().run_attempt(state.attempt, address));
         }
         Ok(())
     }
 
     async fn run_attempt(self: Arc<Self>, attempt: u64, address: PeerAddress) {
-        let place = format!("{}:{}", address.host, address.port);
-        let connecting = tokio::time::timeout(CONNECT_TIMEOUT, self.establish(attempt, &address));
-        let outcome = connecting.await.unwrap_or_else(|_| {
-            Err(ConnectionFailure::Unreachable(place, "no answer in time".to_owned()))
-        });
-        if let Err(failure) = outcome {
+        if let Err(failure) = self.establish(attempt, &address).await {
             self.mark_disconnected(attempt, failure);
         }
+    }
+
+    async fn open_stream(
+        &self,
+        address: &PeerAddress,
+        place: &str,
+    ) -> Result<BoxStream, ConnectionFailure> {
+        let ChannelOptions { network, dial, node, listener, .. } = &self.options;
+        let (host, port) = (&*address.host, address.port);
+        let slow = |_| ConnectionFailure::Unreachable(place.into(), "no answer in time".into());
+        let connected = timeout(CONNECT_TIMEOUT, network.connect(host, port)).await;
+        let stream = connected.map_err(slow)?.map_err(|error| match error.kind() {
+            std::io::ErrorKind::ConnectionRefused => ConnectionFailure::Refused(place.into()),
+            _ => ConnectionFailure::Unreachable(place.into(), error.to_string()),
+        })?;
+        let callee = Callee { node: *node, listener: *listener, host, port };
+        let stream = timeout(AUTHENTICATION_TIMEOUT, dial.authenticate(stream, callee)).await;
+        stream
+            .map_err(slow)?
+            .map_err(|why| ConnectionFailure::Broken(place.into(), why.to_string()))
     }
 
     async fn establish(
@@ -193,12 +214,8 @@ impl ChannelInner {
         address: &PeerAddress,
     ) -> Result<(), ConnectionFailure> {
         let place = format!("{}:{}", address.host, address.port);
-        let connected = self.host.network.connect(&address.host, address.port).await;
-        let stream = connected.map_err(|error| match error.kind() {
-            std::io::ErrorKind::ConnectionRefused => ConnectionFailure::Refused(place.clone()),
-            _ => ConnectionFailure::Unreachable(place.clone(), error.to_string()),
-        })?;
-        let handshake = Builder::new(TaskExecutor(self.tasks.clone()))
+        let stream = self.open_stream(address, &place).await?;
+        let handshake = Builder::new(TaskExecutor(self.options.tasks.clone()))
             .timer(TokioTimer::new())
             .max_frame_size(limits::PEER_FRAME_BYTES)
             .initial_stream_window_size(limits::PEER_STREAM_WINDOW_BYTES)
@@ -215,7 +232,7 @@ impl ChannelInner {
             return Ok(());
         }
         let shared = Arc::downgrade(self);
-        let driver = self.tasks.spawn(async move {
+        let driver = self.options.tasks.spawn(async move {
             let why = connection.await.map_or_else(|error| error.to_string(), |()| "closed".into());
             if let Some(shared) = shared.upgrade() {
                 shared.mark_disconnected(attempt, ConnectionFailure::Broken(place, why));
@@ -249,7 +266,7 @@ impl Service<Request<Body>> for PeerChannel {
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
         let channel = self.clone();
         Box::pin(async move {
-            for (name, value) in &channel.0.headers {
+            for (name, value) in &channel.0.options.headers {
                 request.headers_mut().insert(name, value.clone());
             }
             let mut place = std::mem::take(request.uri_mut()).into_parts();

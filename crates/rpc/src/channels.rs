@@ -6,7 +6,8 @@ use std::sync::Arc;
 use millrace_host::{Host, Mutex};
 use millrace_model::BrokerId;
 
-use crate::channel::{PeerAddress, PeerChannel};
+use crate::channel::{ChannelOptions, PeerAddress, PeerChannel};
+use crate::dial::{Dial, PeerListener, Plaintext};
 use crate::identity::{self, NodeIdentity};
 
 /// The purpose of a connection. Each has a connection of its own, so that none delays another.
@@ -18,24 +19,19 @@ pub enum ChannelPurpose {
     Control,
     /// New batches of partitions, from memory.
     Replication,
+    /// Questions to transaction coordinators, and their markers.
+    Transactions,
     /// Batches from disk for followers that lag.
     CatchUp,
-}
-
-/// A node's listeners for peers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum PeerListener {
-    /// `controller.listener.names`: serves `Raft` and `Control`.
-    Controller,
-    /// `inter.broker.listener.name`: serves the rest, and everything on a node without the other.
-    Broker,
 }
 
 impl ChannelPurpose {
     fn listener(self) -> PeerListener {
         match self {
             ChannelPurpose::Raft | ChannelPurpose::Control => PeerListener::Controller,
-            ChannelPurpose::Replication | ChannelPurpose::CatchUp => PeerListener::Broker,
+            ChannelPurpose::Replication
+            | ChannelPurpose::Transactions
+            | ChannelPurpose::CatchUp => PeerListener::Broker,
         }
     }
 }
@@ -47,6 +43,7 @@ pub struct PeerChannels(Arc<ChannelsInner>);
 struct ChannelsInner {
     identity: NodeIdentity,
     host: Host,
+    dial: Arc<dyn Dial>,
     peers: Mutex<KnownPeers>,
 }
 
@@ -65,9 +62,14 @@ impl KnownPeers {
 }
 
 impl PeerChannels {
-    /// No peers yet.
+    /// No peers yet; connections are not authenticated.
     pub fn new(identity: NodeIdentity, host: Host) -> PeerChannels {
-        PeerChannels(Arc::new(ChannelsInner { identity, host, peers: Mutex::default() }))
+        PeerChannels::with_dial(identity, host, Arc::new(Plaintext))
+    }
+
+    /// No peers yet; `dial` authenticates each connection.
+    pub fn with_dial(identity: NodeIdentity, host: Host, dial: Arc<dyn Dial>) -> PeerChannels {
+        PeerChannels(Arc::new(ChannelsInner { identity, host, dial, peers: Mutex::default() }))
     }
 
     /// This node's identity.
@@ -91,25 +93,28 @@ impl PeerChannels {
     pub fn channel(&self, node: BrokerId, purpose: ChannelPurpose) -> PeerChannel {
         let mut peers = self.0.peers.lock();
         let address = peers.address(node, purpose);
-        let channel = peers.channels.entry((node, purpose)).or_insert_with(|| {
-            let headers = identity::headers(&self.0.identity, Some(node));
-            PeerChannel::new(self.0.host.clone(), self.tasks(purpose), headers, address)
-        });
-        channel.clone()
+        let new = || PeerChannel::new(self.options(Some(node), purpose), address);
+        peers.channels.entry((node, purpose)).or_insert_with(new).clone()
     }
 
     /// A new channel to an address whose node id is not known yet (bootstrap servers).
     pub fn channel_to_address(&self, host: &str, port: u16) -> PeerChannel {
         let address = PeerAddress { host: host.into(), port };
-        let headers = identity::headers(&self.0.identity, None);
-        let tasks = self.tasks(ChannelPurpose::Control);
-        PeerChannel::new(self.0.host.clone(), tasks, headers, Some(address))
+        PeerChannel::new(self.options(None, ChannelPurpose::Control), Some(address))
     }
 
-    fn tasks(&self, purpose: ChannelPurpose) -> millrace_host::Tasks {
-        match purpose {
-            ChannelPurpose::Raft | ChannelPurpose::Control => self.0.host.control.clone(),
-            ChannelPurpose::Replication | ChannelPurpose::CatchUp => self.0.host.tasks.clone(),
+    fn options(&self, node: Option<BrokerId>, purpose: ChannelPurpose) -> ChannelOptions {
+        let (host, listener) = (&self.0.host, purpose.listener());
+        ChannelOptions {
+            network: host.network.clone(),
+            dial: self.0.dial.clone(),
+            tasks: match listener {
+                PeerListener::Controller => host.control.clone(),
+                PeerListener::Broker => host.tasks.clone(),
+            },
+            headers: identity::headers(&self.0.identity, node),
+            node,
+            listener,
         }
     }
 }

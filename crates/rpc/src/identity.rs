@@ -67,8 +67,13 @@ pub(crate) fn headers(identity: &NodeIdentity, target: Option<BrokerId>) -> Head
     headers
 }
 
-/// The caller, if the call is for this node of this cluster.
-pub(crate) fn verify(identity: &NodeIdentity, headers: &HeaderMap) -> Result<PeerIdentity, Status> {
+/// The caller, if the call is for this node of this cluster. `proven` is the node id that the
+/// connection has logged in with.
+pub(crate) fn verify(
+    identity: &NodeIdentity,
+    proven: Option<BrokerId>,
+    headers: &HeaderMap,
+) -> Result<PeerIdentity, Status> {
     let cluster = text(headers, &CLUSTER)?;
     if cluster != &*identity.cluster_id {
         return Err(Status::failed_precondition(format!(
@@ -88,8 +93,13 @@ pub(crate) fn verify(identity: &NodeIdentity, headers: &HeaderMap) -> Result<Pee
             )));
         }
     }
+    let node = BrokerId(parse(headers, &NODE)?);
+    if let Some(proven) = proven.filter(|proven| *proven != node) {
+        let why = format!("the caller has logged in as node {proven} and calls as node {node}");
+        return Err(Status::permission_denied(why));
+    }
     Ok(PeerIdentity {
-        node: BrokerId(parse(headers, &NODE)?),
+        node,
         directory: parse(headers, &DIRECTORY)?,
         incarnation: parse(headers, &INCARNATION)?,
     })

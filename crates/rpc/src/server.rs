@@ -1,16 +1,17 @@
 //! The server for connections that a listener has accepted.
 
-use std::future::ready;
+use std::future::{pending, ready};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
+use futures::future::{BoxFuture, select};
 use http::Request;
 use hyper::body::Incoming;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use millrace_host::{BoxStream, Tasks, log_limited};
-use millrace_model::limits;
+use millrace_model::{BrokerId, limits};
 use tokio::sync::watch;
 use tonic::service::Routes;
 use tower::Service;
@@ -50,11 +51,24 @@ impl PeerServer {
     /// controllers those are `Host::control`, so that load on the data path does not cause
     /// elections.
     pub async fn serve(&self, stream: BoxStream, tasks: &Tasks) {
+        self.serve_until(stream, tasks, None, Box::pin(pending())).await;
+    }
+
+    /// Like [`PeerServer::serve`], and closes the connection at `end`, after a short time for open
+    /// calls. If the peer has logged in as the node `proven`, its calls must name that node.
+    pub async fn serve_until(
+        &self,
+        stream: BoxStream,
+        tasks: &Tasks,
+        proven: Option<BrokerId>,
+        end: BoxFuture<'_, ()>,
+    ) {
         let server = self.0.clone();
         let service =
             hyper::service::service_fn(
                 move |mut request: Request<Incoming>| match identity::verify(
                     &server.identity,
+                    proven,
                     request.headers(),
                 ) {
                     Ok(peer) => {
@@ -79,10 +93,11 @@ impl PeerServer {
             .keep_alive_timeout(KEEPALIVE_TIMEOUT);
         let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
         let mut stopping = self.0.stopping.subscribe();
+        let stopped = pin!(async { _ = stopping.wait_for(|stopping| *stopping).await });
         let ended = tokio::select! {
             biased;
             ended = connection.as_mut() => ended,
-            () = async { _ = stopping.wait_for(|stopping| *stopping).await } => {
+            _ = select(stopped, end) => {
                 connection.as_mut().graceful_shutdown();
                 tokio::time::timeout(STOP_GRACE, connection).await.unwrap_or(Ok(()))
             }

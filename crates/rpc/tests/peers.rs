@@ -5,16 +5,18 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use millrace_host::{Host, Tasks};
+use futures::future::BoxFuture;
+use millrace_host::{BoxStream, Host, Tasks};
 use millrace_model::{BrokerId, DirectoryId, Incarnation, limits};
 use millrace_rpc::proto::raft::raft_client::RaftClient;
 use millrace_rpc::proto::raft::raft_server::{Raft, RaftServer};
 use millrace_rpc::proto::raft::{self, entry::Payload};
 use millrace_rpc::tonic::{self, Request, Response, Status, Streaming};
 use millrace_rpc::{
-    ChannelPurpose, ConnectionFailure, ConnectionState, NodeIdentity, PeerChannel, PeerChannels,
-    PeerIdentity, PeerListener, PeerServer, Routes,
+    Callee, ChannelPurpose, ConnectionFailure, ConnectionState, Dial, NodeIdentity, PeerChannel,
+    PeerChannels, PeerIdentity, PeerListener, PeerServer, Routes,
 };
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
@@ -161,4 +163,37 @@ async fn a_refused_connection_fails_at_once_and_the_channel_heals() {
     append(channel.clone(), 1).await.unwrap();
     let unknown = channels.channel(BrokerId(5), ChannelPurpose::Control);
     assert_eq!(unknown.connect().await, Err(ConnectionFailure::NoAddress));
+}
+
+/// Sends a node id as its login.
+struct LogsInAs(i32);
+
+impl Dial for LogsInAs {
+    fn authenticate<'a>(
+        &'a self,
+        mut stream: BoxStream,
+        _: Callee<'a>,
+    ) -> BoxFuture<'a, std::io::Result<BoxStream>> {
+        Box::pin(async move { stream.write_i32(self.0).await.map(|()| stream) })
+    }
+}
+
+#[tokio::test]
+async fn calls_must_name_the_node_that_has_logged_in() {
+    let (callers, _called) = mpsc::unbounded_channel();
+    let server = PeerServer::new(identity("c", 1), Routes::new(RaftServer::new(Answers(callers))));
+    let mut listener = host().network.listen("127.0.0.1", 0).await.unwrap();
+    let port = listener.local_address().unwrap().port();
+    for (login, expected) in [(2, Ok(())), (3, Err(tonic::Code::PermissionDenied))] {
+        let channels =
+            PeerChannels::with_dial(identity("c", 2), host(), std::sync::Arc::new(LogsInAs(login)));
+        let call = tokio::spawn(append(channels.channel_to_address("127.0.0.1", port), 1));
+        let mut stream = listener.accept().await.unwrap();
+        let (proven, server) = (BrokerId(stream.read_i32().await.unwrap()), server.clone());
+        let never = Box::pin(std::future::pending());
+        tokio::spawn(async move {
+            server.serve_until(stream, &host().control, Some(proven), never).await
+        });
+        assert_eq!(call.await.unwrap().map_err(|status| status.code()), expected);
+    }
 }

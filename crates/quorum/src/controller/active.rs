@@ -267,8 +267,8 @@ impl<'a> ActiveController<'a> {
         let bootstrap = self.member.options.bootstrap.clone();
         let cluster_id = self.member.peers.channels.identity().cluster_id.clone();
         self.queue_own_decision(move |image, _, _| {
-            let Bootstrap { features, settings } = &bootstrap;
-            let decision = decide::bootstrap(image, &cluster_id, features, settings);
+            let Bootstrap { features, settings, users } = &bootstrap;
+            let decision = decide::bootstrap(image, &cluster_id, features, settings, users);
             if let Err(refusal) = &decision.reply {
                 tracing::error!(%refusal, "the metadata log belongs to another cluster; check the cluster id and metadata.log.dir");
             }
@@ -276,7 +276,7 @@ impl<'a> ActiveController<'a> {
         });
         if let Some(registration) = self.member.options.registration.clone() {
             self.queue_own_decision(move |image, _, _| {
-                decide::register_controller(image, &registration)
+                decide::register_controller(image, &registration).map(drop)
             });
         }
     }

@@ -236,6 +236,7 @@ impl Cluster {
             bootstrap: Bootstrap {
                 features: vec![("metadata.version".into(), 30)],
                 settings: vec![],
+                users: vec![],
             },
             registration: None,
             forward,
@@ -436,6 +437,7 @@ impl Cluster {
                 .collect(),
             directories: vec![DirectoryId(Uuid([id as u8; 16]))],
             has_offline_directories: false,
+            node_listener: None,
             clean_shutdown_epoch: None,
         };
         node.quorum.start_session(registration)
