@@ -74,6 +74,58 @@ planted! {
         MetadataNotSynced,
         /// A wiped disk votes and leads under the identity of the old one.
         WipedDiskCounts,
+        /// A transaction coordinator answers before its records are committed.
+        AnswersBeforeCommit,
+        /// A transaction coordinator sends markers before its decision is committed.
+        MarkersBeforeCommit,
+        /// InitProducerId aborts a transaction whose commit is decided.
+        PrepareNotFinal,
+        /// InitProducerId does not raise the producer epoch.
+        InitKeepsEpoch,
+        /// A client gets the last producer epoch, so none is left to fence it.
+        NoRoomToFence,
+        /// When its epochs run out, a producer begins at epoch 0 with the same id.
+        ProducerIdNotRenewed,
+        /// A transaction is complete when its first partition has confirmed the marker.
+        MarkersNotAwaited,
+        /// Transactions do not time out.
+        NoTransactionTimeout,
+        /// A transaction that times out is aborted under the same producer epoch.
+        TimeoutKeepsEpoch,
+        /// An EndTxn is decided although its client has gone on to a newer connection.
+        LateEndDecided,
+        /// A TxnOffsetCommit is decided although its client has gone on to a newer connection.
+        LateOffsetsDecided,
+        /// A deposed coordinator keeps the connections of transactional clients open.
+        OldConnectionsKept,
+        /// A deposed coordinator sends markers with leader epochs from newer metadata.
+        EndFromTwoImages,
+        /// OffsetFetch with requireStable ignores offsets in open transactions.
+        UnstableOffsetsServed,
+        /// A leader opens a transaction without asking the coordinator.
+        AppendsWithoutJoin,
+        /// A leader accepts a coordinator's answer that it asked for in an earlier leader epoch.
+        JoinedInAnyEpoch,
+        /// A leader accepts a coordinator's answer after the marker of that transaction.
+        JoinedAfterMarker,
+        /// A leader accepts the answer of a deposed coordinator.
+        JoinedByOldCoordinator,
+        /// A leader writes a marker that was sent for another leader epoch.
+        EndInAnyEpoch,
+        /// A repeated marker ends the producer's next transaction.
+        EndOfAnyTransaction,
+        /// A leader writes no marker where the transaction has no records.
+        NoMarkerWithoutRecords,
+        /// A leader confirms a marker before it is committed.
+        EndedBeforeCommit,
+        /// A replica remembers markers of its earlier leadership, which may be truncated.
+        SoftStateKept,
+        /// The last stable offset passes a transaction whose marker is not committed.
+        StableBeforeCommit,
+        /// A fetch names only the aborted transactions whose markers it returns.
+        AbortedNotNamed,
+        /// Compaction removes a marker while records of its transaction remain.
+        MarkerCleanedEarly,
     }
     model_check_only {
         /// The high watermark moves while the ISR is smaller than `min.insync.replicas`.

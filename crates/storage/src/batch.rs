@@ -109,16 +109,25 @@ pub(crate) fn records(batch: &[u8]) -> Result<RecordSet<'_>, String> {
     RecordSet::of_batch(batch, limit).map_err(|error| error.to_string())
 }
 
-/// The coordinator epoch in a control batch that ends a transaction; `None` for other batches.
-pub(crate) fn control_marker(batch: &[u8]) -> Option<i32> {
+/// The content of a transaction marker.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Outcome {
+    pub(crate) commit: bool,
+    pub(crate) coordinator_epoch: i32,
+}
+
+/// The content of a control batch that ends a transaction; `None` for other batches.
+pub(crate) fn control_marker(batch: &[u8]) -> Option<Outcome> {
     let records = records(batch).ok()?;
     let record = records.iter().next()?.ok()?;
-    let (ControlType::Abort | ControlType::Commit) = ControlType::of_key(record.key?)? else {
-        return None;
+    let commit = match ControlType::of_key(record.key?)? {
+        ControlType::Abort => false,
+        ControlType::Commit => true,
+        _ => return None,
     };
     // The value begins with its version.
     let epoch = record.value?.get(2..6)?;
-    Some(i32::from_be_bytes(epoch.try_into().ok()?))
+    Some(Outcome { commit, coordinator_epoch: i32::from_be_bytes(epoch.try_into().ok()?) })
 }
 
 /// Offset and timestamp of each record of a batch.

@@ -84,6 +84,16 @@ pub enum AppendError {
     /// A newer instance of the producer has written (INVALID_PRODUCER_EPOCH).
     #[error("{0}")]
     InvalidProducerEpoch(String),
+    /// The batch does not fit the producer's transaction, or that has ended (INVALID_TXN_STATE).
+    #[error("{0}")]
+    InvalidTxnState(String),
+    /// The leader epoch changed since the coordinator confirmed the transaction. The producer sends
+    /// the batch again (NOT_LEADER_OR_FOLLOWER).
+    #[error("the transaction was not confirmed in this leader epoch")]
+    NotJoined,
+    /// A newer coordinator has written a marker (TRANSACTION_COORDINATOR_FENCED).
+    #[error("{0}")]
+    CoordinatorFenced(String),
     /// The leader epoch is older than the newest in the log (NOT_LEADER_OR_FOLLOWER).
     #[error("epoch {epoch} is older than {newest}, the newest in the log")]
     FencedEpoch {

@@ -2,15 +2,17 @@
 //!
 //! Every public method that is not async is short and never waits for a disk.
 
+mod aborted;
 mod append;
 mod disk_read;
 mod lookup;
 mod recompress;
 mod retention;
 mod state;
+mod transactions;
 
 use std::path::PathBuf;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, MutexGuard, Weak};
 
 use millrace_host::{Mutex, RwLock, Worker};
@@ -24,7 +26,7 @@ use crate::error::{ReadError, StorageError};
 use crate::files::Folder;
 use crate::index::ALL_IN_FILE;
 use crate::names::{self, LogName};
-use crate::producers::ProducerInfo;
+use crate::producers::{Admissions, ProducerInfo};
 use crate::read_plan::ReadPlan;
 use crate::settings::LogSettings;
 use crate::writer::{Job, Reply};
@@ -73,6 +75,10 @@ pub struct Log {
     pub(crate) context: Arc<StoreContext>,
     place: RwLock<Arc<LogLocation>>,
     state: Mutex<LogState>,
+    /// See [`Log::first_unstable`]; -1 for none.
+    first_unstable: AtomicI64,
+    /// Held while an index of aborted transactions is read or made.
+    txn_index_loading: tokio::sync::Mutex<()>,
     me: Weak<Log>,
 }
 
@@ -96,8 +102,19 @@ impl Log {
         let context = directory.context.clone();
         let number = context.next_log.fetch_add(1, Ordering::Relaxed);
         let place = RwLock::new(Arc::new(LogLocation { directory, writer, files: number }));
+        let first_unstable = state.producers.unstable.first().map_or(-1, Offset::get).into();
         let state = Mutex::new(state);
-        Arc::new_cyclic(|me| Log { id, topic, number, context, place, state, me: me.clone() })
+        Arc::new_cyclic(|me| Log {
+            id,
+            topic,
+            number,
+            context,
+            place,
+            state,
+            first_unstable,
+            txn_index_loading: tokio::sync::Mutex::default(),
+            me: me.clone(),
+        })
     }
 
     pub(crate) fn state(&self) -> MutexGuard<'_, LogState> {
@@ -231,6 +248,9 @@ impl Log {
         if epoch > state.epochs.last() {
             state.epochs.assign(epoch, log_end);
         }
+        if !Planted::SoftStateKept.is_here() {
+            state.admissions = Admissions::default();
+        }
         if Planted::ProducersForgotten.is_here() {
             state.producers.clear();
         }
@@ -244,7 +264,10 @@ impl Log {
     /// Remembers the high watermark. It is written every few seconds, so after a restart it is only
     /// a lower bound.
     pub fn note_high_watermark(&self, offset: Offset) {
-        self.state().high_watermark = offset;
+        let mut state = self.state();
+        state.high_watermark = offset;
+        self.publish_unstable(&mut state);
+        drop(state);
         self.directory().mark_high_watermarks_changed();
     }
 
@@ -319,7 +342,8 @@ impl Log {
             return Ok(ReadPlan::empty());
         }
         if state.tail.start().is_some_and(|start| start <= from) {
-            return Ok(ReadPlan::of(state.tail.read(from, upper, max_bytes, at_least_one)));
+            let parts = state.tail.read(from, upper, max_bytes, at_least_one);
+            return Ok(ReadPlan::of(parts, state.generation));
         }
         let upper = match state.damages.from(from) {
             Some(run) if run.from <= from => {
@@ -379,7 +403,7 @@ impl Log {
 
     /// Truncates the log to `to`, or to the start of the batch that holds `to`. The truncation is
     /// durable when this returns. Appends are refused meanwhile. Does nothing if `to` is at or behind
-    /// the log end.
+    /// the log end. A compacted log becomes empty if it is cut at damage within a transaction.
     pub async fn truncate_to(&self, to: Offset) -> Result<(), StorageError> {
         if to >= self.bounds().log_end {
             return self.check_changeable(&self.state());
@@ -427,7 +451,7 @@ impl Log {
                 segment.index.mark_written(index.offsets.len(), index.times.len());
             }
         }
-        Ok(())
+        self.write_txn_index(base, true)
     }
 
     /// Submits a write job for the log, unless the writer has one.

@@ -11,6 +11,7 @@ mod swaps;
 
 use std::collections::BTreeSet;
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 
 use millrace_host::disk::{self, OpenMode};
@@ -26,11 +27,12 @@ use crate::files::Folder;
 use crate::index::ALL_IN_FILE;
 use crate::log::LogState;
 use crate::names::{self, FileKind, LEADER_EPOCHS, LOG_STARTS, RECOVERY_POINTS};
-use crate::producers::{self, ProducerStates};
+use crate::producers::{self, ProducerStates, TxnIndexBuilder};
 use crate::scan::{Scanner, Step};
 use crate::segment::{self, RebuiltSegment, Segment};
 use crate::settings::LogSettings;
 use crate::text_files::{self, LogCheckpoint};
+use crate::txn_index::TxnIndex;
 use progress::RecoveryProgress;
 
 /// Largest leader epoch file that is read: some 3,000,000 epochs.
@@ -85,6 +87,8 @@ struct LoadedSegments {
     end: Offset,
     epochs: RecoveredEpochs,
     scanned: Vec<Offset>,
+    /// Whether the segment that was scanned last has transactional batches.
+    transactional: bool,
     sparse: bool,
     cut_bytes: u64,
     damages: DamagedRanges,
@@ -202,6 +206,7 @@ impl LogLoader<'_> {
             return self.rebuild_loaded(base, size);
         }
         let mut segment = Segment::new(base, self.now, 0);
+        segment.txn_index = TxnIndex::unread(size);
         if is_last {
             segment.jitter_ms = self.jitter_ms();
             match segment.load(self.folder, size)? {
@@ -249,6 +254,7 @@ impl LogLoader<'_> {
         let mut uncounted = 0;
         let rebuilt = segment::rebuild(file.handle.as_ref(), &params, |header| {
             self.found.epochs.claim(header);
+            self.found.transactional |= header.is_transactional();
             uncounted += header.size as u64;
             if uncounted >= PROGRESS_BYTES {
                 self.params.progress.advance(0, std::mem::take(&mut uncounted));
@@ -266,11 +272,28 @@ impl LogLoader<'_> {
         }
         self.found.damages.set(segment.base, rebuilt.damaged);
         segment.write_index(self.folder)?;
+        segment.txn_index = TxnIndex::unread(segment.size);
+        self.rewrite_txn_index(&segment)?;
         segment.jitter_ms = self.jitter_ms();
         self.found.scanned.push(segment.base);
         self.found.end = self.found.end.max(rebuilt.end);
         self.found.segments.push(segment);
         Ok(())
+    }
+
+    /// Replaces the index of aborted transactions of a scanned segment, which may have lost batches.
+    fn rewrite_txn_index(&mut self, segment: &Segment) -> Result<(), StorageError> {
+        self.remove(&names::file(segment.base, FileKind::TxnChecksum))?;
+        self.remove(&names::file(segment.base, FileKind::TxnIndex))?;
+        if !std::mem::take(&mut self.found.transactional) {
+            return Ok(());
+        }
+        let segments = self.found.segments.iter().chain([segment]);
+        let segments: Vec<_> = segments.map(|it| (it.base, it.size)).collect();
+        // A damaged segment gets its index when it is repaired.
+        let index = TxnIndexBuilder::rebuild(self.folder, &segments)?.ok();
+        let write = index.and_then(|index| index.unwritten(Some(segment.size)));
+        write.map_or(Ok(()), |write| write.write(self.folder, segment.base))
     }
 
     /// Scans a segment that may have a torn end. Returns false if the log ends in it or before it.
@@ -342,9 +365,10 @@ impl LogLoader<'_> {
         epochs.truncate_from_start(log_start);
         damages.forget_before(log_start);
         let mut state = LogState::new(self.params.settings.clone(), segments, log_start, end);
+        let committed = self.high_watermark.max(log_start).min(end);
         (state.producers, state.snapshot_end) =
-            load_producers(self.folder, &state.segments, log_start, end, self.now)?;
-        state.high_watermark = self.high_watermark.max(log_start).min(end);
+            load_producers(self.folder, &state.segments, log_start..end, committed, self.now)?;
+        state.high_watermark = committed;
         state.missing_records_end = (self.high_watermark > end).then_some(self.high_watermark);
         state.epochs = epochs;
         state.damages = damages;
@@ -367,17 +391,35 @@ fn floor(bases: &[Offset], offset: Offset) -> usize {
     bases.partition_point(|base| *base <= offset).saturating_sub(1)
 }
 
-/// The producers of a log at `end`: those of the newest usable snapshot, updated by the batches
-/// behind it. Also returns the offset of the snapshot, -1 if there is none.
+/// The producers at the end of a log with these offsets. Also returns the offset of the snapshot
+/// that they come from, -1 if there is none.
 pub(crate) fn load_producers(
     folder: &Folder,
     segments: &[Segment],
-    log_start: Offset,
-    end: Offset,
+    offsets: Range<Offset>,
+    high_watermark: Offset,
     now: Timestamp,
 ) -> Result<(ProducerStates, Offset), StorageError> {
-    let (mut producers, snapshot) = newest_snapshot(folder, segments[0].base, end)?;
+    let replay = |latest| replay_producers(folder, segments, &offsets, high_watermark, latest);
+    let (mut producers, snapshot) = replay(offsets.end)?;
+    if snapshot > high_watermark && producers.has_markers() {
+        // A snapshot does not have the transactions whose markers are not committed yet.
+        producers.unstable.adopt_ended(replay(high_watermark)?.0.unstable);
+    }
     producers.loaded_at = now;
+    Ok((producers, snapshot))
+}
+
+/// The producers of the newest usable snapshot up to `latest`, updated by the batches behind it.
+fn replay_producers(
+    folder: &Folder,
+    segments: &[Segment],
+    &Range { start: log_start, end }: &Range<Offset>,
+    high_watermark: Offset,
+    latest: Offset,
+) -> Result<(ProducerStates, Offset), StorageError> {
+    let (mut producers, snapshot) = newest_snapshot(folder, segments[0].base, latest)?;
+    producers.unstable.note_high_watermark(high_watermark);
     let from = snapshot.unwrap_or(log_start);
     for (place, segment) in segments.iter().enumerate() {
         if segments.get(place + 1).map_or(end, |next| next.base) > from && segment.size > 0 {

@@ -57,13 +57,21 @@ pub(crate) enum FileKind {
     TimeIndex,
     /// Aborted transactions.
     TxnIndex,
+    /// The checksum of the aborted transactions. Kafka has no such file.
+    TxnChecksum,
     /// The idempotent producers before the segment.
     Snapshot,
 }
 
 impl FileKind {
-    pub(crate) const ALL: [FileKind; 5] =
-        [Self::Log, Self::Index, Self::TimeIndex, Self::TxnIndex, Self::Snapshot];
+    pub(crate) const ALL: [FileKind; 6] = [
+        Self::Log,
+        Self::Index,
+        Self::TimeIndex,
+        Self::TxnIndex,
+        Self::TxnChecksum,
+        Self::Snapshot,
+    ];
 
     fn suffix(self) -> &'static str {
         match self {
@@ -71,6 +79,7 @@ impl FileKind {
             FileKind::Index => ".index",
             FileKind::TimeIndex => ".timeindex",
             FileKind::TxnIndex => ".txnindex",
+            FileKind::TxnChecksum => ".txncrc",
             FileKind::Snapshot => ".snapshot",
         }
     }

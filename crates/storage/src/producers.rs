@@ -10,7 +10,10 @@
 //! for good, and those of Java and franz-go write the records twice. Snapshots hold only five batches,
 //! so a batch older than those of the snapshot that the log started from is still out of order.
 
+mod admission;
+mod replay;
 mod snapshot;
+mod unstable;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,9 +21,14 @@ use std::time::Duration;
 use millrace_model::limits::{PRODUCER_RETRY_SPAN, REMEMBERED_BATCHES};
 use millrace_model::{Offset, PartitionId, ProducerEpoch, ProducerId, Sequence, Timestamp};
 
-use crate::batch::Header;
+use crate::batch::{Header, Outcome};
 use crate::error::AppendError;
+use crate::txn_index::AbortedTransaction;
+use unstable::UnstableTransactions;
 
+pub(crate) use admission::Admissions;
+pub use admission::{Joined, Marker, MarkerSource};
+pub(crate) use replay::{DamagedSegment, TxnIndexBuilder};
 pub(crate) use snapshot::{MAX_SNAPSHOT_BYTES, decode, encode};
 
 /// A batch that was appended.
@@ -122,6 +130,17 @@ impl ProducerState {
         self.batches().last().map_or(Sequence::NONE, |batch| batch.last_sequence)
     }
 
+    fn describe(&self, id: ProducerId) -> ProducerInfo {
+        ProducerInfo {
+            id,
+            epoch: self.epoch,
+            last_sequence: self.last_sequence(),
+            last_timestamp: self.last_timestamp,
+            coordinator_epoch: self.coordinator_epoch,
+            transaction_start: self.transaction_start,
+        }
+    }
+
     fn duplicate_of(&self, header: &Header) -> Option<SequenceCheck> {
         if header.producer_epoch != self.epoch {
             return None;
@@ -170,6 +189,8 @@ pub enum PreviousBatch {
     /// The producer has sent it to this broker. If the log does not have it, it was refused or
     /// truncated. The producer will send it again, and it must be appended first.
     Sent,
+    /// The batch is a coordinator's. Those have no sequences.
+    Unnumbered,
 }
 
 /// The result of a sequence check.
@@ -192,6 +213,7 @@ pub(crate) enum SequenceCheck {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ProducerStates {
     by_id: BTreeMap<ProducerId, ProducerState>,
+    pub(crate) unstable: UnstableTransactions,
     /// When the producers were read from files.
     pub(crate) loaded_at: Timestamp,
 }
@@ -204,19 +226,16 @@ impl ProducerStates {
     }
 
     pub(crate) fn clear(&mut self) {
-        self.by_id.clear();
+        *self = ProducerStates::default();
     }
 
     pub(crate) fn describe(&self) -> Vec<ProducerInfo> {
-        let describe = |(id, producer): (&ProducerId, &ProducerState)| ProducerInfo {
-            id: *id,
-            epoch: producer.epoch,
-            last_sequence: producer.last_sequence(),
-            last_timestamp: producer.last_timestamp,
-            coordinator_epoch: producer.coordinator_epoch,
-            transaction_start: producer.transaction_start,
-        };
-        self.by_id.iter().map(describe).collect()
+        self.by_id.iter().map(|(id, producer)| producer.describe(*id)).collect()
+    }
+
+    pub(crate) fn describe_oldest_open(&self) -> Option<ProducerInfo> {
+        let id = self.unstable.oldest_producer()?;
+        Some(self.by_id.get(&id)?.describe(id))
     }
 
     /// Checks a batch that a client wants to append (Kafka methods
@@ -229,11 +248,12 @@ impl ProducerStates {
     ) -> Result<SequenceCheck, AppendError> {
         let Some(producer) = self.by_id.get(&header.producer_id) else {
             return match previous {
-                PreviousBatch::Unknown => Ok(SequenceCheck::Append),
+                PreviousBatch::Unknown | PreviousBatch::Unnumbered => Ok(SequenceCheck::Append),
                 PreviousBatch::Sent => Err(AppendError::PreviousBatchMissing),
             };
         };
-        if let Some(duplicate) = producer.duplicate_of(header) {
+        let is_numbered = previous != PreviousBatch::Unnumbered;
+        if is_numbered && let Some(duplicate) = producer.duplicate_of(header) {
             return Ok(duplicate);
         }
         let (id, epoch) = (header.producer_id, header.producer_epoch);
@@ -244,6 +264,12 @@ impl ProducerStates {
                 producer.epoch
             )));
         }
+        if producer.transaction_start.is_some() && !header.is_transactional() {
+            return Err(AppendError::InvalidTxnState(format!(
+                "producer {id} has an open transaction in {partition}, but the batch is not \
+                 transactional"
+            )));
+        }
         let first = header.base_sequence;
         let (last, current) = (producer.last_sequence(), producer.epoch);
         let is_next = if epoch > current {
@@ -251,7 +277,7 @@ impl ProducerStates {
         } else {
             first.get() == last.get().checked_add(1).unwrap_or(0)
         };
-        if is_next {
+        if is_next || !is_numbered {
             Ok(SequenceCheck::Append)
         } else if previous == PreviousBatch::Sent {
             Err(AppendError::PreviousBatchMissing)
@@ -269,29 +295,33 @@ impl ProducerStates {
         }
     }
 
-    /// Records a batch of the log; `header` has its final offsets. `marker` is the coordinator
-    /// epoch of a transaction marker. `appended_at` is the time of this broker; `None` if the batch
-    /// is read from the log again.
+    /// Records a batch of the log; `header` has its final offsets. `marker` is the content of a
+    /// transaction marker. `appended_at` is the time of this broker; `None` if the batch is read from
+    /// the log again. Returns the transaction that the batch aborts.
     pub(crate) fn note(
         &mut self,
         header: &Header,
-        marker: Option<i32>,
+        marker: Option<Outcome>,
         appended_at: Option<Timestamp>,
-    ) {
+    ) -> Option<AbortedTransaction> {
         if !header.has_producer_id() {
-            return;
+            return None;
         }
         let new = || ProducerState::new(header.producer_epoch);
         let producer = self.by_id.entry(header.producer_id).or_insert_with(new);
         producer.set_epoch(header.producer_epoch);
         producer.appended_at = appended_at;
         if header.is_control() {
-            if let Some(coordinator_epoch) = marker {
-                producer.coordinator_epoch = coordinator_epoch;
-                producer.transaction_start = None;
+            if let Some(marker) = marker {
+                producer.coordinator_epoch = marker.coordinator_epoch;
                 producer.last_timestamp = header.max_timestamp;
             }
-            return;
+            // A marker that compaction has emptied ends its transaction too.
+            let (first, last) = (producer.transaction_start.take()?, header.base_offset);
+            self.unstable.end(first, last);
+            let stable = self.unstable.first_open().unwrap_or_else(|| last.next());
+            let aborted = AbortedTransaction { producer: header.producer_id, first, last, stable };
+            return (!marker?.commit).then_some(aborted);
         }
         producer.remember(BatchMetadata {
             last_sequence: header.last_sequence(),
@@ -302,12 +332,14 @@ impl ProducerStates {
         producer.last_timestamp = header.max_timestamp;
         if header.is_transactional() && producer.transaction_start.is_none() {
             producer.transaction_start = Some(header.base_offset);
+            self.unstable.begin(header.base_offset, header.producer_id);
         }
+        None
     }
 
-    /// The first offset of the oldest transaction that is open.
-    pub(crate) fn first_open_transaction(&self) -> Option<Offset> {
-        self.by_id.values().filter_map(|producer| producer.transaction_start).min()
+    /// Whether one of the producers has ended a transaction.
+    pub(crate) fn has_markers(&self) -> bool {
+        self.by_id.values().any(|producer| producer.coordinator_epoch >= 0)
     }
 
     /// Forgets producers that have not written for `span` and have no open transaction.

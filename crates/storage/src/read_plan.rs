@@ -64,20 +64,22 @@ pub struct ReadPlan {
     /// Empty if there is a disk read.
     parts: Vec<Bytes>,
     disk_read: Option<Box<DiskRead>>,
+    /// The generation of the log when the read was planned.
+    pub(crate) generation: u64,
 }
 
 impl ReadPlan {
     /// Nothing to read.
     pub fn empty() -> ReadPlan {
-        ReadPlan::of(Vec::new())
+        ReadPlan::of(Vec::new(), 0)
     }
 
-    pub(crate) fn of(parts: Vec<Bytes>) -> ReadPlan {
-        ReadPlan { parts, disk_read: None }
+    pub(crate) fn of(parts: Vec<Bytes>, generation: u64) -> ReadPlan {
+        ReadPlan { parts, disk_read: None, generation }
     }
 
     pub(crate) fn on_disk(read: DiskRead) -> ReadPlan {
-        ReadPlan { parts: Vec::new(), disk_read: Some(Box::new(read)) }
+        ReadPlan { parts: Vec::new(), generation: read.generation, disk_read: Some(Box::new(read)) }
     }
 
     /// Whether there is nothing to read.

@@ -13,6 +13,7 @@ use crate::index::{self, OffsetEntry, SegmentIndex, TimeEntry};
 use crate::names::FileKind;
 use crate::scan::{Scanner, Step};
 use crate::settings::LogSettings;
+use crate::txn_index::{MAX_ABORTED, TxnIndex};
 
 /// Positions in an index are signed 32-bit numbers, so a segment cannot be larger.
 const MAX_SEGMENT_BYTES: u64 = i32::MAX as u64;
@@ -26,6 +27,7 @@ pub(crate) struct Segment {
     /// Bytes in the file.
     pub(crate) written: u64,
     pub(crate) index: SegmentIndex,
+    pub(crate) txn_index: TxnIndex,
     /// Timestamp of the first batch; `None` if the segment is empty. Only known for the active
     /// segment.
     pub(crate) first_timestamp: Option<Timestamp>,
@@ -72,6 +74,7 @@ impl Segment {
         self.size + batch.size as u64 > limit
             || waited > settings.max_segment_ms() - self.jitter_ms
             || self.index.is_full(settings.segment_index_bytes)
+            || self.txn_index.aborted.len() >= MAX_ABORTED
             || index::relative(self.base, batch.last_offset()).is_none()
     }
 

@@ -57,6 +57,9 @@ pub struct LogSettings {
     pub max_compaction_lag_ms: i64,
     /// `delete.retention.ms`: how long tombstones and markers stay after compaction.
     pub delete_retention_ms: i64,
+    /// Compaction removes no transaction marker. Set while a replica is out of sync: it may hold
+    /// records of a transaction, and would never learn the outcome.
+    pub keeps_markers: bool,
     /// `file.delete.delay.ms`: how long renamed files of deleted segments and logs stay.
     pub file_delete_delay_ms: i64,
 }
@@ -147,6 +150,7 @@ impl Default for LogSettings {
             min_cleanable_ppm: 500_000,
             min_compaction_lag_ms: 0,
             max_compaction_lag_ms: i64::MAX,
+            keeps_markers: false,
             delete_retention_ms: 86_400_000,
             file_delete_delay_ms: 60_000,
         }

@@ -173,14 +173,17 @@ async fn the_same_batches_make_the_same_files() {
     for (name, index) in partitions {
         let partition = format!("{name}-{index}/");
         let mut wanted: Vec<&String> = files.keys().collect();
-        // Transactions come later, and with them their index.
-        wanted.retain(|file| file.starts_with(&partition) && !file.ends_with(".txnindex"));
+        wanted.retain(|file| file.starts_with(&partition));
         for file in &wanted {
             let made = fs::read(dir.path().join(file)).unwrap_or_default();
             let (made, kafka) = (sorted(file, &made), sorted(file, &files[*file]));
             assert_eq!(made, kafka, "{file}");
         }
-        let made = fs::read_dir(dir.path().join(&partition)).unwrap().count();
+        let made = fs::read_dir(dir.path().join(&partition)).unwrap().map(Result::unwrap);
+        // Only a log with transactions has files that Kafka does not write.
+        let is_checksum =
+            |path: &Path| name == "txn" && path.extension() == Some("txncrc".as_ref());
+        let made = made.filter(|file| !is_checksum(&file.path())).count();
         assert_eq!(made, wanted.len(), "{partition}");
     }
     let marker = fs::read(dir.path().join(".kafka_cleanshutdown")).unwrap();

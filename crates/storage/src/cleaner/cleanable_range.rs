@@ -66,10 +66,10 @@ pub(crate) fn of(log: &Log, now: Timestamp) -> Result<Option<Range>, StorageErro
 }
 
 impl LogState {
-    /// Compaction ends here: before uncommitted records, open transactions and the active segment.
+    /// Compaction ends here: at the last stable offset, and before the active segment.
     fn uncleanable_from(&self) -> Offset {
         let bound = self.high_watermark.min(self.active().base);
-        self.producers.first_open_transaction().map_or(bound, |open| bound.min(open))
+        self.producers.unstable.first().map_or(bound, |first| bound.min(first))
     }
 
     fn dirty_ratio(&self, first_dirty: Offset, upper: Offset) -> f64 {

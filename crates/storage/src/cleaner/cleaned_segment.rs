@@ -9,6 +9,7 @@ use crate::files::{Folder, NamedFile};
 use crate::index;
 use crate::log::Log;
 use crate::names::{self, CLEANED_SUFFIX, FileKind};
+use crate::producers::TxnIndexBuilder;
 use crate::segment::Segment;
 
 /// Bytes of one write. Small, since the task does not yield during a write.
@@ -27,6 +28,8 @@ pub(crate) struct CleanedSegment {
     unsynced: u64,
     /// The last batch that was removed completely.
     dropped: Option<Header>,
+    /// Whether a transaction marker was removed.
+    pub(crate) dropped_marker: bool,
 }
 
 impl CleanedSegment {
@@ -41,17 +44,23 @@ impl CleanedSegment {
             buffer: BytesMut::new(),
             unsynced: 0,
             dropped: None,
+            dropped_marker: false,
         })
     }
 
     /// Adds a whole batch. Returns the number of written bytes.
-    pub(crate) fn add(&mut self, bytes: &[u8]) -> Result<u64, StorageError> {
+    pub(crate) fn add(
+        &mut self,
+        bytes: &[u8],
+        aborted: &mut TxnIndexBuilder,
+    ) -> Result<u64, StorageError> {
         let corrupt = |why: &str| StorageError::corrupt(&self.file.path, why);
         let header = batch::parse(bytes).map_err(|why| corrupt(&why))?;
         if self.segment.size + bytes.len() as u64 > i32::MAX as u64 {
             return Err(corrupt("a compacted segment grows beyond two gigabytes"));
         }
         self.segment.add(&header, self.interval_bytes);
+        aborted.add(&header, bytes);
         self.buffer.extend_from_slice(bytes);
         self.dropped = None;
         if self.buffer.len() >= WRITE_BYTES { self.write() } else { Ok(0) }
@@ -60,6 +69,7 @@ impl CleanedSegment {
     /// Notes a batch that was removed completely.
     pub(crate) fn note_dropped(&mut self, header: &Header) {
         self.dropped = Some(*header);
+        self.dropped_marker |= header.is_control();
     }
 
     fn write(&mut self) -> Result<u64, StorageError> {
@@ -76,11 +86,12 @@ impl CleanedSegment {
 
     /// Completes and syncs the files. The last batch is kept, at least empty: it shows where the
     /// segment ends, so a gap behind it is a loss.
-    pub(crate) fn finish(mut self) -> Result<Segment, StorageError> {
+    pub(crate) fn finish(mut self, aborted: &mut TxnIndexBuilder) -> Result<Segment, StorageError> {
         if let Some(header) = self.dropped.take() {
-            self.add(&millrace_protocol::batch::emptied(&header))?;
+            self.add(&millrace_protocol::batch::emptied(&header), aborted)?;
         }
         self.write()?;
+        self.segment.txn_index = aborted.end_segment();
         self.segment.add_time();
         self.segment.written = self.segment.size;
         let (base, index) = (self.segment.base, &mut self.segment.index);

@@ -22,6 +22,7 @@ use crate::error::{IfExists, StorageError};
 use crate::index;
 use crate::log::{Log, LogMode};
 use crate::names::{self, FileKind};
+use crate::producers::TxnIndexBuilder;
 use crate::scan::{ReadBuffer, Scanner, Step as Scanned};
 use crate::settings::LogSettings;
 use crate::writer::{Replacement, remove_cleaned};
@@ -83,6 +84,8 @@ pub(crate) struct Cleaning {
     map: OffsetMap,
     outcomes: Option<TransactionOutcomes>,
     transactions: CleanedTransactions,
+    /// The aborted transactions that still have batches in the new segments.
+    aborted: TxnIndexBuilder,
     /// Segments whose keys are not mapped yet.
     unmapped: VecDeque<Source>,
     rewriting: Option<Box<Rewriting>>,
@@ -107,6 +110,7 @@ impl Cleaning {
             map,
             outcomes: None,
             transactions: CleanedTransactions::default(),
+            aborted: TxnIndexBuilder::default(),
             rewriting: None,
             at: 0,
             yielded_time: Duration::ZERO,
@@ -259,7 +263,7 @@ impl Cleaning {
         let (sources, committed) = (sources.collect::<Vec<_>>(), state.high_watermark);
         drop(state);
         let mut outcomes = TransactionOutcomes::default();
-        'segments: for (base, size) in sources {
+        'segments: for (base, size) in sources.into_iter().filter(|(_, size)| *size > 0) {
             let failed = |error| read_error(&self.log, base, error);
             let file = self.log.open(base, FileKind::Log).map_err(failed)?;
             let mut scanner = Scanner::headers(file.as_ref(), 0, size);
@@ -273,6 +277,9 @@ impl Cleaning {
                 let mut marker = None;
                 if header.is_control() {
                     let bytes = scanner.batch(at, &header).map_err(failed)?;
+                    if !batch::crc_matches(bytes) {
+                        return Err(self.found_damage(base, "a checksum does not match"));
+                    }
                     marker =
                         filter::control_type(bytes).map_err(|why| self.damaged(&header, &why))?;
                 }
@@ -299,6 +306,7 @@ impl Cleaning {
         self.transactions =
             self.outcomes.as_ref().map(CleanedTransactions::new).unwrap_or_default();
         let rules = Rules {
+            keeps_markers: settings.keeps_markers,
             now: self.now,
             delete_retention_ms: settings.delete_retention_ms,
             upper: self.range.upper,
@@ -360,8 +368,8 @@ impl Cleaning {
         let walked = self.walk(source, (self.at, limit), |this, bytes, header| {
             let kept = filter::filter(bytes, header, &this.map, &mut this.transactions, rules);
             match kept.map_err(|why| this.damaged(header, &why))? {
-                FilterResult::Whole => written += output.add(bytes)?,
-                FilterResult::Part(bytes) => written += output.add(&bytes)?,
+                FilterResult::Whole => written += output.add(bytes, &mut this.aborted)?,
+                FilterResult::Part(bytes) => written += output.add(&bytes, &mut this.aborted)?,
                 FilterResult::Nothing => output.note_dropped(header),
             }
             Ok(true)
@@ -377,9 +385,12 @@ impl Cleaning {
     /// Completes the segment that replaces one group.
     fn finish(&mut self, new: CleanedSegment, replaced: Vec<Offset>) -> Result<Step, StorageError> {
         let (log, base, generation) = (self.log.clone(), new.segment.base, self.generation);
-        let segment = new.finish().inspect_err(|_| _ = remove_cleaned(&log.folder(), base))?;
+        let dropped_marker = new.dropped_marker;
+        let segment = new.finish(&mut self.aborted);
+        let segment = segment.inspect_err(|_| _ = remove_cleaned(&log.folder(), base))?;
         self.stats.left_bytes += segment.size;
-        Ok(Step::Replace(Box::new(Replacement { log, segment, replaced, generation })))
+        let replacement = Replacement { log, segment, replaced, generation, dropped_marker };
+        Ok(Step::Replace(Box::new(replacement)))
     }
 
     /// Releases rewritten pages from the page cache in small ranges. Removing the file would

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use millrace_model::{Offset, ProducerEpoch, ProducerId, Timestamp};
+use millrace_model::{Offset, Planted, ProducerEpoch, ProducerId, Timestamp};
 use millrace_protocol::batch::{ControlType, Record, emptied, retained};
 
 use super::offset_map::OffsetMap;
@@ -22,6 +22,8 @@ pub(crate) struct Rules {
     /// The end of the range. The batch before it is kept, at least empty.
     pub(crate) upper: Offset,
     pub(crate) last_records: LastProducerBatches,
+    /// See [`crate::LogSettings::keeps_markers`].
+    pub(crate) keeps_markers: bool,
 }
 
 /// What remains of a batch.
@@ -54,11 +56,12 @@ pub(crate) fn filter(
     let is_control = header.is_control();
     let is_deletable = if is_control {
         transactions.on_control_batch(header, control_type(bytes)?)
+            || Planted::MarkerCleanedEarly.is_here()
     } else {
         transactions.on_batch(header)
     };
     let expired = header.delete_horizon().is_some_and(|at| at <= rules.now);
-    let drop_records = is_deletable && (!is_control || expired);
+    let drop_records = is_deletable && (!is_control || (expired && !rules.keeps_markers));
     let keep_empty = rules.is_last_of_producer(header) || header.next_offset() == rules.upper;
     if drop_records && !keep_empty {
         return Ok(FilterResult::Nothing);

@@ -59,11 +59,7 @@ impl Log {
             TimestampType::LogAppendTime => time,
         };
         let mut state = self.state();
-        self.check_appendable(&state)?;
-        let newest = state.epochs.last();
-        if epoch < newest {
-            return Err(AppendError::FencedEpoch { epoch, newest });
-        }
+        self.check_leader(&state, epoch)?;
         if header.has_producer_id()
             && !Planted::NoSequenceCheck.is_here()
             && let SequenceCheck::Duplicate { first, last, timestamp } =
@@ -71,6 +67,9 @@ impl Log {
         {
             let (append_time, log_start) = (append_time(timestamp), state.log_start);
             return Ok(Appended { first, last, append_time, log_start, duplicate: true });
+        }
+        if header.is_transactional() {
+            state.admissions.check_batch(&header, &state.producers, previous)?;
         }
         let first = state.log_end;
         state.epochs.assign(epoch, first);
@@ -99,6 +98,17 @@ impl Log {
         Ok(state.bounds())
     }
 
+    /// Checks that the leader of `epoch` may append.
+    pub(super) fn check_leader(
+        &self,
+        state: &LogState,
+        epoch: LeaderEpoch,
+    ) -> Result<(), AppendError> {
+        self.check_appendable(state)?;
+        let newest = state.epochs.last();
+        if epoch < newest { Err(AppendError::FencedEpoch { epoch, newest }) } else { Ok(()) }
+    }
+
     fn check_appendable(&self, state: &LogState) -> Result<(), AppendError> {
         if self.is_offline() {
             return Err(AppendError::Offline);
@@ -116,7 +126,13 @@ impl Log {
 
     /// Adds checked batches with final offsets to the segment, the tail, the producers, the epochs
     /// and the queue of the writer.
-    fn append_batches(&self, state: &mut LogState, batches: Bytes, now: Timestamp, followed: bool) {
+    pub(super) fn append_batches(
+        &self,
+        state: &mut LogState,
+        batches: Bytes,
+        now: Timestamp,
+        followed: bool,
+    ) {
         let base = state.log_end;
         // A run of batches for one segment: its start in `batches`, its segment and position.
         let (mut start, mut run): (usize, Option<(Offset, u64)>) = (0, None);
@@ -130,7 +146,11 @@ impl Log {
             run.get_or_insert(place);
             let control = header.is_control().then(|| &batches[at..at + header.size]);
             let marker = control.and_then(batch::control_marker);
-            state.producers.note(&header, marker, Some(now));
+            let aborted = state.producers.note(&header, marker, Some(now));
+            if header.is_transactional() {
+                self.index_transaction(state, aborted);
+                self.publish_unstable(state);
+            }
             state.epochs.assign(header.leader_epoch, header.base_offset);
             state.log_end = header.next_offset();
         }

@@ -1,7 +1,9 @@
 //! The state of a log in memory, behind its one lock.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::time::Duration;
 
 use bytes::Bytes;
 use millrace_host::Host;
@@ -15,7 +17,7 @@ use crate::damaged_ranges::DamagedRanges;
 use crate::epochs::Epochs;
 use crate::error::StorageError;
 use crate::index;
-use crate::producers::{self, ProducerStates};
+use crate::producers::{self, Admissions, ProducerStates};
 use crate::segment::Segment;
 use crate::settings::LogSettings;
 use crate::tail::Tail;
@@ -70,6 +72,8 @@ pub(crate) struct PendingWork {
     pub(crate) chunks: Vec<PendingWrite>,
     /// Closed segments whose indexes must be written.
     pub(crate) closing: Vec<Offset>,
+    /// Segments with unwritten entries for aborted transactions.
+    pub(crate) txn_indexes: BTreeSet<Offset>,
     /// Snapshots to write, by offset.
     pub(crate) snapshots: Vec<(Offset, Bytes)>,
     pub(crate) waiters: Vec<Waiter>,
@@ -124,6 +128,7 @@ pub(crate) struct LogState {
     pub(crate) pending: PendingWork,
     pub(crate) epochs: Epochs,
     pub(crate) producers: ProducerStates,
+    pub(crate) admissions: Admissions,
     /// Offsets that are damaged on the disk.
     pub(crate) damages: DamagedRanges,
     /// The offset of the newest producer snapshot.
@@ -201,13 +206,22 @@ impl LogState {
     /// Closes the active segment, which is not empty, and begins one at `base`.
     pub(super) fn roll_at(&mut self, base: Offset, now: Timestamp, host: &Host) {
         let jitter_ms = self.settings.jitter_ms(&host.random);
+        let first_open = self.producers.unstable.first_open();
         let closed = self.active_mut();
         debug_assert!(closed.base < base, "a new segment begins behind the old one");
         closed.add_time();
+        closed.txn_index.first_open = first_open;
+        closed.txn_index.is_used |= first_open.is_some();
         let closed = closed.base;
         self.pending.closing.push(closed);
         self.pending.snapshots.push((base, producers::encode(&self.producers)));
         self.segments.push(Segment::new(base, now, jitter_ms));
+    }
+
+    /// Forgets producers that have not written for `span` and have no open transaction.
+    pub(crate) fn expire_producers(&mut self, now: Timestamp, span: Duration) {
+        self.producers.expire(now, span);
+        self.admissions.expire(&self.producers, now);
     }
 
     /// Moves the log start. Returns the bases of the segments before it; `None` if it did not move.

@@ -101,6 +101,9 @@ pub(crate) fn decode(content: &[u8]) -> Result<ProducerStates, String> {
         if newest.last_offset >= Offset::ZERO {
             producer.remember(newest);
         }
+        if let Some(first) = producer.transaction_start {
+            producers.unstable.begin(first, id);
+        }
         producers.by_id.insert(id, producer);
     }
     match behind.len() {

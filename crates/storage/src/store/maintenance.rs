@@ -167,7 +167,7 @@ impl StoreInner {
                 && directory.high_watermarks_changed.swap(false, Ordering::Relaxed);
             if which.recovery_points {
                 let expiration = *self.context.producer_expiration.lock();
-                logs.iter().for_each(|log| log.state().producers.expire(work.now, expiration));
+                logs.iter().for_each(|log| log.state().expire_producers(work.now, expiration));
             }
             if self.closed.load(Ordering::SeqCst) {
                 return;

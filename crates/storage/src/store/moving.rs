@@ -225,7 +225,7 @@ fn stable_files(log: &Log) -> (u64, Vec<(String, u64)>) {
         let closing = state.pending.closing.contains(&segment.base);
         let complete = segment.index.offsets.is_empty() && segment.index.times.is_empty();
         if segment.base != active && complete && !closing {
-            let indexes = [FileKind::Index, FileKind::TimeIndex, FileKind::TxnIndex];
+            let indexes = [FileKind::Index, FileKind::TimeIndex];
             files.extend(indexes.map(|kind| (name(kind), u64::MAX)));
         }
     }

@@ -62,6 +62,7 @@ impl Writer {
         if needs_index {
             log.write_index(base)?;
         }
+        log.write_txn_index(base, true)?;
         let folder = log.folder();
         if let Some(content) = snapshot {
             let file = folder.write(&names::file(end, FileKind::Snapshot), content)?;

@@ -67,6 +67,7 @@ fn put_back(log: &Log, mut work: PendingWork, why: StorageError) {
     let pending = &mut log.state().pending;
     pending.chunks.splice(..0, work.chunks);
     pending.closing.splice(..0, work.closing);
+    pending.txn_indexes.extend(work.txn_indexes);
     pending.snapshots.splice(..0, work.snapshots);
     // The writer retries stalled logs by itself. The wait for space does not count as a slow disk.
     pending.queued = true;
@@ -169,6 +170,9 @@ impl Writer {
         for base in &work.closing {
             self.release(log, *base)?;
             log.write_index(*base)?;
+        }
+        for base in &work.txn_indexes {
+            log.write_txn_index(*base, false)?;
         }
         for (offset, content) in &work.snapshots {
             log.folder().write(&names::file(*offset, FileKind::Snapshot), content.clone())?;

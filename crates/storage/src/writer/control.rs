@@ -42,24 +42,40 @@ impl Writer {
         }
         log.write_index(cut.segment)?;
         checkpoints::lower_recovery_point(log, cut.end)?;
-        self.truncate_at(log, &cut).map_err(|error| Writer::fatal(error, log))
+        let repairs = log.state().damages.beginning_at(to).is_some();
+        self.truncate_at(log, &cut).map_err(|error| Writer::fatal(error, log))?;
+        if repairs && log.settings().compact && log.oldest_open_transaction().is_some() {
+            // The leader's compaction may have removed the marker that was cut off here.
+            return self.restart(log, log_start);
+        }
+        Ok(())
     }
 
     fn truncate_at(&mut self, log: &Arc<Log>, cut: &TruncationPoint) -> Result<(), StorageError> {
         let beyond = |base: Offset, kind: FileKind| match kind {
             FileKind::Snapshot => base > cut.end,
+            FileKind::TxnIndex | FileKind::TxnChecksum => base >= cut.segment,
             _ => base > cut.segment,
         };
         self.remove_files(log, beyond)?;
-        let active = self.truncate_segment(log, cut)?;
+        let mut active = self.truncate_segment(log, cut)?;
 
         // The log start does not move while the log is being changed.
         let (now, log_start) = (self.context.host.clock.wall(), log.state().log_start);
         let mut segments = log.state().segments.clone();
+        if let Some(old) = segments.iter().find(|segment| segment.base == cut.segment) {
+            active.txn_index = old.txn_index.truncated(cut.position, cut.end);
+        }
         segments.retain(|segment| segment.base < cut.segment);
         segments.push(active);
-        let (producers, snapshot_end) =
-            log_loader::load_producers(&log.folder(), &segments, log_start, cut.end, now)?;
+        let committed = log.state().high_watermark.min(cut.end);
+        let (producers, snapshot_end) = log_loader::load_producers(
+            &log.folder(),
+            &segments,
+            log_start..cut.end,
+            committed,
+            now,
+        )?;
 
         let mut state = log.state();
         state.segments = segments;
@@ -69,7 +85,8 @@ impl Writer {
         state.unsynced_closed_segments.retain(|base| *base < cut.segment);
         state.damages.forget_from(cut.end);
         self.context.tail_bytes.fetch_sub(state.tail.truncate(cut.end), Ordering::Relaxed);
-        set_end(&mut state, cut.end);
+        state.pending.txn_indexes.insert(cut.segment);
+        set_end(log, &mut state, cut.end);
         Ok(())
     }
 
@@ -188,7 +205,7 @@ impl Writer {
         state.unsynced_closed_segments.clear();
         state.log_start = at;
         state.durable_log_start = at;
-        set_end(&mut state, at);
+        set_end(log, &mut state, at);
         Ok(())
     }
 
@@ -212,11 +229,12 @@ impl Writer {
     }
 }
 
-fn set_end(state: &mut LogState, end: Offset) {
+fn set_end(log: &Log, state: &mut LogState, end: Offset) {
     state.log_end = end;
     state.written_end = end;
     state.durable_end = end;
     state.synced_end = end;
     state.high_watermark = state.high_watermark.min(end);
     state.invalidate();
+    log.publish_unstable(state);
 }

@@ -5,6 +5,7 @@
 //! segments and gives the new one its name.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use millrace_model::Offset;
 
@@ -27,6 +28,8 @@ pub(crate) struct Replacement {
     pub(crate) replaced: Vec<Offset>,
     /// The generation of the log when they were read.
     pub(crate) generation: u64,
+    /// Whether a transaction marker was removed.
+    pub(crate) dropped_marker: bool,
 }
 
 /// Removes the files of an earlier attempt.
@@ -42,18 +45,36 @@ fn change_suffix(folder: &Folder, base: Offset, from: &str, to: &str) -> Result<
     })
 }
 
+/// Removes the producer snapshots before a marker that is removed. A replay from one of them would
+/// leave the marker's transaction open for ever.
+fn remove_snapshots_up_to(folder: &Folder, base: Offset) -> Result<(), StorageError> {
+    let snapshots = names::bases(&folder.list()?, FileKind::Snapshot);
+    for offset in snapshots.into_iter().filter(|offset| *offset <= base) {
+        folder.remove(&names::file(offset, FileKind::Snapshot))?;
+    }
+    folder.sync()
+}
+
 impl Writer {
     /// Replaces the segments. Returns the new generation of the log.
     pub(super) fn replace(&mut self, wanted: Replacement) -> Result<u64, StorageError> {
-        let (log, base) = (&wanted.log, wanted.segment.base);
+        let (log, base) = (&wanted.log.clone(), wanted.segment.base);
         let folder = log.folder();
         if !self.may_replace(&wanted) {
             remove_cleaned(&folder, base)?;
             return Err(StorageError::Busy);
         }
+        if wanted.dropped_marker {
+            remove_snapshots_up_to(&folder, base)?;
+        }
         change_suffix(&folder, base, CLEANED_SUFFIX, SWAP)?;
         self.swap(log, &wanted.replaced, base).map_err(|error| Writer::fatal(error, log))?;
-        Ok(note_replaced(wanted))
+        let generation = note_replaced(wanted);
+        match log.write_txn_index(base, true) {
+            // The index stays in memory, and is made anew after a start.
+            Ok(()) | Err(StorageError::NoSpace) => Ok(generation),
+            Err(error) => Err(error),
+        }
     }
 
     fn may_replace(&self, wanted: &Replacement) -> bool {
@@ -74,7 +95,7 @@ impl Writer {
         checkpoints::sync_dir_entries(log)?;
         for old in replaced {
             // The snapshot of the producers before the segment stays valid.
-            let kinds = if *old == base { &FileKind::ALL[..4] } else { &FileKind::ALL };
+            let kinds = if *old == base { &FileKind::ALL[..5] } else { &FileKind::ALL };
             self.discard(log, *old, kinds)?;
         }
         change_suffix(&log.folder(), base, SWAP, "")?;
@@ -90,6 +111,9 @@ fn note_replaced(wanted: Replacement) -> u64 {
     segment.created = state.segments[last - 1].created;
     segment.index.written_offsets = crate::index::ALL_IN_FILE;
     segment.index.written_times = crate::index::ALL_IN_FILE;
+    // The tail may hold aborted batches that the new index no longer names.
+    let end = state.segments[last].base.min(state.written_end);
+    log.context.tail_bytes.fetch_sub(state.tail.evict_to(end), Ordering::Relaxed);
     state.segments.splice(first..last, [segment]);
     for base in &replaced {
         state.damages.forget_segment(*base);

@@ -1,0 +1,195 @@
+//! Finds the aborted transactions among the batches of a read, and keeps their index.
+//!
+//! An index is read when a transaction first needs it. So a log without transactions never pays.
+
+use bytes::Bytes;
+use millrace_host::log_limited;
+use millrace_model::{Offset, Planted};
+
+use super::{Log, LogMode, LogState};
+use crate::batch;
+use crate::error::{ReadError, StorageError};
+use crate::producers::{DamagedSegment, TxnIndexBuilder};
+use crate::read_plan::ReadPlan;
+use crate::txn_index::{AbortedTransaction, MAX_ABORTED, TxnIndex};
+
+impl Log {
+    /// Like [`ReadPlan::load_verified`], for a plan of this log that ends at the last stable offset
+    /// or before. Also returns the aborted transactions that overlap the batches (KIP-98).
+    ///
+    /// # Errors
+    /// [`ReadError::Changed`] if the log was truncated or compacted since the plan was made.
+    pub async fn load_with_aborted(
+        &self,
+        plan: ReadPlan,
+    ) -> Result<(Vec<Bytes>, Vec<AbortedTransaction>), ReadError> {
+        let generation = plan.generation;
+        let parts = plan.load_verified(&self.context.host.tasks).await?;
+        let mut found = Vec::new();
+        let Some((mut from, to)) = transactional_range(&parts) else { return Ok((parts, found)) };
+        loop {
+            let unread = self.state().collect_aborted(generation, from, to, &mut found)?;
+            let Some(base) = unread else { break };
+            Box::pin(self.load_txn_index(base)).await?;
+            from = from.max(base);
+        }
+        if Planted::AbortedNotNamed.is_here() {
+            found.retain(|aborted| aborted.last < to);
+        }
+        Ok((parts, found))
+    }
+
+    /// Records a transactional batch of the active segment, and the transaction that it aborts.
+    pub(super) fn index_transaction(
+        &self,
+        state: &mut LogState,
+        aborted: Option<AbortedTransaction>,
+    ) {
+        let active = state.active_mut();
+        let (base, index) = (active.base, &mut active.txn_index);
+        index.aborted.extend(aborted);
+        if !std::mem::replace(&mut index.is_used, true) && index.unread_bytes > 0 {
+            // New entries are written behind the old ones. After an error the next reader tries again.
+            let log = self.arc();
+            self.context.host.tasks.spawn(async move { _ = log.load_txn_index(base).await });
+        }
+        if aborted.is_some() {
+            state.pending.txn_indexes.insert(base);
+        }
+    }
+
+    /// Brings the whole index of a segment into memory.
+    async fn load_txn_index(&self, base: Offset) -> Result<(), ReadError> {
+        let _one_at_a_time = self.txn_index_loading.lock().await;
+        let log = self.arc();
+        self.context.host.tasks.blocking(move || log.load_txn_index_now(base)).await
+    }
+
+    fn load_txn_index_now(&self, base: Offset) -> Result<(), ReadError> {
+        let (generation, size) = {
+            let mut state = self.state();
+            let size = state.segment_mut(base).map_or(0, |it| it.txn_index.unread_bytes);
+            (state.generation, size)
+        };
+        if size == 0 {
+            return Ok(());
+        }
+        let loaded = self.read_or_rebuild(base, size);
+        let mut state = self.state();
+        let is_current = state.generation == generation && state.mode == LogMode::Open;
+        let segment = state.segment_mut(base).filter(|_| is_current).ok_or(ReadError::Changed)?;
+        let mut index = loaded?;
+        if size < segment.size {
+            index.aborted.append(&mut segment.txn_index.aborted);
+            index.first_open = segment.txn_index.first_open;
+        }
+        segment.txn_index = TxnIndex { is_used: true, ..index };
+        state.evict_txn_indexes(base);
+        state.pending.txn_indexes.insert(base);
+        self.queue(&mut state);
+        Ok(())
+    }
+
+    /// The index for the first `size` bytes of a segment; waits for the disk.
+    fn read_or_rebuild(&self, base: Offset, size: u64) -> Result<TxnIndex, ReadError> {
+        let folder = self.folder();
+        let check_disk = |error: &StorageError| {
+            if error.is_disk_failure() && !error.is_missing_file() {
+                self.directory().fail(error);
+            }
+        };
+        if let Some(index) = TxnIndex::read(&folder, base, size).inspect_err(check_disk)? {
+            return Ok(index);
+        }
+        let state = self.state();
+        if let Some(run) = state.damages.from(base).filter(|run| run.segment == base) {
+            return Err(ReadError::Damaged { from: run.from, to: run.to });
+        }
+        let before = state.segments.iter().take_while(|segment| segment.base < base);
+        let segments: Vec<_> = before.map(|it| (it.base, it.size)).chain([(base, size)]).collect();
+        drop(state);
+        let path = folder.path.display();
+        log_limited!(info, path, directory = %path, %base,
+            "a segment has no valid index of aborted transactions; making it from the batches");
+        let rebuilt = TxnIndexBuilder::rebuild(&folder, &segments).inspect_err(check_disk)?;
+        rebuilt.or_else(|DamagedSegment(damaged)| {
+            self.arc().verify_segment(damaged)?;
+            let run = self.state().damages.from(damaged).cloned().ok_or(ReadError::Changed)?;
+            Err(ReadError::Damaged { from: run.from, to: run.to })
+        })
+    }
+
+    /// Writes the new entries of a segment's index; only the writer calls this. The checksum is
+    /// written if the segment is closed, or with `seal`.
+    pub(crate) fn write_txn_index(&self, base: Offset, seal: bool) -> Result<(), StorageError> {
+        let mut state = self.state();
+        let is_active = state.active().base == base;
+        if is_active {
+            state.active_mut().txn_index.first_open = state.producers.unstable.first_open();
+        }
+        let Some(segment) = state.segment_mut(base) else { return Ok(()) };
+        let size = (seal || !is_active).then_some(segment.size);
+        let Some(write) = segment.txn_index.unwritten(size) else { return Ok(()) };
+        drop(state);
+        write.write(&self.folder(), base)?;
+        let mut state = self.state();
+        if let Some(segment) = state.segment_mut(base) {
+            segment.txn_index.mark_written(&write);
+        }
+        if !is_active {
+            state.evict_txn_indexes(base);
+        }
+        Ok(())
+    }
+}
+
+impl LogState {
+    /// Adds the aborted transactions that overlap the offsets from `from` to before `to`. Stops at a
+    /// segment whose index is not in memory, and returns its base.
+    fn collect_aborted(
+        &self,
+        generation: u64,
+        from: Offset,
+        to: Offset,
+        found: &mut Vec<AbortedTransaction>,
+    ) -> Result<Option<Offset>, ReadError> {
+        if self.generation != generation || from < self.segments[0].base {
+            return Err(ReadError::Changed);
+        }
+        let mut first_open = None;
+        for segment in &self.segments[self.floor(from)..] {
+            let index = &segment.txn_index;
+            if segment.base > from && first_open.unwrap_or(segment.base) >= to {
+                break;
+            }
+            if index.unread_bytes > 0 {
+                return Ok(Some(segment.base));
+            }
+            if !index.collect(from, to, found) {
+                break;
+            }
+            first_open = index.first_open;
+        }
+        Ok(None)
+    }
+
+    /// Drops the oldest indexes of closed segments beyond the limit, except that of `keep`.
+    fn evict_txn_indexes(&mut self, keep: Offset) {
+        let mut entries = 0;
+        for segment in self.segments.iter_mut().rev().skip(1).filter(|it| it.base != keep) {
+            let index = &mut segment.txn_index;
+            entries += index.aborted.len();
+            if entries > MAX_ABORTED && index.sealed_bytes == segment.size {
+                *index = TxnIndex::unread(segment.size);
+            }
+        }
+    }
+}
+
+/// The offsets from the first transactional batch to behind the last one.
+fn transactional_range(parts: &[Bytes]) -> Option<(Offset, Offset)> {
+    let headers = parts.iter().flat_map(|part| batch::whole_batches(part)).map(|(_, it)| it);
+    let mut transactional = headers.filter(|header| header.is_transactional());
+    let first = transactional.next()?;
+    Some((first.base_offset, transactional.last().unwrap_or(first).next_offset()))
+}

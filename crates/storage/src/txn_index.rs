@@ -1,0 +1,188 @@
+//! The aborted transactions whose markers lie in one segment (Kafka class `TransactionIndex`).
+//!
+//! An entry of a `.txnindex` file has a version (i16), the producer id, the first offset, the offset
+//! of the marker and the last stable offset after it (i64 each). That format shows neither a flipped
+//! bit nor a lost file, and either would hand aborted records to consumers. So an index counts only
+//! with the `.txncrc` file beside it: the size of the segment that it covers (u64), the first offset
+//! of the oldest transaction that is open there (i64, -1 for none), and a CRC32C of the index and
+//! these two. Any other index is made anew from the batches, so neither file needs a sync.
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use millrace_host::disk;
+use millrace_model::{Offset, ProducerId};
+
+use crate::error::{IfExists, IoContext, StorageError};
+use crate::files::Folder;
+use crate::names::{self, FileKind};
+
+const VERSION: i16 = 0;
+const ENTRY_BYTES: usize = 2 + 4 * 8;
+const CHECKSUM_FILE_BYTES: usize = 8 + 8 + 4;
+
+/// A segment is closed at this number of entries, 2 MiB of memory. A log keeps as many again of its
+/// closed segments in memory, beside the index that it has read last.
+pub(crate) const MAX_ABORTED: usize = 1 << 16;
+
+/// A transaction that was aborted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct AbortedTransaction {
+    /// Its producer.
+    pub producer: ProducerId,
+    /// The offset of its first record.
+    pub first: Offset,
+    /// The offset of its marker.
+    pub last: Offset,
+    /// No transaction with a later marker begins before this offset.
+    pub(crate) stable: Offset,
+}
+
+/// The index of one segment, as far as it is in memory.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct TxnIndex {
+    /// The entries for this many bytes at the start of the segment are not in memory.
+    pub(crate) unread_bytes: u64,
+    /// The other entries, by rising marker.
+    pub(crate) aborted: Vec<AbortedTransaction>,
+    /// The first offset of the oldest transaction that is open at the end of the segment. Known in a
+    /// closed segment without unread bytes.
+    pub(crate) first_open: Option<Offset>,
+    /// Whether the segment is known to have a part in transactions. Other segments get no files.
+    pub(crate) is_used: bool,
+    /// Number of entries in the file.
+    pub(crate) written: usize,
+    /// The size of the segment that the checksum file covers.
+    pub(crate) sealed_bytes: u64,
+}
+
+impl TxnIndex {
+    /// The index of a segment of `size` bytes, with nothing in memory.
+    pub(crate) fn unread(size: u64) -> TxnIndex {
+        TxnIndex { unread_bytes: size, ..TxnIndex::default() }
+    }
+
+    /// Reads the index for `size` bytes of a segment; `None` if it is missing, stale or damaged.
+    pub(crate) fn read(
+        folder: &Folder,
+        base: Offset,
+        size: u64,
+    ) -> Result<Option<TxnIndex>, StorageError> {
+        // An entry is smaller than its marker, so a file that is larger than the segment is damaged.
+        let read = |kind| match folder.reader(base, kind).if_exists()? {
+            Some(file) if file.len()? <= size => {
+                disk::read_file(&*folder.disk, &file.path, size).doing("reading", &file.path)
+            }
+            _ => Ok(Default::default()),
+        };
+        let (entries, found) = (read(FileKind::TxnIndex)?, read(FileKind::TxnChecksum)?);
+        if found.len() != CHECKSUM_FILE_BYTES {
+            return Ok(None);
+        }
+        let first_open = Some(Offset((&found[8..]).get_i64())).filter(|at| *at >= Offset::ZERO);
+        Ok((checksum(&entries, size, first_open) == found).then(|| TxnIndex {
+            unread_bytes: 0,
+            aborted: entries.chunks_exact(ENTRY_BYTES).map(decode).collect(),
+            first_open,
+            is_used: true,
+            written: entries.len() / ENTRY_BYTES,
+            sealed_bytes: size,
+        }))
+    }
+
+    /// What the files lack; with `size`, that of the segment, also the checksum.
+    pub(crate) fn unwritten(&self, size: Option<u64>) -> Option<TxnIndexWrite> {
+        let size = size.filter(|size| *size != self.sealed_bytes);
+        let has_news = size.is_some() || self.written < self.aborted.len();
+        (self.is_used && self.unread_bytes == 0 && has_news).then(|| TxnIndexWrite {
+            from: self.written,
+            entries: encode(&self.aborted[self.written..]),
+            seal: size.map(|size| (size, checksum(&encode(&self.aborted), size, self.first_open))),
+        })
+    }
+
+    pub(crate) fn mark_written(&mut self, write: &TxnIndexWrite) {
+        self.written = write.from + write.entries.len() / ENTRY_BYTES;
+        self.sealed_bytes = write.seal.as_ref().map_or(self.sealed_bytes, |(size, _)| *size);
+    }
+
+    /// The index after its files were removed and its segment was cut to `size` bytes and `end`.
+    pub(crate) fn truncated(&self, size: u64, end: Offset) -> TxnIndex {
+        let unread_bytes = self.unread_bytes.min(size);
+        let aborted = self.aborted.iter().copied().filter(|entry| entry.last < end).collect();
+        let is_used = self.is_used && unread_bytes == 0;
+        TxnIndex { unread_bytes, aborted, is_used, ..TxnIndex::default() }
+    }
+
+    /// Adds the entries that overlap the offsets from `from` to before `to`. Returns true if later
+    /// segments may have more.
+    pub(crate) fn collect(
+        &self,
+        from: Offset,
+        to: Offset,
+        found: &mut Vec<AbortedTransaction>,
+    ) -> bool {
+        for entry in &self.aborted[self.aborted.partition_point(|entry| entry.last < from)..] {
+            if entry.first < to {
+                found.push(*entry);
+            }
+            if entry.stable >= to {
+                return false;
+            }
+        }
+        true
+    }
+}
+
+/// Bytes for the files of an index.
+pub(crate) struct TxnIndexWrite {
+    /// The number of the first entry.
+    from: usize,
+    entries: Bytes,
+    /// The size of the segment, and the content of the checksum file.
+    seal: Option<(u64, Bytes)>,
+}
+
+impl TxnIndexWrite {
+    pub(crate) fn write(&self, folder: &Folder, base: Offset) -> Result<(), StorageError> {
+        let name = names::file(base, FileKind::TxnIndex);
+        if !self.entries.is_empty() {
+            folder.write_from(&name, (self.from * ENTRY_BYTES) as u64, self.entries.clone())?;
+        } else if self.from == 0 {
+            folder.remove(&name)?;
+        }
+        if let Some((_, content)) = &self.seal {
+            folder.write(&names::file(base, FileKind::TxnChecksum), content.clone())?;
+        }
+        Ok(())
+    }
+}
+
+fn encode(entries: &[AbortedTransaction]) -> Bytes {
+    let mut out = BytesMut::with_capacity(entries.len() * ENTRY_BYTES);
+    for entry in entries {
+        out.put_i16(VERSION);
+        out.put_i64(entry.producer.get());
+        out.put_i64(entry.first.get());
+        out.put_i64(entry.last.get());
+        out.put_i64(entry.stable.get());
+    }
+    out.freeze()
+}
+
+fn decode(mut entry: &[u8]) -> AbortedTransaction {
+    entry.advance(size_of_val(&VERSION));
+    AbortedTransaction {
+        producer: ProducerId(entry.get_i64()),
+        first: Offset(entry.get_i64()),
+        last: Offset(entry.get_i64()),
+        stable: Offset(entry.get_i64()),
+    }
+}
+
+/// The content of a checksum file.
+fn checksum(entries: &[u8], size: u64, first_open: Option<Offset>) -> Bytes {
+    let mut out = BytesMut::with_capacity(CHECKSUM_FILE_BYTES);
+    out.put_u64(size);
+    out.put_i64(first_open.map_or(-1, Offset::get));
+    out.put_u32(crc32c::crc32c_append(crc32c::crc32c(entries), &out));
+    out.freeze()
+}
