@@ -3,6 +3,7 @@
 
 use millrace_host::properties::Properties;
 
+use super::rules::needs_restart;
 use super::settings::{CLUSTER_WIDE, Settings, Source, row_of};
 use super::table::{Property, Scope, Update, properties, property};
 use super::topic;
@@ -91,8 +92,15 @@ pub fn broker(settings: &Settings) -> Vec<Described> {
 
 /// The settings that the cluster has for all brokers.
 pub fn all_brokers(set: &Properties) -> Vec<Described> {
-    let rows = set.keys().filter_map(|name| property(Scope::Broker, name));
-    rows.map(|row| described(row, own_value(row, set, Source::DynamicDefault))).collect()
+    let describe = |(name, value): (&String, &String)| {
+        let own = Synonym {
+            name: name.clone(),
+            value: Some(value.clone()),
+            source: Source::DynamicDefault,
+        };
+        Some(Described { name: name.clone(), ..described(row_of(name)?, [own]) })
+    };
+    set.iter().filter_map(describe).collect()
 }
 
 /// A setting whose value is that of the first synonym, else the default.
@@ -119,7 +127,7 @@ fn without_row(settings: &Settings, name: &str) -> Described {
     hide_secret(Described {
         name: name.to_owned(),
         value: synonyms.first().and_then(|first| first.value.clone()),
-        read_only: true,
+        read_only: row.is_none_or(|row| needs_restart(name, row)),
         source: synonyms.first().map_or(Source::Static, |first| first.source),
         sensitive: row.is_none_or(Property::is_sensitive),
         synonyms,

@@ -33,7 +33,7 @@ const NO_PROPERTIES: &[&str] = &[
 ];
 
 /// A node's settings from the environment.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Default, PartialEq, Eq)]
 pub struct Environment {
     /// Properties by name.
     pub properties: BTreeMap<String, String>,

@@ -1,10 +1,10 @@
 //! Listeners: names, addresses, protocols and purposes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use super::settings::{Settings, Source};
 use super::valid::{split_address, split_list};
-use super::{ConfigError, Endpoint, refuse};
+use super::{ConfigError, Endpoint, SecurityProtocol, refuse};
 
 /// The listeners of a node.
 pub(super) struct Listeners {
@@ -12,6 +12,7 @@ pub(super) struct Listeners {
     pub advertised: Vec<Endpoint>,
     pub inter_broker: String,
     pub controller: Vec<String>,
+    pub protocols: Protocols,
 }
 
 /// Reads the listeners. Messages are Kafka's where Kafka checks the same.
@@ -36,14 +37,32 @@ pub(super) fn read(settings: &Settings) -> Result<Listeners, ConfigError> {
              IP address.",
         );
     }
-    Ok(Listeners { bound, advertised, inter_broker, controller })
+    if let Some(name) = controller.iter().find(|name| !protocols.contains_key(*name)) {
+        return refuse(format!(
+            "Controller listener with name {name} defined in controller.listener.names not found \
+             in listener.security.protocol.map (an explicit security mapping for each controller \
+             listener is required if listener.security.protocol.map is non-empty, or if there are \
+             security protocols other than PLAINTEXT in use)"
+        ));
+    }
+    let asked = settings.at(Source::Static, "security.inter.broker.protocol");
+    if let Some((asked, mapped)) = asked.zip(protocols.get(&inter_broker))
+        && asked != mapped.name()
+    {
+        return refuse(format!(
+            "security.inter.broker.protocol is {asked}, but listener.security.protocol.map makes \
+             that listener {}. Use inter.broker.listener.name instead.",
+            mapped.name()
+        ));
+    }
+    Ok(Listeners { bound, advertised, inter_broker, controller, protocols })
 }
 
 fn controller_names(settings: &Settings) -> Vec<String> {
     settings.list("controller.listener.names").into_iter().map(str::to_ascii_uppercase).collect()
 }
 
-type Protocols = BTreeMap<String, String>;
+type Protocols = BTreeMap<String, SecurityProtocol>;
 
 /// `listener.security.protocol.map`; while it is at its default, controller listeners without an
 /// entry are PLAINTEXT, as in Kafka.
@@ -58,9 +77,9 @@ fn protocols(settings: &Settings) -> Result<Protocols, ConfigError> {
             ));
         };
         let protocol = protocol.trim().to_ascii_uppercase();
-        if !["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"].contains(&protocol.as_str()) {
+        let Some(protocol) = SecurityProtocol::parse(&protocol) else {
             return refuse(format!("Invalid security protocol `{protocol}` defined in {name}"));
-        }
+        };
         protocols.insert(listener.trim().to_ascii_uppercase(), protocol);
     }
     let is_default = settings.at(Source::Static, name).is_none();
@@ -70,7 +89,7 @@ fn protocols(settings: &Settings) -> Result<Protocols, ConfigError> {
     });
     if is_default && only_plaintext {
         for controller in controller_names(settings) {
-            protocols.entry(controller).or_insert_with(|| "PLAINTEXT".to_owned());
+            protocols.entry(controller).or_insert(SecurityProtocol::Plaintext);
         }
     }
     Ok(protocols)
@@ -119,25 +138,6 @@ fn refuse_shared_ports(text: &str, bound: &[Endpoint]) -> Result<(), ConfigError
         }
     }
     Ok(())
-}
-
-/// Describes the listeners whose protocol is not PLAINTEXT, the only one that is supported.
-pub(super) fn with_security(settings: &Settings) -> Vec<String> {
-    let Ok(protocols) = protocols(settings) else {
-        return Vec::new();
-    };
-    let texts = ["listeners", "advertised.listeners"].map(|name| settings.text(name));
-    let endpoints = texts.into_iter().filter_map(|text| parse_all(text, &protocols).ok()).flatten();
-    let names = endpoints.map(|endpoint| (protocols[&endpoint.name].clone(), endpoint.name));
-    let mut found: BTreeSet<String> = names
-        .filter(|(protocol, _)| protocol != "PLAINTEXT")
-        .map(|(protocol, name)| format!("the listener {name} with {protocol}"))
-        .collect();
-    let protocol = settings.text("security.inter.broker.protocol");
-    if protocol != "PLAINTEXT" {
-        found.insert(format!("security.inter.broker.protocol={protocol}"));
-    }
-    found.into_iter().collect()
 }
 
 fn inter_broker(settings: &Settings) -> Result<String, ConfigError> {

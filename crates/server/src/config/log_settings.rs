@@ -21,6 +21,7 @@ pub fn log_settings(broker: &Settings, own: &TopicOverrides) -> LogSettings {
     let has_policy = |name: &str| policies.split(',').any(|policy| policy == name);
     let internal = own.get("internal.segment.bytes").and_then(|text| text.parse().ok());
     LogSettings {
+        keeps_markers: false,
         segment_bytes: internal.unwrap_or_else(|| size("segment.bytes")),
         segment_ms: long("segment.ms"),
         segment_jitter_ms: long("segment.jitter.ms"),

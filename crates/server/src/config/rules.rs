@@ -6,7 +6,9 @@ use millrace_metadata::decide::ConfigRules;
 use millrace_metadata::{Refusal, Resource, ResourceKind};
 use millrace_model::{ErrorCode, TopicName};
 
-use super::settings::Settings;
+use super::listener_settings::split_prefix;
+use super::security::Layer;
+use super::settings::{Settings, row_of};
 use super::table::{Effect, Property, Scope, Update, property};
 use super::topic;
 use super::valid::Kind;
@@ -71,32 +73,47 @@ fn validate_topic(broker: &Settings, name: &str, settings: &Properties) -> Resul
 }
 
 /// Checks changed settings of one broker (`name` is its id) or of all (`name` is empty). Unlike in
-/// Kafka, listeners and config providers change only by a restart.
+/// Kafka, listeners, logins and config providers change only by a restart.
 fn validate_broker(name: &str, settings: &Properties) -> Result<(), Refusal> {
-    let forbid = |is_forbidden: &dyn Fn(&Property) -> bool, why: &str| {
-        let rows = settings.keys().filter_map(|name| property(Scope::Broker, name));
-        let names: Vec<&str> = rows.filter(|row| is_forbidden(row)).map(|row| row.name).collect();
+    let forbid = |is_forbidden: &dyn Fn(&str, &Property) -> bool, why: &str| {
+        let is_forbidden = |name: &&str| row_of(name).is_some_and(|row| is_forbidden(name, row));
+        let names: Vec<&str> = settings.keys().map(String::as_str).filter(is_forbidden).collect();
         let names = names.join(", ");
         if names.is_empty() { Ok(()) } else { Err(invalid_request(format!("{why}: [{names}]"))) }
     };
-    forbid(&|row| row.update == Update::ReadOnly, "Cannot update these configs dynamically")?;
+    forbid(&needs_restart, "Cannot update these configs dynamically")?;
     forbid(
-        &|row| name.is_empty() && row.update == Update::PerBroker,
+        &|_, row| name.is_empty() && row.update == Update::PerBroker,
         "Cannot update these configs at default cluster level, broker id must be specified",
     )?;
     forbid(
-        &|row| row.effect == Effect::StopsStart,
+        &|name, row| {
+            name == row.name && (row.effect == Effect::StopsStart || Layer::of(name).is_some())
+        },
         "These security configs can be dynamically updated only per-listener using the listener \
          prefix",
     )?;
     for (name, value) in settings {
-        let row = property(Scope::Broker, name)
+        let row = row_of(name)
             .ok_or_else(|| invalid_config(format!("Unknown broker config name: {name}")))?;
         let value = row.check(Some(value)).map_err(invalid_request)?;
         row.check_effect("config", &value).map_err(invalid_config)?;
     }
     let set = Settings::default().with_dynamic(settings, &Properties::new());
     super::limits(&set).map(drop).map_err(|error| invalid_request(error.0))
+}
+
+/// Of a listener's own settings, only its stores and its connection rate change while it runs.
+pub(super) fn needs_restart(name: &str, row: &Property) -> bool {
+    let changeable =
+        ["ssl.keystore.", "ssl.key.password", "ssl.truststore.", "max.connection.creation.rate"];
+    match split_prefix(name) {
+        Some((listener, rest)) => {
+            listener.contains(char::is_uppercase)
+                || !changeable.iter().any(|start| rest.starts_with(start))
+        }
+        None => row.update == Update::ReadOnly,
+    }
 }
 
 fn validate_named(resource: &Resource, settings: &Properties, what: &str) -> Result<(), Refusal> {

@@ -8,11 +8,13 @@ use std::time::Duration;
 use millrace_host::properties::Properties;
 use millrace_metadata::{Image, Resource, config_names};
 use millrace_model::BrokerId;
+use millrace_security::jaas_file_path;
 
+use super::listener_settings::split_prefix;
 use super::sources::Sources;
 use super::table::{self, Property, Scope, property};
 use super::unsupported::Unsupported;
-use super::{ConfigError, listeners, providers, refuse};
+use super::{ConfigError, providers, refuse};
 
 /// Settings that the controller decides replication by. They hold for a topic or for the whole
 /// cluster, never for one broker.
@@ -43,8 +45,10 @@ pub enum Source {
 }
 
 /// A broker's values in canonical form; cheap to clone.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default)]
 pub struct Settings {
+    /// The JAAS file that `KAFKA_OPTS` names.
+    pub(crate) jaas_file: Option<Arc<str>>,
     fixed: Arc<Properties>,
     dynamic_default: Arc<Properties>,
     dynamic_own: Arc<Properties>,
@@ -66,8 +70,10 @@ impl Settings {
             unsupported.check(&name, row, &value);
             fixed.insert(name, value);
         }
-        let settings = Settings { fixed: Arc::new(fixed), ..Settings::default() };
-        let mut warnings = unsupported.finish(listeners::with_security(&settings))?;
+        let options = sources.environment.variables.get("KAFKA_OPTS");
+        let jaas_file = options.and_then(|options| jaas_file_path(options)).map(Arc::from);
+        let settings = Settings { jaas_file, fixed: Arc::new(fixed), ..Settings::default() };
+        let mut warnings = unsupported.finish()?;
         warnings.extend(unresolved.into_iter().map(|name| {
             format!("The value of {name} names a provider that config.providers does not have.")
         }));
@@ -80,6 +86,7 @@ impl Settings {
     #[must_use]
     pub fn with_dynamic(&self, for_all: &Properties, for_this: &Properties) -> Settings {
         Settings {
+            jaas_file: self.jaas_file.clone(),
             fixed: self.fixed.clone(),
             dynamic_default: Arc::new(canonical(for_all)),
             dynamic_own: Arc::new(canonical(for_this)),
@@ -143,7 +150,7 @@ impl Settings {
     }
 
     /// The value of a property that is required or has a default.
-    pub(super) fn text(&self, name: &str) -> &str {
+    pub(crate) fn text(&self, name: &str) -> &str {
         self.value(name).unwrap_or_default()
     }
 
@@ -163,8 +170,15 @@ impl Settings {
     }
 
     /// The elements of a list.
-    pub(super) fn list(&self, name: &str) -> Vec<&str> {
+    pub(crate) fn list(&self, name: &str) -> Vec<&str> {
         super::valid::split_list(self.text(name))
+    }
+}
+
+/// Shows names only, since values may be secrets.
+impl std::fmt::Debug for Settings {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_set().entries(self.names()).finish()
     }
 }
 
@@ -200,7 +214,7 @@ fn require_values(given: &Properties) -> Result<(), ConfigError> {
 
 /// The row of a broker property, also where it is meant for one listener (`listener.name.x.`).
 pub(super) fn row_of(name: &str) -> Option<&'static Property> {
-    let of_listener = || Some(name.strip_prefix("listener.name.")?.split_once('.')?.1);
+    let of_listener = || Some(split_prefix(name)?.1);
     // With the SASL mechanism between: listener.name.x.plain.sasl.jaas.config.
     let of_mechanism = || Some(of_listener()?.split_once('.')?.1);
     let names = [Some(name), of_listener(), of_mechanism()];

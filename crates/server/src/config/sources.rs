@@ -19,7 +19,7 @@ const DEFAULT_NODE: &str = include_str!("../../../../deploy/config/server.proper
 const DEFAULT_CLUSTER_ID: &str = "5L6g3nShT-eMCtK--X86sw";
 
 /// The settings of a start by source.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default)]
 pub struct Sources {
     /// The lines of server.properties.
     pub file: Properties,

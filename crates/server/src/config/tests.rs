@@ -2,6 +2,7 @@
 
 mod page;
 mod providers;
+mod security;
 mod starts;
 mod topics;
 
@@ -44,29 +45,6 @@ fn a_file_without_effect_on_security_is_only_warned_about() {
             "The setting foo is unknown and ignored.",
         ]
     );
-}
-
-#[test]
-fn what_touches_security_stops_the_start() {
-    for line in [
-        "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
-        "super.users=User:admin",
-        "sasl.enabled.mechanisms=PLAIN",
-        "ssl.keystore.location=/keys",
-        "listener.name.plaintext.ssl.keystore.location=/keys",
-        "listener.name.plaintext.plain.sasl.jaas.config=x",
-        "remote.log.storage.system.enable=true",
-    ] {
-        let why = refusal(&format!("{BASE}{LISTENERS}{line}"));
-        let name = line.split('=').next().expect("a name");
-        assert!(why.contains(&format!("are kept: {name}. Millrace has no TLS")), "{why}");
-    }
-    let secure = format!("{BASE}{LISTENERS}").replace("PLAINTEXT://:9092", "SSL://:9092");
-    let map = "listener.security.protocol.map=SSL:SSL,CONTROLLER:PLAINTEXT\n";
-    assert!(refusal(&format!("{secure}{map}")).contains("are kept: the listener SSL with SSL."));
-    for harmless in ["authorizer.class.name=", "super.users=", "ssl.client.auth=none"] {
-        load(&format!("{BASE}{LISTENERS}{harmless}"));
-    }
 }
 
 #[test]

@@ -29,7 +29,7 @@ pub fn value(broker: &Settings, own: &TopicOverrides, name: &str) -> Option<Stri
 }
 
 /// The value of a topic's numeric setting.
-pub(super) fn number<T: FromStr + Default>(
+pub(crate) fn number<T: FromStr + Default>(
     broker: &Settings,
     own: &TopicOverrides,
     name: &str,

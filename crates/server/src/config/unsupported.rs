@@ -2,12 +2,16 @@
 //! belongs to the cluster, who may connect or where data are kept ends the start instead, with one
 //! message that lists all of them.
 
+use super::listener_settings::split_prefix;
+use super::security::Layer;
 use super::sources::Sources;
 use super::table::{Effect, Property};
 use super::{ConfigError, providers};
 
 /// Prefixes of security settings that are not in the table: those of container images, and typos.
 const SECURITY: &[&str] = &[
+    "allow.everyone.",
+    "authorizer.",
     "certificate.password",
     "client.passwords",
     "client.users",
@@ -15,8 +19,15 @@ const SECURITY: &[&str] = &[
     "controller.user",
     "inter.broker.password",
     "inter.broker.user",
+    "millrace.audit.",
+    "millrace.http.",
+    "millrace.node.",
+    "millrace.oauth.",
+    "millrace.ssl.",
+    "opa.",
     "sasl.",
     "ssl.",
+    "super.user",
     "tls.",
 ];
 
@@ -55,26 +66,27 @@ impl<'a> Unsupported<'a> {
             return;
         }
         let setting = self.sources.spelling(name).to_owned();
-        match row.map(|row| (row.effect, row.name == name)) {
+        match row.map(|row| (row.effect, row.name == name || takes_prefix(row))) {
             Some((Effect::StopsStart, _)) => self.features.push(setting),
             Some((Effect::Enforced, true)) => {}
+            Some((Effect::Enforced, false)) if is_about_security(name) => {
+                self.features.push(setting)
+            }
             Some(_) => {
                 self.warnings.push(format!("The setting {setting} has no effect in Millrace yet."));
             }
             None if name == "zookeeper.connect" && !self.sources.has("process.roles") => {
                 self.zookeeper.push(setting);
             }
-            None if SECURITY.iter().any(|beginning| name.starts_with(beginning)) => {
+            None if is_about_security(name) => {
                 self.features.push(setting);
             }
             None => self.warnings.push(format!("The setting {setting} is unknown and ignored.")),
         }
     }
 
-    /// Returns the warnings, unless the start has to end. `listeners` are those that ask for more
-    /// than plain text.
-    pub(super) fn finish(mut self, listeners: Vec<String>) -> Result<Vec<String>, ConfigError> {
-        self.features.extend(listeners);
+    /// Returns the warnings, unless the start has to end.
+    pub(super) fn finish(self) -> Result<Vec<String>, ConfigError> {
         let contradictions = self.sources.environment.contradictions();
         let mut advice = String::new();
         if !self.zookeeper.is_empty() {
@@ -88,8 +100,8 @@ impl<'a> Unsupported<'a> {
         }
         if !self.features.is_empty() {
             advice.push_str(
-                " Millrace has no TLS, SASL, ACLs, policies and tiered storage yet: remove their \
-                 settings if the node may serve every client that reaches it, without them.",
+                " Millrace loads no Java classes, has no tiered storage and ignores no security \
+                 setting: correct the names, or remove the settings if the node may run without them.",
             );
         }
         if advice.is_empty() {
@@ -103,5 +115,18 @@ impl<'a> Unsupported<'a> {
              the cluster, who may connect or where data are kept: {}.{advice}",
             settings.join(", ")
         )))
+    }
+}
+
+/// Whether a property is obeyed with a listener's prefix too.
+fn takes_prefix(row: &Property) -> bool {
+    (Layer::of(row.name).is_some() && !row.name.starts_with("ssl.allow."))
+        || row.name == "max.connection.creation.rate"
+}
+
+fn is_about_security(name: &str) -> bool {
+    match split_prefix(name) {
+        Some((_, rest)) => SECURITY.iter().any(|part| rest.contains(part)),
+        None => SECURITY.iter().any(|beginning| name.starts_with(beginning)),
     }
 }

@@ -89,11 +89,11 @@ fn a_start_that_asks_for_zookeeper_ends() {
 }
 
 #[test]
-fn a_start_that_asks_for_security_ends_with_all_its_settings() {
+fn a_start_ends_with_all_the_settings_that_it_cannot_obey() {
     let mounted = format!(
         "{BASE}listeners=SSL://:9092,CONTROLLER://:9093\nssl.client.auth=required\n\
          listener.security.protocol.map=SSL:SSL,CONTROLLER:PLAINTEXT\n\
-         authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n"
+         principal.builder.class=com.example.Builder\n"
     );
     let variables = [
         ("KAFKA_SSL_KEYSTORE_FILENAME", "keys.jks"),
@@ -103,9 +103,8 @@ fn a_start_that_asks_for_security_ends_with_all_its_settings() {
         ("KAFKA_KRAFT_CLUSTER_ID", "b"),
     ];
     let why = ended(&variables, Some(&mounted));
-    let settings = "CLUSTER_ID unlike KAFKA_KRAFT_CLUSTER_ID, authorizer.class.name, \
-                    KAFKA_CLIENT_USERS, ssl.client.auth, KAFKA_SSL_KEYSTORE_FILENAME, the listener \
-                    SSL with SSL. Give each";
+    let settings = "CLUSTER_ID unlike KAFKA_KRAFT_CLUSTER_ID, KAFKA_CLIENT_USERS, \
+                    principal.builder.class, KAFKA_SSL_KEYSTORE_FILENAME. Give each";
     assert!(why.contains(settings), "{why}");
     assert!(!why.contains('\n'), "{why}");
 }
