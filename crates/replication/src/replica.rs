@@ -12,6 +12,7 @@ mod read;
 mod readiness;
 mod receive;
 mod repair;
+mod transactions;
 
 use std::sync::{Arc, MutexGuard, OnceLock, Weak};
 
@@ -167,7 +168,7 @@ impl Replica {
     /// Its state.
     pub fn state(&self) -> ReplicaState {
         let now = self.shared.clock.now();
-        self.lock().core.snapshot(now)
+        self.lock().core.snapshot(now, self.first_unstable())
     }
 
     /// Wakes the waiter whenever the high watermark, the role or the leader epoch changes, until

@@ -139,7 +139,7 @@ fn handle_message(stream: &Arc<FollowerStream>, message: proto::FollowerMessage)
         };
         let join = wire::to_join(join, stream.id, stream.broker_epoch);
         if let Some(replica) = shared.replica(id) {
-            replica.join(stream, join, &mut actions);
+            replica.handle_join(stream, join, &mut actions);
         } else {
             let refusal =
                 Refusal { why: RefusalReason::UnknownPartition, epoch: join.header.epoch };

@@ -22,3 +22,5 @@ mod leaders;
 mod network;
 #[path = "replication/records.rs"]
 mod records;
+#[path = "replication/transactions.rs"]
+mod transactions;

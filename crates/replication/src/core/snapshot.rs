@@ -66,7 +66,7 @@ pub struct ReplicaState {
 
 impl Core {
     /// The whole state.
-    pub fn snapshot(&self, now: ActiveTime) -> ReplicaState {
+    pub fn snapshot(&self, now: ActiveTime, first_unstable: Option<Offset>) -> ReplicaState {
         let LogBounds { log_start, log_end, durable_end } = self.bounds;
         let leader = self.state.leader();
         let image = leader.map(|leader| leader.image.clone()).unwrap_or_default();
@@ -88,7 +88,7 @@ impl Core {
             log_end,
             durable_end,
             high_watermark: self.high_watermark,
-            last_stable: self.last_stable(),
+            last_stable: self.last_stable(first_unstable),
             partition_epoch: leader.map_or(PartitionEpoch(-1), |_| image.partition_epoch),
             replicas: image.replicas,
             isr: image.isr,
@@ -107,9 +107,11 @@ impl Core {
         }
     }
 
-    /// The last stable offset. Equals the high watermark until there are transactions.
-    pub fn last_stable(&self) -> Offset {
-        self.high_watermark
+    /// The last stable offset, if the oldest transaction without a committed marker begins at
+    /// `first_unstable`.
+    pub fn last_stable(&self, first_unstable: Option<Offset>) -> Offset {
+        let first = first_unstable.unwrap_or(self.high_watermark);
+        first.max(self.bounds.log_start).min(self.high_watermark)
     }
 
     /// On a leader: whether the high watermark has reached the start of the epoch. Earlier leaders

@@ -50,7 +50,7 @@ impl Replica {
     }
 
     /// Appends a batch in one leadership only: for a caller that knows the log up to its end and
-    /// appends what follows from that.
+    /// appends what follows from that. Sequences are not checked.
     ///
     /// # Errors
     /// Nothing is appended then.
@@ -60,7 +60,7 @@ impl Replica {
         batch: UnvalidatedBatch,
         acks: Acks,
     ) -> Result<Appended, AppendFailure> {
-        Ok(self.append_when(Some(epoch), batch, acks, PreviousBatch::Unknown)?.0)
+        Ok(self.append_when(Some(epoch), batch, acks, PreviousBatch::Unnumbered)?.0)
     }
 
     fn append_when(
@@ -91,7 +91,11 @@ impl Replica {
     }
 
     /// Checks that this broker leads (rule 1), and that the ISR is large enough for acks=all.
-    fn may_append(&self, inner: &LockedReplica, acks: Acks) -> Result<LeaderEpoch, AppendFailure> {
+    pub(super) fn may_append(
+        &self,
+        inner: &LockedReplica,
+        acks: Acks,
+    ) -> Result<LeaderEpoch, AppendFailure> {
         let Some(epoch) = inner.core.serving() else {
             let waits = inner.core.role() == Role::Leader { serving: false };
             if waits && self.log.get().is_some_and(|log| log.lacks_space()) {

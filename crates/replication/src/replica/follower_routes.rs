@@ -75,7 +75,7 @@ impl LockedReplica {
 
 impl Replica {
     /// A follower joins by this stream.
-    pub(crate) fn join(
+    pub(crate) fn handle_join(
         self: &Arc<Self>,
         by: &Arc<FollowerStream>,
         join: Join,

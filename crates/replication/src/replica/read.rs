@@ -92,7 +92,7 @@ impl Replica {
         let mut result = ReadResult {
             plan: ReadPlan::empty(),
             high_watermark: inner.core.high_watermark(),
-            last_stable: inner.core.last_stable(),
+            last_stable: inner.core.last_stable(self.first_unstable()),
             log_start: inner.core.bounds().log_start,
             diverging: None,
         };
@@ -137,7 +137,7 @@ impl Replica {
             log_start_epoch: if is_empty { leader_epoch } else { self.log().epoch_at(log_start) },
             log_end,
             high_watermark: inner.core.high_watermark(),
-            last_stable: inner.core.last_stable(),
+            last_stable: inner.core.last_stable(self.first_unstable()),
             leader_epoch,
             settled: inner.core.is_settled(),
         })
