@@ -1,8 +1,9 @@
 //! DescribeProducers (key 61), version 0 (KIP-664).
 //!
 //! Lists the producers that recently wrote to a partition, and where their open transactions begin.
+//! A follower answers too, from its own log. Needs Read on the topic.
 
-use millrace_model::{ErrorCode, Offset};
+use millrace_model::{ErrorCode, Offset, Operation, ResourceKind};
 use millrace_protocol::messages::describe_producers_request::DescribeProducersRequest;
 use millrace_protocol::messages::describe_producers_response::{
     DescribeProducersResponse, PartitionResponse, ProducerState, TopicResponse,
@@ -11,6 +12,7 @@ use millrace_storage::ProducerInfo;
 
 use super::Context;
 use super::errors::{code_of_read, find_replica};
+use crate::authorize::Granted;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 0);
@@ -20,24 +22,34 @@ pub async fn handle(
     context: &Context,
     request: DescribeProducersRequest,
 ) -> DescribeProducersResponse {
+    let names: Vec<&str> = request.topics.iter().map(|topic| topic.name.as_str()).collect();
+    let grants = context.authorize_each(Operation::Read, ResourceKind::Topic, names).await;
     let topics = request.topics.into_iter().map(|topic| {
         let partitions = topic.partition_indexes.iter();
-        let partitions = partitions.map(|index| describe(context, &topic.name, *index));
+        let partitions = partitions.map(|index| describe(context, grants.get(&topic.name), *index));
         TopicResponse { partitions: partitions.collect(), name: topic.name, ..Default::default() }
     });
     DescribeProducersResponse { topics: topics.collect(), ..Default::default() }
 }
 
-fn describe(context: &Context, topic: &str, index: i32) -> PartitionResponse {
-    match producers(context, topic, index) {
+fn describe(
+    context: &Context,
+    topic: Result<Granted<'_>, ErrorCode>,
+    index: i32,
+) -> PartitionResponse {
+    match topic.and_then(|topic| producers(context, topic, index)) {
         Ok(producers) => PartitionResponse::new(index, ErrorCode::None.code(), None, producers),
         Err(error) => PartitionResponse::new(index, error.code(), None, Vec::new()),
     }
 }
 
-fn producers(context: &Context, topic: &str, index: i32) -> Result<Vec<ProducerState>, ErrorCode> {
+fn producers(
+    context: &Context,
+    topic: Granted<'_>,
+    index: i32,
+) -> Result<Vec<ProducerState>, ErrorCode> {
     let replica = find_replica(context, topic, index)?;
-    replica.offsets(None, false).map_err(|failure| code_of_read(&failure))?;
+    replica.offsets(None, true).map_err(|failure| code_of_read(&failure))?;
     Ok(replica.log().producers().iter().map(state).collect())
 }
 

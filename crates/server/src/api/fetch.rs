@@ -14,6 +14,9 @@
 //! - 15: replica state (KIP-903); 16: addresses of current leaders (KIP-951);
 //! - 17: directory ids (KIP-853); 18: high watermark of followers (KIP-1166).
 //!
+//! Each request needs Read on all topics of its session. A client beyond its quota gets an empty
+//! answer with the time to wait.
+//!
 //! Left out: fetches by Kafka brokers as followers (a replica id of 0 or more) are refused with
 //! CLUSTER_AUTHORIZATION_FAILED: Millrace has its own replication protocol. The replica id -2 of
 //! Kafka's replica verification tool reads up to the log end. Tiered storage: there is none.
@@ -22,9 +25,11 @@ mod preferred;
 mod read;
 mod request;
 mod response;
+mod rights;
 mod session;
 
-use millrace_model::ErrorCode;
+use millrace_model::{ErrorCode, Operation};
+use millrace_protocol::Records;
 use millrace_protocol::api::ApiKey;
 use millrace_protocol::messages::fetch_request::FetchRequest;
 use millrace_protocol::messages::fetch_response::FetchResponse;
@@ -60,16 +65,28 @@ async fn fetch(
     context: &Context,
     params: FetchParams,
 ) -> Result<(FetchResponse, Vec<ResponseRecords>), ErrorCode> {
-    if params.replica_id >= 0 {
+    // Without ClusterAction, each partition is refused by itself, as in Kafka.
+    if params.replica_id >= 0 && context.authorize_cluster(Operation::ClusterAction).await.is_ok() {
         return Err(ErrorCode::ClusterAuthorizationFailed);
     }
     let sessions = &context.node.broker().fetch_sessions;
     let now = context.node.host.clock.now();
     let opened = sessions.open(params.session, params.requested.clone(), &params.forgotten, now)?;
+    rights::wait_for_verdicts(context, &opened.requested).await;
     let max_wait = timeout_from_ms(params.max_wait_ms);
     let reading = read::read_when_ready(context, &params, opened.requested, now + max_wait);
-    let (mut results, records) = reading.await;
+    let (mut results, mut records) = reading.await;
+    let bytes =
+        results.iter().filter_map(|(_, data)| data.records.as_ref()).map(Records::len).sum();
+    let throttle_time_ms = context.meter.fetched(bytes);
+    if throttle_time_ms > 0 {
+        results.clear();
+        records.clear();
+    } else {
+        context.node.metrics.batches_fetched(bytes);
+    }
     // A session leaves out only partitions without records, so the records stay in order.
     let session_id = sessions.answer(opened.context, &mut results, now)?;
-    Ok((response::respond(context, session_id, results), records))
+    let response = response::respond(context, session_id, results);
+    Ok((FetchResponse { throttle_time_ms, ..response }, records))
 }

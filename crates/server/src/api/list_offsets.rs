@@ -7,18 +7,18 @@
 //! Without tiered storage the earliest local offset is the earliest one, and the two tiering
 //! offsets are -1, as in Kafka. A new leader that does not know yet what is committed answers
 //! OFFSET_NOT_AVAILABLE (LEADER_NOT_AVAILABLE before version 5) if its answer could be below an
-//! earlier one.
+//! earlier one. With `read_committed` the log ends at the last stable offset. Needs Describe on the
+//! topic.
 
-use millrace_model::{ErrorCode, LeaderEpoch, Offset, Timestamp};
-use millrace_protocol::messages::list_offsets_request::{
-    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
-};
+use millrace_model::{ErrorCode, LeaderEpoch, Offset, Operation, ResourceKind, Timestamp};
+use millrace_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest};
 use millrace_protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsResponse, ListOffsetsTopicResponse,
 };
 
 use super::errors::{code_of_read, find_replica};
 use super::{Context, duplicates, known_epoch};
+use crate::authorize::Granted;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (1, 11);
@@ -41,6 +41,8 @@ const NOTHING: Found = (Offset(-1), Timestamp::NONE, LeaderEpoch::NONE);
 
 /// Looks up every partition that is asked for.
 pub async fn handle(context: &Context, request: ListOffsetsRequest) -> ListOffsetsResponse {
+    let names: Vec<&str> = request.topics.iter().map(|topic| topic.name.as_str()).collect();
+    let grants = context.authorize_each(Operation::Describe, ResourceKind::Topic, names).await;
     let twice = duplicates(request.topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|partition| (topic.name.as_str(), partition.partition_index))
     }));
@@ -49,10 +51,10 @@ pub async fn handle(context: &Context, request: ListOffsetsRequest) -> ListOffse
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for partition in &topic.partitions {
             let key = (topic.name.as_str(), partition.partition_index);
-            let found = if twice.contains(&key) {
-                Err(ErrorCode::InvalidRequest)
-            } else {
-                find(context, &request, topic, partition).await
+            let found = match grants.get(&topic.name) {
+                Err(denied) => Err(denied),
+                Ok(_) if twice.contains(&key) => Err(ErrorCode::InvalidRequest),
+                Ok(topic) => find(context, &request, topic, partition).await,
             };
             let (offset, timestamp, epoch) = found.unwrap_or(NOTHING);
             partitions.push(ListOffsetsPartitionResponse {
@@ -84,13 +86,13 @@ fn first_version_for(timestamp: i64) -> Option<i16> {
 async fn find(
     context: &Context,
     request: &ListOffsetsRequest,
-    topic: &ListOffsetsTopic,
+    topic: Granted<'_>,
     partition: &ListOffsetsPartition,
 ) -> Result<Found, ErrorCode> {
     if first_version_for(partition.timestamp).is_none_or(|from| context.api_version < from) {
         return Err(ErrorCode::UnsupportedVersion);
     }
-    let replica = find_replica(context, &topic.name, partition.partition_index)?;
+    let replica = find_replica(context, topic, partition.partition_index)?;
     // Only the debugging replica id (-2) may ask a follower.
     let view =
         replica.offsets(known_epoch(partition.current_leader_epoch), request.replica_id == -2);

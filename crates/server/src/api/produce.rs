@@ -7,7 +7,8 @@
 //! - 3: transactional ids (KIP-98); 5: log start offset; 7: zstd allowed (KIP-110);
 //! - 8: errors of single records and a message (KIP-467); 9: flexible;
 //! - 10: the current leader and its address with NOT_LEADER_OR_FOLLOWER (KIP-951);
-//! - 11, 12: as 10, for transactions (KIP-890); 13: topic ids (KIP-516).
+//! - 11: TRANSACTION_ABORTABLE; 12: the partition is added to the transaction (KIP-890);
+//! - 13: topic ids (KIP-516).
 //!
 //! If the image names this broker as leader and the log is still opening, the request waits
 //! briefly; Kafka answers NOT_LEADER_OR_FOLLOWER. Batches of an idempotent producer are appended in
@@ -16,14 +17,17 @@
 //! count as success. Kafka calls both out of order.
 //!
 //! acks=0 gets no answer; if anything failed the connection is closed, as in Kafka, so that the
-//! client looks for the new leader. Left out: transactional batches, refused with
-//! INVALID_TXN_STATE, since no coordinator could have begun their transaction.
+//! client looks for the new leader.
+//!
+//! The first batch of a transaction waits for its coordinator (`transaction`). Needs Write on the
+//! topic, and for transactional batches on the transactional id.
 
 mod append;
 mod append_blockers;
 mod request;
 mod response;
 mod sent_batches;
+mod transaction;
 
 use millrace_protocol::api::ApiKey;
 use tokio::time::Instant;
@@ -46,17 +50,22 @@ pub const VERSIONS: (i16, i16) = (3, 13);
 /// If the bytes are not a valid request.
 pub fn begin(context: Context, request: RequestFrame) -> Result<PipelinedRequest, RequestError> {
     let correlation_id = request.correlation_id;
-    let produce = ProduceBatches::split(request, context.api_version)?;
+    let throttle_time_ms = context.meter.produced(request.frame.len());
+    let mut produce = ProduceBatches::split(request, context.api_version)?;
     let deadline = context.node.host.clock.now() + timeout_from_ms(produce.timeout_ms);
     let blockers = append_blockers::find_blockers(&context, &produce);
-    if blockers.is_empty() {
-        return Ok(PipelinedRequest::Started(append(context, produce, correlation_id, deadline)));
+    let start = move |context, produce| {
+        append(context, produce, correlation_id, throttle_time_ms, deadline)
+    };
+    if blockers.is_empty() && produce.transaction.is_none() {
+        return Ok(PipelinedRequest::Started(start(context, produce)));
     }
     Ok(PipelinedRequest::Blocked(Box::pin(async move {
         for blocker in blockers {
             blocker.wait(&context, deadline).await;
         }
-        Ok(append(context, produce, correlation_id, deadline))
+        transaction::join(&context, &mut produce).await;
+        Ok(start(context, produce))
     })))
 }
 
@@ -64,6 +73,7 @@ fn append(
     context: Context,
     produce: ProduceBatches,
     correlation_id: i32,
+    throttle_time_ms: i32,
     deadline: Instant,
 ) -> ResponseFuture {
     let acks = produce.acks;
@@ -73,7 +83,7 @@ fn append(
     }
     Box::pin(async move {
         wait_all(&mut topics, acks, deadline).await;
-        let response = response::respond(&context, topics);
+        let response = response::respond(&context, topics, throttle_time_ms);
         super::reply(ApiKey::Produce, context.api_version, correlation_id, &response, Vec::new())
     })
 }

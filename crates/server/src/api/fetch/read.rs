@@ -10,15 +10,17 @@ use millrace_metadata::Image;
 use millrace_model::limits::{MIN_SEGMENT_BYTES, RECORDS_PIECE_BYTES};
 use millrace_model::{BrokerId, ErrorCode, Offset, PartitionId};
 use millrace_protocol::batch::batches;
-use millrace_protocol::messages::fetch_response::{EpochEndOffset, PartitionData};
+use millrace_protocol::messages::fetch_response::{
+    AbortedTransaction, EpochEndOffset, PartitionData,
+};
 use millrace_protocol::{Records, Segment};
 use millrace_replication::{FetchIsolation, ReadRequest, ReadResult, Replica, Waiter};
-use millrace_storage::ReadError;
+use millrace_storage::{ReadError, ReadPlan};
 use tokio::time::Instant;
 
-use super::preferred;
 use super::request::FetchParams;
-use super::session::{FetchPartition, TopicRef};
+use super::session::FetchPartition;
+use super::{preferred, rights};
 use crate::api::errors::{ReplicaLookup, code_of_read, replica_of};
 use crate::api::{Context, known_epoch};
 use crate::connection::memory::MemoryReservation;
@@ -32,7 +34,7 @@ pub type FetchedPartitions = (Vec<(FetchPartition, PartitionData)>, Vec<Response
 struct FetchTarget {
     requested: FetchPartition,
     replica: ReplicaLookup,
-    /// `None` if the topic is unknown. Then the request may still wait for its other partitions.
+    /// `None` if the topic is unknown or denied. The request may still wait for its other partitions.
     id: Option<PartitionId>,
     /// The first offset that was not seen yet.
     next: Offset,
@@ -65,9 +67,9 @@ pub async fn read_when_ready(
     deadline: Instant,
 ) -> FetchedPartitions {
     let image = context.node.image();
-    let look_up = |requested| FetchTarget::look_up(context, &image, requested);
+    let look_up = |requested| FetchTarget::look_up(context, &image, params, requested);
     let mut targets: Vec<FetchTarget> = requested.into_iter().map(look_up).collect();
-    let limit = context.node.config().limits.fetch_bytes;
+    let limit = context.node.config().limits.fetch_bytes.min(context.meter.max_fetch_bytes());
     let max_bytes = usize::try_from(params.max_bytes).unwrap_or(0).min(limit);
     let mut min_bytes = usize::try_from(params.min_bytes).unwrap_or(0).min(max_bytes);
     let reader = Reader { context, image: &image, params, max_bytes };
@@ -82,7 +84,6 @@ pub async fn read_when_ready(
         let must_answer = !can_wait || is_late || reads.iter().any(|read| read.must_answer);
         if must_answer || bytes >= min_bytes {
             if seen_before == 0 {
-                context.node.metrics.batches_fetched(bytes);
                 return answer(targets, reads);
             }
             targets.iter_mut().for_each(FetchTarget::rewind);
@@ -121,15 +122,17 @@ fn answer(targets: Vec<FetchTarget>, reads: Vec<PartitionRead>) -> FetchedPartit
 }
 
 impl FetchTarget {
-    fn look_up(context: &Context, image: &Image, requested: FetchPartition) -> FetchTarget {
-        let id = requested.id(image);
-        let replica = match (id, &requested.topic) {
-            (Some(id), _) => replica_of(context, image, id),
-            (None, TopicRef::Name(_)) => Err(ErrorCode::UnknownTopicOrPartition),
-            (None, TopicRef::Id(_)) => Err(ErrorCode::UnknownTopicId),
-        };
+    fn look_up(
+        context: &Context,
+        image: &Image,
+        params: &FetchParams,
+        requested: FetchPartition,
+    ) -> FetchTarget {
+        let topic = rights::readable_topic(context, image, params, &requested.topic);
+        let id = topic.map(|topic| PartitionId { topic, index: requested.index });
+        let replica = id.and_then(|id| replica_of(context, image, id));
         let next = Offset(requested.offset);
-        FetchTarget { requested, replica, id, next, seen_bytes: 0 }
+        FetchTarget { requested, replica, id: id.ok(), next, seen_bytes: 0 }
     }
 
     /// Counts the bytes of `read` and skips them for as long as the request waits.
@@ -200,8 +203,7 @@ impl Reader<'_> {
             memory.wait_for_room().await;
         }
         found.reservation.grow_to(read.plan.len());
-        // Not every client verifies checksums, and the checksum does not cover a batch's offset.
-        match read.plan.load_verified(&self.context.node.host.tasks).await {
+        match self.load(replica, read.plan, &mut found.data).await {
             Ok(parts) => found.parts = parts,
             // The log changed during the read. The client's next request reads it again.
             Err(ReadError::Changed) => {}
@@ -211,6 +213,26 @@ impl Reader<'_> {
         found.reservation.grow_to(found.bytes);
         found.reservation.shrink_to(found.bytes);
         found
+    }
+
+    /// Loads the batches, and names their aborted transactions in `data` if the client needs them.
+    /// Not every client verifies checksums, and the checksum does not cover a batch's offset.
+    async fn load(
+        &self,
+        replica: &Replica,
+        plan: ReadPlan,
+        data: &mut PartitionData,
+    ) -> Result<Vec<Bytes>, ReadError> {
+        let Some(named) = &mut data.aborted_transactions else {
+            return plan.load_verified(&self.context.node.host.tasks).await;
+        };
+        let (parts, aborted) = replica.log().load_with_aborted(plan).await?;
+        named.extend(aborted.iter().map(|it| AbortedTransaction {
+            producer_id: it.producer.get(),
+            first_offset: it.first.get(),
+            ..Default::default()
+        }));
+        Ok(parts)
     }
 
     fn read_request(&self, target: &FetchTarget, max_bytes: usize, is_first: bool) -> ReadRequest {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::BytesMut;
 use millrace_host::log_limited;
 use millrace_metadata::{Image, Topic};
-use millrace_model::{ErrorCode, LeaderEpoch, PartitionId, TopicId};
+use millrace_model::{ErrorCode, LeaderEpoch, Operation, PartitionId, ResourceKind, TopicId};
 use millrace_protocol::batch::{Origin, OutOfRangeTimestamp, UnvalidatedBatch};
 use millrace_replication::{Acks, AppendFailure, Replica};
 use millrace_storage::{AppendError, Appended, PreviousBatch};
@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use super::request::{PartitionBatches, ProduceBatches, TopicBatches};
 use super::sent_batches::{SendOutcome, SentTo};
+use super::transaction;
 use crate::api::Context;
 use crate::api::errors::{PartitionError, append_error, code_of_append};
 use crate::api::internal::is_internal;
@@ -75,6 +76,31 @@ pub fn find_topic<'a>(
     }
 }
 
+/// Whether the topic is one that only coordinators write to.
+pub fn is_closed_to_client(context: &Context, topic: &Topic) -> bool {
+    is_internal(topic.name.as_str()) && context.caller.client_id.as_deref() != Some(ADMIN_CLIENT)
+}
+
+/// The topic that a request names, if the client may write to it. A client without that right does
+/// not learn whether a name exists.
+fn writable_topic<'a>(
+    context: &Context,
+    image: &'a Image,
+    sent: &TopicBatches,
+) -> Result<&'a Topic, ErrorCode> {
+    if let Some(denied) = sent.denied {
+        return Err(denied);
+    }
+    match find_topic(context, image, sent) {
+        Some(topic) => context.authorize_topic(image, Operation::Write, topic).map(|_| topic),
+        None if context.api_version >= 13 => Err(ErrorCode::UnknownTopicId),
+        None => {
+            context.authorize_now(image, Operation::Write, ResourceKind::Topic, &sent.name)?;
+            Err(ErrorCode::UnknownTopicOrPartition)
+        }
+    }
+}
+
 /// Appends everything, in the order of the request.
 pub fn append_all(context: &Context, produce: ProduceBatches) -> Vec<TopicOutcome> {
     let image = context.node.image();
@@ -84,16 +110,17 @@ pub fn append_all(context: &Context, produce: ProduceBatches) -> Vec<TopicOutcom
         -1 => Some(Acks::All),
         _ => None,
     };
-    let topics = produce.topics.into_iter().map(|topic| {
-        let topic_in_image = find_topic(context, &image, &topic);
-        let TopicBatches { name, id, partitions } = topic;
-        let partitions =
-            partitions.into_iter().map(|PartitionBatches { index, batches, .. }| {
+    let topics = produce.topics.into_iter().map(|sent| {
+        let topic = writable_topic(context, &image, &sent);
+        let TopicBatches { name, id, partitions, .. } = sent;
+        let partitions = partitions.into_iter().map(
+            |PartitionBatches { index, batches, not_joined, .. }| {
                 let target =
-                    PartitionTarget { context, name: &name, id, index, topic_in_image, acks };
-                let partition = topic_in_image.map(|topic| PartitionId { topic: topic.id, index });
+                    PartitionTarget { context, name: &name, id, index, topic, not_joined, acks };
+                let partition = topic.ok().map(|topic| PartitionId { topic: topic.id, index });
                 PartitionOutcome { index, partition, outcome: target.append_in_sequence(batches) }
-            });
+            },
+        );
         TopicOutcome { partitions: partitions.collect(), name, id }
     });
     topics.collect()
@@ -105,8 +132,10 @@ struct PartitionTarget<'a> {
     name: &'a str,
     id: TopicId,
     index: i32,
-    /// The topic, if it exists.
-    topic_in_image: Option<&'a Topic>,
+    /// The topic, if it exists and the client may write to it.
+    topic: Result<&'a Topic, ErrorCode>,
+    /// Why the partition is not part of the batch's transaction.
+    not_joined: Option<ErrorCode>,
     /// `None` if the request's `acks` is invalid.
     acks: Option<Acks>,
 }
@@ -114,7 +143,8 @@ struct PartitionTarget<'a> {
 impl PartitionTarget<'_> {
     /// Appends a batch, unless the log lacks an earlier batch of its producer on this connection.
     fn append_in_sequence(&self, batches: BytesMut) -> AppendOutcome {
-        let batch = validate_batch(batches, self.context.api_version);
+        let origin = Origin::Client { produce_version: self.context.api_version };
+        let batch = UnvalidatedBatch::of(batches, origin).map_err(PartitionError::from);
         let header = batch.as_ref().ok().map(|batch| *batch.header());
         let append = |previous| {
             self.append(batch, previous)
@@ -135,20 +165,22 @@ impl PartitionTarget<'_> {
         previous: PreviousBatch,
     ) -> Result<(SendOutcome, AppendOutcome), PartitionError> {
         let (context, index) = (self.context, self.index);
-        let topic = match self.topic_in_image {
-            Some(topic) if (0..topic.partitions).contains(&index) => topic,
-            None if context.api_version >= 13 => return Err(ErrorCode::UnknownTopicId.into()),
-            _ => return Err(ErrorCode::UnknownTopicOrPartition.into()),
-        };
+        let topic = self.topic?;
+        if !(0..topic.partitions).contains(&index) {
+            return Err(ErrorCode::UnknownTopicOrPartition.into());
+        }
         let batch = batch?;
         let acks = self.acks.ok_or(ErrorCode::InvalidRequiredAcks)?;
         let name = topic.name.as_str();
-        if is_internal(name) && context.caller.client_id.as_deref() != Some(ADMIN_CLIENT) {
+        if is_closed_to_client(context, topic) {
             let message = format!("Cannot append to internal topic {name}");
             return Err(PartitionError::with(ErrorCode::InvalidTopicException, message));
         }
         let replica = context.node.broker().replicas.get(PartitionId { topic: topic.id, index });
         let replica = replica.ok_or(ErrorCode::NotLeaderOrFollower)?;
+        if let Some(error) = self.not_joined {
+            return Err(transaction::refusal(error, context.api_version));
+        }
         let size = batch.size();
         let outcome = match (replica.append(batch, acks, previous), acks) {
             (Err(failure), _) => return Ok(append_failed(failure, name, index)),
@@ -185,15 +217,6 @@ fn warn_of_clocks(topic: &str, out_of_range: &OutOfRangeTimestamp) {
         out_of_range.now.to_utc(),
         out_of_range.setting(),
     );
-}
-
-/// The batch of a partition, which must not belong to a transaction.
-fn validate_batch(batches: BytesMut, version: i16) -> Result<UnvalidatedBatch, PartitionError> {
-    let batch = UnvalidatedBatch::of(batches, Origin::Client { produce_version: version })?;
-    if batch.header().is_transactional() {
-        return Err(ErrorCode::InvalidTxnState.into());
-    }
-    Ok(batch)
 }
 
 /// Waits for the requested `acks`, partition by partition, until the deadline.

@@ -3,14 +3,15 @@
 use std::sync::Arc;
 
 use millrace_metadata::Image;
-use millrace_model::PartitionId;
 use millrace_model::limits::LEADERSHIP_WAIT;
+use millrace_model::{Operation, PartitionId, ResourceKind};
 use millrace_storage::Log;
 use tokio::time::Instant;
 
 use super::append::find_topic;
 use super::request::ProduceBatches;
 use crate::api::Context;
+use crate::authorize::Pending;
 
 /// A temporary reason why a batch cannot be appended.
 pub enum AppendBlocker {
@@ -18,6 +19,8 @@ pub enum AppendBlocker {
     NoRoom(Arc<Log>),
     /// The image names this broker as leader, but the replica is not serving yet.
     NotLeading(PartitionId),
+    /// A remote authorizer has not decided yet.
+    Undecided(Pending),
 }
 
 /// The blockers of all partitions of the request.
@@ -40,6 +43,17 @@ pub fn find_blockers(context: &Context, produce: &ProduceBatches) -> Vec<AppendB
             }
         }
     }
+    if context.node.authorizer.is_remote() {
+        let topics = produce.topics.iter().map(|sent| {
+            let known = find_topic(context, &image, sent);
+            (ResourceKind::Topic, known.map_or(sent.name.as_str(), |topic| topic.name.as_str()))
+        });
+        let id = produce.transaction.and(produce.transactional_id.as_deref());
+        let resources = topics.chain(id.map(|id| (ResourceKind::TransactionalId, id)));
+        let pending =
+            resources.filter_map(|(kind, name)| context.undecided(Operation::Write, kind, name));
+        blockers.extend(pending.map(AppendBlocker::Undecided));
+    }
     blockers
 }
 
@@ -54,6 +68,7 @@ impl AppendBlocker {
         match self {
             AppendBlocker::NoRoom(log) => log.wait_for_queue_capacity().await,
             AppendBlocker::NotLeading(id) => wait_until_leading(context, id, deadline).await,
+            AppendBlocker::Undecided(pending) => pending.wait().await,
         }
     }
 }

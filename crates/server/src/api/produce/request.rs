@@ -3,7 +3,8 @@
 use std::ops::Range;
 
 use bytes::{Buf, BytesMut};
-use millrace_model::TopicId;
+use millrace_model::{ErrorCode, ProducerEpoch, ProducerId, TopicId};
+use millrace_protocol::batch::BatchHeader;
 use millrace_protocol::messages::produce_request::ProduceRequest;
 use millrace_protocol::range_in;
 
@@ -15,6 +16,10 @@ pub struct ProduceBatches {
     pub acks: i16,
     /// How long the client waits for acks=all.
     pub timeout_ms: i32,
+    /// `transactional.id` of the producer.
+    pub transactional_id: Option<String>,
+    /// The producer of the first transactional batch.
+    pub transaction: Option<(ProducerId, ProducerEpoch)>,
     /// In the order of the request.
     pub topics: Vec<TopicBatches>,
 }
@@ -25,6 +30,8 @@ pub struct TopicBatches {
     pub name: String,
     /// From version 13 on.
     pub id: TopicId,
+    /// The right that a transactional request was found to lack.
+    pub denied: Option<ErrorCode>,
     /// In the order of the request.
     pub partitions: Vec<PartitionBatches>,
 }
@@ -35,8 +42,17 @@ pub struct PartitionBatches {
     pub index: i32,
     /// Their bytes, part of the frame; empty if the client sent none.
     pub batches: BytesMut,
+    /// Why the partition is not part of the batch's transaction.
+    pub not_joined: Option<ErrorCode>,
     /// The position of `batches` in the frame.
     range: Range<usize>,
+}
+
+impl PartitionBatches {
+    /// The header of the batch, if that belongs to a transaction.
+    pub fn transactional(&self) -> Option<BatchHeader> {
+        BatchHeader::parse(&self.batches).ok().filter(BatchHeader::is_transactional)
+    }
 }
 
 impl ProduceBatches {
@@ -48,13 +64,19 @@ impl ProduceBatches {
         let mut frame = request.frame;
         let decoded: ProduceRequest<'_> = decode(&frame[request.body_at..], version)?;
         let (acks, timeout_ms) = (decoded.acks, decoded.timeout_ms);
+        let transactional_id = decoded.transactional_id.map(str::to_owned);
         let topics = decoded.topic_data.iter().map(|topic| {
             let partitions = topic.partition_data.iter().map(|data| {
                 let range = data.records.and_then(|part| range_in(&frame, part)).unwrap_or(0..0);
-                PartitionBatches { index: data.index, batches: BytesMut::new(), range }
+                PartitionBatches {
+                    index: data.index,
+                    batches: BytesMut::new(),
+                    not_joined: None,
+                    range,
+                }
             });
             let (name, id) = (topic.name.to_owned(), TopicId(topic.topic_id));
-            TopicBatches { name, id, partitions: partitions.collect() }
+            TopicBatches { name, id, denied: None, partitions: partitions.collect() }
         });
         let mut topics: Vec<TopicBatches> = topics.collect();
         // The decoded request no longer borrows the frame, so it can be cut, from front to back.
@@ -65,7 +87,10 @@ impl ProduceBatches {
             partition.batches = frame.split_to(partition.range.len());
             consumed = partition.range.end;
         }
-        Ok(ProduceBatches { acks, timeout_ms, topics })
+        let mut partitions = topics.iter().flat_map(|topic| &topic.partitions);
+        let first = partitions.find_map(PartitionBatches::transactional);
+        let transaction = first.map(|header| (header.producer_id, header.producer_epoch));
+        Ok(ProduceBatches { acks, timeout_ms, transactional_id, transaction, topics })
     }
 }
 

@@ -18,7 +18,11 @@ use crate::node::endpoint;
 const FIRST_VERSION_WITH_LEADER: i16 = 10;
 
 /// Makes the response from the result of every partition.
-pub fn respond(context: &Context, topics: Vec<TopicOutcome>) -> ProduceResponse {
+pub fn respond(
+    context: &Context,
+    topics: Vec<TopicOutcome>,
+    throttle_time_ms: i32,
+) -> ProduceResponse {
     let image = context.node.image();
     let mut leaders = BTreeSet::new();
     let mut partition = |outcome: PartitionOutcome| {
@@ -39,6 +43,7 @@ pub fn respond(context: &Context, topics: Vec<TopicOutcome>) -> ProduceResponse 
     });
     ProduceResponse {
         responses: responses.collect(),
+        throttle_time_ms,
         node_endpoints: endpoints(&image, &leaders, context.listener()),
         ..Default::default()
     }
