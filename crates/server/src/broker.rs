@@ -119,6 +119,7 @@ impl Broker {
         // Waiting group members get NOT_COORDINATOR and look for the new coordinator.
         if let Some(broker) = self.node.broker.get() {
             broker.groups.stop();
+            broker.transactions.stop();
         }
         lifecycle.closing.cancel();
         lifecycle.connections.close();

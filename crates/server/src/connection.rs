@@ -6,6 +6,7 @@
 //! that a client that stops reading gets no further answers.
 
 pub mod frames;
+mod handle;
 pub mod memory;
 mod output;
 pub mod records;
@@ -20,9 +21,11 @@ use futures::future::BoxFuture;
 use millrace_host::{BoxStream, Tasks};
 use millrace_model::limits::{MAX_REQUESTS_IN_FLIGHT, MEMORY_WAIT};
 use millrace_protocol::{DecodeError, EncodeError};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use frames::{Frame, FrameError, FrameReader};
+pub use handle::ConnectionHandle;
 use memory::{MemoryBudget, MemoryReservation};
 pub use output::ResponseSegment;
 
@@ -33,6 +36,14 @@ pub trait RequestService: Send + 'static {
     /// # Errors
     /// If no answer is possible. The connection is closed then.
     fn begin(&mut self, frame: bytes::BytesMut) -> Result<DispatchedRequest, RequestError>;
+
+    /// Called when a barrier has been answered.
+    ///
+    /// # Errors
+    /// If that answer was the last one, as after a failed login.
+    fn after_barrier(&mut self) -> Result<(), CloseReason> {
+        Ok(())
+    }
 }
 
 /// How a request is ordered among the others of its connection.
@@ -88,6 +99,15 @@ pub enum CloseReason {
     /// A request without an answer failed.
     #[error("a request that expects no answer failed")]
     Unanswerable,
+    /// A request called [`ConnectionHandle::close`].
+    #[error("the broker closed it")]
+    ByBroker,
+    /// The client did not prove who it is, or may not act as a node.
+    #[error("it was not authenticated")]
+    Unauthenticated,
+    /// Its address opens more connections than `connection_creation_rate` allows.
+    #[error("its address connects too often")]
+    Throttled,
     /// A frame has an invalid length, or the socket failed.
     #[error(transparent)]
     Frames(#[from] FrameError),
@@ -97,6 +117,16 @@ pub enum CloseReason {
     /// An answer could not be written.
     #[error("cannot write an answer: {0}")]
     Write(#[from] io::Error),
+}
+
+impl CloseReason {
+    /// The reason if a read of a known length fails.
+    pub(crate) fn of_read(error: io::Error) -> CloseReason {
+        match error.kind() {
+            io::ErrorKind::UnexpectedEof => CloseReason::ByClient,
+            _ => FrameError::Io(error).into(),
+        }
+    }
 }
 
 /// Why a request gets no answer of its own API; the connection is closed, as Kafka does.
@@ -119,6 +149,9 @@ pub enum RequestError {
         /// The version asked for.
         version: i16,
     },
+    /// The client did not re-authenticate in time (KIP-368).
+    #[error("the session has expired")]
+    SessionExpired,
     /// Another node is the active controller now; nothing was done.
     #[error("this node is not the active controller any more")]
     ControllerMoved,
@@ -138,6 +171,9 @@ struct Connection<S> {
     reader: FrameReader,
     pending: VecDeque<PendingResponse>,
     limits: ConnectionLimits,
+    handle: ConnectionHandle,
+    /// While a quota is exceeded: when requests may begin again.
+    muted_until: Option<Instant>,
 }
 
 /// Serves `stream` until it ends. `first` holds the bytes that were read already.
@@ -145,6 +181,7 @@ pub async fn serve(
     stream: BoxStream,
     first: &[u8],
     service: impl RequestService,
+    handle: ConnectionHandle,
     limits: ConnectionLimits,
     stopping: CancellationToken,
 ) -> CloseReason {
@@ -152,8 +189,17 @@ pub async fn serve(
     if let Err(error) = reader.feed(first) {
         return error.into();
     }
-    let mut connection = Connection { stream, service, reader, pending: VecDeque::new(), limits };
+    let mut connection = Connection {
+        stream,
+        service,
+        reader,
+        pending: VecDeque::new(),
+        limits,
+        handle,
+        muted_until: None,
+    };
     let ended = connection.run(stopping).await;
+    connection.handle.note_end();
     ended.err().unwrap_or(CloseReason::ByClient)
 }
 
@@ -161,7 +207,8 @@ impl<S: RequestService> Connection<S> {
     async fn run(&mut self, stopping: CancellationToken) -> Result<(), CloseReason> {
         loop {
             self.begin_requests().await?;
-            let may_read = self.pending.len() < MAX_REQUESTS_IN_FLIGHT;
+            let is_muted = self.muted_until.is_some();
+            let may_read = !is_muted && self.pending.len() < MAX_REQUESTS_IN_FLIGHT;
             let (stream, reader) = (&mut self.stream, &mut self.reader);
             let pending = &mut self.pending;
             tokio::select! {
@@ -172,8 +219,10 @@ impl<S: RequestService> Connection<S> {
                         return Ok(());
                     }
                 }
+                () = self.handle.closing() => return Err(CloseReason::ByBroker),
+                () = until(self.muted_until) => self.muted_until = None,
                 () = stopping.cancelled() => return self.drain().await,
-                () = idle_timeout(self.limits.max_idle), if pending.is_empty() => {
+                () = idle_timeout(self.limits.max_idle), if pending.is_empty() && !is_muted => {
                     return Err(CloseReason::Idle);
                 }
             }
@@ -182,7 +231,7 @@ impl<S: RequestService> Connection<S> {
 
     /// Begins the requests that were received, up to `MAX_REQUESTS_IN_FLIGHT`.
     async fn begin_requests(&mut self) -> Result<(), CloseReason> {
-        while self.pending.len() < MAX_REQUESTS_IN_FLIGHT {
+        while self.may_begin()? {
             let Some(Frame { bytes, reservation }) = self.reader.next_frame() else {
                 break;
             };
@@ -197,12 +246,37 @@ impl<S: RequestService> Connection<S> {
                 }
                 DispatchedRequest::Barrier(reply) => {
                     self.drain().await?;
+                    let looked = self.look_for_end();
                     let reply = reply.await?;
                     self.answer(reply).await?;
+                    self.service.after_barrier()?;
+                    looked?;
                 }
             }
         }
         Ok(())
+    }
+
+    fn may_begin(&mut self) -> Result<bool, CloseReason> {
+        if self.handle.must_close() {
+            return Err(CloseReason::ByBroker);
+        }
+        self.muted_until = self.muted_until.max(self.handle.take_mute());
+        Ok(self.muted_until.is_none() && self.pending.len() < MAX_REQUESTS_IN_FLIGHT)
+    }
+
+    /// Reads once without waiting, so that the next request can see that its client has left.
+    fn look_for_end(&mut self) -> Result<(), FrameError> {
+        if self.reader.whole_frames() >= MAX_REQUESTS_IN_FLIGHT
+            || self.limits.memory.free_bytes() == 0
+        {
+            return Ok(());
+        }
+        let is_open = self.reader.fill(&mut self.stream).now_or_never().unwrap_or(Ok(true));
+        if !matches!(is_open, Ok(true)) {
+            self.handle.note_end();
+        }
+        is_open.map(drop)
     }
 
     /// Answers all requests that have begun.
@@ -217,6 +291,9 @@ impl<S: RequestService> Connection<S> {
     /// Writes this answer, together with later ones that are ready. Gathering ends at an answer with
     /// records, so that no more records are read for a client that has stalled.
     async fn answer(&mut self, reply: Reply) -> Result<(), CloseReason> {
+        if self.handle.must_close() {
+            return Err(CloseReason::ByBroker);
+        }
         let mut segments = VecDeque::new();
         let mut next = Some(reply);
         let mut closing = false;
@@ -245,6 +322,14 @@ const MAX_GATHERED_SEGMENTS: usize = 32;
 pub(crate) async fn idle_timeout(limit: Option<Duration>) {
     match limit {
         Some(limit) => tokio::time::sleep(limit).await,
+        None => std::future::pending().await,
+    }
+}
+
+/// Returns at `time`, or never if there is none.
+pub(crate) async fn until(time: Option<Instant>) {
+    match time {
+        Some(time) => tokio::time::sleep_until(time).await,
         None => std::future::pending().await,
     }
 }

@@ -1,20 +1,27 @@
 //! Accepts the connections of one listener, up to `max.connections` and `max.connections.per.ip`.
+//!
+//! A connection completes TLS and its login first ([`admission`]). Its next four bytes tell a node
+//! ([`nodes`]) from a client.
+
+mod admission;
+mod nodes;
 
 use std::collections::BTreeMap;
-use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use millrace_host::{BoxListener, BoxStream, Host, Mutex, Tasks, log_limited};
-use millrace_rpc::{PeerServer, PrefixedStream, is_peer_connection};
-use tokio::io::AsyncReadExt;
+use millrace_rpc::PeerServer;
 
-use crate::api::{Caller, ClientService, ListenerKind};
+use crate::api::{Caller, ClientService, ListenerKind, Session};
+use crate::auth::node_secret::proven_node;
+use crate::auth::renewal::ExpiringService;
+use crate::auth::{Authenticator, Security};
 use crate::config::Limits;
-use crate::connection::{self, CloseReason, ConnectionLimits, RequestError};
+use crate::connection::{self, CloseReason, ConnectionHandle, ConnectionLimits, RequestError};
 use crate::node::Node;
+use admission::Admitted;
 
 /// Pause after a failed accept, for instance when the process has too many open files.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
@@ -27,6 +34,8 @@ pub struct ConnectionQuotas {
 
 #[derive(Default)]
 struct OpenConnections {
+    /// Since the start.
+    accepted: u64,
     total: usize,
     by_address: BTreeMap<IpAddr, usize>,
 }
@@ -43,8 +52,9 @@ impl ConnectionQuotas {
             return None;
         }
         open.total += 1;
+        open.accepted += 1;
         open.by_address.insert(address, of_address + 1);
-        Some(ConnectionPermit { quotas: self.clone(), address })
+        Some(ConnectionPermit { quotas: self.clone(), address, number: open.accepted })
     }
 }
 
@@ -52,6 +62,8 @@ impl ConnectionQuotas {
 struct ConnectionPermit {
     quotas: Arc<ConnectionQuotas>,
     address: IpAddr,
+    /// Its place in the order of all accepted connections.
+    number: u64,
 }
 
 impl Drop for ConnectionPermit {
@@ -99,15 +111,21 @@ impl BoundListener {
     }
 
     /// Accepts connections until the node closes. `peers` serves those of other nodes.
-    pub fn start(self, node: &Arc<Node>, peers: &PeerServer, quotas: &Arc<ConnectionQuotas>) {
+    pub(crate) fn start(
+        self,
+        node: &Arc<Node>,
+        security: &Arc<Security>,
+        peers: &PeerServer,
+        quotas: &Arc<ConnectionQuotas>,
+    ) {
         let config = node.config();
-        let for_controllers = config.is_controller_listener(&self.name);
-        let for_peers = for_controllers || *self.name == config.inter_broker_listener;
+        node.metrics.listener_started(&self.name);
         let acceptor = Arc::new(Acceptor {
             node: node.clone(),
+            security: security.clone(),
+            authenticator: security.authenticator(node, &self.name),
             name: self.name,
-            kind: if for_controllers { ListenerKind::Controller } else { ListenerKind::Broker },
-            peers: for_peers.then(|| peers.clone()),
+            peers: peers.clone(),
             limits: ConnectionLimits {
                 max_frame_bytes: config.limits.request_bytes,
                 max_idle: config.limits.idle,
@@ -125,9 +143,10 @@ impl BoundListener {
 struct Acceptor {
     node: Arc<Node>,
     name: Arc<str>,
-    kind: ListenerKind,
+    security: Arc<Security>,
+    authenticator: Arc<Authenticator>,
     /// Serves other nodes, if they may use this listener.
-    peers: Option<PeerServer>,
+    peers: PeerServer,
     limits: ConnectionLimits,
     quotas: Arc<ConnectionQuotas>,
 }
@@ -141,7 +160,10 @@ impl Acceptor {
                 accepted = socket.accept() => accepted,
             };
             match accepted {
-                Ok(stream) => self.accept(stream),
+                Ok(stream) => {
+                    self.node.quotas.pace_accept(&self.name).await;
+                    self.accept(stream);
+                }
                 Err(error) => {
                     log_limited!(warn, self.name, listener = %self.name, %error,
                         "cannot accept a connection; check the limit of open files");
@@ -163,7 +185,7 @@ impl Acceptor {
         self.limits.tasks.spawn(self.node.lifecycle.connections.track_future(async move {
             let listener = &acceptor.name;
             acceptor.node.metrics.connection_opened(listener);
-            match acceptor.serve(stream, address).await {
+            match acceptor.serve(stream, address, permit.number).await {
                 CloseReason::ByClient => {}
                 CloseReason::Request(error @ RequestError::Encode(_)) => {
                     log_limited!(error, listener, %listener, %address, %error,
@@ -176,43 +198,51 @@ impl Acceptor {
         }));
     }
 
-    /// Serves another node or a client. The first bytes show which of them has connected.
-    async fn serve(&self, mut stream: BoxStream, address: SocketAddr) -> CloseReason {
-        let closing = &self.node.lifecycle.closing;
-        let mut first = [0; 4];
-        tokio::select! {
-            biased;
-            read = stream.read_exact(&mut first) => if let Err(error) = read {
-                let is_closed = error.kind() == io::ErrorKind::UnexpectedEof;
-                return if is_closed { CloseReason::ByClient } else { error.into() };
-            },
-            () = closing.cancelled() => return CloseReason::Stopping,
-            () = connection::idle_timeout(self.limits.max_idle) => return CloseReason::Idle,
-        };
-        if let Some(peers) = self.peers.as_ref().filter(|_| is_peer_connection(first)) {
-            let stream = PrefixedStream::new(Bytes::copy_from_slice(&first), stream);
-            let (peers, tasks) = (peers.clone(), self.limits.tasks.clone());
-            let serving = async move { peers.serve(Box::new(stream), &tasks).await };
-            let _ = self.limits.tasks.spawn(serving).await;
-            return CloseReason::ByClient;
+    /// Serves another node or a client.
+    async fn serve(&self, stream: BoxStream, address: SocketAddr, number: u64) -> CloseReason {
+        if !self.node.quotas.admit(&self.name, address.ip()).await {
+            self.node.metrics.connection_refused(&self.name);
+            return CloseReason::Throttled;
         }
-        // Clients of a broker wait until it is unfenced. A controller answers at once.
-        let mut serving = self.node.lifecycle.serving.subscribe();
-        tokio::select! {
-            biased;
-            _ = serving.wait_for(|serving| *serving || self.kind == ListenerKind::Controller) => {}
-            () = closing.cancelled() => return CloseReason::Stopping,
+        match self.node.lifecycle.closing.run_until_cancelled(self.admit(stream, address)).await {
+            None => CloseReason::Stopping,
+            Some(Err(reason)) => reason,
+            Some(Ok(peer)) if self.is_node_preface(peer.first) => {
+                Box::pin(self.serve_node(peer)).await
+            }
+            // The node secret gives no right to Kafka's APIs.
+            Some(Ok(peer)) if proven_node(&peer.principal).is_some() => {
+                CloseReason::Unauthenticated
+            }
+            Some(Ok(client)) => self.serve_client(client, ConnectionHandle::new(number)).await,
+        }
+    }
+
+    async fn serve_client(&self, client: Admitted, handle: ConnectionHandle) -> CloseReason {
+        let (limits, closing) = (self.limits.clone(), self.node.lifecycle.closing.clone());
+        if closing.run_until_cancelled(self.until_serving()).await.is_none() {
+            return CloseReason::Stopping;
+        }
+        let session = Arc::new(Session { connection: handle.clone(), ..self.session(&client) });
+        let service = ClientService::new(self.node.clone(), Caller { client_id: None, session });
+        let Admitted { stream, address, login, first, .. } = client;
+        let Some(login) = login.filter(|login| login.ends_at.is_some()) else {
+            return connection::serve(stream, &first, service, handle, limits, closing).await;
         };
-        let caller = Caller {
-            client_id: None,
-            principal: "User:ANONYMOUS".into(),
-            address,
-            listener: self.name.clone(),
-            listener_kind: self.kind,
-            forwarded: false,
-        };
-        let service = ClientService::new(self.node.clone(), caller);
-        connection::serve(stream, &first, service, self.limits.clone(), closing.clone()).await
+        let service = ExpiringService::new(service, self.authenticator.clone(), address, login);
+        Box::pin(connection::serve(stream, &first, service, handle, limits, closing)).await
+    }
+
+    /// Clients of a broker wait until it is unfenced. A controller answers at once.
+    async fn until_serving(&self) {
+        if self.authenticator.policy().kind == ListenerKind::Broker {
+            let _ = self.node.lifecycle.serving.subscribe().wait_for(|serving| *serving).await;
+        }
+    }
+
+    fn session(&self, of: &Admitted) -> Session {
+        let kind = self.authenticator.policy().kind;
+        Session::new(of.principal.clone(), of.address, self.name.clone(), kind, of.protocol)
     }
 }
 

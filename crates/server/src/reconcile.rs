@@ -64,7 +64,8 @@ impl Reconciler {
         apply_dynamic_settings(&self.node, delta, image);
         let (broker, config) = (self.node.broker(), self.node.config());
         for peer in delta.brokers.iter().filter_map(|change| change.after.as_ref()) {
-            if let Some(at) = peer.listener(&config.inter_broker_listener) {
+            let name = peer.node_listener.as_ref().unwrap_or(&config.inter_broker_listener);
+            if let Some(at) = peer.listener(name) {
                 self.channels.set_address(peer.id, PeerListener::Broker, &at.host, at.port);
             }
         }
@@ -77,6 +78,7 @@ impl Reconciler {
         ));
         broker.replicas.update(cluster_view(image, own_epoch), assigned, removed);
         broker.groups.update(&config, image, delta);
+        broker.transactions.update(&config, image, delta);
     }
 
     /// This broker's replicas whose assignment or settings changed, and those that it no longer has.
@@ -115,6 +117,7 @@ impl Reconciler {
         let topic = &image.topic(id.topic)?.name;
         let own = configs_of(image, &Resource::topic(topic));
         let mut settings = log_settings(&self.node.config().settings, own);
+        settings.keeps_markers = partition.isr.len() < partition.replicas.len();
         if image.configured_durability(topic) == Durability::Fsync {
             // The controller assumes that this topic is synced, so no broker setting may weaken that.
             settings.durability = Durability::Fsync;

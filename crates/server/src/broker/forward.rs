@@ -1,14 +1,13 @@
 //! Requests that other nodes forward to this one, the active controller.
 
-use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{OnceLock, Weak};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use millrace_model::ImageVersion;
 use millrace_quorum::{ForwardError, ForwardHandler, Forwarded};
 
-use crate::api::{Caller, Context, ListenerKind, RequestError, answer_forwarded};
+use crate::api::{Caller, Context, RequestError, answer_forwarded};
 use crate::node::Node;
 
 /// Answers through the same table of APIs as any client's request.
@@ -26,13 +25,10 @@ impl ForwardHandler for ForwardedRequestHandler {
         Box::pin(async move {
             let node = self.node.get().and_then(Weak::upgrade);
             let node = node.ok_or(ForwardError::NoController)?;
-            let context = Context {
-                caller: caller(&request),
-                api_version: request.api_version,
-                node: node.clone(),
-                moved: None,
-                sent_batches: Arc::default(),
-            };
+            let nameless = || ForwardError::Unsupported("the request names no caller".to_owned());
+            let caller = Caller::of_forwarded(&request).ok_or_else(nameless)?;
+            let mut context = Context::new(node.clone(), caller);
+            context.api_version = request.api_version;
             let answer = answer_forwarded(context, request.api_key, request.body).await;
             let answer = answer.map_err(|error| match error {
                 RequestError::ControllerMoved => ForwardError::NoController,
@@ -40,17 +36,5 @@ impl ForwardHandler for ForwardedRequestHandler {
             })?;
             Ok((answer, node.image().version()))
         })
-    }
-}
-
-fn caller(request: &Forwarded) -> Caller {
-    let unknown = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
-    Caller {
-        client_id: Some(Arc::from(request.client_id.as_str())),
-        principal: Arc::from(request.principal.as_str()),
-        address: request.client_address.parse().unwrap_or(unknown),
-        listener: Arc::from(""),
-        listener_kind: ListenerKind::Controller,
-        forwarded: true,
     }
 }

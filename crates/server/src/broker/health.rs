@@ -38,10 +38,16 @@ impl Health for NodeHealth {
         }
     }
 
-    fn metrics(&self) -> BoxFuture<'_, String> {
-        Box::pin(async {
-            let groups = self.groups().await;
+    fn metrics(&self, with_names: bool) -> BoxFuture<'_, String> {
+        Box::pin(async move {
+            let groups = self.groups(with_names).await;
             self.node.metrics.groups.set(groups);
+            if let Some(broker) = self.node.broker.get() {
+                let measuring = broker.transactions.measure(&broker.store);
+                if let Ok(now) = tokio::time::timeout(HEALTH_QUERY_TIMEOUT, measuring).await {
+                    self.node.metrics.transactions.set(&now);
+                }
+            }
             let unreachable = self.unreachable_brokers().await;
             self.node.metrics.render(&self.snapshot(unreachable))
         })
@@ -75,7 +81,7 @@ impl NodeHealth {
     }
 
     /// The groups that this broker coordinates. Coordinators that do not answer in time are left out.
-    async fn groups(&self) -> GroupSnapshot {
+    async fn groups(&self, with_names: bool) -> GroupSnapshot {
         let mut groups = GroupSnapshot::default();
         let Some(broker) = self.node.broker.get() else {
             return groups;
@@ -83,7 +89,7 @@ impl NodeHealth {
         let measured =
             tokio::time::timeout(HEALTH_QUERY_TIMEOUT, broker.groups.collect_metrics()).await;
         let image = self.node.image();
-        let most = self.node.config().shown_group_lags;
+        let most = if with_names { self.node.config().shown_group_lags } else { 0 };
         for (of, measures) in measured.unwrap_or_default() {
             groups.shards.push((of, measures.counters, measures.states));
             for (group, topic, index, offset) in measures.offsets {
@@ -117,6 +123,8 @@ impl NodeHealth {
             node: self.node.id,
             image: self.node.image(),
             unreachable,
+            denials: self.node.authorizer.denials(),
+            policy_failures: self.node.authorizer.policy_failures(),
             since_controller: self.node.quorum.time_since_controller(),
             is_active_controller: self.node.quorum.is_active(),
             request_bytes: self.node.request_memory.used_bytes(),

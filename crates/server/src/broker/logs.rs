@@ -16,6 +16,7 @@ use crate::config::store_options;
 use crate::coordinator::{Coordinator, Groups};
 use crate::node::{BrokerServices, Node};
 use crate::producer_ids::ProducerIds;
+use crate::transactions::Transactions;
 
 /// Opens the logs, which may take a while after a crash. If the broker stopped cleanly, returns the
 /// epoch that it had.
@@ -66,10 +67,19 @@ pub(super) async fn open(
         return Err(StartError(why));
     }
     let groups = Groups::new(node.config());
+    let groups = Arc::new(Coordinator::new(groups, host.clone(), replicas.clone()));
     let broker = BrokerServices {
         fetch_sessions: FetchSessionCache::new(config.limits.fetch_sessions, host.random.clone()),
         producer_ids: ProducerIds::default(),
-        groups: Arc::new(Coordinator::new(groups, host.clone(), replicas.clone())),
+        transactions: Transactions::start(
+            node.config(),
+            host.clone(),
+            node.quorum.clone(),
+            replicas.clone(),
+            groups.clone(),
+            resources.channels.clone(),
+        ),
+        groups,
         internal_topic_creation: tokio::sync::Mutex::default(),
         store,
         replicas,

@@ -11,9 +11,6 @@ use millrace_quorum::{
 use super::start::NodeResources;
 use crate::config::Endpoint;
 
-/// The number of PLAINTEXT among Kafka's security protocols.
-const PLAINTEXT: i16 = 0;
-
 /// Settings of replication that a new cluster takes from its first controller, for all brokers.
 const BOOTSTRAP_SETTINGS: [&str; 4] = [
     config_names::MIN_INSYNC_REPLICAS,
@@ -36,8 +33,11 @@ pub(super) fn options(
             name == config.inter_broker_listener
         }
     });
-    let place =
-        listeners.first().map(|first| NodeAddress { host: first.host.clone(), port: first.port });
+    // Other nodes dial a controller with their settings for the first of its listener names.
+    let dialled = listeners.iter().find(|listener| listener.name == config.controller_listener());
+    let place = dialled
+        .or_else(|| listeners.first())
+        .map(|first| NodeAddress { host: first.host.clone(), port: first.port });
     QuorumOptions {
         voters: voters(resources),
         bootstrap_servers: config.quorum_bootstrap_servers.clone(),
@@ -56,6 +56,7 @@ pub(super) fn options(
         bootstrap: Bootstrap {
             features: resources.directories.bootstrap.features.clone(),
             settings: BOOTSTRAP_SETTINGS.into_iter().filter_map(given).collect(),
+            users: resources.directories.bootstrap.users.clone(),
         },
         registration: config.is_controller.then(|| ControllerRegistration {
             id: config.node_id,
@@ -91,7 +92,7 @@ pub(super) fn advertised(
             0 => resources.ports.get(&endpoint.name).copied().unwrap_or(0),
             port => port,
         },
-        security_protocol: PLAINTEXT,
+        security_protocol: resources.config.protocol(&endpoint.name).id(),
     };
     let endpoints = resources.config.advertised_listeners.iter();
     endpoints.filter(|endpoint| wanted(&endpoint.name)).map(listener).collect()

@@ -37,6 +37,7 @@ pub(super) fn register(
         cluster_id: node.cluster_id.to_string(),
         incarnation: node.incarnation,
         listeners: advertised(resources, |name| !resources.config.is_controller_listener(name)),
+        node_listener: Some(resources.config.inter_broker_listener.clone()),
         rack: resources.config.rack.clone(),
         features: FeatureRange::supported(),
         directories: online.iter().map(|directory| directory.id).collect(),

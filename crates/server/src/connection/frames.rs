@@ -99,6 +99,11 @@ impl FrameReader {
         self.ready.pop_front()
     }
 
+    /// How many whole frames wait.
+    pub fn whole_frames(&self) -> usize {
+        self.ready.len()
+    }
+
     /// Whether a frame has begun and is not whole yet.
     pub fn is_within_frame(&self) -> bool {
         self.length_received > 0

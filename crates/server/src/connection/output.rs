@@ -9,7 +9,7 @@ use bytes::{Buf, Bytes};
 use millrace_host::BoxStream;
 use millrace_model::limits::{MAX_SOCKET_SLICES, RECORDS_HOLD_LIMIT, STALLED_ANSWER_BYTES};
 use tokio::io::AsyncWriteExt;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::ConnectionLimits;
 use super::records::ResponseRecords;
@@ -74,7 +74,8 @@ pub async fn write_segments(
             segments.pop_front();
         }
         match segments.front_mut() {
-            None => return Ok(()),
+            // TLS may still hold the last bytes.
+            None => return timeout(max_idle, stream.flush()).await?,
             Some(ResponseSegment::Records(records)) if records.slices().next().is_none() => {
                 records.load(limits).await?;
                 interval = hold_limit;

@@ -56,6 +56,7 @@ struct Client {
     begun: Arc<Mutex<Vec<u8>>>,
     server: tokio::task::JoinHandle<CloseReason>,
     stopping: CancellationToken,
+    handle: ConnectionHandle,
 }
 
 impl Client {
@@ -74,8 +75,10 @@ impl Client {
             tasks: Tasks::on(tokio::runtime::Handle::current()),
         };
         let stopping = CancellationToken::new();
-        let server = tokio::spawn(serve(accepted, b"", service, limits, stopping.clone()));
-        Client { stream, begun, server, stopping }
+        let handle = ConnectionHandle::new(1);
+        let server =
+            tokio::spawn(serve(accepted, b"", service, handle.clone(), limits, stopping.clone()));
+        Client { stream, begun, server, stopping, handle }
     }
 
     async fn send(&mut self, letters: &str) {
@@ -184,4 +187,37 @@ async fn a_stop_answers_what_was_begun() {
     first.send(()).unwrap();
     client.expect("<p").await;
     assert!(matches!(client.server.await.unwrap(), CloseReason::ByClient));
+}
+
+#[tokio::test]
+async fn a_muted_connection_answers_what_has_begun_and_begins_nothing() {
+    let (release, gate) = oneshot::channel();
+    let mut client = Client::connect(vec![gate], LONG).await;
+    client.send("p").await;
+    client.until_begun("p").await;
+    client.handle.mute_until(Instant::now() + LONG / 2);
+    client.send("b").await;
+    release.send(()).unwrap();
+    client.expect("<p").await;
+    tokio::time::pause();
+    tokio::time::sleep(LONG / 4).await;
+    assert_eq!(client.begun(), "p");
+    tokio::time::advance(LONG / 4).await;
+    tokio::time::resume();
+    client.expect("<b").await;
+}
+
+#[tokio::test]
+async fn a_handle_closes_its_connection_and_sees_the_client_leave() {
+    let mut client = Client::connect(Vec::new(), LONG).await;
+    client.send("b").await;
+    client.expect("<b").await;
+    assert!(!client.handle.is_closed());
+    client.handle.close();
+    assert!(matches!(client.server.await.unwrap(), CloseReason::ByBroker));
+
+    let client = Client::connect(Vec::new(), LONG).await;
+    drop(client.stream);
+    client.server.await.unwrap();
+    assert!(client.handle.is_closed());
 }

@@ -134,6 +134,7 @@ mod tests {
 
     fn register(id: i32) -> Record {
         Record::RegisterBroker(Broker {
+            node_listener: None,
             id: BrokerId(id),
             epoch: BrokerEpoch(i64::from(id)),
             incarnation: Incarnation(Uuid([id as u8; 16])),

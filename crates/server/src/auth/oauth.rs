@@ -1,0 +1,66 @@
+//! The settings by which a listener judges OAUTHBEARER tokens (KIP-768).
+//!
+//! Without a key set Kafka takes unsigned tokens. Here the handler for those must be named.
+
+use std::time::Duration;
+
+use millrace_security::{Mechanism, SignedTokens, TokenValidator, UnsecuredTokens};
+
+use super::jaas;
+use super::policy::{SERVER_HANDLER, built_in_class};
+use crate::config::{ConfigError, Settings, refuse};
+
+pub(super) const KEY_SET_URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
+const AUDIENCE: &str = "sasl.oauthbearer.expected.audience";
+const ISSUER: &str = "sasl.oauthbearer.expected.issuer";
+
+const UNSECURED_HANDLER: &str = "OAuthBearerUnsecuredValidatorCallbackHandler";
+pub(super) const HANDLERS: [&str; 2] = ["OAuthBearerValidatorCallbackHandler", UNSECURED_HANDLER];
+
+pub(super) const LOGIN_HANDLER: &str = "sasl.login.callback.handler.class";
+pub(super) const LOGIN_HANDLERS: [&str; 2] =
+    ["OAuthBearerLoginCallbackHandler", "OAuthBearerUnsecuredLoginCallbackHandler"];
+
+/// The rules for the tokens of a listener.
+pub(super) fn validator(
+    settings: &Settings,
+    listener: &str,
+) -> Result<TokenValidator, ConfigError> {
+    let own = settings.of_listener(listener).of_mechanism(Mechanism::OAuthBearer.name());
+    let validators = ["DefaultJwtValidator", "BrokerJwtValidator"];
+    built_in_class(&own, "sasl.oauthbearer.jwt.validator.class", &validators)?;
+    let mut required = [KEY_SET_URL, AUDIENCE, ISSUER].into_iter();
+    if built_in_class(&own, SERVER_HANDLER, &HANDLERS)? == Some(UNSECURED_HANDLER) {
+        if let Some(name) = required.find(|name| !own.text(name).is_empty()) {
+            return refuse(format!(
+                "The setting {} has no effect on the listener {listener}, which takes unsigned \
+                 tokens: remove it or {}.",
+                own.spelling(name),
+                own.spelling(SERVER_HANDLER)
+            ));
+        }
+        let entry = jaas::require(settings, listener, Mechanism::OAuthBearer)?;
+        let rules = UnsecuredTokens::from_jaas(&entry);
+        return rules
+            .map(TokenValidator::Unsecured)
+            .map_err(|why| own.invalid("sasl.jaas.config", why));
+    }
+    if let Some(name) = required.find(|name| own.text(name).is_empty()) {
+        return refuse(format!(
+            "The listener {listener} cannot verify OAUTHBEARER tokens: set {name}."
+        ));
+    }
+    Ok(TokenValidator::Signed(SignedTokens {
+        issuer: own.text(ISSUER).to_owned(),
+        audiences: own.list(AUDIENCE).into_iter().map(str::to_owned).collect(),
+        clock_skew: Duration::from_secs(own.get("sasl.oauthbearer.clock.skew.seconds")),
+        subject_claim: own.text("sasl.oauthbearer.sub.claim.name").to_owned(),
+        scope_claim: own.text("sasl.oauthbearer.scope.claim.name").to_owned(),
+    }))
+}
+
+/// Whether the settings ask this node to get its own tokens from an identity provider.
+pub(super) fn needs_signed_login(settings: &Settings, listener: &str) -> bool {
+    let own = settings.of_listener(listener).of_mechanism(Mechanism::OAuthBearer.name());
+    own.text(LOGIN_HANDLER).ends_with(LOGIN_HANDLERS[0]) || !own.text(KEY_SET_URL).is_empty()
+}
