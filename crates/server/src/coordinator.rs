@@ -18,6 +18,7 @@
 //! - A driver does not wait for a batch to be committed before it takes the next decision.
 
 mod batch;
+mod connections;
 mod driver;
 mod groups;
 mod handle;
@@ -25,11 +26,14 @@ mod kind;
 mod load;
 mod log;
 mod service;
+mod transactions;
 
 #[cfg(test)]
 mod tests;
 
+pub use connections::ProducerConnection;
 pub use groups::{GroupShardMetrics, Groups};
-pub use kind::{CoordinatorKind, DriverOptions, EncodedRecord};
+pub use kind::{CoordinatorKind, DriverOptions, EncodedRecord, ShardId};
 pub use log::{CoordinatorLog, LeadershipLost, LogOffsets, LogReadError, ReplicaLog};
-pub use service::Coordinator;
+pub use service::{Conditions, Coordinator};
+pub use transactions::TransactionalIds;

@@ -3,30 +3,30 @@
 //! - 1: key type, throttle time, message; 3: flexible; 4: several keys in one request (KIP-699);
 //! - 5: TRANSACTION_ABORTABLE (KIP-890); 6: share groups (KIP-932).
 //!
-//! The coordinator of a group is the leader of its partition of `__consumer_offsets`, which is made
-//! when the first client asks. Kafka answers COORDINATOR_NOT_AVAILABLE meanwhile; here the answer
-//! waits for it.
+//! The coordinator of a group or transactional id is the leader of its partition of an internal
+//! topic, which is made when the first client asks. Kafka answers COORDINATOR_NOT_AVAILABLE
+//! meanwhile; here the answer waits for it.
 //!
-//! Left out: coordinators of transactions and share groups. There are none yet, so their keys are
-//! answered with COORDINATOR_NOT_AVAILABLE, which clients retry.
+//! Left out: coordinators of share groups. Their keys are answered with COORDINATOR_NOT_AVAILABLE.
 
 use millrace_metadata::Image;
-use millrace_model::{ErrorCode, PartitionId};
+use millrace_model::{ErrorCode, Operation, PartitionId, ResourceKind};
+use millrace_protocol::hash::partition_for_group;
 use millrace_protocol::messages::find_coordinator_request::FindCoordinatorRequest;
 use millrace_protocol::messages::find_coordinator_response::{
     Coordinator, FindCoordinatorResponse,
 };
 
 use super::Context;
-use super::groups::partition_of;
-use super::internal::{self, GROUP_OFFSETS};
+use super::internal::{self, GROUP_OFFSETS, TRANSACTION_STATE};
 use crate::node::endpoint;
+use crate::transactions::check_brokers;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 6);
 
 /// Kafka's text for COORDINATOR_NOT_AVAILABLE.
-const NOT_AVAILABLE: &str = "The coordinator is not available.";
+const NOT_AVAILABLE: Option<&str> = Some("The coordinator is not available.");
 
 /// The first version with several keys in a request.
 const FIRST_BATCHED_VERSION: i16 = 4;
@@ -37,38 +37,72 @@ const SHARE: i8 = 2;
 
 /// Finds the coordinator of each key; INVALID_REQUEST for a kind of key Kafka does not know.
 pub async fn handle(context: &Context, request: FindCoordinatorRequest) -> FindCoordinatorResponse {
-    if request.key_type == GROUP {
-        internal::create_missing(context, GROUP_OFFSETS).await;
-    }
-    let image = context.node.image();
-    let is_known =
-        matches!((request.key_type, context.api_version), (GROUP | TRANSACTION, _) | (SHARE, 6..));
-    let find = |key: String| match request.key_type {
-        GROUP if let Some(found) = group_coordinator(context, &image, &key) => {
-            Coordinator { key, ..found }
+    let is_batched = context.api_version >= FIRST_BATCHED_VERSION;
+    let keys = if is_batched { request.coordinator_keys } else { vec![request.key] };
+    let refuse_all = |error, why| keys.iter().map(|key| refused(key, error, why)).collect();
+    let mut coordinators = match (request.key_type, context.api_version) {
+        (GROUP, _) => find(context, ResourceKind::Group, GROUP_OFFSETS, &keys).await,
+        (TRANSACTION, _) => {
+            find(context, ResourceKind::TransactionalId, TRANSACTION_STATE, &keys).await
         }
-        _ if is_known => refused(key, ErrorCode::CoordinatorNotAvailable, NOT_AVAILABLE),
-        _ => refused(key, ErrorCode::InvalidRequest, "Unknown coordinator key type"),
+        (SHARE, 6..) => match context.authorize_cluster(Operation::ClusterAction).await {
+            Ok(_) => refuse_all(ErrorCode::CoordinatorNotAvailable, NOT_AVAILABLE),
+            Err(error) => refuse_all(error, None),
+        },
+        _ => refuse_all(ErrorCode::InvalidRequest, Some("Unknown coordinator key type")),
     };
-    if context.api_version >= FIRST_BATCHED_VERSION {
-        let coordinators = request.coordinator_keys.into_iter().map(find).collect();
+    if is_batched {
         return FindCoordinatorResponse { coordinators, ..Default::default() };
     }
-    let Coordinator { error_code, error_message, node_id, host, port, .. } = find(request.key);
+    let Coordinator { error_code, error_message, node_id, host, port, .. } = coordinators.remove(0);
     FindCoordinatorResponse { error_code, error_message, node_id, host, port, ..Default::default() }
 }
 
-fn group_coordinator(context: &Context, image: &Image, group: &str) -> Option<Coordinator> {
-    let topic = image.topic_named(GROUP_OFFSETS)?.id;
-    let index = partition_of(context, image, group);
-    let leader = image.partition(PartitionId { topic, index })?.leader?;
-    let (_, listener) = endpoint(image, leader, context.listener())?;
-    let is_reachable = !context.node.unreachable_brokers().contains(&leader);
-    let (host, port) = (listener.host.clone(), i32::from(listener.port));
-    is_reachable.then(|| Coordinator { node_id: leader.get(), host, port, ..Default::default() })
+async fn find(
+    context: &Context,
+    kind: ResourceKind,
+    topic: &'static str,
+    keys: &[String],
+) -> Vec<Coordinator> {
+    let names = keys.iter().map(String::as_str);
+    let grants = context.authorize_each(Operation::Describe, kind, names).await;
+    let mut possible = Ok(());
+    let image = context.node.image();
+    if image.topic_named(topic).is_none() && keys.iter().any(|key| grants.allows(key)) {
+        if topic == TRANSACTION_STATE {
+            possible = check_brokers(&image);
+        }
+        if possible.is_ok() {
+            internal::create_missing(context, topic).await;
+        }
+    }
+    let image = context.node.image();
+    let found = keys.iter().map(|key| match (grants.get(key), &possible) {
+        (Err(error), _) => refused(key, error, None),
+        (_, Err((error, why))) => refused(key, *error, Some(why)),
+        _ => coordinator(context, &image, topic, key)
+            .unwrap_or_else(|| refused(key, ErrorCode::CoordinatorNotAvailable, NOT_AVAILABLE)),
+    });
+    found.collect()
 }
 
-fn refused(key: String, error: ErrorCode, message: &str) -> Coordinator {
-    let (error_code, error_message) = (error.code(), Some(message.to_owned()));
+fn coordinator(context: &Context, image: &Image, topic: &str, key: &str) -> Option<Coordinator> {
+    let topic = image.topic_named(topic)?;
+    let index = partition_for_group(key, topic.partitions);
+    let leader = image.partition(PartitionId { topic: topic.id, index })?.leader?;
+    let (_, listener) = endpoint(image, leader, context.listener())?;
+    let is_reachable = !context.node.unreachable_brokers().contains(&leader);
+    let (key, host, port) = (key.to_owned(), listener.host.clone(), i32::from(listener.port));
+    is_reachable.then(|| Coordinator {
+        key,
+        node_id: leader.get(),
+        host,
+        port,
+        ..Default::default()
+    })
+}
+
+fn refused(key: &str, error: ErrorCode, message: Option<&str>) -> Coordinator {
+    let (key, error_code, error_message) = (key.to_owned(), error.code(), message.map(Into::into));
     Coordinator { key, node_id: -1, port: -1, error_code, error_message, ..Default::default() }
 }

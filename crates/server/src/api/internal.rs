@@ -5,9 +5,13 @@ use millrace_protocol::messages::create_topics_request::{CreatableTopic, Creatab
 use super::Context;
 use super::metadata::auto_creation;
 use crate::Config;
+use crate::coordinator::{CoordinatorKind, TransactionalIds};
 
 /// The topic that stores group membership and committed offsets.
 pub const GROUP_OFFSETS: &str = crate::config::OffsetsTopic::NAME;
+
+/// The topic that stores the state of transactional ids.
+pub const TRANSACTION_STATE: &str = TransactionalIds::TOPIC;
 
 /// The name of Kafka's metadata log, which is not a topic.
 pub const CLUSTER_METADATA: &str = "__cluster_metadata";
@@ -17,7 +21,7 @@ const MIN_TOPIC_SEGMENT_BYTES: i64 = 1 << 20;
 
 /// Whether clients may not write to this topic nor make it themselves.
 pub fn is_internal(topic: &str) -> bool {
-    matches!(topic, GROUP_OFFSETS | "__transaction_state" | "__share_group_state")
+    matches!(topic, GROUP_OFFSETS | TRANSACTION_STATE | "__share_group_state")
 }
 
 /// Creates an internal topic unless it exists; the caller finds the result in the image. As in
@@ -30,7 +34,8 @@ pub async fn create_missing(context: &Context, name: &'static str) {
     // Many clients ask at once when a cluster is new; one request is enough.
     let _guard = context.node.broker().internal_topic_creation.lock().await;
     if !exists() {
-        auto_creation::create(context, vec![group_offsets(&context.node.config())]).await;
+        let topic = if name == TRANSACTION_STATE { transaction_state } else { group_offsets };
+        auto_creation::create(context, vec![topic(&context.node.config())]).await;
     }
 }
 
@@ -40,7 +45,6 @@ pub async fn create_missing(context: &Context, name: &'static str) {
 /// create the topic, and no group finds a coordinator. Millrace raises the value to the minimum.
 fn group_offsets(config: &Config) -> CreatableTopic {
     let segment_bytes = config.offsets.segment_bytes.max(MIN_TOPIC_SEGMENT_BYTES);
-    let set = |name: &str, value: &str| CreatableTopicConfig::new(name.into(), Some(value.into()));
     CreatableTopic {
         name: GROUP_OFFSETS.to_owned(),
         num_partitions: config.offsets.partitions,
@@ -52,6 +56,29 @@ fn group_offsets(config: &Config) -> CreatableTopic {
         ],
         ..Default::default()
     }
+}
+
+/// The topic of transactions as Kafka creates it (class `TransactionStateManager`).
+fn transaction_state(config: &Config) -> CreatableTopic {
+    let settings = &config.settings;
+    let segment_bytes: i64 = settings.get("transaction.state.log.segment.bytes");
+    CreatableTopic {
+        name: TRANSACTION_STATE.to_owned(),
+        num_partitions: settings.get("transaction.state.log.num.partitions"),
+        replication_factor: settings.get("transaction.state.log.replication.factor"),
+        configs: vec![
+            set("cleanup.policy", "compact"),
+            set("compression.type", "uncompressed"),
+            set("min.insync.replicas", settings.text("transaction.state.log.min.isr")),
+            set("segment.bytes", &segment_bytes.max(MIN_TOPIC_SEGMENT_BYTES).to_string()),
+            set("unclean.leader.election.enable", "false"),
+        ],
+        ..Default::default()
+    }
+}
+
+fn set(name: &str, value: &str) -> CreatableTopicConfig {
+    CreatableTopicConfig::new(name.into(), Some(value.into()))
 }
 
 #[cfg(test)]

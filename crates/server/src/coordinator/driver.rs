@@ -5,17 +5,19 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use millrace_coordinator::{Input, Now, RecordOrigin, ReplyTo, Shard};
+use millrace_coordinator::{Input, Now, RecordOrigin, ReplyTo, Shard, TransactionMarker};
 use millrace_host::{Clock, log_limited};
 use millrace_model::{ErrorCode, Offset, Timestamp};
 use millrace_replication::AppendFailure;
+use millrace_storage::Marker;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::batch::PendingBatch;
+use super::connections::{NewestConnections, ProducerConnection};
 use super::kind::{CoordinatorKind, DriverOptions, EncodedRecord};
 use super::log::{CoordinatorLog, LeadershipLost};
-use crate::api::errors::code_of_append;
+use crate::append_errors::code_of_append;
 
 /// An idle driver wakes up at least this often.
 const MAX_SLEEP: Duration = Duration::from_secs(60);
@@ -29,6 +31,7 @@ pub(super) type Answer<K> = Result<<K as CoordinatorKind>::Response, ErrorCode>;
 /// A request in the driver's queue.
 pub(super) struct QueuedRequest<K: CoordinatorKind> {
     pub(super) request: K::Request,
+    pub(super) connection: Option<ProducerConnection>,
     pub(super) reply: oneshot::Sender<Answer<K>>,
 }
 
@@ -58,6 +61,7 @@ pub(super) struct Driver<K: CoordinatorKind, L> {
     /// The caller whose task runs the decision, and its answer.
     inline_caller: Option<(ReplyTo, Option<Answer<K>>)>,
     last_caller: u64,
+    connections: NewestConnections,
     pending: PendingBatch<K::Record, K::Response>,
     uncommitted_replies: VecDeque<UncommittedReplies<K::Response>>,
     /// The high watermark; `None` while this broker is cut off, since it may be out of date.
@@ -91,6 +95,7 @@ impl<K: CoordinatorKind, L: CoordinatorLog> Driver<K, L> {
             callers: BTreeMap::new(),
             inline_caller: None,
             last_caller: 0,
+            connections: NewestConnections::default(),
             pending: PendingBatch::default(),
             uncommitted_replies: VecDeque::new(),
             high_watermark: None,
@@ -101,6 +106,7 @@ impl<K: CoordinatorKind, L: CoordinatorLog> Driver<K, L> {
     /// Ends the driver: waiting and later requests get NOT_COORDINATOR.
     pub(super) fn close(&mut self) {
         self.is_closed = true;
+        self.connections.close_all();
         self.callers.clear();
     }
 
@@ -117,8 +123,13 @@ impl<K: CoordinatorKind, L: CoordinatorLog> Driver<K, L> {
 
     /// Decides in the caller's task. Returns the answer, or a receiver for it if it must wait for a
     /// commit.
-    pub(super) fn decide_inline(&mut self, request: K::Request) -> InlineResult<K> {
-        if self.is_closed || self.answer_committed().is_err() {
+    pub(super) fn decide_inline(
+        &mut self,
+        request: K::Request,
+        connection: Option<ProducerConnection>,
+    ) -> InlineResult<K> {
+        if self.is_closed || self.answer_committed().is_err() || !self.connections.admit(connection)
+        {
             return InlineResult::Answered(Err(ErrorCode::NotCoordinator));
         }
         debug_assert!(self.pending.is_empty(), "earlier decisions have been appended");
@@ -160,7 +171,10 @@ impl<K: CoordinatorKind, L: CoordinatorLog> Driver<K, L> {
 
     /// Handles the requests of the queue.
     pub(super) fn handle_requests(&mut self, requests: &mut Vec<QueuedRequest<K>>) {
-        for QueuedRequest { request, reply } in requests.drain(..) {
+        for QueuedRequest { request, connection, reply } in requests.drain(..) {
+            if !self.connections.admit(connection) {
+                continue;
+            }
             let conflict_key = self.kind.conflict_key(&request);
             if self.pending.conflicts_with(conflict_key) {
                 self.flush();
@@ -184,9 +198,23 @@ impl<K: CoordinatorKind, L: CoordinatorLog> Driver<K, L> {
     /// Handles the shard's deadline if it has passed.
     pub(super) fn tick(&mut self) {
         let now = self.now().steady;
-        if self.shard.next_deadline().is_some_and(|due| due <= now) {
+        for _ in 0..K::TICKS_AT_ONCE {
+            if self.shard.next_deadline().is_none_or(|due| due > now) {
+                break;
+            }
             self.decide_exclusively(Input::Tick);
         }
+    }
+
+    /// Appends a transaction's marker and applies it. Returns the offset that must be committed.
+    pub(super) fn append_marker(&mut self, marker: Marker) -> Result<Offset, AppendFailure> {
+        debug_assert!(self.pending.is_empty(), "earlier decisions have been appended");
+        if let Some(offset) = self.log.end_transaction(marker)? {
+            let (producer, committed) = (marker.producer, marker.commit);
+            self.shard.replay_marker(TransactionMarker { producer, committed });
+            self.log_end = offset.next();
+        }
+        Ok(self.log_end.plus(-1))
     }
 
     /// Takes a decision that may concern any group.
@@ -295,14 +323,12 @@ impl<K: CoordinatorKind, L: CoordinatorLog> Driver<K, L> {
     }
 
     /// Sends answers once the high watermark has reached `end`.
-    fn answer_at(&mut self, end: Offset, replies: Vec<(ReplyTo, K::Response)>) {
-        if replies.is_empty() {
-            return;
+    fn answer_at(&mut self, end: Offset, mut replies: Vec<(ReplyTo, K::Response)>) {
+        let committed = self.high_watermark >= Some(end);
+        for (to, response) in replies.extract_if(.., |(to, _)| committed || K::skips_commit(*to)) {
+            self.answer(to, Ok(response));
         }
-        if self.high_watermark >= Some(end) {
-            for (to, response) in replies {
-                self.answer(to, Ok(response));
-            }
+        if replies.is_empty() {
             return;
         }
         let deadline = self.clock.now() + self.options.commit_timeout;
@@ -321,8 +347,11 @@ impl<K: CoordinatorKind, L: CoordinatorLog> Driver<K, L> {
         while let Some(first) = self.uncommitted_replies.pop_front_if(is_due) {
             let committed = Some(first.end) <= high_watermark;
             for (to, response) in first.replies {
-                let late = Err(ErrorCode::RequestTimedOut);
-                self.answer(to, if committed { Ok(response) } else { late });
+                match to {
+                    _ if committed => self.answer(to, Ok(response)),
+                    ReplyTo::BROKER => self.answer_at(self.log_end, vec![(to, response)]),
+                    _ => self.answer(to, Err(ErrorCode::RequestTimedOut)),
+                }
             }
         }
         Ok(())
@@ -336,6 +365,8 @@ impl<K: CoordinatorKind, L: CoordinatorLog> Driver<K, L> {
         } else if let Some(caller) = self.callers.remove(&to) {
             // The caller may have disconnected.
             let _ = caller.send(answer);
+        } else if let (ReplyTo::BROKER, Ok(response)) = (to, answer) {
+            self.kind.committed((self.partition, self.log.epoch()), response);
         }
     }
 }

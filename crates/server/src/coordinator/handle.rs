@@ -9,10 +9,14 @@
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 use millrace_coordinator::Input;
+use millrace_model::Offset;
+use millrace_replication::AppendFailure;
+use millrace_storage::Marker;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
+use super::connections::ProducerConnection;
 use super::driver::{Driver, InlineResult, QueuedRequest};
 use super::kind::CoordinatorKind;
 use super::log::CoordinatorLog;
@@ -30,7 +34,7 @@ pub(super) struct ShardHandle<K: CoordinatorKind, L> {
     /// Notified when the driver must act earlier than its task has planned.
     wakeup: Notify,
     pub(super) requests: mpsc::Sender<QueuedRequest<K>>,
-    /// Not bounded: commands come only with new images and metric scrapes.
+    /// Not bounded: commands come with new images, metric scrapes, and transactions that end.
     pub(super) commands: mpsc::UnboundedSender<Command<K>>,
 }
 
@@ -56,15 +60,20 @@ impl<K: CoordinatorKind, L: CoordinatorLog> ShardHandle<K, L> {
         self.driver.get().is_some()
     }
 
-    /// Decides a request at once, if the driver is free and the log has room.
-    pub(super) fn try_inline(&self, request: K::Request) -> InlineResult<K> {
+    /// Decides a request at once, if the driver is free and the log has room. Only then is
+    /// `connection` taken.
+    pub(super) fn try_inline(
+        &self,
+        request: K::Request,
+        connection: &mut Option<ProducerConnection>,
+    ) -> InlineResult<K> {
         let Some(Ok(mut driver)) = self.driver.get().map(Mutex::try_lock) else {
             return InlineResult::MustQueue(request);
         };
         if !driver.kind.can_run_inline(&request) || !driver.log.has_room() {
             return InlineResult::MustQueue(request);
         }
-        let decided = driver.decide_inline(request);
+        let decided = driver.decide_inline(request, connection.take());
         if driver.needs_earlier_wakeup() {
             self.wakeup.notify_one();
         }
@@ -81,6 +90,8 @@ impl<K: CoordinatorKind, L: CoordinatorLog> ShardHandle<K, L> {
 pub(super) enum Command<K: CoordinatorKind> {
     /// The cluster has changed.
     ClusterEvent(K::ClusterEvent),
+    /// A transaction ends in this partition.
+    AppendMarker(Marker, oneshot::Sender<Result<Offset, AppendFailure>>),
     /// Metrics are collected.
     CollectMetrics(oneshot::Sender<K::Metrics>),
 }
@@ -162,6 +173,10 @@ impl<K: CoordinatorKind, L: CoordinatorLog> DriverTask<K, L> {
             DriverEvent::Command(Command::CollectMetrics(reply)) => {
                 // The request for metrics may have been cancelled.
                 let _ = reply.send(driver.kind.collect_metrics(&driver.shard));
+            }
+            DriverEvent::Command(Command::AppendMarker(marker, reply)) => {
+                // The sender may have stopped waiting; it sends the marker again then.
+                let _ = reply.send(driver.append_marker(marker));
             }
             DriverEvent::LogChanged => {}
             DriverEvent::TimerDue => driver.tick(),

@@ -4,11 +4,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use millrace_coordinator::Shard;
+use millrace_coordinator::{ReplyTo, Shard};
 use millrace_metadata::{Delta, Image};
+use millrace_model::LeaderEpoch;
 use millrace_protocol::compression::Compression;
 
 use crate::Config;
+
+/// A partition of an internal topic, and the leader epoch in which its shard was loaded.
+pub type ShardId = (i32, LeaderEpoch);
 
 /// A kind of coordinator: groups, transactions.
 pub trait CoordinatorKind: Send + Sync + 'static {
@@ -37,6 +41,9 @@ pub trait CoordinatorKind: Send + Sync + 'static {
     /// The internal topic.
     const TOPIC: &'static str;
 
+    /// How many ticks may follow each other before requests have their turn.
+    const TICKS_AT_ONCE: usize = 1;
+
     /// The settings of this kind's drivers.
     fn options(&self) -> DriverOptions;
 
@@ -64,9 +71,16 @@ pub trait CoordinatorKind: Send + Sync + 'static {
     fn conflict_key(&self, request: &Self::Request) -> Option<i32>;
 
     /// Whether the request may be decided in the caller's task instead of the driver's: the
-    /// decision is quick and mostly writes no records, which could share a batch with those of
-    /// other requests.
+    /// decision is quick, and gains little from sharing a batch with other requests.
     fn can_run_inline(&self, request: &Self::Request) -> bool;
+
+    /// Takes a reply to [`ReplyTo::BROKER`], once the records before it are committed.
+    fn committed(&self, _shard: ShardId, _response: Self::Response) {}
+
+    /// Whether a planted bug sends this reply early.
+    fn skips_commit(_to: ReplyTo) -> bool {
+        false
+    }
 
     /// Encodes a record for the log.
     ///

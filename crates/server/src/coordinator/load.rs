@@ -116,7 +116,7 @@ impl<K: CoordinatorKind, L: CoordinatorLog> Driver<K, L> {
 
     fn load_failed(&self, why: &dyn Display) -> LeadershipLost {
         tracing::error!(topic = K::TOPIC, partition = self.partition, %why,
-            "cannot load a coordinator's partition; its groups have no coordinator until you move \
+            "cannot load a coordinator's partition; its clients have no coordinator until you move \
              its leadership to another broker");
         LeadershipLost
     }

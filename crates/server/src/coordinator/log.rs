@@ -9,7 +9,7 @@ use millrace_protocol::batch::{Origin, UnvalidatedBatch};
 use millrace_replication::{
     Acks, AppendFailure, FetchIsolation, ReadFailure, ReadRequest, Replica, Waiter,
 };
-use millrace_storage::{AppendError, ReadError};
+use millrace_storage::{AppendError, Marker, ReadError};
 
 /// The offsets of a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,6 +41,9 @@ pub enum LogReadError {
 
 /// A partition that this broker leads, in one leader epoch.
 pub trait CoordinatorLog: Send + Sync + 'static {
+    /// That epoch.
+    fn epoch(&self) -> LeaderEpoch;
+
     /// Returns when this broker leads the partition in this epoch.
     fn wait_until_leading(&self)
     -> impl Future<Output = Result<LogOffsets, LeadershipLost>> + Send;
@@ -65,6 +68,12 @@ pub trait CoordinatorLog: Send + Sync + 'static {
     /// # Errors
     /// Nothing is appended then.
     fn append(&self, batch: BytesMut) -> Result<Offset, AppendFailure>;
+
+    /// Appends a transaction's marker. Returns its offset, or `None` if that transaction had ended.
+    ///
+    /// # Errors
+    /// Nothing is appended then.
+    fn end_transaction(&self, marker: Marker) -> Result<Option<Offset>, AppendFailure>;
 
     /// The largest batch the log takes.
     fn max_batch_bytes(&self) -> usize;
@@ -105,6 +114,10 @@ impl ReplicaLog {
 }
 
 impl CoordinatorLog for ReplicaLog {
+    fn epoch(&self) -> LeaderEpoch {
+        self.epoch
+    }
+
     async fn wait_until_leading(&self) -> Result<LogOffsets, LeadershipLost> {
         loop {
             match self.read_offsets() {
@@ -137,6 +150,11 @@ impl CoordinatorLog for ReplicaLog {
             UnvalidatedBatch::of(batch, Origin::Coordinator).map_err(AppendError::Refused)?;
         let appended = self.replica.append_in(self.epoch, batch, Acks::All)?;
         Ok(appended.last.next())
+    }
+
+    fn end_transaction(&self, marker: Marker) -> Result<Option<Offset>, AppendFailure> {
+        let appended = self.replica.append_marker(self.epoch, marker)?;
+        Ok((!appended.duplicate).then_some(appended.last))
     }
 
     fn max_batch_bytes(&self) -> usize {

@@ -6,14 +6,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use millrace_host::{Host, RwLock};
 use millrace_metadata::{Delta, Image};
-use millrace_model::{ErrorCode, LeaderEpoch, PartitionId};
-use millrace_replication::Replicas;
+use millrace_model::{ErrorCode, LeaderEpoch, Offset, PartitionId};
+use millrace_replication::{AppendFailure, Replicas};
+use millrace_storage::Marker;
 use tokio::sync::oneshot;
 use tokio_util::sync::DropGuard;
 
+use super::connections::ProducerConnection;
 use super::driver::{Answer, Driver, InlineResult, QueuedRequest};
 use super::handle::{Command, ShardHandle};
-use super::kind::CoordinatorKind;
+use super::kind::{CoordinatorKind, ShardId};
 use super::log::ReplicaLog;
 use crate::Config;
 
@@ -24,6 +26,15 @@ pub struct Coordinator<K: CoordinatorKind> {
     replicas: Replicas,
     drivers: RwLock<BTreeMap<i32, PartitionDriver<K>>>,
     stopped: AtomicBool,
+}
+
+/// What must hold for a request to be decided.
+#[derive(Default)]
+pub struct Conditions {
+    /// The shard was loaded in this leader epoch.
+    pub epoch: Option<LeaderEpoch>,
+    /// This connection is open, and the newest of its producer.
+    pub connection: Option<ProducerConnection>,
 }
 
 /// One partition's driver. Dropping it ends the driver's task.
@@ -74,7 +85,7 @@ impl<K: CoordinatorKind> Coordinator<K> {
         let log = ReplicaLog::new(self.replicas.get(id)?, epoch, self.host.tasks.clone());
         let driver = Driver::new(self.kind.clone(), id.index, log, self.host.clock.clone());
         let (handle, task, _running) = ShardHandle::new(driver);
-        self.host.spawn_essential(&self.host.tasks, "group coordinator", task);
+        self.host.spawn_essential(&self.host.tasks, "coordinator", task);
         Some(PartitionDriver { _running, id, epoch, handle })
     }
 
@@ -85,18 +96,30 @@ impl<K: CoordinatorKind> Coordinator<K> {
     /// COORDINATOR_LOAD_IN_PROGRESS; the log's error if it refused the records; REQUEST_TIMED_OUT
     /// if the records may or may not be committed.
     pub async fn call(&self, partition: i32, request: K::Request) -> Answer<K> {
-        let handle = self.drivers.read().get(&partition).map(|driver| driver.handle.clone());
-        let handle = handle.ok_or(ErrorCode::NotCoordinator)?;
+        self.call_if(partition, Conditions::default(), request).await
+    }
+
+    /// Like [`Coordinator::call`].
+    ///
+    /// # Errors
+    /// Also NOT_COORDINATOR if a condition does not hold.
+    pub async fn call_if(
+        &self,
+        partition: i32,
+        Conditions { epoch, mut connection }: Conditions,
+        request: K::Request,
+    ) -> Answer<K> {
+        let handle = self.handle(partition, epoch).ok_or(ErrorCode::NotCoordinator)?;
         // If the shard could not be loaded, the queue is closed and the send below fails.
         if !handle.is_loaded() && !handle.requests.is_closed() {
             return Err(ErrorCode::CoordinatorLoadInProgress);
         }
-        let answer = match handle.try_inline(request) {
+        let answer = match handle.try_inline(request, &mut connection) {
             InlineResult::Answered(answer) => return answer,
             InlineResult::Pending(answer) => answer,
             InlineResult::MustQueue(request) => {
                 let (reply, answer) = oneshot::channel();
-                let sent = handle.requests.send(QueuedRequest { request, reply }).await;
+                let sent = handle.requests.send(QueuedRequest { request, connection, reply }).await;
                 sent.map_err(|_| ErrorCode::NotCoordinator)?;
                 answer
             }
@@ -106,13 +129,50 @@ impl<K: CoordinatorKind> Coordinator<K> {
         answer.await.unwrap_or(Err(ErrorCode::NotCoordinator))
     }
 
+    /// Gives an event to one shard, if that still runs.
+    pub fn notify(&self, shard: ShardId, event: K::ClusterEvent) {
+        self.command(shard, Command::ClusterEvent(event));
+    }
+
+    /// Appends a transaction's marker through a shard, which sees it in the order of the log.
+    /// Returns the offset that must be committed.
+    ///
+    /// # Errors
+    /// Nothing is appended then.
+    pub async fn append_marker(
+        &self,
+        shard: ShardId,
+        marker: Marker,
+    ) -> Result<Offset, AppendFailure> {
+        let (reply, answer) = oneshot::channel();
+        self.command(shard, Command::AppendMarker(marker, reply));
+        answer.await.unwrap_or(Err(AppendFailure::NotLeader))
+    }
+
+    fn command(&self, (partition, epoch): ShardId, command: Command<K>) {
+        if let Some(handle) = self.handle(partition, Some(epoch)) {
+            // The driver may have ended.
+            let _ = handle.commands.send(command);
+        }
+    }
+
+    fn handle(
+        &self,
+        partition: i32,
+        epoch: Option<LeaderEpoch>,
+    ) -> Option<Arc<ShardHandle<K, ReplicaLog>>> {
+        let drivers = self.drivers.read();
+        let driver = drivers.get(&partition)?;
+        epoch.is_none_or(|epoch| epoch == driver.epoch).then(|| driver.handle.clone())
+    }
+
     /// The partitions with a driver, loaded or not.
     pub fn partitions(&self) -> Vec<i32> {
         self.drivers.read().keys().copied().collect()
     }
 
     /// The metrics of all loaded shards, with their leader epochs.
-    pub async fn collect_metrics(&self) -> Vec<((i32, LeaderEpoch), K::Metrics)> {
+    pub async fn collect_metrics(&self) -> Vec<(ShardId, K::Metrics)> {
         let mut asked = Vec::new();
         for driver in self.drivers.read().values().filter(|driver| driver.handle.is_loaded()) {
             let (reply, answer) = oneshot::channel();

@@ -2,6 +2,7 @@
 
 mod fake_log;
 mod sums;
+mod transactions;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,14 +42,14 @@ fn start(log: &Arc<FakeLog>) -> RunningDriver {
 impl RunningDriver {
     fn send(&self, request: SumRequest) -> PendingAnswer {
         let (reply, answer) = oneshot::channel();
-        let call = QueuedRequest { request, reply };
+        let call = QueuedRequest { request, connection: None, reply };
         assert!(self.handle.requests.try_send(call).is_ok());
         answer
     }
 
     /// Tries to decide a request in the caller's task.
     fn run_inline(&self, request: SumRequest) -> InlineResult<Sums> {
-        self.handle.try_inline(request)
+        self.handle.try_inline(request, &mut None)
     }
 
     async fn ask(&self, request: SumRequest) -> Answer<Sums> {

@@ -9,7 +9,7 @@ use millrace_protocol::batch::{
     BatchBuilder, BatchHeader, BatchOptions, ControlType, Refusal, stamp,
 };
 use millrace_replication::AppendFailure;
-use millrace_storage::AppendError;
+use millrace_storage::{AppendError, Marker};
 use tokio::sync::Notify;
 
 use crate::coordinator::{CoordinatorLog, LeadershipLost, LogOffsets, LogReadError};
@@ -139,6 +139,15 @@ impl FakeLog {
 }
 
 impl CoordinatorLog for Arc<FakeLog> {
+    fn epoch(&self) -> LeaderEpoch {
+        LeaderEpoch(0)
+    }
+
+    fn end_transaction(&self, marker: Marker) -> Result<Option<Offset>, AppendFailure> {
+        self.append_marker(marker.producer.get(), marker.commit);
+        Ok(Some(self.state().log_end.plus(-1)))
+    }
+
     async fn wait_until_leading(&self) -> Result<LogOffsets, LeadershipLost> {
         while self.state().role == Role::NotYet {
             self.changed.notified().await;

@@ -1,0 +1,107 @@
+//! Keeps the requests of an old transactional client in order across its connections
+//! (`TRANSACTIONS.md` rule 8).
+//!
+//! Such a client has one epoch for many transactions. If a request is late, the client sends it
+//! again on a new connection and goes on. The first copy must not count in the next transaction.
+
+use std::collections::BTreeMap;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+
+use millrace_coordinator::txn::Producer;
+use millrace_model::Planted;
+use millrace_model::limits::MAX_PRODUCER_CONNECTIONS;
+
+use crate::connection::ConnectionHandle;
+
+/// A producer, and a hash of its transactional id. The hash keeps a client that names another
+/// client's producer id from closing that client's connection.
+type Instance = (Producer, u64);
+
+/// The connection on which an old client has sent a request.
+pub struct ProducerConnection {
+    instance: Instance,
+    connection: ConnectionHandle,
+}
+
+impl ProducerConnection {
+    /// The client must have the right to write with `transactional_id`.
+    pub fn new(transactional_id: &str, producer: Producer, connection: ConnectionHandle) -> Self {
+        let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(transactional_id);
+        ProducerConnection { instance: (producer, hash), connection }
+    }
+}
+
+/// The newest connection of each old client of one shard.
+#[derive(Default)]
+pub(super) struct NewestConnections {
+    /// Each with the count of requests at its last use.
+    newest: BTreeMap<Instance, (ConnectionHandle, u64)>,
+    requests: u64,
+}
+
+impl NewestConnections {
+    /// Whether a request may be decided. Of two connections of a client, the older one is closed.
+    pub(super) fn admit(&mut self, sender: Option<ProducerConnection>) -> bool {
+        let Some(ProducerConnection { instance, connection }) = sender else { return true };
+        if let Some((known, _)) = self.newest.get(&instance)
+            && known.number() != connection.number()
+        {
+            std::cmp::min_by_key(known, &connection, |one| one.number()).close();
+        }
+        if connection.is_closed() {
+            return false;
+        }
+        self.requests += 1;
+        self.newest.insert(instance, (connection, self.requests));
+        if self.newest.len() > MAX_PRODUCER_CONNECTIONS {
+            let mut uses: Vec<u64> = self.newest.values().map(|(_, used)| *used).collect();
+            let median = *uses.select_nth_unstable(MAX_PRODUCER_CONNECTIONS / 2).1;
+            self.newest.retain(|_, (_, used)| *used > median);
+        }
+        true
+    }
+
+    /// Closes all connections, since this broker's next shard would not know their order.
+    pub(super) fn close_all(&mut self) {
+        for (connection, _) in std::mem::take(&mut self.newest).values() {
+            if !Planted::OldConnectionsKept.is_here() {
+                connection.close();
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn sent(id: &str, producer: i64, on: &ConnectionHandle) -> Option<ProducerConnection> {
+        Some(ProducerConnection::new(id, Producer::new(producer, 0), on.clone()))
+    }
+
+    #[test]
+    fn only_the_newest_open_connection_of_a_client_counts() {
+        let mut connections = NewestConnections::default();
+        let [late, first, second, other] = [1, 2, 3, 4].map(ConnectionHandle::new);
+        assert!(connections.admit(sent("t", 7, &first)));
+        assert!(connections.admit(sent("t", 7, &second)));
+        assert!(first.is_closed());
+        assert!(!connections.admit(sent("t", 7, &late)) && late.is_closed());
+        assert!(connections.admit(sent("another", 7, &other)) && !second.is_closed());
+        connections.close_all();
+        assert!(second.is_closed() && other.is_closed());
+        assert!(!connections.admit(sent("t", 7, &second)));
+    }
+
+    #[test]
+    fn idle_clients_are_forgotten_first() {
+        let mut connections = NewestConnections::default();
+        let [late, busy] = [1, 2].map(ConnectionHandle::new);
+        for producer in (1..).take(MAX_PRODUCER_CONNECTIONS) {
+            assert!(connections.admit(sent("t", 0, &busy)));
+            assert!(connections.admit(sent("t", producer, &busy)));
+        }
+        assert_eq!(connections.newest.len(), MAX_PRODUCER_CONNECTIONS / 2);
+        assert!(!connections.admit(sent("t", 0, &late)));
+    }
+}

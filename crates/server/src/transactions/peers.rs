@@ -1,0 +1,159 @@
+//! Carries questions to other brokers, on one gRPC stream for each, and answers theirs.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use futures::{StreamExt, stream};
+use millrace_coordinator::txn::Producer;
+use millrace_host::Mutex;
+use millrace_model::BrokerId;
+use millrace_model::limits::{MAX_TRANSACTION_MESSAGE_BYTES, MAX_TRANSACTION_QUESTIONS};
+use millrace_rpc::tonic::Status;
+use millrace_rpc::{
+    ChannelPurpose, IncomingCall, OutgoingMessages, PeerChannel, PeerChannels, Routes,
+    StreamingService, encode_message, streaming_routes,
+};
+use tokio::sync::{mpsc, oneshot};
+
+use super::wire::{self, Answer, Kind, Question};
+use super::{Leadership, Transactions};
+
+const METHOD: &str = "Exchange";
+
+/// How long a question waits for its answer. The other broker may itself wait for a second.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+
+type Asked = (Question, oneshot::Sender<Answer>);
+
+/// The streams to other brokers.
+pub(super) struct Peers {
+    channels: PeerChannels,
+    /// A queue closes when its stream breaks. The next question opens a new stream.
+    queues: Mutex<BTreeMap<BrokerId, mpsc::Sender<Asked>>>,
+}
+
+impl Peers {
+    pub(super) fn new(channels: PeerChannels) -> Peers {
+        Peers { channels, queues: Mutex::default() }
+    }
+}
+
+impl Transactions {
+    /// The gRPC service for other brokers.
+    pub fn routes(self: &Arc<Self>) -> Routes {
+        streaming_routes(Service(self.clone()))
+    }
+
+    /// Asks a broker, which may be this one. The answer is empty if none came in time.
+    pub(super) async fn ask(
+        &self,
+        broker: BrokerId,
+        producer: Producer,
+        partitions: &[Leadership],
+        kind: Kind,
+    ) -> Answer {
+        let answer = async {
+            if broker == self.node {
+                return Some(self.answer(producer, partitions, kind).await);
+            }
+            let (reply, answer) = oneshot::channel();
+            self.queue(broker)
+                .try_send((wire::question(producer, partitions, kind), reply))
+                .ok()?;
+            answer.await.ok()
+        };
+        tokio::time::timeout(ANSWER_TIMEOUT, answer).await.ok().flatten().unwrap_or_default()
+    }
+
+    fn answer<'a>(
+        &'a self,
+        producer: Producer,
+        partitions: &'a [Leadership],
+        kind: Kind,
+    ) -> BoxFuture<'a, Answer> {
+        match kind {
+            Kind::Join(join) => Box::pin(self.answer_join(producer, partitions, join)),
+            Kind::End(end) => Box::pin(self.answer_end(producer, partitions, end)),
+        }
+    }
+
+    fn queue(&self, broker: BrokerId) -> mpsc::Sender<Asked> {
+        let mut queues = self.peers.queues.lock();
+        if let Some(queue) = queues.get(&broker).filter(|queue| !queue.is_closed()) {
+            return queue.clone();
+        }
+        let (queue, asked) = mpsc::channel(MAX_TRANSACTION_QUESTIONS);
+        let channel = self.peers.channels.channel(broker, ChannelPurpose::Transactions);
+        self.spawn(async move {
+            if let Err(error) = exchange(channel, asked).await {
+                tracing::debug!(%broker, %error, "the stream for transactions has ended");
+            }
+        });
+        queues.insert(broker, queue.clone());
+        queue
+    }
+}
+
+/// Runs one stream until it breaks.
+async fn exchange(channel: PeerChannel, mut asked: mpsc::Receiver<Asked>) -> Result<(), Status> {
+    // Each message in it has an entry in `waiting`, which is bounded.
+    let (sender, mut outgoing) = mpsc::unbounded_channel();
+    let outgoing = Box::pin(stream::poll_fn(move |cx| outgoing.poll_recv(cx)));
+    let limit = MAX_TRANSACTION_MESSAGE_BYTES;
+    let mut answers = channel.open(Service::SERVICE, METHOD, outgoing, limit).await?;
+    let mut waiting: BTreeMap<u64, oneshot::Sender<Answer>> = BTreeMap::new();
+    let mut number = 0;
+    loop {
+        tokio::select! {
+            biased;
+            answer = answers.next::<Answer>() => {
+                let Some(answer) = answer? else { return Ok(()) };
+                if let Some(reply) = waiting.remove(&answer.number) {
+                    // The caller may have given up.
+                    let _ = reply.send(answer);
+                }
+            }
+            next = asked.recv(), if waiting.len() < MAX_TRANSACTION_QUESTIONS => {
+                let Some((question, reply)) = next else { return Ok(()) };
+                number += 1;
+                waiting.insert(number, reply);
+                let sent = sender.send(encode_message(&Question { number, ..question }));
+                sent.map_err(|_| Status::unavailable("the peer reads no more questions"))?;
+            }
+        }
+    }
+}
+
+#[derive(Clone)]
+struct Service(Arc<Transactions>);
+
+impl Service {
+    async fn answer_one(self, question: Question) -> Answer {
+        let number = question.number;
+        let answer = match wire::parse(question) {
+            Some((producer, partitions, kind)) => self.0.answer(producer, &partitions, kind).await,
+            None => Answer::default(),
+        };
+        Answer { number, ..answer }
+    }
+}
+
+impl StreamingService for Service {
+    const SERVICE: &str = "millrace.transactions.Transactions";
+    const MAX_MESSAGE_BYTES: usize = MAX_TRANSACTION_MESSAGE_BYTES;
+
+    async fn answer(self, call: IncomingCall) -> Result<OutgoingMessages, Status> {
+        if call.method != METHOD {
+            return Err(Status::unimplemented(call.method));
+        }
+        let stopped = self.0.stopping.clone().cancelled_owned();
+        let questions = stream::unfold(call.messages, |mut messages| async {
+            Some((messages.next::<Question>().await.ok()??, messages))
+        });
+        let answers = questions.map(move |question| self.clone().answer_one(question));
+        let answers = answers.buffer_unordered(MAX_TRANSACTION_QUESTIONS).take_until(stopped);
+        Ok(Box::pin(answers.map(|answer| encode_message(&answer))))
+    }
+}
