@@ -17,7 +17,7 @@ use tokio::sync::Semaphore;
 
 use crate::Mutex;
 use library::{Context, Server, Usage};
-pub use library::{GssError, use_configuration};
+pub use library::{GssError, default_realm, use_configuration};
 
 /// The bit of the layer "none", and a largest message of zero bytes.
 const NO_SECURITY_LAYER: [u8; 4] = [1, 0, 0, 0];
@@ -68,7 +68,7 @@ impl Acceptor {
     /// If the library is missing, or the keytab has no key of the principal.
     pub fn new(login: &Login) -> Result<Acceptor, GssError> {
         login.context(Usage::Accept)?;
-        let default_realm = library::default_realm().map(Arc::from);
+        let default_realm = default_realm().map(Arc::from);
         Ok(Acceptor { login: Arc::new(login.clone()), default_realm })
     }
 

@@ -119,7 +119,8 @@ pub(super) fn require() -> Result<(), GssError> {
     Library::get().map(|_| ())
 }
 
-pub(super) fn default_realm() -> Option<String> {
+/// `default_realm` of krb5.conf; `None` without one, or without the library.
+pub fn default_realm() -> Option<String> {
     let library = Library::get().ok()?;
     let (mut context, mut name) = (null_mut(), null_mut());
     // SAFETY: see the module. An output is used only after its call has succeeded.
