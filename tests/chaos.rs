@@ -1,5 +1,6 @@
-//! Minutes of faults drawn by a seed, under load from stock clients; at the end everything is healed,
-//! read back and judged. Beside them, coordinators of groups that die all the time.
+//! Minutes of faults drawn by a seed, under plain and transactional load from stock clients; at the
+//! end everything is healed, read back and judged. Beside them, coordinators of groups that die all
+//! the time.
 //!
 //! `CHAOS_MINUTES` says how long, `CHAOS_SEED` which faults; the seed is printed. Real processes do
 //! not repeat exactly, but the same seed draws the same faults at the same times.
@@ -8,6 +9,8 @@
 mod coordinators;
 #[path = "chaos/fault.rs"]
 mod fault;
+#[path = "chaos/transactions.rs"]
+mod transactions;
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -15,6 +18,7 @@ use fault::{Chance, Fault};
 use millrace_testkit::Options;
 use millrace_tests::run::TOPIC;
 use millrace_tests::{Run, Workload, report};
+use transactions::TransactionalLoad;
 
 fn number(name: &str) -> Option<u64> {
     let text = std::env::var(name).ok()?;
@@ -34,6 +38,7 @@ fn faults_drawn_by_a_seed() {
         &Options::three().proxied(),
         &Workload::default(),
     );
+    let mut transactions = TransactionalLoad::start(&run.cluster);
     let until = Instant::now() + Duration::from_secs(60 * minutes);
     let mut faults = 0;
     while Instant::now() < until {
@@ -44,7 +49,9 @@ fn faults_drawn_by_a_seed() {
         // A cluster that has healed must go on, whatever was done to it.
         run.wait_progress(Duration::from_secs(60));
         run.cluster.wait_in_sync(TOPIC, Duration::from_secs(60));
+        transactions.wait_healed(&run.cluster);
     }
+    transactions.finish(&run.cluster);
     report::line(format!("chaos: {faults} faults drawn by seed {seed}"));
     run.finish().expect_sound();
 }

@@ -1,5 +1,5 @@
 //! End: the coordinator sends a transaction's marker to the leaders of its partitions until all have
-//! committed it (rules 9 and 16). Each transaction that is being ended has a task.
+//! committed it (`TRANSACTIONS.md` rules 9 and 16). Each transaction that is being ended has a task.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

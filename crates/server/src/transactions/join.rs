@@ -1,5 +1,5 @@
 //! Join: a partition takes the first batch of a transaction only after the coordinator has said that
-//! it will send a marker there (rules 11 and 12).
+//! it will send a marker there (`TRANSACTIONS.md` rules 11 and 12).
 
 use std::sync::atomic::Ordering;
 

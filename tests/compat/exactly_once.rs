@@ -1,0 +1,238 @@
+//! Applications that rely on transactions: Kafka Streams, Connect, and a sink in Flink's manner.
+
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::process::Command;
+use std::time::Duration;
+
+use millrace_testkit::{NodeId, Process, Properties, ports, system, wait};
+use millrace_tests::counts::{CountReader, Counts};
+use millrace_tests::groups::OFFSETS;
+use millrace_tests::load::client;
+use rdkafka::producer::{BaseProducer, BaseRecord};
+
+use crate::Case;
+use crate::bench::{Bench, MINUTE};
+use crate::tools::CLASSES;
+
+pub const CASES: &[Case] = &[
+    ("exactly_once::a_sink_resumes_its_transaction_and_all_brokers_die_before_the_marker", sink),
+    ("exactly_once::transaction_version_changes_while_transactions_are_open", version_changes),
+    ("exactly_once::streams_counts_words_while_brokers_and_instances_are_killed", streams),
+    ("exactly_once::a_connect_source_is_killed_and_its_tasks_are_fenced", connect),
+];
+
+const STATE: &str = "__transaction_state";
+const LINE: &str = "the mill race turns the wheel";
+
+/// Lines that are sent and not counted yet.
+const MAX_BACKLOG: i64 = 100;
+
+/// Runs steps of `java/Sink.java`, and returns what they print.
+fn steps(bench: &mut Bench, name: &str, steps: &str) -> String {
+    let bootstrap = bench.bootstrap();
+    let printed = steps.split(", ").map(|step| {
+        let arguments: Vec<&str> = [&bootstrap, name].into_iter().chain(step.split(' ')).collect();
+        bench.run_class("Sink", &arguments).expect_success().output
+    });
+    printed.collect()
+}
+
+fn wait_for_count(bench: &Bench, name: &str, count: i64) {
+    let mut reader = CountReader::start(&bench.bootstrap(), name, 1);
+    reader.wait_until("the committed records", |counts| counts.get(name) == Some(&count));
+}
+
+fn wait_coordinators_in_sync(bench: &Bench) {
+    let existing = [STATE, OFFSETS].into_iter();
+    let existing = existing.filter(|topic| bench.cluster.admin().partitions(topic).is_ok());
+    existing.for_each(|topic| bench.cluster.wait_in_sync(topic, MINUTE));
+}
+
+fn kill_and_restart(bench: &mut Bench, brokers: &[NodeId]) {
+    brokers.iter().for_each(|id| bench.cluster.node_mut(*id).kill_if_running());
+    brokers.iter().for_each(|id| bench.cluster.node_mut(*id).start());
+    brokers.iter().for_each(|id| bench.cluster.wait_started(*id));
+    wait_coordinators_in_sync(bench);
+}
+
+fn sink(bench: &mut Bench) {
+    const NAME: &str = "resumed";
+    let brokers = bench.cluster.ids();
+    bench.make_topic(NAME, vec![vec![brokers[0]]], vec![("min.insync.replicas", "1")]);
+    let checkpoint = steps(bench, NAME, "begin 1, send 2, crash");
+    wait_coordinators_in_sync(bench);
+    // The partition's only replica cannot take the marker now.
+    bench.cluster.kill(brokers[0]);
+    let recovery = format!("resume {checkpoint}, level-2, commit, crash");
+    steps(bench, NAME, &recovery);
+    let described =
+        bench.run("kafka-transactions.sh", "describe --transactional-id resumed").output;
+    assert!(described.contains("PrepareCommit") && described.contains("resumed-0"), "{described}");
+    kill_and_restart(bench, &brokers);
+    wait_for_count(bench, NAME, 2);
+    // A sink may recover from one checkpoint twice. It aborts later transactions by starting anew.
+    steps(bench, NAME, &recovery);
+    steps(bench, NAME, "begin 0, crash");
+    // Without the level, the client ends the transaction as an old client does.
+    let checkpoint = steps(bench, NAME, "begin 3, crash");
+    steps(bench, NAME, &format!("resume {checkpoint}, commit, crash"));
+    wait_for_count(bench, NAME, 3);
+}
+
+fn version_changes(bench: &mut Bench) {
+    const NAME: &str = "versions";
+    bench.make_spread_topic(NAME, 1);
+    let mut count = 0;
+    let mut next = || {
+        count += 1;
+        count
+    };
+    for (way, level) in [("downgrade", 0), ("upgrade", 1), ("upgrade", 2)] {
+        steps(bench, NAME, &format!("begin {}", next()));
+        let change = format!("{way} --feature transaction.version={level}");
+        bench.run("kafka-features.sh", &change).expect_success();
+        // A client learns the level when it connects.
+        kill_and_restart(bench, &[bench.cluster.leader_of(NAME, 0)]);
+        bench.cluster.wait_in_sync(NAME, MINUTE);
+        bench.run("kafka-leader-election.sh", "--election-type preferred --all-topic-partitions");
+        steps(bench, NAME, &format!("send {}, commit", next()));
+        wait::until("each transaction to have its own epoch at level 2 only", MINUTE, || {
+            let [one, two, three] =
+                [(); 3].map(|()| steps(bench, NAME, &format!("begin {}, commit", next())));
+            let as_expected = [one != two, two != three] == [level == 2; 2];
+            if as_expected {
+                Ok(())
+            } else {
+                Err(format!("{one}, {two}, {three} at level {level}"))
+            }
+        });
+        steps(bench, NAME, "begin 0, abort");
+    }
+    steps(bench, NAME, &format!("begin {}, commit, crash", next()));
+    wait_for_count(bench, NAME, count);
+}
+
+/// Starts a JVM. Its output and temporary files go to the cluster's folder, which is on its class path.
+fn start_jvm(bench: &Bench, name: &str, arguments: &[&str]) -> Process {
+    let folder = bench.cluster.folder();
+    let mut command = Command::new(system::kit().join("run-class"));
+    command.args(arguments).env("CLASSPATH", format!("{}:{}", CLASSES.display(), folder.display()));
+    command.env("KAFKA_OPTS", format!("-Djava.io.tmpdir={}", folder.display()));
+    Process::start(command, &folder.join(format!("{name}.log")))
+}
+
+/// The input and the output of `java/WordCount.java`.
+struct Words {
+    producer: BaseProducer,
+    sent: Counts,
+    counted: CountReader,
+}
+
+impl Words {
+    /// Sends lines until one of them is counted. Later ones are then amid their transactions.
+    fn flow(&mut self) {
+        let mut first = None;
+        self.counted.wait_until("new lines to be counted", |counted| {
+            let lines = |counts: &Counts| counts.get("mill").copied().unwrap_or(0);
+            let has_room = first.is_none() || lines(&self.sent) < lines(counted) + MAX_BACKLOG;
+            for partition in (0..2).filter(|_| has_room) {
+                let line = BaseRecord::<(), _>::to("lines").partition(partition).payload(LINE);
+                self.producer.send(line).expect("the queue has room");
+                LINE.split(' ').for_each(|word| *self.sent.entry(word.into()).or_default() += 1);
+            }
+            self.producer.poll(Duration::from_millis(20));
+            let first = first.get_or_insert_with(|| self.sent.clone());
+            first.iter().all(|(word, count)| counted.get(word) >= Some(count))
+        });
+    }
+}
+
+fn streams(bench: &mut Bench) {
+    bench.make_spread_topic("lines", 2);
+    bench.make_spread_topic("word-counts", 2);
+    let bootstrap = bench.bootstrap();
+    let start = |bench: &Bench, name: &str| {
+        let state = bench.cluster.folder().join(name).display().to_string();
+        start_jvm(bench, name, &["WordCount", &bootstrap, name, &state])
+    };
+    let mut instances = ["streams-1", "streams-2"].map(|name| (name, start(bench, name)));
+    let producer = client(&bootstrap).set("enable.idempotence", "true").create();
+    let counted = CountReader::start(&bootstrap, "word-counts", 2);
+    let mut words = Words { producer: producer.expect("a producer"), sent: Counts::new(), counted };
+    words.flow();
+    for broker in bench.cluster.ids() {
+        kill_and_restart(bench, &[broker]);
+        words.flow();
+    }
+    for (name, instance) in &mut instances {
+        let output = instance.output();
+        assert!(instance.is_running() && !output.contains("now PENDING_ERROR"), "{output}");
+        instance.kill();
+        *instance = start(bench, name);
+    }
+    words.flow();
+    words.counted.wait_until(&format!("{:?}", words.sent), |counted| *counted == words.sent);
+}
+
+fn connect(bench: &mut Bench) {
+    bench.make_spread_topic("counted", 3);
+    let (port, folder) = (ports::free(), bench.cluster.folder());
+    let services = folder.join("META-INF/services");
+    std::fs::create_dir_all(&services).expect("the folder is ours");
+    let manifest = services.join("org.apache.kafka.connect.source.SourceConnector");
+    std::fs::write(manifest, "CountingSource\n").expect("the folder is ours");
+    let file = folder.join("worker.properties");
+    worker_properties(&bench.bootstrap(), port).write(&file);
+    let command = ["org.apache.kafka.connect.cli.ConnectDistributed", &file.display().to_string()];
+    let mut worker = start_jvm(bench, "worker", &command);
+    let mut reader = CountReader::start(&bench.bootstrap(), "counted", 3);
+    // The new tasks start only after the worker has fenced the producers of the former ones.
+    for tasks in [2, 3] {
+        wait::until("the worker to take the connector", MINUTE * 2, || put_connector(port, tasks));
+        reader.wait_progress(tasks, 1);
+    }
+    worker.kill();
+    let _worker = start_jvm(bench, "worker", &command);
+    // That is more than a transaction of the killed worker can hold.
+    reader.wait_progress(3, 30);
+}
+
+fn worker_properties(bootstrap: &str, port: u16) -> Properties {
+    let converter = "org.apache.kafka.connect.storage.StringConverter";
+    Properties::new()
+        .with("bootstrap.servers", bootstrap)
+        .with("listeners", format!("http://127.0.0.1:{port}"))
+        .with("group.id", "connect")
+        .with("exactly.once.source.support", "enabled")
+        .with("plugin.discovery", "service_load")
+        .with("key.converter", converter)
+        .with("value.converter", converter)
+        .with("config.storage.topic", "connect-configs")
+        .with("offset.storage.topic", "connect-offsets")
+        .with("offset.storage.partitions", 2)
+        .with("status.storage.topic", "connect-status")
+        .with("status.storage.partitions", 1)
+        .with("session.timeout.ms", 6_000)
+        .with("heartbeat.interval.ms", 500)
+        .with("fetch.max.wait.ms", 50)
+        .with("scheduled.rebalance.max.delay.ms", 0)
+}
+
+fn put_connector(port: u16, tasks: usize) -> Result<(), String> {
+    let body = format!(
+        r#"{{"connector.class": "CountingSource", "tasks.max": "{tasks}",
+            "exactly.once.support": "required", "transaction.boundary": "interval",
+            "transaction.boundary.interval.ms": "200"}}"#
+    );
+    let head = "PUT /connectors/counting/config HTTP/1.0\r\nContent-Type: application/json";
+    let request = format!("{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+    let mut answer = String::new();
+    let asked = TcpStream::connect(("127.0.0.1", port)).and_then(|mut stream| {
+        stream.set_read_timeout(Some(MINUTE))?;
+        stream.write_all(request.as_bytes())?;
+        stream.read_to_string(&mut answer)
+    });
+    let status = answer.split(' ').nth(1);
+    if matches!(status, Some("200" | "201")) { Ok(()) } else { Err(format!("{asked:?} {answer}")) }
+}
