@@ -23,7 +23,7 @@ use crate::{ClientError, ClusterClient};
 /// `ConfigResource.Type.TOPIC`.
 const TOPIC_RESOURCE_TYPE: i8 = 2;
 /// `DescribeConfigsResponse.ConfigSource.DEFAULT_CONFIG`.
-const DEFAULT_CONFIG_SOURCE: i8 = 5;
+pub(crate) const DEFAULT_CONFIG_SOURCE: i8 = 5;
 /// Partitions in one answer to DescribeTopicPartitions, Kafka's own default.
 const MAX_PARTITIONS_PER_RESPONSE: i32 = 2000;
 

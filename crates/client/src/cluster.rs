@@ -10,8 +10,9 @@ use millrace_protocol::Message;
 use millrace_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
 use millrace_protocol::messages::metadata_response::{MetadataResponse, MetadataResponseTopic};
 
+use crate::connection::Dialer;
 use crate::waits::{Retries, Wait, Waits};
-use crate::{ClientError, Connection, KafkaRequest};
+use crate::{ClientError, Connection, KafkaRequest, Security};
 
 /// The pause before a failed call is tried again.
 pub(crate) const RETRY_BACKOFF: Duration = Duration::from_millis(20);
@@ -82,6 +83,7 @@ struct ClusterState {
     machine: Host,
     bootstrap: Vec<BrokerNode>,
     client_id: String,
+    security: Security,
     limit: Duration,
     cache: Mutex<MetadataCache>,
     waits: Waits,
@@ -112,6 +114,20 @@ impl ClusterClient {
         client_id: &str,
         limit: Duration,
     ) -> Result<ClusterClient, ClientError> {
+        ClusterClient::secured(machine, bootstrap, client_id, limit, Security::default())
+    }
+
+    /// The same with TLS or a login on every connection.
+    ///
+    /// # Errors
+    /// If an address is malformed.
+    pub fn secured(
+        machine: &Host,
+        bootstrap: &str,
+        client_id: &str,
+        limit: Duration,
+        security: Security,
+    ) -> Result<ClusterClient, ClientError> {
         let bootstrap = bootstrap
             .split(',')
             .map(str::trim)
@@ -125,7 +141,7 @@ impl ClusterClient {
         let machine = machine.clone();
         let waits = Waits::new(machine.clock.clone());
         let cache = Mutex::default();
-        let state = ClusterState { machine, bootstrap, client_id, limit, cache, waits };
+        let state = ClusterState { machine, bootstrap, client_id, security, limit, cache, waits };
         Ok(ClusterClient(Arc::new(state)))
     }
 
@@ -136,6 +152,16 @@ impl ClusterClient {
     /// The machine this client runs on.
     pub fn machine(&self) -> &Host {
         &self.0.machine
+    }
+
+    /// How this client secures its connections.
+    pub fn security(&self) -> &Security {
+        &self.0.security
+    }
+
+    /// The addresses that this client asks first; at least one.
+    pub fn bootstrap(&self) -> &[BrokerNode] {
+        &self.0.bootstrap
     }
 
     /// What this client has been waiting for longest.
@@ -181,8 +207,14 @@ impl ClusterClient {
         node: &BrokerNode,
     ) -> Result<Connection, ClientError> {
         let state = &self.0;
-        let (machine, waits, client_id) = (&state.machine, &state.waits, &state.client_id);
-        Connection::open(machine, waits, &node.host, node.port, client_id, state.limit).await
+        let dialer = Dialer {
+            machine: state.machine.clone(),
+            host: node.host.clone(),
+            port: node.port,
+            client_id: state.client_id.clone(),
+            security: state.security.clone(),
+        };
+        Connection::open(dialer, &state.waits, state.limit).await
     }
 
     /// A connection to this broker.
@@ -205,6 +237,8 @@ impl ClusterClient {
         for node in candidates {
             match self.connect(&node).await {
                 Ok(connection) => return Ok(connection),
+                // A refused login or certificate says more than a broker that is down.
+                Err(_) if last.as_ref().is_some_and(ClientError::is_refusal) => {}
                 Err(error) => last = Some(error),
             }
         }
@@ -215,14 +249,20 @@ impl ClusterClient {
     pub async fn call<R: KafkaRequest>(&self, request: &R) -> Result<R::Response, ClientError> {
         let mut tries = self.nodes().len() + self.0.bootstrap.len();
         loop {
-            let answer = match self.any_broker().await {
-                Ok(connection) => connection.call(request, self.0.limit).await,
-                Err(error) => Err(error),
+            let error = match self.any_broker().await {
+                Ok(connection) => {
+                    let lost = match connection.call(request, self.0.limit).await {
+                        Err(lost @ ClientError::Network { .. }) => lost,
+                        answer => return answer,
+                    };
+                    connection.check_missing_login().await?;
+                    lost
+                }
+                Err(error) => error,
             };
             tries -= 1;
-            match answer {
-                Err(ClientError::Network { .. }) if tries > 0 => {}
-                answer => return answer,
+            if tries == 0 || !matches!(error, ClientError::Network { .. }) {
+                return Err(error);
             }
         }
     }

@@ -1,6 +1,8 @@
 //! Reads assigned partitions in order, one request at a time to each leader; no leader waits for
 //! another.
 
+mod visible;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +26,7 @@ use crate::{ClientError, ClusterClient, Connection};
 pub enum StartPosition {
     /// At the log start offset.
     Earliest,
-    /// At the high watermark.
+    /// At the high watermark, or with `read_committed` at the last stable offset.
     Latest,
     /// At this offset.
     At(Offset),
@@ -83,7 +85,7 @@ pub struct ConsumerRecord {
     pub headers: Vec<(String, Option<Bytes>)>,
 }
 
-/// Batches as a broker sent them.
+/// Batches as a broker sent them, without control batches and those that the consumer must skip.
 #[derive(Clone, Debug)]
 pub struct FetchedBatches {
     /// The topic's name.
@@ -92,7 +94,7 @@ pub struct FetchedBatches {
     pub partition: i32,
     /// What was asked for: records before this offset are in the first batch by chance.
     pub from: Offset,
-    /// Batches one after the other; the last may be cut off.
+    /// Batches one after the other, all whole.
     pub batches: Bytes,
 }
 
@@ -177,18 +179,16 @@ impl Consumer {
         partition: i32,
         start: StartPosition,
     ) -> Result<Offset, ClientError> {
+        let (cluster, read_committed) = (&self.cluster, self.options.read_committed);
+        let offset_at = |time| cluster.list_visible_offset(topic, partition, time, read_committed);
         let next = match start {
             StartPosition::At(offset) => offset,
-            StartPosition::Earliest => self.cluster.list_offset(topic, partition, EARLIEST).await?,
-            StartPosition::Latest => self.cluster.list_offset(topic, partition, LATEST).await?,
+            StartPosition::Earliest => offset_at(EARLIEST).await?,
+            StartPosition::Latest => offset_at(LATEST).await?,
             StartPosition::Since(time) => {
-                let found = self.cluster.list_offset(topic, partition, time.get()).await?;
+                let found = offset_at(time.get()).await?;
                 // Nothing that new: what comes next is.
-                if found.get() >= 0 {
-                    found
-                } else {
-                    self.cluster.list_offset(topic, partition, LATEST).await?
-                }
+                if found.get() >= 0 { found } else { offset_at(LATEST).await? }
             }
         };
         let position =
@@ -422,17 +422,17 @@ impl Consumer {
         let Some(batches) = records.filter(|bytes| !bytes.is_empty()) else {
             return Ok(());
         };
-        // The last batch may be cut off.
-        for batch in batch::batches(batches).map_while(Result::ok) {
-            let last = batch.last_offset().map_err(|e| malformed_batch(topic, index, &e))?;
-            position.next = position.next.max(last.plus(1));
-        }
-        self.fetched_batches.push_back(FetchedBatches {
+        let aborted =
+            partition.aborted_transactions.as_deref().filter(|_| self.options.read_committed);
+        let visible = visible::select(batches, aborted.unwrap_or_default())
+            .map_err(|error| malformed_batch(topic, index, &error))?;
+        position.next = position.next.max(visible.next_offset);
+        self.fetched_batches.extend(visible.runs.into_iter().map(|run| FetchedBatches {
             topic: topic.clone(),
             partition: index,
             from,
-            batches: batches.clone(),
-        });
+            batches: batches.slice(run),
+        }));
         Ok(())
     }
 }
@@ -504,7 +504,7 @@ fn decode_records(
     for batch in batch::batches(&fetched.batches).map_while(Result::ok) {
         let header = batch.header().map_err(|e| broken(&e))?;
         let set = batch.records(MAX_DECOMPRESSED_BATCH_BYTES).map_err(|e| broken(&e))?;
-        for record in set.iter().filter(|_| !header.is_control()) {
+        for record in set.iter() {
             let record = record.map_err(|e| broken(&e))?;
             if record.offset >= fetched.from {
                 records.push_back(consumer_record(topic, partition, &header, &record));

@@ -15,6 +15,14 @@ pub enum ClientError {
         /// What the system said.
         error: io::Error,
     },
+    /// The login failed. Asking again with the same credential does not help.
+    #[error("cannot log in at {address}: {reason}")]
+    Login {
+        /// The broker, as host and port.
+        address: String,
+        /// What is wrong, and which property to check.
+        reason: String,
+    },
     /// The time for the call ran out.
     #[error("no answer within {limit_ms} ms while {doing}")]
     Timeout {
@@ -76,6 +84,12 @@ fn explain(code: ErrorCode, message: Option<&str>) -> String {
         ErrorCode::NotEnoughReplicas | ErrorCode::NotEnoughReplicasAfterAppend => {
             "fewer replicas are in sync than min.insync.replicas asks for"
         }
+        ErrorCode::TopicAuthorizationFailed
+        | ErrorCode::GroupAuthorizationFailed
+        | ErrorCode::ClusterAuthorizationFailed
+        | ErrorCode::TransactionalIdAuthorizationFailed => {
+            "this client lacks a right; `millrace security check` names the rule"
+        }
         // The broker's message only repeats the code.
         ErrorCode::CoordinatorNotAvailable => {
             return ": the group has no coordinator yet; it needs a majority of the controllers, and \
@@ -110,6 +124,12 @@ impl ClientError {
             ClientError::Broker { code, .. } => Some(*code),
             _ => None,
         }
+    }
+
+    /// Whether the connection failed on its login, its certificates or its protocol.
+    pub(crate) fn is_refusal(&self) -> bool {
+        matches!(self, ClientError::Login { .. } | ClientError::Network { .. })
+            && !self.is_retriable()
     }
 
     /// Whether the same call may succeed later, after a look at fresh metadata.
@@ -153,5 +173,6 @@ fn is_retriable(code: ErrorCode) -> bool {
             | ErrorCode::InconsistentTopicId
             | ErrorCode::FetchSessionTopicIdError
             | ErrorCode::BrokerNotAvailable
+            | ErrorCode::UnstableOffsetCommit
     )
 }

@@ -1,9 +1,10 @@
 //! A member of a group, by the consumer protocol (KIP-848): the coordinator says what to read.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
-use millrace_model::{ErrorCode, TopicId, Uuid};
+use millrace_model::{ErrorCode, Offset, TopicId, Uuid};
 use millrace_protocol::messages::consumer_group_heartbeat_request::{
     ConsumerGroupHeartbeatRequest, TopicPartitions,
 };
@@ -41,6 +42,9 @@ pub struct GroupConsumer {
     /// Where to go on with each partition that was read from, and what of that is committed.
     processed: BTreeMap<TopicPartition, CommittedOffset>,
     committed: BTreeMap<TopicPartition, CommittedOffset>,
+    /// Offsets after the last record of a partition that were read and hold nothing to process:
+    /// markers and aborted records. A commit passes them, or the lag would never reach zero.
+    skipped: BTreeMap<TopicPartition, Range<Offset>>,
 }
 
 impl GroupConsumer {
@@ -67,6 +71,7 @@ impl GroupConsumer {
             consumer: Consumer::new(cluster, options),
             processed: BTreeMap::new(),
             committed: BTreeMap::new(),
+            skipped: BTreeMap::new(),
         }
     }
 
@@ -83,7 +88,21 @@ impl GroupConsumer {
             tokio::time::sleep(self.options.max_wait.min(Duration::from_millis(100))).await;
             return Ok(Vec::new());
         }
-        self.consumer.poll().await
+        let records = self.consumer.poll().await?;
+        self.note_skipped(&records);
+        Ok(records)
+    }
+
+    fn note_skipped(&mut self, records: &[ConsumerRecord]) {
+        let runs = records.chunk_by(|a, b| a.partition == b.partition && a.topic == b.topic);
+        for last in runs.filter_map(<[_]>::last) {
+            let next = last.offset.next();
+            self.skipped.insert((last.topic.clone(), last.partition), next..next);
+        }
+        for ((topic, index), skipped) in &mut self.skipped {
+            skipped.end =
+                self.consumer.position(topic, *index).map_or(skipped.end, |(next, _)| next);
+        }
     }
 
     /// The epoch it is in and what it reads there; nothing while it is no member.
@@ -111,6 +130,13 @@ impl GroupConsumer {
 
     async fn commit(&mut self) -> Result<(), ClientError> {
         self.next_commit_at = self.cluster.machine().clock.now() + COMMIT_INTERVAL;
+        for (partition, at) in &mut self.processed {
+            if let Some(skipped) =
+                self.skipped.get(partition).filter(|range| range.contains(&at.offset))
+            {
+                at.offset = skipped.end;
+            }
+        }
         if self.processed == self.committed || self.epoch <= JOIN_EPOCH {
             return Ok(());
         }
@@ -203,7 +229,7 @@ impl GroupConsumer {
         let committed = if partitions.is_empty() {
             BTreeMap::new()
         } else {
-            self.cluster.committed_offsets(&self.group).await?
+            self.cluster.fetch_offsets(&self.group, &partitions).await?
         };
         let mut consumer = Consumer::new(&self.cluster, self.options);
         for partition in &partitions {
@@ -217,6 +243,7 @@ impl GroupConsumer {
         }
         self.processed.retain(|partition, _| partitions.contains(partition));
         self.committed.retain(|partition, _| partitions.contains(partition));
+        self.skipped.clear();
         self.assignment = partitions;
         self.consumer = consumer;
         Ok(())

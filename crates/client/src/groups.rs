@@ -19,7 +19,7 @@ use millrace_protocol::messages::offset_delete_request::{
     OffsetDeleteRequest, OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
 };
 use millrace_protocol::messages::offset_fetch_request::{
-    OffsetFetchRequest, OffsetFetchRequestGroup,
+    OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics,
 };
 use millrace_protocol::{Decode, Message, Reader};
 
@@ -239,17 +239,40 @@ impl ClusterClient {
         &self,
         group: &str,
     ) -> Result<BTreeMap<TopicPartition, CommittedOffset>, ClientError> {
+        self.fetch_offsets(group, &[]).await
+    }
+
+    /// The offsets of the partitions `stable`, once no open transaction changes them (KIP-447). If
+    /// none are named, all offsets as they are now.
+    pub(crate) async fn fetch_offsets(
+        &self,
+        group: &str,
+        stable: &[TopicPartition],
+    ) -> Result<BTreeMap<TopicPartition, CommittedOffset>, ClientError> {
+        let named = stable.chunk_by(|left, right| left.0 == right.0).map(|of_topic| {
+            OffsetFetchRequestTopics {
+                name: of_topic[0].0.clone(),
+                partition_indexes: of_topic.iter().map(|(_, index)| *index).collect(),
+                ..Default::default()
+            }
+        });
         let request = OffsetFetchRequest {
+            require_stable: !stable.is_empty(),
             groups: vec![OffsetFetchRequestGroup {
                 group_id: group.to_owned(),
-                topics: None,
+                topics: (!stable.is_empty()).then(|| named.collect()),
                 ..Default::default()
             }],
             ..Default::default()
         };
         let asked =
             self.call_coordinator(group, &request, MAX_VERSION_WITH_TOPIC_NAMES, |answer| {
-                answer.groups.first().map_or(0, |group| group.error_code)
+                let Some(group) = answer.groups.first() else { return 0 };
+                let partitions = group.topics.iter().flat_map(|topic| &topic.partitions);
+                let mut codes = partitions.map(|partition| partition.error_code);
+                codes
+                    .find(|code| *code == ErrorCode::UnstableOffsetCommit.code())
+                    .unwrap_or(group.error_code)
             });
         let (_, answer) = asked.await?;
         let topics = answer.groups.into_iter().flat_map(|group| group.topics);

@@ -28,10 +28,21 @@ impl ClusterClient {
         partition: i32,
         timestamp: i64,
     ) -> Result<Offset, ClientError> {
+        self.list_visible_offset(topic, partition, timestamp, false).await
+    }
+
+    /// The same for a consumer. With `read_committed` the log ends at the last stable offset.
+    pub async fn list_visible_offset(
+        &self,
+        topic: &str,
+        partition: i32,
+        timestamp: i64,
+        read_committed: bool,
+    ) -> Result<Offset, ClientError> {
         let deadline = self.machine().clock.now() + self.request_timeout();
         let mut retries = self.retries();
         loop {
-            match list_offset_once(self, topic, partition, timestamp).await {
+            match list_offset_once(self, topic, partition, timestamp, read_committed).await {
                 Err(error) if error.is_retriable() && self.machine().clock.now() < deadline => {
                     retries.failed(&format_args!("{topic}-{partition}"), &error);
                     self.refresh_after_error(topic).await;
@@ -75,10 +86,12 @@ async fn list_offset_once(
     topic: &str,
     partition: i32,
     timestamp: i64,
+    read_committed: bool,
 ) -> Result<Offset, ClientError> {
     let (view, connection) = cluster.partition_leader(topic, partition).await?;
     let request = ListOffsetsRequest {
         replica_id: -1,
+        isolation_level: i8::from(read_committed),
         topics: vec![ListOffsetsTopic {
             name: topic.to_owned(),
             partitions: vec![ListOffsetsPartition {

@@ -155,7 +155,12 @@ impl Sender {
                 };
                 self.brokers.insert(broker, BrokerState::Connected(broker_connection));
             }
-            SenderEvent::Connected(broker, Err(error)) => self.broker_failed(broker, &error),
+            SenderEvent::Connected(broker, Err(error)) => {
+                self.broker_failed(broker, &error);
+                if error.is_refusal() {
+                    self.fail_unsent(None, Arc::new(error));
+                }
+            }
             SenderEvent::Answered { broker, connection, sent, answer } => {
                 self.handle_response(broker, connection, sent, answer)
             }
@@ -163,7 +168,7 @@ impl Sender {
                 self.refreshing.remove(&topic);
                 match outcome {
                     Err(error) if error.is_retriable() => self.retries.failed(&topic, &error),
-                    Err(error) if error.code().is_some() => {
+                    Err(error) if error.code().is_some() || error.is_refusal() => {
                         self.fail_unsent(Some(&topic), Arc::new(error));
                     }
                     _ => {}

@@ -1,0 +1,75 @@
+//! The start of a connection: TCP, TLS and ApiVersions.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use millrace_host::{BoxStream, Host};
+use millrace_protocol::api::ApiKey;
+use millrace_protocol::messages::api_versions_request::ApiVersionsRequest;
+use millrace_protocol::messages::api_versions_response::ApiVersionsResponse;
+
+use super::frames::{decode, encode, read_frame, write_frame};
+use crate::{ClientError, Security};
+
+/// The lowest and the highest version of each API key that a broker serves.
+pub(super) type Versions = BTreeMap<i16, (i16, i16)>;
+
+/// All that is needed to reach one broker.
+pub(crate) struct Dialer {
+    pub(crate) machine: Host,
+    pub(crate) host: String,
+    pub(crate) port: u16,
+    pub(crate) client_id: String,
+    pub(crate) security: Security,
+}
+
+impl Dialer {
+    pub(super) fn address(&self) -> String {
+        format!("{}:{}", self.host, self.port)
+    }
+
+    /// A stream that is ready for the login.
+    pub(super) async fn connect(&self) -> Result<(BoxStream, Versions), ClientError> {
+        let broken = |error| self.broken(error);
+        let mut stream =
+            self.machine.network.connect(&self.host, self.port).await.map_err(broken)?;
+        if let Some(tls) = self.security.tls() {
+            stream =
+                tls.connect(stream, &self.host).await.map_err(explain_handshake).map_err(broken)?;
+        }
+        let asked = ApiVersionsRequest {
+            client_software_name: "millrace".to_owned(),
+            client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
+            ..ApiVersionsRequest::default()
+        };
+        // Version 3 is the first with a name; every broker that matters answers it or says 35.
+        let written = write_frame(&mut stream, &encode(&asked, 3, 0, &self.client_id)?).await;
+        // In TLS 1.3 a refusal of the client's certificate arrives only now. It is the better
+        // error, so the read goes first also if the write has failed.
+        let answer = read_frame(&mut stream).await.map_err(broken)?;
+        written.map_err(broken)?;
+        let answer: ApiVersionsResponse = decode(&answer, ApiKey::ApiVersions, 3)?;
+        ClientError::check(answer.error_code, None)?;
+        let versions = answer.api_keys.iter().map(|a| (a.api_key, (a.min_version, a.max_version)));
+        Ok((stream, versions.collect()))
+    }
+
+    pub(super) fn broken(&self, error: io::Error) -> ClientError {
+        ClientError::Network { address: self.address(), error }
+    }
+
+    pub(super) fn login_failed(&self, reason: impl ToString) -> ClientError {
+        ClientError::Login { address: self.address(), reason: reason.to_string() }
+    }
+}
+
+/// A listener without TLS only closes. So does a broker that stops, so the error stays retriable.
+fn explain_handshake(error: io::Error) -> io::Error {
+    match error.kind() {
+        io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => io::Error::other(
+            "the broker closed the connection during the TLS handshake; if this listener has no \
+             TLS, set security.protocol to PLAINTEXT or SASL_PLAINTEXT",
+        ),
+        _ => error,
+    }
+}

@@ -1,0 +1,83 @@
+//! Requests and answers as frames on a stream.
+
+use std::io;
+
+use bytes::{Bytes, BytesMut};
+use millrace_protocol::api::ApiKey;
+use millrace_protocol::header::{decode_response_header, start_request};
+use millrace_protocol::{Decode, Message, Reader};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+use crate::ClientError;
+
+/// Largest answer this client accepts: a fetch of the largest size a broker allows, and some.
+const MAX_RESPONSE_BYTES: usize = 256 * 1024 * 1024;
+
+pub(super) fn encode<R: Message>(
+    request: &R,
+    version: i16,
+    correlation_id: i32,
+    client_id: &str,
+) -> Result<Bytes, ClientError> {
+    let codec = |error| ClientError::Codec(format!("{} version {version}: {error}", R::NAME));
+    let mut writer =
+        start_request(api_of::<R>(), version, correlation_id, Some(client_id)).map_err(codec)?;
+    request.encode(&mut writer, version).map_err(codec)?;
+    Ok(writer.into_bytes())
+}
+
+pub(super) fn decode<A: for<'a> Decode<'a>>(
+    frame: &Bytes,
+    api: ApiKey,
+    version: i16,
+) -> Result<A, ClientError> {
+    let codec = |error| ClientError::Codec(format!("{} version {version}: {error}", A::NAME));
+    let mut reader = Reader::of_frame(frame);
+    decode_response_header(&mut reader, api, version).map_err(codec)?;
+    A::decode(&mut reader, version).map_err(codec)
+}
+
+pub(super) fn api_of<R: Message>() -> ApiKey {
+    ApiKey::try_from(R::API_KEY).expect("a request has an API key")
+}
+
+/// Writes a frame and flushes it, since TLS buffers.
+pub(super) async fn write_frame(
+    stream: &mut (impl AsyncWriteExt + Unpin),
+    frame: &[u8],
+) -> io::Result<()> {
+    stream.write_all(frame).await?;
+    stream.flush().await
+}
+
+pub(super) async fn read_frame(stream: &mut (impl AsyncReadExt + Unpin)) -> io::Result<Bytes> {
+    let announced = stream.read_i32().await?;
+    let len = usize::try_from(announced).ok().filter(|len| *len <= MAX_RESPONSE_BYTES);
+    let len = len.ok_or_else(|| {
+        io::Error::new(io::ErrorKind::InvalidData, describe_foreign_answer(announced))
+    })?;
+    let mut frame = BytesMut::new();
+    while frame.len() < len {
+        // Reserved as it arrives, so that an announced length alone costs nothing.
+        frame.reserve((len - frame.len()).min(1 << 20));
+        let mut limited = stream.take((len - frame.len()) as u64);
+        if limited.read_buf(&mut frame).await? == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+    }
+    Ok(frame.freeze())
+}
+
+/// What sent an answer that begins with this number, where Kafka's protocol has the length.
+fn describe_foreign_answer(announced: i32) -> String {
+    match announced.to_be_bytes() {
+        [b'H', b'T', b'T', b'P'] => "this is an HTTP port, where metrics or a web page may be; \
+                                     connect to the port of a broker's listener"
+            .to_owned(),
+        // A TLS record: alert or handshake, version 3.x.
+        [21 | 22, 3, _, _] => "this listener expects TLS, and the connection is a plain one; set \
+             security.protocol to SSL or SASL_SSL"
+            .to_owned(),
+        _ => format!("an answer of {announced} bytes, which is no answer of a broker"),
+    }
+}

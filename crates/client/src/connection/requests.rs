@@ -1,0 +1,107 @@
+//! The requests that this client can send, each with the type of its answer.
+
+use millrace_protocol::{Decode, Message};
+
+/// A request and the answer that belongs to it.
+pub trait KafkaRequest: Message {
+    /// What the broker sends back.
+    type Response: for<'a> Decode<'a>;
+
+    /// Whether the broker may wait for the controller to create a missing topic.
+    fn may_create_topics(&self) -> bool {
+        false
+    }
+}
+
+macro_rules! kafka_requests {
+    ($($module:ident :: $request:ident => $response_module:ident :: $answer:ident;)*) => {
+        $(
+            impl KafkaRequest for millrace_protocol::messages::$module::$request {
+                type Response = millrace_protocol::messages::$response_module::$answer;
+            }
+        )*
+    };
+}
+
+kafka_requests! {
+    list_offsets_request::ListOffsetsRequest => list_offsets_response::ListOffsetsResponse;
+    create_topics_request::CreateTopicsRequest => create_topics_response::CreateTopicsResponse;
+    delete_topics_request::DeleteTopicsRequest => delete_topics_response::DeleteTopicsResponse;
+    create_partitions_request::CreatePartitionsRequest
+        => create_partitions_response::CreatePartitionsResponse;
+    describe_configs_request::DescribeConfigsRequest
+        => describe_configs_response::DescribeConfigsResponse;
+    incremental_alter_configs_request::IncrementalAlterConfigsRequest
+        => incremental_alter_configs_response::IncrementalAlterConfigsResponse;
+    elect_leaders_request::ElectLeadersRequest => elect_leaders_response::ElectLeadersResponse;
+    alter_partition_reassignments_request::AlterPartitionReassignmentsRequest
+        => alter_partition_reassignments_response::AlterPartitionReassignmentsResponse;
+    delete_records_request::DeleteRecordsRequest
+        => delete_records_response::DeleteRecordsResponse;
+    describe_cluster_request::DescribeClusterRequest
+        => describe_cluster_response::DescribeClusterResponse;
+    describe_quorum_request::DescribeQuorumRequest
+        => describe_quorum_response::DescribeQuorumResponse;
+    describe_topic_partitions_request::DescribeTopicPartitionsRequest
+        => describe_topic_partitions_response::DescribeTopicPartitionsResponse;
+    init_producer_id_request::InitProducerIdRequest
+        => init_producer_id_response::InitProducerIdResponse;
+    api_versions_request::ApiVersionsRequest => api_versions_response::ApiVersionsResponse;
+    find_coordinator_request::FindCoordinatorRequest
+        => find_coordinator_response::FindCoordinatorResponse;
+    list_groups_request::ListGroupsRequest => list_groups_response::ListGroupsResponse;
+    describe_groups_request::DescribeGroupsRequest
+        => describe_groups_response::DescribeGroupsResponse;
+    consumer_group_describe_request::ConsumerGroupDescribeRequest
+        => consumer_group_describe_response::ConsumerGroupDescribeResponse;
+    consumer_group_heartbeat_request::ConsumerGroupHeartbeatRequest
+        => consumer_group_heartbeat_response::ConsumerGroupHeartbeatResponse;
+    join_group_request::JoinGroupRequest => join_group_response::JoinGroupResponse;
+    sync_group_request::SyncGroupRequest => sync_group_response::SyncGroupResponse;
+    heartbeat_request::HeartbeatRequest => heartbeat_response::HeartbeatResponse;
+    leave_group_request::LeaveGroupRequest => leave_group_response::LeaveGroupResponse;
+    delete_groups_request::DeleteGroupsRequest => delete_groups_response::DeleteGroupsResponse;
+    offset_commit_request::OffsetCommitRequest => offset_commit_response::OffsetCommitResponse;
+    offset_fetch_request::OffsetFetchRequest => offset_fetch_response::OffsetFetchResponse;
+    offset_delete_request::OffsetDeleteRequest => offset_delete_response::OffsetDeleteResponse;
+    sasl_handshake_request::SaslHandshakeRequest
+        => sasl_handshake_response::SaslHandshakeResponse;
+    sasl_authenticate_request::SaslAuthenticateRequest
+        => sasl_authenticate_response::SaslAuthenticateResponse;
+    describe_acls_request::DescribeAclsRequest
+        => describe_acls_response::DescribeAclsResponse;
+    create_acls_request::CreateAclsRequest
+        => create_acls_response::CreateAclsResponse;
+    describe_delegation_token_request::DescribeDelegationTokenRequest
+        => describe_delegation_token_response::DescribeDelegationTokenResponse;
+    describe_transactions_request::DescribeTransactionsRequest
+        => describe_transactions_response::DescribeTransactionsResponse;
+    list_transactions_request::ListTransactionsRequest
+        => list_transactions_response::ListTransactionsResponse;
+    describe_producers_request::DescribeProducersRequest
+        => describe_producers_response::DescribeProducersResponse;
+    add_partitions_to_txn_request::AddPartitionsToTxnRequest
+        => add_partitions_to_txn_response::AddPartitionsToTxnResponse;
+    add_offsets_to_txn_request::AddOffsetsToTxnRequest
+        => add_offsets_to_txn_response::AddOffsetsToTxnResponse;
+    txn_offset_commit_request::TxnOffsetCommitRequest
+        => txn_offset_commit_response::TxnOffsetCommitResponse;
+    end_txn_request::EndTxnRequest
+        => end_txn_response::EndTxnResponse;
+}
+
+impl KafkaRequest for millrace_protocol::messages::produce_request::ProduceRequest<'_> {
+    type Response = millrace_protocol::messages::produce_response::ProduceResponse;
+}
+
+impl KafkaRequest for millrace_protocol::messages::fetch_request::FetchRequest<'_> {
+    type Response = millrace_protocol::messages::fetch_response::FetchResponse;
+}
+
+impl KafkaRequest for millrace_protocol::messages::metadata_request::MetadataRequest {
+    type Response = millrace_protocol::messages::metadata_response::MetadataResponse;
+
+    fn may_create_topics(&self) -> bool {
+        self.allow_auto_topic_creation
+    }
+}
