@@ -1,10 +1,13 @@
 //! What every command that talks to a cluster has in common.
 
+use std::cell::RefCell;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use millrace_client::ClusterClient;
+use millrace_client::{ClusterClient, Security};
+use millrace_host::Host;
+use millrace_security::{jaas_file_path, system_property};
 
 use crate::failure::Failure;
 use crate::properties::GivenProperties;
@@ -22,7 +25,7 @@ pub struct Bootstrap {
     /// The brokers to ask first, as HOST:PORT,HOST:PORT [default: localhost:9092]
     #[arg(long, visible_alias = "broker-list", value_name = "HOST:PORT,...")]
     pub bootstrap_server: Option<String>,
-    /// A properties file for the client: bootstrap.servers, client.id, request.timeout.ms, ...
+    /// A properties file for the client: bootstrap.servers, security.protocol, ssl.*, sasl.*, ...
     #[arg(long, value_name = "FILE")]
     pub command_config: Option<PathBuf>,
 }
@@ -53,7 +56,6 @@ impl Bootstrap {
         properties: &mut GivenProperties,
         limit: Option<Duration>,
     ) -> Result<ClusterClient, Failure> {
-        check_security(properties)?;
         let configured = properties.take("bootstrap.servers");
         let controllers = properties.take("bootstrap.controllers");
         let server = self.bootstrap_server.clone().or(configured).or(controllers);
@@ -64,49 +66,92 @@ impl Bootstrap {
         let call_limit = properties.take_ms("default.api.timeout.ms")?;
         let limit = limit.or(call_limit).or(request_limit).unwrap_or(CALL_LIMIT);
         let machine = millrace_client::this_machine();
-        let cluster = ClusterClient::new(&machine, &server, &client_id, limit)?;
+        let security = read_security(&machine, properties)?;
+        let cluster = ClusterClient::secured(&machine, &server, &client_id, limit, security)?;
         tokio::spawn(tell_long_waits(cluster.clone()));
         Ok(cluster)
     }
 }
 
-/// Refuses properties that ask for a secured connection. With `security.protocol=PLAINTEXT`, settings of
-/// TLS and SASL mean nothing, in Kafka's clients too.
-fn check_security(properties: &mut GivenProperties) -> Result<(), Failure> {
-    match properties.take("security.protocol") {
-        None => Ok(()),
-        Some(protocol) if protocol.trim().eq_ignore_ascii_case("PLAINTEXT") => {
-            properties.take_all("sasl.");
-            properties.take_all("ssl.");
-            Ok(())
-        }
-        Some(protocol) => Err(Failure::new(format!(
-            "security.protocol={protocol} asks for a secured connection, which this command cannot \
-             make yet"
-        ))),
+/// Has Kerberos read the krb5.conf that `KAFKA_OPTS` names. It must run before any thread starts.
+pub fn choose_kerberos_configuration() {
+    if let Some(path) = system_property(&kafka_opts(), "java.security.krb5.conf") {
+        millrace_host::gssapi::use_configuration(path);
     }
+}
+
+fn kafka_opts() -> String {
+    std::env::var("KAFKA_OPTS").unwrap_or_default()
+}
+
+/// Uses the properties of TLS and SASL. Those that `security.protocol` rules out mean nothing, in
+/// Kafka's clients too.
+fn read_security(machine: &Host, properties: &mut GivenProperties) -> Result<Security, Failure> {
+    let used = RefCell::new(Vec::new());
+    let lookup = |name: &str| {
+        used.borrow_mut().push(name.to_owned());
+        properties.peek(name).map(str::trim)
+    };
+    let security = Security::read(machine, &lookup, jaas_file_path(&kafka_opts()))?;
+    if properties.peek("security.protocol").is_some() {
+        if security.sasl().is_none() {
+            properties.take_all("sasl.");
+        }
+        match security.tls() {
+            Some(tls) => tls.warnings().iter().for_each(|warning| eprintln!("WARN: {warning}")),
+            None => properties.take_all("ssl."),
+        }
+    }
+    for name in used.into_inner() {
+        properties.take(&name);
+    }
+    Ok(security)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    const SASL: &str = "security.protocol=sasl_plaintext ";
+    const PLAIN: &str = "sasl.mechanism=PLAIN";
+    const JAAS: &str = "sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule \
+                        required username=a password=b;";
+
     fn check(lines: &[&str]) -> Result<GivenProperties, String> {
         let lines: Vec<String> = lines.iter().map(|line| (*line).to_owned()).collect();
         let mut properties = GivenProperties::default().with_arguments(&lines);
-        match check_security(&mut properties) {
-            Ok(()) => Ok(properties),
+        match read_security(&millrace_client::this_machine(), &mut properties) {
+            Ok(_) => Ok(properties),
             Err(failure) => Err(failure.message),
         }
     }
 
-    #[test]
-    fn only_a_plain_connection_is_made() {
-        assert!(check(&["security.protocol=SASL_SSL"]).unwrap_err().contains("SASL_SSL"));
-        let plain = check(&["security.protocol=PLAINTEXT", "sasl.mechanism=PLAIN"]).unwrap();
+    #[tokio::test]
+    async fn security_properties_without_effect_are_left_for_the_warning() {
+        let plain = check(&["security.protocol=PLAINTEXT", PLAIN]).unwrap();
         assert_eq!(plain.peek("sasl.mechanism"), None);
-        // Without a protocol a person may think that this secures something, so it is left to be named.
-        let unclear = check(&["sasl.mechanism=PLAIN"]).unwrap();
-        assert_eq!(unclear.peek("sasl.mechanism"), Some("PLAIN"));
+        // Without a protocol a person may think that this secures something.
+        assert_eq!(check(&[PLAIN]).unwrap().peek("sasl.mechanism"), Some("PLAIN"));
+        let misspelt = check(&[SASL, PLAIN, JAAS, "sasl.mechanisms=x"]).unwrap();
+        assert_eq!(
+            (misspelt.peek("sasl.jaas.config"), misspelt.peek("sasl.mechanisms")),
+            (None, Some("x"))
+        );
+    }
+
+    #[tokio::test]
+    async fn a_mistake_names_its_property() {
+        for (lines, expected) in [
+            (&["security.protocol=TLS"][..], "security.protocol: 'TLS' is not"),
+            (&[SASL, JAAS], "sasl.mechanism is GSSAPI, which needs"),
+            (&[SASL, PLAIN], "PlainLoginModule required"),
+            (&[SASL, "sasl.mechanism=MILLRACE-NODE", JAAS], "is not PLAIN"),
+            (&[SASL, PLAIN, JAAS.trim_end_matches(';')], "sasl.jaas.config: expected the closing"),
+            (&[SASL, PLAIN, JAAS, "sasl.login.class=my.Login"], "my.Login needs Java"),
+            (&["security.protocol=SSL", "ssl.truststore.location=missing.jks"], "missing.jks"),
+        ] {
+            let error = check(lines).unwrap_err();
+            assert!(error.contains(expected), "{error}");
+        }
     }
 }

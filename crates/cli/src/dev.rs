@@ -88,6 +88,8 @@ impl DevArgs {
              log.dirs={}\n\
              default.replication.factor={replicas}\nmin.insync.replicas={in_sync}\n\
              offsets.topic.replication.factor={replicas}\n\
+             transaction.state.log.replication.factor={replicas}\n\
+             transaction.state.log.min.isr={in_sync}\n\
              group.initial.rebalance.delay.ms=0\n\
              millrace.http.listener=127.0.0.1:{}\n",
             voters.collect::<Vec<_>>().join(","),

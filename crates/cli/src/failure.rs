@@ -3,6 +3,8 @@
 use std::fmt;
 
 use millrace_client::ClientError;
+use millrace_security::SettingError;
+use millrace_server::config::ConfigError;
 
 /// Why a command did not do what it was asked.
 #[derive(Debug)]
@@ -29,6 +31,18 @@ impl fmt::Display for Failure {
 impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Failure {
         Failure::new(error.to_string())
+    }
+}
+
+impl From<SettingError> for Failure {
+    fn from(error: SettingError) -> Failure {
+        Failure::new(error.0)
+    }
+}
+
+impl From<ConfigError> for Failure {
+    fn from(error: ConfigError) -> Failure {
+        Failure::new(error.0)
     }
 }
 

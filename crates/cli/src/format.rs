@@ -4,6 +4,7 @@
 use std::path::PathBuf;
 
 use clap::{ArgAction, Args};
+use millrace_model::Secret;
 use millrace_server::format::{FormatOptions, format};
 
 use crate::failure::Failure;
@@ -36,6 +37,9 @@ pub struct FormatArgs {
     /// The release whose features the cluster begins with
     #[arg(short, long, value_name = "VERSION")]
     release_version: Option<String>,
+    /// A user for the first start, as 'SCRAM-SHA-512=[name=NAME,password=PASSWORD]'; once for each
+    #[arg(short = 'S', long, value_name = "CREDENTIAL", action = ArgAction::Append)]
+    add_scram: Vec<Secret>,
 }
 
 /// Runs the command.
@@ -49,6 +53,7 @@ pub fn run(args: FormatArgs) -> Result<(), Failure> {
         no_initial_controllers: args.no_initial_controllers,
         features: args.feature,
         release_version: args.release_version,
+        add_scram: args.add_scram,
     };
     let lines = format(&config, &options, &millrace_client::this_machine())
         .map_err(|error| Failure::new(error.to_string()))?;

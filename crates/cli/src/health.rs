@@ -1,4 +1,4 @@
-//! `millrace health`: asks a broker's `/ready`, for health checks of containers.
+//! `millrace health`: asks a broker's `/ready` or one of its listeners, for health checks of containers.
 
 use std::time::Duration;
 
@@ -6,24 +6,32 @@ use clap::Args;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
+use crate::connect::Bootstrap;
 use crate::failure::Failure;
 
 const LIMIT: Duration = Duration::from_secs(2);
 const MAX_ANSWER_BYTES: u64 = 64 * 1024;
 
 /// Ask a broker on this machine whether it is ready; exit code 0 means yes.
+///
+/// With --bootstrap-server or --command-config it asks as a client does, with TLS and a login.
 #[derive(Args, Debug)]
 pub struct HealthArgs {
     /// Where the broker serves HTTP, as HOST:PORT
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:9644", env = "MILLRACE_HTTP")]
     http: String,
     /// Ask only whether the process lives
-    #[arg(long)]
+    #[arg(long, conflicts_with_all = ["bootstrap_server", "command_config"])]
     live: bool,
+    #[command(flatten)]
+    bootstrap: Bootstrap,
 }
 
 /// Runs the command.
 pub async fn run(args: HealthArgs) -> Result<(), Failure> {
+    if args.bootstrap.bootstrap_server.is_some() || args.bootstrap.command_config.is_some() {
+        return ask_listener(&args.bootstrap).await;
+    }
     let path = if args.live { "/live" } else { "/ready" };
     let asked = tokio::time::timeout(LIMIT, ask(&args.http, path)).await;
     let answer = match asked {
@@ -40,6 +48,15 @@ pub async fn run(args: HealthArgs) -> Result<(), Failure> {
     } else {
         Err(Failure::new(format!("not ready: {}", body.trim_end())))
     }
+}
+
+async fn ask_listener(bootstrap: &Bootstrap) -> Result<(), Failure> {
+    let cluster = bootstrap.cluster_within("health", Some(LIMIT))?;
+    if cluster.refresh(Some(&[]), false).await?.brokers.is_empty() {
+        return Err(Failure::new("not ready: the listener answers, but names no live broker"));
+    }
+    println!("ready");
+    Ok(())
 }
 
 async fn ask(address: &str, path: &str) -> std::io::Result<String> {

@@ -2,6 +2,11 @@
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod commands {
+    mod secured;
+    mod transactions;
+}
+
 use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -59,6 +64,15 @@ impl Node {
     }
 
     fn launch(id: usize, voter_ports: &[u16], more_properties: &str) -> Node {
+        Node::launch_formatted(id, voter_ports, more_properties, "")
+    }
+
+    fn launch_formatted(
+        id: usize,
+        voter_ports: &[u16],
+        more_properties: &str,
+        format_options: &str,
+    ) -> Node {
         let folder = tempfile::tempdir().unwrap();
         let [client_port, http_port] = [(); 2].map(|()| ports::free());
         let controller_port = voter_ports[id - 1];
@@ -74,10 +88,12 @@ impl Node {
              millrace.http.listener=127.0.0.1:{http_port}\n{more_properties}"
         );
         fs::write(folder.path().join("server.properties"), properties).unwrap();
-        let line = "millrace format -t pdsRlKyZQWSKJHVWdtpZqg -c server.properties && \
-                    exec millrace start server.properties";
+        let line = format!(
+            "millrace format -t pdsRlKyZQWSKJHVWdtpZqg -c server.properties {format_options} && \
+             exec millrace start server.properties"
+        );
         let log = folder.path().join("log");
-        let process = Process::start(shell(folder.path(), "", line), &log);
+        let process = Process::start(shell(folder.path(), "", &line), &log);
         Node { folder, client_port, controller_port, http_port, process }
     }
 
@@ -124,6 +140,20 @@ impl Node {
             errors: text(&output.stderr),
             status: output.status.code(),
         }
+    }
+
+    /// All that a command line printed, with single spaces between its words. It must end with
+    /// `status` and contain each of `expected`.
+    fn check(&self, line: &str, status: i32, expected: &[&str]) -> String {
+        let printed = self.run(line);
+        let text = printed.output + &printed.errors;
+        eprintln!("$ {line}\n{text}");
+        assert_eq!(printed.status, Some(status));
+        let text = Vec::from_iter(text.split_whitespace()).join(" ");
+        for part in expected {
+            assert!(text.contains(part), "missing: {part}");
+        }
+        text
     }
 
     /// The output of a command line that must succeed.
