@@ -10,6 +10,8 @@ pub mod at {
     pub const ATTRIBUTES: usize = 21;
     /// `lastOffsetDelta`, four bytes.
     pub const LAST_OFFSET_DELTA: usize = 23;
+    /// `baseTimestamp` and `maxTimestamp`, eight bytes each.
+    pub const TIMESTAMPS: usize = 27;
     /// `producerId`, eight bytes.
     pub const PRODUCER_ID: usize = 43;
     /// `recordsCount`, four bytes.
@@ -47,6 +49,19 @@ pub fn batch(values: &[&[u8]]) -> Vec<u8> {
     batch.extend((-1i32).to_be_bytes());
     batch.extend(count.to_be_bytes());
     batch.extend(records);
+    seal(&mut batch);
+    batch
+}
+
+/// The same as the first batch of a transactional producer with epoch 0.
+pub fn transactional(values: &[&[u8]], producer_id: i64, timestamp_ms: i64) -> Vec<u8> {
+    const TRANSACTIONAL: u8 = 0x10;
+    let mut batch = batch(values);
+    batch[at::ATTRIBUTES + 1] = TRANSACTIONAL;
+    let mut fields = [timestamp_ms, timestamp_ms, producer_id].map(i64::to_be_bytes).concat();
+    // The epoch and the first sequence number.
+    fields.extend([0; 6]);
+    batch[at::TIMESTAMPS..at::RECORDS_COUNT].copy_from_slice(&fields);
     seal(&mut batch);
     batch
 }

@@ -28,6 +28,12 @@ pub struct Options {
     pub data: BTreeMap<NodeId, PathBuf>,
     /// Log directories that a node has beside that.
     pub more_data: BTreeMap<NodeId, Vec<PathBuf>>,
+    /// The security protocol of each listener, by its name.
+    pub listeners: BTreeMap<String, String>,
+    /// More arguments of the command that formats a node.
+    pub format_arguments: Vec<String>,
+    /// Environment variables of every broker.
+    pub environment: BTreeMap<String, String>,
 }
 
 impl Options {
@@ -41,6 +47,9 @@ impl Options {
             properties: Properties::new(),
             data: BTreeMap::new(),
             more_data: BTreeMap::new(),
+            listeners: node::LISTENERS.map(|name| (name.to_owned(), "PLAINTEXT".to_owned())).into(),
+            format_arguments: Vec::new(),
+            environment: BTreeMap::new(),
         }
     }
 
@@ -53,6 +62,32 @@ impl Options {
     /// The same with one property more.
     pub fn with(mut self, key: &str, value: &str) -> Options {
         self.properties.set(key, value);
+        self
+    }
+
+    /// The same with these properties more.
+    pub fn with_all(mut self, properties: &Properties) -> Options {
+        self.properties.merge(properties);
+        self
+    }
+
+    /// The same with one listener more on every node, or with another security protocol for
+    /// `INTERNAL` or `CONTROLLER`. The harness itself asks at `PLAINTEXT`, as `User:ANONYMOUS`.
+    pub fn listener(mut self, name: &str, protocol: &str) -> Options {
+        self.listeners.insert(name.to_owned(), protocol.to_owned());
+        self
+    }
+
+    /// The same with a SCRAM user from the first start on (`format --add-scram`).
+    pub fn scram_user(mut self, mechanism: &str, name: &str, password: &str) -> Options {
+        let user = format!("{mechanism}=[name={name},password={password}]");
+        self.format_arguments.extend(["--add-scram".to_owned(), user]);
+        self
+    }
+
+    /// The same with an environment variable for the brokers.
+    pub fn variable(mut self, name: &str, value: &str) -> Options {
+        self.environment.insert(name.to_owned(), value.to_owned());
         self
     }
 
@@ -159,7 +194,13 @@ impl Cluster {
 
     /// The value of `bootstrap.servers` for clients.
     pub fn bootstrap(&self) -> String {
-        let addresses = self.nodes.values().map(|node| format!("127.0.0.1:{}", node.client_port()));
+        self.bootstrap_of("PLAINTEXT")
+    }
+
+    /// The value of `bootstrap.servers` for clients of this listener.
+    pub fn bootstrap_of(&self, listener: &str) -> String {
+        let addresses =
+            self.nodes.values().map(|node| format!("127.0.0.1:{}", node.port(listener)));
         addresses.collect::<Vec<_>>().join(",")
     }
 
@@ -351,7 +392,7 @@ fn fresh_id() -> String {
     id
 }
 
-/// A port for each of the three listeners of each node, and for the proxies before them.
+/// A port for each listener of each node, and for the proxies before them.
 fn listener_port() -> u16 {
     ports::free()
 }

@@ -40,6 +40,19 @@ impl Properties {
         self.0.extend(others.0.clone());
     }
 
+    /// The same with all of `others`.
+    pub fn and(mut self, others: &Properties) -> Properties {
+        self.merge(others);
+        self
+    }
+
+    /// The same for one listener only: each key behind `listener.name.<listener>.`.
+    pub fn for_listener(self, listener: &str) -> Properties {
+        let listener = listener.to_lowercase();
+        let prefixed = |(key, value)| (format!("listener.name.{listener}.{key}"), value);
+        Properties(self.0.into_iter().map(prefixed).collect())
+    }
+
     /// Writes the file.
     ///
     /// # Panics

@@ -16,6 +16,9 @@ use crate::{Links, Process, Properties, System, wait};
 /// How long a directory may take to be formatted; stock Kafka starts a JVM for it.
 const FORMAT_LIMIT: Duration = Duration::from_secs(120);
 
+/// The listeners of every cluster: for clients, between brokers, and of the controllers.
+pub const LISTENERS: [&str; 3] = ["PLAINTEXT", "INTERNAL", "CONTROLLER"];
+
 /// What all nodes share, worked out before the first is made.
 pub struct Layout<'a> {
     options: &'a Options,
@@ -26,7 +29,7 @@ pub struct Layout<'a> {
     initial_controllers: String,
 }
 
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 struct Ports {
     client: u16,
     internal: u16,
@@ -34,6 +37,8 @@ struct Ports {
     /// How peers reach the two listeners between nodes: the same ports, or the proxies'.
     internal_seen: u16,
     controller_seen: u16,
+    /// The listeners that the test added, by name.
+    added: BTreeMap<String, u16>,
 }
 
 impl<'a> Layout<'a> {
@@ -48,7 +53,9 @@ impl<'a> Layout<'a> {
                 links.proxy(id, internal_seen, internal);
                 links.proxy(id, controller_seen, controller);
             }
-            let all = Ports { client, internal, controller, internal_seen, controller_seen };
+            let added = options.listeners.keys().filter(|name| !LISTENERS.contains(&name.as_str()));
+            let added = added.map(|name| (name.clone(), listener_port())).collect();
+            let all = Ports { client, internal, controller, internal_seen, controller_seen, added };
             ports.insert(id, all);
         }
         let mut layout =
@@ -72,12 +79,14 @@ impl<'a> Layout<'a> {
     }
 
     fn properties(&self, id: NodeId, data: &str) -> Properties {
-        let ports = self.ports[&id];
+        let ports = &self.ports[&id];
+        let added = ports.added.iter().map(|(name, port)| format!(",{name}://127.0.0.1:{port}"));
+        let added: String = added.collect();
         let brokers = self.options.nodes;
         let factor = brokers.min(3);
         let in_sync = brokers.min(2);
         let mut listeners = format!(
-            "PLAINTEXT://127.0.0.1:{},INTERNAL://127.0.0.1:{}",
+            "PLAINTEXT://127.0.0.1:{},INTERNAL://127.0.0.1:{}{added}",
             ports.client, ports.internal
         );
         let mut roles = "broker";
@@ -86,10 +95,11 @@ impl<'a> Layout<'a> {
             listeners += &format!(",CONTROLLER://127.0.0.1:{}", ports.controller);
         }
         let advertised = format!(
-            "PLAINTEXT://127.0.0.1:{},INTERNAL://127.0.0.1:{}",
+            "PLAINTEXT://127.0.0.1:{},INTERNAL://127.0.0.1:{}{added}",
             ports.client, ports.internal_seen
         );
-        let protocols = "PLAINTEXT:PLAINTEXT,INTERNAL:PLAINTEXT,CONTROLLER:PLAINTEXT";
+        let protocols = self.options.listeners.iter().map(|(name, kind)| format!("{name}:{kind}"));
+        let protocols = protocols.collect::<Vec<_>>().join(",");
         let mut properties = Properties::new()
             .with("process.roles", roles)
             .with("node.id", id)
@@ -139,6 +149,8 @@ pub struct Node {
     data: PathBuf,
     more_data: Vec<PathBuf>,
     properties: Properties,
+    format_arguments: Vec<String>,
+    environment: BTreeMap<String, String>,
     system: System,
     links: Links,
     process: Option<Process>,
@@ -163,11 +175,13 @@ impl Node {
         properties.write(&folder.join("server.properties"));
         Node {
             id,
-            ports: layout.ports[&id],
+            ports: layout.ports[&id].clone(),
             folder,
             data,
             more_data,
             properties,
+            format_arguments: layout.options.format_arguments.clone(),
+            environment: layout.options.environment.clone(),
             system: layout.options.system.clone(),
             links: layout.links.clone(),
             process: None,
@@ -200,7 +214,9 @@ impl Node {
     /// The command that formats the data directory.
     pub fn format_command(&self, cluster_id: &str) -> Command {
         let voters = self.initial_controllers.as_deref();
-        self.system.format(&self.properties_file(), cluster_id, voters)
+        let mut command = self.system.format(&self.properties_file(), cluster_id, voters);
+        command.args(&self.format_arguments).envs(&self.environment);
+        command
     }
 
     /// Its number.
@@ -216,6 +232,21 @@ impl Node {
     /// The port of the listener between controllers.
     pub fn controller_port(&self) -> u16 {
         self.ports.controller
+    }
+
+    /// The port of the listener with this name.
+    ///
+    /// # Panics
+    /// When the node has no such listener.
+    pub fn port(&self, listener: &str) -> u16 {
+        match listener {
+            "PLAINTEXT" => self.ports.client,
+            "INTERNAL" => self.ports.internal,
+            "CONTROLLER" => self.ports.controller,
+            _ => {
+                *self.ports.added.get(listener).unwrap_or_else(|| panic!("no listener {listener}"))
+            }
+        }
     }
 
     /// The first of `log.dirs`, where the metadata is.
@@ -239,7 +270,12 @@ impl Node {
 
     /// Sets a property for the next start.
     pub fn set_property(&mut self, key: &str, value: &str) {
-        self.properties.set(key, value);
+        self.change_properties(|properties| properties.set(key, value));
+    }
+
+    /// Changes the properties for the next start.
+    pub fn change_properties(&mut self, change: impl FnOnce(&mut Properties)) {
+        change(&mut self.properties);
         self.properties.write(&self.properties_file());
     }
 
@@ -283,7 +319,8 @@ impl Node {
         let log = self.folder.join("output");
         self.started = Instant::now();
         self.ready_after = None;
-        let command = self.system.broker(&self.properties_file());
+        let mut command = self.system.broker(&self.properties_file());
+        command.envs(&self.environment);
         let process = Process::start(command, &log);
         self.links.introduce(process.pid(), self.id);
         self.process = Some(process);
