@@ -1,31 +1,56 @@
 //! What all cases share: the cluster, the tools, the golden files.
 
-use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
 use millrace_testkit::admin::NewTopic;
-use millrace_testkit::{Cluster, Options, Process, system};
+use millrace_testkit::{Cluster, Options, Process, Properties, system};
 
 use crate::golden::Golden;
+use crate::secured::{Keys, PASSWORD, SCRAM, password};
 use crate::tools::{Printed, Tools};
 
 /// How long things may take on a busy machine.
 pub const MINUTE: Duration = Duration::from_secs(60);
 
-/// A cluster of three with everything to try on it.
+/// A cluster with everything to try on it.
 pub struct Bench {
-    /// Three brokers.
+    /// Three open brokers, or the node of [`crate::secured`].
     pub cluster: Cluster,
     tools: Tools,
     golden: Golden,
+    keys: Option<Keys>,
 }
 
 impl Bench {
     /// Starts the cluster and the JVM for the tools.
     pub fn start() -> Bench {
-        let cluster = Cluster::start(&Options::three());
-        Bench { tools: Tools::start(), golden: Golden::of(&cluster), cluster }
+        Bench::around(Cluster::start(&Options::three()), None)
+    }
+
+    /// The same with the secured node, at which tools log in as `admin`.
+    pub fn start_secured() -> Bench {
+        let keys = Keys::new();
+        Bench::around(Cluster::start(&keys.options()), Some(keys))
+    }
+
+    fn around(cluster: Cluster, keys: Option<Keys>) -> Bench {
+        Bench { tools: Tools::start(), golden: Golden::of(&cluster), cluster, keys }
+    }
+
+    /// The golden files.
+    pub fn golden(&self) -> &Golden {
+        &self.golden
+    }
+
+    /// What the secured node trusts.
+    pub fn keys(&self) -> &Keys {
+        self.keys.as_ref().expect("the case is in the list of the secured node")
+    }
+
+    /// The properties of a client of this listener of the secured node, without credentials.
+    pub fn client(&self, listener: &str) -> Properties {
+        self.keys().client(&self.cluster, listener)
     }
 
     /// Keeps the directories of the cluster for a look, or not.
@@ -33,15 +58,33 @@ impl Bench {
         self.cluster.keep_if(keep);
     }
 
-    /// The address of all three brokers.
+    /// The addresses of all brokers.
     pub fn bootstrap(&self) -> String {
         self.cluster.bootstrap()
     }
 
     /// Runs a stock tool with `--bootstrap-server` and these arguments.
     pub fn run(&mut self, tool: &str, arguments: &str) -> Printed {
+        if self.keys.is_some() {
+            return self.run_as(&password(SCRAM, "admin", PASSWORD), tool, arguments);
+        }
         let all = format!("--bootstrap-server {} {arguments}", self.bootstrap());
         self.tools.run(tool, &all.split(' ').collect::<Vec<_>>())
+    }
+
+    /// Runs a stock tool at the secured node, with these credentials in its `--command-config`.
+    pub fn run_as(&mut self, credentials: &Properties, tool: &str, arguments: &str) -> Printed {
+        let file = self.cluster.folder().join("client.properties");
+        self.client("SASL").and(credentials).write(&file);
+        let (brokers, file) = (self.cluster.bootstrap_of("SASL"), file.display().to_string());
+        let mut all = vec!["--bootstrap-server", &brokers, "--command-config", &file];
+        all.extend(arguments.split(' '));
+        self.tools.run(tool, &all)
+    }
+
+    /// Runs a class of `java/` in the JVM of the tools.
+    pub fn run_class(&mut self, class: &str, arguments: &[&str]) -> Printed {
+        self.tools.run_class(class, arguments)
     }
 
     /// Runs a stock tool with these arguments only.
@@ -104,6 +147,13 @@ impl Bench {
         self.cluster.wait_in_sync(name, MINUTE);
     }
 
+    /// Makes a topic that has replicas on all brokers, which take turns as leaders.
+    pub fn make_spread_topic(&self, name: &str, partitions: usize) {
+        let ids = self.cluster.ids();
+        let replicas = |first| ids.iter().copied().cycle().skip(first).take(ids.len()).collect();
+        self.make_topic(name, (0..partitions).map(replicas).collect(), Vec::new());
+    }
+
     /// A stock tool in a JVM of its own, as a person would start it.
     pub fn own_jvm(&self, tool: &str, arguments: &[&str]) -> Command {
         let mut command = Command::new(system::kit().join("run-class"));
@@ -118,13 +168,20 @@ impl Bench {
     /// # Panics
     /// When it ends with another status than 0.
     pub fn python(&self, script: &str, arguments: &[&str]) -> String {
-        let python = std::env::var_os("MILLRACE_TEST_PYTHON").map(PathBuf::from);
-        let python = python.expect("MILLRACE_TEST_PYTHON names the interpreter; tests/run sets it");
-        let path = system::top().join("tests/compat/python").join(script);
-        let mut command = Command::new(python);
-        command.arg(path).arg(self.bootstrap()).args(arguments);
+        let mut command = python(script);
+        command.arg(self.bootstrap()).args(arguments);
         finish(command, MINUTE * 2)
     }
+}
+
+/// The command that runs a script of `python/`.
+pub fn python(script: &str) -> Command {
+    let python = std::env::var_os("MILLRACE_TEST_PYTHON");
+    let python = python.expect("MILLRACE_TEST_PYTHON names the interpreter; tests/run sets it");
+    let mut command = Command::new(python);
+    command.env("PYTHONPYCACHEPREFIX", system::top().join("target/test-pycache"));
+    command.arg(system::top().join("tests/compat/python").join(script));
+    command
 }
 
 /// Runs a command to its end within `limit`; its output, both streams.

@@ -46,7 +46,16 @@ impl Golden {
     /// # Panics
     /// When they differ.
     pub fn check(&self, case: &str, command: &str, printed: &Printed) {
-        let text = self.text(command, printed);
+        self.check_text(case, &self.text(command, printed));
+    }
+
+    /// Whether the golden file of the case begins with this text.
+    pub fn begins(&self, case: &str, text: &str) -> bool {
+        fs::read_to_string(path(case)).is_ok_and(|golden| golden.starts_with(text))
+    }
+
+    /// The same as [`Golden::check`] for the whole text of the file.
+    pub fn check_text(&self, case: &str, text: &str) {
         let path = path(case);
         if self.write {
             let folder = path.parent().expect("it has a folder");
@@ -60,7 +69,7 @@ impl Golden {
         assert!(
             text == expected,
             "{case}: stock Kafka prints something else\n{}",
-            difference(&expected, &text)
+            difference(&expected, text)
         );
     }
 
@@ -89,7 +98,8 @@ impl Golden {
         ))
     }
 
-    fn alike(&self, text: &str) -> String {
+    /// Writes names for this cluster's ports, directories and ids, and drops stack traces.
+    pub fn alike(&self, text: &str) -> String {
         let mut text = text.to_owned();
         for (real, name) in &self.names {
             text = text.replace(real, name);
@@ -144,7 +154,10 @@ fn difference(expected: &str, found: &str) -> String {
         }
     }
     if out.is_empty() {
-        out = format!("the same lines in another order or number:\n{}", found.join("\n"));
+        let same = expected.iter().zip(&found).take_while(|(one, other)| one == other).count();
+        let rest = found[same..].join("\n");
+        out =
+            format!("the same lines in another order or number; after line {same}:\n{rest:.1000}");
     }
     out
 }

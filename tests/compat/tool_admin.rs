@@ -115,6 +115,10 @@ fn cluster_id(bench: &mut Bench) {
 fn features(bench: &mut Bench) {
     let printed = bench.run("kafka-features.sh", "describe").expect_success();
     assert!(printed.output.contains("Feature: metadata.version"), "{}", printed.output);
+    let is_newest = |line: &str| {
+        line.contains("transaction.version") && line.contains("FinalizedVersionLevel: 2")
+    };
+    assert!(printed.output.lines().any(is_newest), "{}", printed.output);
 }
 
 /// Everything that a broker announces, stock Kafka announces too, at the same versions.
@@ -150,9 +154,16 @@ fn api_versions(bench: &mut Bench) {
         .filter(|api| !api.contains("UNSUPPORTED") && !stock.contains(api.as_str()))
         .collect();
     assert!(differing.is_empty(), "not as stock Kafka announces it: {differing:?}");
-    for needed in
-        ["Produce(0)", "Fetch(1)", "Metadata(3)", "InitProducerId(22)", "DescribeQuorum(55)"]
-    {
+    for needed in [
+        "Produce(0)",
+        "Fetch(1)",
+        "Metadata(3)",
+        "InitProducerId(22)",
+        "DescribeQuorum(55)",
+        "SaslHandshake(17)",
+        "EndTxn(26)",
+        "CreateAcls(30)",
+    ] {
         assert!(
             apis.iter().any(|api| api.starts_with(needed) && !api.contains("UNSUPPORTED")),
             "{needed}"

@@ -1,7 +1,9 @@
 //! The stock tools: one JVM that runs them one after the other (`java/ToolServer.java`).
 
 use std::io::{BufRead, BufReader, Write};
+use std::path::PathBuf;
 use std::process::{Child, ChildStdin, Command, Stdio};
+use std::sync::LazyLock;
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
@@ -15,6 +17,9 @@ const LIMIT: Duration = Duration::from_secs(120);
 
 /// How long the jars may take to arrive, if they are not there yet.
 const FETCHING: Duration = Duration::from_secs(600);
+
+/// The folder of the classes of `java/`, compiled at the first use.
+pub static CLASSES: LazyLock<PathBuf> = LazyLock::new(compile);
 
 /// What a tool printed, and how it ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -57,6 +62,9 @@ pub fn class_of(tool: &str) -> &'static str {
         "kafka-console-consumer.sh" => "org.apache.kafka.tools.consumer.ConsoleConsumer",
         "kafka-producer-perf-test.sh" => "org.apache.kafka.tools.ProducerPerformance",
         "kafka-verifiable-producer.sh" => "org.apache.kafka.tools.VerifiableProducer",
+        "kafka-acls.sh" => "org.apache.kafka.tools.AclCommand",
+        "kafka-delegation-tokens.sh" => "org.apache.kafka.tools.DelegationTokenCommand",
+        "kafka-transactions.sh" => "org.apache.kafka.tools.TransactionsCommand",
         other => panic!("no class known for {other}"),
     }
 }
@@ -74,21 +82,9 @@ impl Tools {
     /// # Panics
     /// When there is no JDK or no kit; tests/run sets both up.
     pub fn start() -> Tools {
-        let classes = system::top().join("target/test-classes");
-        let sources = ["ToolServer", "GroupMember"]
-            .map(|class| system::top().join(format!("tests/compat/java/{class}.java")));
-        let libs = libs();
-        let mut compile = Command::new("javac");
-        compile.args(["-cp", &format!("{libs}/*"), "-d"]).arg(&classes).args(&sources);
-        let compiled = output_within(compile, LIMIT);
-        assert!(
-            compiled.status.success(),
-            "javac could not compile the tool server: {}",
-            String::from_utf8_lossy(&compiled.stderr)
-        );
         let mut child = Command::new(system::kit().join("run-class"))
             .arg("ToolServer")
-            .env("CLASSPATH", &classes)
+            .env("CLASSPATH", &*CLASSES)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::null())
@@ -112,14 +108,19 @@ impl Tools {
     /// # Panics
     /// When it takes too long.
     pub fn run(&mut self, tool: &str, arguments: &[&str]) -> Printed {
-        let mut request = class_of(tool).to_owned();
+        self.run_class(class_of(tool), arguments)
+    }
+
+    /// The same for any class with a `main`.
+    pub fn run_class(&mut self, class: &str, arguments: &[&str]) -> Printed {
+        let mut request = class.to_owned();
         for argument in arguments.iter().filter(|argument| !argument.is_empty()) {
             request += &format!(" ={}", base64::encode(argument.as_bytes()));
         }
         writeln!(self.requests, "{request}").expect("the tools' JVM is there");
         let answer = self.answers.recv_timeout(LIMIT);
         let answer =
-            answer.unwrap_or_else(|_| panic!("{tool} {arguments:?} gave no answer in {LIMIT:?}"));
+            answer.unwrap_or_else(|_| panic!("{class} {arguments:?} gave no answer in {LIMIT:?}"));
         let mut parts = answer.split(' ');
         let status = parts.next().and_then(|status| status.parse().ok());
         let mut text = || {
@@ -139,6 +140,18 @@ impl Drop for Tools {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
+}
+
+fn compile() -> PathBuf {
+    let classes = system::top().join("target/test-classes");
+    let sources = std::fs::read_dir(system::top().join("tests/compat/java"));
+    let sources = sources.expect("the folder is in the tree").flatten().map(|entry| entry.path());
+    let mut javac = Command::new("javac");
+    javac.args(["-J-XX:TieredStopAtLevel=1", "-proc:none", "-cp", &format!("{}/*", libs())]);
+    javac.arg("-d").arg(&classes).args(sources);
+    let compiled = output_within(javac, LIMIT);
+    assert!(compiled.status.success(), "javac: {}", String::from_utf8_lossy(&compiled.stderr));
+    classes
 }
 
 /// The folder of the kit's jars.
