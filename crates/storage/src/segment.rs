@@ -242,8 +242,12 @@ impl RebuildParams {
         let limit = self.below.unwrap_or(Offset(i64::MAX));
         BatchPlace { limit, ..BatchPlace::at(end) }.check(header).is_err()
             || index::relative(self.base, header.last_offset()).is_none()
-            // A batch began at the high watermark. If this one begins later, that batch is missing.
-            || (end < self.committed && self.committed <= header.base_offset)
+    }
+
+    /// Whether the gap from `end` to the last batch of the log has swallowed the high watermark, where
+    /// a batch began. Elsewhere such a gap is compaction's, which may be ahead of the checkpoint.
+    fn skips_high_watermark(&self, last: &Header, end: Offset) -> bool {
+        self.below.is_none() && end < self.committed && self.committed <= last.base_offset
     }
 }
 
@@ -287,8 +291,13 @@ pub(crate) fn rebuild(
     let torn = loop {
         let (next, intact) = scanner.next_checked()?;
         if let Some(batch) = behind_gap.take() {
-            let end = batch.header.next_offset();
-            if matches!(&next, Step::Batch(_, next) if next.base_offset < end) {
+            let is_shifted = match &next {
+                Step::Batch(_, next) => next.base_offset < batch.header.next_offset(),
+                Step::End | Step::Torn(_) => {
+                    params.skips_high_watermark(&batch.header, rebuilt.end)
+                }
+            };
+            if is_shifted {
                 break Some(misplaced(&batch.header));
             }
             rebuilt.add(batch, params.interval_bytes, &mut visit);

@@ -392,3 +392,24 @@ fn a_transaction_outlives_the_deletion_of_its_first_segments() {
         assert_eq!(machine.consume(Offset(20)).await.unwrap(), (vec![], vec![30]));
     });
 }
+
+#[test]
+fn a_crash_loses_nothing_if_compaction_has_passed_the_checkpointed_high_watermark() {
+    simulate(async {
+        let machine = Machine::start(&SimDisk::new(1), settings(true)).await;
+        machine.write(0, 0);
+        machine.commit_up_to(Offset(1)).await;
+        let machine = machine.restart(true, |_| {}).await;
+        (1..20).for_each(|_| machine.write(0, 0));
+        machine.end(0, true);
+        machine.commit_up_to(Offset(21)).await;
+        while machine.consume(Offset(0)).await.unwrap().0.contains(&1) {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+        let log = machine.restart(false, |_| {}).await.log;
+        assert_eq!(
+            (log.high_watermark_checkpoint(), log.bounds().log_end),
+            (Offset(1), Offset(21))
+        );
+    });
+}
