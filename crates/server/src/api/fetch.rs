@@ -66,7 +66,11 @@ async fn fetch(
     params: FetchParams,
 ) -> Result<(FetchResponse, Vec<ResponseRecords>), ErrorCode> {
     // Without ClusterAction, each partition is refused by itself, as in Kafka.
-    if params.replica_id >= 0 && context.authorize_cluster(Operation::ClusterAction).await.is_ok() {
+    // So it is before version 7, whose response has no error of its own.
+    if params.replica_id >= 0
+        && context.api_version >= 7
+        && context.authorize_cluster(Operation::ClusterAction).await.is_ok()
+    {
         return Err(ErrorCode::ClusterAuthorizationFailed);
     }
     let sessions = &context.node.broker().fetch_sessions;
