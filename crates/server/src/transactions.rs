@@ -147,7 +147,8 @@ pub fn partition_of(image: &Image, transactional_id: &str) -> Option<PartitionId
 pub fn check_brokers(image: &Image) -> Result<(), (ErrorCode, String)> {
     let old = image.brokers().find(|broker| !broker.supports(feature_names::TRANSACTION, 1));
     let Some(old) = old else { return Ok(()) };
-    let why = format!("Broker {} runs a version without transactions; upgrade it first.", old.id);
+    let why =
+        format!("Broker {} runs a version without transactions; upgrade or unregister it.", old.id);
     log_limited!(warn, old.id, %why, "refused a transactional producer");
     Err((ErrorCode::UnsupportedVersion, why))
 }
