@@ -413,3 +413,28 @@ fn a_crash_loses_nothing_if_compaction_has_passed_the_checkpointed_high_watermar
         );
     });
 }
+
+#[test]
+fn compaction_takes_no_outcome_from_behind_a_damaged_marker() {
+    // In the marker's magic and in its attributes.
+    for place in [16, 22] {
+        simulate(async {
+            let machine = Machine::start(&SimDisk::new(1), settings(false)).await;
+            // A full segment. The next one begins with the marker, and an open transaction follows.
+            (0..8).for_each(|key| machine.write(0, key));
+            machine.end(0, true);
+            machine.write(2, 9);
+            (0..8).for_each(|key| machine.write(0, key));
+            machine.end(0, false);
+            machine.commit_up_to(Offset(19)).await;
+            machine.sim.flip_bit(&machine.files("08.log")[0], place).unwrap();
+            let size = machine.log.size_bytes();
+            machine.log.reconfigure(settings(true));
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            assert_eq!(
+                (machine.log.damaged_from(), machine.log.size_bytes()),
+                (Some(Offset(8)), size)
+            );
+        });
+    }
+}

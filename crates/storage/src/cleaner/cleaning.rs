@@ -33,6 +33,9 @@ const YIELD_INTERVAL_BYTES: u64 = 64 << 10;
 /// Pages are released in ranges of this size, the largest that the kernel uses.
 const RELEASE_BYTES: u64 = 2 << 20;
 
+/// A marker has 78 bytes, and a few more with a delete horizon.
+const MAX_MARKER_BYTES: usize = 96;
+
 /// The result of a step.
 pub(crate) enum Step {
     /// So many bytes were read and written. There is more to do.
@@ -267,23 +270,35 @@ impl Cleaning {
             let failed = |error| read_error(&self.log, base, error);
             let file = self.log.open(base, FileKind::Log).map_err(failed)?;
             let mut scanner = Scanner::headers(file.as_ref(), 0, size);
-            while let Scanned::Batch(at, header) = scanner.next_header().map_err(failed)? {
-                if header.next_offset() > committed {
+            loop {
+                let (at, header) = match scanner.next_header().map_err(failed)? {
+                    Scanned::Batch(at, header) => (at, header),
+                    Scanned::End => break,
+                    Scanned::Torn(why) => return Err(self.found_damage(base, &why)),
+                };
+                let is_decided =
+                    || outcomes.first_open().is_none_or(|first| first >= self.range.upper);
+                if header.next_offset() > committed
+                    || (at == 0 && base >= self.range.upper && is_decided())
+                {
                     break 'segments;
                 }
-                if !header.is_transactional() {
-                    continue;
-                }
                 let mut marker = None;
-                if header.is_control() {
+                // If a damaged marker were passed over, the producer's next one would decide.
+                if header.is_control() || header.size <= MAX_MARKER_BYTES {
                     let bytes = scanner.batch(at, &header).map_err(failed)?;
                     if !batch::crc_matches(bytes) {
                         return Err(self.found_damage(base, "a checksum does not match"));
                     }
-                    marker =
-                        filter::control_type(bytes).map_err(|why| self.damaged(&header, &why))?;
+                    if header.is_control() {
+                        marker = filter::control_type(bytes)
+                            .map_err(|why| self.damaged(&header, &why))?;
+                    }
                 }
-                outcomes.add(&header, marker);
+                // Mapping does not pass the markers before `from`, so it must not know their aborts.
+                if header.is_transactional() && header.base_offset >= from {
+                    outcomes.add(&header, marker);
+                }
             }
         }
         if let Some(undecided) = outcomes.first_open().filter(|first| *first < self.range.upper) {

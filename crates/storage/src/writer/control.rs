@@ -26,6 +26,19 @@ struct TruncationPoint {
     end: Offset,
 }
 
+impl TruncationPoint {
+    /// Whether a transaction is open here; reads the files.
+    fn is_within_transaction(&self, log: &Log) -> Result<bool, StorageError> {
+        let mut segments = log.state().segments.clone();
+        segments.retain(|segment| segment.base < self.segment);
+        segments.push(Segment { base: self.segment, size: self.position, ..Segment::default() });
+        let (offsets, now) = (log.bounds().log_start..self.end, log.context.host.clock.wall());
+        let (producers, _) =
+            log_loader::load_producers(&log.folder(), &segments, offsets, self.end, now)?;
+        Ok(producers.unstable.first_open().is_some())
+    }
+}
+
 impl Writer {
     pub(super) fn truncate(&mut self, log: &Arc<Log>, to: Offset) -> Result<(), StorageError> {
         if !log.state().pending.chunks.is_empty() {
@@ -40,15 +53,14 @@ impl Writer {
             // The log start lies in a batch that is removed, so the log becomes empty.
             return self.restart(log, log_start);
         }
-        log.write_index(cut.segment)?;
-        checkpoints::lower_recovery_point(log, cut.end)?;
         let repairs = log.state().damages.beginning_at(to).is_some();
-        self.truncate_at(log, &cut).map_err(|error| Writer::fatal(error, log))?;
-        if repairs && log.settings().compact && log.oldest_open_transaction().is_some() {
-            // The leader's compaction may have removed the marker that was cut off here.
+        if repairs && log.settings().compact && cut.is_within_transaction(log)? {
+            // The leader's compaction may have removed the marker that would be cut off here.
             return self.restart(log, log_start);
         }
-        Ok(())
+        log.write_index(cut.segment)?;
+        checkpoints::lower_recovery_point(log, cut.end)?;
+        self.truncate_at(log, &cut).map_err(|error| Writer::fatal(error, log))
     }
 
     fn truncate_at(&mut self, log: &Arc<Log>, cut: &TruncationPoint) -> Result<(), StorageError> {
