@@ -1,5 +1,7 @@
 //! What clients were answered, judged by the same checks as in the chaos tests.
 
+pub mod transactions;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, MutexGuard};
 
@@ -54,6 +56,8 @@ pub struct Book {
     pub topics: BTreeMap<String, TopicBook>,
     /// Of each group, by name.
     pub groups: BTreeMap<String, GroupBook>,
+    /// Of transactional clients.
+    pub transactions: transactions::TransactionBook,
     /// How often each error was met.
     pub errors: BTreeMap<String, u64>,
     /// What no client should ever see.

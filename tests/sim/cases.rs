@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use crate::speed::Speed;
+use crate::workload::transactions::{FIRST_LEAN_SEED, FIRST_MIXED_SEED, scenarios};
 use crate::{child, planted, seal, soak};
 
 type Case = (&'static str, fn() -> Result<String, String>);
@@ -18,6 +19,8 @@ const CASES: &[Case] = &[
     ("fixed_seeds", fixed_seeds),
     ("fresh_seeds", fresh_seeds),
     ("planted_bugs", planted_bugs),
+    ("transaction_seeds", transaction_seeds),
+    ("transaction_scenarios", transaction_scenarios),
 ];
 
 /// Seeds that found a bug in Millrace, and what it was.
@@ -75,6 +78,10 @@ const REGRESSIONS: &[(u64, &str)] = &[
         "a restarted broker deleted a log that had left it once and come back, by images of before",
     ),
     (32_000_336, "a retry that came after a later batch was taken for the producer's oldest"),
+    (
+        FIRST_LEAN_SEED + 468,
+        "recovery took a gap of compaction at the checkpointed high watermark for a torn end",
+    ),
 ];
 const OUT_OF_ORDER: &str =
     "a batch that was sent again to a broker that had come back was an error";
@@ -97,6 +104,8 @@ const DEAF: std::ops::RangeInclusive<u64> = 1..=if OPTIMIZED { 8 } else { 2 };
 const SLOW: std::ops::RangeInclusive<u64> = 1..=if OPTIMIZED { 3 } else { 1 };
 /// The number of new seeds.
 const FRESH: u64 = 5;
+/// The number of lean seeds that are the same every time, and of new ones.
+const LEAN: usize = 20;
 
 /// Runs the cases whose names contain `filter`.
 pub fn run(filter: Option<&str>) -> ExitCode {
@@ -209,6 +218,35 @@ fn planted_bugs() -> Result<String, String> {
         }
     }
     Ok(format!("{} of them found", PLANTED.len()))
+}
+
+/// Two ordinary seeds with transactions, and lean ones. A lean seed gives the same run twice.
+fn transaction_seeds() -> Result<String, String> {
+    let [first, again] = [FIRST_LEAN_SEED; 2].map(|seed| child::run(seed, &[]).report);
+    if first.lines().next() != again.lines().next() {
+        return Err(format!("one seed, two runs:\n{first}\n{again}"));
+    }
+    let lean = [0, soak::fresh_seed()].map(|first| (FIRST_LEAN_SEED + first..).take(LEAN));
+    sound([FIRST_MIXED_SEED, FIRST_MIXED_SEED + 2].into_iter().chain(lean.into_iter().flatten()))
+}
+
+/// Each scenario is sound, and fails with each of its planted bugs.
+fn transaction_scenarios() -> Result<String, String> {
+    let (mut found, mut failures) = (0, Vec::new());
+    for (name, bugs, _) in scenarios::ALL {
+        let run = child::run(FIRST_LEAN_SEED, &["--scenario", name]);
+        failures.extend((!run.sound).then_some(run.report));
+        for bug in *bugs {
+            match planted::look_for(&format!("{bug:?}"), 1).how {
+                Some(_) => found += 1,
+                None => failures.push(format!("{bug:?} was not found in {name}")),
+            }
+        }
+    }
+    if !failures.is_empty() {
+        return Err(failures.join("\n"));
+    }
+    Ok(format!("{} scenarios, {found} planted bugs found", scenarios::ALL.len()))
 }
 
 /// New seeds.

@@ -1,5 +1,7 @@
 //! The simulated cluster: brokers and clients on machines of their own, one network, one clock.
 
+mod settings;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,12 +18,10 @@ use tokio::sync::oneshot;
 use crate::invariants::durable_survives;
 use crate::machine::{Machine, SharedClock, TICK};
 use crate::rot::{Batch, Rot};
+use crate::stalls::Stalls;
 use crate::trace::event;
-use crate::workload::TOPICS;
+use crate::workload::transactions;
 use crate::{faults, seal, trace, workload};
-
-/// The cluster's identity; Kafka's form of it is 22 characters of base64.
-const CLUSTER_ID: &str = "c2ltdWxhdGVkLWNsdXN0cg";
 
 /// The internal topic in which groups keep their offsets.
 pub const GROUP_OFFSETS: &str = "__consumer_offsets";
@@ -87,6 +87,14 @@ pub struct Cluster {
     pub clients: Vec<Machine>,
     /// Between all of them.
     pub network: SimNetwork,
+    /// Traffic between brokers that is held up, in runs with transactions.
+    pub stalls: Stalls,
+    /// The topics of the workload.
+    pub topics: Vec<&'static workload::Topic>,
+    /// Whether the workload has transactions.
+    pub has_transactions: bool,
+    /// Whether all faults and their effects are over.
+    pub is_calm: bool,
     /// Random numbers for faults.
     pub rng: StdRng,
     /// Since the beginning.
@@ -145,6 +153,10 @@ impl Cluster {
             brokers,
             clients,
             network,
+            stalls: Stalls::default(),
+            topics: workload::topics(seed),
+            has_transactions: transactions::are_in(seed),
+            is_calm: false,
             rng,
             now: Duration::ZERO,
             clock,
@@ -331,7 +343,7 @@ impl Cluster {
     /// Whether another broker has everything that is committed, according to the metadata.
     fn others_have_everything(&self, id: i32) -> bool {
         self.newest_image().is_some_and(|image| {
-            every_partition(&image, |partition| {
+            every_partition(&image, &self.topics, |partition| {
                 let mut holders = partition.isr.iter().chain(&partition.elr);
                 holders.any(|holder| holder.get() != id)
             })
@@ -352,7 +364,7 @@ impl Cluster {
         nodes.len() == self.brokers.len()
             && nodes.iter().all(registered)
             && nodes.iter().all(|(_, node)| node.quorum.is_complete())
-            && every_partition(&image, |partition| {
+            && every_partition(&image, &self.topics, |partition| {
                 partition.leader.is_some()
                     && partition.isr.len() == partition.replicas.len()
                     && !partition.is_reassigning()
@@ -377,56 +389,19 @@ impl Cluster {
         let config = self.config(id);
         self.rot_small_file(id);
         event!("broker {id} starts");
+        let stalls = self.has_transactions.then(|| self.stalls.clone());
         let broker = self.broker(id);
         let (stop, stopped) = oneshot::channel();
         let status = broker.status.clone();
         set(&status, Status::Starting);
         broker.stop = Some(stop);
         broker.restart_at = None;
-        broker.machine.start(|host| process(config, host, status, stopped));
-    }
-
-    fn config(&self, id: i32) -> Config {
-        let voters = self.brokers.iter().take(3);
-        let voters = voters.map(|broker| format!("{}@{}:9093", broker.id, broker.machine.name));
-        let voters = voters.collect::<Vec<_>>().join(",");
-        let replication = self.brokers.len().min(3);
-        let in_sync = replication.div_ceil(2);
-        let name = broker_name(id);
-        let (roles, listeners) = if id <= 3 {
-            (
-                "broker,controller",
-                format!("PLAINTEXT://{name}:{CLIENT_PORT},CONTROLLER://{name}:9093"),
-            )
-        } else {
-            ("broker", format!("PLAINTEXT://{name}:{CLIENT_PORT}"))
-        };
-        let scrub = if self.bits_flip {
-            "millrace.scrub.interval.ms=1000\nlog.initial.task.delay.ms=500\n"
-        } else {
-            ""
-        };
-        // Often enough for some snapshots in the time of a run.
-        let snapshots = if self.small_files_rot {
-            "millrace.metadata.entries.between.snapshots=40\n"
-        } else {
-            ""
-        };
-        let text = format!(
-            "{scrub}{snapshots}process.roles={roles}\nnode.id={id}\nlisteners={listeners}\n\
-             controller.listener.names=CONTROLLER\ncontroller.quorum.voters={voters}\n\
-             log.dirs=/data\ndefault.replication.factor={replication}\n\
-             min.insync.replicas={in_sync}\nauto.create.topics.enable=false\n\
-             leader.imbalance.check.interval.seconds=5\n\
-             offsets.topic.num.partitions={OFFSETS_PARTITIONS}\noffsets.topic.segment.bytes=1048576\n\
-             group.initial.rebalance.delay.ms=200\ngroup.min.session.timeout.ms=500\n\
-             group.consumer.min.session.timeout.ms=500\n\
-             group.consumer.session.timeout.ms=3500\n\
-             group.consumer.min.heartbeat.interval.ms=50\n\
-             group.consumer.heartbeat.interval.ms=300\n"
-        );
-        let config = Config::parse(&text).expect("the simulation's own settings are valid");
-        Config { cluster_id: Some(CLUSTER_ID.to_owned()), ..config }
+        broker.machine.start(|mut host| {
+            if let Some(stalls) = stalls {
+                host.network = stalls.around(host.network, id);
+            }
+            process(config, host, status, stopped)
+        });
     }
 
     /// One step of time: what is due arrives, then every process runs.
@@ -515,15 +490,19 @@ impl Cluster {
 }
 
 /// Whether the topics of the workload are there and this holds for each of their partitions, and
-/// for those of the topic that groups keep their offsets in, once there is one.
-fn every_partition(image: &Image, holds: impl Fn(&Partition) -> bool) -> bool {
+/// for those of the internal topics, once they exist.
+fn every_partition(
+    image: &Image,
+    topics: &[&workload::Topic],
+    holds: impl Fn(&Partition) -> bool,
+) -> bool {
     let hold = |topic: &Arc<Topic>| {
         let mut partitions = image.partitions_of(topic.id);
         partitions.all(|(_, partition)| holds(partition))
     };
-    let mut topics = TOPICS.iter();
-    topics.all(|topic| image.topic_named(topic.name).is_some_and(hold))
+    topics.iter().all(|topic| image.topic_named(topic.name).is_some_and(hold))
         && image.topic_named(GROUP_OFFSETS).is_none_or(hold)
+        && image.topic_named(transactions::STATE).is_none_or(hold)
 }
 
 impl Drop for Cluster {

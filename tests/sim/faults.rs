@@ -17,6 +17,7 @@ mod partitioned;
 mod paused;
 mod power_lost;
 pub mod small_files_rot;
+mod stream_stalls;
 mod terminated;
 
 use std::time::Duration;
@@ -26,6 +27,7 @@ use rand::{Rng, SeedableRng};
 
 use crate::cluster::Cluster;
 use crate::trace::event;
+use crate::workload::transactions;
 
 /// Undoes a fault.
 pub type Heal = Box<dyn FnOnce(&mut Cluster)>;
@@ -96,11 +98,17 @@ pub const KINDS: &[Kind] = &[
     Kind { name: "clock wrong", weight: 2, loses_disks: false, strike: clock_wrong::strike },
 ];
 
+/// Every run with transactions has this kind too.
+const STALLS: Kind =
+    Kind { name: "stream stalls", weight: 5, loses_disks: false, strike: stream_stalls::strike };
+
 /// Draws faults and ends them.
 pub struct Weather {
     rng: StdRng,
-    /// The kinds of this run, as indexes into [`KINDS`], with their weights.
-    kinds: Vec<(usize, u32)>,
+    /// The kinds of this run.
+    kinds: Vec<&'static Kind>,
+    /// Faults, and the pauses between them, are this many times shorter than drawn.
+    haste: u32,
     next: Duration,
     pause: std::ops::Range<u64>,
     active: Vec<(Duration, Heal)>,
@@ -122,6 +130,8 @@ struct Rot {
 const KINDS_OF_A_RUN: std::ops::Range<usize> = 1..6;
 /// Milliseconds between two flips.
 const FLIP_PAUSE: std::ops::Range<u64> = 500..3000;
+/// See [`Weather::haste`].
+const LEAN_HASTE: u32 = 4;
 /// How many faults may last at the same time.
 const MOST_ACTIVE: usize = 4;
 
@@ -134,15 +144,19 @@ impl Weather {
         let mut kinds = Vec::new();
         for _ in 0..count {
             let place = places.swap_remove(rng.random_range(0..places.len()));
-            kinds.push((place, KINDS[place].weight));
+            kinds.push(place);
         }
         kinds.sort_unstable();
+        let mut kinds: Vec<&Kind> = kinds.into_iter().map(|place| &KINDS[place]).collect();
+        kinds.extend(transactions::are_in(seed).then_some(&STALLS));
+        let haste = if transactions::is_lean(seed) { LEAN_HASTE } else { 1 };
         let slowest = rng.random_range(800..5000);
-        let names: Vec<&str> = kinds.iter().map(|(place, _)| KINDS[*place].name).collect();
-        event!("faults of this run: {}", names.join(", "));
+        let names: Vec<&str> = kinds.iter().map(|kind| kind.name).collect();
+        event!("faults of this run, in 1/{haste} of the times named: {}", names.join(", "));
         Weather {
             rng,
             kinds,
+            haste,
             next: Duration::ZERO,
             pause: 200..slowest,
             active: Vec::new(),
@@ -154,8 +168,7 @@ impl Weather {
 
     /// Whether a broker may lose its disk in this run.
     pub fn loses_disks(&self) -> bool {
-        let mut kinds = self.kinds.iter().map(|(place, _)| &KINDS[*place]);
-        kinds.any(|kind| kind.loses_disks) || !self.rot.is_empty()
+        self.kinds.iter().any(|kind| kind.loses_disks) || !self.rot.is_empty()
     }
 
     /// Faults that have struck so far.
@@ -173,19 +186,26 @@ impl Weather {
         if now < self.next || self.active.len() >= MOST_ACTIVE || self.struck >= self.most {
             return;
         }
-        self.next = now + Duration::from_millis(self.rng.random_range(self.pause.clone()));
-        let total: u32 = self.kinds.iter().map(|(_, weight)| weight).sum();
+        self.next =
+            now + Duration::from_millis(self.rng.random_range(self.pause.clone())) / self.haste;
+        let total: u32 = self.kinds.iter().map(|kind| kind.weight).sum();
         let mut drawn = self.rng.random_range(0..total);
-        let place = self.kinds.iter().find(|(_, weight)| {
-            let here = drawn < *weight;
-            drawn = drawn.saturating_sub(*weight);
+        let kind = self.kinds.iter().find(|kind| {
+            let here = drawn < kind.weight;
+            drawn = drawn.saturating_sub(kind.weight);
             here
         });
-        let kind = &KINDS[place.expect("the draw is below the sum").0];
+        let kind = kind.expect("the draw is below the sum");
+        let planned: Vec<_> = cluster.brokers.iter().map(|broker| broker.restart_at).collect();
         if let Some(struck) = (kind.strike)(cluster, &mut self.rng) {
             event!("fault {}: {}", self.struck, struck.what);
             self.struck += 1;
-            self.active.push((now + struck.lasts, struck.heal));
+            self.active.push((now + struck.lasts / self.haste, struck.heal));
+        }
+        for (broker, before) in cluster.brokers.iter_mut().zip(planned) {
+            if broker.restart_at != before {
+                broker.restart_at = broker.restart_at.map(|at| now + (at - now) / self.haste);
+            }
         }
     }
 

@@ -1,24 +1,32 @@
 //! What must hold, one file each: some all the time, some in the end.
 
+mod aborted_is_never_seen;
 pub mod durable_survives;
 mod groups_keep_their_place;
 mod history_is_sound;
 mod images_agree;
 mod isr_has_what_is_committed;
+mod nothing_hangs;
 mod one_leader_an_epoch;
+mod one_outcome;
 mod replicas_are_identical;
+mod stable_stays_stable;
 mod stays_within_limits;
 mod watermarks_rise;
+mod whole_or_not_at_all;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use millrace_metadata::Image;
-use millrace_model::PartitionId;
+use millrace_model::{PartitionId, TopicId};
 use millrace_replication::ReplicaState;
 use millrace_server::node::Node;
 
 use crate::book::Book;
+use crate::book::transactions::Place;
 use crate::cluster::Cluster;
+use crate::workload::transactions;
 
 /// One broker at one moment.
 pub struct BrokerView {
@@ -40,6 +48,12 @@ pub struct View {
     pub brokers: Vec<BrokerView>,
     /// Connections between all machines.
     pub connections: usize,
+    /// The time since the beginning.
+    pub now: Duration,
+    /// Whether all faults and their effects are over.
+    pub is_calm: bool,
+    /// The topics that transactions write to.
+    transactional: Vec<(TopicId, &'static str)>,
 }
 
 impl View {
@@ -52,7 +66,27 @@ impl View {
             node,
             damaged: cluster.is_damaged(id),
         });
-        View { brokers: brokers.collect(), connections: cluster.network.connection_count() }
+        let image = cluster.has_transactions.then(|| cluster.newest_image()).flatten();
+        let with_id = |name| Some((image.as_ref()?.topic_named(name)?.id, name));
+        View {
+            brokers: brokers.collect(),
+            connections: cluster.network.connection_count(),
+            now: cluster.now,
+            is_calm: cluster.is_calm,
+            transactional: transactions::topic_names().filter_map(with_id).collect(),
+        }
+    }
+
+    /// The replicas of the partitions that transactions write to.
+    pub fn transactional_replicas(
+        &self,
+    ) -> impl Iterator<Item = (&BrokerView, Place, PartitionId, &ReplicaState)> {
+        self.brokers.iter().flat_map(move |broker| {
+            broker.replicas.iter().filter_map(move |(id, state)| {
+                let (_, name) = self.transactional.iter().find(|(topic, _)| *topic == id.topic)?;
+                Some((broker, (*name, id.index), *id, state))
+            })
+        })
     }
 
     /// The newest metadata that any broker has.
@@ -80,16 +114,26 @@ pub trait Invariant {
     }
 }
 
-/// All of them, by name.
-pub fn all() -> Vec<(&'static str, Box<dyn Invariant>)> {
-    vec![
-        ("history is sound", Box::new(history_is_sound::Check)),
-        ("groups keep their place", Box::new(groups_keep_their_place::Check)),
+/// Those for the run of this seed, by name.
+pub fn all(seed: u64) -> Vec<(&'static str, Box<dyn Invariant>)> {
+    let mut all: Vec<(_, Box<dyn Invariant>)> = vec![
         ("one leader an epoch", Box::<one_leader_an_epoch::Check>::default()),
         ("the ISR has what is committed", Box::new(isr_has_what_is_committed::Check)),
         ("high watermarks rise", Box::<watermarks_rise::Check>::default()),
         ("images agree", Box::<images_agree::Check>::default()),
-        ("replicas are identical", Box::new(replicas_are_identical::Check)),
         ("everything stays within its limits", Box::new(stays_within_limits::Check)),
-    ]
+    ];
+    if !transactions::is_lean(seed) {
+        all.push(("history is sound", Box::new(history_is_sound::Check)));
+        all.push(("groups keep their place", Box::new(groups_keep_their_place::Check)));
+        all.push(("replicas are identical", Box::new(replicas_are_identical::Check)));
+    }
+    if transactions::are_in(seed) {
+        all.push(("one outcome", Box::<one_outcome::Check>::default()));
+        all.push(("aborted is never seen", Box::new(aborted_is_never_seen::Check)));
+        all.push(("whole or not at all", Box::new(whole_or_not_at_all::Check)));
+        all.push(("stable stays stable", Box::<stable_stays_stable::Check>::default()));
+        all.push(("nothing hangs", Box::<nothing_hangs::Check>::default()));
+    }
+    all
 }

@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use crate::run::Alone;
+use crate::soak::fresh_seed;
+use crate::workload::transactions::{FIRST_LEAN_SEED, is_lean};
 
 /// What is to be done.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,6 +48,8 @@ pub struct Options {
     pub most_faults: Option<usize>,
     /// The only fault.
     pub alone: Option<Alone>,
+    /// The scenario that a run of one seed plays.
+    pub scenario: Option<String>,
 }
 
 /// What it may say.
@@ -55,7 +59,8 @@ sim --seed N [--aloud]          one seed; --faults K leaves out all faults after
                                 --deaf-controller all but that the controller receives nothing,
                                 --slow-disk all but that a disk is slow
 sim --seed N --shrink           looks for the fewest faults with which it fails
-sim --soak MINUTES [--seeds N] [--from N] [--jobs N]
+sim --soak MINUTES [--seeds N] [--from N] [--jobs N] [--lean]
+sim --scenario NAME [--seed N]  one scenario of transactions
 sim --planted [NAME] [--seeds N] all planted bugs, or one; with --seed N: that seed with that bug";
 
 impl Options {
@@ -68,7 +73,7 @@ impl Options {
         let (mut seed, mut soak, mut from, mut jobs) = (None, None, None, 1);
         let (mut planted, mut seeds, mut filter) = (None, None, None);
         let (mut aloud, mut most_faults, mut alone) = (false, None, None);
-        let mut shrink = false;
+        let (mut shrink, mut lean, mut scenario) = (false, false, None);
         while let Some(word) = words.next() {
             let mut number = |what: &str| -> Result<u64, String> {
                 let value = words.next().and_then(|word| word.parse().ok());
@@ -83,6 +88,8 @@ impl Options {
                 "--faults" => most_faults = usize::try_from(number("--faults")?).ok(),
                 "--test-threads" => _ = number("--test-threads")?,
                 "--aloud" => aloud = true,
+                "--lean" => lean = true,
+                "--scenario" => scenario = words.next(),
                 "--shrink" => shrink = true,
                 "--deaf-controller" => alone = Some(Alone::DeafController),
                 "--slow-disk" => alone = Some(Alone::SlowDisk),
@@ -96,6 +103,11 @@ impl Options {
                 name => filter = Some(name.to_owned()),
             }
         }
+        if lean || scenario.is_some() {
+            let to_lean = |seed| if is_lean(seed) { seed } else { FIRST_LEAN_SEED + seed };
+            seed = seed.or_else(|| scenario.is_some().then_some(0)).map(to_lean);
+            from = Some(to_lean(from.unwrap_or_else(fresh_seed)));
+        }
         let task = match (seed, soak, &planted) {
             (Some(seed), _, _) if shrink => Task::Shrink(seed),
             (Some(seed), _, _) => Task::Seed(seed),
@@ -106,6 +118,6 @@ impl Options {
             },
             (None, None, None) => Task::Cases(filter),
         };
-        Ok(Options { task, aloud, planted, most_faults, alone })
+        Ok(Options { task, aloud, planted, most_faults, alone, scenario })
     }
 }

@@ -2,13 +2,15 @@
 //!
 //! Each is looked for by the same workload, faults and invariants as everything else, seed after
 //! seed from 1 on. Seeds that a sound build does not survive would prove nothing, so the seeds used
-//! here are among those that `tests/run sim` runs without a bug.
+//! here are among those that `tests/run sim` runs without a bug. A bug in transactions is looked for
+//! in the scenario that names it.
 #![allow(clippy::print_stdout, reason = "this is the report")]
 
 use std::process::ExitCode;
 
 use millrace_model::Planted;
 
+use crate::workload::transactions::{FIRST_LEAN_SEED, FIRST_MIXED_SEED, scenarios};
 use crate::{child, invariants};
 
 /// Plants the bug of this name on this thread.
@@ -37,15 +39,20 @@ pub struct Found {
     pub how: Option<String>,
 }
 
-/// Looks for a bug in the seeds from 1 on.
+/// Looks for a bug in the seeds from 1 on, or in its scenario.
 pub fn look_for(name: &str, most_seeds: u64) -> Found {
-    for seed in 1..=most_seeds {
-        let outcome = child::run(seed, &["--planted", name]);
+    let is_named = |bug: &Planted| format!("{bug:?}") == name;
+    let scenario = scenarios::ALL.iter().find(|(_, bugs, _)| bugs.iter().any(is_named));
+    let mut arguments = vec!["--planted", name];
+    arguments.extend(scenario.into_iter().flat_map(|(scenario, ..)| ["--scenario", scenario]));
+    let first = if scenario.is_some() { FIRST_LEAN_SEED } else { 1 };
+    for (seeds, seed) in (1..=most_seeds).zip(first..) {
+        let outcome = child::run(seed, &arguments);
         if !outcome.sound {
             let mark = format!("seed {seed} failed: ");
             let line = outcome.report.lines().find_map(|line| line.strip_prefix(&mark));
             let how = line.unwrap_or("it did not end").to_owned();
-            return Found { seeds: seed, how: Some(how) };
+            return Found { seeds, how: Some(how) };
         }
     }
     Found { seeds: most_seeds, how: None }
@@ -73,7 +80,7 @@ pub fn run(most_seeds: u64, filter: Option<&str>) -> ExitCode {
 
 /// The invariant that spoke, or the beginning of whatever else was found.
 fn in_short(how: &str) -> String {
-    let invariants = invariants::all();
+    let invariants = invariants::all(FIRST_MIXED_SEED);
     let spoke = invariants
         .iter()
         .find(|(name, _)| how.strip_prefix(name).is_some_and(|rest| rest.starts_with(':')));

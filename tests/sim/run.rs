@@ -4,6 +4,9 @@
 //! time everything must be whole again; then the load ends, everything is read back, and what was
 //! seen is judged.
 
+#[path = "run_transactions.rs"] // The script `run` has the name of this module's folder.
+mod transactions;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
@@ -18,6 +21,7 @@ use crate::cluster::{Cluster, Size, broker_name};
 use crate::faults::{Weather, bits_flip};
 use crate::invariants::{self, Invariant, View};
 use crate::trace::event;
+use crate::workload::transactions::is_lean;
 use crate::workload::{self, Client, GROUPS, Stage, TOPICS};
 use crate::{cases, planted, rot, seal, trace};
 
@@ -34,6 +38,8 @@ pub struct Plan {
     pub planted: Option<String>,
     /// Nothing goes wrong but this.
     pub alone: Option<Alone>,
+    /// The name of a scenario, which takes the place of load and faults.
+    pub scenario: Option<String>,
 }
 
 /// What goes wrong for a while where nothing else does.
@@ -54,6 +60,8 @@ pub struct Figures {
     pub simulated: Duration,
     /// Records that were acknowledged.
     pub acked: u64,
+    /// Transactions that began, and those of them that were committed.
+    pub transactions: (usize, usize),
     /// Faults that struck.
     pub faults: usize,
     /// Segments that arrived.
@@ -78,7 +86,9 @@ impl fmt::Display for Figures {
             self.faults,
             self.acked,
             self.segments
-        )
+        )?;
+        let (begun, committed) = self.transactions;
+        write!(out, ", {committed} of {begun} transactions committed")
     }
 }
 
@@ -86,6 +96,8 @@ impl fmt::Display for Figures {
 const FORMATION: Duration = Duration::from_secs(20);
 /// How long it is under load and faults; an unoptimized build shows only that it can.
 const TROUBLE: Duration = Duration::from_secs(if cases::OPTIMIZED { 20 } else { 3 });
+/// The same for a lean seed.
+const LEAN_TROUBLE: Duration = Duration::from_secs(4);
 /// How long everything may take to be whole again when the faults are over, load going on.
 const HEALING: Duration = Duration::from_secs(40);
 /// How long the others may take to replace a broker that receives nothing.
@@ -148,12 +160,12 @@ pub fn run(plan: &Plan) -> Result<Figures, String> {
     if let Some(name) = &plan.planted {
         planted::plant(name)?;
     }
-    let size = Size { brokers: 3, clients: 2 };
+    let size = Size { brokers: 3, clients: if is_lean(plan.seed) { 1 } else { 2 } };
     let mut run = Run {
         cluster: Cluster::new(plan.seed, size),
         book: SharedBook::default(),
         stage: watch::Sender::new(Stage::Load),
-        invariants: invariants::all(),
+        invariants: invariants::all(plan.seed),
         looked: Duration::ZERO,
     };
     let most_faults = match plan.alone {
@@ -162,45 +174,25 @@ pub fn run(plan: &Plan) -> Result<Figures, String> {
     };
     let mut weather = Weather::new(plan.seed, most_faults);
     note_draws(&mut run.book.open(), plan.seed, &weather);
-    run.form()?;
-    run.load();
-    if let Some(alone) = plan.alone {
-        run.suffer(alone, plan.seed)?;
+    run.form(plan.seed)?;
+    match &plan.scenario {
+        Some(name) => run.play(name)?,
+        None => run.endure(plan, &mut weather)?,
     }
-    let end = run.cluster.now + TROUBLE;
-    while run.cluster.now < end {
-        weather.blow(&mut run.cluster);
-        run.step()?;
+    if !is_lean(plan.seed) {
+        run.read_back()?;
     }
-    weather.clear(&mut run.cluster);
-    run.until("everything to be whole", HEALING, |run| {
-        run.cluster.is_whole() && run.cluster.is_mended()
-    })?;
-    event!("everything is whole again");
-    run.progress(HEALING)?;
-    run.reach(Stage::Drain);
-    let end = run.cluster.now + DRAIN;
-    while run.cluster.now < end {
-        run.step()?;
+    if run.cluster.has_transactions {
+        run.conclude_transactions()?;
     }
-    // Data in a kernel's buffers would otherwise arrive after everything has been read back.
-    run.until("what was sent to arrive", ARRIVING, |run| {
-        run.book.open().under_way == 0 && !run.cluster.network.is_retransmitting()
-    })?;
-    run.until("replicas to be alike", SETTLING, |run| run.is_settled())?;
-    run.until("groups to have read everything", CATCHING_UP, |run| run.unread().is_empty())?;
-    run.reach(Stage::ReadBack);
-    let all = TOPICS.iter().map(|topic| topic.partitions).sum::<i32>();
-    run.until("everything to be read back", READING, |run| {
-        run.book.open().finished.len() == usize::try_from(all).unwrap_or(0)
-    })?;
     run.judge()?;
     trace::fold(run.cluster.network.digest());
-    let acked = run.book.open().acked;
+    let book = run.book.open();
     Ok(Figures {
         digest: trace::digest(),
         simulated: run.cluster.now,
-        acked,
+        acked: book.acked,
+        transactions: (book.transactions.all.len(), book.transactions.committed().len()),
         faults: weather.struck(),
         segments: run.cluster.network.delivered_segments(),
     })
@@ -208,17 +200,59 @@ pub fn run(plan: &Plan) -> Result<Figures, String> {
 
 impl Run {
     /// Starts the brokers and makes the topics.
-    fn form(&mut self) -> Result<(), String> {
+    fn form(&mut self, seed: u64) -> Result<(), String> {
         for place in 0..self.cluster.brokers.len() {
             let id = self.cluster.brokers[place].id;
             self.cluster.start(id);
         }
         let client = self.client();
-        self.cluster.clients[0].start(|host| async move { client(host).prepare().await });
-        self.until("the cluster to form", FORMATION, |run| run.cluster.is_whole())?;
+        self.cluster.clients[0].start(|host| async move { client(host).prepare(seed).await });
+        self.until("the cluster to form", FORMATION, |run| {
+            run.cluster.is_whole() && (!run.cluster.has_transactions || run.knows_leaders())
+        })?;
         event!("the cluster is there");
         self.cluster.clients[0].kill();
         Ok(())
+    }
+
+    /// Load and faults, until everything is whole again.
+    fn endure(&mut self, plan: &Plan, weather: &mut Weather) -> Result<(), String> {
+        self.load(plan.seed);
+        if let Some(alone) = plan.alone {
+            self.suffer(alone, plan.seed)?;
+        }
+        let end = self.cluster.now + if is_lean(plan.seed) { LEAN_TROUBLE } else { TROUBLE };
+        while self.cluster.now < end {
+            weather.blow(&mut self.cluster);
+            self.step()?;
+        }
+        weather.clear(&mut self.cluster);
+        self.until("everything to be whole", HEALING, |run| {
+            run.cluster.is_whole() && run.cluster.is_mended()
+        })?;
+        event!("everything is whole again");
+        Ok(())
+    }
+
+    /// Ends the load, and reads the topics without transactions back.
+    fn read_back(&mut self) -> Result<(), String> {
+        self.progress(HEALING)?;
+        self.reach(Stage::Drain);
+        let end = self.cluster.now + DRAIN;
+        while self.cluster.now < end {
+            self.step()?;
+        }
+        // Data in a kernel's buffers would otherwise arrive after everything has been read back.
+        self.until("what was sent to arrive", ARRIVING, |run| {
+            run.book.open().under_way == 0 && !run.cluster.network.is_retransmitting()
+        })?;
+        self.until("replicas to be alike", SETTLING, |run| run.is_settled())?;
+        self.until("groups to have read everything", CATCHING_UP, |run| run.unread().is_empty())?;
+        self.reach(Stage::ReadBack);
+        let all = TOPICS.iter().map(|topic| topic.partitions).sum::<i32>();
+        self.until("everything to be read back", READING, |run| {
+            run.book.open().finished.len() == usize::try_from(all).unwrap_or(0)
+        })
     }
 
     fn client(&self) -> impl FnOnce(millrace_host::Host) -> Client + Send + 'static {
@@ -227,11 +261,11 @@ impl Run {
         move |host| Client::new(host, bootstrap, book, stage)
     }
 
-    fn load(&mut self) {
+    fn load(&mut self, seed: u64) {
         for number in 0..self.cluster.clients.len() {
             let client = self.client();
             let machine = &mut self.cluster.clients[number];
-            machine.start(|host| async move { client(host).work(number == 0).await });
+            machine.start(|host| async move { client(host).work(seed, number == 0).await });
         }
     }
 
@@ -254,6 +288,7 @@ impl Run {
         let mut findings = std::mem::take(&mut self.cluster.findings);
         findings.append(&mut self.book.open().findings);
         let view = View::of(&self.cluster);
+        transactions::note_leaders(&view, &mut self.book.open().transactions);
         for (name, invariant) in &mut self.invariants {
             let found = invariant.watch(&view).into_iter();
             findings.extend(found.map(|what| format!("{name}: {what}")));

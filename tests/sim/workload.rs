@@ -6,6 +6,7 @@ mod groups;
 mod moves;
 mod pipelines;
 mod producers;
+pub mod transactions;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -59,7 +60,7 @@ pub struct Topic {
     pub configs: &'static [(&'static str, &'static str)],
 }
 
-/// All of them: 12 partitions.
+/// Those without transactions: 12 partitions.
 pub const TOPICS: &[Topic] = &[
     Topic {
         name: "exact",
@@ -80,6 +81,12 @@ pub const TOPICS: &[Topic] = &[
         configs: &[("min.insync.replicas", "1")],
     },
 ];
+
+/// The topics in the run of this seed.
+pub fn topics(seed: u64) -> Vec<&'static Topic> {
+    let plain = TOPICS.iter().filter(|_| !transactions::is_lean(seed));
+    plain.chain(transactions::TOPICS.iter().filter(|_| transactions::are_in(seed))).collect()
+}
 
 /// Where the workload stands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -135,9 +142,9 @@ impl Client {
     }
 
     /// Makes the topics; gives up never.
-    pub async fn prepare(self) {
+    pub async fn prepare(self, seed: u64) {
         let cluster = self.cluster("prepare");
-        for topic in TOPICS {
+        for topic in topics(seed) {
             let configs = topic.configs.iter();
             let mut configs: BTreeMap<String, String> =
                 configs.map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
@@ -145,7 +152,7 @@ impl Client {
                 // Where one replica is enough, its disk may be the only one with everything.
                 configs.remove("min.insync.replicas");
             }
-            if self.book.open().bits_flip {
+            if self.book.open().bits_flip && TOPICS.iter().any(|it| it.name == topic.name) {
                 configs.insert("segment.ms".to_owned(), CLOSED_SOON_MS.to_owned());
             }
             let new = NewTopic {
@@ -162,10 +169,19 @@ impl Client {
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
         }
+        if transactions::are_in(seed) {
+            transactions::prepare(&cluster).await;
+        }
     }
 
     /// Starts everything that a client machine does.
-    pub async fn work(self, administers: bool) {
+    pub async fn work(self, seed: u64, administers: bool) {
+        if administers && transactions::are_in(seed) {
+            transactions::spawn(&self);
+        }
+        if transactions::is_lean(seed) {
+            return;
+        }
         for (number, topic) in TOPICS.iter().enumerate() {
             let tasks = &self.host.tasks;
             let part = number as u64 * 10;

@@ -9,7 +9,6 @@ use rand::rngs::StdRng;
 use super::{Struck, seconds};
 use crate::cluster::Cluster;
 use crate::rot;
-use crate::workload::TOPICS;
 
 /// The fields that no checksum covers: base offset, length, leader epoch, magic. They are a
 /// hundredth of a batch, and get a quarter of the flips.
@@ -21,7 +20,10 @@ pub fn strike(cluster: &mut Cluster, rng: &mut StdRng) -> Option<Struck> {
 }
 
 fn batch(cluster: &mut Cluster, rng: &mut StdRng, id: i32) -> Option<Struck> {
-    let topic = &TOPICS[rng.random_range(0..TOPICS.len())];
+    // A compacted log may be repaired without the batch.
+    let mut topics = cluster.topics.clone();
+    topics.retain(|topic| !topic.configs.contains(&("cleanup.policy", "compact")));
+    let topic = topics[rng.random_range(0..topics.len())];
     let partition = rng.random_range(0..topic.partitions);
     let mut batches = rot::committed(&cluster.broker(id).machine.disk, topic.name, partition);
     if batches.is_empty() {

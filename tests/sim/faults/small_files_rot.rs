@@ -36,7 +36,11 @@ pub fn before_start(disk: &SimDisk, seed: u64) -> Option<String> {
     let mut rng = StdRng::seed_from_u64(seed);
     let kinds = small_files::KINDS;
     let kind = kinds[rng.random_range(0..kinds.len())];
-    flip(disk, &small_files::of_kind(disk, kind), &mut rng)
+    let changed = flip(disk, &small_files::of_kind(disk, kind), &mut rng);
+    // Only runs with transactions have such files.
+    let kind = if rng.random() { ".txnindex" } else { ".txncrc" };
+    let further = flip(disk, &small_files::of_kind(disk, kind), &mut rng);
+    changed.into_iter().chain(further).reduce(|one, other| format!("{one} and {other}"))
 }
 
 fn flip(disk: &SimDisk, files: &[SmallFile], rng: &mut StdRng) -> Option<String> {

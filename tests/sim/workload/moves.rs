@@ -51,6 +51,16 @@ async fn move_one(cluster: &ClusterClient, rng: &mut StdRng) -> Result<(), Clien
     let mut brokers = vec![1, 2, 3];
     brokers.shuffle(rng);
     brokers.truncate(rng.random_range(2..4));
+    reassign(cluster, topic, partition_index, rng.random_bool(GOES_ON).then_some(brokers)).await
+}
+
+/// Gives a partition these replicas; `None` cancels its move.
+pub async fn reassign(
+    cluster: &ClusterClient,
+    topic: &str,
+    partition_index: i32,
+    replicas: Option<Vec<i32>>,
+) -> Result<(), ClientError> {
     let request = AlterPartitionReassignmentsRequest {
         timeout_ms: i32::try_from(ANSWER.as_millis()).unwrap_or(i32::MAX),
         allow_replication_factor_change: true,
@@ -58,7 +68,7 @@ async fn move_one(cluster: &ClusterClient, rng: &mut StdRng) -> Result<(), Clien
             name: topic.to_owned(),
             partitions: vec![ReassignablePartition {
                 partition_index,
-                replicas: rng.random_bool(GOES_ON).then_some(brokers),
+                replicas,
                 ..ReassignablePartition::default()
             }],
             ..ReassignableTopic::default()

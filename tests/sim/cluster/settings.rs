@@ -1,0 +1,62 @@
+//! The properties of a simulated broker.
+
+use millrace_server::Config;
+
+use super::{CLIENT_PORT, Cluster, OFFSETS_PARTITIONS, broker_name};
+use crate::workload::transactions::STATE_PARTITIONS;
+
+/// The cluster's identity; Kafka's form of it is 22 characters of base64.
+const CLUSTER_ID: &str = "c2ltdWxhdGVkLWNsdXN0cg";
+
+impl Cluster {
+    pub(super) fn config(&self, id: i32) -> Config {
+        let voters = self.brokers.iter().take(3);
+        let voters = voters.map(|broker| format!("{}@{}:9093", broker.id, broker.machine.name));
+        let voters = voters.collect::<Vec<_>>().join(",");
+        let replication = self.brokers.len().min(3);
+        let in_sync = replication.div_ceil(2);
+        let name = broker_name(id);
+        let (roles, listeners) = if id <= 3 {
+            (
+                "broker,controller",
+                format!("PLAINTEXT://{name}:{CLIENT_PORT},CONTROLLER://{name}:9093"),
+            )
+        } else {
+            ("broker", format!("PLAINTEXT://{name}:{CLIENT_PORT}"))
+        };
+        let scrub = if self.bits_flip {
+            "millrace.scrub.interval.ms=1000\nlog.initial.task.delay.ms=500\n"
+        } else {
+            ""
+        };
+        // Often enough for some snapshots in the time of a run.
+        let snapshots = if self.small_files_rot {
+            "millrace.metadata.entries.between.snapshots=40\n"
+        } else {
+            ""
+        };
+        let transactions = if self.has_transactions {
+            "log.cleaner.backoff.ms=200\nlog.cleaner.dedupe.buffer.size=1048576\n\
+             replica.high.watermark.checkpoint.interval.ms=1000\n"
+        } else {
+            ""
+        };
+        let text = format!(
+            "{scrub}{snapshots}{transactions}\
+             transaction.state.log.num.partitions={STATE_PARTITIONS}\n\
+             process.roles={roles}\nnode.id={id}\nlisteners={listeners}\n\
+             controller.listener.names=CONTROLLER\ncontroller.quorum.voters={voters}\n\
+             log.dirs=/data\ndefault.replication.factor={replication}\n\
+             min.insync.replicas={in_sync}\nauto.create.topics.enable=false\n\
+             leader.imbalance.check.interval.seconds=5\n\
+             offsets.topic.num.partitions={OFFSETS_PARTITIONS}\noffsets.topic.segment.bytes=1048576\n\
+             group.initial.rebalance.delay.ms=200\ngroup.min.session.timeout.ms=500\n\
+             group.consumer.min.session.timeout.ms=500\n\
+             group.consumer.session.timeout.ms=3500\n\
+             group.consumer.min.heartbeat.interval.ms=50\n\
+             group.consumer.heartbeat.interval.ms=300\n"
+        );
+        let config = Config::parse(&text).expect("the simulation's own settings are valid");
+        Config { cluster_id: Some(CLUSTER_ID.to_owned()), ..config }
+    }
+}

@@ -1,0 +1,68 @@
+//! The parts of a run that concern transactions.
+
+use std::sync::Arc;
+
+use millrace_replication::Role;
+
+use super::{ARRIVING, HEALING, READING, Run, SETTLING};
+use crate::book::transactions::{Leader, TransactionBook};
+use crate::invariants::View;
+use crate::workload::Stage;
+use crate::workload::transactions::{self, scenarios};
+
+impl Run {
+    /// Plays the scenario of this name.
+    pub(super) fn play(&mut self, name: &str) -> Result<(), String> {
+        let scenario = scenarios::ALL.iter().find(|(known, ..)| *known == name);
+        let (.., steps) = scenario.ok_or_else(|| format!("{name} is no scenario"))?;
+        let (client, stalls) = (self.client(), self.cluster.stalls.clone());
+        self.book.open().under_way += 1;
+        self.cluster.clients[0].start(|host| scenarios::play(client(host), stalls, steps));
+        self.until("the scenario to end", SETTLING, |run| run.book.open().under_way == 0)
+    }
+
+    /// Lets the open transactions end by themselves. Then each id begins anew, and all is read back.
+    pub(super) fn conclude_transactions(&mut self) -> Result<(), String> {
+        self.reach(Stage::ReadBack);
+        self.until("producers to stop", ARRIVING, |run| run.book.open().under_way == 0)?;
+        self.until("what was sent to arrive", HEALING, |run| {
+            !run.cluster.network.is_retransmitting() && run.cluster.is_whole()
+        })?;
+        self.cluster.is_calm = true;
+        self.until("all transactions to end", SETTLING, |run| {
+            let view = View::of(&run.cluster);
+            view.transactional_replicas().all(|(.., state)| state.last_stable == state.log_end)
+        })?;
+        let client = self.client();
+        self.book.open().under_way += 1;
+        self.cluster.clients[0].kill();
+        self.cluster.clients[0].start(|host| transactions::conclude(client(host)));
+        self.until("each id to commit again", READING, |run| run.book.open().under_way == 0)
+    }
+
+    /// Whether clients can find the leader of each partition.
+    pub(super) fn knows_leaders(&self) -> bool {
+        let (view, book) = (View::of(&self.cluster), self.book.open());
+        let leaders = &book.transactions.leaders;
+        transactions::topic_names().all(|name| {
+            let topic = view.newest().and_then(|image| image.topic_named(name));
+            topic.is_some_and(|it| {
+                (0..it.partitions).all(|index| leaders.contains_key(&(name, index)))
+            })
+        })
+    }
+}
+
+/// Tells clients the newest leaders.
+pub(super) fn note_leaders(view: &View, book: &mut TransactionBook) {
+    for (broker, place, id, state) in view.transactional_replicas() {
+        let epoch = state.leader_epoch;
+        if state.role == (Role::Leader { serving: true })
+            && book.leaders.get(&place).is_none_or(|known| known.epoch <= epoch)
+            && let Some(replica) = broker.node.broker().replicas.get(id)
+        {
+            let (replicas, replica) = (state.replicas.clone(), Arc::downgrade(&replica));
+            book.leaders.insert(place, Leader { broker: broker.id, epoch, replicas, replica });
+        }
+    }
+}
