@@ -114,6 +114,17 @@ async fn key_stores_open_as_keytool_and_openssl_write_them() {
     }
 }
 
+#[tokio::test]
+async fn keys_of_p384_and_ed25519_serve_both_sides() {
+    for name in ["p384", "ed25519"] {
+        for protocol in PROTOCOLS {
+            let more = format!("client.auth=required;enabled.protocols={protocol}");
+            let tls = load(&(owning(name, name) + &trusting(name) + &more)).unwrap();
+            assert_eq!(meet(&tls, &tls).await, [format!("ok CN={name}"), "ok".into()], "{more}");
+        }
+    }
+}
+
 #[test]
 fn trust_stores_open_as_keytool_and_openssl_write_them() {
     let read = |name| Certificate::read_all(&file(name)).unwrap();
