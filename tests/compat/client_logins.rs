@@ -65,6 +65,12 @@ fn check(bench: &mut Bench, client: Client) {
         let is_right = match expected {
             Served => found == "ok",
             Denied => found.starts_with("denied:"),
+            // This client drops an answer that it reads together with the end of the connection.
+            Refused(_)
+                if client == Client::KafkaPython && found.ends_with("socket disconnected") =>
+            {
+                found.starts_with("refused:")
+            }
             Refused(words) => {
                 found.starts_with("refused:")
                     && found.to_lowercase().contains(&words.to_lowercase())

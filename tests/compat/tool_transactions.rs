@@ -135,6 +135,11 @@ fn dumped(line: &str) -> Option<String> {
             line.split(name).map(|part| part.trim_start_matches(|c: char| c.is_ascii_digit()));
         line = parts.collect::<Vec<_>>().join(&format!("{name}N"));
     }
+    // What docs/differences.md says of `__transaction_state`.
+    line = line.replace(r#""previousProducerId":N,"#, "");
+    if line.contains(r#""transactionStatus":0"#) {
+        line = line.replace("N-1", "N").replace(r#","clientTransactionVersion":2"#, "");
+    }
     Some(line + "\n")
 }
 

@@ -55,7 +55,7 @@ def connect(login: Login, log: Log) -> KafkaProducer:
         try:
             return KafkaProducer(**settings_of(login), bootstrap_timeout_ms=limit_ms, retries=0, enable_idempotence=False)
         except KafkaTimeoutError:
-            if refusal := log.find("SaslAuthenticationFailed", "UnsupportedSaslMechanism", "ALERT"):
+            if refusal := log.find("SaslAuthenticationFailed", "UnsupportedSaslMechanism", "ALERT", "socket disconnected"):
                 raise PermissionError(refusal) from None
     raise KafkaTimeoutError(log.find("failed"))
 

@@ -37,6 +37,9 @@ def write() -> None:
     member.subscribe([INPUT.topic])
     while not member.assignment():
         member.poll(200)
+    # If a poll ends during its OffsetFetch, the client gives that old answer to the next call.
+    member.position(INPUT)
+    assert member.committed(INPUT) is None
     begin(first, member, "committed", 1)
     first.commit_transaction()
     print_offset(member)
