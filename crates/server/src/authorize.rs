@@ -137,10 +137,11 @@ impl Authorizer {
         Checks::new(self, subject)
     }
 
-    /// Whether a connection may speak the protocol of nodes, which needs ClusterAction.
+    /// Whether a connection may speak the protocol of nodes, which needs ClusterAction. The caller
+    /// reports a refusal.
     pub async fn admits_node(self: &Arc<Self>, image: &Image, requester: &Requester) -> bool {
         let checks = self.checks(|| (requester.clone(), image.acls().clone()));
-        checks.one(Action::on_cluster(Operation::ClusterAction), Denials::Audited).await.is_ok()
+        checks.one(Action::on_cluster(Operation::ClusterAction), Denials::Silent).await.is_ok()
     }
 
     /// Checks Read or Write for the data path. If `permits` has the answer, this allocates and locks

@@ -8,3 +8,4 @@ mod bench;
 mod matrix;
 mod policy_service;
 mod requests;
+mod two_nodes;

@@ -195,3 +195,13 @@ async fn an_address_above_its_rate_is_disconnected() {
         assert_eq!(wire.receive_frame().await.is_some(), number <= 10, "connection {number}");
     }
 }
+
+#[test]
+fn a_quota_callback_stops_the_start() {
+    let text = "process.roles=broker,controller\nnode.id=1\n\
+        controller.quorum.voters=1@127.0.0.1:9093\ncontroller.listener.names=CONTROLLER\n\
+        listeners=PLAINTEXT://127.0.0.1:9092,CONTROLLER://127.0.0.1:9093\n\
+        client.quota.callback.class=a.B";
+    let why = millrace_server::Config::parse(text).err().unwrap().to_string();
+    assert!(why.contains("client.quota.callback.class"), "{why}");
+}

@@ -167,9 +167,11 @@ impl Case {
     fn passes(&self, answer: &Answer, version: i16) -> bool {
         if self.variant == "follower" {
             // Followers have a protocol of their own, so even with the right they get no records.
-            // The field for the error came with version 7.
-            let errors: &[i16] = if version < 7 { &[] } else { &[31] };
-            return answer.errors() == errors && answer.shows("responses: []");
+            // Before version 7 only partitions have an error field.
+            return match version {
+                ..7 => answer.errors() == [29],
+                _ => answer.errors() == [31] && answer.shows("responses: []"),
+            };
         }
         let is_complete = |(_, denial): &(Right, Denial)| match denial {
             Denial::Fails(_) => true,

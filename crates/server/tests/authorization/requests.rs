@@ -211,6 +211,7 @@ fn of_cluster(name: (&str, &str), v: i16, _: Uuid) -> Option<Call> {
         ("DescribeQuorum", "") => {
             call!(DescribeQuorum v; topics[topic_name = "__cluster_metadata", partitions[]])
         }
+        ("UnregisterBroker", "") => call!(UnregisterBroker v; broker_id: 9),
         ("UpdateFeatures", "") => call!(UpdateFeatures v;
             feature_updates[feature = "group.version", max_version_level: 1]),
         ("DescribeCluster", "") => {

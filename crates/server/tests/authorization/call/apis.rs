@@ -116,6 +116,8 @@ apis! {
     SyncGroup: sync_group_request::SyncGroupRequest, sync_group_response::SyncGroupResponse;
     TxnOffsetCommit: txn_offset_commit_request::TxnOffsetCommitRequest,
         txn_offset_commit_response::TxnOffsetCommitResponse;
+    UnregisterBroker: unregister_broker_request::UnregisterBrokerRequest,
+        unregister_broker_response::UnregisterBrokerResponse;
     UpdateFeatures: update_features_request::UpdateFeaturesRequest,
         update_features_response::UpdateFeaturesResponse;
     WriteTxnMarkers: write_txn_markers_request::WriteTxnMarkersRequest,
