@@ -25,6 +25,8 @@ mod quotas;
 mod records;
 #[path = "metadata/releases.rs"]
 mod releases;
+#[path = "metadata/security_limits.rs"]
+mod security_limits;
 #[path = "metadata/settings.rs"]
 mod settings;
 #[path = "metadata/topics.rs"]

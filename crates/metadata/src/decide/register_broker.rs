@@ -61,6 +61,7 @@ pub fn register_broker(
             return refuse(ErrorCode::DuplicateBrokerRegistration, why);
         }
         check_directories(image, registration)?;
+        super::releases::check_transactions(&draft.image, &registration.features)?;
         draft.admit_release(&registration.features)?;
         check_features(&draft.image, registration)?;
         match same {

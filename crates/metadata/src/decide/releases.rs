@@ -37,13 +37,25 @@ fn check_readers(image: &Image, voters: &[BrokerId]) -> Result<(), Refusal> {
     for (id, features) in brokers.chain(voters) {
         let problem = match features {
             Some(features) if supports(features, RECORDS_FEATURE, SECURITY_RECORDS) => continue,
-            Some(_) => "runs an older release; upgrade it",
+            Some(_) => "runs an older release; upgrade it, or unregister a broker that is gone",
             None => "has never registered; start it",
         };
         let why = format!(
             "All nodes must support ACLs, SCRAM users, delegation tokens and quotas before the \
              first one is stored, but node {id} {problem}."
         );
+        return refuse(ErrorCode::UnsupportedVersion, why);
+    }
+    Ok(())
+}
+
+/// Refuses a broker without transactions once they are in use, at any `transaction.version`. It would
+/// write no markers, and show aborted records to all consumers.
+pub(super) fn check_transactions(image: &Image, features: &[FeatureRange]) -> Result<(), Refusal> {
+    let in_use = image.topic_named(TRANSACTION_STATE_TOPIC).is_some();
+    if in_use && !supports(features, names::TRANSACTION, 1) {
+        let why = "Unable to register because the cluster uses transactions, which this release \
+                   does not have; upgrade the broker.";
         return refuse(ErrorCode::UnsupportedVersion, why);
     }
     Ok(())

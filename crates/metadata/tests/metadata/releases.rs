@@ -59,6 +59,8 @@ fn security_records_wait_for_every_node_and_then_keep_older_nodes_out() {
     let mut image = cluster(&[1]);
     join_broker(&mut image, older()).unwrap();
     check_all_refused(&image, "node 2 runs an older release");
+    let without = after(&image, unregister_broker(&image, b(2)).records);
+    assert_eq!(create_acls(&without, &[], &[rule()]).reply, Ok(vec![Ok(())]));
     join_broker(&mut image, FeatureRange::supported()).unwrap();
     check_all_refused(&image, "node 9 has never registered");
     join_voter(&mut image, older()).unwrap();
@@ -90,6 +92,8 @@ fn the_transaction_version_gives_way_to_an_older_node_until_it_is_used() {
     let mut used = with_topic(&fresh, 1, "__transaction_state", vec![partition(&[1], &[1])]);
     assert_eq!(join_broker(&mut used, older()), Err(ErrorCode::UnsupportedVersion));
     assert_eq!(used.feature(TRANSACTION), 2);
+    let mut used = after(&used, vec![Record::FeatureLevel { name: TRANSACTION.into(), level: 0 }]);
+    assert_eq!(join_broker(&mut used, older()), Err(ErrorCode::UnsupportedVersion));
 }
 
 #[test]
