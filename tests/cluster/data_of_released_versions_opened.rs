@@ -1,6 +1,7 @@
 //! Data directories that released versions wrote are opened whole: topics with their ids and
 //! settings, records, committed offsets, the cluster's id. They lie packed in `tests/formats`, one for
-//! each data format, beside the script that writes them.
+//! each data format, beside the script that writes them. From format 2 on they also hold ACLs, SCRAM
+//! users, quotas and ended transactions. Delegation tokens and open transactions would expire.
 
 use std::fmt::Write;
 use std::fs;
@@ -8,7 +9,15 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use kafka_protocol::messages::MetadataRequest;
+use kafka_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
+use kafka_protocol::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
+use kafka_protocol::messages::create_acls_request::AclCreation;
+use kafka_protocol::messages::{
+    AlterClientQuotasRequest, AlterUserScramCredentialsRequest, CreateAclsRequest,
+    DescribeAclsRequest, DescribeClientQuotasRequest, DescribeUserScramCredentialsRequest,
+    MetadataRequest,
+};
+use millrace_model::{Operation, Permission, ResourceKind};
 use millrace_testkit::admin::NewTopic;
 use millrace_testkit::process::output_within;
 use millrace_testkit::{Cluster, Options, wait};
@@ -21,6 +30,15 @@ use rdkafka::{Offset, TopicPartitionList};
 
 const MINUTE: Duration = Duration::from_secs(60);
 const GROUP: &str = "readers";
+
+/// The topic that transactions write to.
+const LEDGER: &str = "ledger";
+const RECORDS_PER_TRANSACTION: usize = 3;
+
+// Codes of the ACL APIs: a filter that matches all, and two types of pattern.
+const ANY: i8 = 1;
+const LITERAL: i8 = 3;
+const PREFIXED: i8 = 4;
 
 type Settings = &'static [(&'static str, &'static str)];
 
@@ -45,23 +63,34 @@ const TOPICS: &[(&str, i32, &str, Settings)] = &[
 ];
 
 /// One broker that deletes nothing by its age, so that the directories can be opened after years.
-fn options() -> Options {
-    Options::three()
+fn options(format: u32) -> Options {
+    let options = Options::three()
         .nodes(1)
         .with("offsets.topic.num.partitions", "3")
         .with("log.retention.ms", "-1")
-        .with("offsets.retention.minutes", "2147483647")
+        .with("offsets.retention.minutes", "2147483647");
+    if format < 2 {
+        return options;
+    }
+    options
+        .with("transaction.state.log.num.partitions", "1")
+        .with("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer")
+        .with("super.users", "User:ANONYMOUS")
+}
+
+fn format_of(archive: &Path) -> u32 {
+    let number = archive.file_name().and_then(|name| name.to_str()?.strip_suffix(".tar.gz"));
+    number.and_then(|number| number.parse().ok()).expect("an archive is named NUMBER.tar.gz")
 }
 
 #[test]
 fn data_of_released_versions_opened() {
-    let options = options();
-    if !options.system.is_millrace() {
+    if !Options::three().system.is_millrace() {
         return;
     }
     let formats = Path::new(env!("CARGO_MANIFEST_DIR")).join("formats");
     if let Some(archive) = std::env::var_os("MILLRACE_TEST_WRITES_FORMAT") {
-        return write(options, &formats.join(archive));
+        return write(&formats.join(archive));
     }
     let archives = fs::read_dir(&formats).expect("the folder is in the repository");
     let archives = archives.map(|entry| entry.expect("it can be listed").path());
@@ -69,11 +98,12 @@ fn data_of_released_versions_opened() {
         archives.filter(|path| path.extension().is_some_and(|is| is == "gz")).collect();
     assert!(!archives.is_empty(), "no data directory in {}", formats.display());
     for archive in archives {
-        open(options.clone(), &archive);
+        open(&archive);
     }
 }
 
-fn open(options: Options, archive: &Path) {
+fn open(archive: &Path) {
+    let format = format_of(archive);
     let folder = tempfile::tempdir().expect("a temporary folder");
     let mut unpack = Command::new("tar");
     unpack.arg("-xzf").arg(archive).arg("-C").arg(folder.path());
@@ -81,26 +111,30 @@ fn open(options: Options, archive: &Path) {
     let expected =
         fs::read_to_string(folder.path().join("expected")).expect("it is in the archive");
     // What was compacted then is compared record by record.
-    let mut options = options.with("log.cleaner.enable", "false");
+    let mut options = options(format).with("log.cleaner.enable", "false");
     options.data.insert(1, folder.path().join("data"));
     let cluster_id = expected.lines().next().unwrap_or_default().trim_start_matches("cluster ");
     let mut cluster = Cluster::around_data(&options, cluster_id);
     // The second start opens what this version has written.
     for start in ["first", "second"] {
         cluster.restart(1);
-        let found = describe(&cluster);
+        let found = describe(&cluster, format);
         assert_eq!(found, expected, "{}, {start} start", archive.display());
         cluster.stop(1);
     }
     cluster.restart(1);
     produce(&cluster, "plain", "none", 0..20);
-    let found = describe(&cluster);
+    let found = describe(&cluster, format);
     assert!(found.lines().count() > expected.lines().count(), "new records follow the old ones");
+    if format >= 2 {
+        write_transactions(&cluster, 30);
+    }
 }
 
 /// Writes a data directory and packs it, with what must be found in it.
-fn write(options: Options, archive: &Path) {
-    let cluster = Cluster::start(&options.with("log.cleaner.backoff.ms", "100"));
+fn write(archive: &Path) {
+    let format = format_of(archive);
+    let cluster = Cluster::start(&options(format).with("log.cleaner.backoff.ms", "100"));
     for (name, partitions, codec, configs) in TOPICS {
         let mut configs = configs.to_vec();
         configs.push(("retention.ms", "-1"));
@@ -130,7 +164,17 @@ fn write(options: Options, archive: &Path) {
         if kept < 60 { Ok(()) } else { Err(format!("{kept} records")) }
     });
     commit(&cluster);
-    let expected = describe(&cluster);
+    if format >= 2 {
+        write_acls(&cluster);
+        write_users(&cluster);
+        write_quotas(&cluster);
+        let (assignment, configs) = (Vec::new(), Vec::new());
+        let new = NewTopic { name: LEDGER, assignment, partitions: 1, replication: 1, configs };
+        cluster.admin().create_topic(&new).expect("the topic is new");
+        cluster.wait_in_sync(LEDGER, MINUTE);
+        write_transactions(&cluster, 10);
+    }
+    let expected = describe(&cluster, format);
     let mut cluster = cluster;
     cluster.stop(1);
     let folder = cluster.node(1).data().parent().expect("it is below the node's").to_owned();
@@ -170,18 +214,129 @@ fn commit(cluster: &Cluster) {
     committed.expect("a group without members takes offsets");
 }
 
+fn write_acls(cluster: &Cluster) {
+    let rules = [
+        (ResourceKind::Topic, LITERAL, LEDGER, "*", Operation::Write, Permission::Allow),
+        (ResourceKind::Group, PREFIXED, "read", "192.0.2.1", Operation::Read, Permission::Deny),
+    ];
+    let rules = rules.map(|(kind, pattern, name, host, operation, permission)| {
+        AclCreation::default()
+            .with_resource_type(kind.code())
+            .with_resource_pattern_type(pattern)
+            .with_resource_name(name.into())
+            .with_principal("User:alice".into())
+            .with_host(host.into())
+            .with_operation(operation.code())
+            .with_permission_type(permission.code())
+    });
+    let request = CreateAclsRequest::default().with_creations(rules.into());
+    let response = cluster.admin().ask(&request, 3).expect("the broker answers");
+    assert!(response.results.iter().all(|rule| rule.error_code == 0), "{response:?}");
+}
+
+/// Makes a user of SCRAM-SHA-256 and one of SCRAM-SHA-512.
+fn write_users(cluster: &Cluster) {
+    let users = [("alice", 1, 4096, 32), ("bob", 2, 8192, 64)];
+    let users = users.map(|(name, mechanism, iterations, key_bytes)| {
+        ScramCredentialUpsertion::default()
+            .with_name(name.into())
+            .with_mechanism(mechanism)
+            .with_iterations(iterations)
+            .with_salt("salt".into())
+            .with_salted_password(vec![7_u8; key_bytes].into())
+    });
+    let request = AlterUserScramCredentialsRequest::default().with_upsertions(users.into());
+    let response = cluster.admin().ask(&request, 0).expect("the broker answers");
+    assert!(response.results.iter().all(|user| user.error_code == 0), "{response:?}");
+}
+
+fn write_quotas(cluster: &Cluster) {
+    let quotas = [
+        ("user", Some("alice"), "request_percentage", 12.5),
+        ("client-id", None, "producer_byte_rate", 1e9),
+        ("ip", Some("192.0.2.1"), "connection_creation_rate", 20.0),
+    ];
+    let quotas = quotas.map(|(kind, name, key, value)| {
+        let entity = EntityData::default()
+            .with_entity_type(kind.into())
+            .with_entity_name(name.map(Into::into));
+        let change = OpData::default().with_key(key.into()).with_value(value);
+        EntryData::default().with_entity(vec![entity]).with_ops(vec![change])
+    });
+    let request = AlterClientQuotasRequest::default().with_entries(quotas.into());
+    let response = cluster.admin().ask(&request, 1).expect("the broker answers");
+    assert!(response.entries.iter().all(|quota| quota.error_code == 0), "{response:?}");
+}
+
+/// Commits a transaction with `offset` for the group, aborts one with a later offset, and commits
+/// one without. Waits until consumers see just what was committed.
+fn write_transactions(cluster: &Cluster, offset: i64) {
+    let before = records(cluster, LEDGER, 1).lines().count();
+    let group = consumer(cluster).group_metadata().expect("the consumer has a group");
+    let mut settings = client(&cluster.bootstrap());
+    settings.set("transactional.id", "bookkeeper").set("socket.timeout.ms", "30000");
+    let producer: ThreadedProducer<DefaultProducerContext> =
+        settings.create().expect("the settings are right");
+    producer.init_transactions(MINUTE).expect("the coordinator has read its log");
+    for (commits, offset) in [(true, Some(offset)), (false, Some(offset + 1)), (true, None)] {
+        producer.begin_transaction().expect("no transaction is open");
+        let value = if commits { "committed" } else { "aborted" };
+        for _ in 0..RECORDS_PER_TRANSACTION {
+            producer
+                .send(BaseRecord::to(LEDGER).key("key").payload(value))
+                .expect("the queue has room");
+        }
+        // An abort drops the records that are still in the queue.
+        producer.flush(MINUTE).expect("the broker answers");
+        if let Some(offset) = offset {
+            let mut offsets = TopicPartitionList::new();
+            offsets
+                .add_partition_offset(LEDGER, 0, Offset::Offset(offset))
+                .expect("it can be listed");
+            let sent = producer.send_offsets_to_transaction(&offsets, &group, MINUTE);
+            sent.expect("a group without members takes offsets");
+        }
+        let ended = if commits {
+            producer.commit_transaction(MINUTE)
+        } else {
+            producer.abort_transaction(MINUTE)
+        };
+        ended.expect("the transaction ends");
+    }
+    wait::until("the last marker", MINUTE, || {
+        let text = records(cluster, LEDGER, 1);
+        assert!(!text.contains("aborted"), "{text}");
+        if text.lines().count() == before + 2 * RECORDS_PER_TRANSACTION {
+            Ok(())
+        } else {
+            Err(text)
+        }
+    });
+    assert_eq!(ledger_offset(cluster), Offset::Offset(offset));
+}
+
+fn ledger_offset(cluster: &Cluster) -> Offset {
+    let mut wanted = TopicPartitionList::new();
+    wanted.add_partition(LEDGER, 0);
+    let committed = consumer(cluster).committed_offsets(wanted, MINUTE);
+    committed.expect("the coordinator answers").elements()[0].offset()
+}
+
 fn consumer(cluster: &Cluster) -> BaseConsumer {
     let mut settings = client(&cluster.bootstrap());
     settings
         .set("group.id", GROUP)
+        .set("isolation.level", "read_committed")
         .set("enable.auto.commit", "false")
         .set("enable.partition.eof", "true")
+        // The end of a partition shows only when a fetch comes back empty.
+        .set("fetch.wait.max.ms", "10")
         .set("auto.offset.reset", "error");
     settings.create().expect("the settings are right")
 }
 
 /// All that clients can find in the cluster, as text.
-fn describe(cluster: &Cluster) -> String {
+fn describe(cluster: &Cluster, format: u32) -> String {
     let admin = cluster.admin();
     let metadata = admin.ask(&MetadataRequest::default().with_topics(None), 12);
     let metadata = metadata.expect("the broker answers");
@@ -208,7 +363,52 @@ fn describe(cluster: &Cluster) -> String {
         let (topic, partition) = (element.topic(), element.partition());
         let _ = writeln!(text, "committed {topic}-{partition} {:?}", element.offset());
     }
+    if format >= 2 {
+        text += &describe_security(cluster);
+        text += &records(cluster, LEDGER, 1);
+        let _ = writeln!(text, "committed {LEDGER}-0 {:?}", ledger_offset(cluster));
+    }
     text
+}
+
+/// All ACLs, SCRAM users and quotas, as sorted lines.
+fn describe_security(cluster: &Cluster) -> String {
+    let admin = cluster.admin();
+    let mut lines = Vec::new();
+    let acls = DescribeAclsRequest::default()
+        .with_resource_type_filter(ANY)
+        .with_resource_name_filter(None)
+        .with_pattern_type_filter(ANY)
+        .with_principal_filter(None)
+        .with_host_filter(None)
+        .with_operation(ANY)
+        .with_permission_type(ANY);
+    for on in admin.ask(&acls, 3).expect("the broker answers").resources {
+        let resource = (on.resource_type, on.pattern_type, on.resource_name.as_str());
+        for acl in &on.acls {
+            let rule =
+                (acl.principal.as_str(), acl.host.as_str(), acl.operation, acl.permission_type);
+            lines.push(format!("acl {resource:?} {rule:?}\n"));
+        }
+    }
+    let users = admin.ask(&DescribeUserScramCredentialsRequest::default().with_users(None), 0);
+    for user in users.expect("the broker answers").results {
+        let name = user.user.as_str();
+        for key in &user.credential_infos {
+            lines.push(format!("user {name} {} {}\n", key.mechanism, key.iterations));
+        }
+    }
+    let quotas = admin.ask(&DescribeClientQuotasRequest::default(), 1);
+    for entry in quotas.expect("the broker answers").entries.unwrap_or_default() {
+        let parts = entry.entity.iter();
+        let entity: Vec<_> =
+            parts.map(|part| (part.entity_type.as_str(), part.entity_name.as_deref())).collect();
+        for quota in &entry.values {
+            lines.push(format!("quota {entity:?} {}={}\n", quota.key.as_str(), quota.value));
+        }
+    }
+    lines.sort();
+    lines.concat()
 }
 
 /// All records of a topic, a line each.
