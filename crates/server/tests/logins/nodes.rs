@@ -40,6 +40,7 @@ async fn cve_2018_1288_a_node_connection_needs_cluster_action_and_ends_with_it()
     assert!(node.log_in(&plain("bob")).await.unwrap().passes_for_a_node().await);
     assert!(!node.log_in(&plain("alice")).await.unwrap().passes_for_a_node().await);
     assert!(!node.connect_to("CONTROLLER").await.passes_for_a_node().await);
+    assert_eq!(node.broker.node().authorizer.denials(), 0, "audited once, as a failed login");
 
     let mut admin = node.log_in(&plain("bob")).await.unwrap();
     rule_cluster_action(&mut admin, "User:*", Permission::Allow).await;

@@ -107,6 +107,8 @@ async fn cve_2019_12399_and_2024_31141_secrets_are_not_described_nor_resolved_fo
     let password = "listener.name.secure.ssl.keystore.password";
     assert!(set(&mut client, password, &reference).await.is_err());
     set(&mut client, password, "store-secret").await.unwrap();
+    let why = set(&mut client, password, "mistyped").await.unwrap_err();
+    assert!(why.contains("ssl.keystore.password is wrong"), "{why}");
     let url = "listener.name.secure.sasl.oauthbearer.jwks.endpoint.url";
     for name in [url, "ssl.keystore.password"] {
         assert!(set(&mut client, name, "store-secret").await.unwrap_err().contains("dynamically"));
