@@ -10,23 +10,30 @@
 //! **The maps are persistent**: an image is a pointer to copy, and a batch costs what it changes.
 //! No clock, no randomness, no I/O: decisions take them as arguments.
 
+mod acl;
 mod broker;
 mod config;
+mod credential;
 pub mod decide;
 mod feature;
 mod image;
 mod partition;
+mod quota;
 pub mod record;
 mod sessions;
 mod unknown;
 
+pub use acl::{Acl, AclFilter, Acls, PatternFilter, Rights, Verdict};
 pub use broker::{Broker, ControllerRegistration, DegradedDirectories, Listener};
 pub use config::{Resource, ResourceKind, names as config_names};
+pub use credential::{DelegationToken, ScramMechanism, ScramUser};
 pub use decide::{Decision, Refusal};
 pub use feature::{FeatureRange, SUPPORTED_FEATURES, names as feature_names};
 pub use image::{ApplyError, Changed, Delta, Image, Load, SnapshotError, Topic};
 pub use partition::{Partition, Recovery, UNASSIGNED_DIRECTORY};
+pub use quota::{ClientQuotas, EntityKind, QuotaEntity, QuotaKind, QuotaValue};
 pub use record::{
-    Batch, BatchWriter, DecodeError, PartitionChange, Record, TooLarge, UnknownFields,
+    Batch, BatchWriter, DecodeError, PartitionChange, Record, SecurityRecord, TooLarge,
+    UnknownFields,
 };
 pub use sessions::Sessions;

@@ -9,7 +9,8 @@ mod wire;
 use std::sync::Arc;
 
 use millrace_model::{
-    BrokerEpoch, BrokerId, DirectoryId, ImageVersion, PartitionId, ProducerId, TopicId, TopicName,
+    BrokerEpoch, BrokerId, DirectoryId, ImageVersion, PartitionId, ProducerId, Secret, TopicId,
+    TopicName,
 };
 
 use crate::acl::Acl;
@@ -142,6 +143,8 @@ pub enum SecurityRecord {
         /// Which of its credentials.
         mechanism: ScramMechanism,
     },
+    /// The random key from which all nodes make up the salts of unknown SCRAM users.
+    DecoyKey(Secret<Vec<u8>>),
     /// A delegation token is new, or has a new expiry.
     DelegationToken(Arc<DelegationToken>),
     /// A delegation token is gone.

@@ -37,7 +37,7 @@ mod tick_control;
 mod types;
 mod wire;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -127,6 +127,16 @@ impl Quorum {
     /// The cluster's state as this node has applied it, image after image.
     pub fn images(&self) -> watch::Receiver<Arc<Image>> {
         self.0.images()
+    }
+
+    /// The addresses of the voters, as this node learns them.
+    pub fn voters(&self) -> watch::Receiver<BTreeMap<BrokerId, NodeAddress>> {
+        self.0.member.peers.voters.subscribe()
+    }
+
+    /// The address at which the other members call this node.
+    pub fn address(&self) -> &NodeAddress {
+        &self.0.member.options.place
     }
 
     /// The newest image.

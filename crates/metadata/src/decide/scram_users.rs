@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use millrace_model::limits::MAX_SCRAM_CREDENTIALS;
-use millrace_model::{BrokerId, ErrorCode};
+use millrace_model::{BrokerId, ErrorCode, Uuid};
 
 use super::releases::if_all_can_read;
 use super::security_limits::{check_change_count, check_room, check_size};
 use super::{Decision, Draft, Outcomes, Refusal, refuse};
 use crate::credential::{ScramMechanism, ScramUser};
 use crate::image::Image;
-use crate::record::SecurityRecord;
+use crate::record::{Record, SecurityRecord};
 
 /// A change of one credential.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,6 +39,18 @@ pub fn alter_scram_users(
         });
         Ok(outcomes.collect())
     })
+}
+
+impl<T> Decision<T> {
+    /// Adds [`Image::decoy_key`] if this decision stores a SCRAM user and `image` has no key yet.
+    pub fn with_decoy_key(mut self, image: &Image, random: impl FnOnce() -> Uuid) -> Decision<T> {
+        let is_user = |of: &Record| matches!(of, Record::Security(SecurityRecord::ScramUser(_)));
+        if image.decoy_key().is_none() && self.records.iter().any(is_user) {
+            let key = random().0.to_vec().into();
+            self.records.push(Record::Security(SecurityRecord::DecoyKey(key)));
+        }
+        self
+    }
 }
 
 fn set(draft: &mut Draft, user: &ScramUser) -> Result<(), Refusal> {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use imbl::OrdMap;
+use millrace_model::Secret;
 
 use super::Image;
 use crate::acl::Acls;
@@ -15,6 +16,7 @@ use crate::record::SecurityRecord;
 pub(super) struct Security {
     acls: Arc<Acls>,
     users: OrdMap<(String, ScramMechanism), Arc<ScramUser>>,
+    decoy_key: Option<Secret<Vec<u8>>>,
     tokens: OrdMap<String, Arc<DelegationToken>>,
     quotas: Arc<ClientQuotas>,
 }
@@ -45,6 +47,12 @@ impl Image {
         !self.security.users.is_empty()
     }
 
+    /// The key for the made-up salts of unknown SCRAM users; `None` before the first user. A client
+    /// that knew it could tell which users exist, so no API shows it.
+    pub fn decoy_key(&self) -> Option<&Secret<Vec<u8>>> {
+        self.security.decoy_key.as_ref()
+    }
+
     /// A delegation token. An expired token stays until the controller removes it.
     pub fn delegation_token(&self, id: &str) -> Option<&DelegationToken> {
         self.security.tokens.get(id).map(Arc::as_ref)
@@ -73,6 +81,7 @@ impl Security {
             SecurityRecord::RemoveScramUser { name, mechanism } => {
                 self.users.remove(&(name.clone(), *mechanism)).is_some()
             }
+            SecurityRecord::DecoyKey(key) => self.decoy_key.replace(key.clone()).is_none(),
             SecurityRecord::DelegationToken(token) => {
                 self.tokens.insert(token.id.clone(), token.clone());
                 true
@@ -97,6 +106,7 @@ impl Security {
         quotas
             .chain(self.acls.iter().cloned().map(SecurityRecord::Acl))
             .chain(self.users.values().cloned().map(SecurityRecord::ScramUser))
+            .chain(self.decoy_key.clone().map(SecurityRecord::DecoyKey))
             .chain(self.tokens.values().cloned().map(SecurityRecord::DelegationToken))
     }
 }

@@ -41,6 +41,7 @@ const NAMES: &[&str] = &[
     "DelegationToken",
     "RemoveDelegationToken",
     "Quota",
+    "DecoyKey",
 ];
 
 /// The version that every record is written in today.
@@ -242,6 +243,7 @@ impl Record {
             Record::Security(SecurityRecord::DelegationToken(_)) => 20,
             Record::Security(SecurityRecord::RemoveDelegationToken { .. }) => 21,
             Record::Security(SecurityRecord::Quota { .. }) => 22,
+            Record::Security(SecurityRecord::DecoyKey(_)) => 23,
         }
     }
 

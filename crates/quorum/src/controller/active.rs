@@ -265,6 +265,7 @@ impl<'a> ActiveController<'a> {
     /// The first decisions of a new controller: the cluster exists, and this controller is registered.
     fn bootstrap_cluster(&mut self) {
         let bootstrap = self.member.options.bootstrap.clone();
+        let random = self.member.host.random.clone();
         let cluster_id = self.member.peers.channels.identity().cluster_id.clone();
         self.queue_own_decision(move |image, _, _| {
             let Bootstrap { features, settings, users } = &bootstrap;
@@ -272,7 +273,7 @@ impl<'a> ActiveController<'a> {
             if let Err(refusal) = &decision.reply {
                 tracing::error!(%refusal, "the metadata log belongs to another cluster; check the cluster id and metadata.log.dir");
             }
-            decision.map(drop)
+            decision.with_decoy_key(image, || random.uuid()).map(drop)
         });
         if let Some(registration) = self.member.options.registration.clone() {
             self.queue_own_decision(move |image, _, _| {

@@ -29,6 +29,8 @@ pub(crate) struct Challenged {
     name: String,
     /// The GS2 header in base64, which the last message must repeat.
     binding: String,
+    client_nonce: String,
+    /// The client's nonce, then the server's.
     nonce: String,
     /// The messages so far, which both proofs sign.
     transcript: String,
@@ -59,6 +61,7 @@ pub(crate) fn challenge(
         subject: if first.by_token && subject == Subject::User { Subject::Token } else { subject },
         name: first.name,
         binding: BASE64_STANDARD.encode(first.header),
+        client_nonce: first.nonce.to_owned(),
         nonce: format!("{}{own_nonce}", first.nonce),
         transcript: String::new(),
     };
@@ -119,10 +122,10 @@ impl Challenged {
         if binding != self.binding && binding != BASE64_STANDARD.encode("n,,") {
             return Err("the channel binding of the last SCRAM message does not match the first");
         }
-        // CVE-2024-56128.
-        if field("r=")? != self.nonce {
-            return Err("the client changed the SCRAM nonce; if it uses librdkafka, it needs \
-                        version 2.6.1 or later");
+        // CVE-2024-56128. librdkafka before 2.6.1 repeats its own part in front.
+        let before = field("r=")?.strip_suffix(&self.nonce);
+        if !before.is_some_and(|before| before.is_empty() || before == self.client_nonce) {
+            return Err("the client changed the SCRAM nonce");
         }
         let proof = BASE64_STANDARD.decode(proof).ok();
         Ok((

@@ -166,6 +166,21 @@ fn every_change_of_the_last_message_fails() {
 }
 
 #[test]
+fn the_client_may_repeat_its_nonce_once_as_old_librdkafka_does() {
+    let keys = &KNOWN.pencil[0];
+    let salted = Sha256.salted_password(&"pencil".into(), &keys.salt, keys.iterations);
+    let client_key = Sha256.client_key(salted.expose());
+    for (times, is_taken) in [(0, false), (1, true), (2, true), (3, false)] {
+        let unproved = format!("c=biws,r={}{SERVER_NONCE}", CLIENT_NONCE.repeat(times));
+        let transcript = format!("n=user,r={CLIENT_NONCE},{CHALLENGE},{unproved}");
+        let signature = Sha256.sign(keys.stored_key.expose(), &transcript);
+        let proof = crate::scram::xor(client_key.expose(), signature.expose());
+        let last = format!("{unproved},p={}", BASE64_STANDARD.encode(proof.expose()));
+        assert_eq!(last_step(&last).is_ok(), is_taken, "{times} times");
+    }
+}
+
+#[test]
 fn malformed_first_messages_fail() {
     let long = format!("n,,n=user,r={}", "x".repeat(10_000));
     for message in [

@@ -212,9 +212,8 @@ impl Accounts for CurrentAccounts<'_> {
     }
 
     /// A made-up salt must be the same on every node and after a restart, like a real one. The
-    /// cluster id is, and no answer shows it before the login. A key that comes from a password
-    /// would let guesses of that password be tested against the salts.
+    /// cluster id serves until the metadata has its first user, and with it a secret key.
     fn decoy_key(&self) -> &[u8] {
-        self.of.node.cluster_id.as_bytes()
+        self.image.decoy_key().map_or(self.of.node.cluster_id.as_bytes(), |key| key.expose())
     }
 }

@@ -51,6 +51,12 @@ struct UserMessage {
 
 /// A removal has only the id.
 #[derive(Clone, PartialEq, Message)]
+struct KeyMessage {
+    #[prost(bytes = "vec", tag = "1")]
+    key: Vec<u8>,
+}
+
+#[derive(Clone, PartialEq, Message)]
 struct TokenMessage {
     #[prost(string, tag = "1")]
     id: String,
@@ -111,6 +117,7 @@ pub(super) fn payload_of(record: &SecurityRecord) -> Vec<u8> {
             let (name, mechanism) = (name.clone(), mechanism.code().into());
             UserMessage { name, mechanism, ..Default::default() }.encode_to_vec()
         }
+        SecurityRecord::DecoyKey(key) => KeyMessage { key: key.expose().to_vec() }.encode_to_vec(),
         SecurityRecord::DelegationToken(token) => TokenMessage {
             id: token.id.clone(),
             owner: token.owner.to_string(),
@@ -146,7 +153,8 @@ pub(super) fn record_of(number: u32, payload: &[u8]) -> Decoded<SecurityRecord> 
         }
         20 => SecurityRecord::DelegationToken(Arc::new(decode_token(payload)?)),
         21 => SecurityRecord::RemoveDelegationToken { id: TokenMessage::decode(payload)?.id },
-        _ => decode_quota(payload)?,
+        22 => decode_quota(payload)?,
+        _ => SecurityRecord::DecoyKey(KeyMessage::decode(payload)?.key.into()),
     })
 }
 
