@@ -53,6 +53,12 @@ mod log_directory_failed;
 mod metadata_file_corrupted;
 #[path = "cluster/min_insync_replicas_changed_under_faults.rs"]
 mod min_insync_replicas_changed_under_faults;
+#[path = "cluster/moved_to_tls.rs"]
+mod moved_to_tls;
+#[path = "cluster/node_secret_brought_in.rs"]
+mod node_secret_brought_in;
+#[path = "cluster/nodes_log_in.rs"]
+mod nodes_log_in;
 #[path = "cluster/partitions_reassigned.rs"]
 mod partitions_reassigned;
 #[path = "cluster/producers_quicker_than_their_topic.rs"]

@@ -1,25 +1,43 @@
-//! Other people's clients and tools, unmodified, against three brokers; the output of stock tools
+//! Other people's clients and tools, unmodified, against real brokers; the output of stock tools
 //! is compared with what they print against stock Kafka (`compat/golden`).
 //!
-//! Two lists of cases run side by side, each in its order on one cluster and one JVM. With
+//! Three lists of cases run side by side, each in its order on one cluster and one JVM. With
 //! `MILLRACE_TEST_SYSTEM=stock MILLRACE_TEST_GOLDEN=write` (`tests/run golden`) the cluster is stock
 //! Kafka and the golden files are written.
 
 #[path = "compat/bench.rs"]
 mod bench;
+#[path = "compat/client_logins.rs"]
+mod client_logins;
+#[path = "compat/client_transactions.rs"]
+mod client_transactions;
 #[path = "compat/clients.rs"]
 mod clients;
 #[path = "compat/console.rs"]
 mod console;
+#[path = "compat/exactly_once.rs"]
+mod exactly_once;
 #[path = "compat/golden.rs"]
 mod golden;
 #[path = "compat/groups.rs"]
 mod groups;
+#[path = "compat/issuer.rs"]
+mod issuer;
+#[path = "compat/kerberos.rs"]
+mod kerberos;
+#[path = "compat/programs.rs"]
+mod programs;
 #[path = "compat/quick_start.rs"]
 mod quick_start;
+#[path = "compat/secured.rs"]
+mod secured;
 #[path = "compat/tools.rs"]
 mod tools;
+#[path = "compat/transcript.rs"]
+mod transcript;
 
+#[path = "compat/tool_acls.rs"]
+mod tool_acls;
 #[path = "compat/tool_admin.rs"]
 mod tool_admin;
 #[path = "compat/tool_configs.rs"]
@@ -30,8 +48,14 @@ mod tool_groups;
 mod tool_inspect;
 #[path = "compat/tool_reassign.rs"]
 mod tool_reassign;
+#[path = "compat/tool_tokens.rs"]
+mod tool_tokens;
 #[path = "compat/tool_topics.rs"]
 mod tool_topics;
+#[path = "compat/tool_transactions.rs"]
+mod tool_transactions;
+#[path = "compat/tool_users.rs"]
+mod tool_users;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::process::ExitCode;
@@ -51,11 +75,23 @@ const CASES: &[&[Case]] = &[
     tool_inspect::CASES,
     tool_groups::CASES,
     clients::CASES,
+    client_transactions::CASES,
     quick_start::CASES,
 ];
 
 /// These kill brokers and wait for sessions to end.
-const GROUP_CASES: &[&[Case]] = &[groups::CASES];
+const GROUP_CASES: &[&[Case]] = &[groups::CASES, exactly_once::CASES];
+
+/// These run on one node with TLS, SASL and an authorizer. The tools list all rules, tokens and
+/// transactions, so each comes before the cases that make more.
+const SECURED_CASES: &[&[Case]] = &[
+    tool_users::CASES,
+    tool_tokens::CASES,
+    tool_acls::CASES,
+    client_logins::CASES,
+    tool_transactions::CASES,
+    kerberos::CASES,
+];
 
 /// Prints what libtest prints, since scripts read it.
 #[allow(clippy::print_stdout)]
@@ -63,13 +99,13 @@ fn main() -> ExitCode {
     let filter =
         std::env::args().skip(1).find(|word| !word.starts_with('-') && word.parse::<u8>().is_err());
     let is_wanted = |case: &&Case| filter.as_ref().is_none_or(|part| case.0.contains(part));
-    let lists: [Vec<&Case>; 2] =
-        [CASES, GROUP_CASES].map(|list| list.iter().copied().flatten().filter(is_wanted).collect());
+    let lists: [Vec<&Case>; 3] = [CASES, GROUP_CASES, SECURED_CASES]
+        .map(|list| list.iter().copied().flatten().filter(is_wanted).collect());
     let count = lists.iter().map(Vec::len).sum::<usize>();
     println!("running {count} tests");
-    // Both start first, since a start compiles the Java classes that cases use.
-    let lists = lists.iter().filter(|cases| !cases.is_empty());
-    let benches: Vec<_> = lists.map(|cases| (Bench::start(), cases)).collect();
+    let starts = [Bench::start, Bench::start, Bench::start_secured];
+    let lists = lists.iter().zip(starts).filter(|(cases, _)| !cases.is_empty());
+    let benches: Vec<_> = lists.map(|(cases, start)| (start(), cases)).collect();
     let failures: Vec<&str> = std::thread::scope(|scope| {
         let threads: Vec<_> =
             benches.into_iter().map(|(bench, cases)| scope.spawn(|| run(bench, cases))).collect();

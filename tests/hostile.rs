@@ -9,5 +9,7 @@ mod connections;
 mod frames;
 #[path = "hostile/groups.rs"]
 mod groups;
+#[path = "hostile/logins.rs"]
+mod logins;
 #[path = "hostile/starts.rs"]
 mod starts;

@@ -3,6 +3,7 @@
 //! Only the tests beside this file use it, and only with the feature `processes`.
 #![cfg(feature = "processes")]
 
+pub mod counts;
 pub mod gap;
 pub mod groups;
 pub mod load;

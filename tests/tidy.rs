@@ -10,6 +10,8 @@ mod circles;
 mod rules;
 #[path = "tidy/seams.rs"]
 mod seams;
+#[path = "tidy/secrets.rs"]
+mod secrets;
 #[path = "tidy/sizes.rs"]
 mod sizes;
 #[path = "tidy/source.rs"]
@@ -36,7 +38,17 @@ fn pure_crates_list_no_runtime_and_no_randomness() {
 
 #[test]
 fn one_tls_provider_and_one_http_stack_are_linked() {
-    expect_none(arrows::duplicate_stacks(&Tree::of_this_workspace()));
+    expect_none(arrows::duplicate_stacks(&arrows::linked_packages()));
+}
+
+#[test]
+fn only_host_names_rustls() {
+    expect_none(arrows::tls_outside_host(&Tree::of_this_workspace()));
+}
+
+#[test]
+fn secrets_are_compared_in_constant_time() {
+    expect_none(secrets::compared_openly(&Tree::of_this_workspace()));
 }
 
 #[test]
@@ -117,6 +129,24 @@ mod the_rules_themselves {
             arrows::impure_dependencies(&tree("crates/metadata/Cargo.toml", manifest)).len(),
             1
         );
+    }
+
+    #[test]
+    fn a_second_stack_and_rustls_outside_host_are_found() {
+        assert!(arrows::duplicate_stacks("h2 v1\nh2 v1 (*)\nringbuf v1\n").is_empty());
+        assert_eq!(arrows::duplicate_stacks("h2 v1\nh2 v2\nring v1\n").len(), 2);
+        let manifest = "[dependencies]\ntokio-rustls.workspace = true\n";
+        assert_eq!(arrows::tls_outside_host(&tree("crates/rpc/Cargo.toml", manifest)).len(), 1);
+        assert!(arrows::tls_outside_host(&tree("crates/host/Cargo.toml", manifest)).is_empty());
+    }
+
+    #[test]
+    fn a_comparison_of_an_exposed_secret_is_found() {
+        let found = |code| secrets::compared_openly(&tree("crates/security/src/a.rs", code)).len();
+        assert_eq!(found("key.expose().as_bytes() == sent"), 1);
+        assert_eq!(found("sent != self.key.expose() || sent.eq(key.expose())"), 2);
+        assert_eq!(found("let open = key.expose(); sent == open"), 1);
+        assert_eq!(found("hash(key.expose()) == stored && 8 == key.expose().len()"), 0);
     }
 
     #[test]

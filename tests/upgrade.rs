@@ -7,7 +7,9 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use millrace_testkit::admin::{NewTopic, NodeId};
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::{ApiKey, ApiVersionsRequest, FindCoordinatorRequest};
+use millrace_testkit::admin::{Admin, NewTopic, NodeId};
 use millrace_testkit::{Cluster, Options, System, wait};
 use millrace_tests::groups::{GroupRun, Protocol};
 use millrace_tests::run::TOPIC;
@@ -42,6 +44,7 @@ fn brokers_upgraded_one_at_a_time_under_load() {
         replace(&mut run, broker, system);
         group.wait_progress(20);
         change_metadata(&run.cluster, name);
+        check_transactions(&run.cluster);
     }
     group.finish().expect_sound();
     run.finish().expect_sound().expect_gap_below(Duration::from_secs(2));
@@ -73,4 +76,22 @@ fn change_metadata(cluster: &Cluster, name: &str) {
     });
     cluster.wait_in_sync(name, MINUTE);
     cluster.wait_voters_caught_up(MINUTE);
+}
+
+/// Brokers with transactions refuse them as long as another broker has none.
+fn check_transactions(cluster: &Cluster) {
+    let ports = cluster.ids().into_iter().map(|id| cluster.node(id).client_port());
+    let brokers = ports.map(|port| Admin::new(vec![port]));
+    let (with, without): (Vec<_>, Vec<_>) = brokers.partition(|broker| {
+        let served = broker.ask(&ApiVersionsRequest::default(), 0).expect("the broker answers");
+        served.api_keys.iter().any(|api| api.api_key == ApiKey::EndTxn as i16)
+    });
+    let expected = if without.is_empty() { 0 } else { ResponseError::UnsupportedVersion.code() };
+    let find = FindCoordinatorRequest::default().with_key("id".into()).with_key_type(1);
+    for broker in with {
+        wait::until("the answer to a transactional producer", MINUTE, || {
+            let found = broker.ask(&find, 3)?;
+            if found.error_code == expected { Ok(()) } else { Err(format!("{found:?}")) }
+        });
+    }
 }

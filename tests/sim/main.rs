@@ -16,6 +16,7 @@ mod shrink;
 mod small_files;
 mod soak;
 mod speed;
+mod stalls;
 mod trace;
 mod workload;
 
@@ -47,6 +48,7 @@ fn main() -> ExitCode {
             most_faults: options.most_faults,
             planted: options.planted.clone(),
             alone: options.alone,
+            scenario: options.scenario.clone(),
         }),
         Task::Shrink(seed) => shrink::run(*seed, options.planted.as_deref()),
         Task::Soak { limit, seeds, first, jobs } => soak::run(*limit, *seeds, *first, *jobs),
@@ -63,6 +65,7 @@ fn one_seed(plan: Plan) -> ExitCode {
     }));
     trace::listen();
     let (seed, planted) = (plan.seed, plan.planted.clone());
+    let scenario = plan.scenario.as_ref().map(|name| format!(" --scenario {name}"));
     let began = speed::Stopwatch::start();
     let running = std::thread::Builder::new()
         .stack_size(STACK_BYTES)
@@ -80,8 +83,8 @@ fn one_seed(plan: Plan) -> ExitCode {
             }
             println!("seed {seed} failed: {why}");
             let planted = planted.map(|bug| format!(" --planted {bug}"));
-            let planted = planted.unwrap_or_default();
-            println!("to repeat it: {} --seed {seed}{planted} --aloud", program());
+            let (planted, scenario) = (planted.unwrap_or_default(), scenario.unwrap_or_default());
+            println!("to repeat it: {} --seed {seed}{scenario}{planted} --aloud", program());
             ExitCode::FAILURE
         }
         Err(_) => {

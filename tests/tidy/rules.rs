@@ -1,5 +1,5 @@
-//! Comments cite the rules of replication by number. Each number must stand in the protocol, so that
-//! a reader can look it up.
+//! Comments cite the rules of replication and transactions by number. Each number must stand in its
+//! list, so that a reader can look it up.
 
 use std::collections::BTreeSet;
 
@@ -8,16 +8,24 @@ use crate::source::Tree;
 /// Where the rules are defined, as a numbered list.
 pub const PROTOCOL: &str = "crates/replication/PROTOCOL.md";
 
+/// The list for the transaction coordinator, and for sources that name this file.
+const TRANSACTIONS: &str = "crates/coordinator/TRANSACTIONS.md";
+
 /// Rules that are cited and not defined.
 pub fn undefined(tree: &Tree) -> Vec<String> {
-    let protocol = tree.text(PROTOCOL).unwrap_or_default();
-    let defined: BTreeSet<u32> = protocol.lines().filter_map(defined_number).collect();
+    let [replication, transactions] = [PROTOCOL, TRANSACTIONS].map(|list| {
+        let text = tree.text(list).unwrap_or_default();
+        (list, text.lines().filter_map(defined_number).collect::<BTreeSet<u32>>())
+    });
     let mut findings = Vec::new();
     for source in tree.sources() {
+        let of_transactions = source.path.starts_with("crates/coordinator")
+            || source.text.contains("TRANSACTIONS.md");
+        let (list, defined) = if of_transactions { &transactions } else { &replication };
         let numbers = cited_numbers(&source.text).into_iter();
         for number in numbers.filter(|number| !defined.contains(number)) {
             let path = source.path.display();
-            findings.push(format!("{path} cites rule {number}, which {PROTOCOL} does not define"));
+            findings.push(format!("{path} cites rule {number}, which {list} does not define"));
         }
     }
     findings

@@ -116,7 +116,7 @@ fn collect(top: &Path, folder: &Path, files: &mut BTreeMap<PathBuf, String>) {
             if name != "target" && name != "fuzz" && !name.starts_with('.') {
                 collect(top, &path, files);
             }
-        } else if name == "Cargo.toml" || name == "PROTOCOL.md" || name.ends_with(".rs") {
+        } else if name == "Cargo.toml" || name.ends_with(".md") || name.ends_with(".rs") {
             let text = std::fs::read_to_string(&path).expect("a source is UTF-8");
             let below = path.strip_prefix(top).expect("listed below the top");
             files.insert(below.to_owned(), text);

@@ -8,6 +8,7 @@ mod bench;
 mod connect;
 mod consume;
 mod dev;
+mod explanation;
 mod failure;
 mod format;
 mod get_offsets;
@@ -21,9 +22,11 @@ mod property;
 mod quorum;
 mod random_uuid;
 mod records;
+mod security;
 mod start;
 mod topic_filter;
 mod topics;
+mod txn;
 mod wait_notice;
 
 use std::ffi::OsString;
@@ -79,6 +82,10 @@ enum Command {
     ApiVersions(api_versions::ApiVersionsArgs),
     /// Show the metadata quorum
     Quorum(quorum::QuorumArgs),
+    /// Find out why a client is let in or refused
+    Security(security::SecurityArgs),
+    /// Explain what holds a transaction or a partition back
+    Txn(txn::TxnArgs),
     /// Ask a broker on this machine whether it is ready
     Health(health::HealthArgs),
     /// Measure a cluster, or the disk below it
@@ -90,6 +97,7 @@ enum Command {
 
 fn main() -> ExitCode {
     end_when_output_is_closed();
+    connect::choose_kerberos_configuration();
     let millrace = match parse(std::env::args_os()) {
         Ok(millrace) => millrace,
         Err(error) => {
@@ -143,6 +151,8 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Records(args) => Box::pin(records::run(args)),
         Command::ApiVersions(args) => Box::pin(api_versions::run(args)),
         Command::Quorum(args) => Box::pin(quorum::run(args)),
+        Command::Security(args) => Box::pin(security::run(args)),
+        Command::Txn(args) => Box::pin(txn::run(args)),
         Command::Health(args) => Box::pin(health::run(args)),
         Command::Property(args) => Box::pin(async move { property::run(&args) }),
     };

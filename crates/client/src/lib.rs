@@ -3,8 +3,9 @@
 //! It speaks the newest version both sides know, keeps one connection to each broker it needs, finds
 //! leaders through Metadata and asks again where an answer is worth asking for again. Everything it
 //! does goes through [`millrace_host::Host`], so it runs under a simulated clock and network as it
-//! runs on sockets.
+//! runs on sockets. [`Security`] gives its connections TLS and a login.
 
+mod access;
 mod admin;
 mod cluster;
 mod connection;
@@ -16,6 +17,8 @@ mod machine;
 mod offsets;
 mod producer;
 mod quorum;
+mod security;
+mod transactions;
 mod waits;
 
 pub use admin::{NewTopic, PartitionDescription, TopicDescription};
@@ -29,4 +32,6 @@ pub use machine::this_machine;
 pub use millrace_protocol::compression::Compression;
 pub use producer::{Acks, Producer, ProducerOptions, ProducerRecord, RecordMetadata, SendResult};
 pub use quorum::{BrokerVersions, QuorumInfo, QuorumReplica, known_apis};
+pub use security::{Sasl, Security, TokenSource};
+pub use transactions::{OpenTransaction, TransactionDescription};
 pub use waits::Wait;

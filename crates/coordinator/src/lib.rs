@@ -8,6 +8,7 @@
 //!   [`group::Settings`], and the cluster's topics as a [`group::ClusterView`].
 //! - [`assignor`] and [`regex`]: which member gets which partition, and which topics match.
 //! - [`GroupShard`]: the shard that holds every group of one partition of `__consumer_offsets`.
+//! - [`txn`]: the transaction coordinator. Its rules are in `TRANSACTIONS.md`.
 //!
 //! # How a request flows
 //!
@@ -44,6 +45,7 @@ pub mod group;
 mod group_shard;
 pub mod regex;
 mod shard;
+pub mod txn;
 mod wire;
 
 pub use group_shard::GroupShard;

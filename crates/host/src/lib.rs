@@ -3,10 +3,13 @@
 //! The broker uses the outside world only through this crate, so that one seed can drive a whole
 //! cluster: [`Host::real`] is the actual machine, and a simulation provides its own parts. This crate
 //! knows neither partitions nor brokers. [`properties`] reads settings before there is a host.
+//! [`tls`] encrypts streams, [`mod@http`] asks web services, and [`gssapi`] logs in with Kerberos.
 
 mod active_clock;
 pub mod disk;
 mod essential;
+pub mod gssapi;
+pub mod http;
 mod lock;
 pub mod log_limit;
 pub mod network;
@@ -14,6 +17,7 @@ pub mod properties;
 mod random;
 pub mod task;
 mod time;
+pub mod tls;
 
 use std::sync::Arc;
 

@@ -4,6 +4,7 @@
 //! differ in type, so that a leader epoch can never stand where an offset belongs. Nothing here
 //! reads a clock, a disk or a network, and nothing here depends on another crate.
 
+mod acl;
 mod durability;
 mod error;
 mod id;
@@ -11,9 +12,12 @@ pub mod limits;
 pub mod liveness;
 mod number;
 mod planted;
+mod principal;
+mod secret;
 mod time;
 mod uuid;
 
+pub use acl::{CLUSTER_RESOURCE, Operation, PatternKind, Permission, ResourceKind};
 pub use durability::Durability;
 pub use error::ErrorCode;
 pub use id::{PartitionId, TopicName, TopicNameError};
@@ -22,5 +26,7 @@ pub use number::{
     ProducerEpoch, ProducerId, Sequence,
 };
 pub use planted::Planted;
+pub use principal::Principal;
+pub use secret::Secret;
 pub use time::Timestamp;
 pub use uuid::{DirectoryId, Incarnation, ParseUuidError, TopicId, Uuid};

@@ -175,3 +175,101 @@ pub const HEALTHY_AFTER: std::time::Duration = std::time::Duration::from_secs(5)
 /// least `min.insync.replicas`. The leader asks for the change and the controller decides by the
 /// same number.
 pub const MIN_HEALTHY_ISR: usize = 2;
+
+/// Topics for which one connection remembers that it may read or write. Further topics are checked
+/// against the ACLs on each request.
+pub const MAX_PERMITTED_TOPICS: usize = 1_024;
+
+/// Questions that one node has open at the policy service.
+pub const MAX_POLICY_QUESTIONS: usize = 32;
+
+/// Size of one answer of the policy service. A verdict needs some tens of bytes.
+pub const MAX_POLICY_ANSWER_BYTES: usize = 64 * 1024;
+
+/// Bytes of names in the cached verdicts of the policy service. Clients choose these names.
+pub const MAX_POLICY_CACHE_BYTES: usize = 32 * 1024 * 1024;
+
+/// Audit lines a second for each of denials, permissions and failed logins. Further ones are counted.
+pub const MAX_AUDIT_LINES_PER_SECOND: u32 = 100;
+
+/// Bytes of audit lines that wait for their writer. Further lines are counted.
+pub const MAX_AUDIT_QUEUE_BYTES: usize = 16 * 1024 * 1024;
+
+/// Bytes of one text in an audit line. A longer text is cut.
+pub const MAX_AUDIT_TEXT_BYTES: usize = 2_048;
+
+/// ACLs of a cluster. Every node holds them in memory, and one response lists them all.
+pub const MAX_ACLS: usize = 500_000;
+
+/// SCRAM credentials of a cluster, for the same reason.
+pub const MAX_SCRAM_CREDENTIALS: usize = 200_000;
+
+/// Users, client ids and addresses that have quotas of their own, for the same reason.
+pub const MAX_QUOTA_ENTITIES: usize = 200_000;
+
+/// Delegation tokens of a cluster, for the same reason.
+pub const MAX_DELEGATION_TOKENS: usize = 50_000;
+
+/// Delegation tokens that one principal has requested. A user needs no ACL to request a token, and
+/// must not use up the tokens of the cluster.
+pub const MAX_TOKENS_PER_REQUESTER: usize = 10_000;
+
+/// Size of all names in one ACL, SCRAM credential, delegation token or quota entity. The subject of
+/// a certificate has some hundred bytes.
+pub const MAX_SECURITY_ENTRY_BYTES: usize = 4096;
+
+/// ACLs, credentials, tokens or quotas that one request changes, as in Kafka.
+pub const MAX_SECURITY_CHANGES: usize = 10_000;
+
+/// Clients and addresses whose usage a node measures separately. Under a default quota, a client can
+/// invent client ids; those beyond the limit share one quota.
+pub const MAX_QUOTA_ACCOUNTS: usize = 100_000;
+
+/// Client ids that agree in this many bytes share a default quota. It bounds an account's size.
+pub const MAX_QUOTA_CLIENT_ID_BYTES: usize = 512;
+
+/// How long a new connection may take for TLS and its login together.
+pub const LOGIN_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(30);
+
+/// Frames of a login up to this size are always read. Passwords, most tokens and tickets fit.
+pub const SMALL_LOGIN_FRAME_BYTES: usize = 16 * 1024;
+
+/// Memory of one listener for larger frames of connections that have not logged in.
+pub const MAX_LOGIN_BYTES_IN_FLIGHT: usize = 16 * 1024 * 1024;
+
+/// The largest answer of `sasl.oauthbearer.jwks.endpoint.url`. Real key sets have a few kilobytes.
+pub const MAX_JWKS_ANSWER_BYTES: usize = 1024 * 1024;
+
+/// How long `sasl.oauthbearer.jwks.endpoint.url` may take to answer.
+pub const JWKS_ANSWER_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
+
+/// Brokers for which a controller keeps a reverse connection; more than a cluster has.
+pub const MAX_REVERSE_CONNECTIONS: usize = 4096;
+
+/// Requests that wait at the coordinator while one transaction is being ended. A producer has one
+/// for each broker that it writes to.
+pub const MAX_TRANSACTION_WAITERS: usize = 256;
+
+/// Unanswered questions about transactions from one broker to another. Further ones are retried.
+pub const MAX_TRANSACTION_QUESTIONS: usize = 16_384;
+
+/// Size of such a question or its answer. A partition takes about 30 bytes.
+pub const MAX_TRANSACTION_MESSAGE_BYTES: usize = 16 << 20;
+
+/// Transactional producers whose newest connection one coordinator partition remembers. Beyond it,
+/// the half that has been idle longest is forgotten.
+pub const MAX_PRODUCER_CONNECTIONS: usize = 8192;
+
+/// Bytes of a key store or trust store. The bundle of all public authorities has about 200 KiB.
+pub const MAX_TLS_STORE_BYTES: u64 = 16 * 1024 * 1024;
+
+/// Encrypted bytes that a busy TLS connection holds in each direction, and so moves in one system
+/// call. An idle connection holds none of them.
+pub const TLS_BUFFER_BYTES: usize = 128 * 1024;
+
+/// Connections that an HTTP client keeps open for later requests.
+pub const MAX_IDLE_HTTP_CONNECTIONS: usize = 32;
+
+/// Logins of one Kerberos principal that may wait for a ticket. Each holds a blocking thread for as
+/// long as the key distribution center is silent.
+pub const MAX_WAITING_KERBEROS_LOGINS: usize = 16;

@@ -7,7 +7,7 @@
 //! - [`StreamingService`] and [`PeerChannel::open`] stream long messages without copying them.
 //! - [`PeerChannels`] connects to a peer at the first call, with one connection for each
 //!   [`ChannelPurpose`], and connects again after a failure. [`PeerChannel::connection_state`]
-//!   reports broken connections.
+//!   reports broken connections. A [`Dial`] adds TLS and SASL, which this crate does not know.
 //!
 //! Every call names the caller ([`NodeIdentity`]) and the called node. Calls from another cluster
 //! or for another node are refused. This crate carries records of other crates as bytes.
@@ -15,6 +15,7 @@
 mod calls;
 mod channel;
 mod channels;
+mod dial;
 mod executor;
 mod identity;
 mod pieces;
@@ -25,14 +26,15 @@ mod server;
 pub mod proto {
     #![allow(missing_docs, clippy::all, clippy::pedantic)]
     include!(concat!(env!("OUT_DIR"), "/packages.rs"));
-    pub use millrace::{control, raft, replication};
+    pub use millrace::{control, raft, replication, transactions};
 }
 
 pub use calls::{
     IncomingCall, IncomingMessages, OutgoingMessages, StreamingService, streaming_routes,
 };
 pub use channel::{ConnectionFailure, ConnectionState, PeerChannel};
-pub use channels::{ChannelPurpose, PeerChannels, PeerListener};
+pub use channels::{ChannelPurpose, PeerChannels};
+pub use dial::{Callee, Dial, PeerListener};
 pub use identity::{NodeIdentity, PeerIdentity};
 pub use pieces::{PieceWriter, encode_message};
 pub use prefixed_stream::{PrefixedStream, is_peer_connection};

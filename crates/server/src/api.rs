@@ -9,53 +9,76 @@
 //! an API borrows the request and returns a `Result`; its `refuse` turns a [`Refusal`] of the
 //! whole request into a response.
 //!
-//! ApiVersions advertises exactly this table.
+//! Each row names its [`Access`]. ApiVersions advertises exactly this table.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use bytes::{Bytes, BytesMut};
 use futures::future::BoxFuture;
-use millrace_metadata::Refusal;
+use millrace_metadata::{Acls, Refusal};
+use millrace_model::Operation;
 use millrace_protocol::api::ApiKey;
 use millrace_protocol::header::start_response;
 use millrace_protocol::{Decode, Message, Reader, Segment, Writer};
 
+pub use crate::config::SecurityProtocol;
 pub use crate::connection::RequestError;
 use crate::connection::records::ResponseRecords;
 use crate::connection::{Reply, ResponseSegment};
 use crate::node::Node;
+use crate::quota::Meter;
+pub use crate::session::{Caller, ListenerKind, Session};
 
+mod acls;
 mod alterations;
 mod authorized;
 mod controller_decisions;
 mod dispatch;
 mod fields;
 mod groups;
+mod mutations;
+mod own_stores;
+mod rights;
+mod security_decisions;
 mod table;
+mod tokens;
+mod transactions;
 
+pub mod add_offsets_to_txn;
+pub mod add_partitions_to_txn;
+pub mod alter_client_quotas;
 pub mod alter_configs;
 pub mod alter_partition_reassignments;
 pub mod alter_replica_log_dirs;
+pub mod alter_user_scram_credentials;
 pub mod api_versions;
 pub mod consumer_group_describe;
 pub mod consumer_group_heartbeat;
+pub mod create_acls;
+pub mod create_delegation_token;
 pub mod create_partitions;
 pub mod create_topics;
+pub mod delete_acls;
 pub mod delete_groups;
 pub mod delete_records;
 pub mod delete_topics;
 pub mod describe_acls;
+pub mod describe_client_quotas;
 pub mod describe_cluster;
 pub mod describe_configs;
+pub mod describe_delegation_token;
 pub mod describe_groups;
 pub mod describe_log_dirs;
 pub mod describe_producers;
 pub mod describe_quorum;
 pub mod describe_topic_partitions;
+pub mod describe_transactions;
+pub mod describe_user_scram_credentials;
 pub mod elect_leaders;
+pub mod end_txn;
 pub mod errors;
+pub mod expire_delegation_token;
 pub mod fetch;
 pub mod find_coordinator;
 pub mod heartbeat;
@@ -68,16 +91,22 @@ pub mod list_config_resources;
 pub mod list_groups;
 pub mod list_offsets;
 pub mod list_partition_reassignments;
+pub mod list_transactions;
 pub mod metadata;
 pub mod offset_commit;
 pub mod offset_delete;
 pub mod offset_fetch;
 pub mod offset_for_leader_epoch;
 pub mod produce;
+pub mod renew_delegation_token;
+pub mod sasl_authenticate;
+pub mod sasl_handshake;
 pub mod sync_group;
+pub mod txn_offset_commit;
+pub mod unregister_broker;
 pub mod update_features;
+pub mod write_txn_markers;
 
-pub use authorized::{CLUSTER_OPERATIONS, GROUP_OPERATIONS, TOPIC_OPERATIONS};
 pub use controller_decisions::decide;
 pub use dispatch::{ClientService, answer_forwarded};
 pub use fields::{
@@ -99,33 +128,22 @@ pub struct Context {
     pub moved: Option<Arc<AtomicBool>>,
     /// The batches that idempotent producers have sent on this connection.
     pub sent_batches: Arc<produce::SentBatches>,
+    /// Counts what the client uses of its quotas.
+    pub meter: Meter,
+    api_key: ApiKey,
+    /// The ACLs at the start of the request, so that all its checks agree. The data path has none.
+    acls: Option<Arc<Acls>>,
 }
 
-/// The client of a request, and the listener that it used.
-#[derive(Clone, Debug)]
-pub struct Caller {
-    /// The client id of the request header.
-    pub client_id: Option<Arc<str>>,
-    /// For instance `User:ANONYMOUS`.
-    pub principal: Arc<str>,
-    /// Where the client's connection comes from.
-    pub address: SocketAddr,
-    /// The name of the listener it reached.
-    pub listener: Arc<str>,
-    /// Whether that listener serves controllers or brokers.
-    pub listener_kind: ListenerKind,
-    /// Whether another node received the request and forwarded it here, to the active controller.
-    pub forwarded: bool,
-}
-
-/// What a listener is for; it decides which APIs are served there.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum ListenerKind {
-    /// Clients and brokers.
-    Broker,
-    /// Named in `controller.listener.names`: quorum traffic, and tools with
-    /// `--bootstrap-controller`.
-    Controller,
+/// The rights that the requests of an API need.
+#[derive(Clone, Copy)]
+pub enum Access {
+    /// None.
+    Open,
+    /// An operation on the cluster. The dispatcher checks it, and answers a denial by the responder.
+    Cluster(Operation, ErrorResponder),
+    /// Rights that depend on the request. The handler checks them through its [`Context`].
+    ByResource,
 }
 
 /// Which listeners serve an API.
@@ -145,6 +163,8 @@ pub struct Api {
     pub versions: (i16, i16),
     /// Where it is served.
     pub listeners: Listeners,
+    /// The rights that it needs.
+    pub access: Access,
     /// Its handler.
     pub handler: Handler,
 }
@@ -165,7 +185,7 @@ pub enum Handler {
     },
 }
 
-/// Makes the answer for a request that no controller answered.
+/// Makes the answer for a request that was denied, or that no controller answered.
 pub type ErrorResponder = fn(&Context, &Bytes, Refusal) -> Result<Bytes, RequestError>;
 
 /// Resolves to the body of a response.
@@ -193,6 +213,20 @@ pub struct RequestFrame {
 }
 
 impl Context {
+    /// The context of a client before its first request.
+    pub fn new(node: Arc<Node>, caller: Caller) -> Context {
+        Context {
+            node,
+            api_version: 0,
+            caller,
+            moved: None,
+            sent_batches: Arc::default(),
+            meter: Meter::default(),
+            api_key: ApiKey::ApiVersions,
+            acls: None,
+        }
+    }
+
     /// The name of the listener that received the request.
     pub fn listener(&self) -> &str {
         &self.caller.listener

@@ -7,10 +7,13 @@
 pub mod describe;
 pub mod environment;
 mod groups;
+mod listener_settings;
 mod listeners;
 mod log_settings;
+mod protocol;
 mod providers;
 pub mod rules;
+mod security;
 pub mod settings;
 mod sources;
 pub mod table;
@@ -31,7 +34,10 @@ use millrace_model::BrokerId;
 use millrace_quorum::{NodeAddress, Voter};
 
 pub use groups::{OffsetsTopic, check_group, group_settings};
+pub use listener_settings::ListenerSettings;
 pub use log_settings::{log_settings, rate, reconfigure_store, store_options};
+pub use protocol::SecurityProtocol;
+pub(crate) use security::TLS_FIRST_BYTE;
 pub use settings::{Settings, configs_of};
 pub use sources::{MOUNTED_FILES, Sources};
 use valid::{invalid, parse_place, parse_voter, split_address};
@@ -89,6 +95,8 @@ pub struct Config {
     /// `advertised.listeners`, else `listeners`, the controller's listeners included; a host
     /// may be empty, for the machine's own name.
     pub advertised_listeners: Vec<Endpoint>,
+    /// `listener.security.protocol.map`.
+    pub protocols: BTreeMap<String, SecurityProtocol>,
     /// `inter.broker.listener.name`.
     pub inter_broker_listener: String,
     /// `controller.listener.names`, in upper case like all names of listeners.
@@ -158,12 +166,13 @@ impl Config {
     /// # Errors
     /// Uses Kafka's words where Kafka refuses the same.
     pub fn load(sources: &Sources) -> Result<(Config, Vec<String>), ConfigError> {
-        let (settings, warnings) = Settings::load(sources)?;
+        let (settings, mut warnings) = Settings::load(sources)?;
         let config = Config {
             cluster_id: sources.environment.cluster_id.clone(),
             default_cluster_id: sources.default_cluster_id.clone(),
             ..Config::from_settings(settings)?
         };
+        warnings.extend(security::check(&config, sources)?);
         Ok((config, warnings))
     }
 
@@ -184,7 +193,7 @@ impl Config {
         Ok(Config { cluster_id: self.cluster_id.clone(), ..Config::from_settings(settings)? })
     }
 
-    fn from_settings(settings: Settings) -> Result<Config, ConfigError> {
+    pub(crate) fn from_settings(settings: Settings) -> Result<Config, ConfigError> {
         let has_role = |role| settings.list("process.roles").contains(&role);
         let (is_broker, is_controller) = (has_role("broker"), has_role("controller"));
         let node_id = node_id(&settings)?;
@@ -204,6 +213,7 @@ impl Config {
             default_cluster_id: None,
             listeners: listeners.bound,
             advertised_listeners: listeners.advertised,
+            protocols: listeners.protocols,
             inter_broker_listener: listeners.inter_broker,
             controller_listeners: listeners.controller,
             quorum_voters,

@@ -1,27 +1,43 @@
 //! The broker: the only crate that knows both Kafka's clients and the cluster.
 //!
 //! - [`api`]: the table of Kafka APIs, and a handler for each;
+//! - [`authorize`], [`audit`]: what a client may do, and the log of denials and changes;
 //! - [`config`]: every property Kafka knows, as one table;
 //! - [`connection`], [`listener`]: from sockets to requests and back;
+//! - `auth`, `session`: how clients and nodes prove who they are, and the result;
 //! - [`mod@format`]: writes into each directory which cluster and node it belongs to;
-//! - [`coordinator`]: runs the group coordinator on the partitions of its topic;
+//! - [`coordinator`]: runs the group and transaction coordinators on the partitions of their topics;
+//! - [`transactions`]: what transaction coordinators and partition leaders ask each other;
 //! - [`http`], [`metrics`]: health checks and Prometheus metrics;
+//! - [`inspect`]: a broker's decisions about a client, for `millrace security check`;
 //! - [`node`]: the state that handlers and tasks share;
+//! - [`quota`]: measures what clients use, and slows those above their quotas;
 //! - [`reconcile`]: turns images of the cluster into assignments of this broker's replicas;
 //! - [`broker`]: how a node starts and ends.
 
 pub mod api;
+mod append_errors;
+pub mod audit;
+mod auth;
+pub mod authorize;
 pub mod broker;
 pub mod config;
 pub mod connection;
 pub mod coordinator;
 pub mod format;
 pub mod http;
+pub mod inspect;
 pub mod listener;
 pub mod metrics;
 pub mod node;
 mod producer_ids;
+pub mod quota;
 pub mod reconcile;
+mod scram;
+mod session;
+mod tls;
+mod token_expiry;
+pub mod transactions;
 
 pub use broker::{Broker, StartError};
 pub use config::Config;

@@ -5,6 +5,7 @@
 
 mod gauges;
 mod groups;
+mod transactions;
 
 use std::time::Duration;
 
@@ -19,6 +20,7 @@ use prometheus_client::registry::{Metric, Registry, Unit};
 use gauges::Gauges;
 pub use gauges::Snapshot;
 pub use groups::{GroupLag, GroupMetrics, GroupSnapshot};
+pub use transactions::{TransactionMetrics, TransactionSnapshot};
 
 type Labels = [(&'static str, String); 1];
 
@@ -29,6 +31,12 @@ pub struct Metrics {
     malformed_requests: Counter,
     connections: Family<Labels, Gauge>,
     connections_refused: Family<Labels, Counter>,
+    authentications: Family<Labels, Counter>,
+    authentication_failures: Family<Labels, Counter>,
+    expired_sessions: Family<Labels, Counter>,
+    certificate_remaining: Family<Labels, Gauge>,
+    tls_stores_refused: Family<Labels, Gauge>,
+    throttled_seconds: Family<Labels, Counter<f64>>,
     received_bytes: Counter,
     sent_bytes: Counter,
     produced_bytes: Counter,
@@ -37,6 +45,8 @@ pub struct Metrics {
     gauges: Gauges,
     /// Groups of consumers.
     pub groups: GroupMetrics,
+    /// Transactions.
+    pub transactions: TransactionMetrics,
 }
 
 struct RequestMetrics {
@@ -65,9 +75,40 @@ impl Metrics {
                 "millrace_connections_refused",
                 "Connections closed at once because there were too many",
             ),
+            throttled_seconds: registry
+                .add("millrace_throttled_seconds", "Time that clients were told or made to wait"),
+            authentications: registry.add(
+                "millrace_authentications",
+                "Successful logins, re-authentications and TLS handshakes of SSL listeners",
+            ),
+            authentication_failures: registry.add(
+                "millrace_authentication_failures",
+                "Refused logins, TLS handshakes and attempts to act as a node",
+            ),
+            expired_sessions: registry.add(
+                "millrace_expired_sessions",
+                "Connections closed because the client did not re-authenticate in time",
+            ),
+            certificate_remaining: registry.add(
+                "millrace_certificate_remaining_seconds",
+                "Seconds until the listener's certificate or one of its chain expires",
+            ),
+            tls_stores_refused: registry.add(
+                "millrace_tls_stores_refused",
+                "1 while the listener keeps its old stores because the changed ones are bad",
+            ),
             gauges: Gauges::register(&mut registry),
             groups: GroupMetrics::register(&mut registry),
+            transactions: TransactionMetrics::register(&mut registry),
             registry: registry.0,
+        }
+    }
+
+    /// A listener accepts connections. Its counters begin at zero, so that an alert sees the first
+    /// failure.
+    pub fn listener_started(&self, listener: &str) {
+        for of in [&self.authentications, &self.authentication_failures, &self.expired_sessions] {
+            of.get_or_create(&by_listener(listener)).inc_by(0);
         }
     }
 
@@ -84,6 +125,35 @@ impl Metrics {
     /// A connection was refused because a limit was reached.
     pub fn connection_refused(&self, listener: &str) {
         self.connections_refused.get_or_create(&by_listener(listener)).inc();
+    }
+
+    /// The TLS stores of a listener were read again. Without a key store it has no `seconds_left`.
+    pub fn tls_stores_checked(&self, listener: &str, refused: bool, seconds_left: Option<i64>) {
+        self.tls_stores_refused.get_or_create(&by_listener(listener)).set(refused.into());
+        if let Some(seconds) = seconds_left {
+            self.certificate_remaining.get_or_create(&by_listener(listener)).set(seconds);
+        }
+    }
+
+    /// A client or node has proved who it is.
+    pub fn authentication_succeeded(&self, listener: &str) {
+        self.authentications.get_or_create(&by_listener(listener)).inc();
+    }
+
+    /// A client or node has failed to prove who it is.
+    pub fn authentication_failed(&self, listener: &str) {
+        self.authentication_failures.get_or_create(&by_listener(listener)).inc();
+    }
+
+    /// A request came after the end of its session.
+    pub fn session_expired(&self, listener: &str) {
+        self.expired_sessions.get_or_create(&by_listener(listener)).inc();
+    }
+
+    /// A client must wait because it is above `quota`.
+    pub fn client_throttled(&self, quota: &str, time: Duration) {
+        let labels = [("quota", quota.to_owned())];
+        self.throttled_seconds.get_or_create(&labels).inc_by(time.as_secs_f64());
     }
 
     /// A request came in.

@@ -15,10 +15,15 @@ use tokio_util::task::TaskTracker;
 
 use crate::Config;
 use crate::api::fetch::FetchSessionCache;
+use crate::audit::Audit;
+use crate::authorize::Authorizer;
 use crate::connection::memory::MemoryBudget;
 use crate::coordinator::{Coordinator, Groups};
 use crate::metrics::Metrics;
 use crate::producer_ids::ProducerIds;
+use crate::quota::Quotas;
+use crate::tls::NodeTls;
+use crate::transactions::Transactions;
 
 /// A running broker or controller.
 pub struct Node {
@@ -34,12 +39,20 @@ pub struct Node {
     pub quorum: Quorum,
     /// Set on a broker once its logs are open.
     pub(crate) broker: OnceLock<BrokerServices>,
+    /// Decides what clients may do.
+    pub authorizer: Arc<Authorizer>,
+    /// The log of denials, failed logins and administrative changes.
+    pub audit: Arc<Audit>,
+    /// The quotas of clients, and their usage.
+    pub quotas: Arc<Quotas>,
     /// Counters for operators.
     pub metrics: Arc<Metrics>,
     /// Memory for the requests of all connections.
     pub request_memory: Arc<MemoryBudget>,
     /// Memory for records in the answers of all connections.
     pub records_memory: Arc<MemoryBudget>,
+    /// The keys and certificates of its listeners.
+    pub(crate) tls: Arc<NodeTls>,
     pub(crate) config: watch::Sender<Arc<Config>>,
     pub(crate) lifecycle: Lifecycle,
 }
@@ -71,6 +84,8 @@ pub struct BrokerServices {
     pub producer_ids: ProducerIds,
     /// Groups of consumers.
     pub groups: Arc<Coordinator<Groups>>,
+    /// Transactional ids, and the markers of their transactions.
+    pub transactions: Arc<Transactions>,
     /// Held while an internal topic is being made.
     pub(crate) internal_topic_creation: tokio::sync::Mutex<()>,
     /// The session with the controller, once it has begun.

@@ -2,18 +2,25 @@
 
 #![allow(clippy::unwrap_used)] // Helpers outside of test functions unwrap as tests do.
 
+mod acl_changes;
+mod authorization;
 mod configs;
 mod consumer_groups;
+mod credentials;
 mod describe_cluster;
 mod fetching;
 mod groups;
 mod log_dirs;
+mod logins;
 mod metadata;
 mod metrics;
 mod producing;
 mod quorum;
+mod quotas;
 mod record_validation;
 mod records;
 mod support;
 mod topics;
+mod transaction_coordinator;
+mod transactional_log;
 mod versions;

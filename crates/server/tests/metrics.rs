@@ -47,6 +47,9 @@ async fn every_metric_is_explained() {
     let request = commit_of("g", "t", id, &[(0, 0)]);
     assert_eq!(commit(&mut wire, 9, &request).await, [ErrorCode::None]);
     // Some metrics are served only once they have a value.
+    let metrics = &node.broker.node().metrics;
+    metrics.client_throttled("produce", std::time::Duration::ZERO);
+    metrics.tls_stores_checked("PLAINTEXT", false, Some(1));
     let _too_many = futures::future::join_all((0..10).map(|_| node.connect())).await;
     let port = node.broker.http_port().unwrap();
     let served = loop {

@@ -21,6 +21,8 @@
 //!   is not a failure: its writes wait until there is space.
 //! - No reader gets a batch that is known to be damaged, and followers get no batch without a check
 //!   of its checksum.
+//! - The last stable offset and the aborted transactions follow from the batches and the high
+//!   watermark alone, so leader and followers agree on them.
 //! - No thread that serves sockets waits for a disk: disk access runs on the writer or in
 //!   `Tasks::blocking`.
 //! - A flipped bit in a file beside the batches loses no record: indexes, snapshots and checkpoints
@@ -53,6 +55,7 @@ mod tail;
 mod text_files;
 mod trash;
 mod trusted_clock;
+mod txn_index;
 mod verify;
 mod writer;
 
@@ -60,7 +63,7 @@ pub use directory::{DirectoryHealth, ScrubStats};
 pub use error::{AppendError, FailedLog, OpenFailure, ReadError, StorageError};
 pub use log::{Appended, Bounds, Log, TimestampLookup};
 pub use meta::MetaProperties;
-pub use producers::{PreviousBatch, ProducerInfo};
+pub use producers::{Joined, Marker, MarkerSource, PreviousBatch, ProducerInfo};
 pub use read_plan::{FileRange, ReadPlan};
 pub use settings::{
     CleanerOptions, LogDirectory, LogSettings, StoreEvents, StoreOptions, TimestampType,
@@ -68,3 +71,4 @@ pub use settings::{
 };
 pub use store::moving::{FutureLog, MoveRefusal};
 pub use store::{DirectoryState, RecoveryReport, Store};
+pub use txn_index::AbortedTransaction;

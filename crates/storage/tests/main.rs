@@ -14,3 +14,4 @@ mod starts;
 mod store;
 mod support;
 mod tails;
+mod transactions;

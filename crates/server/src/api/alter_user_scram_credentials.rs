@@ -36,7 +36,11 @@ pub async fn handle(
         by_user.insert(name, Err(Refusal::new(ErrorCode::DuplicateResource, why)));
     }
     let (names, changes): (Vec<_>, Vec<_>) = by_user.into_iter().unzip();
-    let altered = security_decisions::store_each(context, changes, alter_scram_users).await?;
+    let random = context.node.host.random.clone();
+    let altered = security_decisions::store_each(context, changes, move |image, voters, valid| {
+        alter_scram_users(image, voters, valid).with_decoy_key(image, || random.uuid())
+    })
+    .await?;
     altered.iter().flatten().for_each(|change| audit(context, change));
     let results =
         names.into_iter().zip(altered).map(|(name, altered)| respond(name, altered.map(drop)));

@@ -37,7 +37,7 @@ pub(super) async fn store<T: Send + 'static>(
 pub(super) async fn store_each<T: Clone + Send + 'static>(
     context: &Context,
     changes: Vec<Result<T, Refusal>>,
-    decide: fn(&Image, &[BrokerId], &[T]) -> Decision<Outcomes>,
+    decide: impl Fn(&Image, &[BrokerId], &[T]) -> Decision<Outcomes> + Send + 'static,
 ) -> Result<Vec<Result<T, Refusal>>, Refusal> {
     let valid: Vec<T> = changes.iter().flatten().cloned().collect();
     let outcomes = store(context, move |image, voters| decide(image, voters, &valid)).await?;

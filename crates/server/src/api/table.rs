@@ -1,21 +1,43 @@
 //! The table itself: one line for each API that is served.
 
+use millrace_model::Operation;
 use millrace_protocol::api::ApiKey;
 
-use super::{Api, Handler, ListenerKind, Listeners, decode, encode};
+use super::{Access, Api, Handler, ListenerKind, Listeners, decode, encode};
+
+/// The `refuse` of an API, over bytes.
+macro_rules! refuse {
+    ($module:ident) => {
+        |context, body, why| {
+            let request = decode(body, context.api_version)?;
+            encode(&super::$module::refuse(&request, why), context.api_version)
+        }
+    };
+}
+
+/// The last column of a row.
+macro_rules! access {
+    ($module:ident, Cluster($operation:ident)) => {
+        Access::Cluster(Operation::$operation, refuse!($module))
+    };
+    ($module:ident, $access:ident) => {
+        Access::$access
+    };
+}
 
 /// An API of the data path. Its requests wait concurrently on their connection.
 macro_rules! pipelined {
-    ($key:ident, $module:ident) => {{
+    ($key:ident, $module:ident, ByResource) => {{
         use super::$module::{VERSIONS, begin};
         let handler = Handler::Pipelined(begin);
-        Api { key: ApiKey::$key, versions: VERSIONS, listeners: Listeners::Broker, handler }
+        let (listeners, access) = (Listeners::Broker, Access::ByResource);
+        Api { key: ApiKey::$key, versions: VERSIONS, listeners, access, handler }
     }};
 }
 
 /// An API that the receiving node answers.
 macro_rules! serial {
-    ($key:ident, $module:ident, $listeners:ident) => {{
+    ($key:ident, $module:ident, $listeners:ident, $($access:tt)+) => {{
         use super::$module::{VERSIONS, handle};
         let handler = Handler::Serial(|context, body| {
             Box::pin(async move {
@@ -23,13 +45,14 @@ macro_rules! serial {
                 encode(&handle(&context, request).await, context.api_version)
             })
         });
-        Api { key: ApiKey::$key, versions: VERSIONS, listeners: Listeners::$listeners, handler }
+        let (listeners, access) = (Listeners::$listeners, access!($module, $($access)+));
+        Api { key: ApiKey::$key, versions: VERSIONS, listeners, access, handler }
     }};
 }
 
 /// An API that the active controller answers.
 macro_rules! at_controller {
-    ($key:ident, $module:ident) => {{
+    ($key:ident, $module:ident, $($access:tt)+) => {{
         use super::$module::{VERSIONS, handle, refuse};
         let handler = Handler::Controller {
             handle: |context, body| {
@@ -40,55 +63,74 @@ macro_rules! at_controller {
                     encode(&response, context.api_version)
                 })
             },
-            refuse: |context, body, why| {
-                encode(&refuse(&decode(body, context.api_version)?, why), context.api_version)
-            },
+            refuse: refuse!($module),
         };
-        Api { key: ApiKey::$key, versions: VERSIONS, listeners: Listeners::Both, handler }
+        let (listeners, access) = (Listeners::Both, access!($module, $($access)+));
+        Api { key: ApiKey::$key, versions: VERSIONS, listeners, access, handler }
     }};
 }
 
 /// Every API that is served, in the order of the keys.
 pub static API_TABLE: &[Api] = &[
-    pipelined!(Produce, produce),
-    pipelined!(Fetch, fetch),
-    serial!(ListOffsets, list_offsets, Broker),
-    serial!(Metadata, metadata, Broker),
-    serial!(OffsetCommit, offset_commit, Broker),
-    serial!(OffsetFetch, offset_fetch, Broker),
-    serial!(FindCoordinator, find_coordinator, Broker),
-    serial!(JoinGroup, join_group, Broker),
-    serial!(Heartbeat, heartbeat, Broker),
-    serial!(LeaveGroup, leave_group, Broker),
-    serial!(SyncGroup, sync_group, Broker),
-    serial!(DescribeGroups, describe_groups, Broker),
-    serial!(ListGroups, list_groups, Broker),
-    serial!(ApiVersions, api_versions, Both),
-    at_controller!(CreateTopics, create_topics),
-    at_controller!(DeleteTopics, delete_topics),
-    serial!(DeleteRecords, delete_records, Broker),
-    serial!(InitProducerId, init_producer_id, Broker),
-    serial!(OffsetForLeaderEpoch, offset_for_leader_epoch, Broker),
-    serial!(DescribeAcls, describe_acls, Both),
-    serial!(DescribeConfigs, describe_configs, Both),
-    at_controller!(AlterConfigs, alter_configs),
-    serial!(AlterReplicaLogDirs, alter_replica_log_dirs, Broker),
-    serial!(DescribeLogDirs, describe_log_dirs, Broker),
-    at_controller!(CreatePartitions, create_partitions),
-    serial!(DeleteGroups, delete_groups, Broker),
-    at_controller!(ElectLeaders, elect_leaders),
-    at_controller!(IncrementalAlterConfigs, incremental_alter_configs),
-    at_controller!(AlterPartitionReassignments, alter_partition_reassignments),
-    serial!(ListPartitionReassignments, list_partition_reassignments, Both),
-    serial!(OffsetDelete, offset_delete, Broker),
-    serial!(DescribeQuorum, describe_quorum, Both),
-    at_controller!(UpdateFeatures, update_features),
-    serial!(DescribeCluster, describe_cluster, Both),
-    serial!(DescribeProducers, describe_producers, Broker),
-    serial!(ConsumerGroupHeartbeat, consumer_group_heartbeat, Broker),
-    serial!(ConsumerGroupDescribe, consumer_group_describe, Broker),
-    serial!(ListConfigResources, list_config_resources, Broker),
-    serial!(DescribeTopicPartitions, describe_topic_partitions, Broker),
+    pipelined!(Produce, produce, ByResource),
+    pipelined!(Fetch, fetch, ByResource),
+    serial!(ListOffsets, list_offsets, Broker, ByResource),
+    serial!(Metadata, metadata, Broker, ByResource),
+    serial!(OffsetCommit, offset_commit, Broker, ByResource),
+    serial!(OffsetFetch, offset_fetch, Broker, ByResource),
+    serial!(FindCoordinator, find_coordinator, Broker, ByResource),
+    serial!(JoinGroup, join_group, Broker, ByResource),
+    serial!(Heartbeat, heartbeat, Broker, ByResource),
+    serial!(LeaveGroup, leave_group, Broker, ByResource),
+    serial!(SyncGroup, sync_group, Broker, ByResource),
+    serial!(DescribeGroups, describe_groups, Broker, ByResource),
+    serial!(ListGroups, list_groups, Broker, ByResource),
+    serial!(SaslHandshake, sasl_handshake, Both, Open),
+    serial!(ApiVersions, api_versions, Both, Open),
+    at_controller!(CreateTopics, create_topics, ByResource),
+    at_controller!(DeleteTopics, delete_topics, ByResource),
+    serial!(DeleteRecords, delete_records, Broker, ByResource),
+    serial!(InitProducerId, init_producer_id, Broker, ByResource),
+    serial!(OffsetForLeaderEpoch, offset_for_leader_epoch, Broker, ByResource),
+    serial!(AddPartitionsToTxn, add_partitions_to_txn, Broker, ByResource),
+    serial!(AddOffsetsToTxn, add_offsets_to_txn, Broker, ByResource),
+    serial!(EndTxn, end_txn, Broker, ByResource),
+    serial!(WriteTxnMarkers, write_txn_markers, Broker, ByResource),
+    serial!(TxnOffsetCommit, txn_offset_commit, Broker, ByResource),
+    serial!(DescribeAcls, describe_acls, Both, Cluster(Describe)),
+    at_controller!(CreateAcls, create_acls, Cluster(Alter)),
+    at_controller!(DeleteAcls, delete_acls, Cluster(Alter)),
+    serial!(DescribeConfigs, describe_configs, Both, ByResource),
+    at_controller!(AlterConfigs, alter_configs, ByResource),
+    serial!(AlterReplicaLogDirs, alter_replica_log_dirs, Broker, Cluster(Alter)),
+    serial!(DescribeLogDirs, describe_log_dirs, Broker, Cluster(Describe)),
+    serial!(SaslAuthenticate, sasl_authenticate, Both, Open),
+    at_controller!(CreatePartitions, create_partitions, ByResource),
+    at_controller!(CreateDelegationToken, create_delegation_token, ByResource),
+    at_controller!(RenewDelegationToken, renew_delegation_token, ByResource),
+    at_controller!(ExpireDelegationToken, expire_delegation_token, ByResource),
+    serial!(DescribeDelegationToken, describe_delegation_token, Both, ByResource),
+    serial!(DeleteGroups, delete_groups, Broker, ByResource),
+    at_controller!(ElectLeaders, elect_leaders, ByResource),
+    at_controller!(IncrementalAlterConfigs, incremental_alter_configs, ByResource),
+    at_controller!(AlterPartitionReassignments, alter_partition_reassignments, Cluster(Alter)),
+    serial!(ListPartitionReassignments, list_partition_reassignments, Both, Cluster(Describe)),
+    serial!(OffsetDelete, offset_delete, Broker, ByResource),
+    serial!(DescribeClientQuotas, describe_client_quotas, Broker, Cluster(DescribeConfigs)),
+    at_controller!(AlterClientQuotas, alter_client_quotas, Cluster(AlterConfigs)),
+    serial!(DescribeUserScramCredentials, describe_user_scram_credentials, Both, Cluster(Describe)),
+    at_controller!(AlterUserScramCredentials, alter_user_scram_credentials, Cluster(Alter)),
+    serial!(DescribeQuorum, describe_quorum, Both, Cluster(Describe)),
+    at_controller!(UpdateFeatures, update_features, Cluster(Alter)),
+    serial!(DescribeCluster, describe_cluster, Both, ByResource),
+    serial!(DescribeProducers, describe_producers, Broker, ByResource),
+    at_controller!(UnregisterBroker, unregister_broker, Cluster(Alter)),
+    serial!(DescribeTransactions, describe_transactions, Broker, ByResource),
+    serial!(ListTransactions, list_transactions, Broker, ByResource),
+    serial!(ConsumerGroupHeartbeat, consumer_group_heartbeat, Broker, ByResource),
+    serial!(ConsumerGroupDescribe, consumer_group_describe, Broker, ByResource),
+    serial!(ListConfigResources, list_config_resources, Broker, Cluster(DescribeConfigs)),
+    serial!(DescribeTopicPartitions, describe_topic_partitions, Broker, ByResource),
 ];
 
 /// The APIs that a kind of listener serves.

@@ -15,11 +15,15 @@ use super::forward::ForwardedRequestHandler;
 use super::health::NodeHealth;
 use super::{Broker, StartError, logs, quorum, watchers};
 use crate::api::API_TABLE;
+use crate::audit::Audit;
+use crate::auth::Security;
+use crate::authorize::Authorizer;
 use crate::connection::memory::MemoryBudget;
 use crate::format::{self, Formatted};
 use crate::listener::BoundListener;
 use crate::metrics::Metrics;
 use crate::node::{Lifecycle, Node};
+use crate::quota::Quotas;
 use crate::{Config, http};
 
 /// The resources that the parts of a starting node share.
@@ -29,6 +33,7 @@ pub(super) struct NodeResources {
     pub(super) directories: Formatted,
     pub(super) identity: NodeIdentity,
     pub(super) channels: PeerChannels,
+    pub(super) security: Arc<Security>,
     /// The actual port of each listener.
     pub(super) ports: BTreeMap<String, u16>,
 }
@@ -46,9 +51,12 @@ impl Broker {
     }
 
     async fn open(config: Config, host: Host) -> Result<Broker, StartError> {
+        let mut security = Security::load(&config, &host).await.map_err(|why| StartError(why.0))?;
         let opening = (config.clone(), host.clone());
         let opened = host.control.blocking(move || format::open(&opening.0, &opening.1));
         let directories = opened.await.map_err(|error| StartError(error.0))?;
+        security.formatted_users.clone_from(&directories.bootstrap.users);
+        let security = Arc::new(security);
         let (bound, http) = bind(&config, &host).await.map_err(StartError)?;
         let identity = NodeIdentity {
             cluster_id: Arc::from(directories.cluster_id.as_str()),
@@ -56,25 +64,32 @@ impl Broker {
             directory: directories.metadata_directory,
             incarnation: Incarnation(host.random.uuid()),
         };
-        let channels = PeerChannels::new(identity.clone(), host.clone());
+        let channels =
+            PeerChannels::with_dial(identity.clone(), host.clone(), security.dialer.clone());
         let ports = bound.iter().map(|bound| (bound.name.to_string(), bound.port)).collect();
         let (of_controllers, of_brokers): (Vec<_>, Vec<_>) =
             bound.into_iter().partition(|bound| config.is_controller_listener(&bound.name));
-        let resources = NodeResources { config, host, directories, identity, channels, ports };
+        let resources =
+            NodeResources { config, host, directories, identity, channels, security, ports };
         let node = join_quorum(&resources).await?;
 
         let quotas = Arc::default();
         let serve = |listeners: Vec<BoundListener>, routes| {
             let peers = PeerServer::new(resources.identity.clone(), routes);
-            listeners.into_iter().for_each(|listener| listener.start(&node, &peers, &quotas));
+            listeners
+                .into_iter()
+                .for_each(|listener| listener.start(&node, &resources.security, &peers, &quotas));
             peers
         };
         let mut peers = vec![serve(of_controllers, node.quorum.routes())];
+        resources.security.start(&node, &peers[0]);
         if resources.config.is_broker {
             let clean_shutdown = logs::open(&resources, &node).await?;
             // Only one of two merged routers may have a fallback.
             let replication = node.broker().replicas.routes().into_axum_router().reset_fallback();
-            let routes = replication.merge(node.quorum.routes().into_axum_router());
+            let transactions = node.broker().transactions.routes().into_axum_router();
+            let routes = replication.merge(transactions.reset_fallback());
+            let routes = routes.merge(node.quorum.routes().into_axum_router());
             peers.push(serve(of_brokers, routes.into()));
             watchers::register(&resources, &node, clean_shutdown);
         } else {
@@ -86,7 +101,8 @@ impl Broker {
         if let Some(http) = http {
             let serving = node.lifecycle.serving.subscribe();
             let health = Arc::new(NodeHealth { node: node.clone(), serving });
-            let task = http::serve(http.socket, health, node.lifecycle.stopping.clone());
+            let access = http::Access::new(&resources.config, node.authorizer.is_enabled());
+            let task = http::serve(http.socket, health, access, node.lifecycle.stopping.clone());
             node.host.spawn_essential(&node.host.control, "HTTP listener", task);
         }
         Ok(Broker { node, peers, ports: resources.ports, http_port })
@@ -111,9 +127,16 @@ async fn bind(
 
 /// Starts the metadata quorum and builds the node around it.
 async fn join_quorum(resources: &NodeResources) -> Result<Arc<Node>, StartError> {
+    let (settings, host) = (&resources.config.settings, &resources.host);
+    let audit = Audit::start(settings, host).await.map_err(|error| StartError(error.0))?;
+    let authorizer = Authorizer::new(settings, host, audit.clone()).await;
+    let authorizer = authorizer.map_err(|error| StartError(error.0))?;
     let forwarding = Arc::new(ForwardedRequestHandler::default());
     let quorum = Quorum::start(quorum::options(resources, forwarding.clone())).await;
     let request_bytes = resources.config.settings.optional("queued.max.request.bytes");
+    let metrics = Arc::new(Metrics::new(API_TABLE.iter().map(|api| api.key)));
+    let config = watch::Sender::new(Arc::new(resources.config.clone()));
+    let quotas = Quotas::new(config.subscribe(), resources.host.clock.clone(), metrics.clone());
     let node = Arc::new(Node {
         id: resources.config.node_id,
         cluster_id: resources.identity.cluster_id.clone(),
@@ -121,14 +144,22 @@ async fn join_quorum(resources: &NodeResources) -> Result<Arc<Node>, StartError>
         host: resources.host.clone(),
         quorum: quorum.map_err(|error| StartError(error.to_string()))?,
         broker: OnceLock::new(),
-        metrics: Arc::new(Metrics::new(API_TABLE.iter().map(|api| api.key))),
+        authorizer,
+        audit,
+        quotas: Arc::new(quotas),
+        metrics,
         request_memory: MemoryBudget::new(request_bytes.unwrap_or(MAX_REQUEST_BYTES_IN_FLIGHT)),
         records_memory: MemoryBudget::new(MAX_RECORDS_BYTES_IN_FLIGHT),
-        config: watch::Sender::new(Arc::new(resources.config.clone())),
+        tls: resources.security.tls.clone(),
+        config,
         lifecycle: Lifecycle::default(),
     });
     // This is the only place that sets it.
     let _ = forwarding.node.set(Arc::downgrade(&node));
+    let loading = node.authorizer.clone().load(node.quorum.images(), node.id, node.incarnation);
+    node.spawn("ACL loading", loading);
+    node.spawn("quotas", node.quotas.clone().follow(node.quorum.images()));
+    node.spawn("token expiry", crate::token_expiry::run(node.clone()));
     node.spawn("quorum watch", watchers::watch_quorum(node.clone()));
     Ok(node)
 }

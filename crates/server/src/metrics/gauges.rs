@@ -31,6 +31,10 @@ pub struct Snapshot {
     pub directories: Vec<DirectoryState>,
     /// The results of the search for damaged batches.
     pub scrubbed: ScrubStats,
+    /// Actions that its authorizer denied.
+    pub denials: u64,
+    /// Questions that the policy service did not answer.
+    pub policy_failures: u64,
 }
 
 /// Name, meaning, value.
@@ -113,6 +117,10 @@ const COUNTERS: &[Row] = &[
     }),
     ("millrace_damages_found", "How often damage was found on the disks", |now| {
         now.scrubbed.damages
+    }),
+    ("millrace_authorization_denials", "Actions that the authorizer denied", |now| now.denials),
+    ("millrace_policy_failures", "Questions that the policy service did not answer", |now| {
+        now.policy_failures
     }),
 ];
 

@@ -198,3 +198,15 @@ async fn on_sasl_ssl_only_the_prefixed_client_auth_counts() {
         assert!(client.is_served().await);
     }
 }
+
+#[tokio::test]
+async fn the_cluster_id_does_not_give_away_the_salt_of_an_unknown_user() {
+    let salt_in_new_cluster = async || {
+        let node = SecuredNode::start("SASL_PLAINTEXT", PASSWORDS).await;
+        let mut client = node.connect().await;
+        client.handshake(1, "SCRAM-SHA-256").await;
+        let (challenge, _) = client.token("n,,n=eve,r=x").await.unwrap();
+        str::from_utf8(&challenge).unwrap().split_once(",s=").unwrap().1.to_owned()
+    };
+    assert_ne!(salt_in_new_cluster().await, salt_in_new_cluster().await);
+}
