@@ -188,7 +188,9 @@ pub fn python(script: &str) -> Command {
 ///
 /// # Panics
 /// When it takes longer or ends with another status than 0.
-pub fn finish(command: Command, limit: Duration) -> String {
+pub fn finish(mut command: Command, limit: Duration) -> String {
+    // Cargo's path would give kcat the librdkafka of these tests, which has no GSSAPI.
+    command.env_remove("LD_LIBRARY_PATH");
     let log = tempfile::NamedTempFile::new().expect("a temporary file");
     let said = format!("{command:?}");
     let mut process = Process::start(command, log.path());

@@ -59,7 +59,8 @@ impl Bench {
         let number = |at: usize| words[at].parse::<i64>().unwrap();
         match words[0] {
             "confirm" => {
-                let started = words.get(2).map_or(self.newest().started, |_| Timestamp(number(2)));
+                let started =
+                    words.get(2).map_or_else(|| self.newest().started, |_| Timestamp(number(2)));
                 let partitions = partitions(words[1]);
                 self.input(Input::ClusterEvent(Confirmed { id: "t".into(), started, partitions }));
             }
