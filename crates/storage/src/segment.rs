@@ -13,6 +13,7 @@ use crate::index::{self, OffsetEntry, SegmentIndex, TimeEntry};
 use crate::names::FileKind;
 use crate::scan::{Scanner, Step};
 use crate::settings::LogSettings;
+use crate::txn_index::{MAX_ABORTED, TxnIndex};
 
 /// Positions in an index are signed 32-bit numbers, so a segment cannot be larger.
 const MAX_SEGMENT_BYTES: u64 = i32::MAX as u64;
@@ -26,6 +27,7 @@ pub(crate) struct Segment {
     /// Bytes in the file.
     pub(crate) written: u64,
     pub(crate) index: SegmentIndex,
+    pub(crate) txn_index: TxnIndex,
     /// Timestamp of the first batch; `None` if the segment is empty. Only known for the active
     /// segment.
     pub(crate) first_timestamp: Option<Timestamp>,
@@ -72,6 +74,7 @@ impl Segment {
         self.size + batch.size as u64 > limit
             || waited > settings.max_segment_ms() - self.jitter_ms
             || self.index.is_full(settings.segment_index_bytes)
+            || self.txn_index.aborted.len() >= MAX_ABORTED
             || index::relative(self.base, batch.last_offset()).is_none()
     }
 
@@ -239,8 +242,12 @@ impl RebuildParams {
         let limit = self.below.unwrap_or(Offset(i64::MAX));
         BatchPlace { limit, ..BatchPlace::at(end) }.check(header).is_err()
             || index::relative(self.base, header.last_offset()).is_none()
-            // A batch began at the high watermark. If this one begins later, that batch is missing.
-            || (end < self.committed && self.committed <= header.base_offset)
+    }
+
+    /// Whether the gap from `end` to the last batch of the log has swallowed the high watermark, where
+    /// a batch began. Elsewhere such a gap is compaction's, which may be ahead of the checkpoint.
+    fn skips_high_watermark(&self, last: &Header, end: Offset) -> bool {
+        self.below.is_none() && end < self.committed && self.committed <= last.base_offset
     }
 }
 
@@ -284,8 +291,13 @@ pub(crate) fn rebuild(
     let torn = loop {
         let (next, intact) = scanner.next_checked()?;
         if let Some(batch) = behind_gap.take() {
-            let end = batch.header.next_offset();
-            if matches!(&next, Step::Batch(_, next) if next.base_offset < end) {
+            let is_shifted = match &next {
+                Step::Batch(_, next) => next.base_offset < batch.header.next_offset(),
+                Step::End | Step::Torn(_) => {
+                    params.skips_high_watermark(&batch.header, rebuilt.end)
+                }
+            };
+            if is_shifted {
                 break Some(misplaced(&batch.header));
             }
             rebuilt.add(batch, params.interval_bytes, &mut visit);

@@ -22,6 +22,7 @@ use crate::error::{IfExists, StorageError};
 use crate::index;
 use crate::log::{Log, LogMode};
 use crate::names::{self, FileKind};
+use crate::producers::TxnIndexBuilder;
 use crate::scan::{ReadBuffer, Scanner, Step as Scanned};
 use crate::settings::LogSettings;
 use crate::writer::{Replacement, remove_cleaned};
@@ -31,6 +32,9 @@ const YIELD_INTERVAL_BYTES: u64 = 64 << 10;
 
 /// Pages are released in ranges of this size, the largest that the kernel uses.
 const RELEASE_BYTES: u64 = 2 << 20;
+
+/// A marker has 78 bytes, and a few more with a delete horizon.
+const MAX_MARKER_BYTES: usize = 96;
 
 /// The result of a step.
 pub(crate) enum Step {
@@ -83,6 +87,8 @@ pub(crate) struct Cleaning {
     map: OffsetMap,
     outcomes: Option<TransactionOutcomes>,
     transactions: CleanedTransactions,
+    /// The aborted transactions that still have batches in the new segments.
+    aborted: TxnIndexBuilder,
     /// Segments whose keys are not mapped yet.
     unmapped: VecDeque<Source>,
     rewriting: Option<Box<Rewriting>>,
@@ -107,6 +113,7 @@ impl Cleaning {
             map,
             outcomes: None,
             transactions: CleanedTransactions::default(),
+            aborted: TxnIndexBuilder::default(),
             rewriting: None,
             at: 0,
             yielded_time: Duration::ZERO,
@@ -259,24 +266,39 @@ impl Cleaning {
         let (sources, committed) = (sources.collect::<Vec<_>>(), state.high_watermark);
         drop(state);
         let mut outcomes = TransactionOutcomes::default();
-        'segments: for (base, size) in sources {
+        'segments: for (base, size) in sources.into_iter().filter(|(_, size)| *size > 0) {
             let failed = |error| read_error(&self.log, base, error);
             let file = self.log.open(base, FileKind::Log).map_err(failed)?;
             let mut scanner = Scanner::headers(file.as_ref(), 0, size);
-            while let Scanned::Batch(at, header) = scanner.next_header().map_err(failed)? {
-                if header.next_offset() > committed {
+            loop {
+                let (at, header) = match scanner.next_header().map_err(failed)? {
+                    Scanned::Batch(at, header) => (at, header),
+                    Scanned::End => break,
+                    Scanned::Torn(why) => return Err(self.found_damage(base, &why)),
+                };
+                let is_decided =
+                    || outcomes.first_open().is_none_or(|first| first >= self.range.upper);
+                if header.next_offset() > committed
+                    || (at == 0 && base >= self.range.upper && is_decided())
+                {
                     break 'segments;
                 }
-                if !header.is_transactional() {
-                    continue;
-                }
                 let mut marker = None;
-                if header.is_control() {
+                // If a damaged marker were passed over, the producer's next one would decide.
+                if header.is_control() || header.size <= MAX_MARKER_BYTES {
                     let bytes = scanner.batch(at, &header).map_err(failed)?;
-                    marker =
-                        filter::control_type(bytes).map_err(|why| self.damaged(&header, &why))?;
+                    if !batch::crc_matches(bytes) {
+                        return Err(self.found_damage(base, "a checksum does not match"));
+                    }
+                    if header.is_control() {
+                        marker = filter::control_type(bytes)
+                            .map_err(|why| self.damaged(&header, &why))?;
+                    }
                 }
-                outcomes.add(&header, marker);
+                // Mapping does not pass the markers before `from`, so it must not know their aborts.
+                if header.is_transactional() && header.base_offset >= from {
+                    outcomes.add(&header, marker);
+                }
             }
         }
         if let Some(undecided) = outcomes.first_open().filter(|first| *first < self.range.upper) {
@@ -299,6 +321,7 @@ impl Cleaning {
         self.transactions =
             self.outcomes.as_ref().map(CleanedTransactions::new).unwrap_or_default();
         let rules = Rules {
+            keeps_markers: settings.keeps_markers,
             now: self.now,
             delete_retention_ms: settings.delete_retention_ms,
             upper: self.range.upper,
@@ -360,8 +383,8 @@ impl Cleaning {
         let walked = self.walk(source, (self.at, limit), |this, bytes, header| {
             let kept = filter::filter(bytes, header, &this.map, &mut this.transactions, rules);
             match kept.map_err(|why| this.damaged(header, &why))? {
-                FilterResult::Whole => written += output.add(bytes)?,
-                FilterResult::Part(bytes) => written += output.add(&bytes)?,
+                FilterResult::Whole => written += output.add(bytes, &mut this.aborted)?,
+                FilterResult::Part(bytes) => written += output.add(&bytes, &mut this.aborted)?,
                 FilterResult::Nothing => output.note_dropped(header),
             }
             Ok(true)
@@ -377,9 +400,12 @@ impl Cleaning {
     /// Completes the segment that replaces one group.
     fn finish(&mut self, new: CleanedSegment, replaced: Vec<Offset>) -> Result<Step, StorageError> {
         let (log, base, generation) = (self.log.clone(), new.segment.base, self.generation);
-        let segment = new.finish().inspect_err(|_| _ = remove_cleaned(&log.folder(), base))?;
+        let dropped_marker = new.dropped_marker;
+        let segment = new.finish(&mut self.aborted);
+        let segment = segment.inspect_err(|_| _ = remove_cleaned(&log.folder(), base))?;
         self.stats.left_bytes += segment.size;
-        Ok(Step::Replace(Box::new(Replacement { log, segment, replaced, generation })))
+        let replacement = Replacement { log, segment, replaced, generation, dropped_marker };
+        Ok(Step::Replace(Box::new(replacement)))
     }
 
     /// Releases rewritten pages from the page cache in small ranges. Removing the file would
