@@ -1,8 +1,8 @@
 //! Generates the typed messages of Kafka's protocol from the facts in `schema/`.
 //!
-//! Three files land in `OUT_DIR`: `messages.rs` (structs and their codec, one module a message),
-//! `apis.rs` (the table of API keys) and `json.rs` (the values of a message as the golden vectors
-//! write them; only the tests compile it).
+//! Four files land in `OUT_DIR`: `messages.rs` (structs and their codec, one module a message),
+//! `apis.rs` (the table of API keys), `values.rs` (stored records as named values) and `json.rs` (the
+//! values of a message as the golden vectors write them; only the tests compile it).
 
 #[path = "build/apis.rs"]
 mod apis;
@@ -35,6 +35,7 @@ fn main() {
         std::fs::read_to_string("schema/apis.tsv").expect("the table is part of the sources");
     write("messages.rs", &types::messages(&messages));
     write("apis.rs", &apis::table(&table));
+    write("values.rs", &json::record_values(&messages));
     write("json.rs", &json::conversions(&messages));
 }
 

@@ -1,10 +1,51 @@
-//! Writes how a message's values look as JSON, in the manner of the golden vectors. Only tests use
-//! it: they compare what the codec decoded with what Kafka's own classes held.
+//! Writes how a message's values look as JSON. The crate has this for stored records. Tests have it
+//! for all messages: they compare what the codec decoded with what Kafka's own classes held.
 
-use crate::codec::{condition, tagged};
+use crate::codec::condition;
 use crate::names::{camel, field as field_name, snake};
 use crate::schema::{Message, Struct};
 use crate::types::{differs, generics};
+
+/// The generated part of `src/values.rs`.
+pub fn record_values(messages: &[Message]) -> String {
+    let mut text = String::new();
+    let mut table =
+        "/// All schemas of stored records.\npub const RECORD_TYPES: &[RecordType] = &[\n"
+            .to_owned();
+    let is_stored =
+        |message: &&Message| !["request", "response", "header"].contains(&&*message.kind);
+    for message in messages.iter().filter(is_stored) {
+        let Message { name, api_key, .. } = message;
+        let module = format!("messages::{}", snake(name));
+        table += &format!(
+            "RecordType {{ name: \"{name}\", number: {api_key}, decode: read::<{module}::{name}> }},\n"
+        );
+        for structure in &message.structs {
+            text += &format!(
+                "impl Field for {module}::{} {{\n\
+                 fn value(&self, v: i16) -> Value {{\nlet mut all = Vec::new();\n",
+                structure.name
+            );
+            for (shown, name, field) in fields(message, structure) {
+                text +=
+                    &format!("if {shown} {{ all.push((\"{name}\", self.{field}.value(v))); }}\n");
+            }
+            text += "Value::Object(all)\n}\n}\n";
+        }
+    }
+    text + &table + "];\n"
+}
+
+/// For each field: the condition under which it is shown, its name in JSON, and its name in Rust.
+fn fields(message: &Message, structure: &Struct) -> impl Iterator<Item = (String, String, String)> {
+    structure.fields.iter().map(|field| {
+        let mut shown = condition(message, field.versions).unwrap_or_else(|| "true".to_owned());
+        if field.tag.is_some() {
+            shown += &format!(" && {}", differs(message, field));
+        }
+        (shown, camel(&field.name), field_name(&field.name))
+    })
+}
 
 /// The conversions of all messages and the function that knows them by name.
 pub fn conversions(messages: &[Message]) -> String {
@@ -33,21 +74,9 @@ fn conversion(message: &Message, structure: &Struct) -> String {
         structure.name,
         generics(message, structure),
     );
-    for field in structure.fields.iter().filter(|field| field.tag.is_none()) {
+    for (shown, name, field) in fields(message, structure) {
         text += &format!(
-            "if {} {{ object.insert(\"{}\".to_owned(), self.{}.to_json(v)); }}\n",
-            condition(message, field.versions).unwrap_or_else(|| "true".to_owned()),
-            camel(&field.name),
-            field_name(&field.name),
-        );
-    }
-    for field in tagged(structure) {
-        text += &format!(
-            "if {} && {} {{ object.insert(\"{}\".to_owned(), self.{}.to_json(v)); }}\n",
-            condition(message, field.versions).unwrap_or_else(|| "true".to_owned()),
-            differs(message, field),
-            camel(&field.name),
-            field_name(&field.name),
+            "if {shown} {{ object.insert(\"{name}\".to_owned(), self.{field}.to_json(v)); }}\n"
         );
     }
     text + "Value::Object(object)\n}\n}\n"

@@ -108,3 +108,15 @@ fn no_struct_is_much_larger_in_memory_than_on_the_wire() {
         assert!(memory <= 48 * wire, "{name}: {memory} bytes for {wire}");
     }
 }
+
+#[test]
+fn stored_records_are_displayed_as_by_kafka() {
+    for line in crate::lines("records") {
+        let name = line["name"].as_str().expect("a name");
+        let version = line["version"].as_i64().expect("a version") as i16;
+        let bytes = crate::unhex(line["hex"].as_str().expect("bytes"));
+        let record = millrace_protocol::values::decode(name, version, &mut Reader::new(&bytes));
+        let displayed: Value = record.expect(name).to_string().parse().expect(name);
+        assert_eq!(displayed, line["json"], "{name} version {version}");
+    }
+}
