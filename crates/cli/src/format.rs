@@ -6,13 +6,24 @@ use std::path::PathBuf;
 use clap::{ArgAction, Args};
 use millrace_model::Secret;
 use millrace_server::format::{FormatOptions, format};
+use millrace_tools::failure::Failure;
+use millrace_tools::output::Output;
+use serde_json::json;
 
-use crate::failure::Failure;
 use crate::node_config;
 
 /// Prepare the directories of a node: once, before its first start.
 #[derive(Args, Debug)]
 pub struct FormatArgs {
+    #[command(flatten)]
+    pub options: Options,
+    #[command(flatten)]
+    pub output: Output,
+}
+
+/// The options that `format` and `storage format` share.
+#[derive(Args, Debug)]
+pub struct Options {
     /// The properties of the node
     #[arg(short, long, value_name = "FILE")]
     config: PathBuf,
@@ -43,7 +54,7 @@ pub struct FormatArgs {
 }
 
 /// Runs the command.
-pub fn run(args: FormatArgs) -> Result<(), Failure> {
+pub fn run(FormatArgs { options: args, output }: FormatArgs) -> Result<(), Failure> {
     let (config, _) = node_config::load(Some(&args.config), &[])?;
     let options = FormatOptions {
         cluster_id: args.cluster_id,
@@ -57,8 +68,8 @@ pub fn run(args: FormatArgs) -> Result<(), Failure> {
     };
     let lines = format(&config, &options, &millrace_client::this_machine())
         .map_err(|error| Failure::new(error.to_string()))?;
-    for line in lines {
-        println!("{line}");
-    }
+    let report =
+        json!({"clusterId": options.cluster_id, "nodeId": config.node_id.get(), "messages": lines});
+    output.print(lines.join("\n"), &report);
     Ok(())
 }

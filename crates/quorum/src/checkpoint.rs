@@ -15,7 +15,7 @@ use prost::Message;
 use crate::types::{Snapshot, SnapshotMeta};
 use crate::wire::{self, invalid_data};
 
-const MAGIC: u32 = 0x4d52_4350;
+pub(crate) const MAGIC: u32 = 0x4d52_4350;
 /// The magic number, and the length and checksum of the header.
 const PREFIX_BYTES: usize = 12;
 const SUFFIX: &str = ".checkpoint";
@@ -68,7 +68,7 @@ pub(crate) fn newest(disk: &dyn Disk, directory: &Path) -> io::Result<Option<Sna
     Ok(None)
 }
 
-fn read(disk: &dyn Disk, path: &Path) -> io::Result<Snapshot> {
+pub(crate) fn read(disk: &dyn Disk, path: &Path) -> io::Result<Snapshot> {
     let mut rest = Bytes::from(disk::read_file(disk, path, u64::MAX)?);
     if rest.len() < PREFIX_BYTES || rest.get_u32() != MAGIC {
         return Err(invalid_data("it does not begin like a checkpoint"));

@@ -22,6 +22,7 @@ mod elections;
 mod error;
 mod formation;
 mod hello;
+pub mod inspect;
 mod liveness;
 mod log;
 mod member;
@@ -56,6 +57,7 @@ pub use self::error::{ControllerRequestError, DecideError, ForwardError, QuorumE
 pub use self::options::{
     Balance, Bootstrap, ForwardHandler, Forwarded, QuorumOptions, Timing, Voter,
 };
+pub use self::start::METADATA_FOLDER;
 pub use self::types::{NodeAddress, RaftId};
 
 use self::control_service::ControlService;

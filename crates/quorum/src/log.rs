@@ -5,7 +5,7 @@
 //! A log that lacks entries which it had reported as durable refuses to open.
 
 mod index;
-mod segment;
+pub(crate) mod segment;
 mod state;
 mod writer;
 

@@ -23,7 +23,7 @@ use crate::{
 };
 
 /// The quorum's directory within the metadata directory.
-const DIRECTORY: &str = "__millrace_metadata";
+pub const METADATA_FOLDER: &str = "__millrace_metadata";
 
 /// Entries kept beyond the newest checkpoint, in checkpoints: the one before it must still be
 /// enough to start from.
@@ -83,7 +83,7 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
     }
     let (host, peers) = (options.host.clone(), Peers::new(&options));
     let cluster_id = &options.channels.identity().cluster_id;
-    let directory = options.metadata_dir.join(DIRECTORY);
+    let directory = options.metadata_dir.join(METADATA_FOLDER);
     let owner = Owner { cluster_id: cluster_id.to_string(), id: peers.me };
     let log = LogStore::open(&host, &directory, owner).await?;
     let published = Published::new();

@@ -25,16 +25,20 @@ pub(crate) const ALL_IN_FILE: u64 = u64::MAX / 2;
 
 /// The batch whose last offset is `base + offset` begins at `position`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct OffsetEntry {
-    pub(crate) offset: u32,
-    pub(crate) position: u32,
+pub struct OffsetEntry {
+    /// Relative to the segment's base.
+    pub offset: u32,
+    /// A byte of the segment.
+    pub position: u32,
 }
 
 /// No record up to `base + offset` has a later timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct TimeEntry {
-    pub(crate) timestamp: Timestamp,
-    pub(crate) offset: u32,
+pub struct TimeEntry {
+    /// The largest timestamp so far.
+    pub timestamp: Timestamp,
+    /// Relative to the segment's base.
+    pub offset: u32,
 }
 
 /// An entry of an index file.

@@ -38,6 +38,7 @@ mod error;
 mod file_copy;
 mod files;
 mod index;
+pub mod inspect;
 mod log;
 mod log_loader;
 mod meta;

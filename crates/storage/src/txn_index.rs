@@ -16,7 +16,7 @@ use crate::files::Folder;
 use crate::names::{self, FileKind};
 
 const VERSION: i16 = 0;
-const ENTRY_BYTES: usize = 2 + 4 * 8;
+pub(crate) const ENTRY_BYTES: usize = 2 + 4 * 8;
 const CHECKSUM_FILE_BYTES: usize = 8 + 8 + 4;
 
 /// A segment is closed at this number of entries, 2 MiB of memory. A log keeps as many again of its
@@ -33,7 +33,7 @@ pub struct AbortedTransaction {
     /// The offset of its marker.
     pub last: Offset,
     /// No transaction with a later marker begins before this offset.
-    pub(crate) stable: Offset,
+    pub stable: Offset,
 }
 
 /// The index of one segment, as far as it is in memory.
@@ -168,7 +168,7 @@ fn encode(entries: &[AbortedTransaction]) -> Bytes {
     out.freeze()
 }
 
-fn decode(mut entry: &[u8]) -> AbortedTransaction {
+pub(crate) fn decode(mut entry: &[u8]) -> AbortedTransaction {
     entry.advance(size_of_val(&VERSION));
     AbortedTransaction {
         producer: ProducerId(entry.get_i64()),

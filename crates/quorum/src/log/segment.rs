@@ -20,7 +20,7 @@ use millrace_host::{Disk, DiskFile};
 use crate::wire::invalid_data;
 
 /// Bytes of a frame before its entry.
-pub(super) const HEADER_BYTES: usize = 28;
+pub(crate) const HEADER_BYTES: usize = 28;
 
 const MAGIC: u32 = 0x4d52_4d4c;
 /// Stands for the index in a mark, which is a frame without an entry.
@@ -29,15 +29,15 @@ const MARK: u64 = u64::MAX;
 const SUFFIX: &str = ".entries";
 
 /// Largest segment file that is read; far above what is written before a new one begins.
-const MAX_SEGMENT_BYTES: u64 = 512 * 1024 * 1024;
+pub(crate) const MAX_SEGMENT_BYTES: u64 = 512 * 1024 * 1024;
 
 /// A frame found in a file.
-pub(super) struct Frame {
-    pub(super) index: u64,
+pub(crate) struct Frame {
+    pub(crate) index: u64,
     /// Where the frame begins.
-    pub(super) position: u64,
+    pub(crate) position: u64,
     durable: u64,
-    pub(super) entry: Bytes,
+    pub(crate) entry: Bytes,
 }
 
 /// What a segment file holds.
@@ -48,12 +48,12 @@ pub(super) struct Scanned {
     pub(super) end: u64,
 }
 
-pub(super) fn path(directory: &Path, first: u64) -> PathBuf {
+pub(crate) fn path(directory: &Path, first: u64) -> PathBuf {
     directory.join(format!("{first:020}{SUFFIX}"))
 }
 
 /// The first index that a file of this name holds.
-pub(super) fn first_index(name: &str) -> Option<u64> {
+pub(crate) fn first_index(name: &str) -> Option<u64> {
     name.strip_suffix(SUFFIX)?.parse().ok()
 }
 
@@ -110,10 +110,22 @@ pub(super) fn scan(disk: &dyn Disk, path: &Path, is_last: bool) -> io::Result<Sc
     file.sync_data()?;
     file.drop_cache()?;
     let content = Bytes::from(disk::read_file(disk, path, MAX_SEGMENT_BYTES)?);
+    let (frames, end, unreadable) = split(&content);
+    if unreadable > 0 {
+        check_torn(&content, end, path, is_last)?;
+        tracing::warn!(path = %path.display(), end, "cut a torn tail off the metadata log");
+        file.set_len(end)?;
+        file.sync_data()?;
+    }
+    Ok(Scanned { file, frames, end })
+}
+
+/// The readable entries of a segment, where they end, and how many bytes follow besides a mark.
+pub(crate) fn split(content: &Bytes) -> (Vec<Frame>, u64, usize) {
     let mut frames = Vec::new();
     let mut position = 0;
     let mut mark_bytes = 0;
-    while let Some(frame) = decode(&content, position) {
+    while let Some(frame) = decode(content, position) {
         if frame.index == MARK {
             mark_bytes = HEADER_BYTES;
             break;
@@ -121,15 +133,14 @@ pub(super) fn scan(disk: &dyn Disk, path: &Path, is_last: bool) -> io::Result<Sc
         position += HEADER_BYTES + frame.entry.len();
         frames.push(frame);
     }
-    let end = position as u64;
-    if position + mark_bytes < content.len() {
-        let mut later_frames = (position + 1..content.len()).filter_map(|at| decode(&content, at));
-        if !is_last || later_frames.any(|frame| frame.durable > end) {
-            return Err(invalid_data(format!("{} is damaged at byte {end}", path.display())));
-        }
-        tracing::warn!(path = %path.display(), end, "cut a torn tail off the metadata log");
-        file.set_len(end)?;
-        file.sync_data()?;
+    (frames, position as u64, content.len() - position - mark_bytes)
+}
+
+/// Fails if the unreadable bytes from `end` on are damage, and not a torn tail.
+pub(crate) fn check_torn(content: &Bytes, end: u64, path: &Path, is_last: bool) -> io::Result<()> {
+    let mut later_frames = (end as usize + 1..content.len()).filter_map(|at| decode(content, at));
+    if !is_last || later_frames.any(|frame| frame.durable > end) {
+        return Err(invalid_data(format!("{} is damaged at byte {end}", path.display())));
     }
-    Ok(Scanned { file, frames, end })
+    Ok(())
 }

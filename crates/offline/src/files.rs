@@ -1,0 +1,93 @@
+//! Reads files of any size batch by batch (Kafka class `FileLogInputStream`), and small ones whole.
+
+use std::fmt::Display;
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+
+use millrace_protocol::batch::RawBatch;
+use millrace_tools::failure::Failure;
+
+/// The offset and the size with which a batch begins.
+const PREFIX_BYTES: u64 = 12;
+const MAGIC_AT: usize = 16;
+/// The size of the smallest batch: a message of magic 0 without key and value.
+const MIN_SIZE: i32 = 14;
+
+/// A file of record batches.
+pub struct Segment {
+    file: File,
+    path: PathBuf,
+    /// The length of the file when it was opened.
+    pub bytes: u64,
+    batch: Vec<u8>,
+}
+
+impl Segment {
+    pub fn open(path: &Path) -> Result<Segment, Failure> {
+        let file = File::open(path).map_err(|error| cannot_open(path, &error))?;
+        let bytes = file.metadata()?.len();
+        Ok(Segment { file, path: path.to_owned(), bytes, batch: Vec::new() })
+    }
+
+    /// The batch that begins at byte `position`, if it is complete before byte `end`.
+    pub fn batch(&mut self, position: u64, end: u64) -> Result<Option<RawBatch<'_>>, Failure> {
+        let left = end.min(self.bytes).saturating_sub(position);
+        let mut start = [0; MAGIC_AT + 1];
+        if left <= start.len() as u64 {
+            return Ok(None);
+        }
+        let failed = |error| cannot_read(&self.path, error);
+        self.file.read_exact_at(&mut start, position).map_err(failed)?;
+        let size = i32::from_be_bytes([start[8], start[9], start[10], start[11]]);
+        if size < MIN_SIZE {
+            return Err(Failure::new(format!(
+                "org.apache.kafka.common.errors.CorruptRecordException: Found record size {size} \
+                 smaller than minimum record overhead ({MIN_SIZE}) in file {}.",
+                self.path.display()
+            )));
+        }
+        let size = PREFIX_BYTES + u64::from(size.unsigned_abs());
+        if size > left {
+            return Ok(None);
+        }
+        self.batch.resize(size as usize, 0);
+        self.file.read_exact_at(&mut self.batch, position).map_err(failed)?;
+        Ok(Some(RawBatch { bytes: &self.batch, magic: start[MAGIC_AT].cast_signed() }))
+    }
+}
+
+/// The content of an index or a producer snapshot.
+pub fn read(path: &Path) -> Result<Vec<u8>, Failure> {
+    std::fs::read(path).map_err(|error| cannot_open(path, &error))
+}
+
+/// Whether this is a checkpoint of Millrace, and not one of Kafka.
+pub fn is_own_checkpoint(path: &Path) -> bool {
+    let mut start = [0; 8];
+    let read = File::open(path).and_then(|file| file.read_exact_at(&mut start, 0));
+    read.is_ok() && millrace_quorum::inspect::is_checkpoint(&start)
+}
+
+/// The last part of a path.
+pub fn name(path: &Path) -> &str {
+    path.file_name().and_then(|name| name.to_str()).unwrap_or_default()
+}
+
+/// The offset in a file's name.
+pub fn base_offset(path: &Path) -> Result<i64, Failure> {
+    let digits = name(path).split('.').next().unwrap_or_default();
+    digits.parse().map_err(|_| Failure::new(format!("For input string: \"{digits}\"")))
+}
+
+pub fn cannot_read(path: &Path, why: impl Display) -> Failure {
+    Failure::new(format!("Cannot read {}: {why}", path.display()))
+}
+
+fn cannot_open(path: &Path, error: &io::Error) -> Failure {
+    if error.kind() == io::ErrorKind::NotFound {
+        return Failure::new(format!("java.nio.file.NoSuchFileException: {}", path.display()));
+    }
+    cannot_read(path, error)
+}

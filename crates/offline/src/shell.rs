@@ -1,0 +1,71 @@
+//! `millrace metadata-shell`: the cluster's metadata as a tree of files (Kafka class `MetadataShell`).
+
+mod commands;
+mod layout;
+mod load;
+mod tree;
+
+use std::io::{self, Write};
+use std::path::PathBuf;
+
+use clap::Args;
+use millrace_tools::failure::Failure;
+use millrace_tools::output::Output;
+
+use self::commands::Session;
+
+/// Browse the cluster's metadata on this node's disk.
+#[derive(Args, Debug)]
+pub struct ShellArgs {
+    /// The metadata directory of a node, or a .checkpoint file of Millrace or Kafka
+    #[arg(short, long, value_name = "PATH")]
+    snapshot: PathBuf,
+    /// ls, cat, find or tree, with paths; without a command, commands are read from standard input
+    command: Vec<String>,
+    #[command(flatten)]
+    output: Output,
+}
+
+/// Runs the command.
+///
+/// # Errors
+/// If the metadata cannot be read. As in Kafka's shell, a wrong command or path is no error.
+pub fn run(args: &ShellArgs) -> Result<(), Failure> {
+    let output = args.output;
+    if !args.command.is_empty() {
+        Session::new(load::tree(&args.snapshot)?, output).run(&args.command);
+        return Ok(());
+    }
+    output.line("Loading...");
+    let mut session = Session::new(load::tree(&args.snapshot)?, output);
+    output.line("Starting...\n[ Kafka Metadata Shell ]");
+    loop {
+        if !output.is_json() {
+            print!(">> ");
+            io::stdout().flush()?;
+        }
+        let mut line = String::new();
+        if io::stdin().read_line(&mut line)? == 0 || line.trim() == "exit" {
+            return Ok(());
+        }
+        session.run(&words(&line));
+    }
+}
+
+/// Splits a line at blanks that are neither quoted nor escaped.
+fn words(line: &str) -> Vec<String> {
+    let (mut words, mut word, mut quote) = (Vec::new(), String::new(), None);
+    let mut characters = line.trim().chars();
+    while let Some(character) = characters.next() {
+        match character {
+            '\\' if quote.is_none() => word.extend(characters.next()),
+            '"' | '\'' if quote.is_none() => quote = Some(character),
+            ' ' | '\t' if quote.is_none() => words.push(std::mem::take(&mut word)),
+            _ if quote == Some(character) => quote = None,
+            _ => word.push(character),
+        }
+    }
+    words.push(word);
+    words.retain(|word| !word.is_empty());
+    words
+}

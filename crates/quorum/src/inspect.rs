@@ -1,0 +1,146 @@
+//! Reads the files of the metadata log without a lock and without changing them, for
+//! `millrace dump-log` and `millrace metadata-shell`. All functions wait for the disk.
+
+use std::io;
+use std::path::Path;
+
+use bytes::Bytes;
+use millrace_host::{Disk, disk};
+use millrace_metadata::{Batch, Image};
+use millrace_model::ImageVersion;
+use millrace_rpc::proto::raft;
+use prost::Message;
+
+use crate::checkpoint;
+use crate::log::segment;
+use crate::start::METADATA_FOLDER;
+use crate::types::{NodeAddress, Payload, RaftId, Snapshot};
+use crate::wire::{self, invalid_data};
+
+/// An entry of the metadata log.
+pub struct StoredEntry {
+    /// Its place in the log.
+    pub index: u64,
+    /// The term of the leader that wrote it.
+    pub term: u64,
+    /// The byte of the file at which its frame begins.
+    pub position: u64,
+    /// Bytes of its frame.
+    pub size: usize,
+    /// What it holds.
+    pub content: Content,
+}
+
+/// What an entry holds.
+pub enum Content {
+    /// The empty entry with which a leader begins its term.
+    LeaderChange,
+    /// The voters from this entry on.
+    Voters(Vec<(RaftId, NodeAddress)>),
+    /// A decision of the controller.
+    Batch(Batch),
+}
+
+/// The cluster's state as of an entry.
+#[derive(Default)]
+pub struct StoredImage {
+    /// The index after that entry.
+    pub end: u64,
+    /// The term of that entry.
+    pub term: u64,
+    /// The state.
+    pub image: Image,
+}
+
+/// The entries of an `.entries` file, and the number of unreadable bytes behind them.
+///
+/// # Errors
+/// If the file cannot be read, or a newer release wrote it.
+pub fn entries(disk: &dyn Disk, path: &Path) -> io::Result<(Vec<StoredEntry>, usize)> {
+    let content = Bytes::from(disk::read_file(disk, path, segment::MAX_SEGMENT_BYTES)?);
+    let (frames, _, unreadable) = segment::split(&content);
+    Ok((frames.into_iter().map(open).collect::<io::Result<_>>()?, unreadable))
+}
+
+/// Whether a file with these first bytes is a checkpoint of Millrace. Kafka's have the same suffix.
+pub fn is_checkpoint(start: &[u8]) -> bool {
+    start.starts_with(&checkpoint::MAGIC.to_be_bytes())
+}
+
+/// The state in a `.checkpoint` file.
+///
+/// # Errors
+/// If the file cannot be read, is damaged, or a newer release wrote it.
+pub fn read_checkpoint(disk: &dyn Disk, path: &Path) -> io::Result<StoredImage> {
+    StoredImage::of(checkpoint::read(disk, path)?)
+}
+
+/// The state after the last entry in a metadata directory. The last entries may be uncommitted.
+///
+/// # Errors
+/// If the directory has no metadata log, or entries are missing or damaged.
+pub fn replay(disk: &dyn Disk, directory: &Path) -> io::Result<StoredImage> {
+    let inner = directory.join(METADATA_FOLDER);
+    let directory = if disk.exists(&inner) { &inner } else { directory };
+    let files = disk.list(directory)?;
+    let mut firsts =
+        Vec::from_iter(files.iter().filter_map(|file| segment::first_index(&file.name)));
+    firsts.sort_unstable();
+    let mut state = match checkpoint::newest(disk, directory)? {
+        Some(checkpoint) => StoredImage::of(checkpoint)?,
+        None if firsts.is_empty() => return Err(invalid_data("it holds no metadata of Millrace")),
+        None => StoredImage::default(),
+    };
+    for first in &firsts {
+        let path = segment::path(directory, *first);
+        let content = Bytes::from(disk::read_file(disk, &path, segment::MAX_SEGMENT_BYTES)?);
+        let (frames, end, unreadable) = segment::split(&content);
+        if unreadable > 0 {
+            segment::check_torn(&content, end, &path, firsts.last() == Some(first))?;
+        }
+        let from = state.end;
+        for frame in frames.into_iter().filter(|frame| frame.index >= from) {
+            state.apply(&open(frame)?)?;
+        }
+    }
+    Ok(state)
+}
+
+impl StoredImage {
+    fn of(checkpoint: Snapshot) -> io::Result<StoredImage> {
+        let last = checkpoint.meta.last_log_id;
+        let (end, term) = last.map_or((0, 0), |last| (last.index + 1, last.leader_id.term));
+        let image = Image::decode_snapshot(checkpoint.snapshot).map_err(invalid_data)?;
+        Ok(StoredImage { end, term, image })
+    }
+
+    fn apply(&mut self, entry: &StoredEntry) -> io::Result<()> {
+        if entry.index != self.end {
+            return Err(invalid_data(format!("entry {} of the metadata log is missing", self.end)));
+        }
+        (self.end, self.term) = (entry.index + 1, entry.term);
+        if let Content::Batch(batch) = &entry.content {
+            match self.image.apply(batch, ImageVersion(self.end)) {
+                Ok(image) => self.image = image,
+                Err(error) if error.is_harmless() => {}
+                Err(error) => return Err(invalid_data(format!("entry {}: {error}", entry.index))),
+            }
+        }
+        Ok(())
+    }
+}
+
+fn open(frame: segment::Frame) -> io::Result<StoredEntry> {
+    let size = segment::HEADER_BYTES + frame.entry.len();
+    let entry = wire::decode_entry(raft::Entry::decode(frame.entry).map_err(invalid_data)?)?;
+    let content = match entry.payload {
+        Payload::Blank => Content::LeaderChange,
+        Payload::Normal(batch) => Content::Batch(Batch::decode(batch.0).map_err(invalid_data)?),
+        Payload::Membership(members) => {
+            let voter = |id| (id, members.get_node(&id).cloned().unwrap_or_default());
+            Content::Voters(members.voter_ids().map(voter).collect())
+        }
+    };
+    let term = entry.log_id.leader_id.term;
+    Ok(StoredEntry { index: frame.index, term, position: frame.position, size, content })
+}
