@@ -1,0 +1,67 @@
+image:
+  # Required: where you have pushed the image of the Dockerfile.
+  repository: ""
+  # The default is the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+  pullSecrets: []
+
+# Brokers. Before you lower this number, move the partitions away from the last pods.
+replicas: 3
+# The first pods are controllers too. This number cannot change after the installation.
+controllers: 3
+# The default is derived from the namespace and the release's name.
+clusterId: ""
+clusterDomain: cluster.local
+
+# Lines of server.properties, for instance `log.retention.hours: 72`. They replace those of the chart.
+# `${env:NAME}` reads a variable of extraEnv, and `${dir:FOLDER:FILE}` a file of extraVolumes.
+config: {}
+
+storage:
+  size: 20Gi
+  # The default is the cluster's default class.
+  className: ""
+
+tls:
+  # A Secret with tls.crt, tls.key and ca.crt. It turns TLS on for clients and between nodes.
+  secretName: ""
+  # An entry of that Secret with both key and chain, such as cert-manager's tls-combined.pem.
+  # With it, nodes take a renewed certificate without a restart.
+  combinedFile: ""
+  # Whether clients need a certificate: none, requested or required.
+  clientAuth: none
+
+# A Secret whose entry `secret` lets nodes log in at each other. By default the chart makes one and keeps it.
+# Name your own if you deploy the output of `helm template`, which would make a new one each time.
+nodeSecretName: ""
+
+# An update waits this long after each pod is ready, so that its replicas can catch up.
+minReadySeconds: 10
+# How long a pod may take to recover its logs.
+startupSeconds: 1800
+terminationGracePeriodSeconds: 120
+maxUnavailable: 1
+
+resources:
+  requests:
+    cpu: 250m
+    memory: 512Mi
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 10001
+  runAsGroup: 10001
+  fsGroup: 10001
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile:
+    type: RuntimeDefault
+
+# By default the pods prefer different machines.
+affinity: {}
+nodeSelector: {}
+tolerations: []
+topologySpreadConstraints: []
+podAnnotations: {}
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []
