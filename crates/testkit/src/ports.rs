@@ -1,11 +1,20 @@
 //! Ports that are free now, below the range that the system gives to outgoing connections.
 
-use std::net::TcpListener;
+use std::collections::VecDeque;
+use std::net::{SocketAddr, UdpSocket};
 use std::sync::Mutex;
+
+use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, socket_with, sockopt};
 
 const FIRST: u16 = 20_000;
 const LAST: u16 = 28_900;
 
+/// How many of its latest ports a process keeps from the others.
+const MAX_CLAIMS: usize = 128;
+
+/// A process claims a port by binding the same number for UDP. So other test processes leave the
+/// port alone while its node has yet to start, or restarts.
+static CLAIMS: Mutex<VecDeque<UdpSocket>> = Mutex::new(VecDeque::new());
 static NEXT: Mutex<Option<u16>> = Mutex::new(None);
 
 /// A port of 127.0.0.1 without a listener, which this process hands out only once in each pass over
@@ -20,9 +29,24 @@ pub fn free() -> u16 {
     for _ in FIRST..LAST {
         let port = next.unwrap_or(FIRST + spread);
         *next = Some(if port + 1 >= LAST { FIRST } else { port + 1 });
-        if TcpListener::bind(("127.0.0.1", port)).is_ok() {
+        let address = SocketAddr::from(([127, 0, 0, 1], port));
+        if let Ok(claim) = UdpSocket::bind(address)
+            && can_listen(address)
+        {
+            let mut claims = CLAIMS.lock().expect("nothing panics while a port is claimed");
+            claims.push_front(claim);
+            claims.truncate(MAX_CLAIMS);
             return port;
         }
     }
     panic!("no free port between {FIRST} and {LAST}");
+}
+
+/// Binds without listening. A child that another thread starts meanwhile holds the socket for a
+/// moment, and a listening one would then keep the node from its port.
+fn can_listen(address: SocketAddr) -> bool {
+    let socket = socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::CLOEXEC, None);
+    socket.is_ok_and(|socket| {
+        sockopt::set_socket_reuseaddr(&socket, true).is_ok() && bind(&socket, &address).is_ok()
+    })
 }

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::future::Future;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -97,19 +96,6 @@ pub struct Cluster {
     incarnations: u8,
 }
 
-/// A free port that no connection gets: from 32,768 on the system gives them to any process that
-/// connects, while the node that is to listen there is not up yet.
-fn free_port() -> u16 {
-    static NEXT: AtomicU32 = AtomicU32::new(0);
-    loop {
-        let place = std::process::id() + NEXT.fetch_add(1, Ordering::Relaxed);
-        let port = u16::try_from(16_384 + place % 16_384).unwrap();
-        if std::net::TcpListener::bind(("127.0.0.1", port)).is_ok() {
-            return port;
-        }
-    }
-}
-
 impl Cluster {
     /// A cluster of nodes 1, 2, ...: the first `voters` are controllers. None runs yet.
     pub fn new(voters: usize, all: usize) -> Cluster {
@@ -119,7 +105,7 @@ impl Cluster {
             formatted: directories.clone(),
             directories,
             knowing: Knowing::Voters,
-            ports: (0..all).map(|_| free_port()).collect(),
+            ports: (0..all).map(|_| millrace_testkit::ports::free()).collect(),
             voters,
             nodes: (0..all).map(|_| None).collect(),
             timing: Timing::default(),

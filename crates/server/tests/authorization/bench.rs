@@ -1,6 +1,5 @@
 //! A node with an authorizer. Its PLAINTEXT clients are super users; others log in by PLAIN.
 
-use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
 use millrace_model::{Operation, PatternKind, Permission, ResourceKind};
@@ -24,7 +23,7 @@ pub struct Bench {
 impl Bench {
     pub async fn start(properties: &str) -> Bench {
         let audit = TempDir::new().unwrap();
-        let port = TcpListener::bind(("127.0.0.1", 0)).unwrap().local_addr().unwrap().port();
+        let port = millrace_testkit::ports::free();
         let users = USERS.map(|user| format!("user_{user}=\"{PASSWORD}\"")).join(" ");
         let jaas =
             format!("org.apache.kafka.common.security.plain.PlainLoginModule required {users};");

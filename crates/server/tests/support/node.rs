@@ -1,6 +1,5 @@
 //! A node that is broker and controller, alone in its cluster, in a directory of its own.
 
-use std::net::TcpListener;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -65,8 +64,7 @@ impl TestNode {
 
 fn config(directory: &Path, properties: &str) -> Config {
     // The quorum is found by its port, so that it must be known before the start.
-    let free = TcpListener::bind(("127.0.0.1", 0)).unwrap();
-    let controller = free.local_addr().unwrap().port();
+    let controller = millrace_testkit::ports::free();
     let directory = directory.display();
     let text = format!(
         "process.roles=broker,controller\n\
