@@ -22,6 +22,11 @@ pub trait Accounts {
         None
     }
 
+    /// The iterations of the user that `choice` picks. An unknown name shows them as its own.
+    fn decoy_iterations(&self, _hash: ScramHash, _choice: usize) -> Option<u32> {
+        None
+    }
+
     /// `delegation.token.secret.key`.
     fn token_key(&self) -> Option<&Secret> {
         None

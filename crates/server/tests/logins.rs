@@ -51,7 +51,9 @@ impl SecuredNode {
         let options = FormatOptions {
             cluster_id: CLUSTER_ID.to_owned(),
             standalone: true,
-            add_scram: vec!["SCRAM-SHA-256=[name=alice,password=alice-secret]".into()],
+            add_scram: vec![
+                "SCRAM-SHA-256=[name=alice,password=alice-secret,iterations=4100]".into(),
+            ],
             ..FormatOptions::default()
         };
         format(&config, &options, &host()).unwrap();

@@ -12,10 +12,10 @@ use crate::{Identity, LoginError};
 /// The settings `sasl.oauthbearer.*` of a listener that concern claims.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SignedTokens {
-    /// The claim `iss` must be exactly this.
-    pub issuer: String,
-    /// The claim `aud` must contain one of these.
-    pub audiences: Vec<String>,
+    /// The claim `iss` must be exactly this. `None` takes any issuer.
+    pub issuer: Option<String>,
+    /// The claim `aud` must contain one of these. `None` takes any audience.
+    pub audiences: Option<Vec<String>>,
     /// How far the provider's clock may be from the broker's.
     pub clock_skew: Duration,
     /// The claim that names the user.
@@ -45,19 +45,22 @@ impl SignedTokens {
         token.required_time("iat")?;
         token.check_lifetime("nbf", self.clock_skew, now)?;
         let issuer = token.claims["iss"].as_str();
-        if issuer != Some(&self.issuer) {
+        if let Some(expected) = &self.issuer
+            && issuer != Some(expected.as_str())
+        {
             return Err(LoginError::new(format!(
-                "the token's issuer is '{}', but sasl.oauthbearer.expected.issuer is '{}'",
+                "the token's issuer is '{}', but sasl.oauthbearer.expected.issuer is '{expected}'",
                 shown(issuer.unwrap_or_default()),
-                self.issuer
             )));
         }
         let audiences = token.strings("aud");
-        if !self.audiences.iter().any(|expected| audiences.contains(&expected.as_str())) {
+        if let Some(expected) = &self.audiences
+            && !expected.iter().any(|one| audiences.contains(&one.as_str()))
+        {
             return Err(LoginError::new(format!(
                 "the token's audience is '{}', but sasl.oauthbearer.expected.audience is '{}'",
                 shown(&audiences.join(",")),
-                self.audiences.join(",")
+                expected.join(",")
             )));
         }
         if token.strings(&self.scope_claim).iter().any(|scope| scope.trim().is_empty()) {

@@ -174,11 +174,15 @@ impl Challenged {
         // Without the subject, a login by token would show a name's made-up salt for comparison.
         let seed =
             self.hash.sign(accounts.decoy_key(), &format!("{:?}:{}", self.subject, self.name));
+        // The salt shows the seed, so the choice has a signature of its own.
+        let choice = self.hash.sign(accounts.decoy_key(), &format!("choice:{}", self.name));
+        let iterations = matches!(self.subject, Subject::User)
+            .then(|| accounts.decoy_iterations(self.hash, choice.expose()[0].into()));
         ScramCredential {
             salt: random_text(seed.expose()).into_bytes(),
             stored_key: seed.clone(),
             server_key: seed,
-            iterations: DEFAULT_ITERATIONS,
+            iterations: iterations.flatten().unwrap_or(DEFAULT_ITERATIONS),
         }
     }
 }

@@ -25,8 +25,8 @@ impl Accounts for TokenValidator {
 
 fn signed() -> TokenValidator {
     TokenValidator::Signed(SignedTokens {
-        issuer: "idp".into(),
-        audiences: vec!["kafka".into()],
+        issuer: Some("idp".into()),
+        audiences: Some(vec!["kafka".into()]),
         clock_skew: Duration::from_secs(30),
         subject_claim: "sub".into(),
         scope_claim: "scope".into(),

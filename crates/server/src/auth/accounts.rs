@@ -12,7 +12,7 @@ use std::sync::Arc;
 use millrace_host::{Host, gssapi, log_limited};
 use millrace_metadata::{Image, ScramMechanism, ScramUser};
 use millrace_model::Secret;
-use millrace_model::limits::MAX_LOGIN_BYTES_IN_FLIGHT;
+use millrace_model::limits::{DECOY_SAMPLE_USERS, MAX_LOGIN_BYTES_IN_FLIGHT};
 use millrace_security::{
     Accounts, ClientCredential, KeySet, Mechanism, PlainUsers, SCRAM_ITERATIONS, ScramCredential,
     ScramHash, TokenOwner, TokenValidator,
@@ -188,6 +188,13 @@ impl Accounts for CurrentAccounts<'_> {
             server_key: user.server_key.clone(),
             iterations: user.iterations,
         })
+    }
+
+    fn decoy_iterations(&self, hash: ScramHash, choice: usize) -> Option<u32> {
+        let mechanism = ScramMechanism::from_code(hash.code())?;
+        let sample = self.image.scram_users().take(DECOY_SAMPLE_USERS);
+        let users = Vec::from_iter(sample.filter(|user| user.mechanism == mechanism));
+        Some(users[choice.checked_rem(users.len())?].iterations)
     }
 
     fn token_key(&self) -> Option<&Secret> {

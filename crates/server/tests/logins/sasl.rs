@@ -68,6 +68,10 @@ async fn a_failure_is_delayed_and_does_not_show_which_users_exist() {
     let of_scram = "58 Authentication failed during authentication due to invalid credentials \
                     with SASL mechanism SCRAM-SHA-256";
     for user in ["alice", "unknown"] {
+        let mut client = node.connect().await;
+        client.handshake(1, "SCRAM-SHA-256").await;
+        let (challenge, _) = client.token(format!("n,,n={user},r=abc")).await.unwrap();
+        assert!(challenge.ends_with(b",i=4100"), "{user}: {challenge:?}");
         let plain = ClientCredential::Plain { user: user.to_owned(), password: "wrong".into() };
         for (credential, message) in [(plain, of_plain), (scram(user, "wrong"), of_scram)] {
             let (mut client, began) = (node.connect().await, Instant::now());
