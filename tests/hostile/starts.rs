@@ -46,7 +46,7 @@ fn a_broker_is_ready_within_a_second_and_small_when_idle() {
     ));
     if cluster.system().is_millrace() {
         assert!(ready < Duration::from_secs(1), "ready after {ready:?}");
-        assert!(resident < 60, "{resident} MiB when idle");
+        assert!(resident < 40, "{resident} MiB when idle");
     }
 }
 

@@ -1,0 +1,56 @@
+//! Takes the place of the crate `base2histogram` below openraft, and records nothing.
+//!
+//! openraft fills histograms even without its feature `runtime-stats`, the only way to read them.
+//! The real crate (0.2.4) builds 26 MB of tables at its first use, half the memory of an idle node.
+//! This folder and its `[patch]` can go when either of the two changes.
+
+use std::fmt;
+use std::marker::PhantomData;
+
+/// A histogram that stays empty.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Histogram<T = ()>(PhantomData<T>);
+
+impl<T> Histogram<T> {
+    pub fn new() -> Self {
+        Histogram(PhantomData)
+    }
+
+    pub fn record(&mut self, _value: u64) {}
+
+    pub fn record_n(&mut self, _value: u64, _count: u64) {}
+
+    pub fn percentile_stats(&self) -> PercentileStats {
+        PercentileStats::default()
+    }
+}
+
+/// The percentiles of an empty histogram.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct PercentileStats {
+    pub samples: u64,
+    pub p50: u64,
+    pub p90: u64,
+    pub p99: u64,
+    pub p99_9: u64,
+}
+
+impl fmt::Display for PercentileStats {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("not recorded")
+    }
+}
+
+/// A chart of empty histograms.
+#[derive(Default)]
+pub struct AsciiChart;
+
+impl AsciiChart {
+    pub fn new() -> Self {
+        AsciiChart
+    }
+
+    pub fn add(self, _name: &str, _histogram: Histogram) -> Self {
+        self
+    }
+}
