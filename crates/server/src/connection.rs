@@ -13,6 +13,7 @@ pub mod records;
 
 use std::collections::VecDeque;
 use std::io;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -205,9 +206,17 @@ pub async fn serve(
 
 impl<S: RequestService> Connection<S> {
     async fn run(&mut self, stopping: CancellationToken) -> Result<(), CloseReason> {
+        // To register these two anew for each request would take locks that all connections share.
+        let mut stopped = pin!(stopping.cancelled());
+        let mut idle = pin!(tokio::time::sleep(Duration::MAX));
         loop {
             self.begin_requests().await?;
             let is_muted = self.muted_until.is_some();
+            let max_idle = self.limits.max_idle.filter(|_| self.pending.is_empty() && !is_muted);
+            let idle_at = max_idle.and_then(|limit| Instant::now().checked_add(limit));
+            if let Some(time) = idle_at {
+                idle.as_mut().reset(time);
+            }
             let may_read = !is_muted && self.pending.len() < MAX_REQUESTS_IN_FLIGHT;
             let (stream, reader) = (&mut self.stream, &mut self.reader);
             let pending = &mut self.pending;
@@ -221,10 +230,8 @@ impl<S: RequestService> Connection<S> {
                 }
                 () = self.handle.closing() => return Err(CloseReason::ByBroker),
                 () = until(self.muted_until) => self.muted_until = None,
-                () = stopping.cancelled() => return self.drain().await,
-                () = idle_timeout(self.limits.max_idle), if pending.is_empty() && !is_muted => {
-                    return Err(CloseReason::Idle);
-                }
+                () = &mut stopped => return self.drain().await,
+                () = &mut idle, if idle_at.is_some() => return Err(CloseReason::Idle),
             }
         }
     }
