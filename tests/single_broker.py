@@ -60,8 +60,8 @@ class Broker:
 
     process: subprocess.Popen
 
-    def __init__(self, system, folder, extra):
-        self.system, self.folder = system, folder
+    def __init__(self, system, folder, extra, binary=BINARY):
+        self.system, self.folder, self.binary = system, folder, binary
         self.port, controller = free_port(), free_port()
         self.data = folder + "/data"
         os.makedirs(folder)
@@ -82,13 +82,13 @@ class Broker:
         self.properties = folder + "/server.properties"
         with open(self.properties, "w") as out:
             out.writelines(f"{key}={value}\n" for key, value in common.items())
-        what = [BINARY] if system == "millrace" else [KIT + "/run-class", "kafka.tools.StorageTool"]
+        what = [binary] if system == "millrace" else [KIT + "/run-class", "kafka.tools.StorageTool"]
         what += ["format", "-t", "AAAAAAAAAAAAAAAAAAAAAQ", "-c", self.properties]
         run(what)
 
     def start(self):
         if self.system == "millrace":
-            command, env = [BINARY, "start", self.properties], dict(os.environ)
+            command, env = [self.binary, "start", self.properties], dict(os.environ)
         else:
             command = [KIT + "/run-class", "kafka.Kafka", self.properties]
             log4j = f"-Dlog4j2.configurationFile={KIT}/server-log4j2.yaml"
@@ -242,3 +242,27 @@ def serves(port, partitions):
             if error:
                 return False
     return True
+
+
+def start_cluster(system: str, folder: str, durability: str, binary: str = BINARY) -> list[Broker]:
+    """Three such brokers, which serve."""
+    ports = {node: (free_port(), free_port()) for node in (1, 2, 3)}
+    settings: dict[str, object] = {
+        "controller.quorum.voters": ",".join(f"{n}@127.0.0.1:{p[1]}" for n, p in ports.items()),
+        "default.replication.factor": 3, "min.insync.replicas": 2}
+    if system == "millrace":
+        settings["millrace.durability"] = durability
+    elif durability == "fsync":
+        settings["log.flush.interval.messages"] = 1
+    brokers = []
+    for node, (port, controller) in ports.items():
+        listener = f"PLAINTEXT://127.0.0.1:{port}"
+        own = {"node.id": node, "advertised.listeners": listener,
+               "listeners": f"{listener},CONTROLLER://127.0.0.1:{controller}"}
+        brokers.append(Broker(system, f"{folder}/{node}", settings | own, binary))
+        brokers[-1].port = port
+    for broker in brokers:
+        broker.start()
+    for broker in brokers:
+        broker.wait_serving()
+    return brokers
