@@ -84,7 +84,12 @@ impl HttpClient {
     /// # Errors
     /// If the answer is late, too large, or has a status other than 2xx.
     pub async fn get(&self) -> Result<Bytes, HttpError> {
-        self.request(Method::GET, &[], Bytes::new()).await
+        self.get_with(&[]).await
+    }
+
+    /// As [`HttpClient::get`], with these headers.
+    pub async fn get_with(&self, headers: &[(&str, &str)]) -> Result<Bytes, HttpError> {
+        self.request(Method::GET, headers, Bytes::new()).await
     }
 
     /// The body of the answer to a POST, with the errors of [`HttpClient::get`]. The request must be

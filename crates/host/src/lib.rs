@@ -2,8 +2,9 @@
 //!
 //! The broker uses the outside world only through this crate, so that one seed can drive a whole
 //! cluster: [`Host::real`] is the actual machine, and a simulation provides its own parts. This crate
-//! knows neither partitions nor brokers. [`properties`] reads settings before there is a host.
-//! [`tls`] encrypts streams, [`mod@http`] asks web services, and [`gssapi`] logs in with Kerberos.
+//! knows neither partitions nor brokers. [`properties`] and [`providers`] read settings before there
+//! is a host. [`tls`] encrypts streams, [`mod@http`] asks web services, and [`gssapi`] logs in with
+//! Kerberos.
 
 mod active_clock;
 pub mod disk;
@@ -14,6 +15,7 @@ mod lock;
 pub mod log_limit;
 pub mod network;
 pub mod properties;
+pub mod providers;
 mod random;
 pub mod task;
 mod time;

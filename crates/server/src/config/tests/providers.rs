@@ -99,3 +99,11 @@ fn only_passwords_and_unknown_settings_are_sensitive() {
     let described = describe::broker(&config.settings);
     assert!(!described.iter().any(|entry| entry.name == "super.users"));
 }
+
+/// Strimzi writes these lines also for a cluster without TLS.
+#[test]
+fn the_constant_lines_of_strimzi_need_no_secured_listener() {
+    let lines = "sasl.enabled.mechanisms=\nssl.endpoint.identification.algorithm=HTTPS\n";
+    let (_, warnings) = load_with_secrets(lines).expect("right");
+    assert!(warnings.is_empty(), "{warnings:?}");
+}
