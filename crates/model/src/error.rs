@@ -13,7 +13,7 @@ macro_rules! error_codes {
             /// Every code, in the order of the numbers.
             pub const ALL: &[ErrorCode] = &[$(ErrorCode::$name,)*];
 
-            /// The code of this number; `None` for a number Kafka 4.3 does not know.
+            /// The code of this number; `None` for a number Kafka 4.4 does not know.
             pub fn from_code(code: i16) -> Option<ErrorCode> {
                 match code {
                     $($code => Some(ErrorCode::$name),)*
@@ -167,6 +167,9 @@ error_codes! {
     StreamsInvalidTopologyEpoch = 131, "STREAMS_INVALID_TOPOLOGY_EPOCH";
     StreamsTopologyFenced = 132, "STREAMS_TOPOLOGY_FENCED";
     ShareSessionLimitReached = 133, "SHARE_SESSION_LIMIT_REACHED";
+    GroupDeletionFailed = 134, "GROUP_DELETION_FAILED";
+    StreamsTopologyDescriptionUpdateFailed = 135, "STREAMS_TOPOLOGY_DESCRIPTION_UPDATE_FAILED";
+    ControllerIdNotRegistered = 136, "CONTROLLER_ID_NOT_REGISTERED";
 }
 
 impl ErrorCode {

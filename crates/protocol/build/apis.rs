@@ -3,7 +3,7 @@
 /// The enum of API keys and the facts of each.
 pub fn table(tsv: &str) -> String {
     let rows: Vec<Vec<&str>> = tsv.lines().skip(1).map(|line| line.split('\t').collect()).collect();
-    let mut text = "/// A request type of Kafka 4.3, by its key on the wire.\n\
+    let mut text = "/// A request type of Kafka 4.4, by its key on the wire.\n\
                     #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]\n\
                     #[repr(i16)]\npub enum ApiKey {\n"
         .to_owned();

@@ -34,14 +34,14 @@ impl ApiKey {
         some_versions(self.facts().valid)
     }
 
-    /// Lowest and highest version that a Kafka 4.3 broker announces in ApiVersions: the stable
+    /// Lowest and highest version that a Kafka 4.4 broker announces in ApiVersions: the stable
     /// ones, and Produce from 0, without which librdkafka does not work with it (KAFKA-18659).
     pub fn advertised_versions(self) -> Option<(i16, i16)> {
         let (low, high) = some_versions(self.facts().stable)?;
         Some((if self == ApiKey::Produce { 0 } else { low }, high))
     }
 
-    /// Lowest and highest version that Kafka 4.3 serves.
+    /// Lowest and highest version that Kafka 4.4 serves.
     pub fn stable_versions(self) -> Option<(i16, i16)> {
         some_versions(self.facts().stable)
     }
@@ -76,7 +76,7 @@ fn some_versions(versions: (i16, i16)) -> Option<(i16, i16)> {
     (versions.0 <= versions.1).then_some(versions)
 }
 
-/// A number that is not an API key of Kafka 4.3.
+/// A number that is not an API key of Kafka 4.4.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("unknown API key {0}")]
 pub struct UnknownApiKey(pub i16);
@@ -102,7 +102,7 @@ mod tests {
             assert_eq!(ApiKey::try_from(key.code()), Ok(*key));
         }
         assert!(ApiKey::try_from(-1).is_err());
-        assert!(ApiKey::try_from(93).is_err());
+        assert!(ApiKey::try_from(95).is_err());
         assert_eq!(ApiKey::DescribeCluster.name(), "DescribeCluster");
     }
 

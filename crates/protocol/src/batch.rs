@@ -18,10 +18,11 @@ mod validate;
 pub use builder::{BatchBuilder, BatchOptions, rewritten};
 pub use compacted::{emptied, retained};
 pub use control::ControlType;
-pub use error::{BatchError, MalformedRecords};
+pub use error::{BatchError, MalformedRecords, OversizedRecord};
 pub use header::{BatchHeader, HEADER_BYTES, TimestampType, check_crc, set_max_timestamp, stamp};
 pub use iter::{Batches, RawBatch, batches};
 pub use record::{Record, RecordHeader, RecordSet};
+pub use scan::check_record_sizes;
 pub use validate::{
     Origin, OutOfRangeTimestamp, RecordValidationError, Refusal, Rules, UnvalidatedBatch,
     ValidBatch,

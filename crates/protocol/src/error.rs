@@ -25,6 +25,14 @@ pub enum DecodeError {
     /// More elements than the bytes that are left could hold.
     #[error("{0} elements in too few bytes")]
     CountTooLarge(u32),
+    /// More elements or tagged fields than a message may have in one place.
+    #[error("{count} elements, where {limit} are allowed")]
+    CountAboveLimit {
+        /// The number on the wire.
+        count: u32,
+        /// The largest number allowed.
+        limit: u32,
+    },
     /// A text that is not UTF-8.
     #[error("a text that is not UTF-8")]
     InvalidUtf8,

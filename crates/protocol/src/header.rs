@@ -28,7 +28,7 @@ pub enum HeaderError {
     /// The frame is no Kafka request.
     #[error("cannot read the request header: {0}")]
     Decode(#[from] DecodeError),
-    /// Kafka 4.3 has no such request.
+    /// Kafka 4.4 has no such request.
     #[error(transparent)]
     UnknownApiKey(#[from] UnknownApiKey),
 }

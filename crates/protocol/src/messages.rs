@@ -1,4 +1,4 @@
-//! Every message of Kafka 4.3, generated from `schema/`: one module a message, named after it.
+//! Every message of Kafka 4.4, generated from `schema/`: one module a message, named after it.
 //!
 //! Struct and field names are the schema's, fields in snake case. `Default` gives the schema's
 //! defaults. A field that may be null in some version is an `Option`. Texts and bytes are owned,

@@ -1,6 +1,7 @@
 //! Reading Kafka's primitive types from a frame.
 
 use bytes::Bytes;
+use millrace_model::limits::{MAX_ARRAY_ELEMENTS, MAX_TAGGED_FIELDS};
 
 use crate::DecodeError;
 
@@ -142,12 +143,18 @@ impl<'a> Reader<'a> {
     /// The number of elements of an array; `None` is null. Each element takes at least
     /// `min_bytes`, so a number that cannot be true is refused before anything is reserved.
     pub fn count(&mut self, flex: bool, min_bytes: usize) -> Result<Option<usize>> {
-        self.length(flex)?.map(|count| self.check_count(count, min_bytes)).transpose()
+        let count = self.length(flex)?;
+        count.map(|count| self.check_count(count, min_bytes, MAX_ARRAY_ELEMENTS)).transpose()
     }
 
-    fn check_count(&self, count: u32, min_bytes: usize) -> Result<usize> {
-        let fits = (count as usize).saturating_mul(min_bytes) <= self.rest.len();
-        if fits { Ok(count as usize) } else { Err(DecodeError::CountTooLarge(count)) }
+    fn check_count(&self, count: u32, min_bytes: usize, limit: u32) -> Result<usize> {
+        if (count as usize).saturating_mul(min_bytes) > self.rest.len() {
+            return Err(DecodeError::CountTooLarge(count));
+        }
+        if count > limit {
+            return Err(DecodeError::CountAboveLimit { count, limit });
+        }
+        Ok(count as usize)
     }
 
     /// `part`, which was taken from this reader, as owned bytes: shared with the frame if
@@ -163,7 +170,7 @@ impl<'a> Reader<'a> {
     pub(crate) fn tagged_count(&mut self) -> Result<usize> {
         let count = self.unsigned_varint()?;
         // A tag and its size take a byte each.
-        self.check_count(count, 2)
+        self.check_count(count, 2, MAX_TAGGED_FIELDS)
     }
 
     /// The next tag, and a reader of exactly that field.

@@ -15,6 +15,7 @@ use millrace_model::Timestamp;
 use millrace_protocol::batch::{BatchBuilder, Origin, Rules, TimestampType, UnvalidatedBatch};
 use millrace_protocol::compression::Compression;
 use millrace_protocol::messages::{NAMES, reencode};
+use millrace_protocol::{DecodeError, Writer};
 use serde_json::Value;
 
 /// Bytes that decoding and encoding may hold at once, for each byte of input.
@@ -195,6 +196,7 @@ fn a_validated_batch_is_unpacked_piece_by_piece() {
         let rules = Rules {
             partition: &"topic-0",
             max_message_bytes: batch.len(),
+            max_record_bytes: usize::MAX,
             compacted: false,
             timestamp_type: TimestampType::CreateTime,
             timestamp_before_max_ms: i64::MAX,
@@ -241,4 +243,23 @@ fn cut_off_messages() {
             }
         }
     }
+}
+
+#[test]
+fn arrays_and_tagged_fields_have_kafkas_limits() {
+    let error_of = |groups: u32, tags: u32| {
+        let mut body = Writer::new();
+        body.unsigned_varint(groups + 1);
+        body.put(&vec![1; groups as usize]);
+        body.unsigned_varint(tags);
+        for tag in 0..tags {
+            body.unsigned_varint(tag);
+            body.unsigned_varint(0);
+        }
+        reencode("DeleteGroupsRequest", 3, &body.into_bytes()).expect("the name is known").err()
+    };
+    let above = |limit| Some(DecodeError::CountAboveLimit { count: limit + 1, limit }.into());
+    assert_eq!(error_of(1_000_000, 10_000), None);
+    assert_eq!(error_of(1_000_001, 0), above(1_000_000));
+    assert_eq!(error_of(0, 10_001), above(10_000));
 }

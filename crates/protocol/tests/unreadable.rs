@@ -58,6 +58,7 @@ fn validate(batch: BytesMut, timestamp_type: TimestampType) -> Result<(), ErrorC
     let rules = Rules {
         partition: &"topic-0",
         max_message_bytes: 1 << 20,
+        max_record_bytes: usize::MAX,
         compacted: false,
         timestamp_type,
         timestamp_before_max_ms: i64::MAX,

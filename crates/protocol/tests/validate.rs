@@ -16,6 +16,7 @@ fn rules() -> Rules<'static> {
     Rules {
         partition: &"topic-0",
         max_message_bytes: 1024,
+        max_record_bytes: usize::MAX,
         compacted: false,
         timestamp_type: TimestampType::CreateTime,
         timestamp_before_max_ms: i64::MAX,

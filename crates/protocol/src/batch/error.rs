@@ -58,6 +58,16 @@ pub enum MalformedRecords {
     InnerMagicMismatch,
 }
 
+/// A record that is larger than `max.decompressed.message.bytes`; the message is Kafka's.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("Invalid record size: {size} exceeds the configured maximum record size of {limit}.")]
+pub struct OversizedRecord {
+    /// Bytes of the decompressed record, without its length field.
+    pub size: usize,
+    /// The most bytes allowed.
+    pub limit: usize,
+}
+
 impl BatchError {
     /// The code Kafka gives for it.
     ///

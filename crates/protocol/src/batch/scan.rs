@@ -4,8 +4,33 @@
 
 use std::io::{self, BufRead};
 
-use super::MalformedRecords;
+use super::{BatchHeader, HEADER_BYTES, MalformedRecords, OversizedRecord};
+use crate::compression::{Compression, Unpacker, output_limit};
 use crate::reader::{VARINT_BYTES, VARLONG_BYTES, unzigzag};
+
+/// Checks the size of each record of a whole compressed batch, without holding a record in memory.
+/// Other faults are left to the code that reads the records.
+///
+/// # Errors
+/// With the first record of more than `max_record_bytes`.
+pub fn check_record_sizes(
+    batch: &[u8],
+    header: &BatchHeader,
+    max_record_bytes: usize,
+) -> Result<(), OversizedRecord> {
+    let body = &batch[HEADER_BYTES..];
+    let limit = output_limit(body.len());
+    let codec = match header.compression() {
+        Ok(codec) if codec != Compression::None && max_record_bytes < limit => codec,
+        _ => return Ok(()),
+    };
+    let Ok(unpacker) = Unpacker::new(codec, body) else { return Ok(()) };
+    let mut records = RecordScanner::new(unpacker, limit, max_record_bytes);
+    match (0..header.record_count).try_for_each(|_| records.next().map(drop)) {
+        Err(ScanError::Oversized(record)) => Err(record),
+        _ => Ok(()),
+    }
+}
 
 /// The fields of a record that validation needs.
 #[derive(Clone, Copy, Debug)]
@@ -24,6 +49,8 @@ pub(super) enum ScanError {
     Codec(#[from] io::Error),
     #[error("the records exceed the size limit")]
     TooLarge,
+    #[error(transparent)]
+    Oversized(#[from] OversizedRecord),
 }
 
 /// Reads records from `source`, which may still be compressed.
@@ -31,14 +58,15 @@ pub(super) struct RecordScanner<R> {
     source: R,
     /// Bytes that further records may take.
     allowance: usize,
+    max_record_bytes: usize,
     /// Bytes of the current record that were not read yet.
     left: usize,
 }
 
 impl<R: BufRead> RecordScanner<R> {
-    /// A scan of records that take at most `limit` bytes unpacked.
-    pub(super) fn new(source: R, limit: usize) -> RecordScanner<R> {
-        RecordScanner { source, allowance: limit, left: 0 }
+    /// A scan of records that take at most `limit` bytes unpacked, and `max_record_bytes` each.
+    pub(super) fn new(source: R, limit: usize, max_record_bytes: usize) -> RecordScanner<R> {
+        RecordScanner { source, allowance: limit, max_record_bytes, left: 0 }
     }
 
     /// The next record, which must be there.
@@ -48,6 +76,9 @@ impl<R: BufRead> RecordScanner<R> {
         let length = self.varint()?;
         self.left = usize::try_from(length).map_err(|_| MalformedRecords::InvalidSize)?;
         self.allowance = self.allowance.checked_sub(self.left).ok_or(ScanError::TooLarge)?;
+        if self.left > self.max_record_bytes {
+            return Err(OversizedRecord { size: self.left, limit: self.max_record_bytes }.into());
+        }
         // The record's own attributes mean nothing yet.
         self.byte()?;
         let timestamp_delta = unzigzag(self.unsigned(VARLONG_BYTES)?);

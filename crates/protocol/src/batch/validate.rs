@@ -44,6 +44,8 @@ pub struct Rules<'a> {
     pub partition: &'a dyn Display,
     /// `max.message.bytes`.
     pub max_message_bytes: usize,
+    /// The largest record, decompressed and without its length field.
+    pub max_record_bytes: usize,
     /// Whether `cleanup.policy` has `compact`: every record needs a key.
     pub compacted: bool,
     /// `message.timestamp.type`.

@@ -1,4 +1,4 @@
-//! The handshake as a Kafka 4.3 broker and controller answered it.
+//! The handshake as a Kafka 4.4 broker and controller answered it.
 
 use millrace_protocol::api::ApiKey;
 use millrace_protocol::header::{decode_request_header, decode_response_header};
@@ -10,7 +10,7 @@ use crate::{lines, unhex};
 #[test]
 fn raw_exchanges() {
     let lines = lines("api-versions");
-    assert_eq!(lines.len(), 12);
+    assert_eq!(lines.len(), 14);
     for line in lines {
         let asked = line["requestVersion"].as_i64().expect("a version") as i16;
         let request = unhex(line["requestHex"].as_str().expect("bytes"));

@@ -13,7 +13,7 @@ use crate::{hex, lines, unhex};
 #[test]
 fn every_frame() {
     let lines = lines("frames");
-    assert_eq!(lines.len(), 718);
+    assert_eq!(lines.len(), 733);
     for line in lines {
         let frame = unhex(line["hex"].as_str().expect("bytes"));
         match line["kind"].as_str().expect("a kind") {

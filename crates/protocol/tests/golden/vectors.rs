@@ -25,12 +25,12 @@ fn check_line(line: &Value) {
 
 #[test]
 fn requests() {
-    check("requests", 1570);
+    check("requests", 1609);
 }
 
 #[test]
 fn responses() {
-    check("responses", 1611);
+    check("responses", 1655);
 }
 
 #[test]
@@ -40,5 +40,5 @@ fn headers() {
 
 #[test]
 fn records() {
-    check("records", 546);
+    check("records", 553);
 }

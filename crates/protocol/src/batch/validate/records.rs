@@ -20,20 +20,21 @@ pub(super) fn check_records(
     rules: &Rules<'_>,
 ) -> Result<Timestamp, Refusal> {
     let body = &batch[HEADER_BYTES..];
-    let limit = output_limit(body.len());
+    let (limit, each) = (output_limit(body.len()), rules.max_record_bytes);
     let codec = header.compression().map_err(|error| refuse_corrupt(error.into(), rules))?;
     let mut check = RecordsCheck::new(header, rules);
     let checked = match codec {
-        Compression::None => check.run(RecordScanner::new(body, limit)),
+        Compression::None => check.run(RecordScanner::new(body, limit, each)),
         codec => Unpacker::new(codec, body)
             .map_err(ScanError::Codec)
-            .and_then(|unpacker| check.run(RecordScanner::new(unpacker, limit))),
+            .and_then(|unpacker| check.run(RecordScanner::new(unpacker, limit, each))),
     };
     let largest = checked.map_err(|error| {
         let error = match error {
             ScanError::Malformed(malformed) => BatchError::InvalidRecords(malformed),
             ScanError::Codec(error) => CompressionError::corrupt(codec, error).into(),
             ScanError::TooLarge => CompressionError::TooLarge(limit).into(),
+            ScanError::Oversized(record) => return Refusal::invalid(record.to_string()),
         };
         refuse_corrupt(error, rules)
     })?;
