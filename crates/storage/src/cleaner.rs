@@ -13,7 +13,7 @@ mod offset_map;
 mod throttle;
 mod transactions;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
@@ -43,6 +43,8 @@ pub(crate) struct LogCleaner {
     in_progress: Mutex<BTreeSet<u64>>,
     /// Numbers of the logs that could not be compacted, until the store is opened again.
     uncleanable: Mutex<BTreeSet<u64>>,
+    /// Logs that wait for a higher `max.decompressed.message.bytes`, with the size that they need.
+    oversized: Mutex<BTreeMap<u64, usize>>,
     running: Mutex<usize>,
 }
 
@@ -113,6 +115,10 @@ async fn clean_dirtiest(inner: &Arc<StoreInner>, options: &Arc<CleanerOptions>) 
         // The log was changed, closed or deleted meanwhile.
         Err(StorageError::Busy | StorageError::Deleted | StorageError::Offline(_)) => {}
         Err(error) if error.is_missing_file() => {}
+        Err(error @ StorageError::Oversized(record)) => {
+            tracing::error!(partition = %log.id(), topic = %log.topic(), %error, "cannot compact a log");
+            inner.cleaners.oversized.lock().insert(log.number, record.size);
+        }
         Err(StorageError::NoSpace) => {
             log_limited!(warn, log.id(), partition = %log.id(), "not enough disk space to compact a log; trying again later");
         }
@@ -188,10 +194,12 @@ impl StoreInner {
         let mut dirtiest: Option<(Arc<Log>, Range)> = None;
         for log in self.all_logs() {
             let settings = log.settings();
+            let exceeds_limit = |size: &usize| *size > settings.max_decompressed_message_bytes;
             if !settings.compact
                 || log.damaged_from().is_some()
                 || self.cleaners.in_progress.lock().contains(&log.number)
                 || self.cleaners.uncleanable.lock().contains(&log.number)
+                || self.cleaners.oversized.lock().get(&log.number).is_some_and(exceeds_limit)
             {
                 continue;
             }

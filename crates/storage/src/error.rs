@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use millrace_model::{LeaderEpoch, Offset, PartitionId};
-use millrace_protocol::batch::Refusal;
+use millrace_protocol::batch::{OversizedRecord, Refusal};
 use thiserror::Error;
 
 /// Why the store, or a change of one log, failed.
@@ -37,6 +37,9 @@ pub enum StorageError {
     /// Another truncation or restart of the log is under way.
     #[error("the log is being truncated")]
     Busy,
+    /// A stored record exceeds a limit that was lowered after its append (INVALID_RECORD).
+    #[error("a record has {} bytes; raise max.decompressed.message.bytes from {}", .0.size, .0.limit)]
+    Oversized(OversizedRecord),
     /// A file that was durable contradicts itself.
     #[error("{what} is damaged: {why}")]
     Corrupt {

@@ -28,6 +28,9 @@ pub struct LogSettings {
     pub durability: Durability,
     /// `max.message.bytes`: the largest batch that a leader accepts.
     pub max_message_bytes: usize,
+    /// `max.decompressed.message.bytes`: the largest record of a compressed batch that a leader
+    /// accepts, and that compaction and searches by time decompress.
+    pub max_decompressed_message_bytes: usize,
     /// `message.timestamp.type`.
     pub timestamp_type: TimestampType,
     /// `message.timestamp.before.max.ms`: how far a timestamp may lie in the past.
@@ -138,6 +141,7 @@ impl Default for LogSettings {
             segment_index_bytes: 10 << 20,
             durability: Durability::Fsync,
             max_message_bytes: 1_048_588,
+            max_decompressed_message_bytes: 2_147_483_639,
             timestamp_type: TimestampType::CreateTime,
             timestamp_before_max_ms: i64::MAX,
             timestamp_after_max_ms: 3_600_000,

@@ -547,3 +547,18 @@ fn compaction_keeps_to_its_throttle() {
         assert_same(&machine.read().await.unwrap(), &wanted, "a log");
     });
 }
+
+#[test]
+fn compaction_waits_while_a_record_exceeds_the_limit_of_decompression() {
+    simulate(async {
+        let machine = Machine::start(&SimDisk::new(1), |_| {}).await.unwrap();
+        let mut model = Model::new();
+        machine.fill(&Random::from_seed(1), 40, &mut model).await;
+        let cleaned = compacted(&model, machine.active_base(), true);
+        for (max_decompressed_message_bytes, expected) in [(10, &model), (200, &cleaned)] {
+            machine.log.reconfigure(LogSettings { max_decompressed_message_bytes, ..compact() });
+            pass(5_000).await;
+            assert_same(&machine.read().await.unwrap(), expected, "under a limit");
+        }
+    });
+}

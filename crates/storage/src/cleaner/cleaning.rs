@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_model::{Offset, Timestamp};
+use millrace_protocol::batch::check_record_sizes;
 
 use super::cleanable_range::Range;
 use super::cleaned_segment::CleanedSegment;
@@ -169,6 +170,7 @@ impl Cleaning {
             self.place.expected = source.base;
         }
         self.place.limit = source.next;
+        let max_record_bytes = log.settings().max_decompressed_message_bytes;
         let mut yielded_at = at;
         while scanner.position() < at + limit {
             if scanner.position() - yielded_at >= YIELD_INTERVAL_BYTES {
@@ -185,7 +187,10 @@ impl Cleaning {
             let knows_epoch = log.state().knows_epoch(&header);
             let fits = self.place.advance(&header, knows_epoch);
             fits.map_err(|why| self.found_damage(source.base, &why))?;
-            if !visit(self, scanner.batch(position, &header).map_err(failed)?, &header)? {
+            let bytes = scanner.batch(position, &header).map_err(failed)?;
+            check_record_sizes(bytes, &header, max_record_bytes)
+                .map_err(StorageError::Oversized)?;
+            if !visit(self, bytes, &header)? {
                 return Ok(None);
             }
         }

@@ -29,6 +29,7 @@ impl Log {
         let rules = Rules {
             partition: &fmt::from_fn(|f| write!(f, "{}-{}", self.topic, self.id.index)),
             max_message_bytes: settings.max_message_bytes,
+            max_record_bytes: recompress::max_record_bytes(batch.header(), &settings),
             compacted: settings.compact,
             timestamp_type: settings.timestamp_type,
             timestamp_before_max_ms: settings.timestamp_before_max_ms,

@@ -4,6 +4,7 @@ use std::io;
 
 use bytes::Bytes;
 use millrace_model::{LeaderEpoch, Offset, Timestamp};
+use millrace_protocol::batch::check_record_sizes;
 
 use super::Log;
 use crate::batch::{self, Header};
@@ -90,8 +91,12 @@ impl Log {
         timestamp: Timestamp,
     ) -> Result<Option<TimestampLookup>, ReadError> {
         let log_start = self.bounds().log_start;
-        let times = move || batch::record_times(&whole);
-        let records = self.context.host.tasks.blocking(times).await;
+        let (header, limit) = (*header, self.settings().max_decompressed_message_bytes);
+        let times = move || {
+            check_record_sizes(&whole, &header, limit).map(|()| batch::record_times(&whole))
+        };
+        let records =
+            self.context.host.tasks.blocking(times).await.map_err(StorageError::Oversized)?;
         let records = records.map_err(|why| StorageError::corrupt(&self.path(), why))?;
         let wanted = |found: &(Offset, Timestamp)| found.0 >= log_start && found.1 >= timestamp;
         let found = records.into_iter().find(wanted);

@@ -2,7 +2,8 @@
 //! `LogValidator`).
 
 use millrace_model::ErrorCode;
-use millrace_protocol::batch::{Refusal, ValidBatch};
+use millrace_protocol::batch::{BatchHeader, Refusal, ValidBatch};
+use millrace_protocol::compression::Compression;
 
 use crate::settings::LogSettings;
 
@@ -20,4 +21,12 @@ pub(super) fn packed(batch: ValidBatch, settings: &LogSettings) -> Result<ValidB
         return Err(Refusal::new(ErrorCode::MessageTooLarge, message));
     }
     Ok(packed)
+}
+
+/// The size limit for the records of a produced batch. It also holds if only the topic compresses
+/// them, so that the log accepts no record that stops its compaction.
+pub(super) fn max_record_bytes(header: &BatchHeader, settings: &LogSettings) -> usize {
+    let stays_plain = header.compression() == Ok(Compression::None)
+        && settings.compression.is_none_or(|wanted| wanted.codec == Compression::None);
+    if stays_plain { usize::MAX } else { settings.max_decompressed_message_bytes }
 }
