@@ -3,6 +3,7 @@
 //! Rules are indexed by principal, then by resource, so a verdict does not get slower with the
 //! rules of other principals. `verdict` decides; `filter` selects rules to list or delete.
 
+mod address_range;
 mod filter;
 mod patterns;
 mod verdict;
@@ -13,6 +14,7 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use millrace_model::{Operation, PatternKind, Permission, ResourceKind};
 
+pub(crate) use address_range::AddressRange;
 pub use filter::{AclFilter, PatternFilter};
 use patterns::Patterns;
 pub use verdict::{Rights, Verdict};
@@ -34,12 +36,19 @@ pub struct Acl {
     pub name: String,
     /// The principal that the rule is for, or `User:*`.
     pub principal: String,
-    /// The client's IP address, or `*`.
+    /// The client's IP address, a range such as `10.0.0.0/8`, or `*`.
     pub host: String,
     /// The operation that is allowed or denied.
     pub operation: Operation,
     /// Whether it is allowed or denied.
     pub permission: Permission,
+}
+
+impl Acl {
+    /// Whether the host is written as a range of addresses (KIP-1276).
+    pub fn has_address_range(&self) -> bool {
+        self.host.contains('/')
+    }
 }
 
 /// A set of rules. A copy shares their memory.

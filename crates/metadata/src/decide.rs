@@ -31,6 +31,7 @@ mod scram_users;
 mod security_limits;
 mod tokens;
 mod unregister_broker;
+mod unregister_controller;
 
 use millrace_model::{BrokerEpoch, BrokerId, ErrorCode, PartitionId};
 
@@ -59,6 +60,7 @@ pub use scram_users::{ScramChange, alter_scram_users};
 pub use security_limits::check_change_count;
 pub use tokens::{create_token, remove_expired_tokens, set_token_expiry};
 pub use unregister_broker::unregister_broker;
+pub use unregister_controller::unregister_controller;
 
 use crate::broker::Broker;
 use crate::image::Image;

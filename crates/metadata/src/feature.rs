@@ -1,5 +1,7 @@
 //! Features: what all nodes can run, and what the cluster has agreed to run (KIP-584).
 
+use millrace_model::release;
+
 /// Names of features, as Kafka's tools know them.
 pub mod names {
     /// Which records may be written.
@@ -28,11 +30,11 @@ pub struct FeatureRange {
 }
 
 /// What this build can run: name, lowest and highest version, sorted by name. A feature stays at 0
-/// until its APIs are implemented. Level 30 is Kafka's `4.3-IV0`, level 7 its `3.3-IV3`.
+/// until its APIs are implemented.
 pub const SUPPORTED_FEATURES: &[(&str, i16, i16)] = &[
     (names::ELIGIBLE_LEADER_REPLICAS, 0, 1),
     (names::GROUP, 0, 1),
-    (names::METADATA_VERSION, 7, 30),
+    (names::METADATA_VERSION, release::FIRST, release::LATEST),
     (names::SHARE, 0, 0),
     (names::STREAMS, 0, 0),
     (names::TRANSACTION, 0, 2),
@@ -45,6 +47,18 @@ pub(crate) const RECORDS_FEATURE: &str = "millrace.records.version";
 /// The level of [`RECORDS_FEATURE`] with ACLs, SCRAM users, delegation tokens and quotas.
 pub(crate) const SECURITY_RECORDS: i16 = 1;
 
+/// The level of [`RECORDS_FEATURE`] with address ranges in ACLs and unregistered controllers.
+pub(crate) const KAFKA_4_4_RECORDS: i16 = 2;
+
+/// `metadata.version` 4.3-IV0, the highest of the releases without [`KAFKA_4_4_RECORDS`].
+pub(crate) const LEVEL_OF_KAFKA_4_3: i16 = 30;
+
+/// From `metadata.version` 4.4-IV1 on, the host of an ACL may be an address range (KIP-1276).
+pub(crate) const LEVEL_WITH_ADDRESS_RANGES: i16 = 32;
+
+/// From `metadata.version` 4.4-IV2 on, controllers can be unregistered (KIP-1312).
+pub(crate) const LEVEL_WITH_CONTROLLER_REMOVAL: i16 = 33;
+
 /// Whether a node with `ranges` can run a level. A feature that it does not name has only level 0.
 pub(crate) fn supports(ranges: &[FeatureRange], name: &str, level: i16) -> bool {
     ranges.iter().find(|range| range.name == name).map_or(level == 0, |range| range.contains(level))
@@ -53,7 +67,7 @@ pub(crate) fn supports(ranges: &[FeatureRange], name: &str, level: i16) -> bool 
 impl FeatureRange {
     /// What this build can run, as a registration carries it.
     pub fn supported() -> Vec<FeatureRange> {
-        let rows = SUPPORTED_FEATURES.iter().chain(&[(RECORDS_FEATURE, 0, SECURITY_RECORDS)]);
+        let rows = SUPPORTED_FEATURES.iter().chain(&[(RECORDS_FEATURE, 0, KAFKA_4_4_RECORDS)]);
         let ranges = rows.map(|&(name, min, max)| FeatureRange { name: name.to_owned(), min, max });
         let mut ranges = Vec::from_iter(ranges);
         ranges.sort();

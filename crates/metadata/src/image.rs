@@ -19,7 +19,7 @@ use millrace_model::{
 };
 
 use crate::broker::{Broker, ControllerRegistration, Degradation};
-use crate::config::Resource;
+use crate::config::{Resource, ResourceKind};
 use crate::feature::RECORDS_FEATURE;
 use crate::partition::Partition;
 use crate::record::UnknownFields;
@@ -185,6 +185,15 @@ impl Image {
     /// All dynamic settings.
     pub fn configs(&self) -> impl Iterator<Item = (&Resource, &Arc<BTreeMap<String, String>>)> {
         self.configs.iter()
+    }
+
+    /// The dynamic settings of each resource of one kind, in the order of their names.
+    pub fn configs_of_kind(
+        &self,
+        kind: ResourceKind,
+    ) -> impl Iterator<Item = &Arc<BTreeMap<String, String>>> {
+        let from = self.configs.range(Resource { kind, name: String::new() }..);
+        from.take_while(move |(resource, _)| resource.kind == kind).map(|(_, settings)| settings)
     }
 
     /// The first free producer id.

@@ -81,6 +81,11 @@ pub enum Record {
     },
     /// A controller registered.
     RegisterController(ControllerRegistration),
+    /// A controller's registration is gone.
+    UnregisterController {
+        /// Which controller.
+        id: BrokerId,
+    },
     /// A topic exists.
     Topic {
         /// Its identity.

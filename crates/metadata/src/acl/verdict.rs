@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use millrace_model::{Operation, PatternKind, Permission, Principal, ResourceKind};
 
-use super::{Acl, Acls, PrincipalRules, WILDCARD, WILDCARD_PRINCIPAL};
+use super::{Acl, Acls, AddressRange, PrincipalRules, WILDCARD, WILDCARD_PRINCIPAL};
 
 /// Kafka first asks for a resource of this name if the question is about any resource of a kind.
 const PROBE_NAME: &str = "hardcode";
@@ -121,7 +121,9 @@ impl Rights {
 
     /// Compares addresses and not texts, so that `::1` means the same as Java's `0:0:0:0:0:0:0:1`.
     fn is_at(&self, host: &str) -> bool {
-        host == WILDCARD || host.parse().is_ok_and(|ip: IpAddr| ip.to_canonical() == self.address)
+        host == WILDCARD
+            || host.parse().is_ok_and(|ip: IpAddr| ip.to_canonical() == self.address)
+            || AddressRange::parse(host).is_ok_and(|range| range.contains(self.address))
     }
 }
 

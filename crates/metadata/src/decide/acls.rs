@@ -8,14 +8,16 @@ use millrace_model::{BrokerId, CLUSTER_RESOURCE, ErrorCode, ResourceKind};
 use super::releases::if_all_can_read;
 use super::security_limits::{check_change_count, check_room, check_size};
 use super::{Decision, Draft, Outcomes, Refusal, all_or_nothing, refuse};
-use crate::acl::Acl;
+use crate::acl::{Acl, AddressRange};
+use crate::feature::{KAFKA_4_4_RECORDS, LEVEL_WITH_ADDRESS_RANGES, names};
 use crate::image::Image;
 use crate::record::SecurityRecord;
 
 /// Adds the valid rules, all in one batch. A rule that exists counts as created.
 ///
-/// A rule is refused with INVALID_REQUEST for its name or principal, or with POLICY_VIOLATION at a
-/// limit. All are refused with UNSUPPORTED_VERSION while a broker or voter cannot read ACLs.
+/// A rule is refused with INVALID_REQUEST for its name, principal or host, with POLICY_VIOLATION at a
+/// limit, or with UNSUPPORTED_VERSION for an address range below `metadata.version` 4.4-IV1.
+/// All are refused with UNSUPPORTED_VERSION while a broker or voter cannot read one of them.
 pub fn create_acls(image: &Image, voters: &[BrokerId], acls: &[Acl]) -> Decision<Outcomes> {
     if_all_can_read(image, voters, |draft| {
         check_change_count(acls.len())?;
@@ -41,14 +43,21 @@ pub fn delete_acls(image: &Image, acls: &[Arc<Acl>]) -> Decision<Result<(), Refu
 fn create(draft: &mut Draft, acl: &Acl) -> Result<(), Refusal> {
     check_size("ACL", acl.name.len() + acl.principal.len() + acl.host.len())?;
     check(acl)?;
+    if acl.has_address_range() {
+        check_range(&draft.image, &acl.host)?;
+    }
     if !draft.image.acls().contains(acl) {
         check_room("ACLs", draft.image.acls().len(), MAX_ACLS)?;
+        if acl.has_address_range() {
+            // An older release reads the rule but never applies it, not even a rule that denies.
+            draft.announce_records(KAFKA_4_4_RECORDS);
+        }
         draft.push_security(SecurityRecord::Acl(Arc::new(acl.clone())));
     }
     Ok(())
 }
 
-fn check(Acl { kind, name, principal, .. }: &Acl) -> Result<(), Refusal> {
+fn check(Acl { kind, name, principal, host, .. }: &Acl) -> Result<(), Refusal> {
     let why = if *kind == ResourceKind::Cluster && name != CLUSTER_RESOURCE {
         format!("The only valid name for the CLUSTER resource is {CLUSTER_RESOURCE}")
     } else if name.is_empty() {
@@ -58,8 +67,20 @@ fn check(Acl { kind, name, principal, .. }: &Acl) -> Result<(), Refusal> {
             "Could not parse principal from `{principal}` (no colon is present separating the \
              principal type from the principal name)"
         )
+    } else if host.is_empty() {
+        "Host pattern cannot be null or empty".to_owned()
     } else {
         return Ok(());
     };
     refuse(ErrorCode::InvalidRequest, why)
+}
+
+fn check_range(image: &Image, host: &str) -> Result<(), Refusal> {
+    if image.feature(names::METADATA_VERSION) < LEVEL_WITH_ADDRESS_RANGES {
+        let why = "CIDR-based ACL host patterns require metadata version 4.4-IV1 or higher.";
+        return refuse(ErrorCode::UnsupportedVersion, why);
+    }
+    AddressRange::parse(host).map(drop).map_err(|why| {
+        Refusal::new(ErrorCode::InvalidRequest, format!("Invalid CIDR notation '{host}': {why}"))
+    })
 }

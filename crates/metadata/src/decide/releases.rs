@@ -1,20 +1,23 @@
 //! Nodes of different releases in one cluster.
 //!
-//! A node stops at a record whose type it does not know. So the first security record is written
+//! A node stops at a record whose type it does not know. So the first record of a newer type is written
 //! only when all brokers and voters have registered as able to read it. The same batch finalizes
 //! [`RECORDS_FEATURE`], and from then on an older node cannot register.
 
 use millrace_model::{BrokerId, ErrorCode};
 
 use super::{Decision, Draft, Refusal, all_or_nothing, refuse};
-use crate::feature::{FeatureRange, RECORDS_FEATURE, SECURITY_RECORDS, names, supports};
+use crate::feature::{
+    FeatureRange, KAFKA_4_4_RECORDS, LEVEL_OF_KAFKA_4_3, RECORDS_FEATURE, SECURITY_RECORDS, names,
+    supports,
+};
 use crate::image::Image;
 use crate::record::{Record, SecurityRecord};
 
 /// The first transactional producer creates this topic.
 const TRANSACTION_STATE_TOPIC: &str = "__transaction_state";
 
-/// Runs the steps of a decision that may write the first security record of the cluster.
+/// Runs the steps of a decision that may write the cluster's first record of a newer type.
 ///
 /// Refuses with UNSUPPORTED_VERSION if a broker or one of `voters` could not read that record.
 pub(super) fn if_all_can_read<T>(
@@ -24,29 +27,38 @@ pub(super) fn if_all_can_read<T>(
 ) -> Decision<Result<T, Refusal>> {
     all_or_nothing(image, |draft| {
         let reply = steps(draft)?;
-        if draft.image.has_security_records() && !image.has_security_records() {
-            check_readers(image, voters)?;
+        let level = draft.image.feature(RECORDS_FEATURE);
+        if level > image.feature(RECORDS_FEATURE) {
+            check_readers(image, voters, level)?;
         }
         Ok(reply)
     })
 }
 
-fn check_readers(image: &Image, voters: &[BrokerId]) -> Result<(), Refusal> {
+fn check_readers(image: &Image, voters: &[BrokerId], level: i16) -> Result<(), Refusal> {
     let brokers = image.brokers().map(|broker| (broker.id, Some(&broker.features)));
     let voters = voters.iter().map(|id| (*id, image.controller(*id).map(|node| &node.features)));
     for (id, features) in brokers.chain(voters) {
         let problem = match features {
-            Some(features) if supports(features, RECORDS_FEATURE, SECURITY_RECORDS) => continue,
+            Some(features) if supports(features, RECORDS_FEATURE, level) => continue,
             Some(_) => "runs an older release; upgrade it, or unregister a broker that is gone",
             None => "has never registered; start it",
         };
         let why = format!(
-            "All nodes must support ACLs, SCRAM users, delegation tokens and quotas before the \
-             first one is stored, but node {id} {problem}."
+            "All nodes must support {} before the first one is stored, but node {id} {problem}.",
+            records_of(level)
         );
         return refuse(ErrorCode::UnsupportedVersion, why);
     }
     Ok(())
+}
+
+/// What a level of [`RECORDS_FEATURE`] adds, for messages.
+fn records_of(level: i16) -> &'static str {
+    match level {
+        SECURITY_RECORDS => "ACLs, SCRAM users, delegation tokens and quotas",
+        _ => "address ranges in ACLs and removals of controllers",
+    }
 }
 
 /// Refuses a broker without transactions once they are in use, at any `transaction.version`. It would
@@ -64,29 +76,43 @@ pub(super) fn check_transactions(image: &Image, features: &[FeatureRange]) -> Re
 impl Draft {
     /// Adds a security record, and before the first one the feature that announces it.
     pub(super) fn push_security(&mut self, record: SecurityRecord) {
-        if !self.image.has_security_records() {
-            self.push(Record::FeatureLevel {
-                name: RECORDS_FEATURE.into(),
-                level: SECURITY_RECORDS,
-            });
-        }
+        self.announce_records(SECURITY_RECORDS);
         self.push(Record::Security(record));
+    }
+
+    /// Raises [`RECORDS_FEATURE`] to `level`, if it is lower.
+    pub(super) fn announce_records(&mut self, level: i16) {
+        if self.image.feature(RECORDS_FEATURE) < level {
+            self.push(Record::FeatureLevel { name: RECORDS_FEATURE.into(), level });
+        }
     }
 
     /// Checks the release of a node that registers with `features`.
     ///
-    /// The first controller finalizes `transaction.version` before it knows the other nodes. Until
-    /// the first transaction nothing depends on the level, so it gives way to a node that lacks it.
+    /// The first controller finalizes `transaction.version` and `metadata.version` before it knows
+    /// the other nodes. While no record depends on a level, it gives way to a node that lacks it.
     pub(super) fn admit_release(&mut self, features: &[FeatureRange]) -> Result<(), Refusal> {
         let can_run = |name| supports(features, name, self.image.feature(name));
+        let records = self.image.feature(RECORDS_FEATURE);
         if !can_run(RECORDS_FEATURE) {
-            let why = "Unable to register because the cluster has stored ACLs, SCRAM users, \
-                       delegation tokens or quotas, which this release cannot read; upgrade the node.";
+            let why = format!(
+                "Unable to register because the cluster needs support for {}, which this release \
+                 lacks; upgrade the node.",
+                records_of(records)
+            );
             return refuse(ErrorCode::UnsupportedVersion, why);
         }
+        let lowers_metadata = records < KAFKA_4_4_RECORDS
+            && self.image.feature(names::METADATA_VERSION) > LEVEL_OF_KAFKA_4_3
+            && !can_run(names::METADATA_VERSION)
+            && supports(features, names::METADATA_VERSION, LEVEL_OF_KAFKA_4_3);
         if !can_run(names::TRANSACTION) && self.image.topic_named(TRANSACTION_STATE_TOPIC).is_none()
         {
             self.push(Record::FeatureLevel { name: names::TRANSACTION.into(), level: 0 });
+        }
+        if lowers_metadata {
+            let name = names::METADATA_VERSION.into();
+            self.push(Record::FeatureLevel { name, level: LEVEL_OF_KAFKA_4_3 });
         }
         Ok(())
     }

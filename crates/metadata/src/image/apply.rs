@@ -125,6 +125,10 @@ impl Image {
             Record::RegisterController(node) => {
                 self.controllers.insert(node.id, Arc::new(node.clone()));
             }
+            Record::UnregisterController { id } => {
+                let known = self.controllers.remove(id);
+                known.ok_or_else(|| format!("controller {id} is not registered"))?;
+            }
             Record::Topic { id, name, unknown } => {
                 let (name, unknown) = (name.clone(), unknown.clone());
                 self.add_topic(Topic { id: *id, name, partitions: 0, unknown })?;

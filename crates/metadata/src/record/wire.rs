@@ -42,6 +42,7 @@ const NAMES: &[&str] = &[
     "RemoveDelegationToken",
     "Quota",
     "DecoyKey",
+    "UnregisterController",
 ];
 
 /// The version that every record is written in today.
@@ -244,6 +245,7 @@ impl Record {
             Record::Security(SecurityRecord::RemoveDelegationToken { .. }) => 21,
             Record::Security(SecurityRecord::Quota { .. }) => 22,
             Record::Security(SecurityRecord::DecoyKey(_)) => 23,
+            Record::UnregisterController { .. } => 24,
         }
     }
 

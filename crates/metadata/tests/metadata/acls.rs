@@ -180,6 +180,7 @@ fn a_bad_rule_is_refused_alone() {
         (Acl { kind: ResourceKind::Cluster, ..good.clone() }, "resource is kafka-cluster"),
         (Acl { name: String::new(), ..good.clone() }, "Invalid empty resource name"),
         (Acl { principal: "x".into(), ..good.clone() }, "Could not parse principal from `x`"),
+        (Acl { host: String::new(), ..good.clone() }, "Host pattern cannot be null or empty"),
         (Acl { host: "h".repeat(5000), ..good.clone() }, "5007 bytes, and 4096 are allowed"),
     ] {
         let (mut image, rules) = (cluster(&[1]), [bad, good.clone(), good.clone()]);
@@ -189,4 +190,31 @@ fn a_bad_rule_is_refused_alone() {
     }
     let many = create_acls(&cluster(&[1]), &[], &vec![good; limits::MAX_SECURITY_CHANGES + 1]);
     assert_eq!(many.reply.unwrap_err().code, ErrorCode::PolicyViolation);
+}
+
+#[test]
+fn an_address_range_covers_its_addresses_and_no_others() {
+    for (range, inside, outside) in [
+        ("10.1.2.0/23", "10.1.2.0 10.1.3.255 ::ffff:10.1.2.7", "10.1.1.255 10.1.4.0 ::10.1.2.7"),
+        ("10.1.2.3/8", "10.0.0.0", "11.1.2.3"),
+        ("10.1.2.3/32", "10.1.2.3", "10.1.2.2"),
+        ("0.0.0.0/0", "255.255.255.255", "::1"),
+        ("2001:db8::/33", "2001:db8:7fff::1", "2001:db8:8000:: 32.1.13.184"),
+        ("::1/128", "0:0:0:0:0:0:0:1", "::"),
+        ("::/0", "ffff::", "10.1.2.3"),
+    ] {
+        let allow = format!("Allow Literal Topic t User:x {range} Write");
+        let deny = format!("Deny Literal Topic t User:x {range} Read");
+        let rules = [allow.as_str(), &deny, "Allow Literal Topic t User:x * Read"];
+        let acls = Arc::new(Acls::from_iter(rules.map(acl)));
+        for (hosts, is_inside) in [(inside, true), (outside, false)] {
+            for (host, name) in hosts.split(' ').flat_map(|host| [(host, "t"), (host, "?")]) {
+                let allowed = ["Write", "Read"].map(|operation| {
+                    let question = format!("Topic {name} User:x {host} {operation}");
+                    verdict(&acls, &question, false).allows(false)
+                });
+                assert_eq!(allowed, [is_inside, !is_inside], "{host} in {range}");
+            }
+        }
+    }
 }

@@ -294,7 +294,7 @@ fn features_change_as_far_as_all_nodes_can() {
     let name = "metadata.version";
     let (up, down) = (UpgradeKind::Upgrade, UpgradeKind::SafeDowngrade);
     check(name, 30, up, "");
-    check(name, 31, up, "Local controller 9 only supports versions 7-30");
+    check(name, 34, up, "Local controller 9 only supports versions 7-33");
     check(name, 28, up, "Can't downgrade the version of this feature without");
     check(name, 28, down, "Refusing to perform the requested downgrade");
     check(name, 30, down, "Can't downgrade to a newer version.");

@@ -1,9 +1,9 @@
-//! Clusters in which some nodes run a release without security records and transactions.
+//! Clusters in which some nodes run an older release.
 
 use std::time::Duration;
 
 use millrace_metadata::decide::*;
-use millrace_metadata::feature_names::TRANSACTION;
+use millrace_metadata::feature_names::{METADATA_VERSION, TRANSACTION};
 use millrace_metadata::*;
 use millrace_model::{ErrorCode, Incarnation};
 
@@ -103,4 +103,71 @@ fn a_registration_names_the_listener_for_nodes() {
     let sessions = Sessions::new(Duration::from_secs(1));
     commit(&mut image, |image| register_broker(image, &sessions, &node, Duration::ZERO)).unwrap();
     assert_eq!(image.broker(b(2)).unwrap().node_listener, node.node_listener);
+}
+
+fn before_kafka_4_4() -> Vec<FeatureRange> {
+    let ranges = [(METADATA_VERSION, 7, 30), ("millrace.records.version", 0, 1)];
+    ranges.map(|(name, min, max)| FeatureRange { name: name.into(), min, max }).into()
+}
+
+/// A cluster at this `metadata.version`, with voter 9.
+fn at_level(level: i16) -> Image {
+    let level = Record::FeatureLevel { name: METADATA_VERSION.into(), level };
+    let mut image = after(&cluster(&[1]), vec![level]);
+    join_voter(&mut image, FeatureRange::supported()).unwrap();
+    image
+}
+
+fn allow_host(image: &mut Image, voter: i32, host: &str) -> Result<(), ErrorCode> {
+    let rule = Acl { host: host.into(), ..rule() };
+    let outcomes = commit(image, |image| create_acls(image, &[b(voter)], &[rule]));
+    outcomes.and_then(|mut each| each.remove(0)).map_err(|why| why.code)
+}
+
+fn unregister(image: &mut Image, voter: i32, id: i32) -> Result<(), ErrorCode> {
+    let reply = commit(image, |image| unregister_controller(image, &[b(voter)], b(1), b(id)));
+    reply.map_err(|why| why.code)
+}
+
+#[test]
+fn the_metadata_version_gives_way_to_an_older_node_until_it_is_used() {
+    for join in [join_broker, join_voter] {
+        let [mut unused, mut ranged, mut removed] = [33; 3].map(at_level);
+        allow_host(&mut unused, 9, "10.0.0.1").unwrap();
+        join(&mut unused, before_kafka_4_4()).unwrap();
+        assert_eq!(unused.feature(METADATA_VERSION), 30);
+        let name = METADATA_VERSION.into();
+        let raise = FeatureUpdate { name, level: 31, kind: UpgradeKind::Upgrade };
+        assert!(update_features(&unused, b(1), &[raise], false).reply.is_err());
+
+        allow_host(&mut ranged, 9, "10.0.0.0/8").unwrap();
+        unregister(&mut removed, 9, 9).unwrap();
+        for mut used in [ranged, removed] {
+            assert_eq!(join(&mut used, before_kafka_4_4()), Err(ErrorCode::UnsupportedVersion));
+            assert_eq!(used.feature(METADATA_VERSION), 33);
+        }
+    }
+}
+
+#[test]
+fn an_address_range_needs_its_level_every_voter_and_a_valid_notation() {
+    assert_eq!(allow_host(&mut at_level(31), 9, "::/0"), Err(ErrorCode::UnsupportedVersion));
+    let image = &mut at_level(32);
+    assert_eq!(allow_host(image, 8, "::/0"), Err(ErrorCode::UnsupportedVersion));
+    for host in ["10.0.0.0/33", "::/129", "10.0.0/8", "a/8", "::/", "::/-1", "::ffff:10.0.0.0/104"]
+    {
+        assert_eq!(allow_host(image, 9, host), Err(ErrorCode::InvalidRequest), "{host}");
+    }
+    assert!(!image.has_kafka_4_4_records());
+    assert_eq!(allow_host(image, 9, "::/0"), Ok(()));
+}
+
+#[test]
+fn a_controller_is_unregistered_from_its_level_on() {
+    assert_eq!(unregister(&mut at_level(32), 9, 9), Err(ErrorCode::UnsupportedVersion));
+    let image = &mut at_level(33);
+    assert_eq!(unregister(image, 8, 9), Err(ErrorCode::UnsupportedVersion));
+    assert_eq!(unregister(image, 9, 1), Err(ErrorCode::InvalidRequest));
+    assert_eq!(unregister(image, 9, 9), Ok(()));
+    assert_eq!(unregister(image, 9, 9), Err(ErrorCode::ControllerIdNotRegistered));
 }

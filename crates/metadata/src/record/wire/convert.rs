@@ -30,6 +30,9 @@ pub(super) fn payload_of(record: &Record) -> Vec<u8> {
         | Record::ShutDownBroker { id, epoch } => event(*id, *epoch, &[]),
         Record::BrokerDirectories { id, epoch, directories } => event(*id, *epoch, directories),
         Record::RegisterController(node) => with(&node.unknown, &controller_message(node)),
+        Record::UnregisterController { id } => {
+            super::Node { id: id.get(), ..Default::default() }.encode_to_vec()
+        }
         Record::Topic { id, name, unknown } => {
             with(unknown, &super::Topic { id: id.0.0.to_vec(), name: name.as_str().to_owned() })
         }
@@ -96,6 +99,7 @@ pub(super) fn record_of(number: u32, payload: &[u8]) -> Decoded<Record> {
             let (broker, broker_epoch) = (BrokerId(ids.broker), BrokerEpoch(ids.broker_epoch));
             Record::ProducerIds { next: ProducerId(ids.next), broker, broker_epoch }
         }
+        24 => Record::UnregisterController { id: BrokerId(super::Node::decode(payload)?.id) },
         _ => Record::Security(security::record_of(number, payload)?),
     })
 }
