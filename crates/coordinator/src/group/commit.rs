@@ -3,7 +3,9 @@
 //!
 //! - For a group that does not exist, OffsetCommit answers ILLEGAL_GENERATION before version 9, and
 //!   GROUP_ID_NOT_FOUND from version 9 on.
-//! - Versions 2 to 4 may carry a retention time.
+//! - Before version 6, TxnOffsetCommit answers ILLEGAL_GENERATION in place of GROUP_ID_NOT_FOUND and
+//!   STALE_MEMBER_EPOCH (KIP-1319).
+//! - Versions 2 to 4 of OffsetCommit may carry a retention time.
 
 use millrace_model::limits::{MAX_GROUP_OFFSETS, RECORD_OVERHEAD_BYTES};
 use millrace_model::{ErrorCode, ProducerEpoch, ProducerId, TopicId};
@@ -118,6 +120,7 @@ impl GroupRequest for TxnOffsetCommitRequest {
         };
         let topics = self.topics.iter().map(|topic| TxnOffsetCommitResponseTopic {
             name: topic.name.clone(),
+            topic_id: topic.topic_id,
             partitions: topic.partitions.iter().map(|each| refused(each.partition_index)).collect(),
             ..Default::default()
         });
@@ -133,13 +136,16 @@ impl GroupRequest for TxnOffsetCommitRequest {
             group: &self.group_id,
             member: &self.member_id,
             instance: self.group_instance_id.as_deref(),
-            generation: self.generation_id,
+            generation: self.generation_id_or_member_epoch,
             transactional: true,
             version: caller.client.version,
         };
         let cluster = shard.context.topics;
         let offsets = self.topics.iter().flat_map(|topic| {
-            let topic_id = cluster.by_name(&topic.name).map(|known| known.id).unwrap_or_default();
+            let topic_id = match caller.client.version {
+                6.. => TopicId(topic.topic_id),
+                _ => cluster.by_name(&topic.name).map(|known| known.id).unwrap_or_default(),
+            };
             topic.partitions.iter().map(move |partition| PartitionOffset {
                 topic: &topic.name,
                 topic_id,
@@ -186,13 +192,16 @@ fn validate<'a>(
         return Ok(());
     }
     let partitions = offsets.map(|offset| (offset.topic_id, offset.partition));
+    let knows_new_codes = committer.version >= if transactional { 6 } else { 9 };
     match group {
         Some(GroupView::Consumer(group)) => match group.validate_commit(committer, partitions) {
-            Err(ErrorCode::StaleMemberEpoch) if transactional => Err(ErrorCode::IllegalGeneration),
+            Err(ErrorCode::StaleMemberEpoch) if transactional && !knows_new_codes => {
+                Err(ErrorCode::IllegalGeneration)
+            }
             other => other,
         },
         Some(GroupView::Classic(view)) => validate_classic(view, committer),
-        None if committer.version >= 9 && !transactional => Err(ErrorCode::GroupIdNotFound),
+        None if knows_new_codes => Err(ErrorCode::GroupIdNotFound),
         None => Err(ErrorCode::IllegalGeneration),
     }
 }

@@ -445,7 +445,7 @@ fn txn(words: &Words<'_>, group: String) -> TxnOffsetCommitRequest {
         transactional_id: "tx".to_owned(),
         group_id: group,
         producer_id: words.words[1].parse().expect("a producer id"),
-        generation_id: words.number("gen", -1),
+        generation_id_or_member_epoch: words.number("gen", -1),
         member_id: words.text("id", ""),
         topics: topics.collect(),
         ..Default::default()

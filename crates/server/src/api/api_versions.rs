@@ -1,12 +1,14 @@
-//! ApiVersions (key 18), versions 0 to 4.
+//! ApiVersions (key 18), versions 0 to 5.
 //!
 //! - 1: throttle time; 3: flexible, the client's software name and version, features (KIP-511,
-//!   KIP-584); 4: features whose lowest version is 0 are listed too (KIP-1022).
+//!   KIP-584); 4: features whose lowest version is 0 are listed too (KIP-1022);
+//! - 5: the cluster and node that the client means to reach (KIP-1242).
 //!
-//! A version above 4 is answered in the shape of version 0 with UNSUPPORTED_VERSION and the one
-//! entry that lets the client retry. Exactly what is served is advertised. In every version the
-//! response has the old header, since the client does not know yet which versions the broker
-//! supports.
+//! A version above 5 is answered in the shape of version 0 with UNSUPPORTED_VERSION and the one
+//! entry that lets the client retry. In every version the response has the old header, since the
+//! client does not know yet which versions the broker supports.
+//!
+//! What is served is advertised; the APIs of client metrics only while there is a subscription.
 
 use millrace_metadata::SUPPORTED_FEATURES;
 use millrace_model::ErrorCode;
@@ -16,18 +18,23 @@ use millrace_protocol::messages::api_versions_response::{
     ApiVersion, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
 };
 
-use super::{Context, apis_served_on};
+use super::{Context, ListenerKind, apis_served_on};
 
 /// The versions that are served.
-pub const VERSIONS: (i16, i16) = (0, 4);
+pub const VERSIONS: (i16, i16) = (0, 5);
 
 /// Lists the APIs of this listener and the cluster's finalized features.
 pub async fn handle(context: &Context, request: ApiVersionsRequest) -> ApiVersionsResponse {
     if context.api_version >= 3 && !is_valid(&request) {
         return refusal(ErrorCode::InvalidRequest, Vec::new());
     }
-    let apis = apis_served_on(context.caller.listener_kind);
+    if is_misrouted(context, &request) {
+        return refusal(ErrorCode::RebootstrapRequired, Vec::new());
+    }
+    context.caller.set_software(&request.client_software_name, &request.client_software_version);
     let image = context.node.image();
+    let apis = apis_served_on(context.caller.listener_kind);
+    let apis = apis.filter(|api| context.node.client_metrics.advertises(api.key, &image));
     let finalized = image.features().filter(|(_, level)| *level > 0);
     let finalized = finalized.map(|(name, level)| FinalizedFeatureKey {
         name: name.to_owned(),
@@ -70,7 +77,17 @@ fn supported(version: i16) -> Vec<SupportedFeatureKey> {
     listed.map(key).collect()
 }
 
-/// Kafka's rule for the client's software name and version (class `ApiVersionsRequest`).
+/// Whether the client means another broker, which had this address before. As in Kafka, a controller
+/// does not compare.
+fn is_misrouted(context: &Context, request: &ApiVersionsRequest) -> bool {
+    let node = &context.node;
+    let is_other = |cluster: &str| cluster != &*node.cluster_id || request.node_id != node.id.get();
+    context.caller.listener_kind == ListenerKind::Broker
+        && request.cluster_id.as_deref().is_some_and(is_other)
+}
+
+/// Kafka's rules (class `ApiVersionsRequest`): the client's software has a plain name and version,
+/// and cluster and node are named together or not at all.
 fn is_valid(request: &ApiVersionsRequest) -> bool {
     let valid = |text: &str| {
         let ends = |c: Option<char>| c.is_some_and(|c| c.is_ascii_alphanumeric());
@@ -78,5 +95,7 @@ fn is_valid(request: &ApiVersionsRequest) -> bool {
             && ends(text.chars().last())
             && text.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '.'))
     };
-    valid(&request.client_software_name) && valid(&request.client_software_version)
+    valid(&request.client_software_name)
+        && valid(&request.client_software_version)
+        && request.cluster_id.is_none() == (request.node_id == -1)
 }

@@ -23,8 +23,16 @@ pub async fn handle(
 ) -> Result<CreateAclsResponse, Refusal> {
     acls::check_enabled(context)?;
     check_change_count(request.creations.len())?;
-    let parsed = request.creations.iter().map(parse).collect();
-    let created = security_decisions::store_each(context, parsed, create_acls).await?;
+    let parsed: Vec<_> = request.creations.iter().map(parse).collect();
+    let readers = if parsed.iter().flatten().any(Acl::has_address_range) {
+        Some(security_decisions::readers_of_kafka_4_4(context).await?)
+    } else {
+        None
+    };
+    let created = security_decisions::store_each(context, parsed, move |image, voters, acls| {
+        create_acls(image, readers.as_deref().unwrap_or(voters), acls)
+    });
+    let created = created.await?;
     for acl in created.iter().flatten() {
         context.audit_cluster_change(Operation::Alter, format_args!("created ACL {acl}"));
     }

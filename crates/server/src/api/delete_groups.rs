@@ -1,6 +1,7 @@
-//! DeleteGroups (key 42), versions 0 to 2 (KIP-229).
+//! DeleteGroups (key 42), versions 0 to 3 (KIP-229).
 //!
-//! - 2: flexible.
+//! - 2: flexible; 3: a message beside each error (KIP-1331). It is null here, since it explains only
+//!   GROUP_DELETION_FAILED, an error of streams groups.
 
 use millrace_coordinator::group::DeleteGroups;
 use millrace_model::{Operation, ResourceKind};
@@ -11,7 +12,7 @@ use super::Context;
 use super::groups::ask_each;
 
 /// The versions that are served.
-pub const VERSIONS: (i16, i16) = (0, 2);
+pub const VERSIONS: (i16, i16) = (0, 3);
 
 /// Deletes groups without members, and their offsets.
 pub async fn handle(context: &Context, request: DeleteGroupsRequest) -> DeleteGroupsResponse {

@@ -15,6 +15,7 @@ use millrace_protocol::messages::list_offsets_request::{ListOffsetsPartition, Li
 use millrace_protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsResponse, ListOffsetsTopicResponse,
 };
+use millrace_storage::{ReadError, StorageError};
 
 use super::errors::{code_of_read, find_replica};
 use super::{Context, duplicates, known_epoch};
@@ -115,9 +116,16 @@ async fn find(
         MAX_TIMESTAMP => replica.log().max_timestamp().await,
         timestamp => replica.log().offset_for_timestamp(Timestamp(timestamp)).await,
     };
-    match found.map_err(|_| ErrorCode::KafkaStorageError)? {
+    match found.map_err(code_of_search)? {
         Some(found @ (offset, ..)) if offset < upper => Ok(found),
         _ if !view.is_settled() => Err(unsure),
         _ => Ok(NOTHING),
+    }
+}
+
+fn code_of_search(error: ReadError) -> ErrorCode {
+    match error {
+        ReadError::Storage(StorageError::Oversized(_)) => ErrorCode::InvalidRecord,
+        _ => ErrorCode::KafkaStorageError,
     }
 }

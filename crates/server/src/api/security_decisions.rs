@@ -56,6 +56,15 @@ pub(super) async fn search<T: Send + 'static>(
     Ok(context.node.host.tasks.blocking(move || search(&image)).await)
 }
 
+/// The voters that must be able to read the cluster's first record of Kafka 4.4; none after that.
+pub(super) async fn readers_of_kafka_4_4(context: &Context) -> Result<Vec<BrokerId>, Refusal> {
+    if context.node.image().has_kafka_4_4_records() {
+        Ok(Vec::new())
+    } else {
+        voters(context).await
+    }
+}
+
 async fn voters(context: &Context) -> Result<Vec<BrokerId>, Refusal> {
     let quorum = &context.node.quorum;
     let described = quorum.describe().await;

@@ -1,13 +1,14 @@
-//! TxnOffsetCommit (key 28), versions 0 to 5.
+//! TxnOffsetCommit (key 28), versions 0 to 6.
 //!
 //! - 2: leader epochs (KIP-320); 3: flexible, and the member with its generation (KIP-447);
-//! - 4: TRANSACTION_ABORTABLE; 5: the broker adds the group to the transaction (both KIP-890).
+//! - 4: TRANSACTION_ABORTABLE; 5: the broker adds the group to the transaction (both KIP-890);
+//! - 6: topic ids, GROUP_ID_NOT_FOUND and STALE_MEMBER_EPOCH (KIP-1319).
 //!
 //! The offsets count from the transaction's commit marker on (`TRANSACTIONS.md` rule 19).
 
 use millrace_coordinator::group::{CallVariant, ClientInfo, GroupRequest, Request};
 use millrace_coordinator::txn::Producer;
-use millrace_model::{ErrorCode, Operation, Planted, ResourceKind};
+use millrace_model::{ErrorCode, Operation, Planted, ResourceKind, TopicId};
 use millrace_protocol::messages::txn_offset_commit_request::TxnOffsetCommitRequest;
 use millrace_protocol::messages::txn_offset_commit_response::TxnOffsetCommitResponse;
 
@@ -18,9 +19,10 @@ use crate::coordinator::Conditions;
 use crate::transactions::TransactionalWriter;
 
 /// The versions that are served.
-pub const VERSIONS: (i16, i16) = (0, 5);
+pub const VERSIONS: (i16, i16) = (0, 6);
 
 const NEW_CLIENT_SINCE: i16 = 5;
+const TOPIC_IDS_SINCE: i16 = 6;
 
 /// Commits a group's offsets as part of a transaction.
 pub async fn handle(
@@ -30,14 +32,25 @@ pub async fn handle(
     if let Err(error) = authorize(context, &request).await {
         return request.refuse(error);
     }
+    let (image, by_id) = (context.node.image(), context.api_version >= TOPIC_IDS_SINCE);
+    for topic in request.topics.iter_mut().filter(|_| by_id) {
+        if let Some(known) = image.topic(TopicId(topic.topic_id)) {
+            topic.name = known.name.as_str().to_owned();
+        }
+    }
+    let is_unknown_id = |name: &str| by_id && name.is_empty();
     let names = request.topics.iter().map(|topic| topic.name.as_str());
+    let names = names.filter(|name| !is_unknown_id(name));
     let grants = context.authorize_each(Operation::Read, ResourceKind::Topic, names).await;
-    let image = context.node.image();
     let mut response = request.refuse(ErrorCode::None);
     // The places in the response that the group's coordinator fills, in their order.
     let mut open = Vec::new();
     for (topic, answer) in request.topics.iter_mut().zip(&mut response.topics) {
-        let granted = grants.get(&topic.name);
+        let granted = if is_unknown_id(&topic.name) {
+            Err(ErrorCode::UnknownTopicId)
+        } else {
+            grants.get(&topic.name)
+        };
         let find = |index| find_partition(&image, granted?.name(), index);
         topic.partitions.retain(|partition| find(partition.partition_index).is_ok());
         for partition in &mut answer.partitions {

@@ -29,6 +29,11 @@ pub fn log_settings(broker: &Settings, own: &TopicOverrides) -> LogSettings {
         segment_index_bytes: size("segment.index.bytes"),
         durability: durability(broker, own),
         max_message_bytes: usize::try_from(size("max.message.bytes")).unwrap_or(usize::MAX),
+        max_decompressed_message_bytes: topic::number(
+            broker,
+            own,
+            "max.decompressed.message.bytes",
+        ),
         timestamp_type: match value("message.timestamp.type").as_str() {
             "LogAppendTime" => TimestampType::LogAppendTime,
             _ => TimestampType::CreateTime,

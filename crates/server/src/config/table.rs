@@ -1,4 +1,4 @@
-//! The table of all properties, `properties.tsv`: those of Kafka 4.3.1, and those of Millrace, whose
+//! The table of all properties, `properties.tsv`: those of Kafka 4.4.0, and those of Millrace, whose
 //! names begin with `millrace.`. `docs/configuration.md` is made from it.
 //!
 //! The column `effect` says what happens if a property is not at its default: `yes`, it is obeyed;

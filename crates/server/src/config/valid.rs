@@ -81,7 +81,7 @@ fn java_double(number: f64) -> String {
 }
 
 /// Kafka's message for a value that it refuses.
-pub(super) fn invalid(name: &str, value: &str, why: &str) -> String {
+pub(crate) fn invalid(name: &str, value: &str, why: &str) -> String {
     format!("Invalid value {value} for configuration {name}: {why}")
 }
 
@@ -191,7 +191,7 @@ fn check_servers(name: &str, text: &str) -> Result<(), String> {
 }
 
 /// Reads `host:port`. The host may be empty, or an IPv6 address in brackets.
-pub(super) fn split_address(text: &str) -> Option<(String, u16)> {
+pub(crate) fn split_address(text: &str) -> Option<(String, u16)> {
     let (host, port) = text.rsplit_once(':')?;
     let host = host.strip_prefix('[').and_then(|h| h.strip_suffix(']')).unwrap_or(host);
     Some((host.to_owned(), port.parse().ok()?))

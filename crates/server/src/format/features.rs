@@ -3,18 +3,10 @@
 use std::collections::BTreeMap;
 
 use millrace_metadata::{SUPPORTED_FEATURES, feature_names};
+use millrace_model::release;
 
 use super::{ConfigError, FormatOptions, refuse};
 use crate::Config;
-
-/// Names of the metadata versions from level 7 on (Kafka class `MetadataVersion`).
-const RELEASES: &[&str] = &[
-    "3.3-IV3", "3.4-IV0", "3.5-IV0", "3.5-IV1", "3.5-IV2", "3.6-IV0", "3.6-IV1", "3.6-IV2",
-    "3.7-IV0", "3.7-IV1", "3.7-IV2", "3.7-IV3", "3.7-IV4", "3.8-IV0", "3.9-IV0", "4.0-IV0",
-    "4.0-IV1", "4.0-IV2", "4.0-IV3", "4.1-IV0", "4.1-IV1", "4.2-IV0", "4.2-IV1", "4.3-IV0",
-];
-
-const FIRST_LEVEL: i16 = 7;
 
 /// From this level on (4.1-IV0) a new cluster has eligible leader replicas.
 const LEVEL_WITH_ELR: i16 = 26;
@@ -29,22 +21,12 @@ const KRAFT: &str = "kraft.version";
 
 /// The name of a metadata version.
 pub(super) fn release_name(level: i16) -> &'static str {
-    let place = usize::try_from(level - FIRST_LEVEL).unwrap_or(usize::MAX);
-    RELEASES.get(place).copied().unwrap_or("unknown")
+    release::name_of(level).unwrap_or("unknown")
 }
 
 /// The newest level this build can run.
 pub(super) fn latest_level() -> i16 {
-    let row = SUPPORTED_FEATURES.iter().find(|row| row.0 == feature_names::METADATA_VERSION);
-    row.map_or(FIRST_LEVEL, |row| row.2)
-}
-
-/// The level that `--release-version` names. `4.1` and `4.1.2` mean the last level of 4.1.
-fn level_of(release: &str) -> Option<i16> {
-    let family = release.split('.').take(2).collect::<Vec<_>>().join(".") + "-";
-    let is_meant =
-        |name: &&str| *name == release || !release.contains('-') && name.starts_with(&family);
-    Some(FIRST_LEVEL + i16::try_from(RELEASES.iter().rposition(is_meant)?).ok()?)
+    release::LATEST
 }
 
 /// `metadata.version` to begin with.
@@ -54,14 +36,14 @@ fn metadata_level(options: &FormatOptions, wanted: &[(String, i16)]) -> Result<i
         (Some(_), Some(_)) => refuse(
             "Use --release-version instead of --feature metadata.version=X to avoid ambiguity.",
         ),
-        (Some(release), None) => match level_of(release) {
+        (Some(release), None) => match release::level_of(release) {
             Some(level) => Ok(level),
             None => refuse(format!(
                 "Unknown metadata.version '{release}'. Supported metadata.version are: {}",
-                RELEASES.join(", ")
+                release::NAMES.join(", ")
             )),
         },
-        (None, Some((_, level))) if (FIRST_LEVEL..=latest_level()).contains(level) => Ok(*level),
+        (None, Some((_, level))) if release::name_of(*level).is_some() => Ok(*level),
         (None, Some((_, level))) => {
             refuse(format!("No feature:metadata.version with feature level {level}"))
         }

@@ -1,4 +1,4 @@
-//! Every topic property of Kafka 4.3.1 and our own: each is enforced, or refused by its name.
+//! Every topic property of Kafka 4.4.0 and our own: each is enforced, or refused by its name.
 
 use std::collections::BTreeMap;
 
@@ -30,6 +30,7 @@ const BY_LOGS: &[(&str, &str, Seen)] = &[
     ("index.interval.bytes", "77", |s| s.index_interval_bytes.to_string()),
     ("internal.segment.bytes", "77", |s| s.segment_bytes.to_string()),
     ("max.compaction.lag.ms", "77", |s| s.max_compaction_lag_ms.to_string()),
+    ("max.decompressed.message.bytes", "77", |s| s.max_decompressed_message_bytes.to_string()),
     ("max.message.bytes", "77", |s| s.max_message_bytes.to_string()),
     ("message.timestamp.after.max.ms", "77", |s| s.timestamp_after_max_ms.to_string()),
     ("message.timestamp.before.max.ms", "77", |s| s.timestamp_before_max_ms.to_string()),
@@ -58,25 +59,29 @@ const BY_CONTROLLER: &[(&str, &str, Decided)] = &[
 const BY_REPLICATION: &[&str] =
     &["follower.replication.throttled.replicas", "leader.replication.throttled.replicas"];
 
-/// Refused unless they are at their defaults: tiered storage is not there, and the packer of lz4
-/// knows no levels.
+/// Refused unless they are at their defaults: tiered storage and share groups are not there, and
+/// the packer of lz4 knows no levels.
 const REFUSED: &[(&str, &str)] = &[
     ("compression.lz4.level", "10"),
+    ("errors.deadletterqueue.group.enable", "true"),
     ("local.retention.bytes", "77"),
     ("local.retention.ms", "77"),
+    ("remote.copy.lag.bytes", "77"),
+    ("remote.copy.lag.ms", "77"),
     ("remote.log.copy.disable", "true"),
     ("remote.log.delete.on.disable", "true"),
     ("remote.storage.enable", "true"),
 ];
 
-/// All of Kafka 4.3.1's, as its class `TopicConfig` and `LogConfig` define them.
-const KAFKAS: &str = "cleanup.policy compression.gzip.level compression.lz4.level \
-    compression.type compression.zstd.level delete.retention.ms file.delete.delay.ms \
-    flush.messages flush.ms follower.replication.throttled.replicas index.interval.bytes \
-    internal.segment.bytes leader.replication.throttled.replicas local.retention.bytes \
-    local.retention.ms max.compaction.lag.ms max.message.bytes message.timestamp.after.max.ms \
-    message.timestamp.before.max.ms message.timestamp.type min.cleanable.dirty.ratio \
-    min.compaction.lag.ms min.insync.replicas preallocate remote.log.copy.disable \
+/// All of Kafka 4.4.0's, as its class `TopicConfig` and `LogConfig` define them.
+const KAFKAS: &str = "cleanup.policy compression.gzip.level compression.lz4.level compression.type \
+    compression.zstd.level delete.retention.ms errors.deadletterqueue.group.enable \
+    file.delete.delay.ms flush.messages flush.ms follower.replication.throttled.replicas \
+    index.interval.bytes internal.segment.bytes leader.replication.throttled.replicas \
+    local.retention.bytes local.retention.ms max.compaction.lag.ms max.decompressed.message.bytes \
+    max.message.bytes message.timestamp.after.max.ms message.timestamp.before.max.ms \
+    message.timestamp.type min.cleanable.dirty.ratio min.compaction.lag.ms min.insync.replicas \
+    preallocate remote.copy.lag.bytes remote.copy.lag.ms remote.log.copy.disable \
     remote.log.delete.on.disable remote.storage.enable retention.bytes retention.ms segment.bytes \
     segment.index.bytes segment.jitter.ms segment.ms unclean.leader.election.enable";
 
