@@ -39,6 +39,8 @@ pub enum StartPosition {
 pub struct ConsumerOptions {
     /// A broker holds an empty answer back this long, waiting for records.
     pub max_wait: Duration,
+    /// A broker answers before `max_wait` only with this many bytes.
+    pub min_bytes: i32,
     /// Bytes of one answer.
     pub max_bytes: i32,
     /// Bytes of one partition in an answer.
@@ -54,6 +56,7 @@ impl Default for ConsumerOptions {
     fn default() -> Self {
         ConsumerOptions {
             max_wait: Duration::from_millis(500),
+            min_bytes: 1,
             max_bytes: 50 << 20,
             max_partition_bytes: 1 << 20,
             read_committed: false,
@@ -198,6 +201,20 @@ impl Consumer {
         Ok(next)
     }
 
+    /// Stops reading a partition, and drops what was fetched of it.
+    pub(crate) fn unassign(&mut self, topic: &str, partition: i32) {
+        let stays = |name: &str, index: i32| index != partition || name != topic;
+        self.positions.retain(|name, positions| {
+            positions.retain(|index, _| stays(name, *index));
+            !positions.is_empty()
+        });
+        self.fetched_batches.retain(|fetched| stays(&fetched.topic, fetched.partition));
+        self.records.retain(|record| stays(&record.topic, record.partition));
+        self.out_of_range.retain(|(name, index)| stays(name, *index));
+        self.in_flight.clear();
+        self.busy_leaders.clear();
+    }
+
     /// Reads this partition from leaders of this epoch or later ones only. A broker that is cut off
     /// still names an older one, which may lack what others have read, and would say that the offset
     /// is out of its range (KIP-320).
@@ -216,18 +233,12 @@ impl Consumer {
 
     /// The next record; `None` where the next answer brought none.
     pub async fn next(&mut self) -> Result<Option<ConsumerRecord>, ClientError> {
-        if self.records.is_empty() {
-            self.fetch_records().await?;
-        }
-        Ok(self.records.pop_front())
+        Ok(self.poll_up_to(1).await?.pop())
     }
 
     /// Everything the next answer brings, which may be nothing.
     pub async fn poll(&mut self) -> Result<Vec<ConsumerRecord>, ClientError> {
-        if self.records.is_empty() {
-            self.fetch_records().await?;
-        }
-        Ok(self.records.drain(..).collect())
+        self.poll_up_to(usize::MAX).await
     }
 
     /// The same as whole batches, for callers that only count records.
@@ -238,11 +249,25 @@ impl Consumer {
         Ok(self.fetched_batches.drain(..).collect())
     }
 
-    async fn fetch_records(&mut self) -> Result<(), ClientError> {
-        for fetched in self.poll_batches().await? {
+    /// Records beyond the first `most` stay for the next call.
+    pub(crate) async fn poll_up_to(
+        &mut self,
+        most: usize,
+    ) -> Result<Vec<ConsumerRecord>, ClientError> {
+        if self.is_drained() {
+            self.fetch_batches().await?;
+        }
+        while self.records.len() < most
+            && let Some(fetched) = self.fetched_batches.pop_front()
+        {
             decode_records(&fetched, &mut self.records)?;
         }
-        Ok(())
+        Ok(self.records.drain(..most.min(self.records.len())).collect())
+    }
+
+    /// Whether the caller has got every record before the positions.
+    pub(crate) fn is_drained(&self) -> bool {
+        self.records.is_empty() && self.fetched_batches.is_empty()
     }
 
     /// Asks every leader that is not being asked, and takes what is answered first. Cancelling
@@ -486,7 +511,7 @@ fn fetch_request<'a>(options: &ConsumerOptions, targets: &'a FetchTargets) -> Fe
     });
     FetchRequest {
         max_wait_ms: i32::try_from(options.max_wait.as_millis()).unwrap_or(i32::MAX),
-        min_bytes: 1,
+        min_bytes: options.min_bytes,
         max_bytes: options.max_bytes,
         isolation_level: i8::from(options.read_committed),
         topics: topics.collect(),

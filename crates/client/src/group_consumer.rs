@@ -1,43 +1,65 @@
-//! A member of a group, by the consumer protocol (KIP-848): the coordinator says what to read.
+//! A member of a group: it reads the partitions that it is assigned, and commits its offsets.
+//!
+//! `classic` and `heartbeat` keep the membership, each by one protocol. Heartbeats are sent from
+//! [`GroupConsumer::poll`], so the caller must poll within the session timeout.
+
+mod assignor;
+mod classic;
+mod embedded;
+mod heartbeat;
+mod options;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use millrace_model::{ErrorCode, Offset, TopicId, Uuid};
-use millrace_protocol::messages::consumer_group_heartbeat_request::{
-    ConsumerGroupHeartbeatRequest, TopicPartitions,
-};
-use millrace_protocol::messages::consumer_group_heartbeat_response::ConsumerGroupHeartbeatResponse;
+use millrace_model::{ErrorCode, Offset, TopicId};
 use tokio::time::Instant;
 
 use crate::{
     ClientError, ClusterClient, CommittedOffset, Consumer, ConsumerOptions, ConsumerRecord,
-    StartPosition, TopicPartition,
+    PartitionMetadata, StartPosition, TopicPartition,
 };
+pub use assignor::Assignor;
+use classic::ClassicState;
+pub use options::{ClassicOptions, GroupOptions, GroupProtocol};
 
-/// How long the group waits for this member to give up partitions.
-const REBALANCE_TIMEOUT_MS: i32 = 60_000;
-
-/// How often what was read is committed.
-const COMMIT_INTERVAL: Duration = Duration::from_secs(5);
-
-/// Member epochs with special meanings.
+/// The epoch of a consumer that is no member.
 const JOIN_EPOCH: i32 = 0;
-const LEAVE_EPOCH: i32 = -1;
 
-/// Reads what the coordinator of its group gives it, and commits that from time to time.
+/// The longest wait of a fetch, so that heartbeats are not late.
+const MAX_FETCH_WAIT: Duration = Duration::from_secs(3);
+
+/// The longest wait of a poll without partitions.
+const MAX_IDLE_WAIT: Duration = Duration::from_millis(100);
+
+/// A change of a member's partitions (Kafka's `ConsumerRebalanceListener`).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Rebalance {
+    /// The member gave up or lost these partitions; at least one.
+    Revoked(Vec<TopicPartition>),
+    /// A rebalance is complete and has added these partitions; perhaps none.
+    Assigned(Vec<TopicPartition>),
+}
+
+/// Reads what its group assigns to it.
 pub struct GroupConsumer {
     cluster: ClusterClient,
-    group: String,
-    topics: Vec<String>,
-    initial_position: StartPosition,
-    options: ConsumerOptions,
+    options: GroupOptions,
+    idle_wait: Duration,
+    listener: Box<dyn FnMut(Rebalance) + Send>,
+    classic: ClassicState,
+    /// The id of every topic that the consumer protocol has assigned.
+    topic_ids: BTreeMap<String, TopicId>,
     id: String,
+    /// The member epoch, or the generation of a classic group.
     epoch: i32,
     next_heartbeat_at: Instant,
     next_commit_at: Instant,
+    /// Sorted.
     assignment: Vec<TopicPartition>,
+    /// The part of the assignment that `consumer` does not read yet; sorted.
+    unplaced: Vec<TopicPartition>,
     consumer: Consumer,
     /// Where to go on with each partition that was read from, and what of that is committed.
     processed: BTreeMap<TopicPartition, CommittedOffset>,
@@ -48,7 +70,7 @@ pub struct GroupConsumer {
 }
 
 impl GroupConsumer {
-    /// A member that has not joined yet; partitions without a committed offset are read from `initial_position`.
+    /// A member with [`GroupOptions::new`]; it joins with the first poll.
     pub fn new(
         cluster: &ClusterClient,
         group: &str,
@@ -56,41 +78,88 @@ impl GroupConsumer {
         initial_position: StartPosition,
         options: ConsumerOptions,
     ) -> GroupConsumer {
+        let membership = GroupOptions::new(group, topics, Some(initial_position));
+        GroupConsumer::with_options(cluster, membership, options)
+    }
+
+    /// A member of either protocol; it joins with the first poll.
+    pub fn with_options(
+        cluster: &ClusterClient,
+        options: GroupOptions,
+        reading: ConsumerOptions,
+    ) -> GroupConsumer {
         let now = cluster.machine().clock.now();
+        let max_wait = reading.max_wait.min(MAX_FETCH_WAIT);
         GroupConsumer {
-            id: cluster.machine().random.uuid().to_string(),
+            id: match options.protocol {
+                GroupProtocol::Classic(_) => String::new(),
+                GroupProtocol::Consumer { .. } => cluster.machine().random.uuid().to_string(),
+            },
             cluster: cluster.clone(),
-            group: group.to_owned(),
-            topics,
-            initial_position,
-            options,
+            idle_wait: max_wait.min(MAX_IDLE_WAIT),
+            listener: Box::new(drop),
+            classic: ClassicState::new(&options.topics),
+            topic_ids: BTreeMap::new(),
             epoch: JOIN_EPOCH,
             next_heartbeat_at: now,
-            next_commit_at: now + COMMIT_INTERVAL,
+            next_commit_at: now + options.commit_interval.unwrap_or_default(),
             assignment: Vec::new(),
-            consumer: Consumer::new(cluster, options),
+            unplaced: Vec::new(),
+            consumer: Consumer::new(cluster, ConsumerOptions { max_wait, ..reading }),
             processed: BTreeMap::new(),
             committed: BTreeMap::new(),
             skipped: BTreeMap::new(),
+            options,
         }
     }
 
+    /// Reads these topics in place of those so far. The next poll tells the coordinator.
+    pub fn subscribe(&mut self, topics: Vec<String>) {
+        if topics != self.options.topics {
+            self.classic.subscribe(&topics);
+            self.options.topics = topics;
+            self.next_heartbeat_at = self.now();
+        }
+    }
+
+    /// Has `listener` called for each change of the assignment, during a poll or the leave.
+    pub fn on_rebalance(&mut self, listener: impl FnMut(Rebalance) + Send + 'static) {
+        self.listener = Box::new(listener);
+    }
+
     /// What one round of reading brings; nothing also while the group has nothing for this member.
+    /// After an error or a cancelled poll, the member can poll again or leave.
     pub async fn poll(&mut self) -> Result<Vec<ConsumerRecord>, ClientError> {
-        let now = self.cluster.machine().clock.now();
+        let now = self.now();
         if now >= self.next_commit_at {
-            self.commit().await?;
+            self.commit_automatically().await?;
         }
         if now >= self.next_heartbeat_at {
-            self.heartbeat().await?;
+            match self.options.protocol.clone() {
+                GroupProtocol::Consumer { assignor } => self.heartbeat(assignor).await?,
+                GroupProtocol::Classic(options) => {
+                    Box::pin(self.keep_classic_membership(&options)).await?;
+                    if self.classic.must_join {
+                        // The other members wait for this one to join.
+                        return Ok(Vec::new());
+                    }
+                }
+            }
         }
         if self.assignment.is_empty() {
-            tokio::time::sleep(self.options.max_wait.min(Duration::from_millis(100))).await;
+            tokio::time::sleep(self.idle_wait).await;
             return Ok(Vec::new());
         }
-        let records = self.consumer.poll().await?;
+        if !self.unplaced.is_empty() {
+            self.find_positions().await?;
+        }
+        let records = self.consumer.poll_up_to(self.options.max_poll_records).await?;
         self.note_skipped(&records);
         Ok(records)
+    }
+
+    fn now(&self) -> Instant {
+        self.cluster.machine().clock.now()
     }
 
     fn note_skipped(&mut self, records: &[ConsumerRecord]) {
@@ -98,6 +167,9 @@ impl GroupConsumer {
         for last in runs.filter_map(<[_]>::last) {
             let next = last.offset.next();
             self.skipped.insert((last.topic.clone(), last.partition), next..next);
+        }
+        if !self.consumer.is_drained() {
+            return;
         }
         for ((topic, index), skipped) in &mut self.skipped {
             skipped.end =
@@ -118,18 +190,37 @@ impl GroupConsumer {
         self.processed.insert(partition, at);
     }
 
-    /// Commits what is processed, and leaves the group.
-    pub async fn leave(mut self) -> Result<(), ClientError> {
-        self.commit().await?;
-        if self.epoch > JOIN_EPOCH {
-            self.epoch = LEAVE_EPOCH;
-            self.send_heartbeat().await?;
+    /// Commits what is processed.
+    ///
+    /// # Errors
+    /// Also if the coordinator does not know the member in its epoch; the next polls join again.
+    pub async fn commit(&mut self) -> Result<(), ClientError> {
+        if self.processed == self.committed {
+            return Ok(());
         }
+        let mut offsets: BTreeMap<&str, Vec<(i32, CommittedOffset)>> = BTreeMap::new();
+        for ((topic, index), at) in &self.processed {
+            offsets.entry(topic).or_default().push((*index, *at));
+        }
+        let (group, instance) = (&self.options.group, self.options.instance_id.as_deref());
+        self.cluster.commit_member_offsets(group, &self.id, instance, self.epoch, offsets).await?;
+        self.committed = self.processed.clone();
         Ok(())
     }
 
-    async fn commit(&mut self) -> Result<(), ClientError> {
-        self.next_commit_at = self.cluster.machine().clock.now() + COMMIT_INTERVAL;
+    /// Leaves the group, after a last commit if [`GroupOptions::commit_interval`] is set.
+    pub async fn leave(mut self) -> Result<(), ClientError> {
+        self.commit_automatically().await?;
+        self.revoke_all_but(&[]);
+        match self.options.protocol {
+            GroupProtocol::Classic(_) => self.leave_classic_group().await,
+            GroupProtocol::Consumer { .. } => self.leave_consumer_group().await,
+        }
+    }
+
+    async fn commit_automatically(&mut self) -> Result<(), ClientError> {
+        let Some(interval) = self.options.commit_interval else { return Ok(()) };
+        self.next_commit_at = self.now() + interval;
         for (partition, at) in &mut self.processed {
             if let Some(skipped) =
                 self.skipped.get(partition).filter(|range| range.contains(&at.offset))
@@ -137,123 +228,83 @@ impl GroupConsumer {
                 at.offset = skipped.end;
             }
         }
-        if self.processed == self.committed || self.epoch <= JOIN_EPOCH {
-            return Ok(());
-        }
-        let mut by_topic: BTreeMap<&str, Vec<(i32, CommittedOffset)>> = BTreeMap::new();
-        for ((topic, index), at) in &self.processed {
-            by_topic.entry(topic).or_default().push((*index, *at));
-        }
-        let committed =
-            self.cluster.commit_member_offsets(&self.group, &self.id, self.epoch, by_topic).await;
-        match committed {
-            Ok(()) => self.committed = self.processed.clone(),
+        match self.commit().await {
             // The next heartbeat says what to do. Records that are not committed are read again.
-            Err(error) if is_membership_error(&error) => {}
-            Err(error) => return Err(error),
+            Err(error) if is_membership_error(&error) => Ok(()),
+            committed => committed,
         }
-        Ok(())
     }
 
-    async fn heartbeat(&mut self) -> Result<(), ClientError> {
-        let answer = match self.send_heartbeat().await {
-            Ok(answer) => answer,
-            Err(error) if is_membership_error(&error) => {
-                // Its session expired: it joins again without partitions.
-                self.epoch = JOIN_EPOCH;
-                return self.take_assignment(Vec::new()).await;
-            }
-            Err(error) => return Err(error),
-        };
-        self.epoch = answer.member_epoch;
-        let interval = u64::try_from(answer.heartbeat_interval_ms).unwrap_or(0);
-        let interval = Duration::from_millis(interval);
-        self.next_heartbeat_at = self.cluster.machine().clock.now() + interval;
-        if let Some(assignment) = answer.assignment {
-            let mut partitions = Vec::new();
-            for topic in assignment.topic_partitions {
-                let name = self.topic_name(TopicId(topic.topic_id)).await?;
-                partitions.extend(topic.partitions.into_iter().map(|index| (name.clone(), index)));
-            }
-            // A full heartbeat is answered with the full assignment, which mostly has not changed.
-            if assignment_changed(&mut partitions, &self.assignment) {
-                self.take_assignment(partitions).await?;
-                // What was given up is free for others once the coordinator knows.
-                self.next_heartbeat_at = self.cluster.machine().clock.now();
-            }
-        }
-        Ok(())
-    }
-
-    async fn send_heartbeat(&mut self) -> Result<ConsumerGroupHeartbeatResponse, ClientError> {
-        let mut owned: BTreeMap<Uuid, Vec<i32>> = BTreeMap::new();
-        for (topic, index) in &self.assignment {
-            let id = self.cluster.topic(topic).await?.id;
-            owned.entry(id.0).or_default().push(*index);
-        }
-        let owned = owned.into_iter().map(|(topic_id, partitions)| TopicPartitions {
-            topic_id,
-            partitions,
-            ..Default::default()
-        });
-        let request = ConsumerGroupHeartbeatRequest {
-            group_id: self.group.clone(),
-            member_id: self.id.clone(),
-            member_epoch: self.epoch,
-            rebalance_timeout_ms: REBALANCE_TIMEOUT_MS,
-            subscribed_topic_names: Some(self.topics.clone()),
-            topic_partitions: Some(owned.collect()),
-            ..Default::default()
-        };
-        let asked = self
-            .cluster
-            .call_coordinator(&self.group, &request, i16::MAX, |answer| answer.error_code);
-        Ok(asked.await?.1)
-    }
-
-    async fn topic_name(&mut self, id: TopicId) -> Result<String, ClientError> {
-        for name in &self.topics {
-            if self.cluster.topic(name).await?.id == id {
-                return Ok(name.clone());
-            }
-        }
-        Err(ClientError::Broker { code: ErrorCode::UnknownTopicId, message: None })
-    }
-
-    /// Owns these partitions from now on, each from where the group stands.
+    /// Owns these partitions from now on.
     async fn take_assignment(
         &mut self,
-        partitions: Vec<TopicPartition>,
+        mut partitions: Vec<TopicPartition>,
     ) -> Result<(), ClientError> {
-        self.commit().await?;
-        let committed = if partitions.is_empty() {
-            BTreeMap::new()
-        } else {
-            self.cluster.fetch_offsets(&self.group, &partitions).await?
-        };
-        let mut consumer = Consumer::new(&self.cluster, self.options);
-        for partition in &partitions {
-            let kept = self.processed.get(partition).copied();
-            let position = kept.or_else(|| committed.get(partition).copied());
-            let start = position.map_or(self.initial_position, |at| StartPosition::At(at.offset));
-            consumer.assign(&partition.0, partition.1, start).await?;
-            if let Some(at) = position {
-                consumer.require_leader_epoch(&partition.0, partition.1, at.leader_epoch);
-            }
-        }
-        self.processed.retain(|partition, _| partitions.contains(partition));
-        self.committed.retain(|partition, _| partitions.contains(partition));
-        self.skipped.clear();
+        self.commit_automatically().await?;
+        partitions.sort_unstable();
+        self.revoke_all_but(&partitions);
+        let added = partitions.iter().filter(|new| self.assignment.binary_search(new).is_err());
+        let added = Vec::from_iter(added.cloned());
+        self.unplaced.extend_from_slice(&added);
+        self.unplaced.sort_unstable();
         self.assignment = partitions;
-        self.consumer = consumer;
+        (self.listener)(Rebalance::Assigned(added));
+        Ok(())
+    }
+
+    /// `kept` is sorted.
+    fn revoke_all_but(&mut self, kept: &[TopicPartition]) {
+        let is_kept = |partition: &TopicPartition| kept.binary_search(partition).is_ok();
+        let revoked = Vec::from_iter(self.assignment.extract_if(.., |owned| !is_kept(owned)));
+        self.unplaced.retain(is_kept);
+        self.processed.retain(|partition, _| is_kept(partition));
+        self.committed.retain(|partition, _| is_kept(partition));
+        self.skipped.retain(|partition, _| is_kept(partition));
+        revoked.iter().for_each(|(topic, index)| self.consumer.unassign(topic, *index));
+        if !revoked.is_empty() {
+            (self.listener)(Rebalance::Revoked(revoked));
+        }
+    }
+
+    /// Other members may own the partitions already, so nothing is committed.
+    fn lose_membership(&mut self) {
+        self.epoch = JOIN_EPOCH;
+        self.revoke_all_but(&[]);
+    }
+
+    /// Begins to read the new partitions, each from where the group stands.
+    async fn find_positions(&mut self) -> Result<(), ClientError> {
+        let committed = self.cluster.fetch_offsets(&self.options.group, &self.unplaced).await?;
+        while let Some(partition @ (topic, index)) = self.unplaced.last() {
+            let is_known = |found: &PartitionMetadata| found.index == *index;
+            if self
+                .cluster
+                .cached_topic(topic)
+                .is_some_and(|seen| !seen.partitions.iter().any(is_known))
+            {
+                // The topic has grown. The next poll goes on here.
+                self.cluster.refresh_after_error(topic).await;
+                break;
+            }
+            let position = committed.get(partition);
+            let start = position.map(|at| StartPosition::At(at.offset));
+            let start = start.or(self.options.initial_position).ok_or_else(|| {
+                ClientError::Codec(format!(
+                    "Undefined offset with no reset policy for partitions: [{topic}-{index}]"
+                ))
+            })?;
+            self.consumer.assign(topic, *index, start).await?;
+            if let Some(at) = position {
+                self.consumer.require_leader_epoch(topic, *index, at.leader_epoch);
+            }
+            self.unplaced.pop();
+        }
         Ok(())
     }
 }
 
-/// Whether an assignment, which this sorts, differs from what is owned.
-fn assignment_changed(assigned: &mut [TopicPartition], owned: &[TopicPartition]) -> bool {
-    assigned.sort_unstable();
-    assigned != owned
+fn wire_ms(span: Duration) -> i32 {
+    i32::try_from(span.as_millis()).unwrap_or(i32::MAX)
 }
 
 /// Whether the coordinator does not know this member, or not in this epoch.
@@ -268,23 +319,4 @@ fn is_membership_error(error: &ClientError) -> bool {
                 | ErrorCode::RebalanceInProgress
         )
     )
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_assignment_in_another_order_is_no_other() {
-        let partitions = |indexes: &[i32]| -> Vec<TopicPartition> {
-            let indexes = indexes.iter();
-            indexes.map(|index| ("topic".to_owned(), *index)).collect()
-        };
-        let owned = partitions(&[0, 2, 3]);
-        assert!(!assignment_changed(&mut partitions(&[3, 0, 2]), &owned));
-        assert!(assignment_changed(&mut partitions(&[0, 2]), &owned));
-        assert!(assignment_changed(&mut partitions(&[0, 2, 4]), &owned));
-        assert!(assignment_changed(&mut partitions(&[]), &owned));
-        assert!(!assignment_changed(&mut partitions(&[]), &[]));
-    }
 }

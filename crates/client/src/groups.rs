@@ -3,14 +3,13 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, Offset};
+use millrace_model::{ErrorCode, LeaderEpoch, Offset};
 use millrace_protocol::messages::consumer_group_describe_request::ConsumerGroupDescribeRequest;
 use millrace_protocol::messages::consumer_group_describe_response as described;
 use millrace_protocol::messages::consumer_protocol_assignment::ConsumerProtocolAssignment;
 use millrace_protocol::messages::delete_groups_request::DeleteGroupsRequest;
 use millrace_protocol::messages::describe_groups_request::DescribeGroupsRequest;
 use millrace_protocol::messages::describe_groups_response::DescribedGroup;
-use millrace_protocol::messages::find_coordinator_request::FindCoordinatorRequest;
 use millrace_protocol::messages::list_groups_request::ListGroupsRequest;
 use millrace_protocol::messages::offset_commit_request::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -23,8 +22,7 @@ use millrace_protocol::messages::offset_fetch_request::{
 };
 use millrace_protocol::{Decode, Message, Reader};
 
-use crate::cluster::RETRY_BACKOFF;
-use crate::{BrokerNode, ClientError, ClusterClient, Connection, KafkaRequest};
+use crate::{BrokerNode, ClientError, ClusterClient};
 
 /// The newest version of OffsetCommit and OffsetFetch that names topics.
 const MAX_VERSION_WITH_TOPIC_NAMES: i16 = 9;
@@ -75,6 +73,8 @@ pub struct GroupMember {
     pub host: String,
     /// The client id it gave.
     pub client_id: String,
+    /// Whether it uses the classic protocol, also in a group of the consumer protocol.
+    pub is_classic: bool,
     /// What it owns, by topic.
     pub assignment: BTreeMap<String, Vec<i32>>,
     /// Its epoch, and what it shall own by when it has taken over the target; only by the consumer
@@ -92,76 +92,6 @@ pub struct CommittedOffset {
 }
 
 impl ClusterClient {
-    /// The coordinator of a group and a connection to it; waits until there is one.
-    pub async fn coordinator(&self, group: &str) -> Result<(BrokerNode, Connection), ClientError> {
-        let deadline = self.machine().clock.now() + self.request_timeout();
-        let mut retries = self.retries();
-        loop {
-            let found = self.find_coordinator(group).await;
-            match found {
-                Err(error) if error.is_retriable() && self.machine().clock.now() < deadline => {
-                    retries.failed(&format_args!("group {group}"), &error);
-                    tokio::time::sleep(RETRY_BACKOFF).await;
-                }
-                found => return found,
-            }
-        }
-    }
-
-    async fn find_coordinator(&self, group: &str) -> Result<(BrokerNode, Connection), ClientError> {
-        let several = self.version_of::<FindCoordinatorRequest>().await? >= 4;
-        let request = FindCoordinatorRequest {
-            key: if several { String::new() } else { group.to_owned() },
-            coordinator_keys: several.then(|| group.to_owned()).into_iter().collect(),
-            ..Default::default()
-        };
-        let answer = self.call(&request).await?;
-        let (code, message, id, host, port) = match answer.coordinators.into_iter().next() {
-            Some(c) => (c.error_code, c.error_message, c.node_id, c.host, c.port),
-            None => {
-                (answer.error_code, answer.error_message, answer.node_id, answer.host, answer.port)
-            }
-        };
-        ClientError::check(code, message)?;
-        let node = BrokerNode {
-            id: BrokerId(id),
-            host,
-            port: u16::try_from(port).unwrap_or(0),
-            rack: None,
-        };
-        let connection = self.connect(&node).await?;
-        Ok((node, connection))
-    }
-
-    /// Asks the coordinator of a group, again where another one is it by now. `code` finds the code
-    /// of the whole in an answer.
-    pub async fn call_coordinator<R: KafkaRequest>(
-        &self,
-        group: &str,
-        request: &R,
-        max_version: i16,
-        code: impl Fn(&R::Response) -> i16,
-    ) -> Result<(BrokerNode, R::Response), ClientError> {
-        let deadline = self.machine().clock.now() + self.request_timeout();
-        let mut retries = self.retries();
-        loop {
-            let (node, connection) = self.coordinator(group).await?;
-            let asked =
-                connection.call_up_to_version(request, max_version, self.request_timeout()).await;
-            let outcome = asked.and_then(|answer| {
-                ClientError::check(code(&answer), None)?;
-                Ok(answer)
-            });
-            match outcome {
-                Err(error) if error.is_retriable() && self.machine().clock.now() < deadline => {
-                    retries.failed(&format_args!("group {group}"), &error);
-                    tokio::time::sleep(RETRY_BACKOFF).await;
-                }
-                outcome => return Ok((node, outcome?)),
-            }
-        }
-    }
-
     /// All groups in the order of their ids; of these states and types only, where some are given.
     pub async fn list_groups(
         &self,
@@ -304,7 +234,7 @@ impl ClusterClient {
             let at = CommittedOffset { offset, leader_epoch };
             (topic.as_str(), (*index, at))
         }));
-        self.commit_member_offsets(group, "", -1, by_topic).await
+        self.commit_member_offsets(group, "", None, -1, by_topic).await
     }
 
     /// Commits offsets as a member in an epoch.
@@ -312,6 +242,7 @@ impl ClusterClient {
         &self,
         group: &str,
         member: &str,
+        instance: Option<&str>,
         epoch: i32,
         offsets: BTreeMap<&str, Vec<(i32, CommittedOffset)>>,
     ) -> Result<(), ClientError> {
@@ -332,6 +263,7 @@ impl ClusterClient {
         let request = OffsetCommitRequest {
             group_id: group.to_owned(),
             member_id: member.to_owned(),
+            group_instance_id: instance.map(str::to_owned),
             generation_id_or_member_epoch: epoch,
             topics: topics.collect(),
             ..Default::default()
@@ -411,6 +343,7 @@ fn consumer_group_description(
         instance: member.instance_id.unwrap_or_default(),
         host: member.client_host,
         client_id: member.client_id,
+        is_classic: member.member_type == 0,
         assignment: owned(member.assignment),
         target_assignment: Some((member.member_epoch, owned(member.target_assignment))),
     });
@@ -431,6 +364,7 @@ fn classic_group_description(group: DescribedGroup, coordinator: BrokerNode) -> 
         instance: member.group_instance_id.unwrap_or_default(),
         host: member.client_host,
         client_id: member.client_id,
+        is_classic: true,
         assignment: classic_member_assignment(&member.member_assignment),
         target_assignment: None,
     });

@@ -12,6 +12,7 @@ mod plan;
 mod producer_id;
 mod request;
 mod sender;
+mod transaction;
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, MutexGuard};
@@ -19,7 +20,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use millrace_host::Mutex;
-use millrace_model::{Offset, Timestamp};
+use millrace_model::{ErrorCode, Offset, Timestamp};
 use millrace_protocol::compression::Compression;
 use millrace_protocol::hash::partition_for_key;
 use tokio::sync::{Notify, Semaphore, oneshot};
@@ -27,6 +28,7 @@ use tokio::sync::{Notify, Semaphore, oneshot};
 use crate::{ClientError, ClusterClient, TopicMetadata};
 use accumulator::{Accumulator, PartitionChoice, record_bytes};
 use sender::Sender;
+use transaction::Transactions;
 
 /// Memory a record takes while it waits, beside its bytes: whom to tell, and its place in a batch.
 const PENDING_RECORD_OVERHEAD_BYTES: usize = 64;
@@ -67,6 +69,11 @@ pub struct ProducerOptions {
     pub delivery_timeout: Duration,
     /// A broker waits this long for the in-sync replicas.
     pub request_timeout: Duration,
+    /// How often a batch is sent again after a retriable error.
+    pub retries: u32,
+    /// Bytes of batches in one request; a larger record is refused. With `None` a request has
+    /// 1 MiB, or one larger batch.
+    pub max_request_bytes: Option<usize>,
 }
 
 impl Default for ProducerOptions {
@@ -81,6 +88,8 @@ impl Default for ProducerOptions {
             memory_bytes: 32 << 20,
             delivery_timeout: Duration::from_secs(120),
             request_timeout: Duration::from_secs(30),
+            retries: u32::MAX,
+            max_request_bytes: None,
         }
     }
 }
@@ -109,6 +118,19 @@ pub struct RecordMetadata {
     pub offset: Offset,
 }
 
+/// Sums over the Produce requests that have ended, retries included.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct RequestTotals {
+    /// The requests.
+    pub requests: u64,
+    /// The time from sending to the answer.
+    pub latency: Duration,
+    /// The batches in them.
+    pub batches: u64,
+    /// The bytes of these batches, after compression.
+    pub batch_bytes: u64,
+}
+
 /// The outcome of a record.
 pub type SendResult = Result<RecordMetadata, Arc<ClientError>>;
 
@@ -133,25 +155,54 @@ struct ProducerState {
     memory_waiters: AtomicUsize,
     closed: AtomicBool,
     wake: Notify,
+    transactions: Option<Transactions>,
+    totals: Mutex<RequestTotals>,
 }
 
 impl Producer {
     /// A producer; it connects, and asks for an identity, with the first record.
     pub fn new(cluster: &ClusterClient, options: ProducerOptions) -> Producer {
+        Producer::start(cluster, options, None)
+    }
+
+    /// An idempotent producer whose records are all in transactions. A transaction begins with its
+    /// first record; the coordinator aborts it after `timeout`.
+    ///
+    /// # Errors
+    /// If the coordinator refuses the transactional id or the timeout.
+    pub async fn transactional(
+        cluster: &ClusterClient,
+        options: ProducerOptions,
+        id: &str,
+        timeout: Duration,
+    ) -> Result<Producer, ClientError> {
+        let transactions = Transactions::init(cluster, id, timeout).await?;
+        let options = ProducerOptions { acks: Acks::All, idempotent: true, ..options };
+        Ok(Producer::start(cluster, options, Some(transactions)))
+    }
+
+    fn start(
+        cluster: &ClusterClient,
+        options: ProducerOptions,
+        transactions: Option<Transactions>,
+    ) -> Producer {
         let machine = cluster.machine();
         let options = ProducerOptions {
             memory_bytes: options.memory_bytes.clamp(1, Semaphore::MAX_PERMITS.min(1 << 31)),
             ..options
         };
         let first_sticky_partition = machine.random.u64() as usize & 0xffff;
+        let accumulator = Accumulator::new(options, transactions.is_some(), first_sticky_partition);
         let state = Arc::new(ProducerState {
             cluster: cluster.clone(),
             options,
-            accumulator: Mutex::new(Accumulator::new(options, first_sticky_partition)),
+            accumulator: Mutex::new(accumulator),
             memory: Semaphore::new(options.memory_bytes),
             memory_waiters: AtomicUsize::new(0),
             closed: AtomicBool::new(false),
             wake: Notify::new(),
+            transactions,
+            totals: Mutex::default(),
         });
         machine.tasks.spawn(Sender::new(state.clone()).run());
         Producer(Arc::new(CloseOnDrop(state)))
@@ -191,11 +242,14 @@ impl Producer {
             let what = format!("a record of {bytes} bytes for {:?}", record.partition);
             return Err(ClientError::Codec(format!("{what} cannot be written")));
         }
+        if let Some(limit) = state.options.max_request_bytes {
+            check_request_size(&record, limit)?;
+        }
         let metadata = match record.partition {
             Some(_) => None,
             None => Some(self.metadata(topic).await?),
         };
-        let target = match (record.partition, &record.key, &metadata) {
+        let mut target = match (record.partition, &record.key, &metadata) {
             (Some(partition), _, _) => PartitionChoice::Partition(partition),
             (None, Some(key), Some(metadata)) => {
                 PartitionChoice::Partition(partition_for(key, metadata))
@@ -204,6 +258,13 @@ impl Producer {
                 PartitionChoice::Any(metadata.as_deref().expect("it was just looked up"))
             }
         };
+        if let Some(transactions) = &state.transactions {
+            let partition = state.accumulator().choose_partition(topic, target, bytes);
+            if !transactions.includes(topic, partition) {
+                Box::pin(transactions.add(topic, partition)).await?;
+            }
+            target = PartitionChoice::Partition(partition);
+        }
         let cost = (bytes + PENDING_RECORD_OVERHEAD_BYTES).min(state.options.memory_bytes);
         state.reserve(cost).await;
         let clock = &state.cluster.machine().clock;
@@ -222,6 +283,37 @@ impl Producer {
         outcome.await.unwrap_or_else(|_| Err(ended()))
     }
 
+    /// Sends all queued records without lingering, and waits until each has its outcome.
+    pub async fn flush(&self) {
+        // A record holds its memory until its callback has run.
+        let state = &self.0.0;
+        state.reserve(state.options.memory_bytes).await;
+        state.memory.add_permits(state.options.memory_bytes);
+    }
+
+    /// Flushes, and commits the open transaction if there is one. No clone may send meanwhile.
+    ///
+    /// # Errors
+    /// If a queued record has failed, which aborts the transaction, or if the coordinator refuses.
+    /// This producer commits nothing after an error.
+    pub async fn commit_transaction(&self) -> Result<(), Arc<ClientError>> {
+        self.flush().await;
+        let Some(transactions) = &self.0.0.transactions else { return Ok(()) };
+        transactions.commit().await
+    }
+
+    /// Flushes, and aborts the open transaction if there is one. No clone may send meanwhile.
+    pub async fn abort_transaction(&self) -> Result<(), ClientError> {
+        self.flush().await;
+        let Some(transactions) = &self.0.0.transactions else { return Ok(()) };
+        transactions.end(false).await
+    }
+
+    /// What this producer has sent so far.
+    pub fn totals(&self) -> RequestTotals {
+        *self.0.0.totals.lock()
+    }
+
     async fn metadata(&self, topic: &str) -> Result<Arc<TopicMetadata>, ClientError> {
         let cluster = &self.0.0.cluster;
         match cluster.topic(topic).await {
@@ -231,6 +323,25 @@ impl Producer {
             metadata => metadata,
         }
     }
+}
+
+/// Refuses the same records as Kafka's producer (`DefaultRecordBatch.estimateBatchSizeUpperBound`).
+fn check_request_size(record: &ProducerRecord, limit: usize) -> Result<(), ClientError> {
+    const BATCH_AND_RECORD_HEADER_BYTES: usize = 61 + 21;
+    let varint = |number: usize| (2 * number + 1).ilog2() as usize / 7 + 1;
+    let sized = |length: usize| varint(length) + length;
+    let field = |bytes: &Option<Bytes>| sized(bytes.as_ref().map_or(0, Bytes::len));
+    let headers = record.headers.iter().map(|(name, value)| sized(name.len()) + field(value));
+    let headers = varint(record.headers.len()) + headers.sum::<usize>();
+    let bytes = BATCH_AND_RECORD_HEADER_BYTES + field(&record.key) + field(&record.value) + headers;
+    if bytes <= limit {
+        return Ok(());
+    }
+    let message = format!(
+        "The message is {bytes} bytes when serialized which is larger than {limit}, which is the \
+         value of the max.request.size configuration."
+    );
+    Err(ClientError::Broker { code: ErrorCode::MessageTooLarge, message: Some(message) })
 }
 
 fn partition_for(key: &[u8], metadata: &TopicMetadata) -> i32 {

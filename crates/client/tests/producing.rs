@@ -308,3 +308,40 @@ async fn records_without_a_key_go_to_every_partition_and_those_with_one_to_its_o
     assert_eq!(keyed.len(), 1);
     assert_eq!(free.len(), 4);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_flush_ends_the_linger_and_waits_for_every_record() {
+    let cluster = FakeCluster::new(2);
+    let options = ProducerOptions { linger: Duration::from_secs(3600), ..Default::default() };
+    let producer = Producer::new(&cluster.client(), options);
+    for partition in [0, 1, 0] {
+        let mut outcome = producer.send(TOPIC, record(partition, 0)).await.unwrap();
+        producer.flush().await;
+        outcome.try_recv().unwrap().unwrap();
+    }
+    assert_eq!(producer.totals().batches, 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_batch_is_sent_again_only_as_often_as_allowed() {
+    for retries in [0, 3] {
+        let cluster = FakeCluster::new(1);
+        cluster.state().fault = Box::new(|| Some(Fault::Refuse(ErrorCode::NotEnoughReplicas)));
+        let options = ProducerOptions { retries, idempotent: false, ..Default::default() };
+        let outcomes = send_all(&cluster, options, 1, 1).await;
+        assert!(outcomes[0][0].is_err());
+        assert_eq!(cluster.state().requests, retries as usize + 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_producer_without_retries_finds_the_new_leader() {
+    let cluster = FakeCluster::new(1);
+    let options = ProducerOptions { retries: 0, idempotent: false, ..Default::default() };
+    let producer = Producer::new(&cluster.client(), options);
+    producer.send_and_wait(TOPIC, record(0, 0)).await.unwrap();
+    cluster.state().move_leaders();
+    producer.send_and_wait(TOPIC, record(0, 1)).await.unwrap_err();
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    producer.send_and_wait(TOPIC, record(0, 2)).await.unwrap();
+}

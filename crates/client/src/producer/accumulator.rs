@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use millrace_host::Clock;
 use millrace_model::Timestamp;
-use millrace_protocol::batch::{BatchBuilder, RecordHeader};
+use millrace_protocol::batch::{BatchBuilder, BatchOptions, RecordHeader};
 use millrace_protocol::compression::CompressionError;
 use tokio::time::Instant;
 
@@ -44,6 +44,7 @@ pub(super) enum Readiness {
 /// The batches not sent yet, of all partitions.
 pub(super) struct Accumulator {
     options: ProducerOptions,
+    transactional: bool,
     topics: BTreeMap<Arc<str>, TopicQueues>,
     slots: Vec<PartitionQueue>,
     waiting: BTreeSet<PartitionSlot>,
@@ -89,9 +90,14 @@ pub(super) fn record_bytes(record: &ProducerRecord) -> usize {
 }
 
 impl Accumulator {
-    pub(super) fn new(options: ProducerOptions, first_sticky_partition: usize) -> Accumulator {
+    pub(super) fn new(
+        options: ProducerOptions,
+        transactional: bool,
+        first_sticky_partition: usize,
+    ) -> Accumulator {
         Accumulator {
             options,
+            transactional,
             topics: BTreeMap::new(),
             slots: Vec::new(),
             waiting: BTreeSet::new(),
@@ -118,7 +124,11 @@ impl Accumulator {
         let fresh = !queue.batches.back().is_some_and(fits);
         if fresh {
             queue.batches.push_back(PendingBatch {
-                builder: BatchBuilder::compressed(self.options.compression),
+                builder: BatchBuilder::new(BatchOptions {
+                    compression: self.options.compression,
+                    transactional: self.transactional,
+                    ..BatchOptions::default()
+                }),
                 callbacks: Vec::new(),
                 cost: 0,
                 since: clock.now(),
@@ -130,6 +140,17 @@ impl Accumulator {
         open.cost += cost;
         open.callbacks.push(done);
         fresh || open.builder.size() >= batch_bytes
+    }
+
+    /// The partition that takes the next record, which has so many bytes.
+    pub(super) fn choose_partition(
+        &mut self,
+        topic: &str,
+        target: PartitionChoice<'_>,
+        bytes: usize,
+    ) -> i32 {
+        let slot = self.slot(topic, target, bytes);
+        self.slots[slot].partition
     }
 
     fn slot(&mut self, topic: &str, target: PartitionChoice<'_>, bytes: usize) -> PartitionSlot {

@@ -58,6 +58,7 @@ pub(super) struct InFlightBatches<B> {
     has_acked: bool,
     unsettled: VecDeque<InFlightBatch<B>>,
     max_in_flight: usize,
+    max_retries: u32,
     last_send_id: SendId,
     /// Why an idempotent producer gave a batch up.
     gap: Option<Arc<ClientError>>,
@@ -67,6 +68,7 @@ pub(super) struct InFlightBatches<B> {
 struct InFlightBatch<B> {
     batch: B,
     deadline: Instant,
+    retries: u32,
     state: BatchState,
 }
 
@@ -92,6 +94,7 @@ impl<B> InFlightBatches<B> {
     pub(super) fn new(
         producer_id: Option<(ProducerId, ProducerEpoch)>,
         max_in_flight: usize,
+        max_retries: u32,
     ) -> InFlightBatches<B> {
         let most = match producer_id {
             Some(_) => max_in_flight.min(REMEMBERED_BATCHES),
@@ -106,6 +109,7 @@ impl<B> InFlightBatches<B> {
             has_acked: false,
             unsettled: VecDeque::new(),
             max_in_flight: most.max(1),
+            max_retries,
             last_send_id: 0,
             gap: None,
         }
@@ -154,7 +158,7 @@ impl<B> InFlightBatches<B> {
         }
         self.last_send_id += 1;
         let state = BatchState::InFlight(self.last_send_id);
-        self.unsettled.push_back(InFlightBatch { batch, deadline, state });
+        self.unsettled.push_back(InFlightBatch { batch, deadline, retries: 0, state });
         self.last_send_id
     }
 
@@ -163,6 +167,7 @@ impl<B> InFlightBatches<B> {
         debug_assert_eq!(self.next_send(), NextSend::Retry);
         self.last_send_id += 1;
         let head = self.unsettled.front_mut().expect("a batch has failed");
+        head.retries = head.retries.saturating_add(1);
         head.state = BatchState::InFlight(self.last_send_id);
         (self.last_send_id, &head.batch)
     }
@@ -191,7 +196,8 @@ impl<B> InFlightBatches<B> {
         let may_pass = error.is_retriable() || matches!(*error, ClientError::Timeout { .. });
         // Out of order because of a batch before it, which is sent again first.
         let is_behind = index > 0 && error.code() == Some(ErrorCode::OutOfOrderSequenceNumber);
-        if !is_last_try && (is_behind || may_pass && now < entry.deadline) {
+        let may_retry = now < entry.deadline && entry.retries < self.max_retries;
+        if !is_last_try && (is_behind || may_pass && may_retry) {
             entry.state = BatchState::Failed(error);
             return Vec::new();
         }
@@ -269,7 +275,7 @@ mod tests {
     /// An idempotent producer's partition with an acknowledged batch, and these in flight.
     fn in_flight(batches: &[&'static str]) -> (TestBatches, Vec<SendId>) {
         let mut in_flight: TestBatches =
-            InFlightBatches::new(Some((ProducerId(1), ProducerEpoch(0))), 9);
+            InFlightBatches::new(Some((ProducerId(1), ProducerEpoch(0))), 9, u32::MAX);
         let first = in_flight.start_new("first", 2, later());
         assert_eq!(in_flight.next_send(), NextSend::Wait, "the first goes alone");
         in_flight.handle_response(first, Ok(Offset(0)), Instant::now());
@@ -336,7 +342,7 @@ mod tests {
 
     #[test]
     fn without_idempotence_a_refused_batch_fails_alone() {
-        let mut in_flight: TestBatches = InFlightBatches::new(None, 5);
+        let mut in_flight: TestBatches = InFlightBatches::new(None, 5, u32::MAX);
         let send_ids = ["a", "b"].map(|name| in_flight.start_new(name, 1, later()));
         let refused = answer(&mut in_flight, send_ids[0], error(ErrorCode::MessageTooLarge));
         assert_eq!(refused, [("a", false)]);

@@ -11,7 +11,7 @@ use super::in_flight::{InFlightBatches, NextSend};
 use crate::{ClusterClient, TopicMetadata};
 
 /// Bytes of batches in one request, one larger batch excepted (Kafka's `max.request.size`).
-const MAX_REQUEST_BYTES: usize = 1 << 20;
+const DEFAULT_REQUEST_BYTES: usize = 1 << 20;
 
 /// What could be sent to one leader.
 #[derive(Default)]
@@ -136,6 +136,7 @@ pub(super) fn fit_into_request(
     mut batches: Vec<PlannedBatch>,
     first: PartitionSlot,
     accumulator: &Accumulator,
+    max_bytes: Option<usize>,
 ) -> Vec<PlannedBatch> {
     let start = batches.partition_point(|batch| batch.slot < first);
     batches.rotate_left(start);
@@ -143,7 +144,7 @@ pub(super) fn fit_into_request(
     let mut count = 0;
     for batch in &batches {
         bytes += accumulator.head_bytes(batch.slot);
-        if count > 0 && bytes > MAX_REQUEST_BYTES {
+        if count > 0 && bytes > max_bytes.unwrap_or(DEFAULT_REQUEST_BYTES) {
             break;
         }
         count += 1;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::future::{BoxFuture, FutureExt};
 use millrace_model::{Offset, TopicId};
 use millrace_protocol::messages::produce_request::{
     PartitionProduceData, ProduceRequest, TopicProduceData,
@@ -11,8 +12,8 @@ use millrace_protocol::messages::produce_response::ProduceResponse;
 
 use super::accumulator::PartitionSlot;
 use super::in_flight::SendId;
-use super::{Acks, ProducerOptions};
-use crate::ClientError;
+use super::{Acks, ProducerOptions, ProducerState};
+use crate::{ClientError, Connection};
 
 /// A batch in a request.
 pub(super) struct SentBatch {
@@ -24,8 +25,30 @@ pub(super) struct SentBatch {
     pub(super) bytes: Bytes,
 }
 
+/// Hands a request to its connection now, in the order of the calls; the future is the answer.
+pub(super) fn submit(
+    state: &ProducerState,
+    connection: &Connection,
+    sent: &[SentBatch],
+) -> BoxFuture<'static, Result<Option<ProduceResponse>, ClientError>> {
+    let (mut request, mut max_version) = (request(sent, &state.options), i16::MAX);
+    if let Some(transactions) = &state.transactions {
+        request.transactional_id = Some(&transactions.id);
+        max_version = transactions.max_produce_version();
+    }
+    let started = if state.options.acks == Acks::None {
+        let written = connection.send_without_response(&request);
+        written.map(|written| written.map(|written| written.map(|()| None)).boxed())
+    } else {
+        let limit = state.options.request_timeout;
+        let pending = connection.send(&request, max_version);
+        pending.map(|pending| pending.receive(limit).map(|answer| answer.map(Some)).boxed())
+    };
+    started.unwrap_or_else(|error| std::future::ready(Err(error)).boxed())
+}
+
 /// The request for these batches, at most one of each partition.
-pub(super) fn request<'a>(sent: &'a [SentBatch], options: &ProducerOptions) -> ProduceRequest<'a> {
+fn request<'a>(sent: &'a [SentBatch], options: &ProducerOptions) -> ProduceRequest<'a> {
     let mut topic_data: Vec<TopicProduceData<'a>> = Vec::new();
     for batch in sent {
         let data = PartitionProduceData {

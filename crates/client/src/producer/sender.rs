@@ -15,8 +15,8 @@ use super::accumulator::{EncodedBatch, PartitionSlot};
 use super::in_flight::{CompletedBatch, InFlightBatches};
 use super::plan::{PlannedBatch, RequestPlan, SendPlan, SendPlanner, fit_into_request};
 use super::producer_id::init_producer_id;
-use super::request::{SentBatch, batch_result, request};
-use super::{Acks, ProducerState, RecordMetadata};
+use super::request::{SentBatch, batch_result, submit};
+use super::{ProducerState, RecordMetadata};
 use crate::cluster::{RETRY_BACKOFF, not_in_metadata};
 use crate::waits::Retries;
 use crate::{ClientError, Connection};
@@ -40,6 +40,7 @@ pub(super) struct Sender {
 }
 
 enum ProducerIdState {
+    /// The producer is not idempotent, or its transactions have the id.
     NotNeeded,
     Unknown,
     Requested,
@@ -70,6 +71,7 @@ enum SenderEvent {
         broker: BrokerId,
         connection: u64,
         sent: Vec<SentBatch>,
+        sent_at: Instant,
         answer: Result<Option<ProduceResponse>, ClientError>,
     },
     Refreshed(Arc<str>, Result<(), ClientError>),
@@ -78,7 +80,7 @@ enum SenderEvent {
 
 impl Sender {
     pub(super) fn new(state: Arc<ProducerState>) -> Sender {
-        let producer_id = if state.options.idempotent {
+        let producer_id = if state.options.idempotent && state.transactions.is_none() {
             ProducerIdState::Unknown
         } else {
             ProducerIdState::NotNeeded
@@ -161,7 +163,8 @@ impl Sender {
                     self.fail_unsent(None, Arc::new(error));
                 }
             }
-            SenderEvent::Answered { broker, connection, sent, answer } => {
+            SenderEvent::Answered { broker, connection, sent, sent_at, answer } => {
+                self.count_request(&sent, sent_at);
                 self.handle_response(broker, connection, sent, answer)
             }
             SenderEvent::Refreshed(topic, outcome) => {
@@ -275,13 +278,14 @@ impl Sender {
             broker_connection.number,
             broker_connection.next_slot,
         );
-        let batches = fit_into_request(planned.batches, first, &self.state.accumulator());
+        let limit = self.state.options.max_request_bytes;
+        let batches = fit_into_request(planned.batches, first, &self.state.accumulator(), limit);
         let last = batches.last().map(|planned| planned.slot);
         let sent: Vec<SentBatch> = batches.into_iter().filter_map(|p| self.take_batch(p)).collect();
         if sent.is_empty() {
             return last.is_some();
         }
-        let started = self.submit(&connection, &sent);
+        let started = submit(&self.state, &connection, &sent);
         if let Some(BrokerState::Connected(broker_connection)) = self.brokers.get_mut(&broker) {
             broker_connection.in_flight += 1;
             broker_connection.next_slot = last.map_or(0, |slot| slot + 1);
@@ -292,6 +296,7 @@ impl Sender {
                     broker,
                     connection: number,
                     sent,
+                    sent_at: now,
                     answer,
                 })
                 .boxed(),
@@ -305,10 +310,16 @@ impl Sender {
         let options = self.state.options;
         let producer_id = match self.producer_id {
             ProducerIdState::Known(id, epoch) => Some((id, epoch)),
-            _ => None,
+            _ => self.state.transactions.as_ref().map(|transactions| transactions.identity()),
         };
-        let fresh = || InFlightBatches::new(producer_id, options.max_in_flight);
+        let fresh = || InFlightBatches::new(producer_id, options.max_in_flight, options.retries);
         let in_flight = self.in_flight.entry(slot).or_insert_with(fresh);
+        // The end of a transaction has brought a new epoch, whose sequences begin at 0.
+        if in_flight.next_sequence().map(|next| (next.id, next.epoch)) != producer_id
+            && in_flight.is_empty()
+        {
+            *in_flight = fresh();
+        }
         let (send_id, bytes) = if is_retry {
             let (send_id, built) = in_flight.start_retry();
             let bytes = built.bytes.clone();
@@ -332,29 +343,6 @@ impl Sender {
             }
         };
         Some(SentBatch { slot, send_id, topic, topic_id, partition, bytes })
-    }
-
-    /// Hands a request to its connection now, in the order of the calls; the future is the answer.
-    fn submit(
-        &self,
-        connection: &Connection,
-        sent: &[SentBatch],
-    ) -> BoxFuture<'static, Result<Option<ProduceResponse>, ClientError>> {
-        let options = self.state.options;
-        let request = request(sent, &options);
-        if options.acks == Acks::None {
-            return match connection.send_without_response(&request) {
-                Ok(written) => written.map(|written| written.map(|()| None)).boxed(),
-                Err(error) => std::future::ready(Err(error)).boxed(),
-            };
-        }
-        match connection.send(&request, i16::MAX) {
-            Ok(pending) => {
-                let answer = pending.receive(options.request_timeout);
-                answer.map(|answer| answer.map(Some)).boxed()
-            }
-            Err(error) => std::future::ready(Err(error)).boxed(),
-        }
     }
 
     fn connect(&mut self, broker: BrokerId) {
@@ -416,6 +404,14 @@ impl Sender {
         self.work.push(looking.boxed());
     }
 
+    fn count_request(&self, sent: &[SentBatch], sent_at: Instant) {
+        let mut totals = self.state.totals.lock();
+        totals.requests += 1;
+        totals.latency += self.now() - sent_at;
+        totals.batches += sent.len() as u64;
+        totals.batch_bytes += sent.iter().map(|batch| batch.bytes.len() as u64).sum::<u64>();
+    }
+
     fn handle_response(
         &mut self,
         broker: BrokerId,
@@ -462,12 +458,12 @@ impl Sender {
             if let Some(error) = error {
                 self.retries.failed(&format_args!("{}-{}", batch.topic, batch.partition), &error);
             }
-            if needs_refresh {
-                self.state.cluster.note_stale_metadata();
-                self.refresh(batch.topic);
-            }
         } else if error.is_none() && self.failed.is_empty() {
             self.retries.end();
+        }
+        if needs_refresh {
+            self.state.cluster.note_stale_metadata();
+            self.refresh(batch.topic);
         }
         self.complete_all(batch.slot, completed);
     }
@@ -543,6 +539,9 @@ impl Sender {
         outcome: Result<Offset, Arc<ClientError>>,
     ) {
         let (_, partition) = self.state.accumulator().topic_partition(slot);
+        if let (Some(transactions), Err(error)) = (&self.state.transactions, &outcome) {
+            transactions.note_failure(error);
+        }
         for (index, callback) in batch.callbacks.into_iter().enumerate() {
             callback(outcome.clone().map(|first| RecordMetadata {
                 partition,

@@ -1,0 +1,134 @@
+//! Membership by the consumer protocol (KIP-848): the answers to heartbeats say what to read.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use millrace_model::{TopicId, Uuid};
+use millrace_protocol::messages::consumer_group_heartbeat_request::{
+    ConsumerGroupHeartbeatRequest, TopicPartitions,
+};
+use millrace_protocol::messages::consumer_group_heartbeat_response::ConsumerGroupHeartbeatResponse;
+
+use super::{GroupConsumer, JOIN_EPOCH, is_membership_error, wire_ms};
+use crate::{ClientError, TopicPartition};
+
+/// The epoch with which a member leaves.
+const LEAVE_EPOCH: i32 = -1;
+/// The same for a static member, whose partitions wait for its return.
+const STATIC_LEAVE_EPOCH: i32 = -2;
+
+impl GroupConsumer {
+    pub(super) async fn heartbeat(&mut self, assignor: Option<String>) -> Result<(), ClientError> {
+        let answer = match self.send_heartbeat(assignor).await {
+            Ok(answer) => answer,
+            Err(error) if is_membership_error(&error) => {
+                // Its session expired: it joins again without partitions.
+                self.lose_membership();
+                return Ok(());
+            }
+            Err(error) => return Err(error),
+        };
+        let has_joined = self.epoch == JOIN_EPOCH;
+        self.epoch = answer.member_epoch;
+        let interval = u64::try_from(answer.heartbeat_interval_ms).unwrap_or(0);
+        let interval = Duration::from_millis(interval);
+        self.next_heartbeat_at = self.now() + interval;
+        if let Some(assignment) = answer.assignment {
+            let mut partitions = Vec::new();
+            for topic in assignment.topic_partitions {
+                let Some(name) = self.topic_name(TopicId(topic.topic_id)).await? else { continue };
+                partitions.extend(topic.partitions.into_iter().map(|index| (name.clone(), index)));
+            }
+            // A full heartbeat is answered with the full assignment, which mostly has not changed.
+            if assignment_changed(&mut partitions, &self.assignment) || has_joined {
+                self.take_assignment(partitions).await?;
+                // What was given up is free for others once the coordinator knows.
+                self.next_heartbeat_at = self.now();
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) async fn leave_consumer_group(&mut self) -> Result<(), ClientError> {
+        if self.epoch > JOIN_EPOCH {
+            let is_static = self.options.instance_id.is_some();
+            self.epoch = if is_static { STATIC_LEAVE_EPOCH } else { LEAVE_EPOCH };
+            self.send_heartbeat(None).await?;
+        }
+        Ok(())
+    }
+
+    async fn send_heartbeat(
+        &mut self,
+        server_assignor: Option<String>,
+    ) -> Result<ConsumerGroupHeartbeatResponse, ClientError> {
+        let mut owned: BTreeMap<Uuid, Vec<i32>> = BTreeMap::new();
+        for (topic, index) in &self.assignment {
+            owned.entry(self.topic_ids[topic].0).or_default().push(*index);
+        }
+        let owned = owned.into_iter().map(|(topic_id, partitions)| TopicPartitions {
+            topic_id,
+            partitions,
+            ..Default::default()
+        });
+        let request = ConsumerGroupHeartbeatRequest {
+            group_id: self.options.group.clone(),
+            member_id: self.id.clone(),
+            member_epoch: self.epoch,
+            rebalance_timeout_ms: wire_ms(self.options.rebalance_timeout),
+            instance_id: self.options.instance_id.clone(),
+            server_assignor,
+            subscribed_topic_names: Some(self.options.topics.clone()),
+            topic_partitions: Some(owned.collect()),
+            ..Default::default()
+        };
+        // A final error is checked below, with the coordinator's message.
+        let asked =
+            self.cluster.call_coordinator(&request.group_id, &request, i16::MAX, |answer| {
+                let checked = ClientError::check(answer.error_code, None);
+                if checked.is_err_and(|error| error.is_retriable()) { answer.error_code } else { 0 }
+            });
+        let (_, mut answer) = asked.await?;
+        ClientError::check(answer.error_code, answer.error_message.take())?;
+        Ok(answer)
+    }
+
+    /// `None` for a topic that is deleted, or that the member no longer subscribes to.
+    async fn topic_name(&mut self, id: TopicId) -> Result<Option<String>, ClientError> {
+        let (cluster, topics) = (&self.cluster, &self.options.topics);
+        let has_id = |name: &&String| cluster.cached_topic(name).is_some_and(|seen| seen.id == id);
+        if !topics.iter().any(|name| has_id(&name)) {
+            cluster
+                .refresh(Some(&Vec::from_iter(topics.iter().map(String::as_str))), false)
+                .await?;
+        }
+        let name = topics.iter().find(has_id).cloned();
+        self.topic_ids.extend(name.clone().map(|name| (name, id)));
+        Ok(name)
+    }
+}
+
+/// Whether an assignment, which this sorts, differs from what is owned.
+fn assignment_changed(assigned: &mut [TopicPartition], owned: &[TopicPartition]) -> bool {
+    assigned.sort_unstable();
+    assigned != owned
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_assignment_in_another_order_is_no_other() {
+        let partitions = |indexes: &[i32]| -> Vec<TopicPartition> {
+            let indexes = indexes.iter();
+            indexes.map(|index| ("topic".to_owned(), *index)).collect()
+        };
+        let owned = partitions(&[0, 2, 3]);
+        assert!(!assignment_changed(&mut partitions(&[3, 0, 2]), &owned));
+        assert!(assignment_changed(&mut partitions(&[0, 2]), &owned));
+        assert!(assignment_changed(&mut partitions(&[0, 2, 4]), &owned));
+        assert!(assignment_changed(&mut partitions(&[]), &owned));
+        assert!(!assignment_changed(&mut partitions(&[]), &[]));
+    }
+}
