@@ -6,7 +6,7 @@ use clap::{Args, ValueEnum};
 use millrace_client::{Acks, Compression, ProducerOptions};
 use serde_json::{Value, json};
 
-use crate::failure::Failure;
+use millrace_tools::failure::Failure;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Codec {
@@ -80,6 +80,7 @@ impl ProducerArgs {
             memory_bytes: self.buffer_memory,
             delivery_timeout: Duration::from_millis(self.delivery_timeout_ms),
             request_timeout: Duration::from_millis(self.request_timeout_ms),
+            ..ProducerOptions::default()
         })
     }
 

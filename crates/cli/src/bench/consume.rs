@@ -8,12 +8,13 @@ use millrace_model::Offset;
 use serde_json::json;
 
 use super::ReportArgs;
-use super::live::{Live, Stop};
+use super::live::Live;
 use super::report::{ProcessorTime, Report, verdict};
 use super::schedule::Window;
 use super::stats::BenchStats;
-use crate::connect::Bootstrap;
-use crate::failure::Failure;
+use millrace_tools::connect::Bootstrap;
+use millrace_tools::failure::Failure;
+use millrace_tools::stop::Stop;
 
 /// ListOffsets' names for the ends of a partition.
 const LATEST: i64 = -1;

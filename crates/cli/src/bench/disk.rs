@@ -9,11 +9,10 @@ use std::time::Instant;
 use clap::{Args, ValueEnum};
 use serde_json::json;
 
-use super::load::letters;
 use super::report::{Report, rounded};
-use super::stats::Latencies;
 use super::{Output, ReportArgs};
-use crate::failure::Failure;
+use millrace_tools::failure::Failure;
+use millrace_tools::measure::{Latencies, letters};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Durability {

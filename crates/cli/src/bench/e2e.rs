@@ -13,14 +13,16 @@ use serde_json::json;
 
 use super::ReportArgs;
 use super::client::ProducerArgs;
-use super::live::{Live, Stop};
-use super::load::{Load, LoadArgs, Pool};
+use super::live::Live;
+use super::load::{Load, LoadArgs};
 use super::produce::rate;
 use super::report::{ProcessorTime, Report, merge, verdict};
 use super::stats::BenchStats;
 use super::topic::TopicArgs;
-use crate::connect::Bootstrap;
-use crate::failure::Failure;
+use millrace_tools::connect::Bootstrap;
+use millrace_tools::failure::Failure;
+use millrace_tools::measure::Pool;
+use millrace_tools::stop::Stop;
 
 /// Run, producer, number there and due time, which every value begins with.
 const MARK_BYTES: usize = 8 + 4 + 8 + 8;
@@ -183,7 +185,7 @@ fn locked(numbers: &Mutex<Numbers>) -> MutexGuard<'_, Numbers> {
 impl Run {
     /// Values that begin with what is needed to recognise them.
     fn mark(self: Arc<Run>, bytes: usize) -> super::load::Mark {
-        let pool = Pool::new();
+        let pool = Pool::new(bytes);
         Arc::new(move |producer, number, due| {
             let mut value = BytesMut::with_capacity(bytes);
             value.put_u64(self.id);

@@ -1,40 +1,13 @@
-//! What a bench shows while it runs, and how it is ended early.
+//! What a bench shows while it runs.
 
 use std::io::{IsTerminal, Write};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use super::ReportArgs;
 use super::stats::BenchStats;
-use super::{INTERRUPTED, ReportArgs};
 
 /// Erases what stands on the terminal's line.
 const ERASE: &str = "\r\x1b[K";
-
-/// Whether Ctrl-C was pressed; clones share it.
-#[derive(Clone, Default)]
-pub struct Stop(Arc<AtomicBool>);
-
-impl Stop {
-    /// Listens for Ctrl-C from now on: the first ends the measurement, the second the process.
-    pub fn on_interrupt() -> Stop {
-        let stop = Stop::default();
-        let pressed = stop.clone();
-        tokio::spawn(async move {
-            while tokio::signal::ctrl_c().await.is_ok() {
-                if pressed.0.swap(true, Ordering::Relaxed) {
-                    std::process::exit(INTERRUPTED.into());
-                }
-            }
-        });
-        stop
-    }
-
-    /// Whether to end.
-    pub fn is_set(&self) -> bool {
-        self.0.load(Ordering::Relaxed)
-    }
-}
 
 /// A line that is rewritten each second; gone when dropped.
 pub struct Live(Option<tokio::task::JoinHandle<()>>);

@@ -10,13 +10,14 @@ use clap::Args;
 use millrace_client::{ClusterClient, Producer, ProducerOptions, ProducerRecord};
 use tokio::runtime::Handle;
 
-use super::live::Stop;
-use super::schedule::{Pacer, Window};
+use super::schedule::Window;
 use super::stats::BenchStats;
-use crate::failure::Failure;
+use millrace_tools::failure::Failure;
+use millrace_tools::measure::Pacer;
+use millrace_tools::stop::Stop;
 
-/// Random letters that payloads are cut from.
-const POOL_BYTES: usize = 1 << 20;
+/// The largest value.
+const MAX_RECORD_BYTES: usize = 1 << 20;
 
 /// How much is written, and how fast.
 #[derive(Args, Clone, Debug)]
@@ -44,8 +45,8 @@ impl LoadArgs {
         };
         let warm_up = seconds(self.warm_up, "warm-up")?;
         let duration = seconds(self.duration, "duration")?;
-        if self.record_size > POOL_BYTES {
-            let message = format!("--record-size goes up to {POOL_BYTES}");
+        if self.record_size > MAX_RECORD_BYTES {
+            let message = format!("--record-size goes up to {MAX_RECORD_BYTES}");
             return Err(Failure::new(message));
         }
         let now = Instant::now();
@@ -160,34 +161,4 @@ impl Worker {
         let sending = self.producer.send_with_callback(&self.load.topic, record, done);
         Ok(runtime.block_on(sending)?)
     }
-}
-
-/// Random letters, of which every record is a piece.
-pub struct Pool(Bytes);
-
-impl Pool {
-    /// A pool.
-    pub fn new() -> Pool {
-        Pool(letters(2 * POOL_BYTES).into())
-    }
-
-    /// A piece that differs from record to record.
-    pub fn piece(&self, number: u64, bytes: usize) -> Bytes {
-        // A large prime, so that records that follow one another share nothing.
-        let from = number.wrapping_mul(7_368_787) as usize % POOL_BYTES;
-        self.0.slice(from..from + bytes)
-    }
-}
-
-/// Letters as `kafka-producer-perf-test.sh` makes them, so that they compress as well.
-pub fn letters(bytes: usize) -> Vec<u8> {
-    // A quick generator (xorshift); nothing depends on its quality.
-    let mut state = 0x9e37_79b9_7f4a_7c15_u64;
-    let mut letter = || {
-        state ^= state << 13;
-        state ^= state >> 7;
-        state ^= state << 17;
-        b'A' + (state >> 33).rem_euclid(26) as u8
-    };
-    (0..bytes).map(|_| letter()).collect()
 }

@@ -8,13 +8,15 @@ use serde_json::json;
 
 use super::ReportArgs;
 use super::client::ProducerArgs;
-use super::live::{Live, Stop};
-use super::load::{Load, LoadArgs, Pool};
+use super::live::Live;
+use super::load::{Load, LoadArgs};
 use super::report::{ProcessorTime, Report, merge, verdict};
 use super::stats::BenchStats;
 use super::topic::TopicArgs;
-use crate::connect::Bootstrap;
-use crate::failure::Failure;
+use millrace_tools::connect::Bootstrap;
+use millrace_tools::failure::Failure;
+use millrace_tools::measure::Pool;
+use millrace_tools::stop::Stop;
 
 /// Write records, as fast as possible or at a steady rate, and measure acknowledgements.
 ///
@@ -62,7 +64,7 @@ pub async fn run(args: ProduceArgs) -> Result<(), Failure> {
         stop: stop.clone(),
         args: args.load.clone(),
     };
-    let pool = Pool::new();
+    let pool = Pool::new(args.load.record_size);
     let bytes = args.load.record_size;
     let mark = move |_, number, _| pool.piece(number, bytes);
     let processor = ProcessorTime::start();

@@ -4,10 +4,11 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use super::live::Stop;
-use super::stats::{BenchStats, Latencies};
+use super::stats::BenchStats;
 use super::{INTERRUPTED, Output, RECORDS_LOST, ReportArgs};
-use crate::failure::Failure;
+use millrace_tools::failure::Failure;
+use millrace_tools::measure::Latencies;
+use millrace_tools::stop::Stop;
 
 const PERCENTILES: [(&str, f64); 4] =
     [("p50", 50.0), ("p95", 95.0), ("p99", 99.0), ("p99.9", 99.9)];

@@ -1,4 +1,4 @@
-//! When records are sent, and which of them count.
+//! Which records count.
 
 use std::time::{Duration, Instant};
 
@@ -56,69 +56,9 @@ impl Window {
     }
 }
 
-/// The schedule of one of several workers: evenly spread and independent of how fast the cluster answers
-/// (an open loop), or as fast as possible.
-pub struct Pacer {
-    next: Instant,
-    interval: Option<Duration>,
-}
-
-impl Pacer {
-    /// Worker `index` of `workers`, which together send `rate` records a second.
-    pub fn new(now: Instant, rate: Option<f64>, index: usize, workers: usize) -> Pacer {
-        let interval = rate.map(|rate| Duration::from_secs_f64(workers as f64 / rate));
-        let offset = interval
-            .map_or(Duration::ZERO, |interval| interval.mul_f64(index as f64 / workers as f64));
-        Pacer { next: now + offset, interval }
-    }
-
-    /// Waits until the next record is due, and returns when that was; a late worker does not wait.
-    pub fn wait(&mut self) -> Instant {
-        let Some(interval) = self.interval else {
-            return Instant::now();
-        };
-        let intended = self.next;
-        self.next += interval;
-        let now = Instant::now();
-        if intended > now {
-            std::thread::sleep(intended - now);
-        }
-        intended
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn workers_share_the_rate_evenly() {
-        let now = Instant::now() - Duration::from_secs(60);
-        let mut times = Vec::new();
-        for index in 0..4 {
-            let mut pacer = Pacer::new(now, Some(1000.0), index, 4);
-            times.extend((0..25).map(|_| pacer.wait()));
-        }
-        times.sort();
-        for pair in times.windows(2) {
-            let gap = pair[1] - pair[0];
-            let off = gap.abs_diff(Duration::from_millis(1));
-            assert!(off < Duration::from_micros(2), "{gap:?}");
-        }
-    }
-
-    #[test]
-    fn a_late_worker_keeps_its_schedule() {
-        let now = Instant::now();
-        let mut pacer = Pacer::new(now, Some(100.0), 0, 1);
-        let first = pacer.wait();
-        std::thread::sleep(Duration::from_millis(35));
-        let late: Vec<Instant> = (0..3).map(|_| pacer.wait()).collect();
-        for (place, intended) in late.iter().enumerate() {
-            let since = *intended - first;
-            assert_eq!(since.as_millis(), 10 * (place as u128 + 1));
-        }
-    }
 
     #[test]
     fn a_window_leaves_out_the_warm_up_and_what_comes_after() {

@@ -2,67 +2,12 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, MutexGuard};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use hdrhistogram::Histogram;
 use millrace_host::Mutex;
+use millrace_tools::measure::Latencies;
 
 use super::schedule::Window;
-
-/// Latencies are kept in microseconds, to three digits.
-const DIGITS: u8 = 3;
-/// Everything longer counts as this long.
-const LONGEST: Duration = Duration::from_secs(3600);
-
-/// Latencies; percentiles in milliseconds.
-#[derive(Clone, Debug)]
-pub struct Latencies(Histogram<u64>);
-
-impl Default for Latencies {
-    fn default() -> Latencies {
-        let longest = LONGEST.as_micros() as u64;
-        Latencies(Histogram::new_with_max(longest, DIGITS).expect("the bounds are constants"))
-    }
-}
-
-impl Latencies {
-    /// Adds one.
-    pub fn note(&mut self, latency: Duration) {
-        let micros = u64::try_from(latency.as_micros()).unwrap_or(u64::MAX);
-        self.0.saturating_record(micros);
-    }
-
-    fn take(&mut self) -> Latencies {
-        let taken = self.clone();
-        self.0.reset();
-        taken
-    }
-
-    /// Adds all of another's.
-    pub fn add(&mut self, other: &Latencies) {
-        self.0.add(&other.0).expect("all have the same bounds and digits");
-    }
-
-    /// Whether there are none.
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
-    /// The latency that so many percent do not exceed.
-    pub fn percentile_ms(&self, percent: f64) -> f64 {
-        self.0.value_at_quantile(percent / 100.0) as f64 / 1000.0
-    }
-
-    /// The largest.
-    pub fn max_ms(&self) -> f64 {
-        self.0.max() as f64 / 1000.0
-    }
-
-    /// The mean.
-    pub fn mean_ms(&self) -> f64 {
-        self.0.mean() / 1000.0
-    }
-}
 
 /// Counts of a bench, shared by all who do its work; clones share them.
 #[derive(Clone)]
@@ -220,26 +165,9 @@ impl BenchStats {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
-
-    fn check(percent: f64, expected_ms: f64, latencies: &Latencies) {
-        let found = latencies.percentile_ms(percent);
-        let off = (found - expected_ms).abs() / expected_ms;
-        assert!(off < 0.002, "p{percent} is {found}, not {expected_ms}");
-    }
-
-    #[test]
-    fn percentiles_are_those_of_what_was_noted() {
-        let mut latencies = Latencies::default();
-        for ms in 1..=1000 {
-            latencies.note(Duration::from_millis(ms));
-        }
-        for (percent, ms) in [(50.0, 500.0), (95.0, 950.0), (99.0, 990.0), (99.9, 999.0)] {
-            check(percent, ms, &latencies);
-        }
-        check(100.0, latencies.max_ms(), &latencies);
-        assert_eq!(latencies.max_ms().round(), 1000.0);
-    }
 
     #[test]
     fn only_what_falls_into_the_window_counts() {
@@ -260,7 +188,7 @@ mod tests {
         // A rate is of what came in the window, latencies are of what began in it.
         assert_eq!((totals.records, totals.bytes, totals.failed), (3, 21, 1));
         assert!(totals.latencies.max_ms() < 1000.0 && !totals.latencies.is_empty());
-        assert_eq!(totals.latencies.0.len(), 2);
+        assert_eq!(totals.latencies.len(), 2);
         assert_eq!(stats.unsettled(), 0);
         assert_eq!(stats.second().records, 3);
         assert_eq!(stats.second().records, 0);
