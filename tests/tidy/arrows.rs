@@ -39,8 +39,10 @@ const ARROWS: &[(&str, &[&str])] = &[
         ],
     ),
     ("client", &["model", "protocol", "security", "host"]),
+    ("tools", &["client", "model", "protocol", "security", "host"]),
+    ("offline", &["tools", "model", "protocol", "metadata", "host", "storage", "quorum"]),
     // The binary builds the real host that the broker runs on.
-    ("cli", &["server", "client", "model", "security", "host"]),
+    ("cli", &["server", "tools", "offline", "client", "model", "security", "host"]),
 ];
 
 /// Crates that may use any other, since only tests use them.

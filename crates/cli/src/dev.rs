@@ -6,11 +6,10 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use clap::Args;
+use millrace_tools::failure::Failure;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
 use tokio::signal::unix::{SignalKind, signal};
-
-use crate::failure::Failure;
 
 /// A broker prints this when it serves clients.
 const READY: &str = "Kafka Server started";

@@ -3,9 +3,8 @@
 use std::path::PathBuf;
 
 use clap::Args;
-
-use crate::failure::Failure;
-use crate::properties::GivenProperties;
+use millrace_tools::failure::Failure;
+use millrace_tools::properties::GivenProperties;
 
 /// Print the value that a file gives to a property, if it has one.
 #[derive(Args, Debug)]

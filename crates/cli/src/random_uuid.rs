@@ -1,9 +1,12 @@
 //! `millrace random-uuid`: an id for a new cluster or directory.
 
-use crate::failure::Failure;
+use millrace_tools::failure::Failure;
+use millrace_tools::output::Output;
+use serde_json::json;
 
 /// Runs the command.
-pub fn run() -> Result<(), Failure> {
-    println!("{}", millrace_client::this_machine().random.uuid());
+pub fn run(output: Output) -> Result<(), Failure> {
+    let id = millrace_client::this_machine().random.uuid().to_string();
+    output.print(&id, &json!({"uuid": id}));
     Ok(())
 }

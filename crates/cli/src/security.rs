@@ -8,12 +8,14 @@ mod rights;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use millrace_tools::connect::Bootstrap;
+use millrace_tools::explanation;
+use millrace_tools::failure::Failure;
+use millrace_tools::output::Output;
 
 use self::broker::Broker;
 use self::identity::{Subject, SubjectArgs};
 use self::rights::RightsArgs;
-use crate::connect::Bootstrap;
-use crate::failure::Failure;
 
 const EXAMPLES: &str = "\
 --bootstrap-server and --command-config are those of an administrator, who may describe the cluster.
@@ -49,6 +51,8 @@ struct CheckArgs {
     /// The listener that the client uses [default: the one it reaches, or the first that fits]
     #[arg(long, value_name = "NAME")]
     listener: Option<String>,
+    #[command(flatten)]
+    output: Output,
     #[command(flatten, next_help_heading = "The client")]
     subject: SubjectArgs,
     #[command(flatten, next_help_heading = "What it wants to do")]
@@ -57,6 +61,7 @@ struct CheckArgs {
 
 /// Runs the command.
 pub async fn run(SecurityArgs { verb: Verb::Check(args) }: SecurityArgs) -> Result<(), Failure> {
+    explanation::begin(args.output);
     let actions = args.rights.actions()?;
     let subject = Subject::read(&args.subject, &args.bootstrap).await?;
     let administrator = match args.bootstrap {

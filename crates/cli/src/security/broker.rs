@@ -7,10 +7,10 @@ use millrace_client::{ClientError, ClusterClient};
 use millrace_model::{ErrorCode, Operation, PatternKind, Permission, ResourceKind};
 use millrace_server::Config;
 use millrace_server::inspect::{Acl, described_config};
+use millrace_tools::connect::Bootstrap;
+use millrace_tools::explanation::connection_options;
+use millrace_tools::failure::Failure;
 
-use crate::connect::Bootstrap;
-use crate::explanation::connection_options;
-use crate::failure::Failure;
 use crate::node_config;
 
 /// One broker, which stands for all.
@@ -74,7 +74,7 @@ async fn describe(cluster: &ClusterClient) -> Result<(Config, BTreeSet<String>),
     let hidden = settings.iter().filter(|(_, value)| value.is_none());
     let hidden = hidden.map(|(name, _)| name.clone()).collect();
     let told = settings.into_iter().filter_map(|(name, value)| Some((name, value?)));
-    Ok((described_config(told.collect())?, hidden))
+    Ok((described_config(told.collect()).map_err(|error| Failure::new(error.to_string()))?, hidden))
 }
 
 fn unreadable(what: &str, error: &ClientError) -> Failure {

@@ -14,12 +14,12 @@ use millrace_security::{
 };
 use millrace_server::config::{Endpoint, SecurityProtocol};
 use millrace_server::{Config, inspect};
+use millrace_tools::connect::Bootstrap;
+use millrace_tools::explanation::say;
+use millrace_tools::failure::Failure;
+use millrace_tools::properties::GivenProperties;
 
 use super::broker::Broker;
-use crate::connect::Bootstrap;
-use crate::explanation::say;
-use crate::failure::Failure;
-use crate::properties::GivenProperties;
 
 const UNVERIFIED: &str = "is not verified; add --config with the broker's server.properties";
 
@@ -74,8 +74,10 @@ impl Subject {
             return Ok(Subject::Token(text.trim_start_matches('\u{feff}').trim().into()));
         }
         let mut properties = GivenProperties::read(args.client.as_ref())?;
-        let of_administrator =
-            GivenProperties::read(administrator.command_config.as_ref())?.take("bootstrap.servers");
+        let mut of_administrator = GivenProperties::read(administrator.command_config.as_ref())?;
+        properties.resolve_providers()?;
+        of_administrator.resolve_providers()?;
+        let of_administrator = of_administrator.take("bootstrap.servers");
         let bootstrap_server = properties
             .take("bootstrap.servers")
             .or_else(|| administrator.bootstrap_server.clone())
@@ -259,7 +261,8 @@ impl Listener<'_> {
             config.settings.of_listener(self.name).of_mechanism(Mechanism::OAuthBearer.name());
         let verdict = if *is_from_file {
             inspect::check_token(&config.settings, self.name, cluster.machine(), token.expose())
-                .await?
+                .await
+                .map_err(|error| Failure::new(error.to_string()))?
         } else {
             unverified_identity(token.expose(), settings.text("sasl.oauthbearer.sub.claim.name"))
         };

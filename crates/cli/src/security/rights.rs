@@ -7,11 +7,11 @@ use millrace_model::{
     CLUSTER_RESOURCE, Operation, PatternKind, Permission, Principal, ResourceKind,
 };
 use millrace_server::inspect::{Acl, Action, Judge, Rule, Verdict};
+use millrace_tools::explanation::{quoted, say};
+use millrace_tools::failure::Failure;
 use tokio::net::{UdpSocket, lookup_host};
 
 use super::broker::Broker;
-use crate::explanation::{quoted, say};
-use crate::failure::Failure;
 
 const ALLOW_IF_NO_ACL: &str = "allow.everyone.if.no.acl.found";
 
@@ -118,7 +118,9 @@ pub async fn explain(
         None => (own_address(broker).await?, "this machine; --host names another"),
     };
     say("Address", format!("{address} ({origin})"));
-    let judge = Judge::new(config, cluster.machine(), listener, principal.clone(), address).await?;
+    let judge = Judge::new(config, cluster.machine(), listener, principal.clone(), address)
+        .await
+        .map_err(|error| Failure::new(error.to_string()))?;
     let mut acls = if judge.uses_acls() { broker.acls().await? } else { Vec::new() };
     let mut denied = Vec::new();
     for &action in actions {

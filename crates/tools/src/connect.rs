@@ -1,0 +1,200 @@
+//! What every command that talks to a cluster has in common.
+
+use std::cell::RefCell;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use clap::Args;
+use millrace_client::{ClusterClient, Security};
+use millrace_host::Host;
+use millrace_security::{jaas_file_path, system_property};
+
+use crate::failure::Failure;
+use crate::properties::GivenProperties;
+use crate::wait_notice::tell_long_waits;
+
+/// How long a call may take, retries included, where no property says otherwise.
+const CALL_LIMIT: Duration = Duration::from_secs(30);
+
+/// The same in Java's clients (`default.api.timeout.ms`).
+const JAVA_CALL_LIMIT: Duration = Duration::from_secs(60);
+
+static WAITS_FOR_BROKERS: AtomicBool = AtomicBool::new(false);
+
+/// Where a cluster is when neither an option nor a property says so.
+const DEFAULT_SERVER: &str = "localhost:9092";
+
+/// Where the cluster is.
+#[derive(Args, Clone, Debug, Default)]
+pub struct Bootstrap {
+    /// The brokers to ask first, as HOST:PORT,HOST:PORT [default: localhost:9092]
+    #[arg(long, value_name = "HOST:PORT,...")]
+    pub bootstrap_server: Option<String>,
+    /// A properties file for the client: bootstrap.servers, security.protocol, ssl.*, sasl.*, ...
+    #[arg(long, value_name = "FILE")]
+    pub command_config: Option<PathBuf>,
+}
+
+impl Bootstrap {
+    /// A client of this cluster, on the current runtime, for a command whose only properties are those
+    /// of the connection.
+    pub fn cluster(&self, command: &str) -> Result<ClusterClient, Failure> {
+        self.cluster_within(command, None)
+    }
+
+    /// The same with a limit for each call, which wins over that of the properties.
+    pub fn cluster_within(
+        &self,
+        command: &str,
+        limit: Option<Duration>,
+    ) -> Result<ClusterClient, Failure> {
+        let mut properties = GivenProperties::read(self.command_config.as_ref())?;
+        let cluster = self.cluster_with(command, &mut properties, limit)?;
+        properties.warn_of_unused();
+        Ok(cluster)
+    }
+
+    /// The same for a command that has read its properties; uses those of the connection.
+    pub fn cluster_with(
+        &self,
+        command: &str,
+        properties: &mut GivenProperties,
+        limit: Option<Duration>,
+    ) -> Result<ClusterClient, Failure> {
+        properties.resolve_providers()?;
+        let configured = properties.take("bootstrap.servers");
+        let controllers = properties.take("bootstrap.controllers");
+        let server = self.bootstrap_server.clone().or(configured).or(controllers);
+        let server = server.unwrap_or_else(|| DEFAULT_SERVER.to_owned());
+        let client_id =
+            properties.take("client.id").unwrap_or_else(|| format!("millrace-{command}"));
+        let request_limit = properties.take_ms("request.timeout.ms")?;
+        let call_limit = properties.take_ms("default.api.timeout.ms")?;
+        let waits = WAITS_FOR_BROKERS.load(Ordering::Relaxed);
+        let default_limit = if waits { JAVA_CALL_LIMIT } else { CALL_LIMIT };
+        let limit = limit.or(call_limit).or(request_limit).unwrap_or(default_limit);
+        let machine = millrace_client::this_machine();
+        let security = read_security(&machine, properties)?;
+        let cluster = ClusterClient::secured(&machine, &server, &client_id, limit, security)?;
+        if waits {
+            cluster.wait_for_brokers();
+        }
+        tokio::spawn(tell_long_waits(cluster.clone()));
+        Ok(cluster)
+    }
+}
+
+/// Where the cluster is, for a command that controllers serve too (KIP-919).
+#[derive(Args, Clone, Debug, Default)]
+pub struct AnyBootstrap {
+    /// The brokers, and the properties of the client.
+    #[command(flatten)]
+    pub brokers: Bootstrap,
+    /// The controllers to ask in place of brokers
+    #[arg(long, value_name = "HOST:PORT,...", conflicts_with = "bootstrap_server")]
+    pub bootstrap_controller: Option<String>,
+}
+
+impl AnyBootstrap {
+    /// Whether the command talks to controllers.
+    pub fn is_controller(&self) -> bool {
+        self.bootstrap_controller.is_some()
+    }
+
+    /// A client of the brokers or of the controllers; see [`Bootstrap::cluster`].
+    pub fn cluster(&self, command: &str) -> Result<ClusterClient, Failure> {
+        let Bootstrap { bootstrap_server, command_config } = self.brokers.clone();
+        let bootstrap_server = self.bootstrap_controller.clone().or(bootstrap_server);
+        Bootstrap { bootstrap_server, command_config }.cluster(command)
+    }
+}
+
+/// Makes the clients of this process wait for a broker that is not up yet, as Java's clients do.
+/// Scripts that start beside a broker rely on that.
+pub fn wait_for_brokers() {
+    WAITS_FOR_BROKERS.store(true, Ordering::Relaxed);
+}
+
+/// Has Kerberos read the krb5.conf that `KAFKA_OPTS` names. It must run before any thread starts.
+pub fn choose_kerberos_configuration() {
+    if let Some(path) = system_property(&kafka_opts(), "java.security.krb5.conf") {
+        millrace_host::gssapi::use_configuration(path);
+    }
+}
+
+fn kafka_opts() -> String {
+    std::env::var("KAFKA_OPTS").unwrap_or_default()
+}
+
+/// Uses the properties of TLS and SASL. Those that `security.protocol` rules out mean nothing, in
+/// Kafka's clients too.
+fn read_security(machine: &Host, properties: &mut GivenProperties) -> Result<Security, Failure> {
+    let used = RefCell::new(Vec::new());
+    let lookup = |name: &str| {
+        used.borrow_mut().push(name.to_owned());
+        properties.peek(name).map(str::trim)
+    };
+    let security = Security::read(machine, &lookup, jaas_file_path(&kafka_opts()))?;
+    if properties.peek("security.protocol").is_some() {
+        if security.sasl().is_none() {
+            properties.take_all("sasl.");
+        }
+        match security.tls() {
+            Some(tls) => tls.warnings().iter().for_each(|warning| eprintln!("WARN: {warning}")),
+            None => properties.take_all("ssl."),
+        }
+    }
+    for name in used.into_inner() {
+        properties.take(&name);
+    }
+    Ok(security)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SASL: &str = "security.protocol=sasl_plaintext ";
+    const PLAIN: &str = "sasl.mechanism=PLAIN";
+    const JAAS: &str = "sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule \
+                        required username=a password=b;";
+
+    fn check(lines: &[&str]) -> Result<GivenProperties, String> {
+        let lines: Vec<String> = lines.iter().map(|line| (*line).to_owned()).collect();
+        let mut properties = GivenProperties::default().with_arguments(&lines);
+        match read_security(&millrace_client::this_machine(), &mut properties) {
+            Ok(_) => Ok(properties),
+            Err(failure) => Err(failure.message),
+        }
+    }
+
+    #[tokio::test]
+    async fn security_properties_without_effect_are_left_for_the_warning() {
+        let plain = check(&["security.protocol=PLAINTEXT", PLAIN]).unwrap();
+        assert_eq!(plain.peek("sasl.mechanism"), None);
+        // Without a protocol a person may think that this secures something.
+        assert_eq!(check(&[PLAIN]).unwrap().peek("sasl.mechanism"), Some("PLAIN"));
+        let misspelt = check(&[SASL, PLAIN, JAAS, "sasl.mechanisms=x"]).unwrap();
+        assert_eq!(
+            (misspelt.peek("sasl.jaas.config"), misspelt.peek("sasl.mechanisms")),
+            (None, Some("x"))
+        );
+    }
+
+    #[tokio::test]
+    async fn a_mistake_names_its_property() {
+        for (lines, expected) in [
+            (&["security.protocol=TLS"][..], "security.protocol: 'TLS' is not"),
+            (&[SASL, JAAS], "sasl.mechanism is GSSAPI, which needs"),
+            (&[SASL, PLAIN], "PlainLoginModule required"),
+            (&[SASL, "sasl.mechanism=MILLRACE-NODE", JAAS], "is not PLAIN"),
+            (&[SASL, PLAIN, JAAS.trim_end_matches(';')], "sasl.jaas.config: expected the closing"),
+            (&[SASL, PLAIN, JAAS, "sasl.login.class=my.Login"], "my.Login needs Java"),
+            (&["security.protocol=SSL", "ssl.truststore.location=missing.jks"], "missing.jks"),
+        ] {
+            let error = check(lines).unwrap_err();
+            assert!(error.contains(expected), "{error}");
+        }
+    }
+}

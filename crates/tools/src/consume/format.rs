@@ -1,0 +1,278 @@
+//! How a record is printed (Kafka class `DefaultMessageFormatter`).
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use millrace_client::ConsumerRecord;
+use serde_json::{Value, json};
+
+use super::formatter::{Formatter, coordinator_record};
+use crate::failure::Failure;
+use crate::output::Output;
+use crate::properties::GivenProperties;
+
+/// Kafka's own deserializers, of which only the name of the class counts.
+const PACKAGE: &str = "org.apache.kafka.common.serialization.";
+
+pub(super) struct RecordFormat {
+    formatter: Formatter,
+    output: Output,
+    timestamp: bool,
+    partition: bool,
+    offset: bool,
+    delivery: bool,
+    epoch: bool,
+    headers: bool,
+    key: bool,
+    value: bool,
+    key_separator: Vec<u8>,
+    line_separator: Vec<u8>,
+    headers_separator: Vec<u8>,
+    null_literal: Vec<u8>,
+    key_type: DataType,
+    value_type: DataType,
+    headers_type: DataType,
+    /// Whether a record that is not of its type is left out; otherwise it ends the command.
+    skips_malformed: bool,
+}
+
+/// What bytes stand for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum DataType {
+    /// Text, or anything else; printed as it is.
+    Bytes,
+    Short,
+    Integer,
+    Long,
+    Float,
+    Double,
+    Boolean,
+}
+
+impl RecordFormat {
+    pub(super) fn new(
+        given: &mut GivenProperties,
+        formatter: Formatter,
+        output: Output,
+        skips_malformed: bool,
+    ) -> Result<RecordFormat, Failure> {
+        let mut bytes = |name: &str, default: &str| {
+            given.take(name).map_or_else(|| default.into(), String::into_bytes)
+        };
+        let key_separator = bytes("key.separator", "\t");
+        let line_separator = bytes("line.separator", "\n");
+        let headers_separator = bytes("headers.separator", ",");
+        let null_literal = bytes("null.literal", "null");
+        Ok(RecordFormat {
+            formatter,
+            output,
+            timestamp: given.take_flag("print.timestamp", false),
+            partition: given.take_flag("print.partition", false),
+            offset: given.take_flag("print.offset", false),
+            delivery: given.take_flag("print.delivery", false),
+            epoch: given.take_flag("print.epoch", false),
+            headers: given.take_flag("print.headers", false),
+            key: given.take_flag("print.key", false),
+            value: given.take_flag("print.value", true),
+            key_separator,
+            line_separator,
+            headers_separator,
+            null_literal,
+            key_type: DataType::take(given, "key.deserializer")?,
+            value_type: DataType::take(given, "value.deserializer")?,
+            headers_type: DataType::take(given, "headers.deserializer")?,
+            skips_malformed,
+        })
+    }
+
+    /// A record as it is printed, its line end included.
+    pub(super) fn line(&self, record: &ConsumerRecord) -> Result<Vec<u8>, Failure> {
+        match self.formatted(record) {
+            Ok(line) => Ok(line),
+            Err(why) => {
+                let (topic, partition, offset) = (&record.topic, record.partition, record.offset);
+                let message = format!("{topic}-{partition} at offset {offset}: {why}");
+                if !self.skips_malformed {
+                    return Err(Failure::new(message));
+                }
+                eprintln!("ERROR skipped a record: {message}");
+                Ok(Vec::new())
+            }
+        }
+    }
+
+    fn formatted(&self, record: &ConsumerRecord) -> Result<Vec<u8>, String> {
+        Ok(match self.formatter {
+            Formatter::NoOp => Vec::new(),
+            Formatter::Coordinator(types) => {
+                // Kafka's formatters write nothing between two records.
+                let end = if self.output.is_json() { "\n" } else { "" };
+                let text = coordinator_record(record, types).map_err(|error| error.to_string())?;
+                text.map(|text| text + end).unwrap_or_default().into_bytes()
+            }
+            Formatter::Default if self.output.is_json() => {
+                format!("{}\n", self.json(record)?).into_bytes()
+            }
+            Formatter::Default => {
+                [&self.parts(record)?.join(&self.key_separator[..]), &self.line_separator[..]]
+                    .concat()
+            }
+        })
+    }
+
+    fn json(&self, record: &ConsumerRecord) -> Result<Value, String> {
+        let headers = record.headers.iter().map(|(key, value)| {
+            Ok(json!({"key": key, "value": self.headers_type.json(value.as_deref())?}))
+        });
+        Ok(json!({
+            "topic": record.topic,
+            "partition": record.partition,
+            "offset": record.offset.get(),
+            "timestamp": record.timestamp.get(),
+            "headers": headers.collect::<Result<Value, String>>()?,
+            "key": self.key_type.json(record.key.as_deref())?,
+            "value": self.value_type.json(record.value.as_deref())?,
+        }))
+    }
+
+    fn parts(&self, record: &ConsumerRecord) -> Result<Vec<Vec<u8>>, String> {
+        let mut parts: Vec<Vec<u8>> = Vec::new();
+        if self.timestamp {
+            let kind = if record.is_append_time { "LogAppendTime" } else { "CreateTime" };
+            parts.push(format!("{kind}:{}", record.timestamp).into_bytes());
+        }
+        if self.partition {
+            parts.push(format!("Partition:{}", record.partition).into_bytes());
+        }
+        if self.offset {
+            parts.push(format!("Offset:{}", record.offset).into_bytes());
+        }
+        if self.delivery {
+            // Only share consumers count deliveries.
+            parts.push(b"Delivery:NOT_PRESENT".to_vec());
+        }
+        if self.epoch {
+            parts.push(format!("Epoch:{}", record.leader_epoch).into_bytes());
+        }
+        if self.headers {
+            parts.push(self.headers(record)?);
+        }
+        if self.key {
+            parts.push(self.text(record.key.as_deref(), self.key_type)?);
+        }
+        if self.value {
+            parts.push(self.text(record.value.as_deref(), self.value_type)?);
+        }
+        Ok(parts)
+    }
+
+    fn headers(&self, record: &ConsumerRecord) -> Result<Vec<u8>, String> {
+        if record.headers.is_empty() {
+            return Ok(b"NO_HEADERS".to_vec());
+        }
+        let headers = record.headers.iter().map(|(name, value)| {
+            let value = self.text(value.as_deref(), self.headers_type)?;
+            Ok([name.as_bytes(), b":", &value].concat())
+        });
+        let headers: Result<Vec<Vec<u8>>, String> = headers.collect();
+        Ok(headers?.join(&self.headers_separator[..]))
+    }
+
+    fn text(&self, bytes: Option<&[u8]>, data_type: DataType) -> Result<Vec<u8>, String> {
+        match bytes {
+            Some(bytes) => data_type.text(bytes),
+            None => Ok(self.null_literal.clone()),
+        }
+    }
+}
+
+impl DataType {
+    fn take(given: &mut GivenProperties, name: &str) -> Result<DataType, Failure> {
+        let Some(class) = given.take(name) else {
+            return Ok(DataType::Bytes);
+        };
+        match class.strip_prefix(PACKAGE).unwrap_or(&class) {
+            "" | "StringDeserializer" | "UUIDDeserializer" => Ok(DataType::Bytes),
+            "ShortDeserializer" => Ok(DataType::Short),
+            "IntegerDeserializer" => Ok(DataType::Integer),
+            "LongDeserializer" => Ok(DataType::Long),
+            "FloatDeserializer" => Ok(DataType::Float),
+            "DoubleDeserializer" => Ok(DataType::Double),
+            "BooleanDeserializer" => Ok(DataType::Boolean),
+            _ => Err(Failure::new(format!(
+                "{name}={class}: this command runs no Java classes; it knows the String, Short, \
+                 Integer, Long, Float, Double and Boolean deserializers of Kafka"
+            ))),
+        }
+    }
+
+    /// A string, or `{"base64": ...}` for bytes that are not UTF-8.
+    fn json(self, bytes: Option<&[u8]>) -> Result<Value, String> {
+        let Some(bytes) = bytes else { return Ok(Value::Null) };
+        let text = String::from_utf8(self.text(bytes)?);
+        Ok(text.map_or_else(|_| json!({"base64": BASE64_STANDARD.encode(bytes)}), Value::String))
+    }
+
+    fn text(self, bytes: &[u8]) -> Result<Vec<u8>, String> {
+        let number = match self {
+            DataType::Bytes => return Ok(bytes.to_vec()),
+            DataType::Short => bytes.try_into().map(|b| i16::from_be_bytes(b).to_string()),
+            DataType::Integer => bytes.try_into().map(|b| i32::from_be_bytes(b).to_string()),
+            DataType::Long => bytes.try_into().map(|b| i64::from_be_bytes(b).to_string()),
+            DataType::Float => bytes.try_into().map(|b| format!("{:?}", f32::from_be_bytes(b))),
+            DataType::Double => bytes.try_into().map(|b| format!("{:?}", f64::from_be_bytes(b))),
+            DataType::Boolean => bytes.try_into().map(|[byte]: [u8; 1]| (byte != 0).to_string()),
+        };
+        let number = number.map_err(|_| {
+            format!("Size of data received by {self:?}Deserializer is wrong: {} bytes", bytes.len())
+        });
+        number.map(String::into_bytes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use millrace_model::{LeaderEpoch, Offset, Timestamp};
+
+    use super::*;
+
+    fn printed(properties: &[&str], value: &'static [u8]) -> Result<String, String> {
+        let arguments: Vec<String> = properties.iter().map(|text| (*text).to_owned()).collect();
+        let mut given = GivenProperties::default().with_arguments(&arguments);
+        let format = RecordFormat::new(&mut given, Formatter::Default, Output::default(), false)
+            .map_err(|failure| failure.message)?;
+        let record = ConsumerRecord {
+            topic: "t".to_owned(),
+            partition: 3,
+            offset: Offset(7),
+            timestamp: Timestamp(5),
+            is_append_time: false,
+            leader_epoch: LeaderEpoch(1),
+            key: Some(Bytes::from_static(b"key")),
+            value: Some(Bytes::from_static(value)),
+            headers: Vec::new(),
+        };
+        let line = format.line(&record).map_err(|failure| failure.message)?;
+        Ok(String::from_utf8(line).unwrap())
+    }
+
+    #[test]
+    fn parts_stand_in_the_order_of_the_stock_tool() {
+        let all = ["timestamp", "partition", "offset", "delivery", "epoch", "headers", "key"];
+        let all = all.map(|part| format!("print.{part}=true"));
+        let all: Vec<&str> = all.iter().map(String::as_str).collect();
+        let expected = "CreateTime:5\tPartition:3\tOffset:7\tDelivery:NOT_PRESENT\tEpoch:1\t\
+                        NO_HEADERS\tkey\tvalue\n";
+        assert_eq!(printed(&all, b"value").unwrap(), expected);
+    }
+
+    #[test]
+    fn numbers_are_printed_as_numbers() {
+        let long = "value.deserializer=org.apache.kafka.common.serialization.LongDeserializer";
+        assert_eq!(printed(&[long], &[0, 0, 0, 0, 0, 0, 1, 2]).unwrap(), "258\n");
+        let refused = printed(&[long], b"short").unwrap_err();
+        assert!(refused.contains("t-3 at offset 7"), "{refused}");
+        assert!(
+            printed(&["value.deserializer=com.example.Avro"], b"").unwrap_err().contains("Avro")
+        );
+    }
+}

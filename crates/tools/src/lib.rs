@@ -1,0 +1,152 @@
+//! The commands that talk to a cluster as a client: one file for each, with the options, the output
+//! and the exit codes of Kafka's tool of the same purpose.
+//!
+//! A verb is a struct of arguments, an async `run`, and a row of [`Tool`]. It connects with
+//! [`connect`], prints through [`output`], and words errors with [`failure`] and [`java`].
+
+#![allow(clippy::print_stdout, reason = "what a command prints is what it is for")]
+
+mod api_versions;
+pub mod connect;
+mod consume;
+mod cub;
+pub mod explanation;
+pub mod failure;
+mod get_offsets;
+mod groups;
+pub mod java;
+pub mod output;
+mod plan_file;
+mod produce;
+pub mod progress;
+pub mod properties;
+mod quorum;
+mod records;
+mod streams_reset;
+pub mod table;
+pub mod text_file;
+mod time;
+mod topic_filter;
+pub mod topics;
+mod txn;
+mod client_options;
+mod consumer_perf;
+pub mod date_format;
+mod e2e_latency;
+pub mod measure;
+mod producer_perf;
+mod replica_verification;
+pub mod stop;
+mod verifiable;
+mod admin;
+mod configs;
+mod acls;
+mod delegation_tokens;
+mod reassign_partitions;
+mod leader_election;
+mod log_dirs;
+mod transactions;
+mod client_metrics;
+pub mod features;
+mod cluster;
+mod wait_notice;
+mod workload;
+pub mod words;
+
+use futures::future::LocalBoxFuture;
+
+use crate::failure::Failure;
+
+macro_rules! verbs {
+    ($($(#[$($attribute:tt)*])* $name:ident($arguments:ty) => $run:path,)*) => {
+        /// A verb with its arguments.
+        #[derive(clap::Subcommand, Debug)]
+        pub enum Tool {
+            $($(#[$($attribute)*])* $name(Box<$arguments>),)*
+        }
+
+        impl Tool {
+            /// Runs the verb to its end. This function is neither async nor generic, so the code of
+            /// the verbs is generated in this crate, at this crate's level of optimization.
+            pub fn run(self) -> Result<(), Failure> {
+                match self {
+                    $(Tool::$name(arguments) => block_on(Box::pin($run(*arguments))),)*
+                }
+            }
+        }
+    };
+}
+
+verbs! {
+    /// Create, list, describe, alter or delete topics
+    Topics(topics::TopicsArgs) => topics::run,
+    /// Write lines of standard input to a topic
+    #[command(alias = "console-producer")]
+    Produce(produce::ProduceArgs) => produce::run,
+    /// Print the records of a topic
+    #[command(alias = "console-consumer")]
+    Consume(consume::ConsumeArgs) => consume::run,
+    /// List, describe or delete groups of consumers, or move their offsets
+    #[command(alias = "consumer-groups")]
+    Groups(groups::GroupsArgs) => groups::run,
+    /// List groups of all kinds
+    AllGroups(groups::AllGroupsArgs) => groups::run_all,
+    /// Print the offsets of partitions
+    GetOffsets(get_offsets::GetOffsetsArgs) => get_offsets::run,
+    /// Delete the oldest records of partitions
+    #[command(alias = "delete-records")]
+    Records(records::RecordsArgs) => records::run,
+    /// Print which API versions each broker speaks
+    #[command(alias = "broker-api-versions")]
+    ApiVersions(api_versions::ApiVersionsArgs) => api_versions::run,
+    /// Write records, and report throughput and latency
+    ProducerPerfTest(producer_perf::ProducerPerfArgs) => producer_perf::run,
+    /// Read records in a group, and report the throughput
+    ConsumerPerfTest(consumer_perf::ConsumerPerfArgs) => consumer_perf::run,
+    /// Measure the time from writing a record to reading it
+    E2eLatency(e2e_latency::E2eLatencyArgs) => e2e_latency::run,
+    /// Write rising numbers, and print the outcome of each as JSON
+    VerifiableProducer(verifiable::producer::VerifiableProducerArgs) => verifiable::producer::run,
+    /// Read a topic in a group, and print each event as JSON
+    VerifiableConsumer(verifiable::consumer::VerifiableConsumerArgs) => verifiable::consumer::run,
+    /// Check that all replicas of topics have the same records
+    ReplicaVerification(replica_verification::ReplicaVerificationArgs) => replica_verification::run,
+    /// Describe or alter settings, quotas and SCRAM credentials
+    Configs(configs::ConfigsArgs) => configs::run,
+    /// List, add or remove ACLs
+    Acls(acls::AclsArgs) => acls::run,
+    /// Create, renew, expire or describe delegation tokens
+    DelegationTokens(delegation_tokens::DelegationTokensArgs) => delegation_tokens::run,
+    /// Move replicas between brokers or log directories
+    ReassignPartitions(reassign_partitions::ReassignArgs) => reassign_partitions::run,
+    /// Elect leaders of partitions
+    LeaderElection(leader_election::LeaderElectionArgs) => leader_election::run,
+    /// Print the sizes of replicas in each log directory
+    LogDirs(log_dirs::LogDirsArgs) => log_dirs::run,
+    /// List, describe or abort transactions
+    Transactions(transactions::TransactionsArgs) => transactions::run,
+    /// Manage subscriptions to the metrics of clients
+    ClientMetrics(client_metrics::ClientMetricsArgs) => client_metrics::run,
+    /// Show or change the feature levels of a cluster
+    Features(features::FeaturesArgs) => features::run,
+    /// Show the id and the nodes of a cluster, or unregister a node
+    Cluster(cluster::ClusterArgs) => cluster::run,
+    /// Show the metadata quorum
+    #[command(alias = "metadata-quorum")]
+    Quorum(quorum::QuorumArgs) => quorum::run,
+    /// Make a Kafka Streams application process its input again
+    StreamsApplicationReset(streams_reset::StreamsResetArgs) => streams_reset::run,
+    /// Wait until a cluster has enough brokers
+    Cub(cub::CubArgs) => cub::run,
+    /// Explain what holds a transaction or a partition back
+    Txn(txn::TxnArgs) => txn::run,
+}
+
+/// Runs a command on a runtime of this thread.
+pub fn block_on(work: LocalBoxFuture<'_, Result<(), Failure>>) -> Result<(), Failure> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let done = runtime.block_on(work);
+    // A read of standard input may never end; nothing that matters is left to do.
+    runtime.shutdown_background();
+    done
+}

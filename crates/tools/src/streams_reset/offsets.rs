@@ -1,0 +1,146 @@
+//! Where an application goes on reading after a reset.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use millrace_client::{ClusterClient, TopicPartition};
+use millrace_model::Offset;
+
+use super::StreamsResetArgs;
+use crate::failure::Failure;
+use crate::output::Output;
+use crate::plan_file::{self, Plan};
+use crate::time::{EARLIEST, LATEST};
+use crate::{java, time};
+
+/// Where the offsets of input topics are moved to.
+#[derive(Args, Debug)]
+#[group(multiple = false)]
+pub(super) struct Target {
+    /// To this offset, or the nearest there is
+    #[arg(long, value_name = "OFFSET")]
+    to_offset: Option<i64>,
+    /// To the first record as new as YYYY-MM-DDThh:mm:ss.sss
+    #[arg(long, value_name = "DATETIME")]
+    to_datetime: Option<String>,
+    /// To the first record that is at most as old as PnDTnHnMnS
+    #[arg(long, value_name = "DURATION")]
+    by_duration: Option<String>,
+    /// To the first offset
+    #[arg(long)]
+    to_earliest: bool,
+    /// To the end
+    #[arg(long)]
+    to_latest: bool,
+    /// To what a CSV file says in lines of TOPIC,PARTITION,OFFSET
+    #[arg(long, value_name = "FILE")]
+    from_file: Option<PathBuf>,
+    /// By so many records forward, or back if negative
+    #[arg(long, value_name = "N")]
+    shift_by: Option<i64>,
+}
+
+/// Prints and returns the new offsets of those given topics that exist.
+pub(super) async fn plan(
+    cluster: &ClusterClient,
+    args: &StreamsResetArgs,
+    existing: &[String],
+) -> Result<Plan, Failure> {
+    let (output, group) = (args.output, &args.application_id);
+    let (input, others): (Vec<_>, Vec<_>) =
+        existing.iter().partition(|topic| args.input_topics.contains(topic));
+    let input = partitions(cluster, input).await?;
+    let intermediate = others.into_iter().filter(|topic| args.intermediate_topics.contains(topic));
+    let intermediate = partitions(cluster, intermediate.collect()).await?;
+    let mut plan = Plan::new();
+    if !input.is_empty() {
+        output.line(format!(
+            "Following input topics offsets will be reset to (for consumer group {group})"
+        ));
+        plan = plan_input(cluster, args, &input).await?;
+    }
+    for partition @ (topic, index) in &input {
+        output.line(format!("Topic: {topic} Partition: {index} Offset: {}", plan[partition]));
+    }
+    if !intermediate.is_empty() {
+        output.line(format!("Following intermediate topics offsets will be reset to end (for consumer group {group})"));
+    }
+    for (topic, index) in intermediate {
+        output.line(format!("Topic: {topic}"));
+        let end = cluster.list_offset(&topic, index, LATEST).await?;
+        plan.insert((topic, index), end);
+    }
+    Ok(plan)
+}
+
+/// In the order in which Kafka's tool prints them.
+async fn partitions(
+    cluster: &ClusterClient,
+    topics: Vec<&String>,
+) -> Result<Vec<TopicPartition>, Failure> {
+    let mut all = Vec::new();
+    for topic in topics {
+        let partitions = &cluster.topic(topic).await?.partitions;
+        all.extend(partitions.iter().map(|partition| (topic.clone(), partition.index)));
+    }
+    java::sort_as_hash_map(&mut all, |(topic, index)| java::partition_hash(topic, *index));
+    Ok(all)
+}
+
+async fn plan_input(
+    cluster: &ClusterClient,
+    args: &StreamsResetArgs,
+    partitions: &[TopicPartition],
+) -> Result<Plan, Failure> {
+    let (output, group, target) = (args.output, &args.application_id, &args.target);
+    let now = cluster.machine().clock.wall();
+    let timestamp =
+        time::moment(target.to_datetime.as_deref(), target.by_duration.as_deref(), now)?;
+    let from_file =
+        target.from_file.as_ref().map(|file| plan_file::read(file, Some(group))).transpose()?;
+    let committed = cluster.committed_offsets(group).await?;
+    let mut plan = Plan::new();
+    for partition @ (topic, index) in partitions {
+        let at = |timestamp| cluster.list_offset(topic, *index, timestamp);
+        let (start, end) = (at(EARLIEST).await?, at(LATEST).await?);
+        let offset = if let Some(offset) = target.to_offset {
+            nearest(Offset(offset), start, end, output)
+        } else if let Some(by) = target.shift_by {
+            let current = committed.get(partition).map_or(end, |committed| committed.offset);
+            nearest(Offset(current.get().saturating_add(by)), start, end, output)
+        } else if let Some(plans) = &from_file {
+            let missing =
+                || Failure::new(format!("the reset plan has no line for {topic},{index}"));
+            let offset =
+                plans.get(group).and_then(|plan| plan.get(partition)).ok_or_else(missing)?;
+            nearest(*offset, start, end, output)
+        } else if let Some(timestamp) = timestamp {
+            Some(at(timestamp).await?).filter(|found| found.get() >= 0).unwrap_or_else(|| {
+                output.note(format!(
+                    "Partition {index} from topic {topic} is empty, without a committed record. \
+                     Falling back to latest known offset."
+                ));
+                end
+            })
+        } else if target.to_latest {
+            end
+        } else {
+            start
+        };
+        plan.insert(partition.clone(), offset);
+    }
+    Ok(plan)
+}
+
+fn nearest(offset: Offset, start: Offset, end: Offset, output: Output) -> Offset {
+    let (relation, bound) = if offset >= end {
+        ("higher than latest", end)
+    } else if offset <= start {
+        ("lower than earliest", start)
+    } else {
+        return offset;
+    };
+    output
+        .note(format!("New offset ({offset}) is {relation} offset. Value will be set to {bound}"));
+    bound
+}

@@ -1,0 +1,220 @@
+//! `--describe`: the partitions, replicas and settings of topics.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use clap::Args;
+use millrace_client::{ClientError, ClusterClient, PartitionDescription, TopicDescription};
+use millrace_model::BrokerId;
+use millrace_protocol::messages::list_partition_reassignments_request::ListPartitionReassignmentsRequest;
+use millrace_protocol::messages::list_partition_reassignments_response::OngoingPartitionReassignment;
+use serde_json::{Value, json};
+
+use super::TopicsArgs;
+use crate::java;
+
+/// Java's client keeps the settings of a topic, 25 to 48 of them, in a hash map of this size.
+const CONFIG_BUCKETS: usize = 64;
+
+/// How long a description waits for the list of reassignments.
+const CONTROLLER_LIMIT: Duration = Duration::from_secs(5);
+
+/// Which partitions or topics a description is limited to.
+#[derive(Args, Debug)]
+pub(super) struct Only {
+    /// Only partitions with a replica out of sync
+    #[arg(long)]
+    under_replicated_partitions: bool,
+    /// Only partitions without a leader
+    #[arg(long)]
+    unavailable_partitions: bool,
+    /// Only partitions with fewer replicas in sync than min.insync.replicas
+    #[arg(long)]
+    under_min_isr_partitions: bool,
+    /// Only partitions with just min.insync.replicas in sync
+    #[arg(long)]
+    at_min_isr_partitions: bool,
+    /// Only topics with settings of their own
+    #[arg(long)]
+    pub(super) topics_with_overrides: bool,
+}
+
+impl Only {
+    /// The first given option that selects partitions.
+    pub(super) fn partition_filter(&self) -> Option<&'static str> {
+        let filters = [
+            ("under-replicated-partitions", self.under_replicated_partitions),
+            ("under-min-isr-partitions", self.under_min_isr_partitions),
+            ("at-min-isr-partitions", self.at_min_isr_partitions),
+            ("unavailable-partitions", self.unavailable_partitions),
+        ];
+        filters.into_iter().find_map(|(name, is_given)| is_given.then_some(name))
+    }
+}
+
+/// A topic as it is printed.
+struct Shown {
+    topic: TopicDescription,
+    configs: BTreeMap<String, String>,
+    min_isr: usize,
+    moves: Vec<OngoingPartitionReassignment>,
+}
+
+pub(super) async fn describe(
+    cluster: &ClusterClient,
+    args: &TopicsArgs,
+    names: &[String],
+) -> Result<(), ClientError> {
+    // A request without names would ask for all topics.
+    let mut topics =
+        if names.is_empty() { Vec::new() } else { look_up(cluster, args, names).await? };
+    topics.retain(|shown| !args.only.topics_with_overrides || !shown.configs.is_empty());
+    let live: Vec<BrokerId> = cluster.nodes().into_iter().map(|node| node.id).collect();
+    if args.output.is_json() {
+        args.output.json(&topics.iter().map(|shown| shown.json(&args.only, &live)).collect());
+        return Ok(());
+    }
+    java::sort_as_hash_map_of(topics.len(), &mut topics, |shown| {
+        java::string_hash(&shown.topic.name)
+    });
+    for shown in topics {
+        if args.only.partition_filter().is_none() {
+            println!("{}", shown.head());
+        }
+        if !args.only.topics_with_overrides {
+            shown
+                .partitions(&args.only, &live)
+                .for_each(|partition| println!("{}", shown.line(partition)));
+        }
+    }
+    Ok(())
+}
+
+async fn look_up(
+    cluster: &ClusterClient,
+    args: &TopicsArgs,
+    names: &[String],
+) -> Result<Vec<Shown>, ClientError> {
+    let topics =
+        cluster.describe_topics_in_pages(names, args.partition_size_limit_per_response).await?;
+    let mut configs = cluster.topic_configs(names).await?;
+    let mut moves = moves(cluster).await;
+    let shown = topics.into_iter().map(|topic| {
+        let configs = configs.remove(&topic.name).unwrap_or_default();
+        Shown { configs, min_isr: 1, moves: moves.remove(&topic.name).unwrap_or_default(), topic }
+    });
+    let mut shown: Vec<Shown> = shown.collect();
+    if args.only.under_min_isr_partitions || args.only.at_min_isr_partitions {
+        let all = cluster.effective_topic_configs(names).await?;
+        for shown in &mut shown {
+            let value =
+                all.get(&shown.topic.name).and_then(|configs| configs.get("min.insync.replicas"));
+            shown.min_isr = value.and_then(|value| value.parse().ok()).unwrap_or(1);
+        }
+    }
+    Ok(shown)
+}
+
+/// The reassignments of each topic, as far as they can be known. Operators describe topics also
+/// while there is no controller, and without the right to describe the cluster.
+async fn moves(cluster: &ClusterClient) -> BTreeMap<String, Vec<OngoingPartitionReassignment>> {
+    let request = ListPartitionReassignmentsRequest { topics: None, ..Default::default() };
+    let Ok(Ok(answer)) = tokio::time::timeout(CONTROLLER_LIMIT, cluster.call(&request)).await
+    else {
+        eprintln!("WARN: the controller does not answer, so reassignments are not shown");
+        return BTreeMap::new();
+    };
+    answer.topics.into_iter().map(|topic| (topic.name, topic.partitions)).collect()
+}
+
+impl Shown {
+    fn partitions(
+        &self,
+        only: &Only,
+        live: &[BrokerId],
+    ) -> impl Iterator<Item = &PartitionDescription> {
+        self.topic.partitions.iter().filter(move |partition| {
+            let in_sync = partition.isr.len();
+            only.partition_filter().is_none()
+                || only.under_replicated_partitions && in_sync < self.replication_factor(partition)
+                || only.unavailable_partitions
+                    && partition.leader.is_none_or(|id| !live.contains(&id))
+                || only.under_min_isr_partitions
+                    && (partition.leader.is_none() || in_sync < self.min_isr)
+                || only.at_min_isr_partitions && in_sync == self.min_isr
+        })
+    }
+
+    fn move_of(&self, partition: &PartitionDescription) -> Option<&OngoingPartitionReassignment> {
+        self.moves.iter().find(|moving| moving.partition_index == partition.index)
+    }
+
+    /// Replicas that a reassignment adds do not count yet (KIP-352).
+    fn replication_factor(&self, partition: &PartitionDescription) -> usize {
+        let adding = self.move_of(partition).map_or(&[][..], |moving| &moving.adding_replicas);
+        partition.replicas.iter().filter(|id| !adding.contains(&id.get())).count()
+    }
+
+    fn head(&self) -> String {
+        let mut configs = Vec::from_iter(&self.configs);
+        java::sort_as_hash_map_of(CONFIG_BUCKETS, &mut configs, |(name, _)| {
+            java::string_hash(name)
+        });
+        let TopicDescription { name, id, partitions, .. } = &self.topic;
+        format!(
+            "Topic: {name}\tTopicId: {id}\tPartitionCount: {}\tReplicationFactor: {}\tConfigs: {}",
+            partitions.len(),
+            partitions.first().map_or(0, |first| self.replication_factor(first)),
+            joined(configs.iter().map(|(name, value)| format!("{name}={value}"))),
+        )
+    }
+
+    fn line(&self, partition: &PartitionDescription) -> String {
+        let or_not_known =
+            |ids: &Option<Vec<BrokerId>>| ids.as_ref().map_or_else(|| "N/A".to_owned(), joined);
+        let moving = self.move_of(partition).map(|moving| {
+            let [adding, removing] =
+                [&moving.adding_replicas, &moving.removing_replicas].map(joined);
+            format!("\tAdding Replicas: {adding}\tRemoving Replicas: {removing}")
+        });
+        format!(
+            "\tTopic: {}\tPartition: {}\tLeader: {}\tReplicas: {}\tIsr: {}{}\tElr: {}\tLastKnownElr: {}",
+            self.topic.name,
+            partition.index,
+            partition.leader.map_or_else(|| "none".to_owned(), |leader| leader.to_string()),
+            joined(&partition.replicas),
+            joined(&partition.isr),
+            moving.unwrap_or_default(),
+            or_not_known(&partition.eligible),
+            or_not_known(&partition.last_known_eligible),
+        )
+    }
+
+    fn json(&self, only: &Only, live: &[BrokerId]) -> Value {
+        let ids = |ids: &[BrokerId]| ids.iter().map(|id| id.get()).collect::<Vec<_>>();
+        let partitions = self.partitions(only, live).map(|partition| {
+            json!({
+                "partition": partition.index,
+                "leader": partition.leader.map(BrokerId::get),
+                "leaderEpoch": partition.leader_epoch.get(),
+                "replicas": ids(&partition.replicas),
+                "isr": ids(&partition.isr),
+                "elr": partition.eligible.as_deref().map(ids),
+                "lastKnownElr": partition.last_known_eligible.as_deref().map(ids),
+                "addingReplicas": self.move_of(partition).map(|moving| &moving.adding_replicas),
+                "removingReplicas": self.move_of(partition).map(|moving| &moving.removing_replicas),
+            })
+        });
+        json!({
+            "topic": self.topic.name,
+            "topicId": self.topic.id.to_string(),
+            "internal": self.topic.is_internal,
+            "configs": self.configs,
+            "partitions": partitions.collect::<Vec<_>>(),
+        })
+    }
+}
+
+fn joined(items: impl IntoIterator<Item: ToString>) -> String {
+    Vec::from_iter(items.into_iter().map(|item| item.to_string())).join(",")
+}

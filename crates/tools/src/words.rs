@@ -1,0 +1,102 @@
+//! Reads command lines as leniently as Kafka's tools do: an option may be cut short or have one
+//! dash, and its value may begin with a dash.
+
+use std::ffi::OsString;
+
+use clap::{Arg, ArgMatches, Command};
+
+use crate::failure::Failure;
+
+/// Reads `words`, of which the first names the program.
+pub fn parse(grammar: Command, mut words: Vec<OsString>) -> Result<ArgMatches, clap::Error> {
+    let grammar = lenient(grammar);
+    double_single_dashes(&grammar, &mut words);
+    grammar.try_get_matches_from(words)
+}
+
+/// Prints help, the version or a mistake. A mistake ends with 1, as in Kafka's tools.
+pub fn failure(error: &clap::Error) -> Failure {
+    // If the terminal has gone too, nothing more can be said.
+    let _ = error.print();
+    Failure::silent(error.use_stderr().into())
+}
+
+/// Gives a command and all its subcommands the habits of Kafka's tools, and `--version`.
+pub fn lenient(command: Command) -> Command {
+    let has_version = command.get_arguments().any(|option| is_named(option, "version"));
+    let command = if has_version { command } else { command.version(env!("CARGO_PKG_VERSION")) };
+    // This is the old name of --bootstrap-server, except in tools where it selects brokers.
+    let has_broker_list = command.get_arguments().any(|option| is_named(option, "broker-list"));
+    command
+        .mut_args(|option| match option.get_long() {
+            Some("bootstrap-server") if !has_broker_list => option.alias("broker-list"),
+            _ => option,
+        })
+        .infer_long_args(true)
+        .max_term_width(100)
+        .mut_args(
+            |option| {
+                if takes_next_word(&option) { option.allow_hyphen_values(true) } else { option }
+            },
+        )
+        .mut_subcommands(lenient)
+}
+
+/// Whether an option has exactly one value, which is then the next word, even `-1`.
+fn takes_next_word(option: &Arg) -> bool {
+    !option.is_positional()
+        && option.get_action().takes_values()
+        && option.get_num_args().is_none_or(|count| count == 1.into())
+}
+
+fn is_named(option: &Arg, name: &str) -> bool {
+    option.get_long() == Some(name)
+        || option.get_all_aliases().is_some_and(|all| all.contains(&name))
+}
+
+/// Turns `-topic` into `--topic`.
+fn double_single_dashes(mut command: &Command, words: &mut [OsString]) {
+    let mut words = words.iter_mut().skip(1);
+    while let Some(word) = words.next() {
+        let Some(text) = word.to_str().filter(|text| text.starts_with('-')) else {
+            command = command.find_subcommand(&*word).unwrap_or(command);
+            continue;
+        };
+        let bare = text.trim_start_matches('-');
+        let name = bare.split_once('=').map_or(bare, |(name, _)| name);
+        if let Some(option) = command.get_arguments().find(|option| is_named(option, name)) {
+            if name == bare && takes_next_word(option) {
+                words.next();
+            }
+            *word = format!("--{bare}").into();
+        }
+    }
+}
+
+/// The arguments of one verb, from words with blanks between them.
+#[cfg(test)]
+pub fn parse_args<T: clap::Args>(line: &str) -> T {
+    let words = ["verb"].into_iter().chain(line.split_whitespace()).map(OsString::from);
+    let matches = parse(T::augment_args(Command::new("verb")), words.collect());
+    T::from_arg_matches(&matches.unwrap_or_else(|error| panic!("{line}: {error}"))).unwrap()
+}
+
+#[cfg(test)]
+mod tests {
+    #[derive(clap::Args)]
+    struct Options {
+        #[arg(long)]
+        topic: String,
+        #[arg(long, num_args = 1..)]
+        several: Vec<String>,
+    }
+
+    #[test]
+    fn one_dash_begins_an_option_except_in_a_value() {
+        for line in ["-several a b -topic -several", "--sev a b -topic=-several"] {
+            let options: Options = super::parse_args(line);
+            assert_eq!(options.topic, "-several");
+            assert_eq!(options.several, ["a", "b"]);
+        }
+    }
+}
