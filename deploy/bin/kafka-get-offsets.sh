@@ -1,2 +1,1 @@
-#!/usr/bin/env bash
-exec "$(dirname "$(readlink -f "$0")")/millrace-run" get-offsets "$@"
+millrace-run

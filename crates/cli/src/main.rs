@@ -3,52 +3,38 @@
 
 #![allow(clippy::print_stdout, reason = "what a command prints is what it is for")]
 
-mod api_versions;
 mod bench;
-mod connect;
-mod consume;
+mod completion;
 mod dev;
-mod explanation;
-mod failure;
+mod entrypoint;
 mod format;
-mod get_offsets;
-mod groups;
 mod health;
+mod links;
 mod memory;
 mod node_config;
-mod produce;
-mod properties;
 mod property;
-mod quorum;
 mod random_uuid;
-mod records;
 mod security;
 mod start;
-mod topic_filter;
-mod topics;
-mod txn;
-mod wait_notice;
+mod stock;
+mod stop;
+mod storage;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
-use futures::future::LocalBoxFuture;
-
-use crate::failure::Failure;
+use millrace_offline::{dump_log, shell};
+use millrace_tools::failure::Failure;
+use millrace_tools::output::Output;
+use millrace_tools::{Tool, block_on, connect, words};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// A Kafka-compatible event-streaming cluster in one binary.
 #[derive(Parser, Debug)]
-#[command(
-    name = "millrace",
-    version,
-    propagate_version = true,
-    max_term_width = 100,
-    infer_long_args = true
-)]
+#[command(name = "millrace")]
 struct Millrace {
     #[command(subcommand)]
     command: Command,
@@ -58,38 +44,32 @@ struct Millrace {
 enum Command {
     /// Start a node: a broker, a controller, or both
     Start(start::StartArgs),
+    /// Stop nodes of this user on this machine
+    Stop(stop::StopArgs),
     /// Prepare the directories of a node
     Format(format::FormatArgs),
+    /// Prepare or examine the directories of a node
+    Storage(storage::StorageArgs),
+    /// Print and check the files of a partition or of the metadata log
+    DumpLog(dump_log::DumpLogArgs),
+    /// Browse the cluster's metadata on this node's disk
+    MetadataShell(shell::ShellArgs),
     /// Print an id for a new cluster
-    RandomUuid,
+    RandomUuid(Output),
     /// Start a cluster on this machine, for development
     Dev(dev::DevArgs),
-    /// Create, list, describe, alter or delete topics
-    Topics(topics::TopicsArgs),
-    /// Write lines of standard input to a topic
-    Produce(produce::ProduceArgs),
-    /// Print the records of a topic
-    Consume(consume::ConsumeArgs),
-    /// List, describe or delete groups of consumers, or move their offsets
-    Groups(groups::GroupsArgs),
-    /// List groups of all kinds
-    AllGroups(groups::AllGroupsArgs),
-    /// Print the offsets of partitions
-    GetOffsets(get_offsets::GetOffsetsArgs),
-    /// Delete the oldest records of partitions
-    Records(records::RecordsArgs),
-    /// Print which API versions each broker speaks
-    ApiVersions(api_versions::ApiVersionsArgs),
-    /// Show the metadata quorum
-    Quorum(quorum::QuorumArgs),
+    #[command(flatten)]
+    Tool(Tool),
     /// Find out why a client is let in or refused
     Security(security::SecurityArgs),
-    /// Explain what holds a transaction or a partition back
-    Txn(txn::TxnArgs),
     /// Ask a broker on this machine whether it is ready
     Health(health::HealthArgs),
     /// Measure a cluster, or the disk below it
     Bench(bench::BenchArgs),
+    /// Create links with the names of Kafka's tools
+    Links(links::LinksArgs),
+    /// Print a script that completes commands in a shell
+    Completion(completion::CompletionArgs),
     /// Print a value of a properties file, for scripts
     #[command(hide = true)]
     Property(property::PropertyArgs),
@@ -98,69 +78,47 @@ enum Command {
 fn main() -> ExitCode {
     end_when_output_is_closed();
     connect::choose_kerberos_configuration();
-    let millrace = match parse(std::env::args_os()) {
-        Ok(millrace) => millrace,
-        Err(error) => {
-            // Help and version are no errors; a wrong option ends with 1, as in the stock tools.
-            let exit_code = if error.use_stderr() { 1 } else { 0 };
-            // If the terminal has gone too, nothing more can be said.
-            let _ = error.print();
-            return ExitCode::from(exit_code);
-        }
-    };
-    match run(millrace.command) {
+    match parse_and_run(std::env::args_os().collect()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
-            eprintln!("{failure}");
+            if !failure.message.is_empty() {
+                eprintln!("{failure}");
+            }
             ExitCode::from(failure.exit_code)
         }
     }
 }
 
-fn parse(words: impl Iterator<Item = OsString>) -> Result<Millrace, clap::Error> {
-    let mut command = take_values_with_a_dash(Millrace::command());
-    let mut matches = command.try_get_matches_from_mut(words)?;
-    Millrace::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut command))
-}
-
-/// Lets every option that needs a value take the next word as it is, `-1` too, as Kafka's tools do.
-fn take_values_with_a_dash(command: clap::Command) -> clap::Command {
-    let command = command.mut_args(|argument| {
-        let needs_value = argument.get_action().takes_values()
-            && argument.get_num_args().is_none_or(|count| count.min_values() > 0);
-        let is_option = !argument.is_positional();
-        if needs_value && is_option { argument.allow_hyphen_values(true) } else { argument }
-    });
-    command.mut_subcommands(take_values_with_a_dash)
+/// Runs a command line, whose first word is `millrace` or the name of one of Kafka's tools.
+fn parse_and_run(words: Vec<OsString>) -> Result<(), Failure> {
+    let grammar = Millrace::command();
+    entrypoint::enter(&words, &grammar)?;
+    let mut matches = match stock::Call::of(&words)? {
+        Some(call) if call.needs_launch() => return call.launch(),
+        Some(call) => call.parse(grammar)?,
+        None => words::parse(grammar, words).map_err(|error| words::failure(&error))?,
+    };
+    run(Command::from_arg_matches_mut(&mut matches).map_err(|error| words::failure(&error))?)
 }
 
 fn run(command: Command) -> Result<(), Failure> {
-    let work: LocalBoxFuture<'_, Result<(), Failure>> = match command {
-        // These have runtimes of their own.
-        Command::Start(args) => return start::run(&args),
-        Command::Bench(args) => return bench::run(args),
-        Command::Format(args) => Box::pin(async { format::run(args) }),
-        Command::RandomUuid => Box::pin(async { random_uuid::run() }),
-        Command::Dev(args) => Box::pin(dev::run(args)),
-        Command::Topics(args) => Box::pin(topics::run(args)),
-        Command::Produce(args) => Box::pin(produce::run(args)),
-        Command::Consume(args) => Box::pin(consume::run(args)),
-        Command::Groups(args) => Box::pin(groups::run(args)),
-        Command::AllGroups(args) => Box::pin(groups::run_all(args)),
-        Command::GetOffsets(args) => Box::pin(get_offsets::run(args)),
-        Command::Records(args) => Box::pin(records::run(args)),
-        Command::ApiVersions(args) => Box::pin(api_versions::run(args)),
-        Command::Quorum(args) => Box::pin(quorum::run(args)),
-        Command::Security(args) => Box::pin(security::run(args)),
-        Command::Txn(args) => Box::pin(txn::run(args)),
-        Command::Health(args) => Box::pin(health::run(args)),
-        Command::Property(args) => Box::pin(async move { property::run(&args) }),
-    };
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let done = runtime.block_on(work);
-    // A read of standard input may never end; nothing that matters is left to do.
-    runtime.shutdown_background();
-    done
+    match command {
+        Command::Start(args) => start::run(&args),
+        Command::Stop(args) => stop::run(&args),
+        Command::Format(args) => block_on(Box::pin(async { format::run(args) })),
+        Command::RandomUuid(output) => random_uuid::run(output),
+        Command::Dev(args) => block_on(Box::pin(dev::run(args))),
+        Command::Storage(args) => block_on(Box::pin(storage::run(args))),
+        Command::DumpLog(args) => dump_log::run(&args),
+        Command::MetadataShell(args) => shell::run(&args),
+        Command::Tool(tool) => tool.run(),
+        Command::Security(args) => block_on(Box::pin(security::run(args))),
+        Command::Health(args) => block_on(Box::pin(health::run(args))),
+        Command::Bench(args) => bench::run(args),
+        Command::Links(args) => links::run(&args),
+        Command::Completion(args) => completion::run(&args, Millrace::command()),
+        Command::Property(args) => property::run(&args),
+    }
 }
 
 /// Ends the command without a message when the reader of its output stops, as `head` does.
@@ -183,7 +141,7 @@ mod tests {
     fn check_command(command: &clap::Command, path: &str) {
         for argument in command.get_arguments().filter(|argument| !argument.is_positional()) {
             let needs_value = argument.get_action().takes_values()
-                && argument.get_num_args().is_some_and(|count| count.min_values() > 0);
+                && argument.get_num_args().is_some_and(|count| count == 1.into());
             let name = argument.get_id();
             assert_eq!(argument.is_allow_hyphen_values_set(), needs_value, "{path} --{name}");
         }
@@ -194,7 +152,7 @@ mod tests {
 
     #[test]
     fn every_option_with_a_value_takes_one_that_begins_with_a_dash() {
-        let mut command = take_values_with_a_dash(Millrace::command());
+        let mut command = words::lenient(Millrace::command());
         command.build();
         check_command(&command, "millrace");
     }
@@ -211,7 +169,8 @@ mod tests {
             // Kafka's tools take the beginning of a name, too.
             "millrace topics --bootstrap localhost:9092 --list",
         ] {
-            let parsed = parse(line.split(' ').map(OsString::from));
+            let words = line.split(' ').map(OsString::from).collect();
+            let parsed = words::parse(Millrace::command(), words);
             assert!(parsed.is_ok(), "{line}: {}", parsed.unwrap_err());
         }
     }

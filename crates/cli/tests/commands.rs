@@ -3,7 +3,9 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod commands {
+    mod files;
     mod secured;
+    mod stock_names;
     mod transactions;
 }
 
@@ -212,6 +214,8 @@ fn console_commands_obey_options_and_properties() {
     assert_eq!(plan, "\"a,b\",t,0,2\nother,t,0,2\n\n");
     let saved = format!("\u{feff}{}", plan.replace('\n', "\r\n"));
     fs::write(node.folder.path().join("plan.csv"), saved).unwrap();
+    let wrong = format!("printf 'typo,t,0,1\\nother,T,0,1' | {reset} --from-file /dev/stdin");
+    node.check(&wrong, 0, &["group \"typo\" are skipped", "ERROR topic \"T\""]);
     node.expect(&format!("{reset} --from-file plan.csv --execute"));
     assert_eq!(
         node.expect(&format!("{consume} --group 'a,b' --max-messages 3")).lines().count(),
@@ -276,7 +280,7 @@ fn records_that_are_not_there_are_deleted_at_once() {
     node.expect("seq 5 | millrace produce --bootstrap-server $SERVER --topic t");
     assert_eq!(delete("t", 3), "partition: t-0\tlow_watermark: 3");
     assert_eq!(delete("t", 1), "partition: t-0\tlow_watermark: 3");
-    assert!(delete("missing", 0).contains("UNKNOWN_TOPIC_OR_PARTITION"));
+    assert!(delete("missing", 0).contains("UnknownTopicOrPartitionException"));
 }
 
 #[test]

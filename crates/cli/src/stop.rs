@@ -1,0 +1,75 @@
+//! `millrace stop`: asks nodes on this machine to hand over and end, as `kafka-server-stop.sh` does.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use clap::Args;
+use millrace_tools::failure::Failure;
+use millrace_tools::output::Output;
+use millrace_tools::properties::GivenProperties;
+use rustix::process::{Pid, Signal, geteuid, kill_process};
+use serde_json::json;
+
+/// Send SIGTERM to the nodes of this user on this machine.
+#[derive(Args, Debug)]
+pub struct StopArgs {
+    /// Only nodes that have this role in their properties file: broker or controller
+    #[arg(long, value_name = "ROLE")]
+    process_role: Option<String>,
+    /// Only the node that has this id in its properties file
+    #[arg(long, value_name = "ID")]
+    node_id: Option<String>,
+    #[command(flatten)]
+    output: Output,
+}
+
+/// Runs the command. It does not wait for the nodes to end.
+pub fn run(args: &StopArgs) -> Result<(), Failure> {
+    let mut stopped = Vec::new();
+    for process in fs::read_dir("/proc")?.flatten() {
+        let pid = process.file_name().to_str().and_then(|name| Pid::from_raw(name.parse().ok()?));
+        if let Some(pid) = pid
+            && node_properties(&process.path()).is_some_and(|node| args.selects(&node))
+            && kill_process(pid, Signal::TERM).is_ok()
+        {
+            stopped.push(pid.as_raw_nonzero().get());
+        }
+    }
+    if stopped.is_empty() {
+        return Err(args.output.fail("No kafka server to stop"));
+    }
+    args.output.json(&json!({"processes": stopped}));
+    Ok(())
+}
+
+impl StopArgs {
+    fn selects(&self, node: &GivenProperties) -> bool {
+        let has = |name, wanted: &str| {
+            node.peek(name).is_some_and(|list| list.split(',').any(|item| item.trim() == wanted))
+        };
+        self.node_id.as_ref().is_none_or(|id| has("node.id", id))
+            && self
+                .process_role
+                .iter()
+                .flat_map(|roles| roles.split(','))
+                .all(|role| has("process.roles", role))
+    }
+}
+
+/// The properties in the file and the overrides of a process, if it is a node of this user.
+fn node_properties(process: &Path) -> Option<GivenProperties> {
+    let read = |name| fs::read_to_string(process.join(name)).ok();
+    if process.metadata().ok()?.uid() != geteuid().as_raw() || read("comm")? != "millrace\n" {
+        return None;
+    }
+    let line = read("cmdline")?;
+    let mut words = line.split_terminator('\0');
+    if words.nth(1)? != "start" {
+        return None;
+    }
+    let words = words.map(|word| word.trim_start_matches("--override=").to_owned());
+    let (overrides, files): (Vec<_>, Vec<_>) = words.partition(|word| word.contains('='));
+    let file = files.iter().map(|word| process.join("cwd").join(word)).find(|path| path.is_file());
+    Some(GivenProperties::read(file.as_ref()).unwrap_or_default().with_arguments(&overrides))
+}
