@@ -26,6 +26,25 @@ pub const CASES: &[Case] = &[
     ("verifiable_producer_is_satisfied", verifiable_producer),
 ];
 
+/// The cases that have a golden file.
+pub const TRANSCRIBED: &[Case] = &[CASES[0]];
+
+/// A console tool that only prepares a case: ours, which starts quickly, except at stock brokers.
+pub fn quick(bench: &Bench, tool: &str, topic: &str) -> Command {
+    let command =
+        if bench.cluster.system().is_millrace() { Bench::own_command } else { Bench::own_jvm };
+    command(bench, tool, &["--bootstrap-server", &bench.bootstrap(), "--topic", topic])
+}
+
+/// Makes a topic of one partition with ten records, as old as this minute.
+pub fn fill(bench: &Bench, topic: &str) {
+    bench.make_topic(topic, vec![vec![1, 2, 3]], Vec::new());
+    let input = bench.cluster.folder().join("records");
+    let lines: String = (0..10).map(|number| format!("record {number}\n")).collect();
+    fs::write(&input, lines).expect("it can be written");
+    piped(quick(bench, "kafka-console-producer.sh", topic), &input, Path::new("/dev/null"));
+}
+
 /// Runs a tool in its own JVM with this standard input; its standard output.
 fn piped(mut command: Command, input: &Path, output: &Path) {
     let open = |path: &Path| File::open(path).expect("the input is there");

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use millrace_testkit::{Cluster, system};
 
+use crate::gist::gist;
 use crate::tools::Printed;
 
 /// The golden files, for one cluster.
@@ -13,6 +14,8 @@ pub struct Golden {
     /// What stands in this cluster's output, and what is written instead.
     names: Vec<(String, String)>,
     write: bool,
+    /// The part of a text that must be the same.
+    compared: fn(&str) -> String,
 }
 
 impl Golden {
@@ -27,8 +30,12 @@ impl Golden {
             names.push((format!(":{}", node.client_port()), format!(":<port-{id}>")));
             names.push((node.data().display().to_string(), format!("<data-{id}>")));
         }
-        let write = std::env::var("MILLRACE_TEST_GOLDEN").is_ok_and(|what| what == "write");
-        Golden { names, write }
+        Golden { names, write: is_written(), compared: str::to_owned }
+    }
+
+    /// Leaves out what only a JVM prints, from now on.
+    pub fn compare_gist(&mut self) {
+        self.compared = gist;
     }
 
     /// Whether the golden files are being written.
@@ -38,7 +45,7 @@ impl Golden {
 
     /// Whether this is what stock Kafka printed.
     pub fn agrees(&self, case: &str, command: &str, printed: &Printed) -> bool {
-        fs::read_to_string(path(case)).is_ok_and(|golden| golden == self.text(command, printed))
+        self.read(case).is_ok_and(|golden| golden == (self.compared)(&self.text(command, printed)))
     }
 
     /// Compares with the golden file of the case, or writes it.
@@ -51,7 +58,7 @@ impl Golden {
 
     /// Whether the golden file of the case begins with this text.
     pub fn begins(&self, case: &str, text: &str) -> bool {
-        fs::read_to_string(path(case)).is_ok_and(|golden| golden.starts_with(text))
+        self.read(case).is_ok_and(|golden| golden.starts_with(&(self.compared)(text)))
     }
 
     /// The same as [`Golden::check`] for the whole text of the file.
@@ -63,32 +70,26 @@ impl Golden {
             fs::write(&path, text).expect("the tree is ours");
             return;
         }
-        let expected = fs::read_to_string(&path).unwrap_or_else(|error| {
+        let text = (self.compared)(text);
+        let expected = self.read(case).unwrap_or_else(|error| {
             panic!("{}: {error}; `tests/run golden` writes it", path.display())
         });
         assert!(
             text == expected,
             "{case}: stock Kafka prints something else\n{}",
-            difference(&expected, text)
+            difference(&expected, &text)
         );
     }
 
-    /// Compares only what was printed on standard output: for tools of our own.
-    ///
-    /// # Panics
-    /// When it differs.
-    pub fn check_output(&self, case: &str, output: &str) {
-        let golden = fs::read_to_string(path(case)).expect("the stock tool was compared before");
-        let printed = golden.split_once('\n').and_then(|(_, rest)| rest.split_once('\n'));
-        let (_, printed) = printed.expect("a command and a status come first");
-        let (expected, _) =
-            printed.split_once("-- standard error\n").expect("both streams are there");
-        let found = self.alike(output);
-        assert!(
-            found == expected,
-            "{case}: our own tool prints something else\n{}",
-            difference(expected, &found)
-        );
+    /// How what our command printed differs from what Kafka's printed, if it does.
+    pub fn mismatch(&self, command: &str, stock: &Printed, own: &Printed) -> Option<String> {
+        let [stock, own] = [stock, own].map(|printed| gist(&self.text(command, printed)));
+        (stock != own)
+            .then(|| format!("{command}: - Kafka's tool, + ours\n{}", difference(&stock, &own)))
+    }
+
+    fn read(&self, case: &str) -> std::io::Result<String> {
+        fs::read_to_string(path(case)).map(|text| (self.compared)(&text))
     }
 
     fn text(&self, command: &str, printed: &Printed) -> String {
@@ -109,6 +110,11 @@ impl Golden {
         let lines = lines.map(|line| without_uuids(line.trim_end()));
         lines.map(|line| line + "\n").collect()
     }
+}
+
+/// Whether this run writes the golden files.
+pub fn is_written() -> bool {
+    std::env::var("MILLRACE_TEST_GOLDEN").is_ok_and(|what| what == "write")
 }
 
 fn path(case: &str) -> PathBuf {

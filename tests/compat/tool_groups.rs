@@ -1,15 +1,12 @@
-//! `kafka-consumer-groups.sh` and our own `millrace groups`: describe, move, delete; and Kafka's
+//! `kafka-consumer-groups.sh`: describe, move, delete; and Kafka's
 //! tools over the records of `__consumer_offsets`.
 
 use std::fs;
-use std::io::Write;
-use std::process::{Command, Stdio};
-
-use millrace_testkit::process::{ended_within, output_within};
-use millrace_testkit::system::{self, System};
+use std::process::Stdio;
 
 use crate::Case;
-use crate::bench::{Bench, MINUTE, finish};
+use crate::bench::{Bench, MINUTE};
+use crate::console::fill;
 
 const TOOL: &str = "kafka-consumer-groups.sh";
 
@@ -21,45 +18,8 @@ pub const CASES: &[Case] = &[
     ("kafkas_tools_read_the_offsets_topic", offsets_topic),
 ];
 
-/// Our own tool; none where stock Kafka is what is looked at.
-fn own(bench: &Bench, arguments: &str) -> Option<Command> {
-    let System::Millrace { binary } = bench.cluster.system() else {
-        return None;
-    };
-    let mut command = Command::new(system::top().join("deploy/bin").join(TOOL));
-    command
-        .env("MILLRACE_BIN", binary)
-        .args(["--bootstrap-server", &bench.bootstrap()])
-        .args(arguments.split(' '));
-    Some(command)
-}
-
-/// Runs the stock tool, and our own with the same arguments: both must print what stock Kafka's
-/// tool prints against stock Kafka.
 fn same(bench: &mut Bench, case: &str, arguments: &str) {
     bench.same(&format!("groups-{case}"), TOOL, arguments);
-    let Some(command) = own(bench, arguments) else {
-        return;
-    };
-    let output = output_within(command, 2 * MINUTE);
-    let printed = String::from_utf8_lossy(&output.stdout).into_owned();
-    bench.same_output(&format!("groups-{case}"), &printed);
-}
-
-/// A topic of one partition with ten records, as old as this minute.
-fn fill(bench: &mut Bench, topic: &str) {
-    bench.make_topic(topic, vec![vec![1, 2, 3]], Vec::new());
-    let bootstrap = bench.bootstrap();
-    let arguments = ["--bootstrap-server", &bootstrap, "--topic", topic];
-    let mut producer = bench.own_jvm("kafka-console-producer.sh", &arguments);
-    let mut child = producer.stdin(Stdio::piped()).spawn().expect("the kit can be run");
-    let mut lines = child.stdin.take().expect("it is piped");
-    for number in 0..10 {
-        writeln!(lines, "record {number}").expect("it reads");
-    }
-    drop(lines);
-    let status = ended_within(child, &format!("{producer:?}"), 2 * MINUTE);
-    assert!(status.success(), "{producer:?} ended with {status}");
 }
 
 fn moves_and_describes(bench: &mut Bench) {
@@ -80,10 +40,7 @@ fn moves_and_describes(bench: &mut Bench) {
         ("to-datetime-future", "--to-datetime 2100-01-01T00:00:00.000"),
         ("export", "--to-latest --export"),
     ] {
-        let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-            same(bench, &format!("reset-{case}"), &format!("{reset} {way}"));
-        }));
-        assert!(outcome.is_ok(), "reset-offsets {way}");
+        same(bench, &format!("reset-{case}"), &format!("{reset} {way}"));
     }
     let from_file =
         format!("--reset-offsets --group mover --dry-run --from-file {}", file.path().display());
@@ -111,8 +68,7 @@ fn moves_and_describes(bench: &mut Bench) {
     assert!(listed.output.contains("mover"), "{}", listed.output);
 }
 
-/// All ways to move a group's offset, done by the stock tool and by our own, and looked at
-/// afterwards; each begins at offset 4 of ten.
+/// All ways to move a group's offset, looked at afterwards; each begins at offset 4 of ten.
 fn moves_for_real(bench: &mut Bench) {
     fill(bench, "really");
     let folder = tempfile::tempdir().expect("a temporary directory");
@@ -120,47 +76,37 @@ fn moves_for_real(bench: &mut Bench) {
     fs::write(&plan, "really,0,7\n").expect("it can be written");
     let group = "--reset-offsets --group real-mover";
     let to_four = format!("{group} --topic really --to-offset 4 --execute");
-    for by_own in [false, true] {
-        let mut run = |arguments: &str| match (by_own, own(bench, arguments)) {
-            (true, Some(command)) => Some(finish(command, MINUTE)),
-            (true, None) => None,
-            (false, _) => Some(bench.run(TOOL, arguments).expect_success().output),
+    let mut run = |arguments: &str| bench.run(TOOL, arguments).expect_success().output;
+    for (way, expected) in [
+        ("--topic really --to-earliest", 0),
+        ("--topic really:0 --to-latest", 10),
+        ("--all-topics --to-current", 4),
+        ("--topic really --to-offset 3", 3),
+        ("--topic really --shift-by -2", 2),
+        ("--topic really --shift-by 100", 10),
+        ("--topic really --by-duration P1D", 0),
+        ("--topic really --to-datetime 2000-01-01T00:00:00.000", 0),
+        (&format!("--from-file {}", plan.display()), 7),
+    ] {
+        run(&to_four);
+        run(&format!("{group} {way} --dry-run"));
+        let committed = |said: String| {
+            let row = said.lines().find(|line| line.contains(" really "));
+            let cell = row.and_then(|row| row.split_whitespace().nth(3)?.parse::<i64>().ok());
+            cell.unwrap_or_else(|| panic!("no offset in {said}"))
         };
-        for (way, expected) in [
-            ("--topic really --to-earliest", 0),
-            ("--topic really:0 --to-latest", 10),
-            ("--all-topics --to-current", 4),
-            ("--topic really --to-offset 3", 3),
-            ("--topic really --shift-by -2", 2),
-            ("--topic really --shift-by 100", 10),
-            ("--topic really --by-duration P1D", 0),
-            ("--topic really --to-datetime 2000-01-01T00:00:00.000", 0),
-            (&format!("--from-file {}", plan.display()), 7),
-        ] {
-            let Some(_) = run(&to_four) else {
-                return;
-            };
-            run(&format!("{group} {way} --dry-run"));
-            let committed = |said: String| {
-                let row = said.lines().find(|line| line.contains(" really "));
-                let cell = row.and_then(|row| row.split_whitespace().nth(3)?.parse::<i64>().ok());
-                cell.unwrap_or_else(|| panic!("no offset in {said}"))
-            };
-            let describe = "--describe --group real-mover";
-            let before = run(describe).map(committed);
-            assert_eq!(before, Some(4), "{way} only dry: by our own tool: {by_own}");
-            run(&format!("{group} {way} --execute"));
-            let after = run(describe).map(committed);
-            assert_eq!(after, Some(expected), "{way}, by our own tool: {by_own}");
-        }
-        // What one run exports another takes back.
-        let way = "--topic really --to-offset 6 --export --dry-run";
-        let lines = run(&format!("{group} {way}")).unwrap_or_default();
-        fs::write(&exported, lines.trim_start()).expect("it can be written");
-        let from = format!("{group} --from-file {} --execute", exported.display());
-        let said = run(&from).unwrap_or_default();
-        assert!(said.contains(" 6"), "{lines}\n{said}");
+        let describe = "--describe --group real-mover";
+        assert_eq!(committed(run(describe)), 4, "{way} only dry");
+        run(&format!("{group} {way} --execute"));
+        assert_eq!(committed(run(describe)), expected, "{way}");
     }
+    // What one run exports another takes back.
+    let way = "--topic really --to-offset 6 --export --dry-run";
+    let lines = run(&format!("{group} {way}"));
+    fs::write(&exported, lines.trim_start()).expect("it can be written");
+    let from = format!("{group} --from-file {} --execute", exported.display());
+    let said = run(&from);
+    assert!(said.contains(" 6"), "{lines}\n{said}");
 }
 
 /// A group with a member, by both protocols: what is shown of it, but for the member's id.
@@ -212,6 +158,14 @@ fn live_groups(bench: &mut Bench) {
         assert!(refused.output.contains("is inactive"), "{}", refused.output);
         let refused = bench.run(TOOL, &format!("--delete --group {group}"));
         assert!(refused.output.contains("GroupNotEmptyException"), "{}", refused.output);
+        let questions = [
+            "--describe --verbose",
+            "--describe --members --verbose",
+            "--describe --state --verbose",
+            "--delete",
+            "--delete-offsets --topic live",
+        ];
+        bench.both_each(TOOL, &questions.map(|question| format!("{question} --group {group}")));
         consumer.terminate(MINUTE);
     }
 }
@@ -233,18 +187,13 @@ fn deletes(bench: &mut Bench) {
     ] {
         bench.same(&format!("groups-{case}"), TOOL, arguments);
     }
-    // Each is deleted once: by the stock tool, and by our own.
     bench.same("groups-delete", TOOL, "--delete --group deleted-two");
-    if let Some(command) = own(bench, "--delete --group deleted-one") {
-        let said = finish(command, MINUTE);
-        assert!(said.contains("was successful"), "{said}");
-    }
 }
 
 fn offsets_topic(bench: &mut Bench) {
     fill(bench, "decoded");
     let read = "--topic decoded --from-beginning --group decoder --max-messages 10 \
-                --timeout-ms 60000";
+                --timeout-ms 60000 --command-property group.protocol=classic";
     bench.run("kafka-console-consumer.sh", read).expect_success();
     for (formatter, words) in [
         ("OffsetsMessageFormatter", "\"group\":\"decoder\",\"topic\":\"decoded\""),
@@ -256,6 +205,20 @@ fn offsets_topic(bench: &mut Bench) {
         );
         let printed = bench.run("kafka-console-consumer.sh", &arguments);
         assert!(printed.output.contains(words), "{}{}", printed.output, printed.errors);
+        if bench.cluster.system().is_millrace() && !bench.uses_own_tools() {
+            let mut own =
+                crate::console::quick(bench, "kafka-console-consumer.sh", "__consumer_offsets");
+            own.args(["--from-beginning", "--formatter", formatter]);
+            let own =
+                millrace_testkit::Process::start(own, &bench.cluster.folder().join(formatter));
+            // Partitions come in any order, and no line end separates the records.
+            let records = printed.output.split("{\"key\":").filter(|record| record.contains(words));
+            millrace_testkit::wait::until("our formatter to print the same", MINUTE, || {
+                let own = own.output();
+                let missing = records.clone().find(|record| !own.contains(record));
+                missing.map_or(Ok(()), |record| Err(format!("no {record} in {own:.3000}")))
+            });
+        }
     }
     let id = bench.cluster.ids()[0];
     let data = bench.cluster.node(id).data().to_owned();

@@ -1,6 +1,8 @@
-//! The stock tools: one JVM that runs them one after the other (`java/ToolServer.java`).
+//! The stock tools: one JVM that runs them one after the other (`java/ToolServer.java`). And
+//! ours under the same names.
 
 use std::io::{BufRead, BufReader, Write};
+use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::LazyLock;
@@ -8,7 +10,7 @@ use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
 use millrace_testkit::process::output_within;
-use millrace_testkit::system;
+use millrace_testkit::system::{self, System};
 
 use crate::golden::base64;
 
@@ -33,6 +35,14 @@ pub struct Printed {
 }
 
 impl Printed {
+    /// Runs a command to its end.
+    pub fn by(command: Command) -> Printed {
+        let ended = output_within(command, LIMIT);
+        let [output, errors] =
+            [ended.stdout, ended.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
+        Printed { status: ended.status.code().unwrap_or(-1), output, errors }
+    }
+
     /// The same, wanting status 0.
     pub fn expect_success(self) -> Printed {
         assert_eq!(self.status, 0, "{}{}", self.output, self.errors);
@@ -65,23 +75,66 @@ pub fn class_of(tool: &str) -> &'static str {
         "kafka-acls.sh" => "org.apache.kafka.tools.AclCommand",
         "kafka-delegation-tokens.sh" => "org.apache.kafka.tools.DelegationTokenCommand",
         "kafka-transactions.sh" => "org.apache.kafka.tools.TransactionsCommand",
+        "kafka-client-metrics.sh" => "org.apache.kafka.tools.ClientMetricsCommand",
+        "kafka-consumer-perf-test.sh" => "org.apache.kafka.tools.ConsumerPerformance",
+        "kafka-delete-records.sh" => "org.apache.kafka.tools.DeleteRecordsCommand",
+        "kafka-e2e-latency.sh" => "org.apache.kafka.tools.EndToEndLatency",
+        "kafka-metadata-shell.sh" => "org.apache.kafka.shell.MetadataShell",
+        "kafka-replica-verification.sh" => "org.apache.kafka.tools.ReplicaVerificationTool",
+        "kafka-storage.sh" => "kafka.tools.StorageTool",
+        "kafka-streams-application-reset.sh" => "org.apache.kafka.tools.StreamsResetter",
+        "kafka-verifiable-consumer.sh" => "org.apache.kafka.tools.VerifiableConsumer",
         other => panic!("no class known for {other}"),
     }
 }
 
-/// The JVM.
+/// Our binary under the stock name of a tool.
+pub fn own_command(tool: &str, arguments: &[&str]) -> Command {
+    let System::Millrace { binary } = System::millrace() else { unreachable!("it is Millrace") };
+    let mut command = Command::new(binary);
+    command.arg0(tool).args(arguments.iter().filter(|argument| !argument.is_empty()));
+    command
+}
+
+/// The tools that a list of cases uses. The JVM starts at its first use.
+#[derive(Default)]
 pub struct Tools {
+    /// Whether a stock name stands for our binary.
+    pub are_own: bool,
+    jvm: Option<Jvm>,
+}
+
+impl Tools {
+    /// Runs a tool to its end.
+    ///
+    /// # Panics
+    /// When it takes too long.
+    pub fn run(&mut self, tool: &str, arguments: &[&str]) -> Printed {
+        if self.are_own {
+            Printed::by(own_command(tool, arguments))
+        } else {
+            self.run_class(class_of(tool), arguments)
+        }
+    }
+
+    /// The same for any class with a `main`.
+    pub fn run_class(&mut self, class: &str, arguments: &[&str]) -> Printed {
+        self.jvm.get_or_insert_with(Jvm::start).run(class, arguments)
+    }
+}
+
+struct Jvm {
     child: Child,
     requests: ChildStdin,
     answers: Receiver<String>,
 }
 
-impl Tools {
+impl Jvm {
     /// Compiles the server and starts it.
     ///
     /// # Panics
     /// When there is no JDK or no kit; tests/run sets both up.
-    pub fn start() -> Tools {
+    fn start() -> Jvm {
         let mut child = Command::new(system::kit().join("run-class"))
             .arg("ToolServer")
             .env("CLASSPATH", &*CLASSES)
@@ -100,19 +153,10 @@ impl Tools {
                 }
             }
         });
-        Tools { child, requests, answers }
+        Jvm { child, requests, answers }
     }
 
-    /// Runs a tool to its end.
-    ///
-    /// # Panics
-    /// When it takes too long.
-    pub fn run(&mut self, tool: &str, arguments: &[&str]) -> Printed {
-        self.run_class(class_of(tool), arguments)
-    }
-
-    /// The same for any class with a `main`.
-    pub fn run_class(&mut self, class: &str, arguments: &[&str]) -> Printed {
+    fn run(&mut self, class: &str, arguments: &[&str]) -> Printed {
         let mut request = class.to_owned();
         for argument in arguments.iter().filter(|argument| !argument.is_empty()) {
             request += &format!(" ={}", base64::encode(argument.as_bytes()));
@@ -135,7 +179,7 @@ impl Tools {
     }
 }
 
-impl Drop for Tools {
+impl Drop for Jvm {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();

@@ -1,4 +1,4 @@
-//! Many commands at the secured node with one golden file, which reads like a terminal.
+//! Many commands with one golden file, which reads like a terminal.
 
 use std::time::{Duration, Instant};
 
@@ -22,11 +22,13 @@ pub struct Transcript<'a> {
 }
 
 impl<'a> Transcript<'a> {
-    /// Begins as `admin`. `alike` removes from standard output what differs from run to run.
+    /// Begins as `admin` at the secured node. `alike` removes from standard output what differs from run to run.
     pub fn new(bench: &'a mut Bench, case: &'static str, alike: fn(&str) -> String) -> Self {
         let credentials = password(SCRAM, "admin", PASSWORD);
+        let address =
+            if bench.is_secured() { bench.cluster.bootstrap_of("SASL") } else { bench.bootstrap() };
         let names = vec![
-            (bench.cluster.bootstrap_of("SASL"), "<address>".to_owned()),
+            (address, "<address>".to_owned()),
             (bench.cluster.folder().display().to_string(), "<folder>".to_owned()),
         ];
         Transcript { bench, case, alike, names, credentials, text: String::new() }
@@ -66,7 +68,11 @@ impl<'a> Transcript<'a> {
         let repeats = reads && !writes_golden && self.bench.golden().begins(self.case, &self.text);
         let began = Instant::now();
         loop {
-            let printed = self.bench.run_as(&self.credentials, tool, arguments);
+            let printed = if self.bench.is_secured() {
+                self.bench.run_as(&self.credentials, tool, arguments)
+            } else {
+                self.bench.run(tool, arguments)
+            };
             let text = self.text.clone() + &self.entry(&format!("{tool} {arguments}"), &printed);
             if !repeats
                 || self.bench.golden().begins(self.case, &text)
