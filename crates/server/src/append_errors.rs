@@ -31,6 +31,7 @@ fn code_of_log(error: &AppendError) -> ErrorCode {
         | AppendError::FencedEpoch { .. }
         | AppendError::NotContiguous { .. }
         | AppendError::NotJoined
+        | AppendError::MarkerMissing
         | AppendError::Busy => ErrorCode::NotLeaderOrFollower,
         AppendError::NoSpace | AppendError::Offline => ErrorCode::KafkaStorageError,
         AppendError::Deleted => ErrorCode::UnknownTopicOrPartition,

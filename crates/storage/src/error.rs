@@ -94,6 +94,10 @@ pub enum AppendError {
     /// the batch again (NOT_LEADER_OR_FOLLOWER).
     #[error("the transaction was not confirmed in this leader epoch")]
     NotJoined,
+    /// The producer's previous transaction is still open in this log. Its marker went to a newer
+    /// leader, which the producer has to find (NOT_LEADER_OR_FOLLOWER).
+    #[error("the producer's previous transaction has no marker in this log")]
+    MarkerMissing,
     /// A newer coordinator has written a marker (TRANSACTION_COORDINATOR_FENCED).
     #[error("{0}")]
     CoordinatorFenced(String),

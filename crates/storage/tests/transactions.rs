@@ -205,6 +205,8 @@ fn check(script: &str) {
 fn a_transaction_opens_only_while_its_confirmation_holds() {
     check("put 0 0: NotJoined, join 0 1, put 0 0, put 0 1, put 0 1: skipped, lead, put 0 2");
     check("join 0 1, lead, put 0 0: NotJoined");
+    // A deposed leader never gets the marker, but the coordinator may still answer it.
+    check("join 0 1, put 0 0, join 1 2, put 1 0: MarkerMissing");
     check(
         "join 0 1, end 0 1, put 0 0: InvalidTxnState, join 0 1: InvalidTxnState, join 0 2, put 0 0",
     );

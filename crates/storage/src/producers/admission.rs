@@ -130,10 +130,7 @@ impl Admissions {
         let known = producers.by_id.get(&id);
         match known.and_then(ProducerState::open_epoch) {
             Some(open) if open == epoch => return Ok(()),
-            Some(open) => {
-                let why = format!("producer {id} still has an open transaction of epoch {open}");
-                return Err(AppendError::InvalidTxnState(why));
-            }
+            Some(_) => return Err(AppendError::MarkerMissing),
             None if Planted::AppendsWithoutJoin.is_here() => return Ok(()),
             None => {}
         }
