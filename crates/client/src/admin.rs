@@ -1,4 +1,16 @@
-//! Topics and their configuration, as an operator manages them.
+//! What an operator manages. This file has topics; each other subject has a module.
+
+pub mod acls;
+pub mod configs;
+pub mod features;
+pub mod log_dirs;
+pub mod nodes;
+pub mod partitions;
+pub mod producers;
+pub mod quotas;
+mod requests;
+pub mod tokens;
+pub mod users;
 
 use std::collections::BTreeMap;
 
@@ -163,6 +175,15 @@ impl ClusterClient {
         &self,
         names: &[String],
     ) -> Result<Vec<TopicDescription>, ClientError> {
+        self.describe_topics_in_pages(names, MAX_PARTITIONS_PER_RESPONSE).await
+    }
+
+    /// The same with at most so many partitions in each response.
+    pub async fn describe_topics_in_pages(
+        &self,
+        names: &[String],
+        partitions_per_response: i32,
+    ) -> Result<Vec<TopicDescription>, ClientError> {
         let topic = |name: &String| TopicRequest { name: name.clone(), ..Default::default() };
         let topics: Vec<TopicRequest> = names.iter().map(topic).collect();
         let mut described: BTreeMap<String, TopicDescription> = BTreeMap::new();
@@ -170,7 +191,7 @@ impl ClusterClient {
         loop {
             let request = DescribeTopicPartitionsRequest {
                 topics: topics.clone(),
-                response_partition_limit: MAX_PARTITIONS_PER_RESPONSE,
+                response_partition_limit: partitions_per_response.max(1),
                 cursor: cursor.take(),
                 ..Default::default()
             };
@@ -258,6 +279,17 @@ fn partition(answer: &DescribeTopicPartitionsResponsePartition) -> PartitionDesc
         eligible: answer.eligible_leader_replicas.as_deref().map(brokers),
         last_known_eligible: answer.last_known_elr.as_deref().map(brokers),
     }
+}
+
+/// Groups values by the name of their topic, as requests list them.
+fn by_topic<T>(
+    values: impl IntoIterator<Item = (String, T)>,
+) -> impl Iterator<Item = (String, Vec<T>)> {
+    let mut topics: BTreeMap<String, Vec<T>> = BTreeMap::new();
+    for (topic, value) in values {
+        topics.entry(topic).or_default().push(value);
+    }
+    topics.into_iter()
 }
 
 fn brokers(broker_ids: &[i32]) -> Vec<BrokerId> {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use millrace_host::{Host, Mutex};
@@ -16,6 +17,9 @@ use crate::{ClientError, Connection, KafkaRequest, Security};
 
 /// The pause before a failed call is tried again.
 pub(crate) const RETRY_BACKOFF: Duration = Duration::from_millis(20);
+
+/// The pause before a client that waits for brokers connects again.
+const RECONNECT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// A broker's address.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -87,6 +91,7 @@ struct ClusterState {
     limit: Duration,
     cache: Mutex<MetadataCache>,
     waits: Waits,
+    waits_for_brokers: AtomicBool,
 }
 
 #[derive(Default)]
@@ -141,7 +146,16 @@ impl ClusterClient {
         let machine = machine.clone();
         let waits = Waits::new(machine.clock.clone());
         let cache = Mutex::default();
-        let state = ClusterState { machine, bootstrap, client_id, security, limit, cache, waits };
+        let state = ClusterState {
+            machine,
+            bootstrap,
+            client_id,
+            security,
+            limit,
+            cache,
+            waits,
+            waits_for_brokers: AtomicBool::new(false),
+        };
         Ok(ClusterClient(Arc::new(state)))
     }
 
@@ -152,6 +166,11 @@ impl ClusterClient {
     /// The machine this client runs on.
     pub fn machine(&self) -> &Host {
         &self.0.machine
+    }
+
+    /// The `client.id` of its requests.
+    pub fn client_id(&self) -> &str {
+        &self.0.client_id
     }
 
     /// How this client secures its connections.
@@ -223,8 +242,32 @@ impl ClusterClient {
         self.connect(&node).await
     }
 
+    /// From now on, a call that reaches no broker tries again until the request timeout, as Kafka's
+    /// clients do. It then fails with [`ClientError::Timeout`].
+    pub fn wait_for_brokers(&self) {
+        self.0.waits_for_brokers.store(true, Ordering::Relaxed);
+    }
+
     /// A connection to any broker that answers: those in the metadata first, then the bootstrap list.
     pub async fn any_broker(&self) -> Result<Connection, ClientError> {
+        let waits = self.0.waits_for_brokers.load(Ordering::Relaxed);
+        let deadline = self.0.machine.clock.now() + self.0.limit;
+        let mut retries = self.retries();
+        loop {
+            let error = match self.connect_to_any().await {
+                Err(error) if waits && error.is_retriable() => error,
+                outcome => return outcome,
+            };
+            if self.0.machine.clock.now() >= deadline {
+                let doing = format!("waiting for a broker: {error}");
+                return Err(ClientError::Timeout { limit_ms: self.0.limit.as_millis(), doing });
+            }
+            retries.failed(&"the connection", &error);
+            tokio::time::sleep(RECONNECT_BACKOFF).await;
+        }
+    }
+
+    async fn connect_to_any(&self) -> Result<Connection, ClientError> {
         let mut candidates = self.nodes();
         if !candidates.is_empty() {
             let mut cache = self.cache();
@@ -444,6 +487,8 @@ fn bootstrap_node(address: &str) -> Result<BrokerNode, ClientError> {
         ))
     };
     let (host, port) = address.rsplit_once(':').ok_or_else(refuse)?;
+    // Kafka's clients ignore the name of a listener, as in `PLAINTEXT://kafka:9092`.
+    let host = host.split_once("://").map_or(host, |(_, host)| host);
     let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
     let port = port.parse().map_err(|_| refuse())?;
     Ok(BrokerNode { id: BrokerId::NONE, host, port, rack: None })

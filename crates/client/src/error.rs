@@ -92,8 +92,9 @@ fn explain(code: ErrorCode, message: Option<&str>) -> String {
         }
         // The broker's message only repeats the code.
         ErrorCode::CoordinatorNotAvailable => {
-            return ": the group has no coordinator yet; it needs a majority of the controllers, and \
-                    offsets.topic.replication.factor brokers".to_owned();
+            return ": the group or transactional id has no coordinator yet; it needs a majority of \
+                    the controllers, and offsets.topic.replication.factor brokers (for \
+                    transactions, transaction.state.log.replication.factor)".to_owned();
         }
         _ => "",
     };
@@ -174,5 +175,6 @@ fn is_retriable(code: ErrorCode) -> bool {
             | ErrorCode::FetchSessionTopicIdError
             | ErrorCode::BrokerNotAvailable
             | ErrorCode::UnstableOffsetCommit
+            | ErrorCode::ConcurrentTransactions
     )
 }

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use millrace_model::{BrokerId, Uuid};
 use millrace_protocol::api::ApiKey;
-use millrace_protocol::messages::describe_cluster_request::DescribeClusterRequest;
 use millrace_protocol::messages::describe_quorum_request::{
     DescribeQuorumRequest, PartitionData, TopicData,
 };
@@ -70,13 +69,14 @@ pub fn known_apis() -> Vec<(i16, &'static str, i16, i16)> {
 impl ClusterClient {
     /// Asks the metadata quorum about itself.
     pub async fn describe_quorum(&self) -> Result<QuorumInfo, ClientError> {
-        let cluster = self.call(&DescribeClusterRequest::default()).await?;
+        let cluster = self.describe_cluster(false).await?;
         let topics = vec![TopicData {
             topic_name: METADATA_TOPIC.to_owned(),
             partitions: vec![PartitionData { partition_index: 0, ..Default::default() }],
             ..Default::default()
         }];
-        let answer = self.call(&DescribeQuorumRequest { topics, ..Default::default() }).await?;
+        let answer =
+            self.call_controller(&DescribeQuorumRequest { topics, ..Default::default() }).await?;
         ClientError::check(answer.error_code, answer.error_message)?;
         let partition = answer.topics.first().and_then(|topic| topic.partitions.first());
         let partition = partition.ok_or_else(|| {
@@ -89,7 +89,7 @@ impl ClusterClient {
             (BrokerId(node.node_id), listeners.collect())
         });
         Ok(QuorumInfo {
-            cluster_id: cluster.cluster_id,
+            cluster_id: cluster.id,
             leader: BrokerId(partition.leader_id),
             leader_epoch: partition.leader_epoch,
             high_watermark: partition.high_watermark,
@@ -99,11 +99,16 @@ impl ClusterClient {
         })
     }
 
-    /// Asks every broker which versions it speaks.
+    /// Asks every broker which versions it speaks; at a controller's listener, every controller.
     pub async fn broker_versions(&self) -> Result<Vec<BrokerVersions>, ClientError> {
-        self.refresh(Some(&[]), false).await?;
+        let nodes = if self.is_at_controllers().await? {
+            self.describe_cluster(false).await?.nodes
+        } else {
+            self.refresh(Some(&[]), false).await?;
+            self.nodes()
+        };
         let mut all = Vec::new();
-        for node in self.nodes() {
+        for node in nodes {
             let connection = self.connect(&node).await;
             let versions = connection.map(|c| c.versions().clone()).map_err(|e| e.to_string());
             all.push(BrokerVersions { node, versions });

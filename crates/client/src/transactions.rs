@@ -5,9 +5,6 @@
 use std::time::Duration;
 
 use millrace_model::{BrokerId, ErrorCode, Offset, ProducerId, Timestamp};
-use millrace_protocol::messages::describe_producers_request::{
-    DescribeProducersRequest, TopicRequest,
-};
 use millrace_protocol::messages::describe_transactions_request::DescribeTransactionsRequest;
 use millrace_protocol::messages::describe_transactions_response::TransactionState;
 use millrace_protocol::messages::list_transactions_request::ListTransactionsRequest;
@@ -105,17 +102,8 @@ impl ClusterClient {
         partition: i32,
     ) -> Result<Vec<OpenTransaction>, ClientError> {
         let (_, leader) = self.partition_leader(topic, partition).await?;
-        let asked = TopicRequest {
-            name: topic.to_owned(),
-            partition_indexes: vec![partition],
-            ..Default::default()
-        };
-        let request = DescribeProducersRequest { topics: vec![asked], ..Default::default() };
-        let answer = leader.call(&request, self.request_timeout()).await?;
-        let found = answer.topics.into_iter().flat_map(|topic| topic.partitions).next();
-        let found = found.ok_or_else(|| ClientError::of(ErrorCode::UnknownTopicOrPartition))?;
-        ClientError::check(found.error_code, found.error_message)?;
-        let producers = found.active_producers.iter().filter(|p| p.current_txn_start_offset >= 0);
+        let found = self.producers_at(&leader, vec![(topic.to_owned(), partition)]).await?;
+        let producers = found.values().flatten().filter(|p| p.current_txn_start_offset >= 0);
         let mut open = Vec::from_iter(producers.map(|producer| OpenTransaction {
             producer_id: ProducerId(producer.producer_id),
             producer_epoch: producer.producer_epoch,

@@ -1,0 +1,115 @@
+//! Settings of topics, brokers, loggers, groups and client metrics (KIP-226, KIP-339).
+
+use millrace_model::BrokerId;
+use millrace_protocol::messages::describe_configs_request::{
+    DescribeConfigsRequest, DescribeConfigsResource,
+};
+pub use millrace_protocol::messages::describe_configs_response::DescribeConfigsResourceResult as ConfigEntry;
+use millrace_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
+};
+use millrace_protocol::messages::list_config_resources_request::ListConfigResourcesRequest;
+
+use crate::{ClientError, ClusterClient, KafkaRequest};
+
+/// Values of `AlterConfigOp.OpType`.
+const SET: i8 = 0;
+const DELETE: i8 = 1;
+
+/// What has settings (`ConfigResource.Type`).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ConfigKind {
+    /// A topic.
+    Topic = 2,
+    /// A node by its id. The empty name stands for the defaults of all brokers.
+    Broker = 4,
+    /// The log levels of a node.
+    BrokerLogger = 8,
+    /// A subscription to the metrics of clients (KIP-714).
+    ClientMetrics = 16,
+    /// A group.
+    Group = 32,
+}
+
+impl ClusterClient {
+    /// All settings of a resource with their synonyms, in the order of their names.
+    pub async fn describe_configs(
+        &self,
+        kind: ConfigKind,
+        name: &str,
+    ) -> Result<Vec<ConfigEntry>, ClientError> {
+        let resources = vec![DescribeConfigsResource::new(kind as i8, name.to_owned(), None)];
+        let request =
+            DescribeConfigsRequest { resources, include_synonyms: true, ..Default::default() };
+        let mut entries = Vec::new();
+        for result in self.call_owner(kind, name, &request).await?.results {
+            ClientError::check(result.error_code, result.error_message)?;
+            entries.extend(result.configs);
+        }
+        entries.sort_by(|one, other| one.name.cmp(&other.name));
+        Ok(entries)
+    }
+
+    /// Changes settings of a resource, all or none. A setting without a value is deleted.
+    pub async fn alter_configs(
+        &self,
+        kind: ConfigKind,
+        name: &str,
+        changes: &[(&str, Option<&str>)],
+    ) -> Result<(), ClientError> {
+        let configs = changes.iter().map(|&(key, value)| {
+            let operation = if value.is_some() { SET } else { DELETE };
+            AlterableConfig::new(key.to_owned(), operation, value.map(str::to_owned))
+        });
+        let resources =
+            vec![AlterConfigsResource::new(kind as i8, name.to_owned(), configs.collect())];
+        let request = IncrementalAlterConfigsRequest { resources, ..Default::default() };
+        // A broker checks a change of its own settings and forwards it. Kafka's controllers do not
+        // forward.
+        let answer = if kind == ConfigKind::Broker && self.is_at_controllers().await? {
+            self.call_controller(&request).await?
+        } else {
+            self.call_owner(kind, name, &request).await?
+        };
+        answer
+            .responses
+            .into_iter()
+            .try_for_each(|result| ClientError::check(result.error_code, result.error_message))
+    }
+
+    /// The sorted names of the resources of a kind that have settings (KIP-1142).
+    pub async fn list_config_resources(
+        &self,
+        kind: ConfigKind,
+    ) -> Result<Vec<String>, ClientError> {
+        let mut request = ListConfigResourcesRequest::default();
+        // Version 0 has no filter and lists only client metrics.
+        if self.version_of::<ListConfigResourcesRequest>().await? > 0 {
+            request.resource_types.push(kind as i8);
+        }
+        let answer = self.call(&request).await?;
+        ClientError::check(answer.error_code, None)?;
+        let listed = answer
+            .config_resources
+            .into_iter()
+            .filter(|resource| resource.resource_type == kind as i8);
+        let mut names = Vec::from_iter(listed.map(|resource| resource.resource_name));
+        names.sort();
+        Ok(names)
+    }
+
+    /// Only a node itself knows its static settings and its loggers.
+    async fn call_owner<R: KafkaRequest>(
+        &self,
+        kind: ConfigKind,
+        name: &str,
+        request: &R,
+    ) -> Result<R::Response, ClientError> {
+        match (kind, name.parse()) {
+            (ConfigKind::Broker | ConfigKind::BrokerLogger, Ok(id)) => {
+                self.call_node(BrokerId(id), request).await
+            }
+            _ => self.call_controller(request).await,
+        }
+    }
+}

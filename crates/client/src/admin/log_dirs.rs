@@ -1,0 +1,83 @@
+//! The log directories of a broker, and moves of replicas between them (KIP-113).
+
+use std::collections::BTreeMap;
+
+use millrace_model::{BrokerId, ErrorCode};
+use millrace_protocol::messages::alter_replica_log_dirs_request::{
+    AlterReplicaLogDir, AlterReplicaLogDirTopic, AlterReplicaLogDirsRequest,
+};
+use millrace_protocol::messages::describe_log_dirs_request::DescribeLogDirsRequest;
+
+use super::by_topic;
+use super::partitions::PartitionResults;
+use crate::{ClientError, ClusterClient, TopicPartition};
+
+/// One log directory.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LogDir {
+    /// Its absolute path.
+    pub path: String,
+    /// Why it is offline, if it is.
+    pub error: Option<ErrorCode>,
+    /// The logs in it.
+    pub replicas: BTreeMap<TopicPartition, ReplicaLog>,
+}
+
+/// The log of one replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReplicaLog {
+    /// The size of its segments.
+    pub size_bytes: i64,
+    /// How far it is behind the high watermark, or a future log behind the current log.
+    pub offset_lag: i64,
+    /// Whether it is a copy that will replace the log in another directory.
+    pub is_future: bool,
+}
+
+impl ClusterClient {
+    /// The log directories of a broker. Needs Describe on the cluster.
+    pub async fn describe_log_dirs(&self, broker: BrokerId) -> Result<Vec<LogDir>, ClientError> {
+        let request = DescribeLogDirsRequest { topics: None, ..Default::default() };
+        let answer = self.call_node(broker, &request).await?;
+        ClientError::check(answer.error_code, None)?;
+        let dirs = answer.results.into_iter().map(|dir| {
+            let mut replicas = BTreeMap::new();
+            for topic in &dir.topics {
+                for log in &topic.partitions {
+                    let replica = ReplicaLog {
+                        size_bytes: log.partition_size,
+                        offset_lag: log.offset_lag,
+                        is_future: log.is_future_key,
+                    };
+                    replicas.insert((topic.name.clone(), log.partition_index), replica);
+                }
+            }
+            let code =
+                ErrorCode::from_code(dir.error_code).unwrap_or(ErrorCode::UnknownServerError);
+            LogDir { path: dir.log_dir, error: (!code.is_none()).then_some(code), replicas }
+        });
+        Ok(dirs.collect())
+    }
+
+    /// Begins to move replicas of a broker to the directory `path`. A replica that the broker does
+    /// not have yet gets [`ErrorCode::ReplicaNotAvailable`].
+    pub async fn move_to_log_dir(
+        &self,
+        broker: BrokerId,
+        path: &str,
+        partitions: Vec<TopicPartition>,
+    ) -> Result<PartitionResults, ClientError> {
+        let topics =
+            by_topic(partitions).map(|(name, indexes)| AlterReplicaLogDirTopic::new(name, indexes));
+        let dirs = vec![AlterReplicaLogDir::new(path.to_owned(), topics.collect())];
+        let request = AlterReplicaLogDirsRequest { dirs, ..Default::default() };
+        let mut results = PartitionResults::new();
+        for topic in self.call_node(broker, &request).await?.results {
+            for result in topic.partitions {
+                let partition = (topic.topic_name.clone(), result.partition_index);
+                results.insert(partition, ClientError::check(result.error_code, None));
+            }
+        }
+        Ok(results)
+    }
+}
