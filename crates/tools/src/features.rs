@@ -1,0 +1,224 @@
+//! `millrace features`: the feature levels of a cluster (KIP-584), as `kafka-features.sh`.
+
+pub mod releases;
+
+use std::collections::BTreeMap;
+
+use clap::{Args, Subcommand};
+use millrace_client::admin::features::{Feature, UpgradeType};
+use millrace_model::{BrokerId, release};
+use serde_json::json;
+
+use self::releases::METADATA_VERSION;
+use crate::admin::{refuse_if, thrown};
+use crate::connect::AnyBootstrap;
+use crate::failure::Failure;
+use crate::java;
+use crate::output::Output;
+
+/// Show or change the feature levels of a cluster.
+#[derive(Args, Debug)]
+pub struct FeaturesArgs {
+    #[command(flatten)]
+    bootstrap: AnyBootstrap,
+    #[command(subcommand)]
+    verb: Verb,
+    #[command(flatten)]
+    output: Output,
+}
+
+#[derive(Subcommand, Debug)]
+enum Verb {
+    /// Print the supported and the finalized levels
+    Describe {
+        /// The node to ask [default: any]
+        #[arg(long, value_name = "ID")]
+        node_id: Option<i32>,
+    },
+    /// Raise levels
+    Upgrade {
+        #[command(flatten)]
+        targets: Targets,
+        /// Only check whether the change is possible
+        #[arg(long)]
+        dry_run: bool,
+    },
+    /// Lower levels
+    Downgrade {
+        #[command(flatten)]
+        targets: Targets,
+        #[command(flatten)]
+        mode: DowngradeMode,
+    },
+    /// Lower levels to 0
+    Disable {
+        /// A feature to disable
+        #[arg(long, value_name = "NAME")]
+        feature: Vec<String>,
+        #[command(flatten)]
+        mode: DowngradeMode,
+    },
+    /// Print the levels of a release of Kafka
+    VersionMapping {
+        /// Such as 4.1 or 4.1-IV0 [default: the latest]
+        #[arg(long, value_name = "RELEASE")]
+        release_version: Option<String>,
+    },
+    /// Print what the level of a feature requires
+    FeatureDependencies {
+        /// A feature with its level
+        #[arg(long, value_name = "NAME=LEVEL", required = true)]
+        feature: Vec<String>,
+    },
+}
+
+#[derive(Args, Debug)]
+struct Targets {
+    /// Set all features to their levels in this release of Kafka
+    #[arg(long, value_name = "RELEASE")]
+    release_version: Option<String>,
+    /// Set one feature
+    #[arg(long, value_name = "NAME=LEVEL")]
+    feature: Vec<String>,
+    /// Set only metadata.version to that of this release (deprecated)
+    #[arg(long, value_name = "RELEASE")]
+    metadata: Option<String>,
+}
+
+#[derive(Args, Debug)]
+struct DowngradeMode {
+    /// Also if metadata are lost for good
+    #[arg(long = "unsafe")]
+    is_unsafe: bool,
+    /// Only check whether the change is possible
+    #[arg(long)]
+    dry_run: bool,
+}
+
+type Levels = BTreeMap<String, i16>;
+
+/// Runs the command.
+pub async fn run(args: FeaturesArgs) -> Result<(), Failure> {
+    let output = args.output;
+    match &args.verb {
+        Verb::Describe { node_id } => describe(&args, *node_id).await,
+        Verb::Upgrade { targets, dry_run } => {
+            let mut levels = targets.levels(output)?;
+            // A release that lacks a feature does not turn it off.
+            levels.retain(|_, level| *level > 0 || targets.release_version.is_none());
+            update(&args, "upgrade", levels, UpgradeType::Upgrade, *dry_run).await
+        }
+        Verb::Downgrade { targets, mode } => {
+            update(&args, "downgrade", targets.levels(output)?, mode.direction(), mode.dry_run)
+                .await
+        }
+        Verb::Disable { feature, mode } => {
+            let mut levels = Levels::new();
+            feature.iter().try_for_each(|name| insert_once(&mut levels, name, 0))?;
+            update(&args, "disable", levels, mode.direction(), mode.dry_run).await
+        }
+        Verb::VersionMapping { release_version } => {
+            releases::version_mapping(release_version.as_deref(), output)
+        }
+        Verb::FeatureDependencies { feature } => releases::feature_dependencies(feature, output),
+    }
+}
+
+impl Targets {
+    fn levels(&self, output: Output) -> Result<Levels, Failure> {
+        if let Some(release) = &self.release_version {
+            refuse_if(
+                self.metadata.is_some() || !self.feature.is_empty(),
+                "Can not specify `release-version` with other feature flags.",
+            )?;
+            let levels = releases::levels_at(releases::metadata_level(release)?);
+            return Ok(levels.map(|(name, level)| (name.to_owned(), level)).collect());
+        }
+        let mut levels = Levels::new();
+        if let Some(release) = &self.metadata {
+            output.note(" `metadata` flag is deprecated and may be removed in a future release.");
+            levels.insert(METADATA_VERSION.to_owned(), releases::metadata_level(release)?);
+        }
+        for text in &self.feature {
+            let (name, level) = releases::parse_level(text)?;
+            insert_once(&mut levels, name, level)?;
+        }
+        Ok(levels)
+    }
+}
+
+impl DowngradeMode {
+    fn direction(&self) -> UpgradeType {
+        if self.is_unsafe { UpgradeType::UnsafeDowngrade } else { UpgradeType::SafeDowngrade }
+    }
+}
+
+fn insert_once(levels: &mut Levels, name: &str, level: i16) -> Result<(), Failure> {
+    let before = levels.insert(name.to_owned(), level);
+    refuse_if(before.is_some(), format!("Feature {name} was specified more than once."))
+}
+
+async fn describe(args: &FeaturesArgs, node: Option<i32>) -> Result<(), Failure> {
+    if let Some(id) = node {
+        refuse_if(id < 0, format!("Invalid node id {id}: must be non-negative."))?;
+    }
+    let cluster = args.bootstrap.cluster("features")?;
+    let features = cluster.describe_features(node.map(BrokerId)).await.map_err(thrown)?;
+    let mut described = Vec::new();
+    for Feature { name, min, max, finalized, epoch } in features {
+        described.push(json!({
+            "feature": name,
+            "supportedMinVersion": min,
+            "supportedMaxVersion": max,
+            "finalizedVersionLevel": finalized,
+            "epoch": epoch,
+        }));
+        let [min, max, finalized] =
+            [min, max, finalized].map(|level| match release::name_of(level) {
+                _ if name != METADATA_VERSION => level.to_string(),
+                Some(release) => release.to_owned(),
+                None => format!("UNKNOWN {level}"),
+            });
+        let epoch = epoch.map_or_else(|| "-".to_owned(), |epoch| epoch.to_string());
+        args.output.line(format!(
+            "Feature: {name:40}  SupportedMinVersion: {min:15}  SupportedMaxVersion: {max:15}  \
+             FinalizedVersionLevel: {finalized:15}  Epoch: {epoch}"
+        ));
+    }
+    args.output.json(&described.into());
+    Ok(())
+}
+
+async fn update(
+    args: &FeaturesArgs,
+    verb: &str,
+    levels: Levels,
+    direction: UpgradeType,
+    dry_run: bool,
+) -> Result<(), Failure> {
+    refuse_if(levels.is_empty(), format!("You must specify at least one feature to {verb}"))?;
+    refuse_if(levels.values().any(|level| *level < 0), "Cannot specify a negative version level.")?;
+    refuse_if(
+        direction == UpgradeType::Upgrade && levels.values().any(|level| *level == 0),
+        "The upgradeType flag should be set to SAFE_DOWNGRADE or UNSAFE_DOWNGRADE when the \
+         provided maxVersionLevel:0 is < 1.",
+    )?;
+    let cluster = args.bootstrap.cluster("features")?;
+    let outcome = cluster.update_features(&levels, direction, dry_run).await;
+    let (success, refusal) = if dry_run { ("can be", "Can not") } else { ("was", "Could not") };
+    let (mut failed, mut results) = (0, Vec::new());
+    for (name, level) in &levels {
+        let error =
+            outcome.as_ref().map_or_else(Some, |errors| errors.get(name)).map(java::message);
+        let is_disabling = matches!(args.verb, Verb::Disable { .. });
+        let target = if is_disabling { String::new() } else { format!(" to {level}") };
+        args.output.line(match &error {
+            Some(why) => format!("{refusal} {verb} {name}{target}. {why}"),
+            None => format!("{name} {success} {verb}d{target}."),
+        });
+        failed += usize::from(error.is_some());
+        results.push(json!({"feature": name, "level": level, "dryRun": dry_run, "error": error}));
+    }
+    args.output.json(&results.into());
+    refuse_if(failed > 0, format!("{failed} out of {} operation(s) failed.", levels.len()))
+}
