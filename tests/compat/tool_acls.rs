@@ -1,14 +1,18 @@
 //! `kafka-acls.sh`, and what its rules mean for other tools.
 
+use std::fs::File;
+
 use millrace_testkit::wait;
 
 use crate::Case;
 use crate::bench::{Bench, MINUTE};
 use crate::secured::{PASSWORD, SCRAM, password};
+use crate::tool_admin::expect_json;
 use crate::transcript::Transcript;
 
 pub const CASES: &[Case] = &[
     ("secured_acls_are_added_listed_and_removed", rules),
+    ("secured_acls_options_mean_the_same_in_both_tools", options),
     ("secured_acls_decide_what_tools_may_do", effects),
 ];
 
@@ -47,6 +51,42 @@ const RULES: &[&str] = &[
      --user-principal User:ben",
     "--list",
 ];
+
+const OPTIONS: &[&str] = &[
+    "--topic asked",
+    "--list --producer",
+    "--list --cluster kafka-cluster",
+    "--list --topic asked --principal User:ann",
+    "--add --topic asked",
+    "--add --allow-principal User:ann",
+    "--add --allow-principal ann --topic asked",
+    "--add --allow-principal User:ann --topic asked --resource-pattern-type match",
+    "--add --allow-principal User:ann --producer --group readers",
+    "--add --allow-principal User:ann --producer --topic asked --operation Read",
+    "--add --allow-principal User:ann --idempotent --topic asked",
+    "--add --allow-principal User:ann --consumer --topic asked",
+    "--remove --force --principal User:ann --topic asked",
+];
+
+fn options(bench: &mut Bench) {
+    bench.run(TOOL, "--add --allow-principal User:ann --topic asked").expect_success();
+    bench.both_each(TOOL, OPTIONS);
+    expect_json(bench, TOOL, "--list", r#""name":"asked","operation":"ALL""#);
+    // The stock tool asks only on a terminal.
+    if !bench.uses_own_tools() {
+        bench.run(TOOL, "--remove --force --topic asked").expect_success();
+        return;
+    }
+    let (address, input) = (bench.bootstrap(), bench.cluster.folder().join("answer"));
+    let remove = ["--bootstrap-server", &address, "--remove", "--topic", "asked", "-o", "json"];
+    for (answer, status, is_removed) in [("", 1, false), ("n\n", 0, false), ("y\n", 0, true)] {
+        std::fs::write(&input, answer).expect("the folder is ours");
+        let input = File::open(&input).expect("it was just written");
+        let ended = bench.own_command(TOOL, &remove).stdin(input).output().expect("it can be run");
+        let names_rule = String::from_utf8_lossy(&ended.stdout).contains("User:ann");
+        assert_eq!((ended.status.code(), names_rule), (Some(status), is_removed), "{ended:?}");
+    }
+}
 
 fn rules(bench: &mut Bench) {
     let mut transcript = Transcript::new(bench, "acls", sorted);

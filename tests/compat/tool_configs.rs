@@ -9,6 +9,7 @@ use millrace_testkit::{Wire, wait};
 
 use crate::Case;
 use crate::bench::{Bench, MINUTE};
+use crate::tool_admin::expect_json;
 
 const TOOL: &str = "kafka-configs.sh";
 
@@ -16,7 +17,77 @@ pub const CASES: &[Case] = &[
     ("settings_of_a_topic_change", topic),
     ("settings_of_brokers_change", broker),
     ("settings_of_a_group_change", group),
+    ("configs_options_mean_the_same_in_both_tools", options),
 ];
+
+/// Settings of topics that Kafka 4.3, which wrote the golden files, does not have.
+const NEWER_SETTINGS: [&str; 4] = [
+    "millrace.",
+    "errors.deadletterqueue.group.enable",
+    "max.decompressed.message.bytes",
+    "remote.copy.lag.",
+];
+
+const OPTIONS: &[&str] = &[
+    "--topic options",
+    "--describe",
+    "--describe --entity-type tables",
+    "--describe --entity-type users --entity-type users",
+    "--describe --topic options --broker 1",
+    "--describe --entity-type users --client app",
+    "--describe --entity-type topics --entity-default",
+    "--describe --entity-type broker-loggers",
+    "--describe --entity-type users --entity-name a --entity-name b",
+    "--describe --topic options --add-config a=1",
+    "--describe --topic no/name",
+    "--describe --broker one",
+    "--describe --broker 9",
+    "--describe --broker 2 --all",
+    "--describe --broker-logger 1",
+    "--describe --entity-type brokers",
+    "--describe --client-metrics nowhere",
+    "--describe --group nowhere --all",
+    "--alter --topic options",
+    "--alter --topic no/name --add-config retention.ms=1",
+    "--alter --entity-type topics --add-config a=1",
+    "--alter --entity-type users --add-config a=1",
+    "--alter --entity-type users --entity-type clients --entity-name a --add-config a=1",
+    "--alter --topic options --add-config a=1 --add-config-file a",
+    "--alter --topic options --add-config cleanup.policy=compact,delete",
+    "--alter --topic options --add-config cleanup.policy=[compact,delete],retention.ms=-1",
+    "--alter --topic options --add-config a/b=1",
+    "--alter --topic options --delete-config segment.ms,flush.ms",
+    "--alter --topic nowhere --add-config retention.ms=1",
+    "--describe --topic options",
+    "--alter --user ann --add-config speed=1",
+    "--alter --user ann --delete-config speed",
+    "--alter --client app --add-config SCRAM-SHA-256=[password=a]",
+    "--alter --ip 192.0.2.7 --add-config producer_byte_rate=1",
+    "--alter --user ann --add-config producer_byte_rate=fast",
+    "--alter --user ann --add-config SCRAM-SHA-256=[password=a],producer_byte_rate=1",
+    "--alter --user-defaults --add-config SCRAM-SHA-256=[password=a]",
+    "--alter --user ann --add-config SCRAM-SHA-256=[iterations=1,password=a]",
+    "--alter --user ann --add-config SCRAM-SHA-256=a",
+    "--alter --entity-type users --entity-default --entity-type clients --entity-name unused \
+     --add-config producer_byte_rate=10485760,consumer_byte_rate=1024,request_percentage=0.5",
+    "--describe --user-defaults --client unused",
+];
+
+fn options(bench: &mut Bench) {
+    bench.make_spread_topic("options", 1);
+    bench.both_each(TOOL, OPTIONS);
+    let file = bench.cluster.folder().join("options.properties");
+    std::fs::write(&file, "# week\r\nsegment.jitter.ms : 77\r\n").expect("the folder is ours");
+    let (controllers, file) =
+        (bench.cluster.bootstrap_of("CONTROLLER"), file.display().to_string());
+    let at_controller = ["--bootstrap-controller", &controllers];
+    let alter = ["--alter", "--topic", "options", "--add-config-file", &file];
+    bench.run_bare(TOOL, &[&at_controller[..], &alter].concat()).expect_success();
+    bench
+        .both_bare(TOOL, &[&at_controller[..], &["--describe", "--all", "--broker", "2"]].concat());
+    let expected = r#""name":"segment.jitter.ms","source":"DYNAMIC_TOPIC_CONFIG","value":"77""#;
+    expect_json(bench, TOOL, "--describe --topic options", expected);
+}
 
 fn topic(bench: &mut Bench) {
     bench.make_topic("settings", vec![vec![1, 2, 3]], Vec::new());
@@ -36,8 +107,9 @@ fn topic(bench: &mut Bench) {
     bench.same("configs-topic-nowhere", TOOL, nowhere);
     let all = format!("{of} --describe --all");
     let mut printed = bench.run(TOOL, &all);
-    let ours = |line: &&str| !line.trim_start().starts_with("millrace.");
-    let kept: Vec<&str> = printed.output.lines().filter(ours).collect();
+    let is_known =
+        |line: &&str| !NEWER_SETTINGS.iter().any(|name| line.trim_start().starts_with(name));
+    let kept: Vec<&str> = printed.output.lines().filter(is_known).collect();
     printed.output = kept.join("\n") + "\n";
     bench.same_text("configs-topic-describe-all", &format!("{TOOL} {all}"), &printed);
 }

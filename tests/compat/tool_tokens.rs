@@ -3,6 +3,7 @@
 use crate::Case;
 use crate::bench::Bench;
 use crate::secured::{SCRAM, delegation_token};
+use crate::tool_admin::expect_json;
 use crate::transcript::Transcript;
 
 pub const CASES: &[Case] = &[("secured_tokens_are_created_renewed_and_expired", tokens)];
@@ -63,6 +64,23 @@ fn tokens(bench: &mut Bench) {
     transcript.log_in("the expired token", delegation_token(SCRAM, &id, &hmac));
     transcript.run("kafka-topics.sh", "--list");
     transcript.finish();
+    bench.both_each(
+        TOOL,
+        &[
+            "",
+            "--create",
+            "--create --max-life-time-period -1 --renewer-principal bob",
+            "--renew --hmac AAAA",
+            "--expire --expiry-time-period -1",
+            "--describe --hmac AAAA",
+        ],
+    );
+    expect_json(
+        bench,
+        TOOL,
+        "--describe --owner-principal User:bob",
+        r#""requester":"User:admin""#,
+    );
 }
 
 /// Hides HMACs, and dates such as `2030-01-31T12:00`.

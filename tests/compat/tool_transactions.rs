@@ -15,6 +15,7 @@ use millrace_testkit::{batch, wait};
 
 use crate::Case;
 use crate::bench::{Bench, MINUTE};
+use crate::tool_admin::expect_json;
 use crate::transcript::Transcript;
 
 pub const CASES: &[Case] = &[("secured_transactions_are_listed_aborted_and_dumped", transactions)];
@@ -71,6 +72,21 @@ fn transactions(bench: &mut Bench) {
         ],
     );
     transcript.finish();
+    bench.both_each(
+        TOOL,
+        &[
+            "list",
+            "describe --transactional-id idle",
+            "describe-producers --topic ledger --partition 0",
+            "describe",
+            "find-hanging",
+            "find-hanging --broker-id 1 --partition 0",
+            "find-hanging --topic nowhere",
+            "abort --topic ledger --partition 0",
+            "abort --topic ledger --partition 0 --producer-id 1",
+        ],
+    );
+    expect_json(bench, TOOL, "list", r#""CompleteCommit","transactionalId":"paid""#);
     dumps(bench);
 }
 

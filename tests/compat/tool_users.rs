@@ -1,13 +1,16 @@
-//! `kafka-configs.sh` for users, clients and addresses: SCRAM credentials and quotas.
+//! `kafka-configs.sh` for users, clients and addresses: SCRAM credentials and quotas. Also
+//! `kafka-client-metrics.sh`.
 
 use crate::Case;
 use crate::bench::Bench;
 use crate::secured::{SCRAM, password};
+use crate::tool_admin::expect_json;
 use crate::transcript::Transcript;
 
 pub const CASES: &[Case] = &[
     ("secured_users_are_made_changed_and_deleted", users),
     ("secured_quotas_are_set_described_and_deleted", quotas),
+    ("secured_client_metrics_are_subscribed_and_deleted", client_metrics),
 ];
 
 const TOOL: &str = "kafka-configs.sh";
@@ -91,6 +94,48 @@ fn quotas(bench: &mut Bench) {
     let mut transcript = Transcript::new(bench, "configs-quotas", sorted);
     transcript.run_all(TOOL, QUOTAS);
     transcript.finish();
+    expect_json(bench, TOOL, "--describe --user ann", r#""values":{"producer_byte_rate":512.0}"#);
+}
+
+fn client_metrics(bench: &mut Bench) {
+    let tool = "kafka-client-metrics.sh";
+    let mut transcript = Transcript::new(bench, "client-metrics", str::to_owned);
+    transcript.run_all(
+        tool,
+        &[
+            "--describe --name shop",
+            "--alter --name shop --interval 5000 --metrics a.,b. --match client_id=shop-.*",
+            "--list",
+            "--describe",
+            "--alter --name shop --interval 5",
+            "--alter --name shop --match colour=red",
+        ],
+    );
+    transcript.run_all(
+        TOOL,
+        &[
+            "--alter --client-metrics shop --delete-config interval.ms",
+            "--describe --entity-type client-metrics",
+        ],
+    );
+    transcript.run_all(tool, &["--describe --name shop", "--delete --name shop", "--list"]);
+    transcript.finish();
+    bench.both_each(
+        tool,
+        &["", "--alter", "--delete", "--list --name shop", "--alter --name shop --interval often"],
+    );
+    if bench.uses_own_tools() {
+        let altered = bench.run(tool, "--alter --generate-name --interval 700 --metrics a.").output;
+        let name = altered.trim_end_matches(".\n").rsplit(' ').next().expect("it ends in the name");
+        bench.run(tool, &format!("--alter --name {name} --interval=")).expect_success();
+        expect_json(
+            bench,
+            tool,
+            "--describe",
+            r#"{"interval.ms":"300000","match":"","metrics":"a."}"#,
+        );
+        bench.run(tool, &format!("--delete --name {name}")).expect_success();
+    }
 }
 
 /// Kafka lists entities, and the values of each, in the order of a hash table.
