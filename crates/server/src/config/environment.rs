@@ -4,6 +4,9 @@
 //!   with `.` as `_`, `_` as `__` and `-` as `___`;
 //! - `CLUSTER_ID` or `KAFKA_KRAFT_CLUSTER_ID`;
 //! - `MILLRACE_DEFAULT_`, then the name as above: the defaults of a container image.
+//!
+//! The variables that Kubernetes sets for a service such as `kafka` or `kafka-ssl` are no settings.
+//! With `MILLRACE_ENV_PROPERTIES=false` no variable is one.
 
 use std::collections::BTreeMap;
 
@@ -27,6 +30,7 @@ const NO_PROPERTIES: &[&str] = &[
     "KAFKA_LOG4J_LOGGERS",
     "KAFKA_LOG4J_OPTS",
     "KAFKA_LOG4J_ROOT_LOGLEVEL",
+    "KAFKA_MOUNTED_CONF_DIR",
     "KAFKA_OPTS",
     "KAFKA_TOOLS_LOG4J_LOGLEVEL",
     "KAFKA_VERSION",
@@ -48,9 +52,13 @@ pub struct Environment {
 /// Extracts a node's settings from `variables`.
 pub fn read(variables: impl Iterator<Item = (String, String)>) -> Environment {
     let variables: BTreeMap<String, String> = variables.collect();
+    if variables.get("MILLRACE_ENV_PROPERTIES").is_some_and(|value| value == "false") {
+        return Environment { variables, ..Environment::default() };
+    }
     let properties = |prefix: &str| {
         let properties = variables.iter().filter_map(|(variable, value)| {
-            Some((property_name(variable, prefix)?, value.clone()))
+            let name = property_name(variable, prefix)?;
+            (!describes_service(variable, &variables)).then(|| (name, value.clone()))
         });
         properties.collect::<Vec<_>>()
     };
@@ -76,6 +84,9 @@ impl Environment {
 
     /// Pairs of variables for one setting that have two values.
     pub(super) fn contradictions(&self) -> Vec<[&str; 2]> {
+        if self.properties.is_empty() && self.cluster_id.is_none() {
+            return Vec::new();
+        }
         let pairs = self.variables.keys().filter_map(|name| {
             let property = name.strip_prefix(STYLES[1])?;
             let (other, _) = self.variables.get_key_value(&format!("{}{property}", STYLES[0]))?;
@@ -89,13 +100,36 @@ impl Environment {
     }
 }
 
+/// The variable for `property` in the style of the variable `example`.
+pub(super) fn variable_like(example: &str, property: &str) -> String {
+    let prefix = STYLES[usize::from(example.starts_with(STYLES[1]))];
+    let name = property.replace('_', "__").replace('-', "___").replace('.', "_");
+    format!("{prefix}{}", name.to_uppercase())
+}
+
+/// For each service, Kubernetes sets `NAME_SERVICE_HOST`, and variables that begin with
+/// `NAME_SERVICE_PORT` and `NAME_PORT`.
+fn describes_service(variable: &str, variables: &BTreeMap<String, String>) -> bool {
+    let endings = ["_SERVICE_HOST", "_SERVICE_PORT", "_PORT"];
+    let mut places = endings.iter().flat_map(|ending| variable.match_indices(ending));
+    places.any(|(at, _)| variables.contains_key(&format!("{}_SERVICE_HOST", &variable[..at])))
+}
+
 fn property_name(variable: &str, prefix: &str) -> Option<String> {
     let name = variable.strip_prefix(prefix)?;
     let is_other_style = prefix == STYLES[0] && variable.starts_with(STYLES[1]);
     if is_other_style || NO_PROPERTIES.contains(&variable) || name.is_empty() {
         return None;
     }
-    let name = name.to_lowercase();
+    let mut name = name.to_lowercase();
+    if prefix == STYLES[1] {
+        // Bitnami keeps the underscore of the listeners SASL_PLAINTEXT and SASL_SSL. The word after
+        // the second tells it from the `ssl.` properties of a listener named SASL.
+        for rest in ["plaintext_", "ssl_ssl_", "ssl_sasl_", "ssl_plain_", "ssl_scram", "ssl_oauth"]
+        {
+            name = name.replace(&format!("name_sasl_{rest}"), &format!("name_sasl__{rest}"));
+        }
+    }
     let name = name.replace("___", "-").replace("__", "\0");
     Some(name.replace('_', ".").replace('\0', "_"))
 }
@@ -114,6 +148,8 @@ mod tests {
             ("KAFKA_NODE_ID", Some("node.id")),
             ("KAFKA_CFG_NODE_ID", Some("node.id")),
             ("KAFKA_LISTENER_NAME_INTERNAL_SSL_KEY", Some("listener.name.internal.ssl.key")),
+            ("KAFKA_CFG_LISTENER_NAME_SASL_SSL_SSL_KEY", Some("listener.name.sasl_ssl.ssl.key")),
+            ("KAFKA_CFG_LISTENER_NAME_SASL_SSL_KEY", Some("listener.name.sasl.ssl.key")),
             ("KAFKA_A__B___C", Some("a_b-c")),
             ("KAFKA_MILLRACE_DURABILITY", Some("millrace.durability")),
             ("KAFKA_HEAP_OPTS", None),

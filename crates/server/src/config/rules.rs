@@ -39,7 +39,13 @@ impl ConfigRules for TableRules<'_> {
                 validate_named(resource, settings, "group")?;
                 super::check_group(self.settings, settings).map_err(invalid_config)
             }
-            ResourceKind::ClientMetrics => validate_named(resource, settings, "client metrics"),
+            ResourceKind::ClientMetrics if resource.name.is_empty() => {
+                Err(invalid_request("Subscription name can't be empty".to_owned()))
+            }
+            ResourceKind::ClientMetrics => {
+                validate_named(resource, settings, "client metrics")?;
+                crate::client_metrics::Subscription::parse(settings).map(drop)
+            }
         }
     }
 }

@@ -86,6 +86,8 @@ pub(super) fn check(config: &Config, sources: &Sources) -> Result<Vec<String>, C
     for name in config.settings.names() {
         let value = config.settings.text(name);
         let row = row_of(name).filter(|row| !value.is_empty() && !row.is_default(value));
+        // Strimzi always writes the default `https` as `HTTPS`.
+        let row = row.filter(|row| !row.is_default(&value.to_ascii_lowercase()));
         let Some((row, layer)) = row.and_then(|row| Some((row, Layer::of(row.name)?))) else {
             continue;
         };
@@ -112,6 +114,14 @@ pub(super) fn check(config: &Config, sources: &Sources) -> Result<Vec<String>, C
             "With {OPTIONAL_TLS}, socket.request.max.bytes must be below {tls_as_length}."
         ));
     }
+    let optional = config.listeners_in_use().filter(|name| config.has_optional_tls(name));
+    warnings.extend(optional.map(|name| {
+        format!(
+            "The listener {name} also takes connections without TLS; remove {} when all nodes use \
+             TLS.",
+            config.settings.of_listener(name).spelling(OPTIONAL_TLS)
+        )
+    }));
     Ok(warnings)
 }
 

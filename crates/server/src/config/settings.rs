@@ -73,7 +73,7 @@ impl Settings {
         let options = sources.environment.variables.get("KAFKA_OPTS");
         let jaas_file = options.and_then(|options| jaas_file_path(options)).map(Arc::from);
         let settings = Settings { jaas_file, fixed: Arc::new(fixed), ..Settings::default() };
-        let mut warnings = unsupported.finish()?;
+        let mut warnings = [sources.warnings.clone(), unsupported.finish()?].concat();
         warnings.extend(unresolved.into_iter().map(|name| {
             format!("The value of {name} names a provider that config.providers does not have.")
         }));

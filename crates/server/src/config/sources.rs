@@ -1,22 +1,12 @@
-//! Where a node's settings come from: a file, the environment, the command line, and for a node that
-//! nothing describes, the built-in properties of a cluster of one.
+//! Where a node's settings come from: a file, the environment and the command line.
 
-use std::io::ErrorKind;
 use std::path::Path;
 
-use millrace_host::properties::{self, Properties, PropertiesFileError};
+use millrace_host::properties::{self, Properties};
+use millrace_model::Secret;
 
-use super::ConfigError;
-use super::environment::Environment;
-
-/// Where container images mount a file of settings: Apache's and Bitnami's.
-pub const MOUNTED_FILES: [&str; 2] =
-    ["/mnt/shared/config/server.properties", "/bitnami/kafka/config/server.properties"];
-
-const DEFAULT_NODE: &str = include_str!("../../../../deploy/config/server.properties");
-
-/// The cluster id that Apache's image takes where none is given.
-const DEFAULT_CLUSTER_ID: &str = "5L6g3nShT-eMCtK--X86sw";
+use super::environment::{self, Environment};
+use super::{ConfigError, suggestion};
 
 /// The settings of a start by source.
 #[derive(Clone, Default)]
@@ -27,10 +17,25 @@ pub struct Sources {
     pub environment: Environment,
     /// `--override name=value`, which overrides both.
     pub overrides: Properties,
-    /// The cluster of directories that are formatted at this start, if no cluster id is given.
-    pub default_cluster_id: Option<String>,
+    /// How this start formats new directories.
+    pub first_start: FirstStart,
     /// Whether the node is the default one, which is a cluster of its own.
     pub is_default_node: bool,
+    /// Settings for tools inside the container, as Bitnami's image provides them; mostly empty.
+    pub client: Properties,
+    /// Warnings that arose while the sources were gathered.
+    pub warnings: Vec<String>,
+}
+
+/// The options with which a start formats new directories.
+#[derive(Clone, Debug, Default)]
+pub struct FirstStart {
+    /// The cluster id, if neither `CLUSTER_ID` nor another directory has one.
+    pub cluster_id: Option<String>,
+    /// The arguments of `--add-scram`.
+    pub scram_users: Vec<Secret>,
+    /// The argument of `--initial-controllers`.
+    pub controllers: Option<String>,
 }
 
 impl Sources {
@@ -49,46 +54,23 @@ impl Sources {
         let file = properties::read_file(path);
         let mut file = file.map_err(|error| ConfigError(error.to_string()))?;
         // The image's defaults override the file: existing containers keep their data in those paths.
-        file.extend(environment.defaults.clone());
-        Ok(Sources { file, environment, ..Sources::default() })
-    }
-
-    /// The settings of a start without a file, as in a container: a file may be mounted at one of the
-    /// `mounted` places. The default node starts only where neither that file nor the environment
-    /// describes another. Waits for the disk.
-    ///
-    /// # Errors
-    /// Names the file and what is wrong with it.
-    pub fn of_container(
-        mut environment: Environment,
-        mounted: &[&Path],
-    ) -> Result<Sources, ConfigError> {
-        let mut file = Properties::new();
-        for path in mounted {
-            match properties::read_file(path) {
-                Ok(properties) => file = properties,
-                Err(PropertiesFileError::Unreadable { error, .. })
-                    if error.kind() == ErrorKind::NotFound => {}
-                Err(error) => return Err(ConfigError(error.to_string())),
-            }
-            if !file.is_empty() {
-                break;
+        let mut warnings = Vec::new();
+        for (name, value) in &environment.defaults {
+            let replaced = file.insert(name.clone(), value.clone());
+            if replaced.is_some_and(|own| own != *value) && environment.variable_of(name).is_none()
+            {
+                warnings.push(format!(
+                    "The image's default overrides {name} of {}; to change it, set {}.",
+                    path.display(),
+                    environment::variable_like("KAFKA_", name)
+                ));
             }
         }
-        let describes_node = ["process.roles", "zookeeper.connect"]
-            .iter()
-            .any(|name| environment.properties.get(*name).is_some_and(|value| !value.is_empty()));
-        let is_default_node = file.is_empty() && !describes_node;
-        if is_default_node {
-            let defaults = Sources::of_file(DEFAULT_NODE)?.file;
-            environment.defaults = defaults.into_iter().chain(environment.defaults).collect();
-        }
-        let cluster_id = environment.variables.get("KAFKA_CLUSTER_ID").filter(|id| !id.is_empty());
-        let default_cluster_id = Some(cluster_id.map_or(DEFAULT_CLUSTER_ID, |id| id).to_owned());
-        Ok(Sources { file, environment, default_cluster_id, is_default_node, ..Sources::default() })
+        Ok(Sources { file, environment, warnings, ..Sources::default() })
     }
 
-    fn in_order(&self) -> [&Properties; 4] {
+    /// The sources from the lowest precedence to the highest.
+    pub(super) fn in_order(&self) -> [&Properties; 4] {
         let environment = &self.environment;
         [&environment.defaults, &self.file, &environment.properties, &self.overrides]
     }
@@ -98,12 +80,24 @@ impl Sources {
         self.in_order().iter().any(|source| source.contains_key(name))
     }
 
+    /// Whether the property has only a default of the container image.
+    pub(super) fn is_left_to_image(&self, name: &str) -> bool {
+        let [defaults, given @ ..] = self.in_order();
+        defaults.contains_key(name) && !given.iter().any(|source| source.contains_key(name))
+    }
+
     /// The property's name, or the environment variable that gives it its value.
     pub(super) fn spelling<'a>(&'a self, name: &'a str) -> &'a str {
         match self.environment.variable_of(name) {
             Some(variable) if !self.overrides.contains_key(name) => variable,
             _ => name,
         }
+    }
+
+    /// The setting that an unknown `name` was probably meant to be, in the style of its source.
+    pub(super) fn suggestion(&self, name: &str) -> Option<String> {
+        let (nearest, written) = (suggestion::nearest(name)?, self.spelling(name));
+        Some(if written == name { nearest } else { environment::variable_like(written, &nearest) })
     }
 
     /// The value of each property, from the source with the highest precedence.

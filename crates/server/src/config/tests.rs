@@ -1,5 +1,6 @@
 //! What files are accepted and refused, and in which words.
 
+mod images;
 mod page;
 mod providers;
 mod security;

@@ -78,10 +78,18 @@ impl<'a> Unsupported<'a> {
             None if name == "zookeeper.connect" && !self.sources.has("process.roles") => {
                 self.zookeeper.push(setting);
             }
-            None if is_about_security(name) => {
-                self.features.push(setting);
-            }
-            None => self.warnings.push(format!("The setting {setting} is unknown and ignored.")),
+            None => self.check_unknown(name, &setting),
+        }
+    }
+
+    fn check_unknown(&mut self, name: &str, setting: &str) {
+        let suggestion = self.sources.suggestion(name);
+        let hint = suggestion.map(|known| format!(" (did you mean {known}?)")).unwrap_or_default();
+        // Many compose files give the broker this setting of clients, which Kafka ignores too.
+        if is_about_security(name) && name != "sasl.mechanism" {
+            self.features.push(format!("{setting}{hint}"));
+        } else {
+            self.warnings.push(format!("The setting {setting} is unknown and ignored{hint}."));
         }
     }
 
@@ -92,7 +100,8 @@ impl<'a> Unsupported<'a> {
         if !self.zookeeper.is_empty() {
             advice.push_str(
                 " Millrace keeps the cluster's metadata in controllers, not in ZooKeeper: set \
-                 process.roles, node.id and controller.quorum.voters.",
+                 process.roles, node.id and controller.quorum.voters. In a container, a single broker \
+                 needs none of them if its id is 0 or 1 and no replication factor is above 1.",
             );
         }
         if !contradictions.is_empty() {
@@ -121,7 +130,7 @@ impl<'a> Unsupported<'a> {
 /// Whether a property is obeyed with a listener's prefix too.
 fn takes_prefix(row: &Property) -> bool {
     (Layer::of(row.name).is_some() && !row.name.starts_with("ssl.allow."))
-        || row.name == "max.connection.creation.rate"
+        || matches!(row.name, "max.connections" | "max.connection.creation.rate")
 }
 
 fn is_about_security(name: &str) -> bool {

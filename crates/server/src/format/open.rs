@@ -2,8 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
-use millrace_host::Host;
+use millrace_host::{Disk, Host};
 use millrace_model::DirectoryId;
+use millrace_quorum::METADATA_FOLDER;
 use millrace_storage::{LogDirectory, MetaProperties};
 
 use super::{
@@ -35,6 +36,7 @@ pub struct Formatted {
 /// directory cannot be used.
 pub fn open(config: &Config, host: &Host) -> Result<Formatted, ConfigError> {
     let disk = &*host.disk;
+    refuse_data_of_kafka(disk, &config.metadata_log_dir)?;
     let metadata_dir = config.metadata_log_dir.display();
     // The configuration without the unusable directories.
     let mut usable = config.clone();
@@ -63,8 +65,14 @@ pub fn open(config: &Config, host: &Host) -> Result<Formatted, ConfigError> {
             Err(error) => return refuse(cannot_read(&path, &error)),
         }
     }
+    if !config.first_start.scram_users.is_empty() && !empty.contains(&config.metadata_log_dir) {
+        tracing::warn!(
+            "Variables create SCRAM users only at the cluster's first start; change or remove \
+             them with kafka-configs.sh."
+        );
+    }
     if !empty.is_empty() {
-        let Some(cluster_id) = cluster_id.or_else(|| config.default_cluster_id.clone()) else {
+        let Some(cluster_id) = cluster_id.or_else(|| config.first_start.cluster_id.clone()) else {
             return refuse(format!(
                 "The directory {metadata_dir} is not formatted; run: millrace format -t CLUSTER_ID \
                  -c server.properties"
@@ -73,8 +81,7 @@ pub fn open(config: &Config, host: &Host) -> Result<Formatted, ConfigError> {
         for path in empty {
             disk.create_directories(&path).or_else(|error| leave_out(path, error.to_string()))?;
         }
-        let options = FormatOptions { cluster_id, ignore_formatted: true, ..Default::default() };
-        for line in format(&usable, &options, host)? {
+        for line in format(&usable, &first_options(config, cluster_id), host)? {
             tracing::info!("{line}");
         }
     }
@@ -86,6 +93,30 @@ pub fn open(config: &Config, host: &Host) -> Result<Formatted, ConfigError> {
     }
     let bootstrap = Bootstrap::read(disk, &config.metadata_log_dir)?;
     Ok(Formatted { cluster_id, metadata_directory, log_directories, unusable, bootstrap })
+}
+
+fn first_options(config: &Config, cluster_id: String) -> FormatOptions {
+    FormatOptions {
+        cluster_id,
+        ignore_formatted: true,
+        add_scram: config.first_start.scram_users.clone(),
+        initial_controllers: config.first_start.controllers.clone(),
+        ..FormatOptions::default()
+    }
+}
+
+/// On a directory that Kafka has run on, the node would start without Kafka's topics, users and
+/// ACLs, and set all partitions aside.
+fn refuse_data_of_kafka(disk: &dyn Disk, path: &Path) -> Result<(), ConfigError> {
+    let has = |name| disk.exists(&path.join(name));
+    if has("__cluster_metadata-0/quorum-state") && !has(METADATA_FOLDER) {
+        return refuse(format!(
+            "The directory {} has the metadata of a Kafka cluster, which Millrace cannot read; \
+             give the node an empty directory or volume, and copy the topics with MirrorMaker.",
+            path.display()
+        ));
+    }
+    Ok(())
 }
 
 /// The cluster and the identity of a directory. A directory that Kafka before 3.7 formatted gets its

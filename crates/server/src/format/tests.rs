@@ -54,8 +54,8 @@ fn a_static_quorum_is_formatted_once() {
     assert_eq!(
         lines[1..],
         [
-            format!("Formatting data directory {root}/b with metadata.version 4.3-IV0."),
-            format!("Formatting metadata directory {root}/a with metadata.version 4.3-IV0."),
+            format!("Formatting data directory {root}/b with metadata.version 4.4-IV2."),
+            format!("Formatting metadata directory {root}/a with metadata.version 4.4-IV2."),
         ]
     );
     assert!(lines[0].starts_with("Bootstrap metadata: BootstrapMetadata(records=["));
@@ -209,6 +209,19 @@ fn a_start_formats_when_it_knows_the_cluster() {
     config.cluster_id = Some("other".to_owned());
     let refused = open(&config, &place.host).expect_err("another cluster's directory");
     assert!(refused.0.starts_with("Invalid cluster.id in: "), "{refused}");
+}
+
+#[test]
+fn a_directory_that_kafka_has_run_on_is_refused() {
+    let place = Place::new();
+    let config = place.config(VOTERS);
+    place.format(&config, &options()).expect("formatted");
+    let kafkas = config.metadata_log_dir.join("__cluster_metadata-0");
+    std::fs::create_dir(&kafkas).expect("created");
+    open(&config, &place.host).expect("Kafka has only formatted it");
+    std::fs::write(kafkas.join("quorum-state"), "{}").expect("written");
+    let refused = open(&config, &place.host).expect_err("Kafka has run");
+    assert!(refused.0.contains("has the metadata of a Kafka cluster"), "{refused}");
 }
 
 #[test]

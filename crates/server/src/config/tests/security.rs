@@ -20,6 +20,7 @@ fn a_protection_that_is_not_there_stops_the_start() {
         (SECURED, "listener.name.out.scram.connections.max.reauth.ms=1", "no SASL mechanism"),
         (SECURED, "listener.name.out.principal.builder.class=a.B", "cannot obey"),
         (SECURED, "listener.name.out.authorizer.class.name=a.B", "cannot obey"),
+        (SECURED, "sasl.kerberos.kinit.cmd=/bin/kinit", "cannot obey"),
         (SECURED, "millrace.node.secert=x", "cannot obey"),
         (SECURED, "millrace.ssl.optional=true", "before it"),
     ] {
@@ -38,7 +39,7 @@ fn settings_for_other_nodes_are_warned_about() {
     for (listeners, line) in [
         (SECURED, "listener.name.ssl.ssl.client.auth=required"),
         (SECURED, "ssl.client.auth=required"),
-        (SECURED, "sasl.kerberos.kinit.cmd=/bin/kinit"),
+        (SECURED, "listener.name.out.millrace.ssl.optional=true"),
         (controller, "sasl.enabled.mechanisms=PLAIN"),
         (controller, "listener.name.out.ssl.keystore.location=/keys"),
     ] {

@@ -1,7 +1,5 @@
 //! Starts in containers: which node starts, and which start ends with which words.
 
-use std::path::Path;
-
 use super::*;
 
 /// What a start without a file comes to, with these variables and this mounted file.
@@ -9,15 +7,8 @@ fn start(
     variables: &[(&str, &str)],
     mounted: Option<&str>,
 ) -> Result<(Config, Vec<String>), ConfigError> {
-    let directory = tempfile::tempdir().expect("a directory");
-    let path = directory.path().join("server.properties");
-    if let Some(text) = mounted {
-        std::fs::write(&path, text).expect("written");
-    }
-    let variables = variables.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-    let places = [Path::new("/no/such/folder/server.properties"), &path];
-    let sources = Sources::of_container(environment::read(variables), &places)?;
-    Config::load(&sources)
+    let file = mounted.map(|text| ("bitnami/kafka/config/server.properties", text));
+    images::start(variables, file.as_slice())
 }
 
 fn ended(variables: &[(&str, &str)], mounted: Option<&str>) -> String {
@@ -63,7 +54,7 @@ fn the_default_node_starts_where_nothing_describes_another() {
         assert_eq!(config.node_id, BrokerId(1));
         assert_eq!(config.log_dirs, [PathBuf::from("/data")]);
         assert_eq!(config.cluster_id, None);
-        assert!(config.default_cluster_id.is_some());
+        assert!(config.first_start.cluster_id.is_some());
         assert!(warnings.is_empty(), "{warnings:?}");
     }
     let advertised = ("KAFKA_ADVERTISED_LISTENERS", "PLAINTEXT://kafka:9092");
@@ -75,7 +66,7 @@ fn the_default_node_starts_where_nothing_describes_another() {
 }
 
 #[test]
-fn a_start_that_asks_for_zookeeper_ends() {
+fn one_of_several_brokers_that_asks_for_zookeeper_ends() {
     for name in ["KAFKA_ZOOKEEPER_CONNECT", "KAFKA_CFG_ZOOKEEPER_CONNECT"] {
         let why = ended(&[(name, "zookeeper:2181"), ("KAFKA_BROKER_ID", "2")], None);
         assert!(why.contains(&format!(": {name}. Millrace keeps")), "{why}");
@@ -96,15 +87,16 @@ fn a_start_ends_with_all_the_settings_that_it_cannot_obey() {
          principal.builder.class=com.example.Builder\n"
     );
     let variables = [
-        ("KAFKA_SSL_KEYSTORE_FILENAME", "keys.jks"),
-        ("KAFKA_CLIENT_USERS", "user"),
+        ("KAFKA_SSL_KEYSTORE_LOCATON", "keys.jks"),
+        ("KAFKA_CLIENT_USERS_LIST", "user"),
         ("KAFKA_CLIENT_PASSWORDS", ""),
         ("CLUSTER_ID", "a"),
         ("KAFKA_KRAFT_CLUSTER_ID", "b"),
     ];
     let why = ended(&variables, Some(&mounted));
-    let settings = "CLUSTER_ID unlike KAFKA_KRAFT_CLUSTER_ID, KAFKA_CLIENT_USERS, \
-                    principal.builder.class, KAFKA_SSL_KEYSTORE_FILENAME. Give each";
+    let settings = "CLUSTER_ID unlike KAFKA_KRAFT_CLUSTER_ID, KAFKA_CLIENT_USERS_LIST, \
+                    principal.builder.class, KAFKA_SSL_KEYSTORE_LOCATON (did you mean \
+                    KAFKA_SSL_KEYSTORE_LOCATION?). Give each";
     assert!(why.contains(settings), "{why}");
     assert!(!why.contains('\n'), "{why}");
 }

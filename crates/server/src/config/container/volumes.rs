@@ -1,0 +1,46 @@
+//! Finds the volume that was mounted for the data of another image.
+
+use std::path::Path;
+
+use super::draft::Draft;
+
+/// The image's own folder.
+const OWN: &str = "/data";
+
+/// The data folders of Confluent's, Bitnami's and Apache's images.
+const OTHERS: [&str; 4] =
+    ["/var/lib/kafka/data", "/bitnami/kafka/data", "/tmp/kraft-combined-logs", "/tmp/kafka-logs"];
+
+/// Mounts at these places are not meant for a broker's data.
+const GENERAL: [&str; 4] = ["/", "/tmp", "/var", "/var/lib"];
+
+/// If `log.dirs` is the image's default, moves it to such a volume. Existing data in the image's own
+/// folder stay in use.
+pub(super) fn choose(draft: &mut Draft) {
+    if !draft.sources.is_left_to_image("log.dirs") || draft.get("log.dirs") != Some(OWN) {
+        return;
+    }
+    let mounts = draft.read("log.dirs", "/proc/self/mounts").unwrap_or_default();
+    let is_formatted = |folder: &str| draft.exists(&format!("{folder}/meta.properties"));
+    let folders = draft.get("log.dir").into_iter().chain(OTHERS);
+    let folders = folders.filter(|folder| *folder != OWN && is_on_volume(&mounts, folder));
+    let Some(folder) = folders.min_by_key(|folder| !is_formatted(folder)) else { return };
+    if is_formatted(OWN) {
+        draft.warn(format!(
+            "The volume for {folder} is not used, because {OWN} has this node's data; to use it, \
+             move the data there and set KAFKA_LOG_DIRS."
+        ));
+    } else {
+        draft.set("log.dirs", folder.to_owned());
+    }
+}
+
+/// `mounts` has the format of fstab(5).
+fn is_on_volume(mounts: &str, folder: &str) -> bool {
+    mounts.lines().any(|line| match line.split(' ').collect::<Vec<_>>()[..] {
+        [_, at, _, options, ..] => {
+            options.starts_with("rw") && !GENERAL.contains(&at) && Path::new(folder).starts_with(at)
+        }
+        _ => false,
+    })
+}

@@ -1,0 +1,40 @@
+//! Finds the property that an unknown name was probably meant to be.
+
+use super::listener_settings::split_prefix;
+use super::table::{self, Scope};
+
+/// The most typing errors in a name. A short name may have one for every five characters.
+const MAX_EDITS: usize = 3;
+
+/// The broker property nearest to `name`: the counterpart of a topic's property, or one that is a
+/// few typing errors away. A listener's prefix stays.
+pub(super) fn nearest(name: &str) -> Option<String> {
+    if let Some(synonym) = table::property(Scope::Topic, name).and_then(|row| row.synonyms.first())
+    {
+        return Some((*synonym).to_owned());
+    }
+    let rest = split_prefix(name).map_or(name, |(_, rest)| rest);
+    let prefix = name.strip_suffix(rest)?;
+    let rest = rest.to_ascii_lowercase().replace(['_', '-'], ".");
+    let allowed = MAX_EDITS.min(rest.len() / 5);
+    let (edits, known) = table::properties(Scope::Broker)
+        .filter(|row| row.name.len().abs_diff(rest.len()) <= allowed)
+        .map(|row| (edit_distance(row.name.as_bytes(), rest.as_bytes()), row.name))
+        .min()?;
+    (edits <= allowed).then(|| format!("{prefix}{known}"))
+}
+
+/// Levenshtein's distance, computed one row at a time.
+fn edit_distance(from: &[u8], to: &[u8]) -> usize {
+    let mut row: Vec<usize> = (0..=to.len()).collect();
+    for old in from {
+        let mut diagonal = row[0];
+        row[0] += 1;
+        for (at, new) in to.iter().enumerate() {
+            let replaced = diagonal + usize::from(old != new);
+            diagonal = row[at + 1];
+            row[at + 1] = replaced.min(diagonal + 1).min(row[at] + 1);
+        }
+    }
+    row[to.len()]
+}
