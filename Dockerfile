@@ -1,6 +1,6 @@
 # The image of Millrace. `docker compose up --build` builds it from source; `--build-arg BIN=prebuilt`
 # takes the binary from dist/ instead. `--build-arg RUNTIME=IMAGE` chooses another base, even `scratch`:
-# the binary is then static, and has no GSSAPI.
+# the binary is then static, and has no GSSAPI, and the image lacks the paths of Kafka's images.
 ARG RUST=rust:1.95-slim-bookworm
 ARG RUNTIME=minimal
 ARG BIN=source
@@ -13,7 +13,7 @@ ARG RUNTIME
 RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/src/target \
     if [ "$RUNTIME" != minimal ]; then export RUSTFLAGS="-C target-feature=+crt-static"; fi \
     && cargo build --release --locked --package millrace-cli --target x86_64-unknown-linux-gnu \
-    && mkdir -p /out/data && cp target/x86_64-unknown-linux-gnu/release/millrace /out/
+    && mkdir -p /out/data && strip -o /out/millrace target/x86_64-unknown-linux-gnu/release/millrace
 
 FROM scratch AS prebuilt
 COPY dist/ /out/
@@ -21,9 +21,11 @@ COPY dist/ /out/
 FROM ${BIN} AS bin
 
 FROM debian:bookworm-slim AS packages
-RUN apt-get update && apt-get install -y --no-install-recommends busybox ca-certificates libgssapi-krb5-2
-COPY deploy/image/collect-root /
-RUN /collect-root /out
+RUN apt-get update \
+    && apt-get install -y --no-install-recommends busybox ca-certificates libgssapi-krb5-2 netcat-openbsd
+COPY deploy /deploy
+COPY --from=bin --chmod=755 /out/millrace /millrace
+RUN /deploy/image/collect-root /out && /deploy/image/add-kafka-layout /out /millrace
 
 FROM scratch AS minimal
 COPY --from=packages /out/ /
@@ -32,8 +34,9 @@ FROM ${RUNTIME} AS runtime
 COPY --from=bin --chown=10001:10001 /out/data /data
 COPY --from=bin --chmod=755 /out/millrace /usr/local/bin/millrace
 ENV MILLRACE_DEFAULT_LOG_DIRS=/data MILLRACE_DEFAULT_MILLRACE_HTTP_LISTENER=0.0.0.0:9644
+ENV KAFKA_HOME=/opt/kafka
 USER 10001:10001
 VOLUME /data
 EXPOSE 9092 9093 9644
-ENTRYPOINT ["/usr/local/bin/millrace"]
+ENTRYPOINT ["/usr/local/bin/millrace", "entrypoint"]
 CMD ["start"]

@@ -6,8 +6,8 @@ use clap::Args;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::connect::Bootstrap;
-use crate::failure::Failure;
+use millrace_tools::connect::Bootstrap;
+use millrace_tools::failure::Failure;
 
 const LIMIT: Duration = Duration::from_secs(2);
 const MAX_ANSWER_BYTES: u64 = 64 * 1024;

@@ -4,13 +4,14 @@ use std::io::IsTerminal;
 use std::path::PathBuf;
 
 use clap::{ArgAction, Args};
+use millrace_model::BrokerId;
 use millrace_model::limits::{MAX_BLOCKING_THREADS, MAX_CONTROL_BLOCKING_THREADS};
 use millrace_server::{Broker, Config, Host, Tasks};
 use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::failure::Failure;
 use crate::{memory, node_config};
+use millrace_tools::failure::Failure;
 
 /// Start a node: a broker, a controller, or both.
 #[derive(Args, Debug)]
@@ -27,14 +28,15 @@ pub struct StartArgs {
 /// Runs the command on two runtimes, so that load on the data path does not delay heartbeats and
 /// elections.
 pub fn run(args: &StartArgs) -> Result<(), Failure> {
-    let (config, warnings) = node_config::load(args.properties.as_deref(), &args.overrides)?;
+    let data = runtime("data", workers(), MAX_BLOCKING_THREADS)?;
+    let control = runtime("control", 1, MAX_CONTROL_BLOCKING_THREADS)?;
+    let loading = async { node_config::load(args.properties.as_deref(), &args.overrides) };
+    let (config, warnings) = control.block_on(loading)?;
     log_to_standard_output();
     for warning in warnings {
         tracing::warn!("{warning}");
     }
     raise_open_files();
-    let data = runtime("data", workers(), MAX_BLOCKING_THREADS)?;
-    let control = runtime("control", 1, MAX_CONTROL_BLOCKING_THREADS)?;
     let host = Host::real(Tasks::on(data.handle().clone()), Tasks::on(control.handle().clone()));
     control.spawn(memory::give_back_at_rest());
     let done = control.block_on(serve(config, host));
@@ -46,13 +48,12 @@ pub fn run(args: &StartArgs) -> Result<(), Failure> {
 async fn serve(config: Config, host: Host) -> Result<(), Failure> {
     let mut interrupted = signal(SignalKind::interrupt())?;
     let mut terminated = signal(SignalKind::terminate())?;
-    let node = config.node_id;
+    let (node, is_broker) = (config.node_id, config.is_broker);
     let broker =
         Broker::start(config, host).await.map_err(|error| Failure::new(error.to_string()))?;
     let ends = async {
         if broker.ready().await.is_ok() {
-            // Kafka's words, which scripts wait for.
-            tracing::info!("[KafkaRaftServer nodeId={node}] Kafka Server started");
+            announce(node, is_broker);
         }
         broker.wait().await
     };
@@ -73,6 +74,15 @@ async fn serve(config: Config, host: Host) -> Result<(), Failure> {
         _ = interrupted.recv() => tracing::warn!("stopped at once"),
     }
     Ok(())
+}
+
+/// Logs the lines of Kafka that scripts and Testcontainers wait for.
+fn announce(node: BrokerId, is_broker: bool) {
+    if is_broker {
+        tracing::info!("The broker has been unfenced. Transitioning from RECOVERY to RUNNING.");
+        tracing::info!("[KafkaServer id={node}] started (kafka.server.KafkaServer)");
+    }
+    tracing::info!("[KafkaRaftServer nodeId={node}] Kafka Server started");
 }
 
 /// Threads of the data path: half the cores. The other half is for the writers of log directories, the

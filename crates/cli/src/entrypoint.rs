@@ -1,0 +1,31 @@
+//! `millrace entrypoint WORD...`, the entry point of the image. Kafka's images run any command, such
+//! as `sh -c ...`; this one also takes the verbs of `millrace`.
+
+use std::ffi::OsString;
+use std::os::unix::process::CommandExt;
+use std::process::Command;
+
+use millrace_tools::failure::Failure;
+
+/// The exit code of a shell that cannot find a command.
+const NOT_FOUND: u8 = 127;
+
+/// If `words` call the entry point, replaces this process with their command.
+pub fn enter(words: &[OsString], grammar: &clap::Command) -> Result<(), Failure> {
+    let [millrace, verb, rest @ ..] = words else { return Ok(()) };
+    if verb != "entrypoint" {
+        return Ok(());
+    }
+    let is_own = |word: &OsString| {
+        word == "help"
+            || word.as_encoded_bytes().starts_with(b"-")
+            || grammar.find_subcommand(word).is_some()
+    };
+    let (program, arguments) = match rest {
+        [program, arguments @ ..] if !is_own(program) => (program, arguments),
+        _ => (millrace, rest),
+    };
+    let error = Command::new(program).args(arguments).exec();
+    let why = format!("cannot run {}: {error}; --help lists the verbs", program.display());
+    Err(Failure::new(why).with_exit_code(NOT_FOUND))
+}

@@ -1,0 +1,3 @@
+#!/bin/bash
+# The start script of Bitnami's image.
+exec millrace start "$@"
