@@ -78,6 +78,8 @@ const REGRESSIONS: &[(u64, &str)] = &[
         "a restarted broker deleted a log that had left it once and come back, by images of before",
     ),
     (32_000_336, "a retry that came after a later batch was taken for the producer's oldest"),
+    (410_000_172, "a deposed leader without a marker refused the next transaction for good"),
+    (410_000_672, "a replica that was moved away and back unseen missed a compacted marker"),
     (
         FIRST_LEAN_SEED + 468,
         "recovery took a gap of compaction at the checkpointed high watermark for a torn end",

@@ -89,9 +89,35 @@ impl Reconciler {
         let assigned =
             changed.filter(|id| seen.insert(*id)).filter_map(|id| self.assignment(image, id));
         let removed = delta.partitions.iter().filter(|change| {
-            self.has_replica(change.before.as_ref()) && !self.has_replica(change.after.as_ref())
+            let (before, after) = (change.before.as_ref(), change.after.as_ref());
+            (self.has_replica(before) && !self.has_replica(after))
+                || after.is_some_and(|after| self.must_copy_anew(image, change.id, before, after))
         });
         (assigned.collect(), removed.map(|change| change.id).collect())
+    }
+
+    /// Whether the log waits for a marker that compaction may have removed, because the partition
+    /// left this broker and came back unseen (`TRANSACTIONS.md` rule 23).
+    fn must_copy_anew(
+        &self,
+        image: &Image,
+        id: PartitionId,
+        before: Option<&Arc<Partition>>,
+        after: &Partition,
+    ) -> bool {
+        let own = &self.node.id;
+        // After a start or in a new leader epoch, no acknowledgement of this replica counts.
+        let has_missed_changes = before.is_none_or(|before| {
+            after.leader_epoch > before.leader_epoch
+                && after.partition_epoch > before.partition_epoch.next()
+        });
+        let is_spare =
+            after.leader.is_some() && !after.isr.contains(own) && !after.elr.contains(own);
+        after.adding.contains(own)
+            && has_missed_changes
+            && is_spare
+            && self.node.broker().store.log(id).is_some_and(|log| log.first_unstable().is_some())
+            && self.assignment(image, id).is_some_and(|replica| replica.settings.compact)
     }
 
     fn has_replica(&self, partition: Option<&Arc<Partition>>) -> bool {

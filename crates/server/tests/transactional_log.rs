@@ -1,5 +1,7 @@
 //! Transactions in Produce, Fetch, ListOffsets, DescribeProducers and WriteTxnMarkers.
 
+mod returning;
+
 use millrace_model::ErrorCode::{self, InvalidProducerEpoch, InvalidTxnState};
 use millrace_model::{ProducerEpoch, ProducerId, Sequence, Timestamp};
 use millrace_protocol::batch::{BatchBuilder, BatchOptions, batches};
@@ -34,7 +36,7 @@ async fn write(
 ) -> ErrorCode {
     let mut batch = BatchBuilder::new(BatchOptions { transactional: true, ..Default::default() });
     batch.number(ProducerId(producer.id), ProducerEpoch(producer.epoch), Sequence(sequence));
-    batch.push(Timestamp(1_000), None, Some(b"value"), &[]);
+    batch.push(Timestamp(1_000), Some(&producer.epoch.to_be_bytes()), Some(b"value"), &[]);
     let batch = batch.build().unwrap();
     let partition_data = vec![PartitionProduceData { records: Some(&batch), ..Default::default() }];
     let topic_data = vec![TopicProduceData { name: NAME, partition_data, ..Default::default() }];

@@ -36,7 +36,13 @@ impl TestNode {
 
     /// Stops the node in order and starts it again on what it left.
     pub async fn restart(self) -> TestNode {
+        self.restart_after(async {}).await
+    }
+
+    /// The same, with `meanwhile` between stop and start.
+    pub async fn restart_after(self, meanwhile: impl Future<Output = ()>) -> TestNode {
         self.broker.stop().await;
+        meanwhile.await;
         TestNode::serve(self.config, self.directory, self.disk).await
     }
 
