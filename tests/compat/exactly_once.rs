@@ -1,11 +1,9 @@
-//! Applications that rely on transactions: Kafka Streams, Connect, and a sink in Flink's manner.
+//! Applications that rely on transactions: Kafka Streams, and a sink in Flink's manner.
 
-use std::io::{Read, Write};
-use std::net::TcpStream;
 use std::process::Command;
 use std::time::Duration;
 
-use millrace_testkit::{NodeId, Process, Properties, ports, system, wait};
+use millrace_testkit::{NodeId, Process, system, wait};
 use millrace_tests::counts::{CountReader, Counts};
 use millrace_tests::groups::OFFSETS;
 use millrace_tests::load::client;
@@ -19,7 +17,6 @@ pub const CASES: &[Case] = &[
     ("exactly_once::a_sink_resumes_its_transaction_and_all_brokers_die_before_the_marker", sink),
     ("exactly_once::transaction_version_changes_while_transactions_are_open", version_changes),
     ("exactly_once::streams_counts_words_while_brokers_and_instances_are_killed", streams),
-    ("exactly_once::a_connect_source_is_killed_and_its_tasks_are_fenced", connect),
 ];
 
 const STATE: &str = "__transaction_state";
@@ -29,7 +26,7 @@ const LINE: &str = "the mill race turns the wheel";
 const MAX_BACKLOG: i64 = 100;
 
 /// Runs steps of `java/Sink.java`, and returns what they print.
-fn steps(bench: &mut Bench, name: &str, steps: &str) -> String {
+pub fn steps(bench: &mut Bench, name: &str, steps: &str) -> String {
     let bootstrap = bench.bootstrap();
     let printed = steps.split(", ").map(|step| {
         let arguments: Vec<&str> = [&bootstrap, name].into_iter().chain(step.split(' ')).collect();
@@ -114,7 +111,7 @@ fn version_changes(bench: &mut Bench) {
 }
 
 /// Starts a JVM. Its output and temporary files go to the cluster's folder, which is on its class path.
-fn start_jvm(bench: &Bench, name: &str, arguments: &[&str]) -> Process {
+pub fn start_jvm(bench: &Bench, name: &str, arguments: &[&str]) -> Process {
     let folder = bench.cluster.folder();
     let mut command = Command::new(system::kit().join("run-class"));
     command.args(arguments).env("CLASSPATH", format!("{}:{}", CLASSES.display(), folder.display()));
@@ -173,66 +170,4 @@ fn streams(bench: &mut Bench) {
     }
     words.flow();
     words.counted.wait_until(&format!("{:?}", words.sent), |counted| *counted == words.sent);
-}
-
-fn connect(bench: &mut Bench) {
-    bench.make_spread_topic("counted", 3);
-    let (port, folder) = (ports::free(), bench.cluster.folder());
-    let services = folder.join("META-INF/services");
-    std::fs::create_dir_all(&services).expect("the folder is ours");
-    let manifest = services.join("org.apache.kafka.connect.source.SourceConnector");
-    std::fs::write(manifest, "CountingSource\n").expect("the folder is ours");
-    let file = folder.join("worker.properties");
-    worker_properties(&bench.bootstrap(), port).write(&file);
-    let command = ["org.apache.kafka.connect.cli.ConnectDistributed", &file.display().to_string()];
-    let mut worker = start_jvm(bench, "worker", &command);
-    let mut reader = CountReader::start(&bench.bootstrap(), "counted", 3);
-    // The new tasks start only after the worker has fenced the producers of the former ones.
-    for tasks in [2, 3] {
-        wait::until("the worker to take the connector", MINUTE * 2, || put_connector(port, tasks));
-        reader.wait_progress(tasks, 1);
-    }
-    worker.kill();
-    let _worker = start_jvm(bench, "worker", &command);
-    // That is more than a transaction of the killed worker can hold.
-    reader.wait_progress(3, 30);
-}
-
-fn worker_properties(bootstrap: &str, port: u16) -> Properties {
-    let converter = "org.apache.kafka.connect.storage.StringConverter";
-    Properties::new()
-        .with("bootstrap.servers", bootstrap)
-        .with("listeners", format!("http://127.0.0.1:{port}"))
-        .with("group.id", "connect")
-        .with("exactly.once.source.support", "enabled")
-        .with("plugin.discovery", "service_load")
-        .with("key.converter", converter)
-        .with("value.converter", converter)
-        .with("config.storage.topic", "connect-configs")
-        .with("offset.storage.topic", "connect-offsets")
-        .with("offset.storage.partitions", 2)
-        .with("status.storage.topic", "connect-status")
-        .with("status.storage.partitions", 1)
-        .with("session.timeout.ms", 6_000)
-        .with("heartbeat.interval.ms", 500)
-        .with("fetch.max.wait.ms", 50)
-        .with("scheduled.rebalance.max.delay.ms", 0)
-}
-
-fn put_connector(port: u16, tasks: usize) -> Result<(), String> {
-    let body = format!(
-        r#"{{"connector.class": "CountingSource", "tasks.max": "{tasks}",
-            "exactly.once.support": "required", "transaction.boundary": "interval",
-            "transaction.boundary.interval.ms": "200"}}"#
-    );
-    let head = "PUT /connectors/counting/config HTTP/1.0\r\nContent-Type: application/json";
-    let request = format!("{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len());
-    let mut answer = String::new();
-    let asked = TcpStream::connect(("127.0.0.1", port)).and_then(|mut stream| {
-        stream.set_read_timeout(Some(MINUTE))?;
-        stream.write_all(request.as_bytes())?;
-        stream.read_to_string(&mut answer)
-    });
-    let status = answer.split(' ').nth(1);
-    if matches!(status, Some("200" | "201")) { Ok(()) } else { Err(format!("{asked:?} {answer}")) }
 }
