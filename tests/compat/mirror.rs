@@ -64,6 +64,9 @@ fn properties(east: &Cluster, west: &Cluster) -> Properties {
         .with("east.consumer.isolation.level", "read_committed")
         .with("sync.group.offsets.enabled", true)
         .with("offset.lag.max", 0)
+        // MirrorMaker syncs only the settings of copies that it has listed, and its first list may
+        // come from a broker that does not know the new copy yet.
+        .with("refresh.topics.interval.seconds", 1)
         // The remaining properties only save time.
         .with("emit.heartbeats.enabled", false)
         .with("emit.checkpoints.interval.seconds", 1)
