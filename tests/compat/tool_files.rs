@@ -7,6 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use millrace_testkit::process::output_within;
 use millrace_testkit::system;
 use tempfile::TempDir;
 
@@ -24,10 +25,11 @@ const DUMP: &str = "kafka-dump-log.sh";
 
 fn partitions(bench: &mut Bench) {
     let (ours, kafkas) = (unpack("tests/formats/2.tar.gz"), written_by_kafka());
-    for data in [&ours.path().join("data"), kafkas.path()] {
+    for (data, transactional) in [(&*ours.path().join("data"), "ledger"), (kafkas.path(), "txn")] {
         let of = |topic, suffix| format!("--files {}", files(data, topic, suffix));
         let lines = [
-            of("", ".log") + " --deep-iteration",
+            of("", ".log"),
+            of(transactional, ".log") + " --deep-iteration",
             of("", ".snapshot"),
             of("", "index"),
             of("", "index") + " --verify-index-only",
@@ -89,7 +91,15 @@ fn metadata(bench: &mut Bench) {
         "cat image/topics/../topics/byName/*/? image nothing",
         "cat",
     ];
-    compare(bench, "kafka-metadata-shell.sh", &format!("--snapshot {snapshot}"), &commands);
+    // Kafka's shell can hang in the shared JVM, so it runs only to write the golden file.
+    let shell = if bench.golden().writes() { Bench::own_jvm } else { Bench::own_command };
+    let entries = commands.map(|line| {
+        let mut command = shell(bench, "kafka-metadata-shell.sh", &["--snapshot", &snapshot]);
+        command.args(line.split(' '));
+        let done = output_within(command, MINUTE);
+        format!("$ {line}\n{}{}\n\n", String::from_utf8_lossy(&done.stdout), done.status)
+    });
+    bench.golden().check_text("metadata_shell", &entries.concat());
 }
 
 fn storage(bench: &mut Bench) {
@@ -125,7 +135,16 @@ fn storage(bench: &mut Bench) {
         "nothing=1",
     ];
     compare(bench, TOOL, "feature-dependencies -f", &features);
-    compare(bench, TOOL, "", &["info", "feature-dependencies", "nothing"]);
+    compare(bench, TOOL, "", &["info", "feature-dependencies"]);
+    // Kafka's tool breaks and pads a long error to the width of a terminal.
+    let kafkas = bench.run_bare(TOOL, &["nothing"]);
+    let words = kafkas.errors.split_whitespace().skip_while(|word| *word != "kafka-storage:");
+    let ours = output_within(bench.own_command(TOOL, &["nothing"]), MINUTE);
+    assert_eq!(
+        String::from_utf8_lossy(&ours.stderr),
+        Vec::from_iter(words).join(" ") + "\nTry --help.\n"
+    );
+    assert_eq!(ours.status.code(), Some(kafkas.status));
 }
 
 /// Runs both tools with `start` and each of the `ends`.

@@ -34,6 +34,8 @@ impl Findings {
 
     pub fn print(self, output: Output) {
         for (finding, mut files) in self.0 {
+            // Java's `computeIfAbsent` puts a new key before the others of its bucket.
+            files.reverse();
             java::sort_as_hash_map(&mut files, |(path, _)| java::string_hash(path));
             for (path, mut pairs) in files {
                 if finding == Finding::OffsetMismatch {
