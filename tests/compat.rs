@@ -1,7 +1,7 @@
 //! Other people's clients and tools, unmodified, against real brokers; the output of stock tools
 //! is compared with what they print against stock Kafka (`compat/golden`).
 //!
-//! Three lists of cases run side by side, each in its order on one cluster and one JVM. With
+//! Several lists of cases run side by side, each in its order on one cluster and one JVM. With
 //! `MILLRACE_TEST_SYSTEM=stock MILLRACE_TEST_GOLDEN=write` (`tests/run golden`) the cluster is stock
 //! Kafka and the golden files are written.
 
@@ -9,14 +9,20 @@
 mod bench;
 #[path = "compat/client_logins.rs"]
 mod client_logins;
+#[path = "compat/client_releases.rs"]
+mod client_releases;
 #[path = "compat/client_transactions.rs"]
 mod client_transactions;
 #[path = "compat/clients.rs"]
 mod clients;
+#[path = "compat/connect.rs"]
+mod connect;
 #[path = "compat/console.rs"]
 mod console;
 #[path = "compat/exactly_once.rs"]
 mod exactly_once;
+#[path = "compat/gist.rs"]
+mod gist;
 #[path = "compat/golden.rs"]
 mod golden;
 #[path = "compat/groups.rs"]
@@ -25,6 +31,10 @@ mod groups;
 mod issuer;
 #[path = "compat/kerberos.rs"]
 mod kerberos;
+#[path = "compat/measured.rs"]
+mod measured;
+#[path = "compat/mirror.rs"]
+mod mirror;
 #[path = "compat/programs.rs"]
 mod programs;
 #[path = "compat/quick_start.rs"]
@@ -42,12 +52,20 @@ mod tool_acls;
 mod tool_admin;
 #[path = "compat/tool_configs.rs"]
 mod tool_configs;
+#[path = "compat/tool_files.rs"]
+mod tool_files;
 #[path = "compat/tool_groups.rs"]
 mod tool_groups;
 #[path = "compat/tool_inspect.rs"]
 mod tool_inspect;
+#[path = "compat/tool_load.rs"]
+mod tool_load;
+#[path = "compat/tool_options.rs"]
+mod tool_options;
 #[path = "compat/tool_reassign.rs"]
 mod tool_reassign;
+#[path = "compat/tool_streams.rs"]
+mod tool_streams;
 #[path = "compat/tool_tokens.rs"]
 mod tool_tokens;
 #[path = "compat/tool_topics.rs"]
@@ -74,13 +92,17 @@ const CASES: &[&[Case]] = &[
     console::CASES,
     tool_inspect::CASES,
     tool_groups::CASES,
+    tool_streams::CASES,
+    tool_options::CASES,
     clients::CASES,
     client_transactions::CASES,
+    client_releases::CASES,
     quick_start::CASES,
 ];
 
 /// These kill brokers and wait for sessions to end.
-const GROUP_CASES: &[&[Case]] = &[groups::CASES, exactly_once::CASES];
+const GROUP_CASES: &[&[Case]] =
+    &[groups::CASES, exactly_once::CASES, connect::CASES, mirror::CASES];
 
 /// These run on one node with TLS, SASL and an authorizer. The tools list all rules, tokens and
 /// transactions, so each comes before the cases that make more.
@@ -91,22 +113,62 @@ const SECURED_CASES: &[&[Case]] = &[
     client_logins::CASES,
     tool_transactions::CASES,
     kerberos::CASES,
+    tool_files::CASES,
+];
+
+/// These run a second time, as `own::CASE`, with our binary in the place of each stock tool.
+const OWN_CASES: &[&[Case]] = &[
+    tool_topics::CASES,
+    tool_configs::CASES,
+    tool_admin::CASES,
+    tool_reassign::CASES,
+    console::TRANSCRIBED,
+    tool_inspect::CASES,
+    tool_groups::CASES,
+    tool_streams::CASES,
+    tool_load::TRANSCRIBED,
+    tool_load::OWN,
+];
+
+/// The same on a secured node.
+const OWN_SECURED_CASES: &[&[Case]] =
+    &[tool_users::CASES, tool_tokens::CASES, tool_acls::CASES, tool_transactions::CASES];
+
+/// Whose tools a list uses, its cases, and their bench.
+type List = (&'static str, &'static [&'static [Case]], fn() -> Bench);
+
+const LISTS: &[List] = &[
+    ("kafka", CASES, Bench::start),
+    ("kafka", GROUP_CASES, Bench::start),
+    ("kafka", SECURED_CASES, Bench::start_secured),
+    // These start many JVMs, so Kafka's tools run them only to write the golden files.
+    ("golden", &[tool_load::TRANSCRIBED], Bench::start),
+    ("own", OWN_CASES, || Bench::start().with_own_tools()),
+    ("own", OWN_SECURED_CASES, || Bench::start_secured().with_own_tools()),
 ];
 
 /// Prints what libtest prints, since scripts read it.
 #[allow(clippy::print_stdout)]
 fn main() -> ExitCode {
-    let filter =
-        std::env::args().skip(1).find(|word| !word.starts_with('-') && word.parse::<u8>().is_err());
-    let is_wanted = |case: &&Case| filter.as_ref().is_none_or(|part| case.0.contains(part));
-    let lists: [Vec<&Case>; 3] = [CASES, GROUP_CASES, SECURED_CASES]
-        .map(|list| list.iter().copied().flatten().filter(is_wanted).collect());
-    let count = lists.iter().map(Vec::len).sum::<usize>();
+    let filters: Vec<String> = std::env::args()
+        .skip(1)
+        .filter(|word| !word.starts_with('-') && word.parse::<u8>().is_err())
+        .collect();
+    let is_wanted =
+        |name: String| filters.is_empty() || filters.iter().any(|part| name.contains(part));
+    let left_out = if golden::is_written() { "own" } else { "golden" };
+    let lists = LISTS.iter().filter(|(tools, ..)| *tools != left_out);
+    let lists = Vec::from_iter(lists.filter_map(|(tools, cases, start)| {
+        let cases = cases.iter().copied().flatten();
+        let cases = Vec::from_iter(cases.filter(|(name, _)| is_wanted(format!("{tools}::{name}"))));
+        (!cases.is_empty()).then_some((cases, start))
+    }));
+    let count = lists.iter().map(|(cases, _)| cases.len()).sum::<usize>();
     println!("running {count} tests");
-    let starts = [Bench::start, Bench::start, Bench::start_secured];
-    let lists = lists.iter().zip(starts).filter(|(cases, _)| !cases.is_empty());
-    let benches: Vec<_> = lists.map(|(cases, start)| (start(), cases)).collect();
-    let failures: Vec<&str> = std::thread::scope(|scope| {
+    // Members of groups find their class without asking for it.
+    std::sync::LazyLock::force(&tools::CLASSES);
+    let benches: Vec<_> = lists.iter().map(|(cases, start)| (start(), cases)).collect();
+    let failures: Vec<String> = std::thread::scope(|scope| {
         let threads: Vec<_> =
             benches.into_iter().map(|(bench, cases)| scope.spawn(|| run(bench, cases))).collect();
         threads.into_iter().flat_map(|thread| thread.join().expect("panics are caught")).collect()
@@ -124,13 +186,14 @@ fn main() -> ExitCode {
 
 /// Runs the cases in their order, and returns the names of those that failed.
 #[allow(clippy::print_stdout)]
-fn run(mut bench: Bench, cases: &[&Case]) -> Vec<&'static str> {
+fn run(mut bench: Bench, cases: &[&Case]) -> Vec<String> {
     let mut failures = Vec::new();
     for (name, case) in cases {
+        let name = format!("{}{name}", if bench.uses_own_tools() { "own::" } else { "" });
         let began = Instant::now();
         let sound = catch_unwind(AssertUnwindSafe(|| case(&mut bench))).is_ok();
         if !sound {
-            failures.push(*name);
+            failures.push(name.clone());
         }
         let verdict = if sound { "ok" } else { "FAILED" };
         println!("test {name} ... {verdict} ({:.1} s)", began.elapsed().as_secs_f64());

@@ -2,6 +2,7 @@
 //! settings, records, committed offsets, the cluster's id. They lie packed in `tests/formats`, one for
 //! each data format, beside the script that writes them. From format 2 on they also hold ACLs, SCRAM
 //! users, quotas and ended transactions. Delegation tokens and open transactions would expire.
+//! Format 3 has `metadata.version` 4.4-IV2, and an ACL for a range of addresses.
 
 use std::fmt::Write;
 use std::fs;
@@ -218,6 +219,7 @@ fn write_acls(cluster: &Cluster) {
     let rules = [
         (ResourceKind::Topic, LITERAL, LEDGER, "*", Operation::Write, Permission::Allow),
         (ResourceKind::Group, PREFIXED, "read", "192.0.2.1", Operation::Read, Permission::Deny),
+        (ResourceKind::Topic, LITERAL, LEDGER, "192.0.2.0/24", Operation::Write, Permission::Deny),
     ];
     let rules = rules.map(|(kind, pattern, name, host, operation, permission)| {
         AclCreation::default()

@@ -23,7 +23,7 @@ pub struct Bench {
 }
 
 impl Bench {
-    /// Starts the cluster and the JVM for the tools.
+    /// Starts the cluster.
     pub fn start() -> Bench {
         Bench::around(Cluster::start(&Options::three()), None)
     }
@@ -35,7 +35,74 @@ impl Bench {
     }
 
     fn around(cluster: Cluster, keys: Option<Keys>) -> Bench {
-        Bench { tools: Tools::start(), golden: Golden::of(&cluster), cluster, keys }
+        Bench { tools: Tools::default(), golden: Golden::of(&cluster), cluster, keys }
+    }
+
+    /// The same bench, on which every stock name stands for our binary.
+    pub fn with_own_tools(mut self) -> Bench {
+        self.tools.are_own = true;
+        self.golden.compare_gist();
+        self
+    }
+
+    /// Whether every stock name stands for our binary.
+    pub fn uses_own_tools(&self) -> bool {
+        self.tools.are_own
+    }
+
+    /// Whether the cluster is the secured node.
+    pub fn is_secured(&self) -> bool {
+        self.keys.is_some()
+    }
+
+    /// The same as [`Bench::run`], always with our binary.
+    pub fn own(&mut self, tool: &str, arguments: &str) -> Printed {
+        self.as_own(|bench| bench.run(tool, arguments))
+    }
+
+    /// Our binary under the stock name of a tool.
+    pub fn own_command(&self, tool: &str, arguments: &[&str]) -> Command {
+        crate::tools::own_command(tool, arguments)
+    }
+
+    /// Runs Kafka's tool and ours as [`Bench::run`] does, and wants the same from both. Each line
+    /// may be repeated. A bench with our tools, or one that writes golden files, skips it.
+    pub fn both_each(&mut self, tool: &str, lines: &[impl AsRef<str>]) {
+        let mismatches = lines.iter().map(AsRef::as_ref).filter_map(|line| {
+            self.mismatch(&format!("{tool} {line}"), |bench| bench.run(tool, line))
+        });
+        let mismatches: String = mismatches.collect();
+        assert!(mismatches.is_empty(), "{mismatches}");
+    }
+
+    /// The same with these arguments only.
+    pub fn both_bare(&mut self, tool: &str, arguments: &[&str]) {
+        let command = format!("{tool} {}", arguments.join(" "));
+        if let Some(mismatch) = self.mismatch(&command, |bench| bench.run_bare(tool, arguments)) {
+            panic!("{mismatch}");
+        }
+    }
+
+    /// The two tools may ask brokers of which only one knows the last change yet, so a mismatch
+    /// counts only if it lasts.
+    fn mismatch(&mut self, command: &str, run: impl Fn(&mut Bench) -> Printed) -> Option<String> {
+        if self.uses_own_tools() || self.golden.writes() {
+            return None;
+        }
+        let mut last = String::new();
+        for pause_ms in [0, 200, 2000] {
+            std::thread::sleep(Duration::from_millis(pause_ms));
+            let (stock, own) = (run(self), self.as_own(&run));
+            last = self.golden.mismatch(command, &stock, &own)?;
+        }
+        Some(last)
+    }
+
+    fn as_own(&mut self, run: impl FnOnce(&mut Bench) -> Printed) -> Printed {
+        let before = std::mem::replace(&mut self.tools.are_own, true);
+        let printed = run(self);
+        self.tools.are_own = before;
+        printed
     }
 
     /// The golden files.
@@ -118,11 +185,6 @@ impl Bench {
         printed
     }
 
-    /// Wants from a tool of our own what the stock tool printed on standard output.
-    pub fn same_output(&mut self, case: &str, output: &str) {
-        self.golden.check_output(case, output);
-    }
-
     /// Wants what stock Kafka printed from something that is already run and made alike.
     pub fn same_text(&mut self, case: &str, command: &str, printed: &Printed) {
         self.golden.check(case, command, printed);
@@ -154,8 +216,11 @@ impl Bench {
         self.make_topic(name, (0..partitions).map(replicas).collect(), Vec::new());
     }
 
-    /// A stock tool in a JVM of its own, as a person would start it.
+    /// A tool in a process of its own, as a person would start it.
     pub fn own_jvm(&self, tool: &str, arguments: &[&str]) -> Command {
+        if self.uses_own_tools() {
+            return self.own_command(tool, arguments);
+        }
         let mut command = Command::new(system::kit().join("run-class"));
         command.arg(crate::tools::class_of(tool)).args(arguments);
         command.env("KAFKA_HEAP_OPTS", "-Xmx512M");

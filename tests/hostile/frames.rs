@@ -69,7 +69,7 @@ fn random_bytes_end_only_their_connection() {
             let length = (bytes.len() - 4) as u32;
             bytes[..4].copy_from_slice(&length.to_be_bytes());
             bytes[4] = 0;
-            bytes[5] %= 93;
+            bytes[5] %= 95;
             bytes[6] = 0;
             bytes[7] %= 14;
         }

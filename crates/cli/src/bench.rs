@@ -19,7 +19,7 @@ mod topic;
 
 use clap::{Args, Subcommand, ValueEnum};
 
-use crate::failure::Failure;
+use millrace_tools::failure::Failure;
 
 /// What a bench ends with when it measured, and found records failed or lost.
 const RECORDS_LOST: u8 = 2;

@@ -149,13 +149,14 @@ impl Call {
             let stray = Arg::new(STRAY).action(ArgAction::Append).hide(true);
             grammar = grammar.mut_subcommand(self.verb, |verb| verb.arg(stray));
         }
+        let verb = grammar.find_subcommand(self.verb).cloned().unwrap_or_default();
         let words = ["millrace", self.verb].into_iter().map(OsString::from).chain(self.arguments);
         let matches = words::parse(grammar, words.collect()).map_err(|error| {
             if error.kind() == ErrorKind::DisplayVersion {
                 println!("{KAFKA_VERSION} (Millrace {})", env!("CARGO_PKG_VERSION"));
                 return Failure::silent(0);
             }
-            self.parser.failure(&error)
+            self.parser.failure(&error, &verb)
         })?;
         if ignores_stray_words && let Some((_, given)) = matches.subcommand() {
             for word in given.get_many::<String>(STRAY).into_iter().flatten() {

@@ -6,10 +6,11 @@
 //! runs on sockets. [`Security`] gives its connections TLS and a login.
 
 mod access;
-mod admin;
+pub mod admin;
 mod cluster;
 mod connection;
 mod consumer;
+mod coordinator;
 mod error;
 mod group_consumer;
 mod groups;
@@ -26,11 +27,15 @@ pub use cluster::{BrokerNode, ClusterClient, PartitionMetadata, TopicMetadata};
 pub use connection::{Connection, KafkaRequest};
 pub use consumer::{Consumer, ConsumerOptions, ConsumerRecord, FetchedBatches, StartPosition};
 pub use error::ClientError;
-pub use group_consumer::GroupConsumer;
+pub use group_consumer::{
+    Assignor, ClassicOptions, GroupConsumer, GroupOptions, GroupProtocol, Rebalance,
+};
 pub use groups::{CommittedOffset, GroupDescription, GroupListing, GroupMember, TopicPartition};
 pub use machine::this_machine;
 pub use millrace_protocol::compression::Compression;
-pub use producer::{Acks, Producer, ProducerOptions, ProducerRecord, RecordMetadata, SendResult};
+pub use producer::{
+    Acks, Producer, ProducerOptions, ProducerRecord, RecordMetadata, RequestTotals, SendResult,
+};
 pub use quorum::{BrokerVersions, QuorumInfo, QuorumReplica, known_apis};
 pub use security::{Sasl, Security, TokenSource};
 pub use transactions::{OpenTransaction, TransactionDescription};

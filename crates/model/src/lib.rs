@@ -13,6 +13,7 @@ pub mod liveness;
 mod number;
 mod planted;
 mod principal;
+pub mod release;
 mod secret;
 mod time;
 mod uuid;

@@ -26,6 +26,13 @@ pub const MIN_DECOMPRESSION_BYTES: usize = 64 * 1024 * 1024;
 /// Largest decompressed size of one batch, whatever the ratio says.
 pub const MAX_DECOMPRESSED_BATCH_BYTES: usize = 256 * 1024 * 1024;
 
+/// Most elements of one array in a message of Kafka's protocol, as in Kafka. An element of one byte
+/// on the wire may take dozens in memory.
+pub const MAX_ARRAY_ELEMENTS: u32 = 1_000_000;
+
+/// Most tagged fields of one struct in such a message, as in Kafka.
+pub const MAX_TAGGED_FIELDS: u32 = 10_000;
+
 /// Largest HTTP/2 frame between brokers. A batch takes few frames, and streams still interleave.
 pub const PEER_FRAME_BYTES: u32 = 1024 * 1024;
 
@@ -273,3 +280,36 @@ pub const MAX_IDLE_HTTP_CONNECTIONS: usize = 32;
 /// Logins of one Kerberos principal that may wait for a ticket. Each holds a blocking thread for as
 /// long as the key distribution center is silent.
 pub const MAX_WAITING_KERBEROS_LOGINS: usize = 16;
+
+/// Time for one request of a config provider to the API server of Kubernetes.
+pub const KUBERNETES_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
+
+/// A Secret or ConfigMap as JSON. Kubernetes allows 1 MiB of data, which its encoding enlarges.
+pub const MAX_KUBERNETES_OBJECT_BYTES: usize = 8 << 20;
+
+/// One compiled pattern in the `match` of a client metrics subscription.
+pub const MAX_CLIENT_PATTERN_BYTES: usize = 1 << 20;
+
+/// A push of client metrics after decompression, unless `telemetry.max.bytes` is larger.
+pub const MAX_UNPACKED_TELEMETRY_BYTES: usize = 4 << 20;
+
+/// Clients whose metrics one broker shows; as many as Kafka keeps track of.
+pub const MAX_PUSHING_CLIENTS: usize = 16_384;
+
+/// Names and labels of all client metrics on `/metrics`. This bounds the number of series too.
+pub const MAX_PUSHED_BYTES: usize = 16 << 20;
+
+/// The same for one client. Its further series are left out.
+pub const MAX_PUSHED_BYTES_PER_CLIENT: usize = 512 << 10;
+
+/// Labels that a client may give one series.
+pub const MAX_PUSHED_LABELS: usize = 16;
+
+/// Characters that are kept of a client's metric name, label or software name. A topic's name fits.
+pub const MAX_PUSHED_TEXT_CHARS: usize = 256;
+
+/// SCRAM users among which a login by an unknown name finds the iterations that it shows.
+pub const DECOY_SAMPLE_USERS: usize = 256;
+
+/// Bytes of a plan that a command reads. A million partitions take about 100 MiB in JSON.
+pub const MAX_PLAN_FILE_BYTES: u64 = 256 << 20;

@@ -4,6 +4,7 @@
 //! [`Settings`] holds their values, and [`Config`] is what the node's parts read. [`topic`] adds the
 //! settings of topics; [`describe`] answers DescribeConfigs.
 
+mod container;
 pub mod describe;
 pub mod environment;
 mod groups;
@@ -16,6 +17,7 @@ pub mod rules;
 mod security;
 pub mod settings;
 mod sources;
+mod suggestion;
 pub mod table;
 pub mod topic;
 mod unsupported;
@@ -39,7 +41,7 @@ pub use log_settings::{log_settings, rate, reconfigure_store, store_options};
 pub use protocol::SecurityProtocol;
 pub(crate) use security::TLS_FIRST_BYTE;
 pub use settings::{Settings, configs_of};
-pub use sources::{MOUNTED_FILES, Sources};
+pub use sources::{FirstStart, Sources};
 use valid::{invalid, parse_place, parse_voter, split_address};
 
 /// Why settings or directories are refused, in one line.
@@ -88,8 +90,8 @@ pub struct Config {
     /// `CLUSTER_ID` of the environment: directories must belong to this cluster, and new ones are
     /// formatted for it.
     pub cluster_id: Option<String>,
-    /// The cluster id for new directories if neither the environment nor another directory has one.
-    pub default_cluster_id: Option<String>,
+    /// How the start formats new directories.
+    pub first_start: FirstStart,
     /// `listeners`, in their order.
     pub listeners: Vec<Endpoint>,
     /// `advertised.listeners`, else `listeners`, the controller's listeners included; a host
@@ -113,6 +115,9 @@ pub struct Config {
     pub rack: Option<String>,
     /// `millrace.http.listener`, as host and port.
     pub http_listener: Option<(String, u16)>,
+    /// Whether the node starts without that listener if it cannot bind it. It does where only the
+    /// image asks for it, since containers may share a network.
+    pub is_http_optional: bool,
     /// `broker.session.timeout.ms`.
     pub session_timeout: Duration,
     /// `request.timeout.ms`: how long a request to the controller may take.
@@ -169,7 +174,8 @@ impl Config {
         let (settings, mut warnings) = Settings::load(sources)?;
         let config = Config {
             cluster_id: sources.environment.cluster_id.clone(),
-            default_cluster_id: sources.default_cluster_id.clone(),
+            is_http_optional: sources.is_left_to_image("millrace.http.listener"),
+            first_start: sources.first_start.clone(),
             ..Config::from_settings(settings)?
         };
         warnings.extend(security::check(&config, sources)?);
@@ -210,7 +216,7 @@ impl Config {
             is_broker,
             is_controller,
             cluster_id: None,
-            default_cluster_id: None,
+            first_start: FirstStart::default(),
             listeners: listeners.bound,
             advertised_listeners: listeners.advertised,
             protocols: listeners.protocols,
@@ -222,6 +228,7 @@ impl Config {
             log_dirs,
             rack: settings.optional("broker.rack"),
             http_listener: http_listener(&settings)?,
+            is_http_optional: false,
             session_timeout: settings.millis("broker.session.timeout.ms"),
             request_timeout: settings.millis("request.timeout.ms"),
             auto_create_topics: settings.get("auto.create.topics.enable"),

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use millrace_host::{BoxStream, Tasks};
+use millrace_host::{BoxStream, Clock, Tasks};
 use millrace_model::limits::{MAX_REQUESTS_IN_FLIGHT, MEMORY_WAIT};
 use millrace_protocol::{DecodeError, EncodeError};
 use tokio::time::Instant;
@@ -74,6 +74,8 @@ pub struct ConnectionLimits {
     pub max_frame_bytes: usize,
     /// `connections.max.idle.ms`; `None` for no limit.
     pub max_idle: Option<Duration>,
+    /// Measures the idle time.
+    pub clock: Clock,
     /// Memory for the requests of all connections.
     pub memory: Arc<MemoryBudget>,
     /// Memory for records in the answers of all connections.
@@ -213,7 +215,7 @@ impl<S: RequestService> Connection<S> {
             self.begin_requests().await?;
             let is_muted = self.muted_until.is_some();
             let max_idle = self.limits.max_idle.filter(|_| self.pending.is_empty() && !is_muted);
-            let idle_at = max_idle.and_then(|limit| Instant::now().checked_add(limit));
+            let idle_at = max_idle.and_then(|limit| self.limits.clock.now().checked_add(limit));
             if let Some(time) = idle_at {
                 idle.as_mut().reset(time);
             }

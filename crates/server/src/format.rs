@@ -107,9 +107,6 @@ fn check_options(config: &Config, options: &FormatOptions) -> Result<(), ConfigE
     if options.cluster_id.is_empty() {
         return refuse("The cluster ID must not be empty.");
     }
-    if options.standalone && !config.is_controller {
-        return refuse("You can only use --standalone on a controller.");
-    }
     let dynamic = options.standalone || options.initial_controllers.is_some();
     if dynamic && !config.quorum_voters.is_empty() {
         return refuse(
@@ -118,6 +115,9 @@ fn check_options(config: &Config, options: &FormatOptions) -> Result<(), ConfigE
              remove controller.quorum.voters and specify controller.quorum.bootstrap.servers \
              instead.",
         );
+    }
+    if options.standalone && !config.is_controller {
+        return refuse("You can only use --standalone on a controller.");
     }
     if !dynamic && needs_initial_controllers(config, options) && !is_its_own_bootstrap(config) {
         return refuse(

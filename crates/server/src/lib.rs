@@ -2,6 +2,7 @@
 //!
 //! - [`api`]: the table of Kafka APIs, and a handler for each;
 //! - [`authorize`], [`audit`]: what a client may do, and the log of denials and changes;
+//! - `client_metrics`: subscriptions, and the metrics that clients push;
 //! - [`config`]: every property Kafka knows, as one table;
 //! - [`connection`], [`listener`]: from sockets to requests and back;
 //! - `auth`, `session`: how clients and nodes prove who they are, and the result;
@@ -21,6 +22,7 @@ pub mod audit;
 mod auth;
 pub mod authorize;
 pub mod broker;
+mod client_metrics;
 pub mod config;
 pub mod connection;
 pub mod coordinator;

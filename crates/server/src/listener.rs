@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use millrace_host::{BoxListener, BoxStream, Host, Mutex, Tasks, log_limited};
 use millrace_rpc::PeerServer;
+use tokio::sync::Semaphore;
 
 use crate::api::{Caller, ClientService, ListenerKind, Session};
 use crate::auth::node_secret::proven_node;
@@ -120,6 +121,8 @@ impl BoundListener {
     ) {
         let config = node.config();
         node.metrics.listener_started(&self.name);
+        let own_limit = config.settings.of_listener(&self.name).prefixed("max.connections");
+        let own_limit = own_limit.and_then(|text| text.parse().ok());
         let acceptor = Arc::new(Acceptor {
             node: node.clone(),
             security: security.clone(),
@@ -129,11 +132,13 @@ impl BoundListener {
             limits: ConnectionLimits {
                 max_frame_bytes: config.limits.request_bytes,
                 max_idle: config.limits.idle,
+                clock: node.host.clock.clone(),
                 memory: node.request_memory.clone(),
                 records_memory: node.records_memory.clone(),
                 tasks: self.tasks.clone(),
             },
             quotas: quotas.clone(),
+            slots: Arc::new(Semaphore::new(own_limit.unwrap_or(Semaphore::MAX_PERMITS))),
         });
         node.host.spawn_essential(&self.tasks, "listener", acceptor.run(self.socket));
     }
@@ -149,6 +154,8 @@ struct Acceptor {
     peers: PeerServer,
     limits: ConnectionLimits,
     quotas: Arc<ConnectionQuotas>,
+    /// `max.connections` with this listener's prefix.
+    slots: Arc<Semaphore>,
 }
 
 impl Acceptor {
@@ -175,7 +182,8 @@ impl Acceptor {
 
     fn accept(self: &Arc<Self>, stream: BoxStream) {
         let Ok(address) = stream.peer_address() else { return };
-        let Some(permit) = self.quotas.try_acquire(address.ip(), &self.node.config().limits) else {
+        let permit = self.quotas.try_acquire(address.ip(), &self.node.config().limits);
+        let (Some(permit), Ok(slot)) = (permit, self.slots.clone().try_acquire_owned()) else {
             self.node.metrics.connection_refused(&self.name);
             tracing::debug!(listener = %self.name, %address,
                 "refused a connection: max.connections or max.connections.per.ip is reached");
@@ -194,7 +202,7 @@ impl Acceptor {
                 ended => tracing::debug!(%listener, %address, %ended, "a connection ended"),
             }
             acceptor.node.metrics.connection_closed(listener);
-            drop(permit);
+            drop((permit, slot));
         }));
     }
 
@@ -224,6 +232,9 @@ impl Acceptor {
             return CloseReason::Stopping;
         }
         let session = Arc::new(Session { connection: handle.clone(), ..self.session(&client) });
+        if let Some(software) = client.login.as_ref().and_then(|login| login.software.as_ref()) {
+            session.set_software(&software.name, &software.version);
+        }
         let service = ClientService::new(self.node.clone(), Caller { client_id: None, session });
         let Admitted { stream, address, login, first, .. } = client;
         let Some(login) = login.filter(|login| login.ends_at.is_some()) else {

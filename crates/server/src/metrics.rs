@@ -5,6 +5,7 @@
 
 mod gauges;
 mod groups;
+mod process_io;
 mod transactions;
 
 use std::time::Duration;
@@ -20,6 +21,7 @@ use prometheus_client::registry::{Metric, Registry, Unit};
 use gauges::Gauges;
 pub use gauges::Snapshot;
 pub use groups::{GroupLag, GroupMetrics, GroupSnapshot};
+pub use process_io::ProcessIo;
 pub use transactions::{TransactionMetrics, TransactionSnapshot};
 
 type Labels = [(&'static str, String); 1];

@@ -17,6 +17,7 @@ use crate::Config;
 use crate::api::fetch::FetchSessionCache;
 use crate::audit::Audit;
 use crate::authorize::Authorizer;
+use crate::client_metrics::ClientMetrics;
 use crate::connection::memory::MemoryBudget;
 use crate::coordinator::{Coordinator, Groups};
 use crate::metrics::Metrics;
@@ -47,6 +48,8 @@ pub struct Node {
     pub quotas: Arc<Quotas>,
     /// Counters for operators.
     pub metrics: Arc<Metrics>,
+    /// The metrics that clients push.
+    pub(crate) client_metrics: ClientMetrics,
     /// Memory for the requests of all connections.
     pub request_memory: Arc<MemoryBudget>,
     /// Memory for records in the answers of all connections.

@@ -2,17 +2,19 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::Deref;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use millrace_model::Principal;
+use millrace_model::limits::MAX_PUSHED_TEXT_CHARS;
+use millrace_model::{Principal, Uuid};
 use millrace_protocol::api::ApiKey;
 use millrace_quorum::Forwarded;
 use tokio::time::Instant;
 
 use crate::audit::Requester;
 use crate::authorize::Permits;
+use crate::client_metrics::{Client, Software};
 use crate::config::SecurityProtocol;
 use crate::connection::ConnectionHandle;
 
@@ -44,6 +46,8 @@ pub struct Session {
     pub connection: ConnectionHandle,
     /// The verdicts that the authorizer keeps for it.
     pub permits: Permits,
+    /// The client's library, once an ApiVersions request has named it.
+    pub(crate) software: OnceLock<Software>,
 }
 
 /// What a listener is for; it decides which APIs are served there.
@@ -74,6 +78,15 @@ impl Session {
             forwarded: false,
             connection: ConnectionHandle::default(),
             permits: Permits::default(),
+            software: OnceLock::new(),
+        }
+    }
+
+    /// Keeps the first library that the client names. Old versions of ApiVersions name none.
+    pub(crate) fn set_software(&self, name: &str, version: &str) {
+        let cut = |text: &str| text.chars().take(MAX_PUSHED_TEXT_CHARS).collect();
+        if !name.is_empty() {
+            self.software.get_or_init(|| Software { name: cut(name), version: cut(version) });
         }
     }
 
@@ -105,6 +118,17 @@ impl Session {
 }
 
 impl Caller {
+    /// The client as subscriptions to client metrics see it.
+    pub(crate) fn client(&self, instance: Uuid) -> Client {
+        Client {
+            instance,
+            id: self.client_id.clone().unwrap_or_default(),
+            principal: self.principal.clone(),
+            software: self.software.get().cloned(),
+            address: self.address,
+        }
+    }
+
     /// A request of this client, for the active controller to answer within `limit`.
     pub fn forwarded_request(
         &self,

@@ -17,7 +17,7 @@ use tokio::sync::{Notify, watch};
 
 use crate::config::{Config, ConfigError, Settings};
 use crate::metrics::Metrics;
-use handshakes::Handshakes;
+pub(crate) use handshakes::Handshakes;
 use stores::{Purpose, Stores};
 
 /// The keys and the trusted certificates of all listeners with TLS.

@@ -5,6 +5,7 @@ mod call;
 mod acls;
 mod audit;
 mod bench;
+mod kafka_4_4;
 mod matrix;
 mod policy_service;
 mod requests;

@@ -25,7 +25,7 @@ const DELETE: i8 = 1;
 /// A resource and what is to be done with single settings of it.
 type Change<'a> = (i8, &'a str, &'a [(&'a str, i8, Option<&'a str>)]);
 
-async fn alter(wire: &mut Wire, validate_only: bool, changes: &[Change<'_>]) -> Vec<String> {
+pub async fn alter(wire: &mut Wire, validate_only: bool, changes: &[Change<'_>]) -> Vec<String> {
     let resource = |(kind, name, ops): &Change<'_>| AlterConfigsResource {
         resource_type: *kind,
         resource_name: (*name).to_owned(),

@@ -4,6 +4,7 @@
 
 mod acl_changes;
 mod authorization;
+mod client_metrics;
 mod configs;
 mod consumer_groups;
 mod credentials;

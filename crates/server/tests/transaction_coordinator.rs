@@ -19,6 +19,7 @@ use millrace_protocol::messages::{
     end_txn_response::EndTxnResponse,
     list_transactions_request::ListTransactionsRequest,
     list_transactions_response::ListTransactionsResponse,
+    txn_offset_commit_response::TxnOffsetCommitResponse,
 };
 
 use crate::consumer_groups::http_get;
@@ -156,7 +157,7 @@ async fn an_abandoned_transaction_is_aborted_and_its_id_expires() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_consumer_group_fences_the_offsets_of_an_old_member_epoch() {
-    let (_node, mut producer) = start("").await;
+    let (node, mut producer) = start("").await;
     let join = ConsumerGroupHeartbeatRequest {
         group_id: NAME.into(),
         member_id: "member".into(),
@@ -166,13 +167,39 @@ async fn a_consumer_group_fences_the_offsets_of_an_old_member_epoch() {
         ..Default::default()
     };
     let joined: ConsumerGroupHeartbeatResponse = producer.wire.ask(1, &join).await;
-    for (member, behind, expected) in [
-        ("member", 1, IllegalGeneration),
-        ("gone", 0, ErrorCode::UnknownMemberId),
-        ("member", 0, OK),
+    for (version, member, behind, expected) in [
+        (5, "member", 1, IllegalGeneration),
+        (6, "member", 1, ErrorCode::StaleMemberEpoch),
+        (5, "gone", 0, ErrorCode::UnknownMemberId),
+        (5, "member", 0, OK),
+        (6, "member", 0, OK),
     ] {
         let mut request = producer.offset_request(5);
-        (request.member_id, request.generation_id) = (member.into(), joined.member_epoch - behind);
-        assert_eq!(producer.send_offsets(5, &request).await, expected);
+        request.topics[0].topic_id = node.broker.node().image().topic_named(NAME).unwrap().id.0;
+        request.member_id = member.into();
+        request.generation_id_or_member_epoch = joined.member_epoch - behind;
+        assert_eq!(producer.send_offsets(version, &request).await, expected);
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn version_6_names_the_topics_of_offsets_by_id() {
+    let (node, mut producer) = start("").await;
+    let id = node.broker.node().image().topic_named(NAME).unwrap().id.0;
+    let mut request = producer.offset_request(7);
+    let unknown = request.topics[0].clone();
+    request.topics[0].topic_id = id;
+    request.generation_id_or_member_epoch = 1;
+    assert_eq!(producer.send_offsets(5, &request).await, IllegalGeneration);
+    assert_eq!(producer.send_offsets(6, &request).await, ErrorCode::GroupIdNotFound);
+
+    request.generation_id_or_member_epoch = -1;
+    request.topics.insert(0, unknown);
+    let answer: TxnOffsetCommitResponse = producer.wire.ask(6, &request).await;
+    let codes = answer.topics.iter().map(|topic| code(topic.partitions[1].error_code));
+    assert_eq!(Vec::from_iter(codes), [ErrorCode::UnknownTopicId, OK]);
+    assert_eq!(answer.topics[1].topic_id, id);
+    assert_eq!(producer.end(5, true).await, OK);
+    producer.wait_for("CompleteCommit").await;
+    assert_eq!(producer.offset(true).await, Ok(7));
 }

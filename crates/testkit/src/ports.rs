@@ -12,8 +12,8 @@ const LAST: u16 = 28_900;
 /// How many of its latest ports a process keeps from the others.
 const MAX_CLAIMS: usize = 128;
 
-/// A process claims a port by binding the same number for UDP. So other test processes leave the
-/// port alone while its node has yet to start, or restarts.
+/// A process claims a port by binding the same number for UDP at 127.0.0.2. So other test processes
+/// leave the port alone while its node has yet to start, or restarts.
 static CLAIMS: Mutex<VecDeque<UdpSocket>> = Mutex::new(VecDeque::new());
 static NEXT: Mutex<Option<u16>> = Mutex::new(None);
 
@@ -30,7 +30,7 @@ pub fn free() -> u16 {
         let port = next.unwrap_or(FIRST + spread);
         *next = Some(if port + 1 >= LAST { FIRST } else { port + 1 });
         let address = SocketAddr::from(([127, 0, 0, 1], port));
-        if let Ok(claim) = UdpSocket::bind(address)
+        if let Ok(claim) = UdpSocket::bind(("127.0.0.2", port))
             && can_listen(address)
         {
             let mut claims = CLAIMS.lock().expect("nothing panics while a port is claimed");

@@ -25,11 +25,11 @@ impl Parser {
     }
 
     /// Where the stock tool prints all its options, this names `--help`.
-    pub(super) fn failure(self, error: &Error) -> Failure {
+    pub(super) fn failure(self, error: &Error, verb: &clap::Command) -> Failure {
         let sentence = match self {
             Parser::JoptSimple => of_joptsimple(error),
             Parser::Argparse4j(program) => {
-                of_argparse4j(error).map(|text| format!("{program}: error: {text}"))
+                of_argparse4j(error, verb).map(|text| format!("{program}: error: {text}"))
             }
             Parser::Own => None,
         };
@@ -62,18 +62,34 @@ fn of_joptsimple(error: &Error) -> Option<String> {
     })
 }
 
-fn of_argparse4j(error: &Error) -> Option<String> {
+fn of_argparse4j(error: &Error, verb: &clap::Command) -> Option<String> {
     let name = option(error, ContextKind::InvalidArg);
     Some(match error.kind() {
         ErrorKind::MissingSubcommand => "too few arguments".to_owned(),
+        ErrorKind::InvalidSubcommand => {
+            let given = context(error, ContextKind::InvalidSubcommand)?;
+            let known = Vec::from_iter(verb.get_subcommands().map(clap::Command::get_name));
+            format!("invalid choice: '{given}' (choose from '{}')", known.join("', '"))
+        }
         ErrorKind::UnknownArgument => format!("unrecognized arguments: '{}'", name?),
-        ErrorKind::MissingRequiredArgument => format!("argument {} is required", name?),
+        ErrorKind::MissingRequiredArgument => {
+            let short = short_name(verb, name?).map(|letter| format!("/-{letter}"));
+            format!("argument {}{} is required", name?, short.unwrap_or_default())
+        }
         ErrorKind::ArgumentConflict => {
             let later = option(error, ContextKind::PriorArg)?;
             format!("argument {later}: not allowed with argument {}", name?)
         }
         _ => return None,
     })
+}
+
+/// The letter of an option such as `--config`, in this command or one below it.
+fn short_name(command: &clap::Command, long: &str) -> Option<char> {
+    match command.get_arguments().find(|option| option.get_long() == long.strip_prefix("--")) {
+        Some(option) => option.get_short(),
+        None => command.get_subcommands().find_map(|inner| short_name(inner, long)),
+    }
 }
 
 /// `--topic` of `--topic <TOPIC>`; `None` for a group of options and for a positional argument.

@@ -129,8 +129,11 @@ pub static API_TABLE: &[Api] = &[
     serial!(ListTransactions, list_transactions, Broker, ByResource),
     serial!(ConsumerGroupHeartbeat, consumer_group_heartbeat, Broker, ByResource),
     serial!(ConsumerGroupDescribe, consumer_group_describe, Broker, ByResource),
+    serial!(GetTelemetrySubscriptions, get_telemetry_subscriptions, Broker, Open),
+    serial!(PushTelemetry, push_telemetry, Broker, Open),
     serial!(ListConfigResources, list_config_resources, Broker, Cluster(DescribeConfigs)),
     serial!(DescribeTopicPartitions, describe_topic_partitions, Broker, ByResource),
+    at_controller!(UnregisterController, unregister_controller, Cluster(Alter)),
 ];
 
 /// The APIs that a kind of listener serves.

@@ -22,6 +22,7 @@ use tokio::time::Instant;
 use super::Authenticator;
 use super::exchange::{Exchange, Progress};
 use crate::api::{Context, RequestError, api_versions, decode, sasl_authenticate, sasl_handshake};
+use crate::client_metrics::Software;
 use crate::session::{Caller, Session};
 
 /// A login that has not ended.
@@ -31,6 +32,7 @@ pub(super) struct Login {
     /// The session that this login renews (KIP-368).
     previous: Option<LoggedIn>,
     has_listed_versions: bool,
+    software: Option<Software>,
     /// Set by the handshake.
     mechanism: Option<Mechanism>,
     exchange: Option<Exchange>,
@@ -45,6 +47,8 @@ pub struct LoggedIn {
     pub principal: Principal,
     /// When the session ends unless it is renewed.
     pub ends_at: Option<Instant>,
+    /// The library that the client named before the login. librdkafka does not repeat it.
+    pub software: Option<Software>,
     pub(super) mechanism: Mechanism,
 }
 
@@ -97,6 +101,7 @@ impl Login {
             address,
             previous,
             has_listed_versions: false,
+            software: None,
             mechanism: None,
             exchange: None,
             has_bare_tokens: false,
@@ -165,6 +170,7 @@ impl Login {
         context.api_version = request.version;
         let response =
             api_versions::handle(&context, decode(&request.body, request.version)?).await;
+        self.software = context.caller.software.get().cloned();
         self.has_listed_versions = response.error_code == ErrorCode::None.code();
         request.respond(&response)
     }
@@ -234,7 +240,9 @@ impl Login {
                 self.check_unchanged(&principal)?;
                 self.listener.node.metrics.authentication_succeeded(&self.listener.policy().name);
                 let ends_at = self.session_end(mechanism, expires);
-                Ok((answer, Outcome::Succeeded(LoggedIn { principal, ends_at, mechanism })))
+                let software = self.software.take();
+                let logged_in = LoggedIn { principal, ends_at, software, mechanism };
+                Ok((answer, Outcome::Succeeded(logged_in)))
             }
             Err(error) => {
                 self.fail(error.user.as_deref(), &error);

@@ -45,14 +45,21 @@ pub(super) fn validator(
             .map(TokenValidator::Unsecured)
             .map_err(|why| own.invalid("sasl.jaas.config", why));
     }
-    if let Some(name) = required.find(|name| own.text(name).is_empty()) {
+    let is_set = |name: &str| !own.text(name).is_empty();
+    let is_waived = |name: &str| match name {
+        AUDIENCE => own.get::<bool>("sasl.oauthbearer.allow.unverified.audience"),
+        ISSUER => own.get("sasl.oauthbearer.allow.unverified.issuer"),
+        _ => false,
+    };
+    if let Some(name) = required.find(|name| !is_set(name) && !is_waived(name)) {
         return refuse(format!(
             "The listener {listener} cannot verify OAUTHBEARER tokens: set {name}."
         ));
     }
     Ok(TokenValidator::Signed(SignedTokens {
-        issuer: own.text(ISSUER).to_owned(),
-        audiences: own.list(AUDIENCE).into_iter().map(str::to_owned).collect(),
+        issuer: is_set(ISSUER).then(|| own.text(ISSUER).to_owned()),
+        audiences: is_set(AUDIENCE)
+            .then(|| own.list(AUDIENCE).into_iter().map(str::to_owned).collect()),
         clock_skew: Duration::from_secs(own.get("sasl.oauthbearer.clock.skew.seconds")),
         subject_claim: own.text("sasl.oauthbearer.sub.claim.name").to_owned(),
         scope_claim: own.text("sasl.oauthbearer.scope.claim.name").to_owned(),

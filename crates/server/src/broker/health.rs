@@ -11,7 +11,7 @@ use millrace_storage::{DirectoryHealth, Store};
 use tokio::sync::watch;
 
 use crate::http::Health;
-use crate::metrics::{GroupLag, GroupSnapshot, Snapshot};
+use crate::metrics::{GroupLag, GroupSnapshot, ProcessIo, Snapshot};
 use crate::node::{BrokerServices, Node};
 
 /// Reports on a node.
@@ -49,7 +49,8 @@ impl Health for NodeHealth {
                 }
             }
             let unreachable = self.unreachable_brokers().await;
-            self.node.metrics.render(&self.snapshot(unreachable))
+            let page = self.node.metrics.render(&self.snapshot(unreachable));
+            if with_names { self.node.client_metrics.add_to(page).await } else { page }
         })
     }
 }
@@ -125,6 +126,7 @@ impl NodeHealth {
             unreachable,
             denials: self.node.authorizer.denials(),
             policy_failures: self.node.authorizer.policy_failures(),
+            io: ProcessIo::read(&*self.node.host.disk),
             since_controller: self.node.quorum.time_since_controller(),
             is_active_controller: self.node.quorum.is_active(),
             request_bytes: self.node.request_memory.used_bytes(),

@@ -18,8 +18,10 @@ use crate::api::API_TABLE;
 use crate::audit::Audit;
 use crate::auth::Security;
 use crate::authorize::Authorizer;
+use crate::client_metrics::ClientMetrics;
 use crate::connection::memory::MemoryBudget;
 use crate::format::{self, Formatted};
+use crate::http::agent::Agent;
 use crate::listener::BoundListener;
 use crate::metrics::Metrics;
 use crate::node::{Lifecycle, Node};
@@ -58,6 +60,7 @@ impl Broker {
         security.formatted_users.clone_from(&directories.bootstrap.users);
         let security = Arc::new(security);
         let (bound, http) = bind(&config, &host).await.map_err(StartError)?;
+        let agent = Agent::bind(&config.settings, &host).await.map_err(StartError)?;
         let identity = NodeIdentity {
             cluster_id: Arc::from(directories.cluster_id.as_str()),
             node: config.node_id,
@@ -83,6 +86,7 @@ impl Broker {
         };
         let mut peers = vec![serve(of_controllers, node.quorum.routes())];
         resources.security.start(&node, &peers[0]);
+        agent.start(&node);
         if resources.config.is_broker {
             let clean_shutdown = logs::open(&resources, &node).await?;
             // Only one of two merged routers may have a fallback.
@@ -122,7 +126,16 @@ async fn bind(
     }
     let Some((address, port)) = &config.http_listener else { return Ok((bound, None)) };
     let http = BoundListener::bind(host, &host.control, "millrace.http.listener", (address, *port));
-    Ok((bound, Some(http.await?)))
+    match http.await {
+        Err(why) if config.is_http_optional => {
+            tracing::warn!(
+                "{why}; this node serves no HTTP. For `millrace health` and metrics, give it a port \
+                 of its own in KAFKA_MILLRACE_HTTP_LISTENER."
+            );
+            Ok((bound, None))
+        }
+        http => Ok((bound, Some(http?))),
+    }
 }
 
 /// Starts the metadata quorum and builds the node around it.
@@ -137,6 +150,9 @@ async fn join_quorum(resources: &NodeResources) -> Result<Arc<Node>, StartError>
     let metrics = Arc::new(Metrics::new(API_TABLE.iter().map(|api| api.key)));
     let config = watch::Sender::new(Arc::new(resources.config.clone()));
     let quotas = Quotas::new(config.subscribe(), resources.host.clock.clone(), metrics.clone());
+    let access = http::Access::new(&resources.config, authorizer.is_enabled());
+    let shows_clients = resources.config.http_listener.is_some() && access.shows_names();
+    let max_push_bytes = settings.get("telemetry.max.bytes");
     let node = Arc::new(Node {
         id: resources.config.node_id,
         cluster_id: resources.identity.cluster_id.clone(),
@@ -148,6 +164,7 @@ async fn join_quorum(resources: &NodeResources) -> Result<Arc<Node>, StartError>
         audit,
         quotas: Arc::new(quotas),
         metrics,
+        client_metrics: ClientMetrics::new(host.clone(), shows_clients, max_push_bytes),
         request_memory: MemoryBudget::new(request_bytes.unwrap_or(MAX_REQUEST_BYTES_IN_FLIGHT)),
         records_memory: MemoryBudget::new(MAX_RECORDS_BYTES_IN_FLIGHT),
         tls: resources.security.tls.clone(),

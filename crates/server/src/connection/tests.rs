@@ -70,6 +70,7 @@ impl Client {
         let limits = ConnectionLimits {
             max_frame_bytes: 100,
             max_idle: Some(max_idle),
+            clock: millrace_host::Clock::real(),
             memory: MemoryBudget::new(1 << 20),
             records_memory: MemoryBudget::new(1 << 20),
             tasks: Tasks::on(tokio::runtime::Handle::current()),

@@ -9,7 +9,7 @@ use millrace_metadata::{Image, Partition};
 use millrace_model::{BrokerId, PartitionId};
 use millrace_storage::{DirectoryHealth, DirectoryState, ScrubStats};
 
-use super::{Counter, Gauge, MetricRegistry};
+use super::{Counter, Gauge, MetricRegistry, ProcessIo};
 
 /// A node at one moment.
 pub struct Snapshot {
@@ -35,6 +35,8 @@ pub struct Snapshot {
     pub denials: u64,
     /// Questions that the policy service did not answer.
     pub policy_failures: u64,
+    /// The reads and writes of its process.
+    pub io: ProcessIo,
 }
 
 /// Name, meaning, value.
@@ -122,6 +124,21 @@ const COUNTERS: &[Row] = &[
     ("millrace_policy_failures", "Questions that the policy service did not answer", |now| {
         now.policy_failures
     }),
+    ("millrace_disk_read_bytes", "Bytes that the process read from disks", |now| {
+        now.io.get("read_bytes")
+    }),
+    ("millrace_disk_written_bytes", "Bytes that the process sent to disks", |now| {
+        now.io.get("write_bytes")
+    }),
+    ("millrace_disk_cancelled_bytes", "Written bytes deleted before they reached a disk", |now| {
+        now.io.get("cancelled_write_bytes")
+    }),
+    ("millrace_io_read_bytes", "Bytes of read calls, also from the page cache", |now| {
+        now.io.get("rchar")
+    }),
+    ("millrace_io_written_bytes", "Bytes of write calls", |now| now.io.get("wchar")),
+    ("millrace_io_reads", "Read calls of the process", |now| now.io.get("syscr")),
+    ("millrace_io_writes", "Write calls of the process", |now| now.io.get("syscw")),
 ];
 
 fn size(items: impl Iterator) -> u64 {

@@ -12,7 +12,7 @@ use tokio::sync::{Notify, Semaphore};
 
 /// Clones share their threads.
 #[derive(Clone)]
-pub(super) struct Handshakes {
+pub(crate) struct Handshakes {
     tasks: Tasks,
     turns: Arc<Semaphore>,
 }

@@ -219,6 +219,7 @@ async fn metrics_show_the_time_left_and_a_refused_store() {
         records_bytes: 0,
         denials: 0,
         policy_failures: 0,
+        io: Default::default(),
         directories: Vec::new(),
         scrubbed: Default::default(),
     };

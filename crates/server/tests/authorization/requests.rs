@@ -137,7 +137,7 @@ fn of_groups(name: (&str, &str), v: i16, id: Uuid) -> Option<Call> {
     })
 }
 
-fn of_transactions(name: (&str, &str), v: i16, _: Uuid) -> Option<Call> {
+fn of_transactions(name: (&str, &str), v: i16, id: Uuid) -> Option<Call> {
     Some(match name {
         ("InitProducerId", "") => call!(InitProducerId v; transactional_id: None),
         ("InitProducerId", "transactional") => {
@@ -155,7 +155,7 @@ fn of_transactions(name: (&str, &str), v: i16, _: Uuid) -> Option<Call> {
             markers[producer_id: 9_999, topics[name = TOPIC, partition_indexes[]]]),
         ("TxnOffsetCommit", "") => {
             call!(TxnOffsetCommit v; transactional_id = ID, group_id = GROUP,
-            topics[name = TOPIC, partitions[]])
+            topics[name = TOPIC, topic_id: id, partitions[]])
         }
         ("DescribeTransactions", "") => call!(DescribeTransactions v; transactional_ids = OPEN_ID),
         ("ListTransactions", "") => call!(ListTransactions v;),
@@ -212,12 +212,15 @@ fn of_cluster(name: (&str, &str), v: i16, _: Uuid) -> Option<Call> {
             call!(DescribeQuorum v; topics[topic_name = "__cluster_metadata", partitions[]])
         }
         ("UnregisterBroker", "") => call!(UnregisterBroker v; broker_id: 9),
+        ("UnregisterController", "") => call!(UnregisterController v; controller_id: 9),
         ("UpdateFeatures", "") => call!(UpdateFeatures v;
             feature_updates[feature = "group.version", max_version_level: 1]),
         ("DescribeCluster", "") => {
             call!(DescribeCluster v; include_cluster_authorized_operations: true)
         }
         ("DescribeCluster", "controller") => call!(DescribeCluster v; endpoint_type: 2),
+        ("GetTelemetrySubscriptions", "") => call!(GetTelemetrySubscriptions v;),
+        ("PushTelemetry", "") => call!(PushTelemetry v;),
         ("ListConfigResources", "") => call!(ListConfigResources v;),
         _ => return None,
     })

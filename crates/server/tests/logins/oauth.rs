@@ -111,3 +111,17 @@ async fn cve_2025_27817_fetches_of_keys_are_bounded() {
     }
     assert_eq!(fetches.load(Ordering::SeqCst), 2);
 }
+
+#[tokio::test]
+async fn a_claim_goes_unverified_only_if_that_is_allowed_and_no_value_is_expected() {
+    let url = concat!("file://", env!("CARGO_MANIFEST_DIR"), "/tests/logins/tokens/old.json");
+    let allowed = "sasl.oauthbearer.allow.unverified.issuer=true\n\
+                   sasl.oauthbearer.allow.unverified.audience=true";
+    for (claim, other) in [("issuer", "audience"), ("audience", "issuer")] {
+        let unset = format!("listener.name.secure.sasl.oauthbearer.expected.{claim}=\n");
+        assert!(start(url, &unset).await.is_err_and(|why| why.contains(claim)));
+        let node = start(url, &(unset + allowed)).await.unwrap();
+        assert!(takes(&node, "", &format!("other-{claim}")).await);
+        assert!(!takes(&node, "", &format!("other-{other}")).await);
+    }
+}

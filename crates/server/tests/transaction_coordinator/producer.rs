@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use millrace_model::ErrorCode;
+use millrace_model::{ErrorCode, Uuid};
 use millrace_protocol::messages::{
     add_offsets_to_txn_request::AddOffsetsToTxnRequest,
     add_offsets_to_txn_response::AddOffsetsToTxnResponse,
@@ -112,12 +112,13 @@ impl Producer {
             committed_offset,
             ..Default::default()
         });
+        let topic = TxnOffsetCommitRequestTopic::new(NAME.into(), Uuid::ZERO, partitions.into());
         TxnOffsetCommitRequest {
             transactional_id: NAME.into(),
             group_id: NAME.into(),
             producer_id: self.id,
             producer_epoch: self.epoch,
-            topics: vec![TxnOffsetCommitRequestTopic::new(NAME.into(), partitions.into())],
+            topics: vec![topic],
             ..Default::default()
         }
     }

@@ -127,7 +127,11 @@ impl Producer {
             group_id: self.id.to_owned(),
             producer_id: self.identity.0,
             producer_epoch: self.identity.1,
-            topics: vec![TxnOffsetCommitRequestTopic::new(LEDGERS[0].0.to_owned(), vec![offset])],
+            topics: vec![TxnOffsetCommitRequestTopic {
+                name: LEDGERS[0].0.to_owned(),
+                partitions: vec![offset],
+                ..Default::default()
+            }],
             ..Default::default()
         };
         let code = |it: &TxnOffsetCommitResponse| it.topics[0].partitions[0].error_code;

@@ -80,6 +80,8 @@ apis! {
     Fetch: fetch_request::FetchRequest, fetch_response::FetchResponse;
     FindCoordinator: find_coordinator_request::FindCoordinatorRequest,
         find_coordinator_response::FindCoordinatorResponse;
+    GetTelemetrySubscriptions: get_telemetry_subscriptions_request::GetTelemetrySubscriptionsRequest,
+        get_telemetry_subscriptions_response::GetTelemetrySubscriptionsResponse;
     Heartbeat: heartbeat_request::HeartbeatRequest, heartbeat_response::HeartbeatResponse;
     IncrementalAlterConfigs: incremental_alter_configs_request::IncrementalAlterConfigsRequest,
         incremental_alter_configs_response::IncrementalAlterConfigsResponse;
@@ -107,6 +109,8 @@ apis! {
     OffsetForLeaderEpoch: offset_for_leader_epoch_request::OffsetForLeaderEpochRequest,
         offset_for_leader_epoch_response::OffsetForLeaderEpochResponse;
     Produce: produce_request::ProduceRequest, produce_response::ProduceResponse;
+    PushTelemetry: push_telemetry_request::PushTelemetryRequest,
+        push_telemetry_response::PushTelemetryResponse;
     RenewDelegationToken: renew_delegation_token_request::RenewDelegationTokenRequest,
         renew_delegation_token_response::RenewDelegationTokenResponse;
     SaslAuthenticate: sasl_authenticate_request::SaslAuthenticateRequest,
@@ -118,6 +122,8 @@ apis! {
         txn_offset_commit_response::TxnOffsetCommitResponse;
     UnregisterBroker: unregister_broker_request::UnregisterBrokerRequest,
         unregister_broker_response::UnregisterBrokerResponse;
+    UnregisterController: unregister_controller_request::UnregisterControllerRequest,
+        unregister_controller_response::UnregisterControllerResponse;
     UpdateFeatures: update_features_request::UpdateFeaturesRequest,
         update_features_response::UpdateFeaturesResponse;
     WriteTxnMarkers: write_txn_markers_request::WriteTxnMarkersRequest,
