@@ -13,12 +13,13 @@ pub mod records;
 
 use std::collections::VecDeque;
 use std::io;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use millrace_host::{BoxStream, Tasks};
+use millrace_host::{BoxStream, Clock, Tasks};
 use millrace_model::limits::{MAX_REQUESTS_IN_FLIGHT, MEMORY_WAIT};
 use millrace_protocol::{DecodeError, EncodeError};
 use tokio::time::Instant;
@@ -73,6 +74,8 @@ pub struct ConnectionLimits {
     pub max_frame_bytes: usize,
     /// `connections.max.idle.ms`; `None` for no limit.
     pub max_idle: Option<Duration>,
+    /// Measures the idle time.
+    pub clock: Clock,
     /// Memory for the requests of all connections.
     pub memory: Arc<MemoryBudget>,
     /// Memory for records in the answers of all connections.
@@ -205,9 +208,17 @@ pub async fn serve(
 
 impl<S: RequestService> Connection<S> {
     async fn run(&mut self, stopping: CancellationToken) -> Result<(), CloseReason> {
+        // To register these two anew for each request would take locks that all connections share.
+        let mut stopped = pin!(stopping.cancelled());
+        let mut idle = pin!(tokio::time::sleep(Duration::MAX));
         loop {
             self.begin_requests().await?;
             let is_muted = self.muted_until.is_some();
+            let max_idle = self.limits.max_idle.filter(|_| self.pending.is_empty() && !is_muted);
+            let idle_at = max_idle.and_then(|limit| self.limits.clock.now().checked_add(limit));
+            if let Some(time) = idle_at {
+                idle.as_mut().reset(time);
+            }
             let may_read = !is_muted && self.pending.len() < MAX_REQUESTS_IN_FLIGHT;
             let (stream, reader) = (&mut self.stream, &mut self.reader);
             let pending = &mut self.pending;
@@ -221,10 +232,8 @@ impl<S: RequestService> Connection<S> {
                 }
                 () = self.handle.closing() => return Err(CloseReason::ByBroker),
                 () = until(self.muted_until) => self.muted_until = None,
-                () = stopping.cancelled() => return self.drain().await,
-                () = idle_timeout(self.limits.max_idle), if pending.is_empty() && !is_muted => {
-                    return Err(CloseReason::Idle);
-                }
+                () = &mut stopped => return self.drain().await,
+                () = &mut idle, if idle_at.is_some() => return Err(CloseReason::Idle),
             }
         }
     }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use millrace_model::{LeaderEpoch, Offset, PartitionId};
-use millrace_protocol::batch::Refusal;
+use millrace_protocol::batch::{OversizedRecord, Refusal};
 use thiserror::Error;
 
 /// Why the store, or a change of one log, failed.
@@ -37,6 +37,9 @@ pub enum StorageError {
     /// Another truncation or restart of the log is under way.
     #[error("the log is being truncated")]
     Busy,
+    /// A stored record exceeds a limit that was lowered after its append (INVALID_RECORD).
+    #[error("a record has {} bytes; raise max.decompressed.message.bytes from {}", .0.size, .0.limit)]
+    Oversized(OversizedRecord),
     /// A file that was durable contradicts itself.
     #[error("{what} is damaged: {why}")]
     Corrupt {
@@ -91,6 +94,10 @@ pub enum AppendError {
     /// the batch again (NOT_LEADER_OR_FOLLOWER).
     #[error("the transaction was not confirmed in this leader epoch")]
     NotJoined,
+    /// The producer's previous transaction is still open in this log. Its marker went to a newer
+    /// leader, which the producer has to find (NOT_LEADER_OR_FOLLOWER).
+    #[error("the producer's previous transaction has no marker in this log")]
+    MarkerMissing,
     /// A newer coordinator has written a marker (TRANSACTION_COORDINATOR_FENCED).
     #[error("{0}")]
     CoordinatorFenced(String),

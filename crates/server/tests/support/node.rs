@@ -1,6 +1,5 @@
 //! A node that is broker and controller, alone in its cluster, in a directory of its own.
 
-use std::net::TcpListener;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -37,7 +36,13 @@ impl TestNode {
 
     /// Stops the node in order and starts it again on what it left.
     pub async fn restart(self) -> TestNode {
+        self.restart_after(async {}).await
+    }
+
+    /// The same, with `meanwhile` between stop and start.
+    pub async fn restart_after(self, meanwhile: impl Future<Output = ()>) -> TestNode {
         self.broker.stop().await;
+        meanwhile.await;
         TestNode::serve(self.config, self.directory, self.disk).await
     }
 
@@ -65,8 +70,7 @@ impl TestNode {
 
 fn config(directory: &Path, properties: &str) -> Config {
     // The quorum is found by its port, so that it must be known before the start.
-    let free = TcpListener::bind(("127.0.0.1", 0)).unwrap();
-    let controller = free.local_addr().unwrap().port();
+    let controller = millrace_testkit::ports::free();
     let directory = directory.display();
     let text = format!(
         "process.roles=broker,controller\n\
