@@ -29,6 +29,9 @@ pub struct Added {
 
 impl AddPartitions {
     pub(super) fn decide(&self, decision: &mut Decision<'_>) -> Verdict {
+        if decision.current.as_ref().is_none_or(|current| !current.has_issued(self.producer)) {
+            decision.confirm_leadership();
+        }
         let current = decision.current.clone().ok_or(ErrorCode::InvalidProducerIdMapping)?;
         current.check(self.producer)?;
         if let State::Prepare(_) = current.state {

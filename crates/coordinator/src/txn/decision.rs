@@ -71,13 +71,20 @@ impl Decision<'_> {
         self.effects.replies.push((waiter.reply_to, response));
     }
 
+    /// Makes the answers wait for a commit, which a deposed coordinator never gets (rule 1). The
+    /// record is a tombstone of the empty id, which no producer may have.
+    pub fn confirm_leadership(&mut self) {
+        // It goes first, since `write` may replace the last record.
+        self.effects.records.insert(0, Record { id: "".into(), transaction: None });
+    }
+
     /// Writes the next state of the transactional id.
     pub fn write(&mut self, next: Transaction) {
         let before = self.current.as_ref().map_or(State::Empty, |current| current.state);
         debug_assert!(before.may_become(next.state), "{before:?} cannot become {:?}", next.state);
         if before == State::Ongoing {
             // If this decision has added partitions, the next record has them too.
-            self.effects.records.pop();
+            self.effects.records.pop_if(|last| last.transaction.is_some());
         }
         self.current = Some(Arc::new(Transaction { updated: self.now.wall, ..next }));
         let record = Record { id: self.id.clone(), transaction: self.current.clone() };

@@ -152,6 +152,12 @@ impl Transaction {
         }
     }
 
+    /// Whether this state shows that `named` was given to a client, now or earlier.
+    pub(super) fn has_issued(&self, named: Producer) -> bool {
+        let mut known = [self.client(), self.producer].into_iter().chain(self.previous);
+        known.any(|known| known.id == named.id && known.epoch >= named.epoch)
+    }
+
     pub(super) fn with_state(&self, state: State) -> Transaction {
         Transaction { state, ..self.clone() }
     }

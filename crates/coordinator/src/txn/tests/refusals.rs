@@ -7,16 +7,16 @@ use super::script::{check, open};
 #[test]
 fn unknown_producers_and_bad_timeouts() {
     let script = "
-        add 1/0 a => InvalidProducerIdMapping
+        add 1/0 a => barrier, InvalidProducerIdMapping
         commit 1/0 => InvalidProducerIdMapping
         describe => TransactionalIdNotFound
         init-with-timeout 0 => InvalidTransactionTimeout
         init-with-timeout 9001 => InvalidTransactionTimeout
         init-with-timeout 9000 => Empty 1/0, is 1/0
-        add 7/0 a => InvalidProducerIdMapping
+        add 7/0 a => barrier, InvalidProducerIdMapping
         old-abort 7/0 => InvalidProducerIdMapping
         init 7/0 => ProducerFenced
-        add 1/1 a => ProducerFenced";
+        add 1/1 a => barrier, ProducerFenced";
     check(&[], script);
 }
 

@@ -174,7 +174,7 @@ fn only_idle_ids_expire_and_they_come_back_with_a_new_producer_id() {
         sleep 2999
         failover
         sleep 1 => forgotten
-        add 1/1 a => InvalidProducerIdMapping
+        add 1/1 a => barrier, InvalidProducerIdMapping
         init 1/1 => Empty 2/0, is 2/0
         sleep 3000 => forgotten";
     check(&[], &open(script));

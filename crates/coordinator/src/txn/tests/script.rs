@@ -96,7 +96,7 @@ impl Bench {
     }
 
     fn newest(&self) -> Transaction {
-        self.log.last().unwrap().transaction.as_deref().unwrap().clone()
+        self.log.iter().rev().find_map(|record| record.transaction.as_deref()).unwrap().clone()
     }
 
     fn fail_over(&mut self) {
@@ -120,6 +120,7 @@ impl Bench {
             assert_eq!(Record::decode(&key, value.as_deref()), Ok(Some(record.clone())));
             self.seen.push(match &record.transaction {
                 Some(next) => format!("{} {}", next.state.name(), show(next.producer)),
+                None if record.id.is_empty() => "barrier".to_owned(),
                 None => "forgotten".to_owned(),
             });
             self.shard.replay(record.clone(), ORIGIN);
