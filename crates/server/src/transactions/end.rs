@@ -9,7 +9,7 @@ use futures::StreamExt;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use millrace_coordinator::txn::{Confirmed, Markers, Outcome, Producer, State, TopicPartition};
-use millrace_host::log_limited;
+use millrace_host::{Mutex, log_limited};
 use millrace_metadata::Image;
 use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, PartitionId, Planted, Timestamp};
 use millrace_storage::{Marker, MarkerSource};
@@ -36,6 +36,8 @@ struct Ending {
     shard: ShardId,
     markers: Markers,
     since: Instant,
+    /// When a partition last got another leader. A new leader is ready in a moment.
+    leaders_since: Mutex<Instant>,
 }
 
 /// The partitions of a transaction that one broker leads. Both lists have the same order.
@@ -91,7 +93,9 @@ impl Transactions {
     /// The coordinator's side. Returns when all partitions have confirmed, or the shard is deposed.
     pub(super) async fn send_markers(self: Arc<Self>, shard: ShardId, markers: Markers) {
         let mut unsent = Some(markers.transaction.partitions.iter().cloned().collect());
-        let ending = Ending { since: self.host.clock.now(), transactions: self, shard, markers };
+        let since = self.host.clock.now();
+        let leaders_since = Mutex::new(since);
+        let ending = Ending { since, leaders_since, transactions: self, shard, markers };
         let mut attempts = FuturesUnordered::new();
         while let Some(partitions) = unsent {
             // Rule 9: one image gives both the right to coordinate and the leader epochs.
@@ -139,13 +143,16 @@ impl Ending {
             }
             self.confirm(confirmed);
             if !names.is_empty() {
-                tokio::time::sleep((waited / 4).clamp(MIN_PAUSE, MAX_PAUSE)).await;
+                let tried = self.transactions.host.clock.now() - *self.leaders_since.lock();
+                tokio::time::sleep((tried / 4).clamp(MIN_PAUSE, MAX_PAUSE)).await;
             }
         };
         tokio::select! {
             biased;
             () = sending => {}
-            () = self.transactions.leader_changed(&leaderships) => {}
+            () = self.transactions.leader_changed(&leaderships) => {
+                *self.leaders_since.lock() = self.transactions.host.clock.now();
+            }
         }
         names
     }

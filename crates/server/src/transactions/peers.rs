@@ -1,11 +1,12 @@
 //! Carries questions to other brokers, on one gRPC stream for each, and answers theirs.
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use futures::{StreamExt, stream};
+use futures::{StreamExt, TryFutureExt, TryStreamExt, stream};
 use millrace_coordinator::txn::Producer;
 use millrace_host::Mutex;
 use millrace_model::BrokerId;
@@ -102,13 +103,21 @@ async fn exchange(channel: PeerChannel, mut asked: mpsc::Receiver<Asked>) -> Res
     let (sender, mut outgoing) = mpsc::unbounded_channel();
     let outgoing = Box::pin(stream::poll_fn(move |cx| outgoing.poll_recv(cx)));
     let limit = MAX_TRANSACTION_MESSAGE_BYTES;
-    let mut answers = channel.open(Service::SERVICE, METHOD, outgoing, limit).await?;
+    // Questions leave before the peer has accepted the call. If its machine has lost power since,
+    // only a write reveals that the connection is dead.
+    let opened = channel.open(Service::SERVICE, METHOD, outgoing, limit);
+    let opened = opened.map_ok(|messages| {
+        stream::try_unfold(messages, |mut messages| async {
+            Ok(messages.next::<Answer>().await?.map(|answer| (answer, messages)))
+        })
+    });
+    let mut answers = pin!(opened.try_flatten_stream());
     let mut waiting: BTreeMap<u64, oneshot::Sender<Answer>> = BTreeMap::new();
     let mut number = 0;
     loop {
         tokio::select! {
             biased;
-            answer = answers.next::<Answer>() => {
+            answer = answers.try_next() => {
                 let Some(answer) = answer? else { return Ok(()) };
                 if let Some(reply) = waiting.remove(&answer.number) {
                     // The caller may have given up.
@@ -155,5 +164,51 @@ impl StreamingService for Service {
         let answers = questions.map(move |question| self.clone().answer_one(question));
         let answers = answers.buffer_unordered(MAX_TRANSACTION_QUESTIONS).take_until(stopped);
         Ok(Box::pin(answers.map(|answer| encode_message(&answer))))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use millrace_host::{Host, Tasks};
+    use millrace_rpc::{NodeIdentity, PeerServer};
+
+    use super::*;
+
+    /// Accepts a call only after it has read a question.
+    #[derive(Clone)]
+    struct LateService;
+
+    impl StreamingService for LateService {
+        const SERVICE: &str = Service::SERVICE;
+        const MAX_MESSAGE_BYTES: usize = Service::MAX_MESSAGE_BYTES;
+
+        async fn answer(self, mut call: IncomingCall) -> Result<OutgoingMessages, Status> {
+            let number = call.messages.next::<Question>().await?.unwrap().number;
+            Ok(Box::pin(stream::iter([encode_message(&Answer { number, ..Answer::default() })])))
+        }
+    }
+
+    #[tokio::test]
+    async fn a_question_leaves_before_the_call_is_accepted() {
+        let tasks = Tasks::on(tokio::runtime::Handle::current());
+        let host = Host::real(tasks.clone(), tasks.clone());
+        let identity = |node| NodeIdentity {
+            cluster_id: "c".into(),
+            node: BrokerId(node),
+            directory: Default::default(),
+            incarnation: Default::default(),
+        };
+        let mut listener = host.network.listen("127.0.0.1", 0).await.unwrap();
+        let port = listener.local_address().unwrap().port();
+        let server = PeerServer::new(identity(1), streaming_routes(LateService));
+        host.tasks
+            .spawn(async move { server.serve(listener.accept().await.unwrap(), &tasks).await });
+        let channels = PeerChannels::new(identity(2), host.clone());
+        let ((queue, asked), (reply, answer)) = (mpsc::channel(1), oneshot::channel());
+        queue.try_send((Question::default(), reply)).unwrap();
+
+        let exchanging = exchange(channels.channel_to_address("127.0.0.1", port), asked);
+        let _ = tokio::time::timeout(Duration::from_secs(30), exchanging).await.unwrap();
+        assert_eq!(answer.await.unwrap().number, 1);
     }
 }
