@@ -54,6 +54,8 @@ pub(super) enum ScanError {
 }
 
 /// Reads records from `source`, which may still be compressed.
+///
+/// Every produced record passes here. All steps are inlined, so that the state stays in registers.
 pub(super) struct RecordScanner<R> {
     source: R,
     /// Bytes that further records may take.
@@ -70,6 +72,7 @@ impl<R: BufRead> RecordScanner<R> {
     }
 
     /// The next record, which must be there.
+    #[inline(always)]
     pub(super) fn next(&mut self) -> Result<ScannedRecord, ScanError> {
         // The length field does not count itself.
         self.left = VARINT_BYTES as usize;
@@ -100,6 +103,7 @@ impl<R: BufRead> RecordScanner<R> {
         }
     }
 
+    #[inline(always)]
     fn skip_headers(&mut self) -> Result<(), ScanError> {
         let count = self.varint()?;
         // A header takes two bytes or more.
@@ -116,6 +120,7 @@ impl<R: BufRead> RecordScanner<R> {
     }
 
     /// Skips a byte string; false if it is null.
+    #[inline(always)]
     fn skip_byte_string(&mut self) -> Result<bool, ScanError> {
         let Ok(mut length) = usize::try_from(self.varint()?) else {
             return Ok(false);
@@ -132,7 +137,7 @@ impl<R: BufRead> RecordScanner<R> {
         Ok(true)
     }
 
-    #[inline]
+    #[inline(always)]
     fn byte(&mut self) -> Result<u8, ScanError> {
         self.left = self.left.checked_sub(1).ok_or(MalformedRecords::InvalidSize)?;
         let byte = self.source.fill_buf()?.first();
@@ -142,7 +147,7 @@ impl<R: BufRead> RecordScanner<R> {
     }
 
     /// A varint of at most `max_bytes`, before zigzag.
-    #[inline]
+    #[inline(always)]
     fn unsigned(&mut self, max_bytes: u32) -> Result<u64, ScanError> {
         let mut value = 0;
         for place in 0..max_bytes {
@@ -155,7 +160,7 @@ impl<R: BufRead> RecordScanner<R> {
         Err(MalformedRecords::InvalidSize.into())
     }
 
-    #[inline]
+    #[inline(always)]
     fn varint(&mut self) -> Result<i32, ScanError> {
         // Kafka drops the bits that do not fit.
         Ok(unzigzag(self.unsigned(VARINT_BYTES)? & u64::from(u32::MAX)) as i32)
