@@ -108,8 +108,10 @@ impl Reconciler {
         let own = &self.node.id;
         // After a start or in a new leader epoch, no acknowledgement of this replica counts.
         let has_missed_changes = before.is_none_or(|before| {
+            // Without a leader, an earlier call had to keep the log.
             after.leader_epoch > before.leader_epoch
-                && after.partition_epoch > before.partition_epoch.next()
+                && (after.partition_epoch > before.partition_epoch.next()
+                    || before.leader.is_none())
         });
         let is_spare =
             after.leader.is_some() && !after.isr.contains(own) && !after.elr.contains(own);
