@@ -1,0 +1,139 @@
+//! Avro's binary encoding as JSON. A union shows the value of its branch, bytes are Base64, and
+//! logical types have their usual notation.
+//!
+//! Each value writes at least one byte of text. So the limit of the text also ends an array that
+//! claims billions of nulls.
+
+mod schema;
+
+pub use self::schema::Schema;
+use self::schema::{BytesMeaning, IntegerMeaning, Type, TypeId};
+use crate::error::{DecodeError, Step, Stop, deeper};
+use crate::input::Input;
+use crate::notation::{self, NANOS_PER_SECOND};
+use crate::output::{Decoded, Format, Output};
+
+/// Decodes what follows the registry's header.
+pub fn decode(schema: &Schema, body: &[u8], max_bytes: usize) -> Result<Decoded, DecodeError> {
+    let mut decoder = Decoder { schema, input: Input(body), output: Output::new(max_bytes) };
+    let outcome = decoder.whole();
+    decoder.output.finish(Format::Avro, outcome)
+}
+
+struct Decoder<'a> {
+    schema: &'a Schema,
+    input: Input<'a>,
+    output: Output,
+}
+
+impl Decoder<'_> {
+    fn whole(&mut self) -> Step {
+        // The registry's serializers write a value that is only bytes without its length.
+        if let Type::Bytes(None, BytesMeaning::Plain) = self.schema.types[self.schema.root] {
+            return self.output.base64(self.input.0);
+        }
+        self.value(self.schema.root, 0)?;
+        if self.input.0.is_empty() { Ok(()) } else { Err(Stop::Invalid("more follows the value")) }
+    }
+
+    fn value(&mut self, id: TypeId, depth: usize) -> Step {
+        let Decoder { schema, input, output } = self;
+        match &schema.types[id] {
+            Type::Null => output.push("null"),
+            Type::Boolean => output.display(&(input.array()? != [0])),
+            Type::Float => output.float(f32::from_le_bytes(input.array()?)),
+            Type::Double => output.float(f64::from_le_bytes(input.array()?)),
+            Type::String => output.string(sized(input)?),
+            Type::Enum(symbols) => output.string(input.choice(symbols)?.as_bytes()),
+            Type::Integer(meaning) => {
+                let number = input.signed()?;
+                match integer_notation(number, *meaning) {
+                    Some(text) => output.quoted(&text),
+                    None => output.display(&number),
+                }
+            }
+            Type::Bytes(size, meaning) => {
+                let bytes = if let Some(size) = size { input.take(*size)? } else { sized(input)? };
+                match bytes_notation(bytes, *meaning) {
+                    Some(text) => output.quoted(&text),
+                    None => output.base64(bytes),
+                }
+            }
+            Type::Named(definition) => self.value(*definition, depth),
+            Type::Union(branches) => {
+                let branch = *input.choice(branches)?;
+                self.value(branch, deeper(depth)?)
+            }
+            Type::Record(fields) => {
+                output.push("{")?;
+                for (name, field) in fields {
+                    self.output.key(name.as_bytes())?;
+                    self.value(*field, deeper(depth)?)?;
+                }
+                self.output.push("}")
+            }
+            Type::Array(items) => self.blocks(["[", "]"], &|decoder| {
+                decoder.output.element()?;
+                decoder.value(*items, deeper(depth)?)
+            }),
+            Type::Map(values) => self.blocks(["{", "}"], &|decoder| {
+                decoder.output.key(sized(&mut decoder.input)?)?;
+                decoder.value(*values, deeper(depth)?)
+            }),
+        }
+    }
+
+    fn blocks(&mut self, [open, close]: [&str; 2], item: &dyn Fn(&mut Self) -> Step) -> Step {
+        self.output.push(open)?;
+        loop {
+            let count = self.input.signed()?;
+            if count == 0 {
+                return self.output.push(close);
+            }
+            if count < 0 {
+                let _block_bytes = self.input.signed()?;
+            }
+            (0..count.unsigned_abs()).try_for_each(|_| item(self))?;
+        }
+    }
+}
+
+/// Bytes after their length. A negative length is longer than any input.
+fn sized<'a>(input: &mut Input<'a>) -> Step<&'a [u8]> {
+    let length = input.signed()?;
+    input.take(length.cast_unsigned())
+}
+
+fn integer_notation(number: i64, meaning: IntegerMeaning) -> Option<String> {
+    let write = |notation: fn(i64, i64) -> Option<String>, per_second: i64| {
+        let nanos = number.rem_euclid(per_second) * (NANOS_PER_SECOND / per_second);
+        notation(number.div_euclid(per_second), nanos)
+    };
+    match meaning {
+        IntegerMeaning::Plain => None,
+        IntegerMeaning::Date => notation::date(number),
+        IntegerMeaning::Time(per_second) => write(notation::time, per_second),
+        IntegerMeaning::LocalTimestamp(per_second) => write(notation::date_time, per_second),
+        IntegerMeaning::Timestamp(per_second) => {
+            Some(write(notation::date_time, per_second)? + "Z")
+        }
+    }
+}
+
+fn bytes_notation(bytes: &[u8], meaning: BytesMeaning) -> Option<String> {
+    let input = &mut Input(bytes);
+    match meaning {
+        BytesMeaning::Plain => None,
+        BytesMeaning::Decimal { scale } => notation::decimal(bytes, scale),
+        BytesMeaning::BigDecimal => notation::decimal(sized(input).ok()?, input.signed().ok()?),
+        BytesMeaning::Uuid => {
+            let hex = format!("{:032x}", u128::from_be_bytes(input.array().ok()?));
+            Some([&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-"))
+        }
+        BytesMeaning::Duration => {
+            let mut next = || input.array().ok().map(u32::from_le_bytes);
+            let (months, days, millis) = (next()?, next()?, next()?);
+            Some(format!("P{months}M{days}DT{}.{:03}S", millis / 1_000, millis % 1_000))
+        }
+    }
+}

@@ -1,0 +1,42 @@
+//! Turns keys and values of records into text: JSON, Avro, Protobuf.
+//!
+//! [`guess`] needs only the bytes. If they name a schema ([`schema_id`]), the caller fetches it from
+//! the registry into [`Sources`], and decodes with the compiled [`Schema`].
+//!
+//! This code runs in the broker, on bytes and schemas that clients chose. **No decoder builds a tree
+//! of values**: each writes its text as it reads, and stops when the text is full. Depth and sizes
+//! have [`limits`]. That is why Avro, and the linking and decoding of Protobuf, are our own code:
+//! libraries trust their schemas, and a small schema can cost them exponential time or the stack.
+
+mod avro;
+mod error;
+mod input;
+pub mod limits;
+mod notation;
+mod output;
+mod plain;
+mod protobuf;
+mod registry;
+#[cfg(test)]
+mod tests;
+
+pub use error::DecodeError;
+pub use output::{Decoded, Format};
+pub use plain::{binary, json, text};
+pub use registry::{Reference, Schema, Sources, raw_protobuf, schema_id};
+
+/// Shows bytes as the first that fits: a JSON object or array, text, Protobuf without a schema,
+/// binary. The text has at most `max_bytes`.
+pub fn guess(bytes: &[u8], max_bytes: usize) -> Decoded {
+    if matches!(bytes.trim_ascii_start(), [b'{' | b'[', ..])
+        && let Ok(decoded) = json(bytes, max_bytes)
+    {
+        return decoded;
+    }
+    if protobuf::may_be_message(bytes)
+        && let Ok(decoded) = protobuf::decode_raw(bytes, max_bytes)
+    {
+        return decoded;
+    }
+    if plain::is_text(bytes) { text(bytes, max_bytes) } else { binary(bytes, max_bytes) }
+}

@@ -1,0 +1,169 @@
+//! The answers and the wire format of Confluent's schema registry.
+//!
+//! A record begins with a zero and the schema's id in four bytes. In Protobuf, the indexes of the
+//! message within its file follow.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+
+use crate::error::DecodeError;
+use crate::limits::{MAX_ANSWER_BYTES, MAX_REFERENCES};
+use crate::output::Decoded;
+use crate::{avro, plain, protobuf};
+
+/// Another schema whose types a schema uses.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
+pub struct Reference {
+    /// The name of the type or the imported file.
+    pub name: String,
+    /// Its subject in the registry. It may have any character, so a URL must encode it.
+    pub subject: String,
+    /// Its version under that subject.
+    pub version: i32,
+}
+
+/// A schema and its references, while the caller fetches them.
+#[derive(Debug)]
+pub struct Sources {
+    kind: String,
+    text: String,
+    /// `None` until a reference is fetched.
+    references: BTreeMap<Reference, Option<String>>,
+    answer_bytes: usize,
+}
+
+/// A schema that is ready to decode records.
+pub struct Schema {
+    types: Types,
+    source_bytes: usize,
+}
+
+enum Types {
+    Avro(avro::Schema),
+    Protobuf(protobuf::Schema),
+    Json,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Answer {
+    schema: String,
+    schema_type: Option<String>,
+    references: Option<Vec<Reference>>,
+}
+
+/// The id of the schema, if the bytes begin like a record of the registry.
+pub fn schema_id(bytes: &[u8]) -> Option<u32> {
+    split_header(bytes).map(|(id, _)| id)
+}
+
+/// Shows Protobuf without a schema, with the numbers of fields as their names. Skips the registry's
+/// header if there is one.
+///
+/// # Errors
+/// If the bytes are no Protobuf message.
+pub fn raw_protobuf(bytes: &[u8], max_bytes: usize) -> Result<Decoded, DecodeError> {
+    let message = split_header(bytes).and_then(|(_, rest)| protobuf::skip_indexes(rest));
+    protobuf::decode_raw(message.unwrap_or(bytes), max_bytes)
+}
+
+fn split_header(bytes: &[u8]) -> Option<(u32, &[u8])> {
+    let (id, rest) = bytes.strip_prefix(&[0])?.split_first_chunk()?;
+    let id = i32::from_be_bytes(*id);
+    (id > 0).then_some((id.cast_unsigned(), rest))
+}
+
+impl Sources {
+    /// Begins with the body of `GET /schemas/ids/{id}`.
+    ///
+    /// # Errors
+    /// If that is no schema, or exceeds a limit.
+    pub fn new(answer: &[u8]) -> Result<Sources, DecodeError> {
+        let Answer { schema, schema_type, references } = parse_answer(answer, 0)?;
+        let mut sources = Sources {
+            kind: schema_type.unwrap_or_else(|| "AVRO".to_owned()),
+            text: schema,
+            references: BTreeMap::new(),
+            answer_bytes: answer.len(),
+        };
+        // JSON is shown without its schema.
+        if sources.kind != "JSON" {
+            sources.require(references)?;
+        }
+        Ok(sources)
+    }
+
+    /// The next reference to fetch. Each is named once, also if references form a circle.
+    pub fn missing(&self) -> Option<Reference> {
+        let missing = self.references.iter().find(|(_, text)| text.is_none());
+        missing.map(|(reference, _)| reference.clone())
+    }
+
+    /// Adds the body of `GET /subjects/{subject}/versions/{version}`.
+    ///
+    /// # Errors
+    /// If that is no schema, or the references become too many or too large.
+    pub fn add(&mut self, reference: Reference, answer: &[u8]) -> Result<(), DecodeError> {
+        let Answer { schema, references, .. } = parse_answer(answer, self.answer_bytes)?;
+        self.answer_bytes += answer.len();
+        self.references.insert(reference, Some(schema));
+        self.require(references)
+    }
+
+    /// Parses the schema and its references.
+    ///
+    /// # Errors
+    /// If one of them is invalid, or exceeds a limit.
+    pub fn compile(&self) -> Result<Schema, DecodeError> {
+        let references = Vec::from_iter(self.references.values().flatten().map(String::as_str));
+        let types = match self.kind.as_str() {
+            "AVRO" => Types::Avro(avro::Schema::parse(&self.text, &references)?),
+            "PROTOBUF" => Types::Protobuf(protobuf::Schema::parse(&self.text, &references)?),
+            "JSON" => Types::Json,
+            kind => return Err(DecodeError::schema(format!("its type {kind} is unknown"))),
+        };
+        Ok(Schema { types, source_bytes: self.answer_bytes })
+    }
+
+    fn require(&mut self, references: Option<Vec<Reference>>) -> Result<(), DecodeError> {
+        for reference in references.into_iter().flatten() {
+            self.references.entry(reference).or_default();
+            if self.references.len() > MAX_REFERENCES {
+                return Err(DecodeError::schema(format!(
+                    "it has over {MAX_REFERENCES} references"
+                )));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn parse_answer(answer: &[u8], earlier_bytes: usize) -> Result<Answer, DecodeError> {
+    if earlier_bytes + answer.len() > MAX_ANSWER_BYTES {
+        return Err(DecodeError::schema(format!("it has over {MAX_ANSWER_BYTES} bytes")));
+    }
+    serde_json::from_slice(answer)
+        .map_err(|why| DecodeError::schema(format!("the registry's answer is invalid: {why}")))
+}
+
+impl Schema {
+    /// Shows a key or value, which begins with the registry's header, as JSON of at most
+    /// `max_bytes`. Bytes beyond a truncated text are not checked.
+    ///
+    /// # Errors
+    /// If the bytes do not fit the schema, or exceed a limit.
+    pub fn decode(&self, bytes: &[u8], max_bytes: usize) -> Result<Decoded, DecodeError> {
+        let (_, body) = split_header(bytes).ok_or(DecodeError::Bytes("they name no schema"))?;
+        match &self.types {
+            Types::Avro(schema) => avro::decode(schema, body, max_bytes),
+            Types::Protobuf(schema) => protobuf::decode(schema, body, max_bytes),
+            Types::Json => plain::json(body, max_bytes),
+        }
+    }
+
+    /// The size of the answers that the schema was made from, as its weight in a cache.
+    pub fn source_bytes(&self) -> usize {
+        self.source_bytes
+    }
+}
