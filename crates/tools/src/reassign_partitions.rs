@@ -4,8 +4,8 @@
 mod execute;
 mod generate;
 mod placement;
-mod plan;
-mod throttle;
+pub mod plan;
+pub mod throttle;
 mod verify;
 
 use std::path::PathBuf;

@@ -19,6 +19,12 @@ pub struct LogDir {
     pub path: String,
     /// Why it is offline, if it is.
     pub error: Option<ErrorCode>,
+    /// The size of its volume; -1 if that is unknown.
+    pub total_bytes: i64,
+    /// What is free on its volume; -1 if that is unknown.
+    pub usable_bytes: i64,
+    /// Whether it takes no new replicas (KIP-1066).
+    pub is_cordoned: bool,
     /// The logs in it.
     pub replicas: BTreeMap<TopicPartition, ReplicaLog>,
 }
@@ -54,7 +60,14 @@ impl ClusterClient {
             }
             let code =
                 ErrorCode::from_code(dir.error_code).unwrap_or(ErrorCode::UnknownServerError);
-            LogDir { path: dir.log_dir, error: (!code.is_none()).then_some(code), replicas }
+            LogDir {
+                path: dir.log_dir,
+                error: (!code.is_none()).then_some(code),
+                total_bytes: dir.total_bytes,
+                usable_bytes: dir.usable_bytes,
+                is_cordoned: dir.is_cordoned,
+                replicas,
+            }
         });
         Ok(dirs.collect())
     }

@@ -8,9 +8,13 @@ use std::collections::BTreeSet;
 use millrace_model::{BrokerId, ErrorCode};
 use millrace_protocol::api::ApiKey;
 use millrace_protocol::messages::describe_cluster_request::DescribeClusterRequest;
+use millrace_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
+};
 use millrace_protocol::messages::unregister_broker_request::UnregisterBrokerRequest;
 use millrace_protocol::messages::unregister_controller_request::UnregisterControllerRequest;
 
+use super::configs::ConfigKind;
 use crate::cluster::{RETRY_BACKOFF, not_in_metadata};
 use crate::{BrokerNode, ClientError, ClusterClient, Connection, KafkaRequest};
 
@@ -65,6 +69,29 @@ impl ClusterClient {
         Ok(self.describe_cluster(false).await?.nodes.iter().map(|node| node.id).collect())
     }
 
+    /// Changes settings of a broker as [`ClusterClient::alter_configs`] does. If the broker is down,
+    /// another one takes the request, which Kafka's brokers refuse.
+    pub async fn alter_broker(
+        &self,
+        id: BrokerId,
+        changes: &[(&str, Option<&str>)],
+    ) -> Result<(), ClientError> {
+        match self.alter_configs(ConfigKind::Broker, &id.to_string(), changes).await {
+            Err(error) if error.is_retriable() => {}
+            outcome => return outcome,
+        }
+        let configs = changes.iter().map(|&(key, value)| {
+            let set_or_delete = i8::from(value.is_none());
+            AlterableConfig::new(key.to_owned(), set_or_delete, value.map(str::to_owned))
+        });
+        let resource =
+            AlterConfigsResource::new(ConfigKind::Broker as i8, id.to_string(), configs.collect());
+        let request =
+            IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
+        let mut results = self.call_controller(&request).await?.responses.into_iter();
+        results.try_for_each(|result| ClientError::check(result.error_code, result.error_message))
+    }
+
     /// Removes the registration of a broker that is gone for good.
     pub async fn unregister_broker(&self, id: BrokerId) -> Result<(), ClientError> {
         let request = UnregisterBrokerRequest { broker_id: id.get(), ..Default::default() };
@@ -112,7 +139,7 @@ impl ClusterClient {
     }
 
     /// Repeats an attempt while its error is retriable, at most for the request timeout.
-    pub(super) async fn retry<T, F>(
+    pub async fn retry<T, F>(
         &self,
         subject: &str,
         attempt: impl Fn() -> F,

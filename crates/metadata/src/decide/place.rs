@@ -5,13 +5,19 @@
 //! for each topic. Here a replica goes to the broker with the fewest replicas of this topic, then
 //! with the fewest overall, and chance only breaks ties. So many topics of one partition spread as
 //! evenly as one topic of many.
+//!
+//! A cordoned broker gets no new replicas (KIP-1066).
 
 use std::collections::BTreeMap;
 
 use millrace_model::{BrokerId, ErrorCode, TopicId};
 
 use super::Refusal;
+use crate::config::Resource;
 use crate::image::Image;
+
+/// The dynamic setting of a broker whose value `*` cordons it.
+pub(super) const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";
 
 /// A source of random numbers.
 pub(super) type Random<'a> = &'a mut dyn FnMut() -> u64;
@@ -29,6 +35,23 @@ struct Candidate<'a> {
     /// Of all topics.
     all_replicas: usize,
     all_preferred: usize,
+}
+
+impl Image {
+    /// Whether all log directories of a broker are cordoned, so that it gets no new replicas.
+    pub fn is_cordoned(&self, id: BrokerId) -> bool {
+        self.config(&Resource::broker(id), CORDONED_LOG_DIRS).map(str::trim) == Some("*")
+    }
+}
+
+/// Refuses new replicas on a cordoned broker with INVALID_REPLICA_ASSIGNMENT.
+pub(super) fn check_uncordoned(image: &Image, added: &[BrokerId]) -> Result<(), Refusal> {
+    let Some(id) = added.iter().find(|id| image.is_cordoned(**id)) else { return Ok(()) };
+    let why = format!(
+        "The manual partition assignment includes broker {id}, but all its log directories are \
+         cordoned."
+    );
+    Err(Refusal::new(ErrorCode::InvalidReplicaAssignment, why))
 }
 
 /// Places `count` partitions, beside those that `topic` has already.
@@ -51,7 +74,9 @@ pub(super) fn place(
         ));
     };
     if candidates.iter().all(|c| c.fenced) {
-        return refuse("All brokers are currently fenced.".to_owned());
+        let has_cordoned = image.brokers().any(|broker| image.is_cordoned(broker.id));
+        let or = if has_cordoned { ", or have all their log directories cordoned" } else { "" };
+        return refuse(format!("All brokers are currently fenced{or}."));
     }
     if factor > candidates.len() {
         return refuse(format!(
@@ -64,7 +89,7 @@ pub(super) fn place(
 }
 
 fn candidates(image: &Image, topic: Option<TopicId>) -> Vec<Candidate<'_>> {
-    let usable = image.brokers().filter(|b| !b.shutting_down);
+    let usable = image.brokers().filter(|b| !b.shutting_down && !image.is_cordoned(b.id));
     let candidates = usable.map(|broker| Candidate {
         id: broker.id,
         rack: broker.rack.as_deref(),

@@ -3,6 +3,7 @@
 
 use millrace_model::{BrokerId, ErrorCode, PartitionId};
 
+use super::place::check_uncordoned;
 use super::{Change, Decision, Draft, Refusal, refuse};
 use crate::image::Image;
 
@@ -68,7 +69,9 @@ impl Draft {
         let mut removing = present.clone();
         removing.retain(|replica| !target.contains(replica));
         removing.sort();
-        change.next.adding.extend(target.iter().filter(|b| !present.contains(b)));
+        let added = Vec::from_iter(target.iter().copied().filter(|b| !present.contains(b)));
+        check_uncordoned(&self.image, &added)?;
+        change.next.adding.extend(added);
         change.next.adding.sort();
         change.set_replicas([target, &removing[..]].concat());
         change.next.removing = removing;

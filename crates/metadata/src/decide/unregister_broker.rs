@@ -2,18 +2,34 @@
 
 use millrace_model::{BrokerId, ErrorCode};
 
+use super::place::CORDONED_LOG_DIRS;
 use super::{Decision, Draft, Refusal, refuse};
+use crate::config::Resource;
 use crate::image::Image;
 use crate::record::Record;
 
 /// Removes a broker's registration. It leaves ISRs and ELRs, but stays where it is the last member
 /// of an ISR: if it comes back, it holds records that no other replica has.
+///
+/// A cordoned broker is being drained, and is refused with INVALID_REQUEST until it is empty. Its cordon
+/// goes with it, so that a new broker can have its id.
 pub fn unregister_broker(image: &Image, id: BrokerId) -> Decision<Result<(), Refusal>> {
     let Some(broker) = image.broker(id) else {
         let why = format!("Broker ID {id} is not currently registered");
         return Decision::unchanged(refuse(ErrorCode::BrokerIdNotRegistered, why));
     };
     let mut draft = Draft::of(image);
+    if image.is_cordoned(id) {
+        if let left @ 1.. = image.load(id).replicas {
+            let why = format!(
+                "Broker {id} is cordoned and still has {left} replica(s); move them, which needs \
+                 the right to describe their topics, or delete its {CORDONED_LOG_DIRS}."
+            );
+            return Decision::unchanged(refuse(ErrorCode::InvalidRequest, why));
+        }
+        let name = CORDONED_LOG_DIRS.to_owned();
+        draft.push(Record::Config { resource: Resource::broker(id), name, value: None });
+    }
     draft.push(Record::UnregisterBroker { id, epoch: broker.epoch });
     let counted = draft.hosted(id, |p| p.isr.contains(&id) || p.elr.contains(&id));
     draft.change_each(counted, |change| {

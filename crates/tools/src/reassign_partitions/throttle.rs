@@ -13,11 +13,15 @@ use crate::java;
 use crate::output::Output;
 use crate::progress::Progress;
 
-const LEADER_RATE: &str = "leader.replication.throttled.rate";
-const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
+/// The bytes a second that a broker sends to throttled replicas.
+pub const LEADER_RATE: &str = "leader.replication.throttled.rate";
+/// The bytes a second that it receives for them.
+pub const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
 const LOG_DIR_RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
-const LEADER_REPLICAS: &str = "leader.replication.throttled.replicas";
-const FOLLOWER_REPLICAS: &str = "follower.replication.throttled.replicas";
+/// The replicas of a topic that send at a limited rate.
+pub const LEADER_REPLICAS: &str = "leader.replication.throttled.replicas";
+/// Those that receive at a limited rate.
+pub const FOLLOWER_REPLICAS: &str = "follower.replication.throttled.replicas";
 
 /// The replicas that copy records between brokers.
 #[derive(Debug, Default)]

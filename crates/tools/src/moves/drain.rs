@@ -1,0 +1,168 @@
+//! `millrace broker drain`: cordons brokers, moves their replicas away, and unregisters them.
+
+use std::time::{Duration, Instant};
+
+use clap::{Args, Subcommand};
+use millrace_client::ClientError;
+use millrace_model::{BrokerId, ErrorCode};
+
+use super::job::{Job, MoveArgs};
+use super::layout::{Layout, Move};
+use super::mover::ignore_gone;
+use super::{planner, survey};
+use crate::admin::{join, partition_name};
+use crate::failure::Failure;
+
+/// How often the command looks whether a broker has stopped.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// A stopping broker is fenced a moment before its end, and would register again until then.
+const FENCED_FOR: Duration = Duration::from_secs(1);
+
+/// Take brokers out of a cluster.
+#[derive(Args, Debug)]
+pub struct BrokerArgs {
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Subcommand, Debug)]
+enum Verb {
+    /// Move all replicas off brokers, and unregister each once it has stopped
+    Drain {
+        /// The brokers; they may be down
+        #[arg(value_name = "ID", required = true, value_delimiter = ',')]
+        ids: Vec<i32>,
+        /// How long to wait at the end for the empty brokers to be stopped
+        #[arg(long, value_name = "SECONDS", default_value_t = 60)]
+        stop_timeout: u64,
+        #[command(flatten)]
+        options: MoveArgs,
+    },
+}
+
+/// Runs the command.
+pub async fn run(args: BrokerArgs) -> Result<(), Failure> {
+    let Verb::Drain { mut ids, stop_timeout, options } = args.verb;
+    ids.sort_unstable();
+    ids.dedup();
+    let ids = survey::brokers(&ids);
+    let mut job = Job::open(&format!("drain-{}", join(&ids, "-")), options).await?;
+    let mut layout = job.survey().await?;
+    // A broker that an earlier run has unregistered is no mistake.
+    let is_first_run = job.journal.notes.partitions.is_empty();
+    if let Some(id) = ids.iter().find(|id| is_first_run && !layout.brokers.contains_key(id)) {
+        let known = join(layout.brokers.keys(), ", ");
+        return Err(Failure::new(format!("The cluster has no broker {id}, only {known}.")));
+    }
+    if job.args.undo {
+        return undo(&mut job, &layout, &ids).await;
+    }
+    let mut moves = plan(&layout, &ids)?;
+    if !job.propose(&layout, &moves, Some(&format!("Drain broker {}?", join(&ids, " and "))))? {
+        return Ok(());
+    }
+    cordon(&job, &ids, Some("*")).await?;
+    // Topics may have been created between the survey and the cordon.
+    loop {
+        job.carry_out(&layout, moves).await?;
+        layout = job.survey().await?;
+        moves = plan(&layout, &ids)?;
+        if moves.is_empty() {
+            break;
+        }
+    }
+    job.finish()?;
+    let mut gone = Vec::new();
+    job.stop().or(retire(&job, &layout, ids, Duration::from_secs(stop_timeout), &mut gone)).await?;
+    job.print_result(&gone);
+    job.stop().verdict()
+}
+
+fn plan(layout: &Layout, ids: &[BrokerId]) -> Result<Vec<Move>, Failure> {
+    planner::drain(layout, ids).map_err(|partition| {
+        let (name, factor) =
+            (partition_name(&partition), layout.partitions[&partition].replicas.len());
+        Failure::new(format!(
+            "Too few brokers would be left for {name} with its replication factor of {factor}; \
+             add a broker first."
+        ))
+    })
+}
+
+async fn undo(job: &mut Job, layout: &Layout, ids: &[BrokerId]) -> Result<(), Failure> {
+    if job.journal.notes.partitions.is_empty() {
+        let path = job.journal.path().display();
+        eprintln!("WARN: {path} has no way back for this cluster, so only the cordon is lifted.");
+    }
+    let moves = job.way_back(layout)?;
+    if job.propose(layout, &moves, Some("Take the drain back?"))? {
+        cordon(job, ids, None).await?;
+        job.carry_out(layout, moves).await?;
+        job.finish()?;
+        job.print_result(&[]);
+    }
+    Ok(())
+}
+
+async fn cordon(job: &Job, ids: &[BrokerId], directories: Option<&str>) -> Result<(), ClientError> {
+    for id in ids {
+        match job.cluster.alter_broker(*id, &[("cordoned.log.dirs", directories)]).await {
+            Err(error) if error.code() == Some(ErrorCode::InvalidConfig) => eprintln!(
+                "WARN: the controller is too old to cordon broker {id}; create no topics until \
+                 that broker is unregistered."
+            ),
+            outcome => outcome.or_else(ignore_gone)?,
+        }
+    }
+    Ok(())
+}
+
+/// Unregisters each of the empty brokers once it has stopped: a broker that runs would register again.
+async fn retire(
+    job: &Job,
+    layout: &Layout,
+    mut ids: Vec<BrokerId>,
+    limit: Duration,
+    gone: &mut Vec<BrokerId>,
+) -> Result<(), ClientError> {
+    let (cluster, output, began) = (&job.cluster, job.args.output, Instant::now());
+    for voter in cluster.describe_quorum().await?.voters.iter().filter(|of| ids.contains(&of.id)) {
+        output.note(format!(
+            "Node {0} is also a controller; take it out of the quorum with `millrace quorum \
+             remove-controller --controller-id {0}`.",
+            voter.id
+        ));
+    }
+    for id in ids.iter().filter(|id| !layout.is_down(**id) && !limit.is_zero()) {
+        output
+            .note(format!("Broker {id} is empty; stop it now. Waiting up to {limit:?} for that."));
+    }
+    let live = || cluster.retry("the brokers", || cluster.node_ids());
+    while !ids.is_empty() {
+        let running = live().await?;
+        if ids.iter().all(|id| running.contains(id)) {
+            if began.elapsed() >= limit {
+                break;
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+            continue;
+        }
+        tokio::time::sleep(FENCED_FOR).await;
+        let running = &running | &live().await?;
+        for id in ids.extract_if(.., |id| !running.contains(id)) {
+            cluster
+                .retry("the controller", || cluster.unregister_broker(id))
+                .await
+                .or_else(ignore_gone)?;
+            output.line(format!("Broker {id} is no longer registered."));
+            gone.push(id);
+        }
+    }
+    for id in ids {
+        output.note(format!(
+            "Broker {id} is empty and still runs; stop it, and run the command again to unregister it."
+        ));
+    }
+    Ok(())
+}

@@ -1,0 +1,148 @@
+//! Where the replicas of a cluster lie, and moves that change it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use millrace_client::TopicPartition;
+use millrace_model::BrokerId;
+
+/// The brokers and partitions of a cluster.
+#[derive(Clone, Debug, Default)]
+pub struct Layout {
+    /// The brokers that are registered or have replicas.
+    pub brokers: BTreeMap<BrokerId, Broker>,
+    /// The partitions of all topics.
+    pub partitions: BTreeMap<TopicPartition, Partition>,
+}
+
+/// One broker.
+#[derive(Clone, Debug, Default)]
+pub struct Broker {
+    /// Brokers without a rack count as one rack.
+    pub rack: Option<String>,
+    /// Whether it can take replicas.
+    pub state: State,
+}
+
+/// What a broker can do.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum State {
+    /// It runs and takes new replicas.
+    Open,
+    /// It runs and takes none.
+    Cordoned,
+    /// It is fenced or not registered.
+    #[default]
+    Down,
+}
+
+/// One partition.
+#[derive(Clone, Debug, Default)]
+pub struct Partition {
+    /// The preferred leader comes first.
+    pub replicas: Vec<BrokerId>,
+    /// The replicas on a broker that is down or in a directory that has failed.
+    pub offline: Vec<BrokerId>,
+    /// The present leader.
+    pub leader: Option<BrokerId>,
+    /// The size of its largest replica.
+    pub bytes: u64,
+}
+
+/// New replicas or a new leader for a partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Move {
+    /// The partition.
+    pub partition: TopicPartition,
+    /// Its replicas before.
+    pub from: Vec<BrokerId>,
+    /// Its replicas afterwards. The first is to lead.
+    pub to: Vec<BrokerId>,
+    /// The size of one replica.
+    pub bytes: u64,
+}
+
+/// What a broker carries.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Load {
+    /// Its replicas.
+    pub replicas: u64,
+    /// The partitions that it leads.
+    pub leaders: u64,
+    /// The size of its replicas.
+    pub bytes: u64,
+}
+
+impl Layout {
+    /// The load of each broker.
+    pub fn loads(&self) -> BTreeMap<BrokerId, Load> {
+        let mut loads = BTreeMap::from_iter(self.brokers.keys().map(|id| (*id, Load::default())));
+        for partition in self.partitions.values() {
+            for id in &partition.replicas {
+                let load = loads.entry(*id).or_default();
+                load.replicas += 1;
+                load.leaders += u64::from(partition.leader == Some(*id));
+                load.bytes += partition.bytes;
+            }
+        }
+        loads
+    }
+
+    /// The layout at the end of `moves`.
+    pub fn after(&self, moves: &[Move]) -> Layout {
+        let mut after = self.clone();
+        for Move { partition, to, .. } in moves {
+            if let Some(partition) = after.partitions.get_mut(partition) {
+                (partition.replicas, partition.leader) = (to.clone(), to.first().copied());
+            }
+        }
+        after
+    }
+
+    /// Over how many racks these brokers are spread.
+    pub fn racks(&self, brokers: &[BrokerId]) -> usize {
+        let known = brokers.iter().filter_map(|id| self.brokers.get(id));
+        BTreeSet::from_iter(known.map(|broker| &broker.rack)).len()
+    }
+
+    /// Whether a broker is fenced or unknown.
+    pub fn is_down(&self, id: BrokerId) -> bool {
+        self.brokers.get(&id).is_none_or(|broker| broker.state == State::Down)
+    }
+
+    /// Why a move cannot end, and what helps. It ends only when all its targets are in sync.
+    pub fn obstacle(&self, Move { partition, to, .. }: &Move) -> Option<String> {
+        let (found, (topic, index)) = (self.partitions.get(partition)?, partition);
+        if found.leader.is_none() {
+            return Some(format!(
+                "{topic}-{index} has no leader to copy from; start a broker that has its records"
+            ));
+        }
+        let id = to.iter().find(|id| self.is_down(**id) || found.offline.contains(id))?;
+        Some(format!(
+            "{topic}-{index} needs broker {id}, which is down or has a failed disk; bring that \
+             broker back, or name it in the drain"
+        ))
+    }
+}
+
+impl Move {
+    /// The move of a partition to `to`.
+    pub fn of(name: &TopicPartition, partition: &Partition, to: Vec<BrokerId>) -> Move {
+        Move {
+            partition: name.clone(),
+            from: partition.replicas.clone(),
+            to,
+            bytes: partition.bytes,
+        }
+    }
+
+    /// The brokers that get a copy.
+    pub fn added(&self) -> impl Iterator<Item = BrokerId> {
+        self.to.iter().copied().filter(|id| !self.from.contains(id))
+    }
+
+    /// The bytes of all new copies.
+    pub fn copied_bytes(&self) -> u64 {
+        self.bytes * self.added().count() as u64
+    }
+}

@@ -1,0 +1,171 @@
+//! Carries moves out in batches. However it ends, no move goes on and no throttle stays: a move without
+//! its throttle would take the whole network, and a forgotten throttle slows the next recovery.
+
+mod meter;
+mod throttle;
+
+use std::time::{Duration, Instant};
+
+use millrace_client::admin::partitions::ElectionType;
+use millrace_client::{ClientError, ClusterClient};
+use millrace_model::ErrorCode;
+
+use self::meter::Meter;
+pub use self::throttle::ignore_gone;
+use super::journal::{Journal, Resource};
+use super::layout::Move;
+use super::survey;
+use crate::admin::{join, partition_name};
+use crate::failure::Failure;
+use crate::stop::Stop;
+
+/// The pause between two looks at a batch doubles from the first to the second of these.
+const PAUSES: [Duration; 2] = [Duration::from_millis(20), Duration::from_millis(500)];
+
+/// For so long, a broker that shows no trace of a move may just be behind the controller.
+const LAG_LIMIT: Duration = Duration::from_secs(10);
+
+/// How fast partitions move.
+#[derive(clap::Args, Clone, Copy, Debug)]
+pub struct Pace {
+    /// Limit what each broker sends and receives for the moves, as in 50000000 or 50M
+    #[arg(long, value_name = "BYTES/S", value_parser = parse_rate)]
+    throttle: Option<u64>,
+    /// How many partitions move at a time
+    // The lists of throttled replicas must fit into the 32 KiB of a setting.
+    #[arg(long, value_name = "COUNT", default_value_t = 50)]
+    #[arg(value_parser = clap::value_parser!(u16).range(1..=500))]
+    batch: u16,
+}
+
+/// Returns when the moves have ended, or a signal has come.
+pub async fn run(
+    cluster: &ClusterClient,
+    journal: &mut Journal,
+    mut moves: Vec<Move>,
+    pace: Pace,
+    stop: &Stop,
+) -> Result<(), Failure> {
+    // Partitions of similar size end at similar times.
+    moves.sort_by_key(Move::copied_bytes);
+    let batches = async {
+        let mut meter = Meter::of(&moves);
+        for batch in moves.chunks(pace.batch.into()) {
+            journal.begin(batch)?;
+            if let Some(rate) = pace.throttle {
+                throttle::set(cluster, journal, batch, rate).await?;
+            }
+            start(cluster, batch).await?;
+            wait(cluster, batch, &mut meter).await?;
+            // A replica that cannot lead now becomes the leader when the controller next balances.
+            let names = || Some(batch.iter().map(|planned| planned.partition.clone()).collect());
+            cluster
+                .retry("elections", || cluster.elect_leaders(ElectionType::Preferred, names()))
+                .await?;
+            throttle::clear(cluster, journal, |of| matches!(of, Resource::Topic(_))).await?;
+        }
+        Ok::<(), Failure>(())
+    };
+    let outcome = stop.or(Box::pin(batches)).await;
+    match (outcome, clean_up(cluster, journal).await) {
+        (Err(first), Err(second)) if first.message != second.message => {
+            Err(Failure::new(format!("{first}\n{second}")))
+        }
+        (outcome, cleaned) => outcome.and(cleaned),
+    }
+}
+
+/// Cancels the moves and removes the throttle that the journal names.
+pub async fn clean_up(cluster: &ClusterClient, journal: &mut Journal) -> Result<(), Failure> {
+    if journal.notes.moving.is_empty() && journal.notes.throttled.is_empty() {
+        return Ok(());
+    }
+    let cancelled = cluster.retry("the end of the moves", || cancel(cluster, journal)).await;
+    cancelled.and(throttle::clear(cluster, journal, |_| true).await).map_err(|error| {
+        Failure::new(format!(
+            "Cannot cancel the moves and remove their throttle ({error}); run the command again."
+        ))
+    })?;
+    journal.notes.moving.clear();
+    journal.save()
+}
+
+async fn start(cluster: &ClusterClient, batch: &[Move]) -> Result<(), Failure> {
+    let targets = Vec::from_iter(batch.iter().map(|of| (&of.partition, Some(&of.to[..]))));
+    let results =
+        cluster.retry("the moves", || cluster.alter_reassignments(&targets, false)).await?;
+    results.into_iter().try_for_each(|(partition, result)| {
+        let name = partition_name(&partition);
+        result
+            .or_else(ignore_gone)
+            .map_err(|why| Failure::new(format!("Cannot move {name}: {why}")))
+    })
+}
+
+async fn wait(cluster: &ClusterClient, batch: &[Move], meter: &mut Meter) -> Result<(), Failure> {
+    let (mut running, mut pause, mut seen_at) = (Vec::from_iter(batch), PAUSES[0], Instant::now());
+    while !running.is_empty() {
+        tokio::time::sleep(pause).await;
+        pause = (pause * 2).min(PAUSES[1]);
+        let topics = || Some(running.iter().map(|planned| planned.partition.0.as_str()).collect());
+        let layout = cluster.retry("the moves", || survey::places(cluster, topics())).await?;
+        let replicas = |of: &Move| layout.partitions.get(&of.partition).map(|now| &now.replicas);
+        for ended in running.extract_if(.., |of| replicas(of).is_none_or(|now| *now == of.to)) {
+            meter.count(ended);
+        }
+        // While a partition moves, its replicas begin with the target.
+        match running.iter().find(|of| replicas(of).is_some_and(|now| !now.starts_with(&of.to))) {
+            None => seen_at = Instant::now(),
+            Some(_) if seen_at.elapsed() < LAG_LIMIT => {}
+            Some(Move { partition, to, .. }) => {
+                let (name, to) = (partition_name(partition), join(to, ","));
+                return Err(Failure::new(format!(
+                    "Another command has changed the move of {name} to {to}; run this one again."
+                )));
+            }
+        }
+        meter.show(cluster, &running, running.iter().find_map(|of| layout.obstacle(of))).await;
+    }
+    Ok(())
+}
+
+async fn cancel(cluster: &ClusterClient, journal: &Journal) -> Result<(), ClientError> {
+    let origins = journal.notes.moving.iter();
+    let mut origins = Vec::from_iter(
+        origins.map(|of| ((of.topic.clone(), of.partition), survey::brokers(&of.replicas))),
+    );
+    let cancels = Vec::from_iter(origins.iter().map(|(name, _)| (name, None)));
+    let results = match cluster.alter_reassignments(&cancels, true).await {
+        // Without this right the command has begun no move.
+        Err(error) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => return Ok(()),
+        results => results?,
+    };
+    // A cancel leaves the replicas in another order, and so with another preferred leader.
+    origins.retain(|(name, _)| results.get(name).is_some_and(Result::is_ok));
+    let orders = Vec::from_iter(origins.iter().map(|(name, from)| (name, Some(&from[..]))));
+    cluster.alter_reassignments(&orders, false).await?;
+    let errors = results.into_values().filter_map(Result::err);
+    errors
+        .filter(|error| error.code() != Some(ErrorCode::NoReassignmentInProgress))
+        .try_for_each(ignore_gone)
+}
+
+fn parse_rate(text: &str) -> Result<u64, &'static str> {
+    let units = [("K", 10), ("M", 20), ("G", 30), ("", 0)];
+    let rate = units.into_iter().find_map(|(unit, shift)| {
+        text.to_uppercase().strip_suffix(unit)?.parse::<i64>().ok()?.checked_mul(1 << shift)
+    });
+    let positive = rate.filter(|rate| *rate > 0).map(i64::unsigned_abs);
+    positive.ok_or("give bytes a second above 0, with K, M or G for powers of 1024")
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_rate_may_have_a_unit() {
+        assert_eq!(["7", "2k", "50M"].map(super::parse_rate), [Ok(7), Ok(2048), Ok(50 << 20)]);
+        for wrong in ["", "0", "-1", "M", "1.5G", "9999999999999G"] {
+            assert!(super::parse_rate(wrong).is_err(), "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,36 @@
+//! `millrace rebalance`: evens out the replicas, leaders and bytes of the brokers.
+
+use super::job::Job;
+pub use super::job::MoveArgs;
+use super::layout::{Layout, Move};
+use super::planner;
+use crate::admin::refuse_if;
+use crate::failure::Failure;
+
+/// Runs the command.
+pub async fn run(args: MoveArgs) -> Result<(), Failure> {
+    let mut job = Job::open("rebalance", args).await?;
+    let path = job.journal.path().display();
+    refuse_if(
+        job.args.undo && job.journal.notes.partitions.is_empty(),
+        format!("There is no way back for this cluster in {path}; name the --state-file."),
+    )?;
+    let layout = job.survey().await?;
+    let moves = if job.args.undo { job.way_back(&layout)? } else { plan(&layout)? };
+    if job.propose(&layout, &moves, (!moves.is_empty()).then_some("Carry out this plan?"))? {
+        job.carry_out(&layout, moves).await?;
+        job.finish()?;
+        job.print_result(&[]);
+    }
+    Ok(())
+}
+
+/// A plan without a broker that is only restarting would have to be taken back afterwards.
+fn plan(layout: &Layout) -> Result<Vec<Move>, Failure> {
+    match layout.loads().iter().find(|(id, load)| layout.is_down(**id) && load.replicas > 0) {
+        Some((id, _)) => Err(Failure::new(format!(
+            "Broker {id} is down; start it, or give it up with `millrace broker drain {id}`."
+        ))),
+        None => Ok(planner::rebalance(layout)),
+    }
+}
