@@ -1,12 +1,12 @@
 //! `millrace start`: runs one node until it is asked to stop.
 
-use std::io::IsTerminal;
 use std::path::PathBuf;
 
 use clap::{ArgAction, Args};
+use millrace_host::log_group;
 use millrace_model::BrokerId;
 use millrace_model::limits::{MAX_BLOCKING_THREADS, MAX_CONTROL_BLOCKING_THREADS};
-use millrace_server::{Broker, Config, Host, Tasks};
+use millrace_server::{Broker, Config, Host, Tasks, logging};
 use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -32,7 +32,8 @@ pub fn run(args: &StartArgs) -> Result<(), Failure> {
     let control = runtime("control", 1, MAX_CONTROL_BLOCKING_THREADS)?;
     let loading = async { node_config::load(args.properties.as_deref(), &args.overrides) };
     let (config, warnings) = control.block_on(loading)?;
-    log_to_standard_output();
+    logging::begin(&config.settings, std::env::var("RUST_LOG").ok().as_deref());
+    control.spawn(log_group::summarize());
     for warning in warnings {
         tracing::warn!("{warning}");
     }
@@ -40,6 +41,7 @@ pub fn run(args: &StartArgs) -> Result<(), Failure> {
     let host = Host::real(Tasks::on(data.handle().clone()), Tasks::on(control.handle().clone()));
     control.spawn(memory::give_back_at_rest());
     let done = control.block_on(serve(config, host));
+    log_group::finish();
     data.shutdown_background();
     control.shutdown_background();
     done
@@ -51,6 +53,13 @@ async fn serve(config: Config, host: Host) -> Result<(), Failure> {
     let (node, is_broker) = (config.node_id, config.is_broker);
     let broker =
         Broker::start(config, host).await.map_err(|error| Failure::new(error.to_string()))?;
+    let _console = match crate::console::start(&broker).await {
+        Ok(console) => console,
+        Err(failure) => {
+            broker.stop().await;
+            return Err(failure);
+        }
+    };
     let ends = async {
         if broker.ready().await.is_ok() {
             announce(node, is_broker);
@@ -101,16 +110,6 @@ fn runtime(name: &str, workers: usize, blocking: usize) -> Result<Runtime, Failu
         .enable_all()
         .build();
     runtime.map_err(|error| Failure::new(format!("cannot start threads: {error}")))
-}
-
-/// `RUST_LOG` selects what is logged; the default is level info.
-fn log_to_standard_output() {
-    let filter = tracing_subscriber::EnvFilter::try_from_default_env()
-        .unwrap_or_else(|_| tracing_subscriber::EnvFilter::new("info,openraft=error"));
-    tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        .with_ansi(std::io::stdout().is_terminal())
-        .init();
 }
 
 /// Raises the limit of open files to the most that the system allows. With a lower limit the node refuses

@@ -96,16 +96,8 @@ pub fn audit<'a>(
     context.audit_change(Operation::AlterConfigs, kind, name, change);
 }
 
-/// Checks a resource's type, name and setting names.
-///
-/// # Errors
-/// INVALID_REQUEST, in Kafka's words.
-fn check_resource(
-    kind: i8,
-    name: &str,
-    is_repeated: bool,
-    settings: &[(&str, bool)],
-) -> Result<Resource, Refusal> {
+/// Refuses repeated resources, repeated settings and missing values with INVALID_REQUEST.
+pub fn check_shape(is_repeated: bool, settings: &[(&str, bool)]) -> Altered {
     if is_repeated {
         return refuse("Each resource must appear at most once.");
     }
@@ -117,6 +109,20 @@ fn check_resource(
     if !nulls.is_empty() {
         return refuse(format!("Null value not supported for : {}", nulls.join(", ")));
     }
+    Ok(())
+}
+
+/// Checks a resource's type, name and setting names.
+///
+/// # Errors
+/// INVALID_REQUEST, in Kafka's words.
+fn check_resource(
+    kind: i8,
+    name: &str,
+    is_repeated: bool,
+    settings: &[(&str, bool)],
+) -> Result<Resource, Refusal> {
+    check_shape(is_repeated, settings)?;
     let Some(kind) = ResourceKind::from_code(kind) else {
         return refuse(format!("Unknown resource type {kind}"));
     };

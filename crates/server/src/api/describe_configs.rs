@@ -4,7 +4,7 @@
 //!
 //! Any node describes topics, groups and client metrics subscriptions, from its image and its own
 //! settings. Only a broker itself has its settings and describes them. The broker without a name
-//! stands for the settings of all brokers. Log levels (BROKER_LOGGER) are refused as INVALID_REQUEST.
+//! stands for the settings of all brokers. Each node describes its own log levels (KIP-412).
 
 use millrace_metadata::{Image, Refusal, Resource, ResourceKind};
 use millrace_model::{ErrorCode, Operation, TopicName};
@@ -18,13 +18,12 @@ use millrace_protocol::messages::describe_configs_response::{
 
 use super::Context;
 use super::alterations::{authorize, refuse};
+use super::loggers::{self, BROKER_LOGGER};
 use crate::config::Settings;
 use crate::config::describe::{self, Described};
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (1, 4);
-
-const BROKER_LOGGER: i8 = 8;
 
 /// Describes every resource that is asked for.
 pub async fn handle(context: &Context, request: DescribeConfigsRequest) -> DescribeConfigsResponse {
@@ -35,11 +34,15 @@ pub async fn handle(context: &Context, request: DescribeConfigsRequest) -> Descr
     // The image may be newer than the settings that this node has applied.
     let settings = context.node.config().settings.at_image(&image, Some(id));
     let results = request.resources.iter().zip(granted).map(|(resource, granted)| {
-        let all = granted.and_then(|()| describe_resource(&image, &settings, id.get(), resource));
-        let described = all.map(|described| {
-            let wanted = described.into_iter().filter(|entry| is_wanted(resource, entry));
-            wanted.map(|entry| respond(entry, &request)).collect()
+        let all = granted.and_then(|()| {
+            if resource.resource_type == BROKER_LOGGER {
+                return loggers::describe(id, &resource.resource_name);
+            }
+            let all = describe_resource(&image, &settings, id.get(), resource)?;
+            Ok(all.into_iter().map(|entry| respond(entry, &request)).collect())
         });
+        let described =
+            all.map(|all| all.into_iter().filter(|entry| is_wanted(resource, entry)).collect());
         let mut result = DescribeConfigsResult {
             resource_type: resource.resource_type,
             resource_name: resource.resource_name.clone(),
@@ -54,7 +57,7 @@ pub async fn handle(context: &Context, request: DescribeConfigsRequest) -> Descr
     DescribeConfigsResponse { results: results.collect(), ..Default::default() }
 }
 
-fn is_wanted(resource: &DescribeConfigsResource, entry: &Described) -> bool {
+fn is_wanted(resource: &DescribeConfigsResource, entry: &DescribeConfigsResourceResult) -> bool {
     let keys = resource.configuration_keys.as_deref().unwrap_or_default();
     keys.is_empty() || keys.contains(&entry.name)
 }
@@ -67,10 +70,7 @@ fn describe_resource(
 ) -> Result<Vec<Described>, Refusal> {
     let name = resource.resource_name.as_str();
     let Some(kind) = ResourceKind::from_code(resource.resource_type) else {
-        return match resource.resource_type {
-            BROKER_LOGGER => refuse("Unsupported resource type: BROKER_LOGGER"),
-            _ => refuse(format!("Unexpected resource type UNKNOWN for resource {name}")),
-        };
+        return refuse(format!("Unexpected resource type UNKNOWN for resource {name}"));
     };
     let overrides = image.configs_of(&Resource { kind, name: name.to_owned() });
     let overrides = overrides.cloned().unwrap_or_default();

@@ -3,8 +3,8 @@
 //! - 1: flexible.
 //!
 //! Changes single settings of topics, brokers, all brokers (the broker without a name), groups and
-//! client metrics subscriptions (KIP-339); see [`super::alterations`]. Log levels of brokers
-//! (BROKER_LOGGER, KIP-412) cannot be changed: INVALID_REQUEST.
+//! client metrics subscriptions (KIP-339); see [`super::alterations`]. The node that
+//! receives the request changes its own log levels (KIP-412), in `loggers.rs`.
 
 use millrace_metadata::Refusal;
 use millrace_metadata::decide::{ConfigOp, alter_configs};
@@ -23,8 +23,8 @@ pub const VERSIONS: (i16, i16) = (0, 1);
 
 pub(super) const SET: i8 = 0;
 pub(super) const DELETE: i8 = 1;
-const APPEND: i8 = 2;
-const SUBTRACT: i8 = 3;
+pub(super) const APPEND: i8 = 2;
+pub(super) const SUBTRACT: i8 = 3;
 
 /// Changes the named settings of each resource.
 pub async fn handle(
@@ -50,7 +50,7 @@ pub fn refuse(
     respond(request, vec![Err(why); request.resources.len()])
 }
 
-fn read(resource: &AlterConfigsResource) -> Alteration<'_, Vec<(String, ConfigOp)>> {
+pub(super) fn read(resource: &AlterConfigsResource) -> Alteration<'_, Vec<(String, ConfigOp)>> {
     let is_null = |c: &AlterableConfig| c.config_operation != DELETE && c.value.is_none();
     let configs = || resource.configs.iter();
     Alteration {
@@ -81,7 +81,7 @@ fn audited(config: &AlterableConfig) -> (&'static str, &str, Option<&str>) {
     }
 }
 
-fn respond(
+pub(super) fn respond(
     request: &IncrementalAlterConfigsRequest,
     results: Vec<Altered>,
 ) -> IncrementalAlterConfigsResponse {

@@ -1,8 +1,6 @@
 //! ListConfigResources (key 74), versions 0 and 1 (KIP-714, KIP-1142).
 //!
-//! - 0: client metrics subscriptions; 1: topics, brokers and groups too.
-//!
-//! Log levels of brokers (BROKER_LOGGER) cannot be described here, so none are listed.
+//! - 0: client metrics subscriptions; 1: topics, brokers, their loggers and groups too.
 
 use millrace_metadata::{Image, Refusal, ResourceKind};
 use millrace_model::ErrorCode;
@@ -12,15 +10,19 @@ use millrace_protocol::messages::list_config_resources_response::{
 };
 
 use super::Context;
+use super::loggers::BROKER_LOGGER;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 1);
 
-const BROKER_LOGGER: i8 = 8;
-
 /// All kinds, in the order in which Kafka lists them.
-const KINDS: [ResourceKind; 4] =
-    [ResourceKind::Group, ResourceKind::ClientMetrics, ResourceKind::Broker, ResourceKind::Topic];
+const KINDS: [i8; 5] = [
+    ResourceKind::Group.code(),
+    ResourceKind::ClientMetrics.code(),
+    BROKER_LOGGER,
+    ResourceKind::Broker.code(),
+    ResourceKind::Topic.code(),
+];
 
 /// Lists the resources that have, or may have, settings.
 pub async fn handle(
@@ -32,9 +34,11 @@ pub async fn handle(
         return ListConfigResourcesResponse { error_code, ..Default::default() };
     };
     let image = context.node.image();
-    let resources = kinds.into_iter().flat_map(|kind| {
+    let resources = kinds.into_iter().flat_map(|code| {
+        // Loggers have the names of their brokers.
+        let kind = ResourceKind::from_code(code).unwrap_or(ResourceKind::Broker);
         let names = names(&image, kind, context.listener()).into_iter();
-        names.map(move |name| ConfigResource::new(name, kind.code()))
+        names.map(move |name| ConfigResource::new(name, code))
     });
     ListConfigResourcesResponse { config_resources: resources.collect(), ..Default::default() }
 }
@@ -45,12 +49,12 @@ pub fn refuse(_request: &ListConfigResourcesRequest, why: Refusal) -> ListConfig
 }
 
 /// The requested kinds, or all for an empty list. `None` if a kind is unknown.
-fn kinds(api_version: i16, asked: &[i8]) -> Option<Vec<ResourceKind>> {
+fn kinds(api_version: i16, asked: &[i8]) -> Option<Vec<i8>> {
     if api_version == 0 {
-        return Some(vec![ResourceKind::ClientMetrics]);
+        return Some(vec![ResourceKind::ClientMetrics.code()]);
     }
-    let is_known = |code: &i8| *code == BROKER_LOGGER || ResourceKind::from_code(*code).is_some();
-    let wanted = KINDS.into_iter().filter(|kind| asked.is_empty() || asked.contains(&kind.code()));
+    let is_known = |code: &i8| KINDS.contains(code);
+    let wanted = KINDS.into_iter().filter(|kind| asked.is_empty() || asked.contains(kind));
     asked.iter().all(is_known).then(|| wanted.collect())
 }
 
@@ -76,9 +80,9 @@ mod tests {
 
     #[test]
     fn kinds_are_those_asked_for() {
-        assert_eq!(kinds(0, &[]), Some(vec![ResourceKind::ClientMetrics]));
+        assert_eq!(kinds(0, &[]), Some(vec![16]));
         assert_eq!(kinds(1, &[]), Some(KINDS.to_vec()));
-        assert_eq!(kinds(1, &[2, 8]), Some(vec![ResourceKind::Topic]));
+        assert_eq!(kinds(1, &[2, 8]), Some(vec![8, 2]));
         assert_eq!(kinds(1, &[2, 3]), None);
     }
 }

@@ -1,0 +1,72 @@
+//! Logs what happens to this broker's replicas: one line for a change of any number of partitions.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use millrace_metadata::{Delta, Image, Partition};
+use millrace_model::BrokerId;
+
+use crate::node::Node;
+
+/// The changes within this time after a line share the next line.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// Topics that a line names.
+const MAX_NAMED: usize = 5;
+
+/// Follows the images from the time at which the broker serves clients.
+pub(super) async fn log_changes(node: Arc<Node>) {
+    if node.lifecycle.serving.subscribe().wait_for(|serving| *serving).await.is_err() {
+        return;
+    }
+    let mut images = node.quorum.images();
+    let mut logged = images.borrow_and_update().clone();
+    while images.changed().await.is_ok() {
+        let image = images.borrow_and_update().clone();
+        let has_written = log_difference(node.id, &logged, &image);
+        logged = image;
+        if has_written {
+            tokio::time::sleep(INTERVAL).await;
+        }
+    }
+}
+
+/// Returns whether there was something to log.
+fn log_difference(own: BrokerId, old: &Image, new: &Image) -> bool {
+    let (mut counts, mut topics) = ([0_usize; 6], BTreeSet::new());
+    for change in Delta::between(old, new).partitions {
+        let happened = events(own, change.before.as_deref(), change.after.as_deref());
+        for (count, _) in counts.iter_mut().zip(happened).filter(|(_, happened)| *happened) {
+            *count += 1;
+            let topic = new.topic(change.id.topic).or_else(|| old.topic(change.id.topic));
+            topics.extend(topic.map(|topic| topic.name.as_str()));
+        }
+    }
+    if topics.is_empty() {
+        return false;
+    }
+    let if_any = |count: usize| (count > 0).then_some(count);
+    let [added, removed, began_leading, stopped_leading, isr_grew, isr_shrank] = counts.map(if_any);
+    tracing::info!(
+        added,
+        removed,
+        began_leading,
+        stopped_leading,
+        isr_grew,
+        isr_shrank,
+        topics = Vec::from_iter(topics.iter().copied().take(MAX_NAMED)).join(","),
+        more_topics = if_any(topics.len().saturating_sub(MAX_NAMED)),
+        "replicas of this broker changed"
+    );
+    true
+}
+
+/// What happened to one partition, in the order of the line's fields. Only the leader reports the ISR.
+fn events(own: BrokerId, before: Option<&Partition>, after: Option<&Partition>) -> [bool; 6] {
+    let [held, holds] = [before, after].map(|at| at.is_some_and(|at| at.replicas.contains(&own)));
+    let [led, leads] = [before, after].map(|at| at.is_some_and(|at| at.leader == Some(own)));
+    let both = before.zip(after).filter(|_| leads);
+    let (had, has) = both.map_or((0, 0), |(before, after)| (before.isr.len(), after.isr.len()));
+    [holds && !held, held && !holds, leads && !led, led && !leads, has > had, has < had]
+}
