@@ -10,9 +10,11 @@ use millrace_rpc::proto::raft;
 use millrace_rpc::tonic::{Request, Response, Status, Streaming, async_trait};
 
 use crate::controller_requests::ControllerRequest;
+use crate::membership::MembershipChange;
 use crate::session_server::{self, Messages};
+use crate::types::RaftId;
 use crate::wire::{Malformed, decode_id, decode_place, encode_id, encode_place};
-use crate::{QuorumInner, control_wire, describe, formation};
+use crate::{Quorum, QuorumInner, control_wire, describe, own_voter};
 
 type Reply<T> = Result<Response<T>, Status>;
 
@@ -29,58 +31,70 @@ impl ControlService {
     }
 }
 
+fn caller<T>(request: &Request<T>) -> Result<RaftId, Status> {
+    PeerIdentity::of(request).map(|peer| RaftId { node: peer.node, directory: peer.directory })
+}
+
 #[async_trait]
 impl Control for ControlService {
-    async fn hello(&self, _: Request<wire::HelloRequest>) -> Reply<wire::HelloReply> {
+    async fn hello(&self, request: Request<wire::HelloRequest>) -> Reply<wire::HelloReply> {
         let inner = &self.0;
         let status = inner.member.status.borrow().clone();
-        let is_live =
-            status.leads().is_some() || inner.member.peers.liveness.live_leader() == status.leader;
+        let (peers, from) = (&inner.member.peers, caller(&request)?);
+        let announced = decode_place(request.get_ref().place.as_ref()).ok();
+        let searches = announced.is_some();
+        if let Some(place) = announced
+            && status.membership.voter_ids().any(|voter| voter == from)
+            && peers.address(from.node).as_ref() != Some(&place)
+        {
+            peers.announced.send_modify(|announced| _ = announced.insert(from, place));
+        }
+        let members = status.membership.nodes().filter(|_| searches);
+        let is_live = status.leads().is_some() || peers.liveness.live_leader() == status.leader;
         let leader = status.leader.filter(|_| is_live).and_then(|id| {
             let place = status.membership.get_node(&id)?;
             Some(raft::Member { id: Some(encode_id(&id)), node: Some(encode_place(place)) })
         });
         Ok(Response::new(wire::HelloReply {
-            id: Some(encode_id(&inner.member.peers.me)),
+            id: Some(encode_id(&peers.me)),
             empty: inner.log.is_empty(),
             pristine: inner.log.is_pristine(),
             leader,
             term: status.term,
             incarnation: control_wire::encode_uuid(inner.identity().incarnation.0),
+            can_become_voter: inner.member.options.is_controller,
+            place: searches.then(|| encode_place(&inner.member.options.place)),
+            members: members.map(|(id, _)| encode_id(id)).collect(),
         }))
     }
 
     async fn join(&self, request: Request<wire::JoinRequest>) -> Reply<wire::JoinReply> {
-        let peer = PeerIdentity::of(&request)?;
+        let from = caller(&request)?;
         let request = request.into_inner();
         let id = request.id.as_ref().ok_or(Malformed("join"))?;
         let id = decode_id(id)?;
         let place = decode_place(request.place.as_ref())?;
-        if (id.node, id.directory) != (peer.node, peer.directory) {
+        if id != from {
             return Err(Status::invalid_argument("a node joins for itself only"));
         }
-        let inner = &self.0;
-        // One change of the membership at a time.
-        let lock = inner.membership_change.clone().lock_owned().await;
-        // Until the leader is active, its membership may be one that is being changed.
-        self.check_active()?;
-        inner
-            .member
-            .status
-            .borrow()
-            .leads()
-            .ok_or_else(|| Status::aborted("the leader has changed"))?;
-        if let Some((other, at)) = formation::find_duplicate(&inner.member, id).await {
+        let change = MembershipChange::begin(&self.0).await?;
+        if let Some((other, at)) = change.find_duplicate(id).await {
             return Err(Status::already_exists(format!(
                 "node.id {} is in use by the node at {at} with the metadata directory {}; this node \
                  at {place} has the directory {}. Give one of them another node.id",
                 id.node, other.directory, id.directory
             )));
         }
-        inner.member.peers.learn_address(id.node, &place);
-        let admitting = formation::admit(inner.member.clone(), lock, id, place, request.voter);
-        admitting.await.map_err(Status::unavailable)?;
+        change.admit(id, place, request.voter).await.map_err(Status::unavailable)?;
         Ok(Response::new(wire::JoinReply {}))
+    }
+
+    async fn update_voter(
+        &self,
+        request: Request<wire::UpdateVoterRequest>,
+    ) -> Reply<wire::UpdateVoterReply> {
+        let (quorum, from) = (Quorum(self.0.clone()), caller(&request)?);
+        own_voter::answer(&quorum, from, request.get_ref()).await.map(Response::new)
     }
 
     type SessionStream = Messages<wire::SessionDown>;

@@ -17,8 +17,8 @@ use tokio::sync::{mpsc, oneshot, watch};
 use self::active::ActiveController;
 pub(crate) use self::pending::{DecisionResult, PendingDecision, new_decision};
 use crate::error::DecideError;
-use crate::formation;
 use crate::member::Member;
+use crate::membership;
 use crate::state_machine::{AppliedState, Published};
 
 /// Requests that wait for the controller; further callers wait until there is room.
@@ -72,7 +72,6 @@ impl ControllerHandle {
 /// The task; it runs as long as openraft does.
 pub(crate) struct ControllerTask {
     member: Member,
-    images: watch::Receiver<Arc<Image>>,
     applied: watch::Receiver<AppliedState>,
     events: mpsc::Receiver<ControllerEvent>,
     /// For the results of probes.
@@ -86,7 +85,6 @@ impl ControllerTask {
         let (active, is_active) = watch::channel(None);
         let controller = ControllerTask {
             member: member.clone(),
-            images: published.images.subscribe(),
             applied: published.applied.subscribe(),
             events,
             inbox: inbox.downgrade(),
@@ -103,7 +101,7 @@ impl ControllerTask {
             }
             tracing::info!(term, "this node is the active controller");
             self.active.send_replace(Some(term));
-            self.member.host.control.spawn(formation::finish_change(self.member.clone()));
+            self.member.host.control.spawn(membership::finish_change(self.member.clone()));
             ActiveController::new(&mut self, term).run().await;
             tracing::info!(term, "this node is no longer the active controller");
             self.active.send_replace(None);
@@ -111,7 +109,7 @@ impl ControllerTask {
     }
 
     fn image(&self) -> Arc<Image> {
-        self.images.borrow().clone()
+        self.member.images.borrow().clone()
     }
 
     fn refuse(&self, event: ControllerEvent) {

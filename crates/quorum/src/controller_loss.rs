@@ -19,10 +19,7 @@ pub(crate) async fn report(Member { peers, mut status, .. }: Member) {
             tracing::info!("a majority of the controllers answers again");
             is_lost = false;
         } else if since >= CONTROLLER_LOST_AFTER && !is_lost {
-            let membership = status.borrow().membership.clone();
-            let voters =
-                membership.voter_ids().map(|id| id.node).chain(peers.other_voters()).collect();
-            let silent = hello::unreachable(&peers, voters).await;
+            let silent = hello::unreachable(&peers, peers.other_voters()).await;
             tracing::warn!(
                 silent = ?silent.iter().map(|node| node.get()).collect::<Vec<_>>(),
                 seconds = since.as_secs(),

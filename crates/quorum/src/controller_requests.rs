@@ -171,7 +171,7 @@ fn no_controller() -> Status {
 
 impl QuorumInner {
     /// A client of the active controller on another node.
-    async fn controller_client(&self) -> Result<Client, Status> {
+    pub(crate) async fn controller_client(&self) -> Result<Client, Status> {
         let leader = self.member.other_leader().ok_or_else(no_controller)?;
         let channel = self.member.peers.channels.channel(leader, ChannelPurpose::Control);
         channel.connect().await.map_err(|_| no_controller())?;

@@ -1,6 +1,6 @@
 //! The state of the quorum, as DescribeQuorum tells it (KIP-595, KIP-836, KIP-853).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,6 +9,7 @@ use millrace_model::{BrokerId, DirectoryId, Timestamp};
 use millrace_rpc::proto::control as wire;
 use openraft::Instant as _;
 use openraft::async_runtime::watch::WatchReceiver;
+use tokio::time::Instant;
 
 use crate::QuorumInner;
 use crate::member::Member;
@@ -52,12 +53,28 @@ pub struct QuorumDescription {
 
 /// When each member last answered, and when it was last caught up.
 #[derive(Default)]
-pub(crate) struct MemberContacts(Mutex<BTreeMap<RaftId, (Timestamp, Timestamp)>>);
+pub(crate) struct MemberContacts(Mutex<BTreeMap<RaftId, MemberContact>>);
+
+struct MemberContact {
+    fetch: Timestamp,
+    caught_up: Timestamp,
+    /// The last answer, or else when this leader first called the member.
+    silent_since: Instant,
+}
 
 impl MemberContacts {
     fn get(&self, id: RaftId) -> (Timestamp, Timestamp) {
         let contacts = self.0.lock();
-        contacts.get(&id).copied().unwrap_or((Timestamp::NONE, Timestamp::NONE))
+        contacts.get(&id).map_or((Timestamp::NONE, Timestamp::NONE), |at| (at.fetch, at.caught_up))
+    }
+
+    /// The members that have not answered this leader within the observer timeout.
+    pub(crate) fn silent(&self, member: &Member) -> BTreeSet<RaftId> {
+        self.refresh(member);
+        let (now, timeout) = (member.host.clock.now(), member.options.timing.observer_timeout);
+        let contacts = self.0.lock();
+        let silent = contacts.iter().filter(|(_, contact)| contact.silent_since + timeout < now);
+        silent.map(|(id, _)| *id).collect()
     }
 
     fn refresh(&self, member: &Member) {
@@ -69,13 +86,16 @@ impl MemberContacts {
             contacts.clear();
             return;
         };
-        let wall = member.host.clock.wall();
+        let (now, wall) = (member.host.clock.now(), member.host.clock.wall());
+        contacts.retain(|id, _| heartbeat.contains_key(id));
         for (id, answered) in heartbeat {
-            let Some(answered) = answered else { continue };
-            let at = wall_time_of(answered.elapsed(), wall);
-            let (fetch, caught_up) =
-                contacts.entry(*id).or_insert((Timestamp::NONE, Timestamp::NONE));
-            *fetch = (*fetch).max(at);
+            let never = Timestamp::NONE;
+            let new = MemberContact { fetch: never, caught_up: never, silent_since: now };
+            let MemberContact { fetch, caught_up, silent_since } =
+                contacts.entry(*id).or_insert(new);
+            let Some(ago) = answered.as_ref().map(|at| at.elapsed()) else { continue };
+            *silent_since = now - ago;
+            *fetch = (*fetch).max(wall_time_of(ago, wall));
             let matched = replication.get(id).copied().flatten().map(|id| id.index);
             if matched == metrics.last_log_index {
                 *caught_up = *fetch;
@@ -95,8 +115,11 @@ pub(crate) async fn track_members(mut member: Member, contacts: Arc<MemberContac
         if status.leads().is_some() {
             contacts.refresh(&member);
             tokio::time::sleep(REFRESH_INTERVAL).await;
-        } else if member.status.changed().await.is_err() {
-            return;
+        } else {
+            contacts.0.lock().clear();
+            if member.status.changed().await.is_err() {
+                return;
+            }
         }
     }
 }
@@ -104,12 +127,13 @@ pub(crate) async fn track_members(mut member: Member, contacts: Arc<MemberContac
 /// The state of the quorum, if this node leads.
 pub(crate) fn local(inner: &QuorumInner) -> Option<wire::DescribeReply> {
     let term = inner.member.status.borrow().leads()?;
-    inner.contacts.refresh(&inner.member);
+    let mut unlisted = inner.contacts.silent(&inner.member);
     let metrics = inner.member.raft.metrics();
     let metrics = metrics.borrow_watched();
     let replication = metrics.replication.as_ref()?;
-    // A change counts once it is committed: before, it must not be relied upon.
+    // A change counts once both its steps are committed: before, it must not be relied upon.
     let membership = &metrics.committed_membership_config;
+    let voters = membership.membership().get_joint_config().first()?;
     let wall = inner.member.host.clock.wall();
     let progress = |(id, place): (&RaftId, &NodeAddress)| {
         let (matched, (fetch, caught_up)) = if *id == inner.member.peers.me {
@@ -120,13 +144,15 @@ pub(crate) fn local(inner: &QuorumInner) -> Option<wire::DescribeReply> {
         wire::ReplicaProgress {
             id: Some(encode_id(id)),
             place: Some(encode_place(place)),
-            voter: membership.voter_ids().any(|voter| voter == *id),
+            voter: voters.contains(id),
             log_end: matched.map_or(-1, offset_after),
             last_fetch_ms: fetch.get(),
             last_caught_up_ms: caught_up.get(),
         }
     };
-    let mut replicas: Vec<_> = membership.nodes().map(progress).collect();
+    unlisted.retain(|id| !voters.contains(id));
+    let listed = membership.nodes().filter(|(id, _)| !unlisted.contains(*id));
+    let mut replicas: Vec<_> = listed.map(progress).collect();
     // The membership is ordered by id, and the sort is stable.
     replicas.sort_by_key(|replica| !replica.voter);
     Some(wire::DescribeReply {

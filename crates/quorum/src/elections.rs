@@ -10,15 +10,18 @@
 //! majority answers and tells the other members, which needs no answer. They can then elect another
 //! leader without waiting for the election timeout.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use millrace_host::log_limited;
 use millrace_model::liveness::{
-    LEADER_PROBE_TIMEOUT, PRE_VOTE_PROBE_TIMEOUT, PeerState, SLOW_PROBE_TIMEOUT,
+    LEADER_PROBE_TIMEOUT, PRE_VOTE_PROBE_TIMEOUT, PeerState, QUORUM_TIMEOUT, SLOW_PROBE_TIMEOUT,
 };
 use millrace_rpc::proto::raft;
 use millrace_rpc::proto::raft::raft_client::RaftClient;
 use millrace_rpc::{ChannelPurpose, ConnectionFailure, PeerChannel};
+use openraft::Instant as _;
+use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::TransferLeaderRequest;
 use tokio::time::Instant;
 
@@ -41,6 +44,10 @@ const MAX_ROUND_TIMEOUT: Duration = Duration::from_millis(960);
 /// How often a voter that knows no leader asks the others at a start.
 const ASK_INTERVAL: Duration = Duration::from_millis(25);
 
+/// How long a successor is waited for. No voter stands against it meanwhile, since slow disks may
+/// delay its votes.
+const HANDOVER_LIMIT: Duration = Duration::from_millis(500);
+
 pub(crate) struct Elections {
     member: Member,
     /// The newest term that this voter has seen.
@@ -57,13 +64,7 @@ impl Elections {
     /// Runs until openraft stops.
     pub(crate) async fn run(mut self) {
         while let Some(status) = self.member.running_status() {
-            for (id, place) in status.membership.nodes() {
-                if status.membership.voter_ids().any(|voter| voter == *id) {
-                    self.member.peers.learn_voter(id.node, place);
-                } else {
-                    self.member.peers.learn_address(id.node, place);
-                }
-            }
+            self.member.peers.learn_membership(&status.membership);
             self.note_candidacy(&status);
             let known = status.leader.filter(|leader| *leader != status.me);
             let next = match (status.is_voter(), known) {
@@ -177,6 +178,8 @@ impl Elections {
         if !led && 2 * (answers.len() + 1) > voters.len() {
             let now = self.member.host.clock.now();
             let round_end = self.last_candidacy.map_or(now, |at| now.max(at + self.round_timeout));
+            let handover = self.member.peers.liveness.last_handover();
+            let round_end = handover.map_or(round_end, |at| round_end.max(at + HANDOVER_LIMIT));
             let waiting = tokio::time::sleep_until(round_end + self.candidacy_delay(status, None));
             if self.unless_changed(waiting).await?.is_some() {
                 let term = status.term;
@@ -256,5 +259,29 @@ pub(crate) fn step_aside(member: &Member) {
         let report = async move { RaftClient::new(channel).transfer_leader(request).await };
         // The answer may never arrive.
         member.host.control.spawn(tokio::time::timeout(SLOW_PROBE_TIMEOUT, report));
+    }
+}
+
+/// If this node leads, it transfers the leadership to the one of `voters` that answers and has the
+/// longest log.
+pub(crate) async fn hand_over(member: &Member, voters: &BTreeSet<RaftId>) {
+    let (me, mut status) = (member.peers.me, member.status.clone());
+    if status.borrow().leads().is_none() {
+        return;
+    }
+    let successor = {
+        let metrics = member.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let silence = |id: &RaftId| Some(metrics.heartbeat.as_ref()?.get(id)?.as_ref()?.elapsed());
+        let answers = |id: &RaftId| silence(id).is_some_and(|since| since < QUORUM_TIMEOUT);
+        let matched = metrics.replication.iter().flatten();
+        let others = matched.filter(|(id, _)| **id != me && voters.contains(*id));
+        others.max_by_key(|(id, matched)| (answers(id), **matched)).map(|(id, _)| *id)
+    };
+    let Some(successor) = successor else { return };
+    member.peers.liveness.note_handover();
+    if member.raft.trigger().transfer_leader(successor).await.is_ok() {
+        let handed_over = status.wait_for(|now| now.leader.is_some_and(|leader| leader != me));
+        let _ = tokio::time::timeout(HANDOVER_LIMIT, handed_over).await;
     }
 }

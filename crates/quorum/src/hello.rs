@@ -28,6 +28,11 @@ pub(crate) struct Hello {
     /// It has not voted either.
     pub(crate) pristine: bool,
     pub(crate) leader: Option<(RaftId, NodeAddress)>,
+    term: u64,
+    pub(crate) can_become_voter: bool,
+    /// Its address and the members in its log. Only [`announce`] gets them, and not from older releases.
+    pub(crate) place: Option<NodeAddress>,
+    pub(crate) members: Vec<RaftId>,
 }
 
 impl Hello {
@@ -35,6 +40,11 @@ impl Hello {
     pub(crate) fn leads_as(&self, leader: RaftId) -> bool {
         self.id == leader && self.leader.as_ref().is_some_and(|(id, _)| *id == leader)
     }
+}
+
+/// The leader of the highest term among those that the answers name.
+pub(crate) fn newest_leader(hellos: &[Hello]) -> Option<&(RaftId, NodeAddress)> {
+    hellos.iter().max_by_key(|hello| (hello.leader.is_some(), hello.term))?.leader.as_ref()
 }
 
 fn decode(reply: &HelloReply) -> Result<Hello, Malformed> {
@@ -48,11 +58,35 @@ fn decode(reply: &HelloReply) -> Result<Hello, Malformed> {
         empty: reply.empty,
         pristine: reply.pristine,
         leader: leader.transpose()?,
+        term: reply.term,
+        can_become_voter: reply.can_become_voter,
+        place: wire::decode_place(reply.place.as_ref()).ok(),
+        members: reply.members.iter().map(wire::decode_id).collect::<Result<_, _>>()?,
     })
 }
 
-/// Asks through a channel. It retries, since the first call may only reveal that the connection broke.
-pub(crate) async fn ask(channel: PeerChannel, limit: Duration) -> Result<Hello, ConnectionFailure> {
+/// Asks in search of the quorum, and tells this node's address.
+pub(crate) async fn announce(channel: PeerChannel, own: &NodeAddress) -> Option<Hello> {
+    let request = HelloRequest { place: Some(wire::encode_place(own)) };
+    send(channel, request, SLOW_PROBE_TIMEOUT).await.ok()
+}
+
+/// The answer of `id`, if that is the node at `place`.
+pub(crate) async fn ask_at(peers: &Peers, id: RaftId, place: &NodeAddress) -> Option<Hello> {
+    let channel = peers.channels.channel_to_address(&place.host, place.port);
+    ask(channel, SLOW_PROBE_TIMEOUT).await.ok().filter(|hello| hello.id == id)
+}
+
+async fn ask(channel: PeerChannel, limit: Duration) -> Result<Hello, ConnectionFailure> {
+    send(channel, HelloRequest::default(), limit).await
+}
+
+/// It retries, since the first call may only reveal that the connection broke.
+async fn send(
+    channel: PeerChannel,
+    request: HelloRequest,
+    limit: Duration,
+) -> Result<Hello, ConnectionFailure> {
     let place = || "the peer".to_owned();
     let asking = async {
         let mut failure = ConnectionFailure::NoAddress;
@@ -65,7 +99,7 @@ pub(crate) async fn ask(channel: PeerChannel, limit: Duration) -> Result<Hello, 
                 }
                 connected => connected?,
             }
-            match ControlClient::new(channel.clone()).hello(HelloRequest {}).await {
+            match ControlClient::new(channel.clone()).hello(request.clone()).await {
                 Ok(reply) => {
                     return decode(&reply.into_inner())
                         .map_err(|error| ConnectionFailure::Broken(place(), error.to_string()));

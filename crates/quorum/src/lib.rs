@@ -3,6 +3,8 @@
 //! - The log, the vote and checkpoints on disk: `log`, `checkpoint`; the state machine: `state_machine`.
 //! - Calls between members: `network`, `raft_service`; becoming a member: `formation`; elections
 //!   sooner than by timeout: `elections`.
+//! - Changes of the members: `membership`; of the voters (KIP-853): `voters`, `own_voter`; finding
+//!   voters that have changed: `discovery`.
 //! - Whether the leader and the controller are alive: `liveness`; probes: `hello`.
 //! - The active controller, one task on the leader that decides: `controller`; what brokers ask of
 //!   it: `controller_session` and `session_server`, `controller_requests` and `control_service`.
@@ -18,6 +20,7 @@ mod controller_registration;
 mod controller_requests;
 mod controller_session;
 mod describe;
+mod discovery;
 mod elections;
 mod error;
 mod formation;
@@ -26,8 +29,11 @@ pub mod inspect;
 mod liveness;
 mod log;
 mod member;
+mod membership;
+mod metrics;
 mod network;
 mod options;
+mod own_voter;
 mod peers;
 mod quorum_status;
 mod raft_service;
@@ -36,6 +42,7 @@ mod start;
 mod state_machine;
 mod tick_control;
 mod types;
+mod voters;
 mod wire;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -54,11 +61,13 @@ use tokio::time::Instant;
 pub use self::controller_session::{BrokerStatus, ControllerSession};
 pub use self::describe::{QuorumDescription, ReplicaProgress};
 pub use self::error::{ControllerRequestError, DecideError, ForwardError, QuorumError};
+pub use self::metrics::{DecisionMetrics, QuorumMetrics};
 pub use self::options::{
     Balance, Bootstrap, ForwardHandler, Forwarded, QuorumOptions, Timing, Voter,
 };
 pub use self::start::METADATA_FOLDER;
 pub use self::types::{NodeAddress, RaftId};
+pub use self::voters::VoterChange;
 
 use self::control_service::ControlService;
 use self::controller::{ControllerEvent, ControllerHandle, DecisionResult, new_decision};
@@ -83,6 +92,7 @@ pub(crate) struct QuorumInner {
     membership_change: Arc<tokio::sync::Mutex<()>>,
     contacts: Arc<describe::MemberContacts>,
     own_epoch: Mutex<Option<BrokerEpoch>>,
+    decisions: Arc<DecisionMetrics>,
 }
 
 impl QuorumInner {
@@ -106,6 +116,7 @@ impl QuorumInner {
     ) -> DecisionResult<T> {
         let controller = self.controller.as_ref().ok_or_else(|| self.member.not_controller())?;
         let (pending, answer) = new_decision(deadline, decide);
+        let pending = self.decisions.measure(pending, &self.member.host.clock);
         let deciding = controller.ask(ControllerEvent::Decide(pending), answer);
         let decided = tokio::time::timeout_at(deadline, deciding).await;
         decided.unwrap_or(Err(DecideError::Unconfirmed))
@@ -131,7 +142,7 @@ impl Quorum {
         self.0.images()
     }
 
-    /// The addresses of the voters, as this node learns them.
+    /// The addresses of the current voters, as this node learns them.
     pub fn voters(&self) -> watch::Receiver<BTreeMap<BrokerId, NodeAddress>> {
         self.0.member.peers.voters.subscribe()
     }
@@ -149,6 +160,11 @@ impl Quorum {
     /// The node that leads the quorum, as far as this one knows.
     pub fn leader(&self) -> Option<BrokerId> {
         self.0.member.status.borrow().leader.map(|leader| leader.node)
+    }
+
+    /// The newest leader epoch of the quorum that this node knows.
+    pub fn epoch(&self) -> i32 {
+        i32::try_from(self.0.member.status.borrow().term).unwrap_or(i32::MAX)
     }
 
     /// Whether this node is the active controller.
@@ -217,7 +233,8 @@ impl Quorum {
     /// Hands the leadership of the quorum over, if this node has it and another voter can take it,
     /// and waits a moment for the new leader.
     pub async fn resign(&self) {
-        start::resign(self.0.member.clone()).await;
+        let voters = self.0.member.status.borrow().membership.voter_ids().collect();
+        elections::hand_over(&self.0.member, &voters).await;
     }
 
     /// Stops taking part; what was confirmed is durable already.

@@ -43,6 +43,8 @@ struct QuorumEvidence {
     isolated: Option<(RaftId, Instant)>,
     /// When this node last stepped aside as the leader.
     stepped_aside_at: Option<Instant>,
+    /// When a leader last named its successor.
+    handover_at: Option<Instant>,
 }
 
 struct SessionEvidence {
@@ -69,8 +71,13 @@ impl SessionEvidence {
 impl Liveness {
     pub(crate) fn new(clock: Clock, session_timeouts: Timeouts) -> Liveness {
         let majority = Contact::new(clock.now());
-        let quorum =
-            QuorumEvidence { leader: None, majority, isolated: None, stepped_aside_at: None };
+        let quorum = QuorumEvidence {
+            leader: None,
+            majority,
+            isolated: None,
+            stepped_aside_at: None,
+            handover_at: None,
+        };
         Liveness {
             quorum: Mutex::new(quorum),
             session: Mutex::new(SessionEvidence::new(clock.now())),
@@ -138,6 +145,14 @@ impl Liveness {
             quorum.stepped_aside_at = Some(now);
         }
         is_due
+    }
+
+    pub(crate) fn note_handover(&self) {
+        self.quorum.lock().handover_at = Some(self.clock.now());
+    }
+
+    pub(crate) fn last_handover(&self) -> Option<Instant> {
+        self.quorum.lock().handover_at
     }
 
     pub(crate) fn is_stepping_aside(&self) -> bool {

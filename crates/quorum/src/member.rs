@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_host::Host;
+use millrace_metadata::{Image, feature_names};
 use millrace_model::BrokerId;
 use millrace_model::liveness::Contact;
 use openraft::Instant as _;
@@ -25,12 +26,18 @@ pub(crate) struct Member {
     pub(crate) peers: Peers,
     pub(crate) options: Arc<QuorumOptions>,
     pub(crate) status: watch::Receiver<QuorumStatus>,
+    pub(crate) images: watch::Receiver<Arc<Image>>,
 }
 
 impl Member {
     /// The current status, marked as seen; `None` once openraft has stopped.
     pub(crate) fn running_status(&mut self) -> Option<QuorumStatus> {
         Some(self.status.borrow_and_update().clone()).filter(|status| status.stopped.is_none())
+    }
+
+    /// Whether the voters can change: `kraft.version` is 1 in this node's image.
+    pub(crate) fn is_dynamic(&self) -> bool {
+        self.images.borrow().feature(feature_names::KRAFT) > 0
     }
 
     /// The leader, if that is another node.

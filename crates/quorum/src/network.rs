@@ -67,7 +67,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = PeerClient;
 
     async fn new_client(&mut self, target: RaftId, node: &NodeAddress) -> PeerClient {
-        self.peers.learn_address(target.node, node);
+        self.peers.learn_member(target, node);
         PeerClient {
             peers: self.peers.clone(),
             target,

@@ -30,10 +30,12 @@ pub struct Voter {
 pub struct QuorumOptions {
     /// `controller.quorum.voters`, or the initial controllers of a formatted quorum.
     pub voters: Vec<Voter>,
-    /// `controller.quorum.bootstrap.servers`: whom to ask where no voters are configured.
+    /// `controller.quorum.bootstrap.servers`: where to ask for the leader.
     pub bootstrap_servers: Vec<NodeAddress>,
     /// Whether `process.roles` holds `controller`.
     pub is_controller: bool,
+    /// `controller.quorum.auto.join.enable`: this controller asks to become a voter.
+    pub auto_join: bool,
     /// Where the others of the quorum reach this node: its controller listener, or the
     /// inter-broker listener of a node without one.
     pub place: NodeAddress,
@@ -83,6 +85,8 @@ pub struct Timing {
     pub proposal: Duration,
     /// A checkpoint is made after this many entries.
     pub entries_per_checkpoint: u64,
+    /// An observer that is silent for this long is no longer listed.
+    pub observer_timeout: Duration,
 }
 
 impl Default for Timing {
@@ -93,6 +97,7 @@ impl Default for Timing {
             election_max: Duration::from_millis(800),
             proposal: Duration::from_secs(2),
             entries_per_checkpoint: 5_000,
+            observer_timeout: Duration::from_secs(300),
         }
     }
 }

@@ -130,6 +130,9 @@ impl Service for RaftService {
         // A leader that names itself has lost its majority. The request drops its lease.
         let status = self.member.status.borrow().clone();
         let is_isolated = from.leader_id().voted_for == to && from == status.vote;
+        if from.leader_id().voted_for != to {
+            self.member.peers.liveness.note_handover();
+        }
         let rpc = TransferLeaderRequest::new(from, to, last);
         let answer = self.member.raft.handle_transfer_leader(rpc).await.map_err(stopped)?;
         if is_isolated && to != self.member.peers.me {

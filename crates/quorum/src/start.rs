@@ -1,10 +1,9 @@
-//! Starting this node's part in the quorum, and handing its leadership over before a stop.
+//! Starting this node's part in the quorum.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{Config, SnapshotPolicy};
 
 use crate::controller::ControllerTask;
@@ -18,8 +17,8 @@ use crate::options::{QuorumOptions, Timing};
 use crate::peers::Peers;
 use crate::state_machine::{Machine, Published};
 use crate::{
-    Quorum, QuorumInner, Raft, controller_loss, controller_registration, describe, quorum_status,
-    tick_control,
+    Quorum, QuorumInner, Raft, controller_loss, controller_registration, describe, discovery,
+    membership, own_voter, quorum_status, tick_control,
 };
 
 /// The quorum's directory within the metadata directory.
@@ -28,9 +27,6 @@ pub const METADATA_FOLDER: &str = "__millrace_metadata";
 /// Entries kept beyond the newest checkpoint, in checkpoints: the one before it must still be
 /// enough to start from.
 const CHECKPOINTS_OF_LOG: u64 = 2;
-
-/// How long a successor is waited for.
-const RESIGN_LIMIT: Duration = Duration::from_millis(500);
 
 impl Quorum {
     /// Opens the metadata on disk and starts to take part in the quorum; does not wait for other
@@ -93,7 +89,9 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
     let raft = Raft::new(peers.me, config, network, log.clone(), machine).await;
     let raft = raft.map_err(|error| QuorumError::Stopped(error.to_string()))?;
     let status = quorum_status::follow(&raft, &host);
-    let member = Member { raft, host, peers, options: Arc::new(options), status };
+    peers.learn_membership(&status.borrow().membership);
+    let images = published.images.subscribe();
+    let member = Member { raft, host, peers, options: Arc::new(options), status, images };
     let is_controller = member.options.is_controller;
     let inner = Arc::new(QuorumInner {
         controller: is_controller.then(|| ControllerTask::start(&member, &published)),
@@ -102,12 +100,17 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
         published,
         membership_change: Arc::default(),
         contacts: Arc::default(),
+        decisions: Arc::default(),
         own_epoch: Default::default(),
     });
     member.spawn("quorum formation", Formation { member: member.clone(), log }.run());
     member.spawn("controller watch", controller_loss::report(member.clone()));
     member.spawn("quorum elections", Elections::new(member.clone()).run());
+    member.spawn("quorum addresses", discovery::follow_addresses(member.clone()));
     if is_controller {
+        let (weak, timeout) = (Arc::downgrade(&inner), member.options.timing.observer_timeout);
+        member.spawn("own voter", own_voter::run(weak.clone(), member.clone()));
+        member.spawn("silent observers", membership::forget_silent_observers(weak, timeout));
         member.spawn("quorum heartbeats", tick_control::run(member.clone()));
     } else {
         // Only a node that can become the leader needs openraft's timer.
@@ -119,26 +122,4 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
     }
     member.spawn("quorum members", describe::track_members(member.clone(), inner.contacts.clone()));
     Ok(Quorum(inner))
-}
-
-/// Transfers the leadership to the voter with the longest log.
-pub(crate) async fn resign(Member { raft, mut status, .. }: Member) {
-    let now = status.borrow_and_update().clone();
-    if now.leads().is_none() {
-        return;
-    }
-    let successor = {
-        let metrics = raft.metrics();
-        let metrics = metrics.borrow_watched();
-        let matched = metrics.replication.iter().flatten();
-        let voters = matched.filter(|(id, _)| {
-            **id != now.me && now.membership.voter_ids().any(|voter| voter == **id)
-        });
-        voters.max_by_key(|(_, matched)| **matched).map(|(id, _)| *id)
-    };
-    let Some(successor) = successor else { return };
-    if raft.trigger().transfer_leader(successor).await.is_ok() {
-        let handed_over = status.wait_for(|s| s.leader.is_some_and(|leader| leader != now.me));
-        let _ = tokio::time::timeout(RESIGN_LIMIT, handed_over).await;
-    }
 }

@@ -5,7 +5,7 @@
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -40,6 +40,15 @@ pub(crate) struct Published {
     pub(crate) images: watch::Sender<Arc<Image>>,
     /// Follows `images`: by the time an entry counts as applied, its image is published.
     pub(crate) applied: watch::Sender<AppliedState>,
+    pub(crate) checkpoints: Arc<CheckpointCounts>,
+}
+
+/// For metrics.
+#[derive(Default)]
+pub(crate) struct CheckpointCounts {
+    /// The size of the newest checkpoint.
+    pub(crate) bytes: AtomicU64,
+    pub(crate) loaded: AtomicU64,
 }
 
 impl Published {
@@ -63,6 +72,7 @@ struct Files {
     tasks: Tasks,
     /// Whether a checkpoint was loaded or saved.
     any: Arc<AtomicBool>,
+    counts: Arc<CheckpointCounts>,
 }
 
 impl Machine {
@@ -75,7 +85,8 @@ impl Machine {
         published: Published,
     ) -> io::Result<Machine> {
         let (disk, tasks) = (host.disk.clone(), host.control.clone());
-        let files = Files { disk, directory, tasks, any: Arc::default() };
+        let counts = published.checkpoints.clone();
+        let files = Files { disk, directory, tasks, any: Arc::default(), counts };
         let mut machine =
             Machine { files, image: Arc::default(), state: AppliedState::default(), published };
         let found = machine.files.read().await?;
@@ -139,6 +150,7 @@ impl Files {
 
     /// Waits while the disk is full. The log keeps the checkpoint's entries until it is saved.
     async fn save(&self, checkpoint: &Snapshot) -> io::Result<()> {
+        self.counts.bytes.store(checkpoint.snapshot.len() as u64, Ordering::Relaxed);
         loop {
             let (disk, directory) = (self.disk.clone(), self.directory.clone());
             let saved = checkpoint.clone();
@@ -159,6 +171,8 @@ impl Files {
     }
 
     async fn decode(&self, encoded: Bytes) -> io::Result<Image> {
+        self.counts.bytes.store(encoded.len() as u64, Ordering::Relaxed);
+        self.counts.loaded.fetch_add(1, Ordering::Relaxed);
         let decoding = self.tasks.blocking(move || Image::decode_snapshot(encoded));
         decoding.await.map_err(invalid_data)
     }

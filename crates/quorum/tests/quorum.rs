@@ -13,3 +13,5 @@ mod failures;
 mod membership;
 #[path = "support/sessions.rs"]
 mod sessions;
+#[path = "support/voters.rs"]
+mod voters;

@@ -87,12 +87,14 @@ pub struct Cluster {
     /// What the controllers were formatted with.
     pub formatted: Vec<DirectoryId>,
     pub knowing: Knowing,
-    ports: Vec<u16>,
+    pub ports: Vec<u16>,
     voters: usize,
     pub nodes: Vec<Option<Node>>,
     pub timing: Timing,
     /// The number and the cluster id of nodes that are not who they should be.
     pub impostors: BTreeMap<i32, (i32, &'static str)>,
+    /// Changes the options of each node that starts.
+    pub adjust: Box<dyn Fn(&mut QuorumOptions) + Sync>,
     incarnations: u8,
 }
 
@@ -110,6 +112,7 @@ impl Cluster {
             nodes: (0..all).map(|_| None).collect(),
             timing: Timing::default(),
             impostors: BTreeMap::new(),
+            adjust: Box::new(|_| {}),
             incarnations: 0,
         }
     }
@@ -126,7 +129,7 @@ impl Cluster {
         }
     }
 
-    fn place(&self, id: i32) -> NodeAddress {
+    pub fn place(&self, id: i32) -> NodeAddress {
         NodeAddress { host: "127.0.0.1".into(), port: self.ports[id as usize - 1] }
     }
 
@@ -159,7 +162,8 @@ impl Cluster {
             incarnation,
         };
         let echo = Arc::new(Echo(BrokerId(id), std::sync::OnceLock::new()));
-        let options = self.options(id, &identity, &host, echo.clone());
+        let mut options = self.options(id, &identity, &host, echo.clone());
+        (self.adjust)(&mut options);
         let starting = async {
             let quorum = Quorum::start(options).await?;
             let server = PeerServer::new(identity, quorum.routes());
@@ -211,6 +215,7 @@ impl Cluster {
                 .map(|id| self.place(id))
                 .collect(),
             is_controller,
+            auto_join: false,
             place: self.place(id),
             metadata_dir: self.folder(id),
             host: host.clone(),
@@ -313,10 +318,11 @@ impl Cluster {
         let folders = (1..=self.nodes.len() as i32).map(|id| self.folder(id));
         let files = folders.flat_map(|folder| {
             let quorums = folder.join("__millrace_metadata");
-            std::fs::read_dir(quorums).unwrap().map(|file| {
+            std::fs::read_dir(quorums).unwrap().filter_map(|file| {
                 let file = file.unwrap();
-                let metadata = file.metadata().unwrap();
-                (file.path(), metadata.len(), metadata.modified().unwrap())
+                // A temporary file may be gone by now.
+                let metadata = file.metadata().ok()?;
+                Some((file.path(), metadata.len(), metadata.modified().unwrap()))
             })
         });
         let mut files: Vec<_> = files.collect();

@@ -1,0 +1,291 @@
+//! Voters are added, removed and moved while the quorum runs.
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use millrace_metadata::{ControllerRegistration, FeatureRange, Refusal};
+use millrace_model::{BrokerId, ErrorCode};
+use millrace_quorum::{QuorumOptions, RaftId, VoterChange};
+use tokio::task::JoinHandle;
+
+use crate::cluster::{Cluster, Knowing, logged, trace, until};
+
+/// A cluster at `kraft.version` 1 with `voters` first voters; the nodes up to `controllers` have the
+/// controller role. Every node keeps the configuration of its first start.
+fn dynamic(knowing: Knowing, voters: usize, controllers: i32, all: usize) -> Cluster {
+    trace();
+    let mut cluster = Cluster::new(voters, all);
+    cluster.knowing = knowing;
+    let first = Vec::from_iter((1..=voters as i32).map(|id| cluster.place(id)));
+    cluster.adjust(move |options| {
+        let identity = options.channels.identity();
+        options.is_controller = identity.node.get() <= controllers;
+        options.bootstrap.features.push(("kraft.version".into(), 1));
+        options.registration = Some(ControllerRegistration {
+            id: identity.node,
+            incarnation: identity.incarnation,
+            listeners: Vec::new(),
+            features: FeatureRange::supported(),
+            unknown: Default::default(),
+        });
+        options.voters.iter_mut().zip(&first).for_each(|(voter, at)| voter.place = at.clone());
+        options.bootstrap_servers.iter_mut().zip(&first).for_each(|(to, at)| *to = at.clone());
+    });
+    cluster
+}
+
+impl Cluster {
+    fn adjust(&mut self, more: impl Fn(&mut QuorumOptions) + Sync + 'static) {
+        let before = std::mem::replace(&mut self.adjust, Box::new(|_| {}));
+        self.adjust = Box::new(move |options| {
+            before(options);
+            more(options);
+        });
+    }
+
+    fn id(&self, id: i32) -> RaftId {
+        RaftId { node: BrokerId(id), directory: self.directory(id) }
+    }
+
+    fn adding(&self, id: i32) -> VoterChange {
+        VoterChange::Add(self.id(id), self.place(id))
+    }
+
+    fn removing(&self, id: i32) -> VoterChange {
+        VoterChange::Remove(self.id(id))
+    }
+
+    fn begin(&self, at: i32, change: &VoterChange) -> JoinHandle<Result<(), Refusal>> {
+        let (quorum, change) = (self.quorum(at).clone(), change.clone());
+        let deadline = tokio::time::Instant::now() + Duration::from_secs(1);
+        let runtime = self.node(at).runtime.as_ref().unwrap();
+        runtime.spawn(async move { quorum.change_voters(change, deadline).await })
+    }
+
+    fn ask(&self, change: &VoterChange) -> Result<(), Refusal> {
+        let at = self.wait_for_controller();
+        self.on(at, self.begin(at, change)).unwrap()
+    }
+
+    /// Repeats the change until it is confirmed, or is refused because it was done.
+    fn change(&self, change: &VoterChange) {
+        let done = [Ok(()), Err(ErrorCode::DuplicateVoter), Err(ErrorCode::VoterNotFound)];
+        until(&format!("{change:?}"), || {
+            done.contains(&self.ask(change).map_err(|why| why.code)).then_some(())
+        });
+    }
+
+    /// On a busy machine other refusals may come first.
+    fn expect_refusal(&self, change: &VoterChange, code: ErrorCode, text: &str) {
+        let why = until(text, || {
+            Some(self.ask(change).unwrap_err()).filter(|why| why.to_string().contains(text))
+        });
+        assert_eq!(why.code, code);
+    }
+
+    /// Waits until the leader describes these members, and all running nodes call these voters.
+    fn expect_members(&self, voters: &[i32], observers: &[i32]) {
+        let members = voters.iter().chain(observers);
+        let expected = Vec::from_iter(
+            members.map(|id| (self.directory(*id), self.place(*id), voters.contains(id))),
+        );
+        let called = voters.iter().map(|id| (BrokerId(*id), self.place(*id)));
+        let called = std::collections::BTreeMap::from_iter(called);
+        until(&format!("voters {voters:?} and observers {observers:?}"), || {
+            let at = self.wait_for_controller();
+            let quorum = self.quorum(at).clone();
+            let replicas = self.on(at, async move { quorum.describe().await }).ok()?.replicas;
+            let found =
+                Vec::from_iter(replicas.into_iter().map(|r| (r.directory, r.place, r.voter)));
+            let all_know = self.running().all(|node| *node.quorum.voters().borrow() == called);
+            (found == expected && all_know).then_some(())
+        });
+    }
+
+    /// Waits until a new decision has reached all running nodes.
+    fn expect_progress(&self, name: &str) {
+        self.confirm(name, "yes");
+        self.wait_for_setting(name, "yes");
+    }
+
+    fn restart(&mut self, ids: RangeInclusive<i32>) {
+        ids.clone().for_each(|id| self.kill(id));
+        ids.for_each(|id| self.start(id).unwrap());
+    }
+
+    /// Takes effect at the node's next start.
+    fn change_port(&mut self, id: i32) {
+        self.ports[id as usize - 1] = millrace_testkit::ports::free();
+    }
+}
+
+#[test]
+fn all_voters_are_replaced_and_no_node_needs_a_new_configuration() {
+    let mut cluster = dynamic(Knowing::Voters, 3, 6, 8);
+    cluster.start_all();
+    cluster.expect_progress("before");
+    cluster.kill(8);
+    for old in 1..=3 {
+        cluster.change(&cluster.adding(old + 3));
+        cluster.change(&cluster.removing(old));
+        cluster.kill(old);
+    }
+    cluster.restart(4..=7);
+    // The leader does not know this address, and the node knows none of the voters.
+    cluster.change_port(8);
+    cluster.start(8).unwrap();
+    cluster.expect_progress("after");
+    cluster.wait_for_setting("before", "yes");
+    (1..=3).for_each(|id| cluster.start(id).unwrap());
+    cluster.expect_members(&[4, 5, 6], &[1, 2, 3, 7, 8]);
+}
+
+#[test]
+fn the_active_controller_hands_over_and_observes() {
+    let mut cluster = dynamic(Knowing::BootstrapServers, 1, 2, 2);
+    // No election timeout ends within the test.
+    cluster.timing.election_min = Duration::from_secs(650);
+    cluster.timing.election_max = Duration::from_secs(800);
+    cluster.start_all();
+    for (old, new) in [(1, 2), (2, 1)] {
+        cluster.change(&cluster.adding(new));
+        cluster.change(&cluster.removing(old));
+        cluster.expect_members(&[new], &[old]);
+        cluster.expect_progress(&format!("led by {new}"));
+    }
+}
+
+#[test]
+fn a_voter_that_missed_its_removal_causes_no_election() {
+    let mut cluster = dynamic(Knowing::Voters, 3, 3, 3);
+    cluster.start_all();
+    cluster.change(&cluster.removing(2));
+    cluster.change(&cluster.adding(2));
+    cluster.expect_members(&[1, 2, 3], &[]);
+    cluster.kill(3);
+    cluster.change(&cluster.removing(3));
+    cluster.change(&cluster.removing(2));
+    cluster.expect_members(&[1], &[2, 3]);
+    let epoch = cluster.quorum(1).epoch();
+    // Nodes 2 and 3 are a majority of the configured voters, and of those in the log of node 3.
+    cluster.kill(1);
+    cluster.restart(2..=2);
+    cluster.start(3).unwrap();
+    std::thread::sleep(cluster.timing.election_max);
+    assert!(cluster.running().all(|node| !node.quorum.is_active() && node.quorum.epoch() <= epoch));
+    cluster.start(1).unwrap();
+    cluster.expect_members(&[1], &[2, 3]);
+}
+
+#[test]
+fn changes_that_cannot_work_are_refused() {
+    let mut cluster = dynamic(Knowing::Voters, 3, 4, 5);
+    cluster.start_all();
+    cluster.expect_progress("before");
+    let stranger = |id| RaftId { directory: cluster.directory(5), ..cluster.id(id) };
+    for (change, code, text) in [
+        (VoterChange::Add(stranger(2), cluster.place(2)), ErrorCode::DuplicateVoter, "already"),
+        (
+            VoterChange::Add(stranger(4), cluster.place(4)),
+            ErrorCode::RequestTimedOut,
+            "no observer",
+        ),
+        (cluster.adding(5), ErrorCode::InvalidRequest, "lacks the controller role"),
+        (cluster.removing(4), ErrorCode::VoterNotFound, "is no voter"),
+        (VoterChange::Remove(stranger(2)), ErrorCode::VoterNotFound, "is no voter"),
+        (
+            VoterChange::Move(cluster.id(2), cluster.place(3)),
+            ErrorCode::RequestTimedOut,
+            "not answer",
+        ),
+    ] {
+        cluster.expect_refusal(&change, code, text);
+    }
+    [3, 4].into_iter().for_each(|id| cluster.kill(id));
+    cluster.expect_refusal(&cluster.adding(4), ErrorCode::RequestTimedOut, "does not answer");
+    cluster.expect_refusal(&cluster.removing(2), ErrorCode::InvalidRequest, "remove controller 3");
+    [3, 2].into_iter().for_each(|id| cluster.change(&cluster.removing(id)));
+    cluster.expect_refusal(&cluster.removing(1), ErrorCode::VoterNotFound, "the only voter");
+}
+
+#[test]
+fn a_crash_in_the_midst_of_a_change_loses_nothing() {
+    let mut cluster = dynamic(Knowing::BootstrapServers, 3, 4, 4);
+    cluster.start_all();
+    cluster.change(&cluster.adding(4));
+    for round in 0..3 {
+        let changed = cluster.another(cluster.wait_for_controller());
+        for change in [cluster.removing(changed), cluster.adding(changed)] {
+            let name = format!("{round} {change:?}");
+            cluster.expect_progress(&name);
+            let leader = cluster.wait_for_controller();
+            let before = cluster.contents_of_disks();
+            let changing = cluster.begin(leader, &change);
+            // The first write is the first of the change's two steps.
+            while !changing.is_finished() && cluster.contents_of_disks() == before {}
+            cluster.restart([leader..=leader, changed..=changed, 1..=4][round].clone());
+            cluster.change(&change);
+            cluster.wait_for_setting(&name, "yes");
+        }
+        cluster.expect_members(&[1, 2, 3, 4], &[]);
+    }
+}
+
+#[test]
+fn voters_are_followed_to_new_addresses() {
+    let mut cluster = dynamic(Knowing::Voters, 3, 3, 4);
+    cluster.start_all();
+    cluster.expect_progress("before");
+    // First a majority at once, then the last voter that is at its configured address.
+    for moved in [1..=2, 3..=3] {
+        moved.clone().for_each(|id| cluster.change_port(id));
+        cluster.restart(moved);
+        cluster.expect_members(&[1, 2, 3], &[4]);
+        cluster.expect_progress(&format!("{:?}", cluster.ports));
+    }
+    cluster.restart(1..=4);
+    cluster.expect_progress("after");
+}
+
+#[test]
+fn a_controller_joins_by_itself_once_in_a_run() {
+    let mut cluster = dynamic(Knowing::BootstrapServers, 1, 3, 4);
+    cluster.adjust(|options| options.auto_join = true);
+    cluster.start_all();
+    cluster.expect_members(&[1, 2, 3], &[4]);
+    cluster.change(&cluster.removing(3));
+    cluster.expect_progress("removed");
+    cluster.expect_members(&[1, 2], &[3, 4]);
+    cluster.restart(3..=3);
+    cluster.expect_members(&[1, 2, 3], &[4]);
+
+    // The first controller is formatted with --standalone again, and finds the quorum.
+    cluster.kill(1);
+    cluster.wipe(1);
+    cluster.formatted[0] = cluster.directory(1);
+    let other = cluster.place(2);
+    cluster.adjust(move |options| options.bootstrap_servers.push(other.clone()));
+    cluster.start(1).unwrap();
+    cluster.expect_members(&[1, 2, 3], &[4]);
+    cluster.wait_for_setting("removed", "yes");
+}
+
+#[test]
+fn a_forgotten_observer_joins_its_quorum_again_but_no_other() {
+    let mut cluster = dynamic(Knowing::BootstrapServers, 1, 1, 2);
+    cluster.timing.observer_timeout = Duration::from_millis(400);
+    cluster.start_all();
+    cluster.expect_progress("before");
+    cluster.kill(2);
+    until("the observer to be forgotten", || logged(&["removed silent observers"]).pop());
+    cluster.expect_members(&[1], &[]);
+    cluster.start(2).unwrap();
+    cluster.expect_progress("back");
+
+    cluster.kill(1);
+    cluster.wipe(1);
+    cluster.formatted[0] = cluster.directory(1);
+    cluster.start(1).unwrap();
+    until("the observer to refuse", || logged(&["node 1 is in a quorum that shares no"]).pop());
+    assert_eq!(cluster.get(2, "before").as_deref(), Some("yes"));
+}
