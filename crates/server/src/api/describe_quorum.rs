@@ -6,6 +6,8 @@
 //! Every node responds with the view of the quorum's leader. The topic is
 //! `__cluster_metadata`, its only partition 0.
 
+use std::collections::BTreeSet;
+
 use millrace_metadata::Refusal;
 use millrace_model::{ErrorCode, Uuid};
 use millrace_protocol::messages::describe_quorum_request::DescribeQuorumRequest;
@@ -91,18 +93,24 @@ fn state(replica: &ReplicaProgress, with_directory: bool) -> ReplicaState {
     }
 }
 
-/// The listeners of the voters. An unregistered voter is listed with its quorum address.
+/// The listeners of the voters. A voter without a registration, and a controller that only observes,
+/// are listed with their quorum address.
 fn nodes(context: &Context, description: &QuorumDescription) -> Vec<Node> {
     let (config, image) = (context.node.config(), context.node.image());
     let listener = |name, host, port| Listener { name, host, port, ..Default::default() };
-    let nodes = description.replicas.iter().filter(|replica| replica.voter).map(|voter| {
-        let known = image.controller(voter.id).into_iter().flat_map(|node| node.listeners.clone());
+    let mut listed = BTreeSet::new();
+    let controllers = description.replicas.iter().filter(|replica| {
+        (replica.voter || image.controller(replica.id).is_some()) && listed.insert(replica.id)
+    });
+    let nodes = controllers.map(|replica| {
+        let registered = image.controller(replica.id).filter(|_| replica.voter);
+        let known = registered.into_iter().flat_map(|node| node.listeners.clone());
         let mut listeners: Vec<_> = known.map(|at| listener(at.name, at.host, at.port)).collect();
         if listeners.is_empty() {
-            let name = config.controller_listeners.first().cloned().unwrap_or_default();
-            listeners.push(listener(name, voter.place.host.clone(), voter.place.port));
+            let name = config.controller_listener().to_owned();
+            listeners.push(listener(name, replica.place.host.clone(), replica.place.port));
         }
-        Node::new(voter.id.get(), listeners)
+        Node::new(replica.id.get(), listeners)
     });
     nodes.collect()
 }

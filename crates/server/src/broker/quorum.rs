@@ -9,7 +9,7 @@ use millrace_quorum::{
 };
 
 use super::start::NodeResources;
-use crate::config::Endpoint;
+use crate::config::{Config, Endpoint};
 
 /// Settings of replication that a new cluster takes from its first controller, for all brokers.
 const BOOTSTRAP_SETTINGS: [&str; 4] = [
@@ -35,14 +35,17 @@ pub(super) fn options(
     });
     // Other nodes dial a controller with their settings for the first of its listener names.
     let dialled = listeners.iter().find(|listener| listener.name == config.controller_listener());
-    let place = dialled
+    let advertised = dialled
         .or_else(|| listeners.first())
-        .map(|first| NodeAddress { host: first.host.clone(), port: first.port });
+        .map(|first| NodeAddress { host: first.host.clone(), port: first.port })
+        .expect("the checks of the listeners require one for the node's role");
+    let voters = voters(resources);
     QuorumOptions {
-        voters: voters(resources),
+        place: own_address(config, &voters, advertised),
+        voters,
         bootstrap_servers: config.quorum_bootstrap_servers.clone(),
         is_controller: config.is_controller,
-        place: place.expect("the checks of the listeners require one for the node's role"),
+        auto_join: settings.get("controller.quorum.auto.join.enable"),
         metadata_dir: config.metadata_log_dir.clone(),
         host: resources.host.clone(),
         channels: resources.channels.clone(),
@@ -78,6 +81,28 @@ fn voters(resources: &NodeResources) -> Vec<Voter> {
         directory: Some(controller.directory),
     });
     if configured.is_empty() { formatted.collect() } else { configured.clone() }
+}
+
+/// Where the other members call this node. Unless `advertised.listeners` has the controller listener,
+/// a static voter is at its entry in `controller.quorum.voters`. A listener without a host has the host
+/// of this node's entry among `voters`.
+fn own_address(config: &Config, voters: &[Voter], advertised: NodeAddress) -> NodeAddress {
+    let Some(own) = voters.iter().find(|voter| voter.id == config.node_id) else {
+        return advertised;
+    };
+    let name = config.controller_listener();
+    let mut given = config.settings.value("advertised.listeners").unwrap_or_default().split(',');
+    let is_given = given.any(|entry| {
+        entry.trim().split_once("://").is_some_and(|(of, _)| of.eq_ignore_ascii_case(name))
+    });
+    let mut endpoints = config.advertised_listeners.iter();
+    if !is_given && own.directory.is_none() && own.place.port != 0 {
+        own.place.clone()
+    } else if endpoints.any(|at| at.name == name && at.host != at.connectable_host()) {
+        NodeAddress { host: own.place.host.clone(), ..advertised }
+    } else {
+        advertised
+    }
 }
 
 /// The advertised listeners whose name is `wanted`, with the actual port in place of 0.

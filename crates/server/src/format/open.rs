@@ -9,7 +9,7 @@ use millrace_storage::{LogDirectory, MetaProperties};
 
 use super::{
     Bootstrap, ConfigError, FormatOptions, cannot_read, check_identity, directories, format,
-    new_directory, read_identity, refuse, write_identity,
+    is_its_own_bootstrap, new_directory, read_identity, refuse, write_identity,
 };
 use crate::Config;
 
@@ -78,10 +78,11 @@ pub fn open(config: &Config, host: &Host) -> Result<Formatted, ConfigError> {
                  -c server.properties"
             ));
         };
+        let options = first_options(config, cluster_id, empty.contains(&config.metadata_log_dir));
         for path in empty {
             disk.create_directories(&path).or_else(|error| leave_out(path, error.to_string()))?;
         }
-        for line in format(&usable, &first_options(config, cluster_id), host)? {
+        for line in format(&usable, &options, host)? {
             tracing::info!("{line}");
         }
     }
@@ -95,12 +96,15 @@ pub fn open(config: &Config, host: &Host) -> Result<Formatted, ConfigError> {
     Ok(Formatted { cluster_id, metadata_directory, log_directories, unusable, bootstrap })
 }
 
-fn first_options(config: &Config, cluster_id: String) -> FormatOptions {
+fn first_options(config: &Config, cluster_id: String, is_new_node: bool) -> FormatOptions {
+    let joins = config.settings.get::<bool>("controller.quorum.auto.join.enable")
+        && !is_its_own_bootstrap(config);
     FormatOptions {
         cluster_id,
         ignore_formatted: true,
         add_scram: config.first_start.scram_users.clone(),
         initial_controllers: config.first_start.controllers.clone(),
+        no_initial_controllers: joins || !is_new_node,
         ..FormatOptions::default()
     }
 }

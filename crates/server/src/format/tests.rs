@@ -105,6 +105,20 @@ fn a_quorum_of_its_own_is_told_with_its_directory() {
 }
 
 #[test]
+fn a_controller_that_joins_is_formatted_at_its_start_and_so_is_a_new_disk() {
+    let place = Place::new();
+    let servers = "controller.quorum.bootstrap.servers=other:9093\n";
+    let mut joining = place.config(&format!("{servers}controller.quorum.auto.join.enable=true\n"));
+    joining.cluster_id = Some(CLUSTER.to_owned());
+    assert!(open(&joining, &place.host).expect("formatted").bootstrap.controllers.is_empty());
+    std::fs::remove_dir_all(place.root.path().join("b")).expect("it is there");
+    assert_eq!(
+        open(&place.config(servers), &place.host).expect("formatted").log_directories.len(),
+        2
+    );
+}
+
+#[test]
 fn initial_controllers_keep_their_directories() {
     let place = Place::new();
     let config = place.config(SERVERS);
