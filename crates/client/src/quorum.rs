@@ -1,15 +1,19 @@
-//! What the metadata quorum and the brokers say of themselves.
+//! The metadata quorum and its voters, and the versions that the brokers speak.
 
 use std::collections::BTreeMap;
 
 use millrace_model::{BrokerId, Uuid};
 use millrace_protocol::api::ApiKey;
+use millrace_protocol::messages::add_raft_voter_request::{AddRaftVoterRequest, Listener};
+use millrace_protocol::messages::add_raft_voter_response::AddRaftVoterResponse;
 use millrace_protocol::messages::describe_quorum_request::{
     DescribeQuorumRequest, PartitionData, TopicData,
 };
 use millrace_protocol::messages::describe_quorum_response::ReplicaState;
+use millrace_protocol::messages::remove_raft_voter_request::RemoveRaftVoterRequest;
+use millrace_protocol::messages::remove_raft_voter_response::RemoveRaftVoterResponse;
 
-use crate::{BrokerNode, ClientError, ClusterClient};
+use crate::{BrokerNode, ClientError, ClusterClient, KafkaRequest};
 
 /// The name of the metadata log in Kafka's protocol.
 const METADATA_TOPIC: &str = "__cluster_metadata";
@@ -44,7 +48,7 @@ pub struct QuorumInfo {
     pub voters: Vec<QuorumReplica>,
     /// Those who only listen.
     pub observers: Vec<QuorumReplica>,
-    /// Where voters listen: node to `NAME://host:port`.
+    /// Where controllers listen: node to `NAME://host:port`.
     pub endpoints: BTreeMap<BrokerId, Vec<String>>,
 }
 
@@ -66,7 +70,46 @@ pub fn known_apis() -> Vec<(i16, &'static str, i16, i16)> {
     known.collect()
 }
 
+impl KafkaRequest for AddRaftVoterRequest {
+    type Response = AddRaftVoterResponse;
+}
+
+impl KafkaRequest for RemoveRaftVoterRequest {
+    type Response = RemoveRaftVoterResponse;
+}
+
 impl ClusterClient {
+    /// Makes a running controller a voter (KIP-853). `directory` is the id of its metadata directory.
+    pub async fn add_voter(
+        &self,
+        id: BrokerId,
+        directory: Uuid,
+        listeners: Vec<Listener>,
+    ) -> Result<(), ClientError> {
+        let request = AddRaftVoterRequest {
+            cluster_id: None,
+            timeout_ms: i32::try_from(self.request_timeout().as_millis()).unwrap_or(i32::MAX),
+            voter_id: id.get(),
+            voter_directory_id: directory,
+            listeners,
+            ..Default::default()
+        };
+        let answer = self.call_controller(&request).await?;
+        ClientError::check(answer.error_code, answer.error_message)
+    }
+
+    /// Makes a voter an observer (KIP-853).
+    pub async fn remove_voter(&self, id: BrokerId, directory: Uuid) -> Result<(), ClientError> {
+        let request = RemoveRaftVoterRequest {
+            cluster_id: None,
+            voter_id: id.get(),
+            voter_directory_id: directory,
+            ..Default::default()
+        };
+        let answer = self.call_controller(&request).await?;
+        ClientError::check(answer.error_code, answer.error_message)
+    }
+
     /// Asks the metadata quorum about itself.
     pub async fn describe_quorum(&self) -> Result<QuorumInfo, ClientError> {
         let cluster = self.describe_cluster(false).await?;

@@ -1,4 +1,7 @@
-//! `millrace quorum`: the state of the metadata quorum, printed as `kafka-metadata-quorum.sh` does.
+//! `millrace quorum`: describes the metadata quorum and changes its voters, as
+//! `kafka-metadata-quorum.sh` does.
+
+mod voters;
 
 use clap::{Args, Subcommand};
 use millrace_client::{QuorumInfo, QuorumReplica};
@@ -11,7 +14,7 @@ use crate::java;
 use crate::output::Output;
 use crate::table::Table;
 
-/// Show the metadata quorum.
+/// Show the metadata quorum, and add or remove controllers.
 #[derive(Args, Debug)]
 pub struct QuorumArgs {
     #[command(flatten)]
@@ -26,12 +29,10 @@ pub struct QuorumArgs {
 enum QuorumCommand {
     /// Describe the quorum
     Describe(DescribeArgs),
-    /// Refused: the voters of a Millrace cluster are fixed
-    #[command(hide = true, alias = "remove-controller")]
-    AddController {
-        #[arg(allow_hyphen_values = true)]
-        options: Vec<String>,
-    },
+    /// Make a running controller a voter
+    AddController(voters::AddArgs),
+    /// Make a voter an observer
+    RemoveController(voters::RemoveArgs),
 }
 
 #[derive(Args, Debug)]
@@ -49,12 +50,14 @@ struct DescribeArgs {
 
 /// Runs the command.
 pub async fn run(args: QuorumArgs) -> Result<(), Failure> {
-    let QuorumCommand::Describe(describe) = args.command else {
-        return Err(Failure::new(
-            "Millrace cannot add or remove voters; to replace a controller, start an empty node with \
-             its id and address",
-        ));
-    };
+    match &args.command {
+        QuorumCommand::Describe(what) => describe(&args, what).await,
+        QuorumCommand::AddController(add) => add.run(&args.bootstrap, args.output).await,
+        QuorumCommand::RemoveController(remove) => remove.run(&args.bootstrap, args.output).await,
+    }
+}
+
+async fn describe(args: &QuorumArgs, describe: &DescribeArgs) -> Result<(), Failure> {
     describe.check().map_err(Failure::new)?;
     let cluster = args.bootstrap.cluster("quorum")?;
     let quorum =
