@@ -1,0 +1,47 @@
+// The sections of the console. The side bar, the palette and the shortcuts come from this table.
+
+/** @import { Icon } from "./ui/icons.js" */
+import { aclsPage } from "./pages/acls.js";
+import { brokerPage, brokersPage } from "./pages/brokers.js";
+import { configurationPage } from "./pages/configs.js";
+import { groupPage, groupsPage } from "./pages/groups.js";
+import { overviewPage } from "./pages/overview.js";
+import { quorumPage } from "./pages/quorum.js";
+import { topicPage } from "./pages/topic.js";
+import { topicsPage } from "./pages/topics.js";
+import { usersPage } from "./pages/users.js";
+
+/**
+ * @typedef {object} Section
+ * @property {string} path
+ * @property {string} title
+ * @property {Icon} icon
+ * @property {string} key Goes to the section after `g`.
+ * @property {() => Promise<HTMLElement>} page
+ * @property {(name: string) => Promise<HTMLElement>} [detail] The page at `#/path/name`.
+ */
+
+/** @type {Section[]} */
+export const SECTIONS = [
+  { path: "", title: "Overview", icon: "overview", key: "o", page: overviewPage },
+  { path: "topics", title: "Topics", icon: "topic", key: "t", page: topicsPage, detail: topicPage },
+  { path: "groups", title: "Groups", icon: "group", key: "g", page: groupsPage, detail: groupPage },
+  {
+    path: "brokers",
+    title: "Brokers",
+    icon: "broker",
+    key: "b",
+    page: brokersPage,
+    detail: brokerPage,
+  },
+  { path: "quorum", title: "Quorum", icon: "quorum", key: "q", page: quorumPage },
+  {
+    path: "configuration",
+    title: "Configuration",
+    icon: "settings",
+    key: "c",
+    page: configurationPage,
+  },
+  { path: "acls", title: "ACLs", icon: "shield", key: "a", page: aclsPage },
+  { path: "users", title: "Users", icon: "user", key: "u", page: usersPage },
+];
