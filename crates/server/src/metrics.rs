@@ -1,250 +1,233 @@
-//! Prometheus metrics. Each function is named after what happened.
+//! Counts events for Prometheus. Each function is named after what happened. The state of the node
+//! is read by `scrape`.
 //!
-//! Names begin with `millrace_` and end in their unit. Handles are kept, so that counting on the
-//! data path looks nothing up.
+//! **A request that succeeds costs atomic additions only.** Rarer events take a lock.
 
-mod gauges;
+mod census;
 mod groups;
-mod process_io;
-mod transactions;
+mod page;
+mod requests;
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use millrace_host::Mutex;
+use millrace_metadata::{Delta, Partition, Recovery};
+use millrace_model::ErrorCode;
 use millrace_protocol::api::ApiKey;
-use prometheus_client::encoding::text::encode;
-use prometheus_client::metrics::counter::Counter;
-use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::Gauge;
-use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
-use prometheus_client::registry::{Metric, Registry, Unit};
+use millrace_replication::TopicTraffic;
 
-use gauges::Gauges;
-pub use gauges::Snapshot;
-pub use groups::{GroupLag, GroupMetrics, GroupSnapshot};
-pub use process_io::ProcessIo;
-pub use transactions::{TransactionMetrics, TransactionSnapshot};
+pub(crate) use census::Census;
+use groups::GroupTotals;
+pub(crate) use page::Page;
+use requests::RequestMetrics;
 
-type Labels = [(&'static str, String); 1];
-
-/// The metrics of one broker.
+/// The metrics of one node.
+#[derive(Default)]
 pub struct Metrics {
-    registry: Registry,
-    requests: Vec<Option<RequestMetrics>>,
-    malformed_requests: Counter,
-    connections: Family<Labels, Gauge>,
-    connections_refused: Family<Labels, Counter>,
-    authentications: Family<Labels, Counter>,
-    authentication_failures: Family<Labels, Counter>,
-    expired_sessions: Family<Labels, Counter>,
-    certificate_remaining: Family<Labels, Gauge>,
-    tls_stores_refused: Family<Labels, Gauge>,
-    throttled_seconds: Family<Labels, Counter<f64>>,
-    received_bytes: Counter,
-    sent_bytes: Counter,
-    produced_bytes: Counter,
-    produced_batches: Counter,
-    fetched_bytes: Counter,
-    gauges: Gauges,
-    /// Groups of consumers.
-    pub groups: GroupMetrics,
-    /// Transactions.
-    pub transactions: TransactionMetrics,
-}
-
-struct RequestMetrics {
-    count: Counter,
-    duration: Histogram,
+    served: Vec<ApiKey>,
+    /// By the API's key.
+    requests: Vec<RequestMetrics>,
+    /// Metrics with one label, by name and label value.
+    labelled: Mutex<BTreeMap<&'static str, BTreeMap<String, f64>>>,
+    malformed_requests: AtomicU64,
+    received_bytes: AtomicU64,
+    sent_bytes: AtomicU64,
+    produced_bytes: AtomicU64,
+    produced_batches: AtomicU64,
+    produced_records: AtomicU64,
+    fetched_bytes: AtomicU64,
+    fetched_partitions: AtomicU64,
+    expired_fetches: AtomicU64,
+    lost_brokers: AtomicU64,
+    /// The partitions at the last scrape. Scrapes take turns by its lock.
+    pub(crate) census: Arc<tokio::sync::Mutex<Census>>,
+    /// The counters of groups at the last scrape.
+    pub(crate) groups: Mutex<GroupTotals>,
 }
 
 impl Metrics {
     /// All metrics at zero; `served` are the APIs that may be counted.
     pub fn new(served: impl Iterator<Item = ApiKey>) -> Metrics {
-        let mut registry = MetricRegistry(Registry::default());
-        Metrics {
-            requests: register_requests(&mut registry.0, served),
-            malformed_requests: registry.add(
-                "millrace_malformed_requests",
-                "Requests that could not be parsed; their connections were closed",
-            ),
-            received_bytes: registry.add("millrace_received_bytes", "Bytes of requests"),
-            sent_bytes: registry.add("millrace_sent_bytes", "Bytes of answers"),
-            produced_bytes: registry.add("millrace_produced_bytes", "Bytes of batches appended"),
-            produced_batches: registry.add("millrace_produced_batches", "Sets of batches appended"),
-            fetched_bytes: registry
-                .add("millrace_fetched_bytes", "Bytes of batches read by consumers"),
-            connections: registry.add("millrace_connections", "Open connections by listener"),
-            connections_refused: registry.add(
-                "millrace_connections_refused",
-                "Connections closed at once because there were too many",
-            ),
-            throttled_seconds: registry
-                .add("millrace_throttled_seconds", "Time that clients were told or made to wait"),
-            authentications: registry.add(
-                "millrace_authentications",
-                "Successful logins, re-authentications and TLS handshakes of SSL listeners",
-            ),
-            authentication_failures: registry.add(
-                "millrace_authentication_failures",
-                "Refused logins, TLS handshakes and attempts to act as a node",
-            ),
-            expired_sessions: registry.add(
-                "millrace_expired_sessions",
-                "Connections closed because the client did not re-authenticate in time",
-            ),
-            certificate_remaining: registry.add(
-                "millrace_certificate_remaining_seconds",
-                "Seconds until the listener's certificate or one of its chain expires",
-            ),
-            tls_stores_refused: registry.add(
-                "millrace_tls_stores_refused",
-                "1 while the listener keeps its old stores because the changed ones are bad",
-            ),
-            gauges: Gauges::register(&mut registry),
-            groups: GroupMetrics::register(&mut registry),
-            transactions: TransactionMetrics::register(&mut registry),
-            registry: registry.0,
+        let mut metrics = Metrics { served: served.collect(), ..Metrics::default() };
+        let keys = metrics.served.iter().map(|api| index_of(*api) + 1).max();
+        metrics.requests.resize_with(keys.unwrap_or(0), RequestMetrics::default);
+        for kind in ["in_sync", "eligible", "unclean"] {
+            metrics.add("leader_elections", kind, 0.0);
         }
+        metrics
     }
 
     /// A listener accepts connections. Its counters begin at zero, so that an alert sees the first
     /// failure.
     pub fn listener_started(&self, listener: &str) {
-        for of in [&self.authentications, &self.authentication_failures, &self.expired_sessions] {
-            of.get_or_create(&by_listener(listener)).inc_by(0);
+        let logins = ["authentications", "authentication_failures", "expired_sessions"];
+        let connections = ["connections_opened", "connections_closed", "connections_refused"];
+        for name in logins.into_iter().chain(connections).chain(["connections"]) {
+            self.add(name, listener, 0.0);
         }
     }
 
     /// A connection was accepted.
     pub fn connection_opened(&self, listener: &str) {
-        self.connections.get_or_create(&by_listener(listener)).inc();
+        self.add("connections_opened", listener, 1.0);
+        self.add("connections", listener, 1.0);
     }
 
     /// A connection ended, for any reason.
     pub fn connection_closed(&self, listener: &str) {
-        self.connections.get_or_create(&by_listener(listener)).dec();
+        self.add("connections_closed", listener, 1.0);
+        self.add("connections", listener, -1.0);
     }
 
     /// A connection was refused because a limit was reached.
     pub fn connection_refused(&self, listener: &str) {
-        self.connections_refused.get_or_create(&by_listener(listener)).inc();
+        self.add("connections_refused", listener, 1.0);
     }
 
     /// The TLS stores of a listener were read again. Without a key store it has no `seconds_left`.
     pub fn tls_stores_checked(&self, listener: &str, refused: bool, seconds_left: Option<i64>) {
-        self.tls_stores_refused.get_or_create(&by_listener(listener)).set(refused.into());
+        self.set("tls_stores_refused", listener, refused.into());
         if let Some(seconds) = seconds_left {
-            self.certificate_remaining.get_or_create(&by_listener(listener)).set(seconds);
+            self.set("certificate_remaining_seconds", listener, seconds as f64);
         }
     }
 
     /// A client or node has proved who it is.
     pub fn authentication_succeeded(&self, listener: &str) {
-        self.authentications.get_or_create(&by_listener(listener)).inc();
+        self.add("authentications", listener, 1.0);
     }
 
     /// A client or node has failed to prove who it is.
     pub fn authentication_failed(&self, listener: &str) {
-        self.authentication_failures.get_or_create(&by_listener(listener)).inc();
+        self.add("authentication_failures", listener, 1.0);
     }
 
     /// A request came after the end of its session.
     pub fn session_expired(&self, listener: &str) {
-        self.expired_sessions.get_or_create(&by_listener(listener)).inc();
+        self.add("expired_sessions", listener, 1.0);
     }
 
     /// A client must wait because it is above `quota`.
     pub fn client_throttled(&self, quota: &str, time: Duration) {
-        let labels = [("quota", quota.to_owned())];
-        self.throttled_seconds.get_or_create(&labels).inc_by(time.as_secs_f64());
+        self.add("throttled_seconds", quota, time.as_secs_f64());
     }
 
     /// A request came in.
     pub fn request_received(&self, bytes: usize) {
-        self.received_bytes.inc_by(bytes as u64);
+        self.received_bytes.fetch_add(bytes as u64, Relaxed);
     }
 
     /// A request could not be parsed.
     pub fn request_malformed(&self) {
-        self.malformed_requests.inc();
+        self.malformed_requests.fetch_add(1, Relaxed);
     }
 
-    /// A request was answered, `duration` after it was read.
-    pub fn request_answered(&self, api: ApiKey, duration: Duration, bytes: usize) {
-        self.sent_bytes.inc_by(bytes as u64);
-        if let Some(Some(metrics)) = self.requests.get(index_of(api)) {
-            metrics.count.inc();
-            metrics.duration.observe(duration.as_secs_f64());
+    /// A request of a served API was answered, `duration` after it was read.
+    pub(crate) fn request_answered(&self, api: ApiKey, duration: Duration, bytes: usize) {
+        self.sent_bytes.fetch_add(bytes as u64, Relaxed);
+        self.requests(api).answered(duration);
+    }
+
+    /// The requests of a served API.
+    pub(crate) fn requests(&self, api: ApiKey) -> &RequestMetrics {
+        &self.requests[index_of(api)]
+    }
+
+    /// A producer's batches were appended to one partition of `topic`.
+    pub fn batches_appended(&self, topic: &TopicTraffic, bytes: usize, records: i32) {
+        let records = u64::try_from(records).unwrap_or(0);
+        self.produced_batches.fetch_add(1, Relaxed);
+        self.produced_bytes.fetch_add(bytes as u64, Relaxed);
+        self.produced_records.fetch_add(records, Relaxed);
+        topic.produced(bytes as u64, records);
+    }
+
+    /// A producer's batches for one partition were not appended.
+    pub fn batches_refused(&self, error: ErrorCode, bytes: usize) {
+        self.add("refused_batches", error.name(), 1.0);
+        self.add("refused_bytes", error.name(), bytes as f64);
+    }
+
+    /// A consumer was given `bytes` of batches from a read of so many partitions.
+    pub fn batches_fetched(&self, partitions: usize, bytes: usize) {
+        self.fetched_partitions.fetch_add(partitions as u64, Relaxed);
+        self.fetched_bytes.fetch_add(bytes as u64, Relaxed);
+    }
+
+    /// A fetch has waited for its `min_bytes` in vain.
+    pub fn fetch_expired(&self) {
+        self.expired_fetches.fetch_add(1, Relaxed);
+    }
+
+    /// This broker has applied a change of the cluster.
+    pub fn cluster_changed(&self, delta: &Delta) {
+        let partitions = delta.partitions.iter();
+        for kind in partitions.filter_map(|it| election(it.before.as_ref()?, it.after.as_ref()?)) {
+            self.add("leader_elections", kind, 1.0);
         }
+        let brokers =
+            delta.brokers.iter().filter_map(|it| it.before.as_ref().zip(it.after.as_ref()));
+        let lost = brokers.filter(|(before, after)| {
+            !before.fenced && after.fenced && !before.shutting_down && !after.shutting_down
+        });
+        self.lost_brokers.fetch_add(lost.count() as u64, Relaxed);
     }
 
-    /// Batches were appended to one partition.
-    pub fn batches_appended(&self, bytes: usize) {
-        self.produced_batches.inc();
-        self.produced_bytes.inc_by(bytes as u64);
+    /// The counted events in Prometheus' text format.
+    #[cfg(test)]
+    pub(crate) fn render(&self) -> String {
+        self.page().finish()
     }
 
-    /// A consumer was given batches.
-    pub fn batches_fetched(&self, bytes: usize) {
-        self.fetched_bytes.inc_by(bytes as u64);
-    }
-
-    /// Everything in Prometheus' text format.
-    pub fn render(&self, now: &Snapshot) -> String {
-        self.gauges.set(now);
-        let mut text = String::new();
-        if encode(&mut text, &self.registry).is_err() {
-            // Writing to a string cannot fail; a metric that cannot be written is left out.
-            text.push_str("# EOF\n");
+    /// A page with the counted events.
+    pub(crate) fn page(&self) -> Page {
+        let mut page = Page::default();
+        self.served.iter().for_each(|api| self.requests(*api).write(*api, &mut page));
+        for (name, values) in self.labelled.lock().iter() {
+            values.iter().for_each(|(label, value)| page.add(name, &[label], value));
         }
-        text
+        for (name, counter) in [
+            ("malformed_requests", &self.malformed_requests),
+            ("received_bytes", &self.received_bytes),
+            ("sent_bytes", &self.sent_bytes),
+            ("produced_bytes", &self.produced_bytes),
+            ("produced_batches", &self.produced_batches),
+            ("produced_records", &self.produced_records),
+            ("fetched_bytes", &self.fetched_bytes),
+            ("fetched_partitions", &self.fetched_partitions),
+            ("expired_fetches", &self.expired_fetches),
+            ("lost_brokers", &self.lost_brokers),
+        ] {
+            page.set(name, counter.load(Relaxed));
+        }
+        page
     }
-}
 
-/// Creates and registers a metric in one step. Metrics are served in the order of registration.
-struct MetricRegistry(Registry);
-
-impl MetricRegistry {
-    fn add<M: Metric + Clone + Default>(&mut self, name: &str, help: &str) -> M {
-        let metric = M::default();
-        self.0.register(name, help, metric.clone());
-        metric
+    fn add(&self, name: &'static str, label: &str, amount: f64) {
+        *self.labelled.lock().entry(name).or_default().entry(label.into()).or_default() += amount;
     }
-}
 
-fn by_listener(listener: &str) -> Labels {
-    [("listener", listener.to_owned())]
+    fn set(&self, name: &'static str, label: &str, value: f64) {
+        self.labelled.lock().entry(name).or_default().insert(label.into(), value);
+    }
 }
 
 fn index_of(api: ApiKey) -> usize {
-    usize::try_from(api as i16).unwrap_or(usize::MAX)
+    api.code().unsigned_abs().into()
 }
 
-fn register_requests(
-    registry: &mut Registry,
-    served: impl Iterator<Item = ApiKey>,
-) -> Vec<Option<RequestMetrics>> {
-    let counts = Family::<Labels, Counter>::default();
-    let durations = Family::<Labels, Histogram>::new_with_constructor(|| {
-        // 100 microseconds to 26 seconds.
-        Histogram::new(exponential_buckets(0.0001, 4.0, 10))
-    });
-    let mut requests = Vec::new();
-    for api in served {
-        let labels = [("api", api.name().to_owned())];
-        let metrics = RequestMetrics {
-            count: counts.get_or_create(&labels).clone(),
-            duration: durations.get_or_create(&labels).clone(),
-        };
-        let index = index_of(api);
-        requests.resize_with(requests.len().max(index + 1), || None);
-        requests[index] = Some(metrics);
-    }
-    registry.register("millrace_requests", "Requests answered, by API", counts);
-    registry.register_with_unit(
-        "millrace_request_duration",
-        "Time from reading a request to its answer, by API",
-        Unit::Seconds,
-        durations,
-    );
-    requests
+/// Where a partition's new leader came from, if it has a new one.
+fn election(before: &Partition, after: &Partition) -> Option<&'static str> {
+    let leader = after.leader.filter(|_| after.leader != before.leader)?;
+    Some(if after.recovery == Recovery::Recovering && !before.isr.contains(&leader) {
+        "unclean"
+    } else if before.elr.contains(&leader) {
+        "eligible"
+    } else {
+        "in_sync"
+    })
 }

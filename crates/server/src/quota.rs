@@ -24,7 +24,7 @@ use millrace_metadata::{ClientQuotas, Image, QuotaKind};
 use tokio::sync::watch;
 
 use crate::config::Config;
-use crate::metrics::Metrics;
+use crate::metrics::{Metrics, Page};
 use crate::session::Caller;
 use accounts::{Accounts, Holder};
 use connections::AddressQuotas;
@@ -120,6 +120,13 @@ impl Quotas {
 
     fn rate_quota(&self, kind: QuotaKind, holder: Holder, limit: f64) -> RateQuota {
         RateQuota { limit, rate: self.rates.open(kind, holder, self.clock.now()) }
+    }
+
+    /// Writes what each user and client id has used of its quotas.
+    pub(crate) fn write_metrics(&self, page: &mut Page) {
+        let now = self.clock.now();
+        let left_out = self.rates.write_metrics(now, page) + self.buckets.write_metrics(now, page);
+        page.add("left_out", &[&"quotas"], left_out);
     }
 
     /// The caller's `controller_mutation_rate`, if it has one. Nodes have none.

@@ -17,8 +17,8 @@ use tokio::time::Instant;
 
 use super::{
     API_TABLE, Access, Api, Caller, Context, ErrorResponder, Handler, PipelinedRequest,
-    RequestError, RequestFrame, ResponseBodyFuture, ResponseFuture, api_versions, own_stores,
-    reply, response_segments,
+    RequestError, RequestFrame, ResponseBodyFuture, ResponseFuture, api_versions, loggers,
+    own_stores, response_segments,
 };
 use crate::connection::{DispatchedRequest, Reply, RequestService, ResponseSegment};
 use crate::node::Node;
@@ -52,7 +52,9 @@ impl ClientService {
         }
         node.quotas.refresh(&mut self.context.meter, &self.context.caller);
         if key == ApiKey::ApiVersions && version > api_versions::VERSIONS.1 {
-            let answer = reply(key, 0, correlation_id, &api_versions::unsupported(), Vec::new());
+            self.context.api_version = 0;
+            let answer =
+                self.context.reply(correlation_id, &api_versions::unsupported(), Vec::new());
             return Ok(DispatchedRequest::Barrier(Box::pin(async move { answer })));
         }
         let context = self.context.clone();
@@ -60,7 +62,9 @@ impl ClientService {
         let Some(api) = find_api(key.code(), version).filter(is_served) else {
             return Err(RequestError::NotServed { key: key.code(), version });
         };
-        let measured = move |answer| with_metrics(node, key, began, answer);
+        node.metrics.requests(key).begun(version, frame.len());
+        let waiting = WaitingRequest { node, key, began, is_answered: false };
+        let measured = move |answer| waiting.until(answer);
         let body: ResponseBodyFuture = match api.handler {
             Handler::Pipelined(begin) => {
                 let pipelined = move |answer| DispatchedRequest::Pipelined(measured(answer));
@@ -78,7 +82,9 @@ impl ClientService {
                 Box::pin(answer(api, handle, context, frame.split_off(body_at).freeze()))
             }
             Handler::Controller { refuse, .. } => {
-                Box::pin(forward_or_refuse(context, key, frame.split_off(body_at).freeze(), refuse))
+                let body = frame.split_off(body_at).freeze();
+                let forwarded = forward_or_refuse(context.clone(), key, body.clone(), refuse);
+                loggers::intercept(context, body, Box::pin(forwarded))
             }
         };
         let meter = self.context.meter.clone();
@@ -123,23 +129,36 @@ async fn answer(
     handle(context, body).await
 }
 
-/// Counts the answer in the metrics.
-fn with_metrics(
+/// A request that the metrics count as waiting, until it is answered or dropped.
+struct WaitingRequest {
     node: Arc<Node>,
     key: ApiKey,
     began: Instant,
-    answer: ResponseFuture,
-) -> ResponseFuture {
-    Box::pin(async move {
-        let reply = answer.await?;
-        let bytes = match &reply {
+    is_answered: bool,
+}
+
+impl WaitingRequest {
+    fn until(self, answer: ResponseFuture) -> ResponseFuture {
+        Box::pin(async move { answer.await.inspect(|reply| self.answered(reply)) })
+    }
+
+    fn answered(mut self, reply: &Reply) {
+        let bytes = match reply {
             Reply::Segments(segments) => segments.iter().map(ResponseSegment::len).sum(),
             Reply::Nothing | Reply::Close => 0,
         };
-        let duration = node.host.clock.now() - began;
-        node.metrics.request_answered(key, duration, bytes);
-        Ok(reply)
-    })
+        let duration = self.node.host.clock.now() - self.began;
+        self.node.metrics.request_answered(self.key, duration, bytes);
+        self.is_answered = true;
+    }
+}
+
+impl Drop for WaitingRequest {
+    fn drop(&mut self) {
+        if !self.is_answered {
+            self.node.metrics.requests(self.key).abandoned();
+        }
+    }
 }
 
 /// Time limit for forwarded requests without a timeout of their own.

@@ -29,14 +29,10 @@ mod rights;
 mod session;
 
 use millrace_model::{ErrorCode, Operation};
-use millrace_protocol::Records;
-use millrace_protocol::api::ApiKey;
 use millrace_protocol::messages::fetch_request::FetchRequest;
 use millrace_protocol::messages::fetch_response::FetchResponse;
 
-use super::{
-    Context, PipelinedRequest, RequestError, RequestFrame, decode, reply, timeout_from_ms,
-};
+use super::{Context, PipelinedRequest, RequestError, RequestFrame, decode, timeout_from_ms};
 use crate::connection::records::ResponseRecords;
 use request::FetchParams;
 pub use session::FetchSessionCache;
@@ -56,7 +52,7 @@ pub fn begin(context: Context, request: RequestFrame) -> Result<PipelinedRequest
         let (response, records) = fetch(&context, params).await.unwrap_or_else(|error| {
             (FetchResponse { error_code: error.code(), ..Default::default() }, Vec::new())
         });
-        reply(ApiKey::Fetch, context.api_version, correlation_id, &response, records)
+        context.reply(correlation_id, &response, records)
     })))
 }
 
@@ -79,16 +75,7 @@ async fn fetch(
     rights::wait_for_verdicts(context, &opened.requested).await;
     let max_wait = timeout_from_ms(params.max_wait_ms);
     let reading = read::read_when_ready(context, &params, opened.requested, now + max_wait);
-    let (mut results, mut records) = reading.await;
-    let bytes =
-        results.iter().filter_map(|(_, data)| data.records.as_ref()).map(Records::len).sum();
-    let throttle_time_ms = context.meter.fetched(bytes);
-    if throttle_time_ms > 0 {
-        results.clear();
-        records.clear();
-    } else {
-        context.node.metrics.batches_fetched(bytes);
-    }
+    let read::Fetched { mut results, records, throttle_time_ms } = reading.await;
     // A session leaves out only partitions without records, so the records stay in order.
     let session_id = sessions.answer(opened.context, &mut results, now)?;
     let response = response::respond(context, session_id, results);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_coordinator::{Input, Now, RecordOrigin, ReplyTo, Shard, TransactionMarker};
-use millrace_host::{Clock, log_limited};
+use millrace_host::{Clock, Histogram, log_limited};
 use millrace_model::{ErrorCode, Offset, Timestamp};
 use millrace_replication::AppendFailure;
 use millrace_storage::Marker;
@@ -45,6 +45,13 @@ pub(super) enum InlineResult<K: CoordinatorKind> {
     MustQueue(K::Request),
 }
 
+/// What the drivers of one coordinator have waited for.
+#[derive(Default)]
+pub(super) struct DriverTimes {
+    pub(super) loads: Histogram,
+    pub(super) commits: Histogram,
+}
+
 /// Runs the shard of one partition in one leader epoch.
 pub(super) struct Driver<K: CoordinatorKind, L> {
     pub(super) kind: Arc<K>,
@@ -54,6 +61,7 @@ pub(super) struct Driver<K: CoordinatorKind, L> {
     /// The zero of the shard's steady clock.
     started_at: Instant,
     pub(super) options: DriverOptions,
+    pub(super) times: Arc<DriverTimes>,
     pub(super) shard: K::Shard,
     /// The end of the log, as far as the shard has applied it.
     pub(super) log_end: Offset,
@@ -85,6 +93,7 @@ impl<K: CoordinatorKind, L: CoordinatorLog> Driver<K, L> {
         Driver {
             shard: K::Shard::default(),
             options: kind.options(),
+            times: Arc::default(),
             kind,
             started_at: clock.now(),
             wakes_at: clock.now(),
@@ -307,7 +316,7 @@ impl<K: CoordinatorKind, L: CoordinatorLog> Driver<K, L> {
                 Ok(())
             }
             Err(failure) => {
-                log_limited!(info, self.partition, topic = K::TOPIC, partition = self.partition,
+                log_limited!(info, K::TOPIC, topic = K::TOPIC, partition = self.partition,
                     %failure, "the log refused a coordinator's records; clients will retry");
                 let code = code_of_append(&failure);
                 self.refuse(pending.replies, code);
@@ -346,6 +355,7 @@ impl<K: CoordinatorKind, L: CoordinatorLog> Driver<K, L> {
         };
         while let Some(first) = self.uncommitted_replies.pop_front_if(is_due) {
             let committed = Some(first.end) <= high_watermark;
+            self.times.commits.observe(now + self.options.commit_timeout - first.deadline);
             for (to, response) in first.replies {
                 match to {
                     _ if committed => self.answer(to, Ok(response)),

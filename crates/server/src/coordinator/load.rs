@@ -4,6 +4,7 @@ use std::error::Error;
 use std::fmt::Display;
 
 use millrace_coordinator::{RecordOrigin, Shard, TransactionMarker};
+use millrace_host::log_grouped;
 use millrace_model::limits::MAX_DECOMPRESSED_BATCH_BYTES;
 use millrace_model::{Offset, ProducerId};
 use millrace_protocol::batch::{BatchError, ControlType, RawBatch, batches};
@@ -60,13 +61,15 @@ impl<K: CoordinatorKind, L: CoordinatorLog> Driver<K, L> {
             }
         }
         self.log_end = offsets.log_end;
-        tracing::info!(
-            topic = K::TOPIC,
-            partition = self.partition,
+        let took = self.clock.now() - began;
+        self.times.loads.observe(took);
+        log_grouped!(
+            info,
+            format_args!("{}-{}", K::TOPIC, self.partition),
+            "loaded a coordinator's partition",
             records = progress.records,
             bytes = progress.bytes,
-            milliseconds = (self.clock.now() - began).as_millis(),
-            "loaded a coordinator's partition"
+            milliseconds = took.as_millis() as u64
         );
         Ok(())
     }

@@ -13,11 +13,12 @@ use tokio::sync::oneshot;
 use tokio_util::sync::DropGuard;
 
 use super::connections::ProducerConnection;
-use super::driver::{Answer, Driver, InlineResult, QueuedRequest};
+use super::driver::{Answer, Driver, DriverTimes, InlineResult, QueuedRequest};
 use super::handle::{Command, ShardHandle};
 use super::kind::{CoordinatorKind, ShardId};
 use super::log::ReplicaLog;
 use crate::Config;
+use crate::metrics::Page;
 
 /// A kind of coordinator on this broker.
 pub struct Coordinator<K: CoordinatorKind> {
@@ -26,6 +27,7 @@ pub struct Coordinator<K: CoordinatorKind> {
     replicas: Replicas,
     drivers: RwLock<BTreeMap<i32, PartitionDriver<K>>>,
     stopped: AtomicBool,
+    times: Arc<DriverTimes>,
 }
 
 /// What must hold for a request to be decided.
@@ -48,8 +50,8 @@ struct PartitionDriver<K: CoordinatorKind> {
 impl<K: CoordinatorKind> Coordinator<K> {
     /// A coordinator without partitions.
     pub fn new(kind: K, host: Host, replicas: Replicas) -> Coordinator<K> {
-        let kind = Arc::new(kind);
-        Coordinator { kind, host, replicas, drivers: RwLock::default(), stopped: false.into() }
+        let (drivers, stopped, times) = Default::default();
+        Coordinator { kind: Arc::new(kind), host, replicas, drivers, stopped, times }
     }
 
     /// Starts and ends drivers for a new image. Call it after the replicas have been updated.
@@ -83,7 +85,8 @@ impl<K: CoordinatorKind> Coordinator<K> {
 
     fn start(&self, id: PartitionId, epoch: LeaderEpoch) -> Option<PartitionDriver<K>> {
         let log = ReplicaLog::new(self.replicas.get(id)?, epoch, self.host.tasks.clone());
-        let driver = Driver::new(self.kind.clone(), id.index, log, self.host.clock.clone());
+        let mut driver = Driver::new(self.kind.clone(), id.index, log, self.host.clock.clone());
+        driver.times = self.times.clone();
         let (handle, task, _running) = ShardHandle::new(driver);
         self.host.spawn_essential(&self.host.tasks, "coordinator", task);
         Some(PartitionDriver { _running, id, epoch, handle })
@@ -185,6 +188,25 @@ impl<K: CoordinatorKind> Coordinator<K> {
             measured.extend(answer.await.map(|metrics| (shard, metrics)));
         }
         measured
+    }
+
+    /// Writes the state of the drivers, with `name` as their label.
+    pub(crate) fn write_metrics(&self, name: &str, page: &mut Page) {
+        let (mut active, mut loading, mut failed, mut queued) = (0, 0, 0, 0);
+        for PartitionDriver { handle, .. } in self.drivers.read().values() {
+            queued += handle.requests.max_capacity() - handle.requests.capacity();
+            match (handle.requests.is_closed(), handle.is_loaded()) {
+                (true, _) => failed += 1,
+                (false, true) => active += 1,
+                (false, false) => loading += 1,
+            }
+        }
+        for (state, count) in [("active", active), ("loading", loading), ("failed", failed)] {
+            page.add("coordinator_partitions", &[&name, &state], count);
+        }
+        page.add("coordinator_queued_requests", &[&name], queued);
+        page.histogram("coordinator_load_seconds", &[&name], &self.times.loads);
+        page.histogram("coordinator_commit_seconds", &[&name], &self.times.commits);
     }
 
     /// Ends all drivers; waiting requests get NOT_COORDINATOR.

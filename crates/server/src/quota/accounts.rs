@@ -3,13 +3,17 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use millrace_host::{Mutex, log_limited};
 use millrace_metadata::{EntityKind, QuotaEntity, QuotaKind};
-use millrace_model::limits::{MAX_QUOTA_ACCOUNTS, MAX_QUOTA_CLIENT_ID_BYTES};
+use millrace_model::limits::{
+    MAX_QUOTA_ACCOUNTS, MAX_QUOTA_ACCOUNTS_SHOWN, MAX_QUOTA_CLIENT_ID_BYTES,
+};
 use tokio::time::Instant;
 
 use super::rate::{Usage, Window};
+use crate::metrics::Page;
 
 /// The clients that share one quota.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,6 +44,19 @@ impl Holder {
             client_id: entity.has(EntityKind::ClientId).then(|| client_id.to_owned()),
         }
     }
+
+    /// Its user and client id, each empty if it stands for all. `None` for holders of connections.
+    fn names(&self) -> Option<[String; 2]> {
+        let names = match self {
+            Holder::Named(entity) => {
+                [EntityKind::User, EntityKind::ClientId].map(|part| entity.0.get(&part)?.clone())
+            }
+            Holder::Unnamed { user, client_id } => [user.clone(), client_id.clone()],
+            Holder::Overflow => [None, None],
+            Holder::Address(_) | Holder::Listener(_) | Holder::Node => return None,
+        };
+        Some(names.map(Option::unwrap_or_default))
+    }
 }
 
 pub(super) struct Accounts<T> {
@@ -55,6 +72,30 @@ struct Table<T> {
 impl<T: Usage> Accounts<T> {
     pub fn new(window: Window, now: Instant) -> Accounts<T> {
         Accounts { window, table: Mutex::new(Table { accounts: BTreeMap::new(), swept_at: now }) }
+    }
+
+    /// Writes the accounts of clients. Returns how many were left out.
+    pub fn write_metrics(&self, now: Instant, page: &mut Page) -> usize {
+        let table = self.table.lock();
+        let mut accounts = table.accounts.iter().filter(|(key, _)| key.0 != QuotaKind::Connection);
+        // A named quota and a default one may have accounts of the same names.
+        let mut shown = BTreeMap::<_, (f64, Duration)>::new();
+        for ((kind, holder), usage) in accounts.by_ref().take(MAX_QUOTA_ACCOUNTS_SHOWN) {
+            let Some(names) = holder.names() else { continue };
+            let (used, throttled) = usage.lock().measure(now);
+            let sums = shown.entry((*kind, names)).or_default();
+            *sums = (sums.0 + used, sums.1 + throttled);
+        }
+        let left_out = accounts.count();
+        drop(table);
+        for ((kind, [user, client_id]), (used, throttled)) in shown {
+            let labels: &[&dyn std::fmt::Display] = &[&kind.name(), &user, &client_id];
+            page.add("quota_usage", labels, used);
+            if kind != QuotaKind::Mutation {
+                page.add("quota_throttled_seconds", labels, throttled.as_secs_f64());
+            }
+        }
+        left_out
     }
 
     /// Finds or creates an account. Once in a window, drops idle accounts that no connection has.

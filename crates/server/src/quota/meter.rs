@@ -134,6 +134,15 @@ impl ClientMeter {
         let Some(throttle) = throttle.filter(|throttle| !throttle.is_zero()) else { return 0 };
         self.caller.mute_until(now + throttle);
         self.metrics.client_throttled(kind.name(), throttle);
+        let quota = match kind {
+            QuotaKind::Produce => &self.produce,
+            QuotaKind::Fetch => &self.fetch,
+            QuotaKind::Request => &self.request,
+            QuotaKind::Mutation | QuotaKind::Connection => &None,
+        };
+        if let Some(quota) = quota {
+            quota.rate.lock().throttled += throttle;
+        }
         millis(throttle)
     }
 }

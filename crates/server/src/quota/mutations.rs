@@ -3,6 +3,7 @@
 //! A client may overdraw its bucket with one topic. Further topics wait until the debt is repaid.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use millrace_host::Mutex;
 use tokio::time::Instant;
@@ -60,5 +61,10 @@ impl Usage for TokenBucket {
     fn is_idle(&mut self, now: Instant) -> bool {
         self.refill(now);
         self.spent == 0.0
+    }
+
+    fn measure(&mut self, now: Instant) -> (f64, Duration) {
+        self.refill(now);
+        (self.spent, Duration::ZERO)
     }
 }

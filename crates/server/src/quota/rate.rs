@@ -44,23 +44,33 @@ pub(super) trait Usage {
 
     /// Whether past usage no longer counts, so that a new value would behave the same.
     fn is_idle(&mut self, now: Instant) -> bool;
+
+    /// For metrics: the recent usage in the quota's unit, and the sum of all throttle times.
+    fn measure(&mut self, now: Instant) -> (f64, Duration);
 }
 
 /// Amounts, summed by sample.
 pub(super) struct Rate {
     pub window: Window,
+    /// The sum of the throttle times of its clients.
+    pub throttled: Duration,
     /// The start and the sum of each sample, the oldest first.
     samples: VecDeque<(Instant, f64)>,
 }
 
 impl Usage for Rate {
     fn new(window: Window, _: Instant) -> Rate {
-        Rate { window, samples: VecDeque::new() }
+        Rate { window, throttled: Duration::ZERO, samples: VecDeque::new() }
     }
 
     fn is_idle(&mut self, now: Instant) -> bool {
         self.expire(now);
         self.samples.is_empty()
+    }
+
+    fn measure(&mut self, now: Instant) -> (f64, Duration) {
+        let (total, span) = self.total_and_span(now);
+        (total / span, self.throttled)
     }
 }
 
@@ -76,13 +86,19 @@ impl Rate {
 
     /// The pause that brings the rate down to `limit` a second, if `amount` were recorded now.
     pub fn throttle_with(&mut self, amount: f64, limit: f64, now: Instant) -> Duration {
+        let (total, span) = self.total_and_span(now);
+        // The same as (rate - limit) / limit * span.
+        throttle_of((amount + total) / limit - span)
+    }
+
+    /// The sum of the samples, and the seconds that it is spread over.
+    fn total_and_span(&mut self, now: Instant) -> (f64, f64) {
         self.expire(now);
-        let total = amount + self.samples.iter().map(|(_, sum)| sum).sum::<f64>();
+        let total = self.samples.iter().map(|(_, sum)| sum).sum::<f64>();
         let elapsed = self.samples.front().map_or(0.0, |(start, _)| (now - *start).as_secs_f64());
         let begun_sample = elapsed % self.window.sample.as_secs_f64();
         let span = elapsed.max(self.window.shortest_span().as_secs_f64() + begun_sample);
-        // The same as (rate - limit) / limit * span.
-        throttle_of(total / limit - span)
+        (total, span)
     }
 
     fn expire(&mut self, now: Instant) {

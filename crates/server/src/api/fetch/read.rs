@@ -26,9 +26,16 @@ use crate::api::{Context, known_epoch};
 use crate::connection::memory::MemoryReservation;
 use crate::connection::records::ResponseRecords;
 
-/// The result of a fetch: the partitions, and the records of those that have some, in the
-/// same order.
-pub type FetchedPartitions = (Vec<(FetchPartition, PartitionData)>, Vec<ResponseRecords>);
+/// The result of a fetch.
+#[derive(Default)]
+pub struct Fetched {
+    /// The partitions; none if the client is above its quota.
+    pub results: Vec<(FetchPartition, PartitionData)>,
+    /// The records of those that have some, in the same order.
+    pub records: Vec<ResponseRecords>,
+    /// How long the client must wait.
+    pub throttle_time_ms: i32,
+}
 
 /// A requested partition.
 struct FetchTarget {
@@ -65,7 +72,7 @@ pub async fn read_when_ready(
     params: &FetchParams,
     requested: Vec<FetchPartition>,
     deadline: Instant,
-) -> FetchedPartitions {
+) -> Fetched {
     let image = context.node.image();
     let look_up = |requested| FetchTarget::look_up(context, &image, params, requested);
     let mut targets: Vec<FetchTarget> = requested.into_iter().map(look_up).collect();
@@ -83,8 +90,11 @@ pub async fn read_when_ready(
         let is_late = context.node.host.clock.now() >= deadline;
         let must_answer = !can_wait || is_late || reads.iter().any(|read| read.must_answer);
         if must_answer || bytes >= min_bytes {
+            if is_late && params.max_wait_ms > 0 && bytes < min_bytes {
+                context.node.metrics.fetch_expired();
+            }
             if seen_before == 0 {
-                return answer(targets, reads);
+                return answer(context, targets, reads);
             }
             targets.iter_mut().for_each(FetchTarget::rewind);
             (seen_before, min_bytes) = (0, 0);
@@ -105,10 +115,19 @@ pub async fn read_when_ready(
     }
 }
 
-fn answer(targets: Vec<FetchTarget>, reads: Vec<PartitionRead>) -> FetchedPartitions {
+fn answer(context: &Context, targets: Vec<FetchTarget>, reads: Vec<PartitionRead>) -> Fetched {
+    let bytes = reads.iter().map(|read| read.bytes).sum();
+    let throttle_time_ms = context.meter.fetched(bytes);
+    if throttle_time_ms > 0 {
+        return Fetched { throttle_time_ms, ..Fetched::default() };
+    }
+    context.node.metrics.batches_fetched(reads.len(), bytes);
     let mut records = Vec::new();
     let partitions = targets.into_iter().zip(reads).map(|(target, read)| {
         let PartitionRead { mut data, parts, bytes, reservation, .. } = read;
+        if let (Ok(replica), 1..) = (&target.replica, bytes) {
+            replica.traffic().fetched(bytes as u64);
+        }
         data.records = Some(match target.replica {
             Ok(replica) if bytes >= MIN_SEGMENT_BYTES => {
                 records.push(ResponseRecords::new(replica.log().clone(), parts, reservation));
@@ -118,7 +137,7 @@ fn answer(targets: Vec<FetchTarget>, reads: Vec<PartitionRead>) -> FetchedPartit
         });
         (target.requested, data)
     });
-    (partitions.collect(), records)
+    Fetched { results: partitions.collect(), records, throttle_time_ms }
 }
 
 impl FetchTarget {

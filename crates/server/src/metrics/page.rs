@@ -1,0 +1,133 @@
+//! A page in the OpenMetrics text format. `catalog.tsv` has the type, labels and meaning of each metric.
+
+use std::collections::BTreeMap;
+use std::fmt::{Display, Write};
+use std::sync::LazyLock;
+
+use millrace_host::Histogram;
+
+/// The values of a sample's labels, in the order of the catalog.
+type Labels<'a> = &'a [&'a dyn Display];
+
+/// A row of the catalog.
+struct Metric {
+    place: usize,
+    kind: &'static str,
+    labels: Vec<&'static str>,
+    meaning: &'static str,
+}
+
+static CATALOG: LazyLock<BTreeMap<&str, Metric>> = LazyLock::new(|| {
+    let rows = include_str!("catalog.tsv").lines().skip(1).enumerate().map(|(place, row)| {
+        let columns = Vec::from_iter(row.split('\t')).try_into();
+        let [name, kind, labels, meaning]: [&str; 4] = columns.expect("a row has four columns");
+        (name, Metric { place, kind, labels: labels.split_terminator(',').collect(), meaning })
+    });
+    rows.collect()
+});
+
+/// Takes samples in any order, and writes them in the order of the catalog. Names are given without
+/// `millrace_` and `_total`; a name that the catalog lacks is a bug and panics.
+#[derive(Default)]
+pub(crate) struct Page(BTreeMap<usize, String>);
+
+impl Page {
+    /// The value of a metric without labels.
+    pub fn set(&mut self, name: &str, value: impl Display) {
+        self.write(name, "", &[], None, &value);
+    }
+
+    /// One sample of a gauge or counter.
+    pub fn add(&mut self, name: &str, labels: Labels<'_>, value: impl Display) {
+        self.write(name, "", labels, None, &value);
+    }
+
+    /// The samples of a histogram, in seconds.
+    pub fn histogram(&mut self, name: &str, labels: Labels<'_>, histogram: &Histogram) {
+        let mut count = 0;
+        for (bound, up_to_bound) in histogram.cumulative() {
+            // One division, so that the bound is printed with few digits.
+            let seconds = bound.map(|bound| (bound.as_micros() as f64 / 1e6).to_string());
+            count = up_to_bound;
+            self.write(name, "_bucket", labels, seconds.as_deref().or(Some("+Inf")), &count);
+        }
+        self.write(name, "_sum", labels, None, &histogram.sum().as_secs_f64());
+        self.write(name, "_count", labels, None, &count);
+    }
+
+    /// The text.
+    pub fn finish(self) -> String {
+        String::from_iter(self.0.into_values()) + "# EOF\n"
+    }
+
+    fn write(
+        &mut self,
+        name: &str,
+        suffix: &str,
+        values: Labels<'_>,
+        bound: Option<&str>,
+        value: &dyn Display,
+    ) {
+        let Metric { place, kind, labels, meaning } = &CATALOG[name];
+        debug_assert_eq!(labels.len(), values.len(), "labels of {name}");
+        let text = self.0.entry(*place).or_insert_with(|| {
+            format!("# HELP millrace_{name} {meaning}.\n# TYPE millrace_{name} {kind}\n")
+        });
+        text.extend(["millrace_", name, if *kind == "counter" { "_total" } else { suffix }]);
+        let bound = bound.as_ref().map(|bound| ("le", bound as &dyn Display));
+        let labels = labels.iter().copied().zip(values.iter().copied());
+        let mut separator = "{";
+        // Writing to a string cannot fail.
+        for (label, value) in bound.into_iter().chain(labels) {
+            text.extend([std::mem::replace(&mut separator, ","), label, "=\""]);
+            let _ = write!(Escaped(text), "{value}");
+            text.push('"');
+        }
+        let _ = writeln!(text, "{} {value}", if separator == "," { "}" } else { "" });
+    }
+}
+
+/// Clients choose the names of groups, and one malformed line makes Prometheus discard the page.
+struct Escaped<'a>(&'a mut String);
+
+impl Write for Escaped<'_> {
+    fn write_str(&mut self, text: &str) -> std::fmt::Result {
+        for character in text.chars() {
+            match character {
+                '\\' | '"' => self.0.extend(['\\', character]),
+                '\n' => self.0.push_str("\\n"),
+                // As Unicode's pictures of them, so that different names stay different.
+                '\0'..' ' => self.0.extend(char::from_u32(0x2400 + u32::from(character))),
+                _ => self.0.push(character),
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn buckets_are_cumulative_and_labels_are_escaped() {
+        let (mut page, histogram) = (Page::default(), Histogram::default());
+        for micros in [100, 400, 59_999_500] {
+            histogram.observe(Duration::from_micros(micros));
+        }
+        page.histogram("log_sync_seconds", &[&"a\"\\\n\0"], &histogram);
+        let text = page.finish().replace(r#"directory="a\"\\\n␀""#, "D");
+        for line in [
+            "bucket{le=\"0.0001\",D} 1",
+            "bucket{le=\"0.0004\",D} 2",
+            "bucket{le=\"26.2144\",D} 2",
+            "bucket{le=\"+Inf\",D} 3",
+            "sum{D} 60",
+            "count{D} 3",
+        ] {
+            assert!(text.contains(&format!("\nmillrace_log_sync_seconds_{line}\n")), "{text}");
+        }
+    }
+}
