@@ -56,6 +56,7 @@ pub use quotas::{QuotaChange, alter_quotas};
 pub use reassign::{Reassignment, reassign};
 pub use register_broker::{Registration, register_broker};
 pub use register_controller::register_controller;
+pub use releases::begin_voter_change;
 pub use scram_users::{ScramChange, alter_scram_users};
 pub use security_limits::check_change_count;
 pub use tokens::{create_token, remove_expired_tokens, set_token_expiry};

@@ -10,6 +10,8 @@ pub mod names {
     pub const ELIGIBLE_LEADER_REPLICAS: &str = "eligible.leader.replicas.version";
     /// Consumer groups (KIP-848).
     pub const GROUP: &str = "group.version";
+    /// Voters are added and removed while the cluster runs (KIP-853).
+    pub const KRAFT: &str = "kraft.version";
     /// Transactions (KIP-890).
     pub const TRANSACTION: &str = "transaction.version";
     /// Share groups (KIP-932).
@@ -34,6 +36,7 @@ pub struct FeatureRange {
 pub const SUPPORTED_FEATURES: &[(&str, i16, i16)] = &[
     (names::ELIGIBLE_LEADER_REPLICAS, 0, 1),
     (names::GROUP, 0, 1),
+    (names::KRAFT, 0, 1),
     (names::METADATA_VERSION, release::FIRST, release::LATEST),
     (names::SHARE, 0, 0),
     (names::STREAMS, 0, 0),
@@ -49,6 +52,9 @@ pub(crate) const SECURITY_RECORDS: i16 = 1;
 
 /// The level of [`RECORDS_FEATURE`] with address ranges in ACLs and unregistered controllers.
 pub(crate) const KAFKA_4_4_RECORDS: i16 = 2;
+
+/// The level of [`RECORDS_FEATURE`] at which the voters may differ from those of the first start.
+pub(crate) const VOTER_CHANGES: i16 = 3;
 
 /// `metadata.version` 4.3-IV0, the highest of the releases without [`KAFKA_4_4_RECORDS`].
 pub(crate) const LEVEL_OF_KAFKA_4_3: i16 = 30;
@@ -67,7 +73,7 @@ pub(crate) fn supports(ranges: &[FeatureRange], name: &str, level: i16) -> bool 
 impl FeatureRange {
     /// What this build can run, as a registration carries it.
     pub fn supported() -> Vec<FeatureRange> {
-        let rows = SUPPORTED_FEATURES.iter().chain(&[(RECORDS_FEATURE, 0, KAFKA_4_4_RECORDS)]);
+        let rows = SUPPORTED_FEATURES.iter().chain(&[(RECORDS_FEATURE, 0, VOTER_CHANGES)]);
         let ranges = rows.map(|&(name, min, max)| FeatureRange { name: name.to_owned(), min, max });
         let mut ranges = Vec::from_iter(ranges);
         ranges.sort();

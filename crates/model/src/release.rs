@@ -1,4 +1,5 @@
-//! The levels of `metadata.version`, and their names (Kafka class `MetadataVersion`).
+//! The levels of `metadata.version`, their names and what depends on them
+//! (Kafka classes `MetadataVersion`, `Feature`).
 
 /// The names of all levels from [`FIRST`] on.
 pub const NAMES: &[&str] = &[
@@ -25,4 +26,23 @@ pub fn level_of(release: &str) -> Option<i16> {
     let is_meant =
         |name: &&str| *name == release || !release.contains('-') && name.starts_with(&family);
     Some(FIRST + i16::try_from(NAMES.iter().rposition(is_meant)?).ok()?)
+}
+
+/// The least `metadata.version` that a level of another feature requires (KIP-1022).
+pub fn required_by(feature: &str, level: i16) -> Option<i16> {
+    (feature == "eligible.leader.replicas.version" && level >= 1).then_some(23)
+}
+
+/// Checks that a feature can have `level` beside this `metadata.version`.
+///
+/// # Errors
+/// The reason, in Kafka's words.
+pub fn check_dependency(feature: &str, level: i16, metadata_level: i16) -> Result<(), String> {
+    match required_by(feature, level) {
+        Some(least) if metadata_level < least => Err(format!(
+            "{feature} could not be set to {level} because it depends on metadata.version level \
+             {least}"
+        )),
+        _ => Ok(()),
+    }
 }

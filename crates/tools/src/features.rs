@@ -5,6 +5,7 @@ pub mod releases;
 use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand};
+use millrace_client::ClusterClient;
 use millrace_client::admin::features::{Feature, UpgradeType};
 use millrace_model::{BrokerId, release};
 use serde_json::json;
@@ -192,7 +193,7 @@ async fn describe(args: &FeaturesArgs, node: Option<i32>) -> Result<(), Failure>
 async fn update(
     args: &FeaturesArgs,
     verb: &str,
-    levels: Levels,
+    mut levels: Levels,
     direction: UpgradeType,
     dry_run: bool,
 ) -> Result<(), Failure> {
@@ -204,6 +205,11 @@ async fn update(
          provided maxVersionLevel:0 is < 1.",
     )?;
     let cluster = args.bootstrap.cluster("features")?;
+    if let Verb::Upgrade { targets, .. } | Verb::Downgrade { targets, .. } = &args.verb
+        && targets.release_version.is_some()
+    {
+        leave_out_absent(&cluster, &mut levels, args.output).await?;
+    }
     let outcome = cluster.update_features(&levels, direction, dry_run).await;
     let (success, refusal) = if dry_run { ("can be", "Can not") } else { ("was", "Could not") };
     let (mut failed, mut results) = (0, Vec::new());
@@ -221,4 +227,20 @@ async fn update(
     }
     args.output.json(&results.into());
     refuse_if(failed > 0, format!("{failed} out of {} operation(s) failed.", levels.len()))
+}
+
+/// A release of Kafka names features that Millrace announces only at level 0. They would make the
+/// whole update fail.
+async fn leave_out_absent(
+    cluster: &ClusterClient,
+    levels: &mut Levels,
+    output: Output,
+) -> Result<(), Failure> {
+    for Feature { name, max, .. } in cluster.describe_features(None).await.map_err(thrown)? {
+        if max == 0 && levels.get(&name).is_some_and(|level| *level > 0) {
+            levels.remove(&name);
+            output.note(format!("{name} stays at 0, because the cluster lacks this feature."));
+        }
+    }
+    Ok(())
 }

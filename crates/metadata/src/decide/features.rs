@@ -1,11 +1,15 @@
 //! Finalized features (KIP-584): what the cluster has agreed to run.
 
-use millrace_model::{BrokerId, ErrorCode};
+use millrace_model::{BrokerId, ErrorCode, release};
 
 use super::{Decision, Refusal, all_or_nothing, refuse};
-use crate::feature::{FeatureRange, RECORDS_FEATURE, names};
+use crate::feature::{FeatureRange, RECORDS_FEATURE, VOTER_CHANGES, names};
 use crate::image::Image;
 use crate::record::Record;
+
+/// The levels of `metadata.version` up to 4.3 that changed Kafka's records. As in Kafka, a downgrade
+/// cannot take one of them back (`MetadataVersion.didMetadataChange`).
+const IRREVERSIBLE_LEVELS: [i16; 8] = [8, 11, 13, 14, 15, 17, 23, 30];
 
 /// The direction of a feature update.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,18 +35,23 @@ pub struct FeatureUpdate {
 
 /// Changes finalized features, all or none; `local` is the controller that decides.
 ///
-/// Refuses with INVALID_UPDATE_VERSION if a node cannot run the version, or if the direction is not
-/// the requested one. `metadata.version` cannot go down: the log may hold records that older builds
-/// do not know.
+/// Refuses with INVALID_UPDATE_VERSION if a node cannot run the version, if the direction is not
+/// the requested one, if the version depends on a higher `metadata.version`, or if the log has
+/// records that need the present version.
 pub fn update_features(
     image: &Image,
     local: BrokerId,
     updates: &[FeatureUpdate],
     validate_only: bool,
 ) -> Decision<Result<(), Refusal>> {
+    let metadata = updates.iter().find(|update| update.name == names::METADATA_VERSION);
+    let metadata_level =
+        metadata.map_or_else(|| image.feature(names::METADATA_VERSION), |update| update.level);
     let decision = all_or_nothing(image, |draft| {
         for update @ FeatureUpdate { name, level, .. } in updates {
-            if let Err(why) = check(image, local, update) {
+            let checked = check(image, local, update)
+                .and_then(|()| release::check_dependency(name, *level, metadata_level));
+            if let Err(why) = checked {
                 let why = format!("Invalid update version {level} for feature {name}. {why}");
                 return refuse(ErrorCode::InvalidUpdateVersion, why);
             }
@@ -70,7 +79,6 @@ fn check(image: &Image, local: BrokerId, update: &FeatureUpdate) -> Result<(), S
     for controller in image.controllers() {
         check_node(format!("Controller {}", controller.id), &controller.features, update)?;
     }
-    let lowers_metadata = update.level < present && update.name == names::METADATA_VERSION;
     let why = match update.kind {
         UpgradeKind::Upgrade if update.level < present => {
             "Can't downgrade the version of this feature without setting the upgrade type to \
@@ -78,16 +86,32 @@ fn check(image: &Image, local: BrokerId, update: &FeatureUpdate) -> Result<(), S
         }
         UpgradeKind::Upgrade => return Ok(()),
         _ if update.level > present => "Can't downgrade to a newer version.",
-        UpgradeKind::UnsafeDowngrade if lowers_metadata => {
+        _ if update.level == present || is_reversible(image, update) => return Ok(()),
+        _ if update.name == names::KRAFT => {
+            "Can't downgrade the version of this feature, because the voters have changed."
+        }
+        UpgradeKind::UnsafeDowngrade => {
             "Unsafe metadata downgrade is not supported in this version."
         }
-        UpgradeKind::SafeDowngrade if lowers_metadata => {
+        UpgradeKind::SafeDowngrade => {
             "Refusing to perform the requested downgrade because it might delete metadata \
              information."
         }
-        _ => return Ok(()),
     };
     Err(why.to_owned())
+}
+
+/// Whether nothing in the log depends on the levels that a downgrade takes back.
+fn is_reversible(image: &Image, update: &FeatureUpdate) -> bool {
+    match update.name.as_str() {
+        names::KRAFT => image.feature(RECORDS_FEATURE) < VOTER_CHANGES,
+        names::METADATA_VERSION => {
+            let taken_back = update.level + 1..=image.feature(&update.name);
+            !image.has_kafka_4_4_records()
+                && !IRREVERSIBLE_LEVELS.iter().any(|level| taken_back.contains(level))
+        }
+        _ => true,
+    }
 }
 
 fn check_node(what: String, ranges: &[FeatureRange], update: &FeatureUpdate) -> Result<(), String> {

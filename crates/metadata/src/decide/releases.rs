@@ -8,14 +8,31 @@ use millrace_model::{BrokerId, ErrorCode};
 
 use super::{Decision, Draft, Refusal, all_or_nothing, refuse};
 use crate::feature::{
-    FeatureRange, KAFKA_4_4_RECORDS, LEVEL_OF_KAFKA_4_3, RECORDS_FEATURE, SECURITY_RECORDS, names,
-    supports,
+    FeatureRange, KAFKA_4_4_RECORDS, LEVEL_OF_KAFKA_4_3, RECORDS_FEATURE, SECURITY_RECORDS,
+    VOTER_CHANGES, names, supports,
 };
 use crate::image::Image;
 use crate::record::{Record, SecurityRecord};
 
 /// The first transactional producer creates this topic.
 const TRANSACTION_STATE_TOPIC: &str = "__transaction_state";
+
+/// Records that the voters are about to change, which ends the way back to `kraft.version` 0.
+/// `voters` are those after the change.
+///
+/// Refuses with UNSUPPORTED_VERSION at `kraft.version` 0, or if a broker or one of `voters` could
+/// not follow the cluster's first change.
+pub fn begin_voter_change(image: &Image, voters: &[BrokerId]) -> Decision<Result<(), Refusal>> {
+    if_all_can_read(image, voters, |draft| {
+        if image.feature(names::KRAFT) == 0 {
+            let why = "The voters cannot change at kraft.version 0; upgrade all nodes, then run: \
+                       kafka-features.sh upgrade --feature kraft.version=1";
+            return refuse(ErrorCode::UnsupportedVersion, why);
+        }
+        draft.announce_records(VOTER_CHANGES);
+        Ok(())
+    })
+}
 
 /// Runs the steps of a decision that may write the cluster's first record of a newer type.
 ///
@@ -57,7 +74,8 @@ fn check_readers(image: &Image, voters: &[BrokerId], level: i16) -> Result<(), R
 fn records_of(level: i16) -> &'static str {
     match level {
         SECURITY_RECORDS => "ACLs, SCRAM users, delegation tokens and quotas",
-        _ => "address ranges in ACLs and removals of controllers",
+        KAFKA_4_4_RECORDS => "address ranges in ACLs and removals of controllers",
+        _ => "changes of the voters",
     }
 }
 
@@ -89,8 +107,8 @@ impl Draft {
 
     /// Checks the release of a node that registers with `features`.
     ///
-    /// The first controller finalizes `transaction.version` and `metadata.version` before it knows
-    /// the other nodes. While no record depends on a level, it gives way to a node that lacks it.
+    /// The first controller finalizes features before it knows the other nodes. While no record
+    /// depends on a level, it gives way to a node that lacks it.
     pub(super) fn admit_release(&mut self, features: &[FeatureRange]) -> Result<(), Refusal> {
         let can_run = |name| supports(features, name, self.image.feature(name));
         let records = self.image.feature(RECORDS_FEATURE);
@@ -106,9 +124,13 @@ impl Draft {
             && self.image.feature(names::METADATA_VERSION) > LEVEL_OF_KAFKA_4_3
             && !can_run(names::METADATA_VERSION)
             && supports(features, names::METADATA_VERSION, LEVEL_OF_KAFKA_4_3);
+        let lowers_kraft = !can_run(names::KRAFT);
         if !can_run(names::TRANSACTION) && self.image.topic_named(TRANSACTION_STATE_TOPIC).is_none()
         {
             self.push(Record::FeatureLevel { name: names::TRANSACTION.into(), level: 0 });
+        }
+        if lowers_kraft {
+            self.push(Record::FeatureLevel { name: names::KRAFT.into(), level: 0 });
         }
         if lowers_metadata {
             let name = names::METADATA_VERSION.into();

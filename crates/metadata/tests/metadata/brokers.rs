@@ -296,7 +296,8 @@ fn features_change_as_far_as_all_nodes_can() {
     check(name, 30, up, "");
     check(name, 34, up, "Local controller 9 only supports versions 7-33");
     check(name, 28, up, "Can't downgrade the version of this feature without");
-    check(name, 28, down, "Refusing to perform the requested downgrade");
+    check(name, 23, down, "");
+    check(name, 22, down, "Refusing to perform the requested downgrade");
     check(name, 30, down, "Can't downgrade to a newer version.");
     check("eligible.leader.replicas.version", 1, up, "");
     check("share.version", 1, up, "Local controller 9 does not support this feature.");

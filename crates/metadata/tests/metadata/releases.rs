@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use millrace_metadata::decide::*;
-use millrace_metadata::feature_names::{METADATA_VERSION, TRANSACTION};
+use millrace_metadata::feature_names::{
+    ELIGIBLE_LEADER_REPLICAS, KRAFT, METADATA_VERSION, TRANSACTION,
+};
 use millrace_metadata::*;
 use millrace_model::{ErrorCode, Incarnation};
 
@@ -170,4 +172,64 @@ fn a_controller_is_unregistered_from_its_level_on() {
     assert_eq!(unregister(image, 9, 1), Err(ErrorCode::InvalidRequest));
     assert_eq!(unregister(image, 9, 9), Ok(()));
     assert_eq!(unregister(image, 9, 9), Err(ErrorCode::ControllerIdNotRegistered));
+}
+
+/// Raises or lowers features, and returns the message of a refusal.
+fn finalize(image: &mut Image, levels: &[(&str, i16)]) -> Result<(), String> {
+    let updates = Vec::from_iter(levels.iter().map(|&(name, level)| {
+        let lowers = level < image.feature(name);
+        let kind = if lowers { UpgradeKind::SafeDowngrade } else { UpgradeKind::Upgrade };
+        FeatureUpdate { name: name.into(), level, kind }
+    }));
+    commit(image, |image| update_features(image, b(9), &updates, false))
+        .map_err(|why| why.to_string())
+}
+
+fn change_voters(image: &mut Image, voter: i32) -> Result<(), ErrorCode> {
+    commit(image, |image| begin_voter_change(image, &[b(voter)])).map_err(|why| why.code)
+}
+
+fn before_voter_changes() -> Vec<FeatureRange> {
+    let ranges = [(METADATA_VERSION, 7, 33), ("millrace.records.version", 0, 2)];
+    ranges.map(|(name, min, max)| FeatureRange { name: name.into(), min, max }).into()
+}
+
+#[test]
+fn voters_change_after_finalization_and_their_first_change_ends_the_way_back() {
+    for join in [join_broker, join_voter] {
+        let image = &mut at_level(33);
+        finalize(image, &[(KRAFT, 1)]).unwrap();
+        finalize(image, &[(KRAFT, 0)]).unwrap();
+        assert_eq!(change_voters(image, 9), Err(ErrorCode::UnsupportedVersion));
+
+        finalize(image, &[(KRAFT, 1)]).unwrap();
+        join(image, before_voter_changes()).unwrap();
+        assert_eq!((image.feature(KRAFT), image.feature(METADATA_VERSION)), (0, 33));
+        assert!(finalize(image, &[(KRAFT, 1)]).unwrap_err().contains("does not support"));
+
+        join(image, FeatureRange::supported()).unwrap();
+        finalize(image, &[(KRAFT, 1)]).unwrap();
+        assert_eq!(change_voters(image, 8), Err(ErrorCode::UnsupportedVersion));
+        change_voters(image, 9).unwrap();
+        assert!(finalize(image, &[(KRAFT, 0)]).unwrap_err().contains("the voters have changed"));
+        assert_eq!(join(image, before_voter_changes()), Err(ErrorCode::UnsupportedVersion));
+    }
+}
+
+#[test]
+fn the_metadata_version_goes_back_until_it_is_used() {
+    let image = &mut at_level(33);
+    assert!(finalize(image, &[(METADATA_VERSION, 29)]).is_err());
+    finalize(image, &[(METADATA_VERSION, 30)]).unwrap();
+    finalize(image, &[(METADATA_VERSION, 33)]).unwrap();
+    allow_host(image, 9, "10.0.0.0/8").unwrap();
+    assert!(finalize(image, &[(METADATA_VERSION, 30)]).unwrap_err().contains("might delete"));
+}
+
+#[test]
+fn a_feature_needs_its_metadata_version_at_the_latest_in_the_same_update() {
+    let image = &mut at_level(22);
+    let why = finalize(image, &[(ELIGIBLE_LEADER_REPLICAS, 1)]).unwrap_err();
+    assert!(why.contains("depends on metadata.version level 23"), "{why}");
+    finalize(image, &[(ELIGIBLE_LEADER_REPLICAS, 1), (METADATA_VERSION, 23)]).unwrap();
 }

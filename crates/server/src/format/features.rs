@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use millrace_metadata::feature_names::KRAFT;
 use millrace_metadata::{SUPPORTED_FEATURES, feature_names};
 use millrace_model::release;
 
@@ -16,8 +17,6 @@ const LEVEL_WITH_CONSUMER_GROUPS: i16 = 22;
 
 /// From this level on (4.0-IV2) a new cluster has `transaction.version` 2 (KIP-890).
 const LEVEL_WITH_TRANSACTIONS_V2: i16 = 24;
-
-const KRAFT: &str = "kraft.version";
 
 /// The name of a metadata version.
 pub(super) fn release_name(level: i16) -> &'static str {
@@ -57,23 +56,24 @@ pub(super) fn finalized(
     config: &Config,
 ) -> Result<Vec<(String, i16)>, ConfigError> {
     let wanted = options.features.iter().map(|text| parse(text)).collect::<Result<Vec<_>, _>>()?;
-    let mut levels = BTreeMap::from_iter(defaults(metadata_level(options, &wanted)?));
+    let metadata_level = metadata_level(options, &wanted)?;
+    let mut levels = BTreeMap::from_iter(defaults(metadata_level));
+    levels.insert(KRAFT.to_owned(), i16::from(config.quorum_voters.is_empty()));
     for (name, level) in wanted {
         if name == KRAFT {
             check_kraft_version(level, config)?;
             continue;
         }
         let Some(row) = SUPPORTED_FEATURES.iter().find(|row| row.0 == name) else {
-            let mut names =
-                Vec::from_iter(SUPPORTED_FEATURES.iter().map(|row| row.0).chain([KRAFT]));
+            let mut names = Vec::from_iter(SUPPORTED_FEATURES.iter().map(|row| row.0));
             names.retain(|name| *name != feature_names::METADATA_VERSION);
-            names.sort_unstable();
             let names = names.join(", ");
             return refuse(format!("Unsupported feature: {name}. Supported features are: {names}"));
         };
         if !(row.1..=row.2).contains(&level) {
             return refuse(format!("No feature:{name} with feature level {level}"));
         }
+        release::check_dependency(&name, level, metadata_level).map_err(ConfigError)?;
         levels.insert(name, level);
     }
     Ok(levels.into_iter().filter(|(_, level)| *level > 0).collect())
@@ -92,7 +92,7 @@ pub(super) fn defaults(metadata_level: i16) -> Vec<(String, i16)> {
     ]
 }
 
-/// Our quorum can always change its members; the level only has to fit how it is configured.
+/// A new cluster has level 0 with `controller.quorum.voters`, and level 1 without.
 fn check_kraft_version(level: i16, config: &Config) -> Result<(), ConfigError> {
     let dynamic = config.quorum_voters.is_empty();
     match level {
@@ -120,6 +120,8 @@ fn parse(text: &str) -> Result<(String, i16), ConfigError> {
 /// The first line that Kafka's tool prints. `levels` are sorted by name.
 pub(super) fn describe(levels: &[(String, i16)], metadata_level: i16) -> String {
     let mut levels = levels.to_vec();
+    // Kafka keeps this level outside the metadata records.
+    levels.retain(|(name, _)| name != KRAFT);
     levels.sort_by_key(|(name, _)| name != feature_names::METADATA_VERSION);
     let records = levels.iter().map(|(name, level)| {
         let record = format!("FeatureLevelRecord(name='{name}', featureLevel={level})");

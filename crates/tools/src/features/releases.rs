@@ -19,9 +19,6 @@ const FEATURES: [(&str, &[i16]); 6] = [
     ("streams.version", &[29]),
 ];
 
-/// A feature, its level, and the least `metadata.version` that this level requires.
-const DEPENDENCIES: [(&str, i16, i16); 1] = [("eligible.leader.replicas.version", 1, 23)];
-
 /// Prints the levels of a release, by default of the latest.
 pub fn version_mapping(release: Option<&str>, output: Output) -> Result<(), Failure> {
     let release = release.or_else(|| release::NAMES.last().copied()).unwrap_or_default();
@@ -66,8 +63,7 @@ fn print_dependencies<'a>(
     for parsed in levels {
         let (name, level) = parsed?;
         let subject = known_level(name, level)?;
-        let required = DEPENDENCIES.iter().find(|row| (row.0, row.1) == (name, level));
-        let required = required.map(|(_, _, least)| (METADATA_VERSION, *least));
+        let required = release::required_by(name, level).map(|least| (METADATA_VERSION, least));
         output.line(match required {
             Some((other, least)) => {
                 format!("{subject} requires:\n    {}", known_level(other, least)?)
