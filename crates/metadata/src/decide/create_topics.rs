@@ -188,6 +188,7 @@ impl Draft {
 
     /// Checks that at least one of the replicas is on an active broker.
     pub(super) fn check_active(&self, index: i32, replicas: &[BrokerId]) -> Result<(), Refusal> {
+        super::place::check_uncordoned(&self.image, replicas)?;
         if replicas.iter().any(|replica| self.image.is_active(*replica)) {
             return Ok(());
         }
