@@ -58,7 +58,7 @@ impl Rights {
     pub fn new(acls: &Arc<Acls>, principal: &Principal, address: IpAddr) -> Rights {
         let principals = [principal.as_str(), WILDCARD_PRINCIPAL];
         let selected = principals.map(|principal| acls.by_principal.get(principal).cloned());
-        Rights { acls: acls.clone(), selected, address: address.to_canonical() }
+        Rights { acls: acls.clone(), selected, address }
     }
 
     /// Whether these rights were selected from `acls`, so that their verdicts still hold.
@@ -99,7 +99,7 @@ impl Rights {
         }
         let rules = self.selected.iter().flatten().flat_map(|rules| rules.of_kind(kind)).flatten();
         let allowing = rules.filter(|acl| {
-            acl.permission == Permission::Allow && names(acl, operation) && self.is_at(&acl.host)
+            acl.permission == Permission::Allow && names(acl, operation) && acl.is_at(self.address)
         });
         let mut verdict = Verdict::NoMatch;
         for allow in allowing {
@@ -116,14 +116,18 @@ impl Rights {
     fn covering(&self, kind: ResourceKind, name: &str) -> impl Iterator<Item = &Arc<Acl>> {
         let lists =
             self.selected.iter().flatten().flat_map(move |rules| rules.covering(kind, name));
-        lists.flatten().filter(|acl| self.is_at(&acl.host))
+        lists.flatten().filter(|acl| acl.is_at(self.address))
     }
+}
 
-    /// Compares addresses and not texts, so that `::1` means the same as Java's `0:0:0:0:0:0:0:1`.
-    fn is_at(&self, host: &str) -> bool {
+impl Acl {
+    /// Whether the rule holds for a client at this address. Compares addresses and not texts, so
+    /// that `::1` means the same as Java's `0:0:0:0:0:0:0:1`.
+    pub fn is_at(&self, address: IpAddr) -> bool {
+        let (host, address): (&str, _) = (&self.host, address.to_canonical());
         host == WILDCARD
-            || host.parse().is_ok_and(|ip: IpAddr| ip.to_canonical() == self.address)
-            || AddressRange::parse(host).is_ok_and(|range| range.contains(self.address))
+            || host.parse().is_ok_and(|ip: IpAddr| ip.to_canonical() == address)
+            || AddressRange::parse(host).is_ok_and(|range| range.contains(address))
     }
 }
 
