@@ -1,64 +1,195 @@
 //! A cluster of an older version is upgraded one broker at a time, under load from stock clients.
 //! `tests/upgrade` builds the older version and runs this; `MILLRACE_OLD_BIN` names its binary.
 //!
-//! Until the last broker runs the new version, each broker can go back to the older one. So one of
-//! them does, after the new version has written to its disk.
+//! Until a new feature is used, each broker can go back to the older version. So all of them do,
+//! after the new version has written to their disks and its features were finalized once.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::process::Command;
 use std::time::Duration;
 
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{ApiKey, ApiVersionsRequest, FindCoordinatorRequest};
 use millrace_testkit::admin::{Admin, NewTopic, NodeId};
+use millrace_testkit::process::output_within;
 use millrace_testkit::{Cluster, Options, System, wait};
 use millrace_tests::groups::{GroupRun, Protocol};
 use millrace_tests::run::TOPIC;
 use millrace_tests::{Run, Workload};
 
 const MINUTE: Duration = Duration::from_secs(60);
+const FINALIZE: &str = "features upgrade --release-version 4.4";
+
+/// Finalized features above level 0.
+type Levels = BTreeMap<String, i16>;
+
+struct Upgrade {
+    run: Run,
+    group: GroupRun,
+    old: System,
+    new: System,
+    restarts: usize,
+}
 
 #[test]
 fn brokers_upgraded_one_at_a_time_under_load() {
     let old = std::env::var_os("MILLRACE_OLD_BIN").expect("`tests/upgrade` sets MILLRACE_OLD_BIN");
     let old = System::of_binary(PathBuf::from(old));
-    let new = System::from_environment();
     let mut options = Options::three();
     options.system = old.clone();
-    let mut run = Run::start("upgrade", &options, &Workload::default());
+    let run = Run::start("upgrade", &options, &Workload::default());
     let group = GroupRun::of_three(&run.cluster, "shared", Protocol::Consumer);
-    let (leader, controller) = run.leader_and_controller();
-    let mut others = run.cluster.all_but(controller).into_iter();
-    let third = others.find(|id| *id != leader).expect("three brokers");
-    let steps = [
-        // The two versions lead partitions and follow each other in both directions.
-        (leader, &new, "leader-new"),
-        (leader, &old, "leader-old-again"),
-        (leader, &new, "leader-new-again"),
-        // From here on a controller of the new version may be elected by brokers of both.
-        (controller, &new, "controller-new"),
-        (controller, &old, "controller-old-again"),
-        (controller, &new, "controller-new-again"),
-        (third, &new, "all-new"),
-    ];
-    for (broker, system, name) in steps {
-        replace(&mut run, broker, system);
-        group.wait_progress(20);
-        change_metadata(&run.cluster, name);
-        check_transactions(&run.cluster);
-    }
-    group.finish().expect_sound();
-    run.finish().expect_sound().expect_gap_below(Duration::from_secs(2));
+    let mut upgrade = Upgrade { run, group, old, new: System::from_environment(), restarts: 0 };
+    let first_levels = upgrade.levels_at(1);
+    upgrade.mix_versions(&first_levels);
+    upgrade.finalize_and_go_back(&first_levels);
+    upgrade.replace_all(&upgrade.new.clone());
+    upgrade.finalize_and_use();
+    upgrade.group.finish().expect_sound();
+    upgrade.run.finish().expect_sound().expect_gap_below(Duration::from_secs(2));
 }
 
-/// Stops a broker in order and starts it with the other binary.
-fn replace(run: &mut Run, broker: NodeId, system: &System) {
-    run.strike(broker, Cluster::stop);
-    run.wait_progress(MINUTE);
-    run.cluster.node_mut(broker).set_system(system.clone());
-    run.cluster.restart(broker);
-    run.cluster.wait_known();
-    run.cluster.wait_in_sync(TOPIC, MINUTE);
-    run.cluster.wait_in_sync("shared", MINUTE);
+impl Upgrade {
+    /// The versions lead and follow each other in both directions. Nothing new can be used
+    /// meanwhile, and no level rises by itself.
+    fn mix_versions(&mut self, first_levels: &Levels) {
+        let (leader, controller) = self.run.leader_and_controller();
+        let mut others = self.run.cluster.all_but(controller).into_iter();
+        let third = others.find(|id| *id != leader).expect("three brokers");
+        for broker in [leader, controller] {
+            for system in [self.new.clone(), self.old.clone(), self.new.clone()] {
+                self.replace(broker, &system);
+                check_transactions(&self.run.cluster);
+                self.expect_refusal(FINALIZE, "does not support this feature");
+            }
+        }
+        // A new controller refuses because of the last old node.
+        while self.run.cluster.controller() == third {
+            self.replace(third, &self.old.clone());
+        }
+        self.expect_refusal(FINALIZE, &format!("Broker {third} does not support this feature"));
+        self.replace(third, &self.new.clone());
+        self.wait_levels(first_levels);
+        self.expect_refusal("quorum remove-controller --controller-id 1", "kraft.version");
+    }
+
+    fn finalize_and_go_back(&mut self, first_levels: &Levels) {
+        let levels = self
+            .finalize()
+            .into_keys()
+            .map(|name| format!(" --feature {name}={}", first_levels.get(&name).unwrap_or(&0)));
+        self.expect_success(&format!("features downgrade{}", String::from_iter(levels)));
+        self.wait_levels(first_levels);
+        self.replace_all(&self.old.clone());
+    }
+
+    fn finalize_and_use(&mut self) {
+        let levels = self.finalize();
+        check_transactions(&self.run.cluster);
+        let node = self.run.cluster.other_than(self.run.cluster.controller());
+        for (verb, voters) in [("remove", 2), ("add", 3)] {
+            self.expect_success(&format!("quorum {verb}-controller --controller-id {node}"));
+            wait::until("the voters to change", MINUTE, || {
+                let count = self.run.cluster.admin().quorum()?.voters.len();
+                if count == voters { Ok(()) } else { Err(format!("{count} voters")) }
+            });
+        }
+        self.expect_refusal("features disable --feature kraft.version", "the voters have changed");
+
+        self.run.strike(node, Cluster::stop);
+        let outdated = self.run.cluster.node_mut(node);
+        outdated.set_system(self.old.clone());
+        outdated.start();
+        wait::until("the older version to be refused", MINUTE, || {
+            let log = outdated.output();
+            if log.contains("Unable to register because the cluster") { Ok(()) } else { Err(log) }
+        });
+        outdated.kill_if_running();
+        self.start(node, &self.new.clone());
+        self.wait_levels(&levels);
+    }
+
+    fn finalize(&self) -> Levels {
+        self.expect_success(FINALIZE);
+        let newest = [
+            ("eligible.leader.replicas.version", 1),
+            ("group.version", 1),
+            ("kraft.version", 1),
+            ("metadata.version", 33),
+            ("transaction.version", 2),
+        ];
+        let newest = newest.map(|(name, level)| (name.to_owned(), level)).into();
+        self.wait_levels(&newest);
+        newest
+    }
+
+    fn replace_all(&mut self, system: &System) {
+        for broker in self.run.cluster.ids() {
+            self.replace(broker, system);
+        }
+    }
+
+    /// Stops a broker in order and starts it with the binary of `system`.
+    fn replace(&mut self, broker: NodeId, system: &System) {
+        self.run.strike(broker, Cluster::stop);
+        self.run.wait_progress(MINUTE);
+        self.start(broker, system);
+    }
+
+    fn start(&mut self, broker: NodeId, system: &System) {
+        let cluster = &mut self.run.cluster;
+        cluster.node_mut(broker).set_system(system.clone());
+        cluster.restart(broker);
+        cluster.wait_known();
+        cluster.wait_in_sync(TOPIC, MINUTE);
+        cluster.wait_in_sync("shared", MINUTE);
+        self.group.wait_progress(20);
+        self.restarts += 1;
+        change_metadata(cluster, &format!("restart-{}", self.restarts));
+    }
+
+    fn levels_at(&self, broker: NodeId) -> Levels {
+        let request = ApiVersionsRequest::default()
+            .with_client_software_name("upgrade".into())
+            .with_client_software_version("1".into());
+        let broker = Admin::new(vec![self.run.cluster.node(broker).client_port()]);
+        let features = broker.ask(&request, 3).expect("the broker answers").finalized_features;
+        features.iter().map(|key| (key.name.to_string(), key.max_version_level)).collect()
+    }
+
+    fn wait_levels(&self, expected: &Levels) {
+        for broker in self.run.cluster.ids() {
+            wait::until(&format!("the levels {expected:?}"), MINUTE, || {
+                let levels = self.levels_at(broker);
+                if levels == *expected { Ok(()) } else { Err(format!("{levels:?}")) }
+            });
+        }
+    }
+
+    /// Repeats the command, because a controller registers a moment after its start.
+    fn expect_success(&self, line: &str) {
+        wait::until(line, MINUTE, || self.command(line));
+    }
+
+    fn expect_refusal(&self, line: &str, reason: &str) {
+        let printed = self.command(line).expect_err(line);
+        assert!(printed.contains(reason), "{printed}");
+    }
+
+    /// Runs a command of the new version. The error is what it printed.
+    fn command(&self, line: &str) -> Result<(), String> {
+        let System::Millrace { binary } = &self.new else { panic!("the test needs Millrace") };
+        let (verb, rest) = line.split_once(' ').expect("a verb has arguments");
+        let mut command = Command::new(binary);
+        command.args([verb, "--bootstrap-server", &self.run.cluster.bootstrap()]);
+        command.args(rest.split(' '));
+        let output = output_within(command, MINUTE);
+        let printed =
+            String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        eprintln!("$ millrace {line}\n{printed}");
+        if output.status.success() { Ok(()) } else { Err(printed) }
+    }
 }
 
 /// Creates and configures a topic, which every broker must have applied then.
