@@ -28,6 +28,20 @@ pub enum Scope {
     Ip,
 }
 
+impl Scope {
+    /// The word for one such thing, in messages.
+    pub fn noun(self) -> &'static str {
+        match self {
+            Scope::Broker => "broker",
+            Scope::Topic => "topic",
+            Scope::Group => "group",
+            Scope::ClientMetrics => "subscription",
+            Scope::User => "user",
+            Scope::Ip => "address",
+        }
+    }
+}
+
 /// When a property may change (Kafka's `DynamicBrokerConfig` and the scope of the others).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Update {

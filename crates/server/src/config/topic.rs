@@ -38,7 +38,7 @@ pub(crate) fn number<T: FromStr + Default>(
 }
 
 /// Hours and minutes of brokers are milliseconds of topics (`ConfigSynonym`).
-fn in_topics_unit(broker_name: &str, value: &str) -> String {
+pub(super) fn in_topics_unit(broker_name: &str, value: &str) -> String {
     let factor: i64 = match broker_name.rsplit('.').next() {
         Some("hours") => 3_600_000,
         Some("minutes") => 60_000,
