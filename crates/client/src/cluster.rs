@@ -63,6 +63,12 @@ pub struct TopicMetadata {
 }
 
 impl TopicMetadata {
+    /// The partition with this number.
+    pub fn partition(&self, index: i32) -> Option<&PartitionMetadata> {
+        let place = self.partitions.binary_search_by_key(&index, |partition| partition.index);
+        place.ok().map(|place| &self.partitions[place])
+    }
+
     /// Keeps what was known of partitions in later epochs: a broker that is cut off from the cluster still
     /// names old leaders (KIP-320).
     fn keep_newer_epochs(&mut self, before: &TopicMetadata) {
@@ -70,8 +76,7 @@ impl TopicMetadata {
             return;
         }
         for partition in &mut self.partitions {
-            let mut known = before.partitions.iter();
-            let known = known.find(|known| known.index == partition.index);
+            let known = before.partition(partition.index);
             if let Some(known) = known.filter(|known| known.leader_epoch > partition.leader_epoch) {
                 partition.clone_from(known);
             }
@@ -157,6 +162,23 @@ impl ClusterClient {
             waits_for_brokers: AtomicBool::new(false),
         };
         Ok(ClusterClient(Arc::new(state)))
+    }
+
+    /// A client like this one that shares nothing with it. Answers come in the order of the requests,
+    /// so a call that may wait long would delay the others.
+    #[must_use]
+    pub fn with_own_connections(&self) -> ClusterClient {
+        let state = &self.0;
+        ClusterClient(Arc::new(ClusterState {
+            machine: state.machine.clone(),
+            bootstrap: state.bootstrap.clone(),
+            client_id: state.client_id.clone(),
+            security: state.security.clone(),
+            limit: state.limit,
+            cache: Mutex::default(),
+            waits: Waits::new(state.machine.clock.clone()),
+            waits_for_brokers: AtomicBool::new(false),
+        }))
     }
 
     fn cache(&self) -> std::sync::MutexGuard<'_, MetadataCache> {
@@ -326,7 +348,15 @@ impl ClusterClient {
             allow_auto_topic_creation: create,
             ..MetadataRequest::default()
         };
-        let answer = self.call(&request).await?;
+        self.refresh_by(&request).await
+    }
+
+    /// The same with a request of the caller's.
+    pub async fn refresh_by(
+        &self,
+        request: &MetadataRequest,
+    ) -> Result<MetadataResponse, ClientError> {
+        let answer = self.call(request).await?;
         self.update_cache(&answer);
         Ok(answer)
     }
@@ -427,7 +457,7 @@ impl ClusterClient {
         partition: i32,
     ) -> Result<(PartitionMetadata, Connection), ClientError> {
         let topic_metadata = self.topic(topic).await?;
-        let found = topic_metadata.partitions.iter().find(|p| p.index == partition).cloned();
+        let found = topic_metadata.partition(partition).cloned();
         let found = found.ok_or_else(|| ClientError::of(ErrorCode::UnknownTopicOrPartition))?;
         let leader = found.leader.ok_or_else(|| ClientError::of(ErrorCode::LeaderNotAvailable))?;
         let connection = self.broker(leader).await?;

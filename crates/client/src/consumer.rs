@@ -1,6 +1,7 @@
 //! Reads assigned partitions in order, one request at a time to each leader; no leader waits for
 //! another.
 
+mod single_fetch;
 mod visible;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -20,6 +21,7 @@ use crate::cluster::not_in_metadata;
 use crate::offsets::{EARLIEST, LATEST};
 use crate::waits::Retries;
 use crate::{ClientError, ClusterClient, Connection};
+pub use single_fetch::CommittedBatches;
 
 /// Where reading begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,8 +1,10 @@
 //! Offsets of partitions: where they begin and end, and the deletion of records before an offset.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use millrace_model::{ErrorCode, Offset};
+use futures::future::join_all;
+use millrace_model::{BrokerId, ErrorCode, Offset, Timestamp};
 use millrace_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
 };
@@ -10,11 +12,17 @@ use millrace_protocol::messages::list_offsets_request::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
 };
 
-use crate::{ClientError, ClusterClient};
+use crate::{ClientError, ClusterClient, TopicPartition};
 
-/// ListOffsets' names for places that are no timestamps.
-pub(crate) const LATEST: i64 = -1;
-pub(crate) const EARLIEST: i64 = -2;
+/// In place of a timestamp: the end of a log.
+pub const LATEST: i64 = -1;
+/// In place of a timestamp: the start of a log.
+pub const EARLIEST: i64 = -2;
+/// In place of a timestamp: the record with the largest timestamp (KIP-734).
+pub const MAX_TIMESTAMP: i64 = -3;
+
+/// How long a call that can do without a partition waits for its new leader.
+pub(crate) const LEADER_CHANGE_DELAY: Duration = Duration::from_secs(1);
 
 /// How long a broker may not know yet that a topic was created.
 const NEW_TOPIC_DELAY: Duration = Duration::from_secs(1);
@@ -52,6 +60,53 @@ impl ClusterClient {
         }
     }
 
+    /// The same for many partitions, with one request for each leader, and with the timestamps of
+    /// the records. It uses the metadata of the last [`ClusterClient::refresh`]. A partition without
+    /// a leader there, or whose leader gives no offset, is left out.
+    pub async fn list_offsets(
+        &self,
+        partitions: &[TopicPartition],
+        timestamp: i64,
+        read_committed: bool,
+    ) -> BTreeMap<TopicPartition, (Offset, Timestamp)> {
+        let deadline = self.machine().clock.now() + LEADER_CHANGE_DELAY;
+        let (mut found, mut open) = (BTreeMap::new(), BTreeSet::from_iter(partitions));
+        loop {
+            let calls = by_leader(self, &mut open, timestamp).into_iter().map(
+                |(leader, topics)| async move {
+                    let isolation_level = i8::from(read_committed);
+                    let request = ListOffsetsRequest {
+                        replica_id: -1,
+                        isolation_level,
+                        topics,
+                        ..Default::default()
+                    };
+                    self.broker(leader).await?.call(&request, self.request_timeout()).await
+                },
+            );
+            for topic in
+                join_all(calls).await.into_iter().flatten().flat_map(|answer| answer.topics)
+            {
+                for at in topic.partitions {
+                    let key = (topic.name.clone(), at.partition_index);
+                    if ClientError::check(at.error_code, None).is_ok() {
+                        found.insert(key, (Offset(at.offset), Timestamp(at.timestamp)));
+                    }
+                }
+            }
+            open.retain(|key| !found.contains_key(*key));
+            if open.is_empty() || self.machine().clock.now() >= deadline {
+                return found;
+            }
+            self.note_stale_metadata();
+            tokio::time::sleep(LEADER_CHANGE_DELAY / 10).await;
+            let mut topics = Vec::from_iter(open.iter().map(|(topic, _)| topic.as_str()));
+            topics.dedup();
+            // If no broker answers now, the next try fails too.
+            let _ = self.refresh(Some(&topics), false).await;
+        }
+    }
+
     /// Deletes the records of a partition before `offset`, or all committed ones if that is -1. Returns the
     /// log start offset that every live replica has then.
     pub async fn delete_records(
@@ -79,6 +134,35 @@ impl ClusterClient {
             self.refresh_after_error(topic).await;
         }
     }
+}
+
+/// What each leader is asked for. Removes the partitions that have no leader.
+fn by_leader(
+    cluster: &ClusterClient,
+    partitions: &mut BTreeSet<&TopicPartition>,
+    timestamp: i64,
+) -> BTreeMap<BrokerId, Vec<ListOffsetsTopic>> {
+    let mut requests: BTreeMap<BrokerId, Vec<ListOffsetsTopic>> = BTreeMap::new();
+    partitions.retain(|(name, index)| {
+        let topic = cluster.cached_topic(name);
+        let Some(view) = topic.as_ref().and_then(|topic| topic.partition(*index)) else {
+            return false;
+        };
+        let Some(leader) = view.leader else { return false };
+        let asked = ListOffsetsPartition {
+            partition_index: *index,
+            current_leader_epoch: view.leader_epoch.get(),
+            timestamp,
+            ..Default::default()
+        };
+        let topics = requests.entry(leader).or_default();
+        match topics.last_mut() {
+            Some(last) if last.name == *name => last.partitions.push(asked),
+            _ => topics.push(ListOffsetsTopic::new(name.clone(), vec![asked])),
+        }
+        true
+    });
+    requests
 }
 
 async fn list_offset_once(

@@ -39,7 +39,7 @@ pub struct Security {
 
 /// Where each login gets its credential.
 pub enum Sasl {
-    /// From the JAAS entry.
+    /// From the JAAS entry, or from a person.
     Fixed(ClientCredential),
     /// From an identity provider or a file.
     Tokens(TokenSource),
@@ -55,6 +55,11 @@ pub enum Sasl {
 }
 
 impl Security {
+    /// The protocol that has these parts.
+    pub fn new(tls: Option<Tls>, sasl: Option<Arc<Sasl>>) -> Security {
+        Security { tls: tls.map(Arc::new), sasl }
+    }
+
     /// Reads `security.protocol` and the `ssl.*` and `sasl.*` properties that it needs, and opens
     /// their files. Without `sasl.jaas.config`, `KafkaClient` in `jaas_file` counts. Blocks.
     ///

@@ -32,15 +32,19 @@ pub enum ConfigKind {
 }
 
 impl ClusterClient {
-    /// All settings of a resource with their synonyms, in the order of their names.
+    /// All settings of a resource with their synonyms and documentation, by name.
     pub async fn describe_configs(
         &self,
         kind: ConfigKind,
         name: &str,
     ) -> Result<Vec<ConfigEntry>, ClientError> {
         let resources = vec![DescribeConfigsResource::new(kind as i8, name.to_owned(), None)];
-        let request =
-            DescribeConfigsRequest { resources, include_synonyms: true, ..Default::default() };
+        let request = DescribeConfigsRequest {
+            resources,
+            include_synonyms: true,
+            include_documentation: true,
+            ..Default::default()
+        };
         let mut entries = Vec::new();
         for result in self.call_owner(kind, name, &request).await?.results {
             ClientError::check(result.error_code, result.error_message)?;
