@@ -147,7 +147,10 @@ pub(super) async fn offer(node: Arc<Node>, dial: Arc<dyn Dial>, server: PeerServ
 
 async fn offer_to(voter: BrokerId, node: Arc<Node>, dial: Arc<dyn Dial>, server: PeerServer) {
     while !node.lifecycle.closing.is_cancelled() {
-        let place = node.quorum.voters().borrow()[&voter].clone();
+        // A removed voter may be added again.
+        let mut voters = node.quorum.voters();
+        let known = voters.wait_for(|voters| voters.contains_key(&voter));
+        let Ok(place) = known.await.map(|voters| voters[&voter].clone()) else { return };
         let used = async {
             let mut stream = timeout(OPEN_TIMEOUT, open(&node, &*dial, &place)).await??;
             let first = timeout(SPARE_LIFETIME, read_exactly(&mut stream, 1)).await??;
