@@ -1,5 +1,6 @@
 # Three brokers, each also a controller: `docker compose up --build --wait`, then bootstrap with
-# localhost:19092, localhost:19093 or localhost:19094 from this machine.
+# localhost:19092, localhost:19093 or localhost:19094 from this machine. The web console is at
+# http://localhost:18080.
 
 x-broker: &broker
   image: millrace
@@ -40,7 +41,12 @@ services:
       KAFKA_NODE_ID: 1
       KAFKA_LISTENERS: INTERNAL://:9092,CONTROLLER://:9093,HOST://:19092
       KAFKA_ADVERTISED_LISTENERS: INTERNAL://broker-1:9092,HOST://localhost:19092
-    ports: ["127.0.0.1:19092:19092"]
+      # The console has no login here, so its port is published on loopback only. It is a client of
+      # INTERNAL, because the addresses of HOST do not work inside a container.
+      KAFKA_MILLRACE_CONSOLE_LISTENER: http://:18080
+      KAFKA_MILLRACE_CONSOLE_BROKER_LISTENER_NAME: INTERNAL
+      KAFKA_MILLRACE_CONSOLE_ALLOW_CHANGES: "true"
+    ports: ["127.0.0.1:19092:19092", "127.0.0.1:18080:18080"]
     volumes: ["broker-1:/data"]
   broker-2:
     <<: *broker

@@ -11,6 +11,8 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
 use tokio::signal::unix::{SignalKind, signal};
 
+use crate::console;
+
 /// A broker prints this when it serves clients.
 const READY: &str = "Kafka Server started";
 const START_LIMIT: Duration = Duration::from_secs(30);
@@ -18,6 +20,8 @@ const STOP_LIMIT: Duration = Duration::from_secs(20);
 /// From a broker's client port to its controller port and to its HTTP port.
 const CONTROLLER_PORTS_FROM: u16 = 10_000;
 const HTTP_PORTS_FROM: u16 = 20_000;
+const DEFAULT_PORT: u16 = 9092;
+const DEFAULT_CONSOLE_PORT: u16 = 8092;
 
 /// Start a cluster on this machine, for development.
 #[derive(Args, Debug)]
@@ -26,7 +30,7 @@ pub struct DevArgs {
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=9))]
     nodes: u16,
     /// The first broker's port; the others follow
-    #[arg(long, value_name = "PORT", default_value_t = 9092, value_parser = clap::value_parser!(u16).range(1024..=40000))]
+    #[arg(long, value_name = "PORT", default_value_t = DEFAULT_PORT, value_parser = clap::value_parser!(u16).range(1024..=40000))]
     port: u16,
     /// Where the data are [default: ~/.local/share/millrace-dev]
     #[arg(long, value_name = "DIR")]
@@ -34,6 +38,12 @@ pub struct DevArgs {
     /// Begin with empty data
     #[arg(long)]
     fresh: bool,
+    /// The web console's port [default: 8092; a free one if that is taken, or with another --port]
+    #[arg(long, value_name = "PORT")]
+    console_port: Option<u16>,
+    /// Run without the web console
+    #[arg(long, conflicts_with = "console_port")]
+    no_console: bool,
 }
 
 /// Runs the command: until it is interrupted, or every broker has ended.
@@ -57,7 +67,7 @@ pub async fn run(args: DevArgs) -> Result<(), Failure> {
     for broker in &mut brokers {
         broker.await_ready(&directory).await?;
     }
-    explain(&args, &brokers);
+    explain(&args, &brokers, console_url(&directory));
     watch(brokers).await
 }
 
@@ -69,6 +79,21 @@ impl DevArgs {
     fn bootstrap(&self) -> String {
         let each = (1..=self.nodes).map(|index| format!("localhost:{}", self.client_port(index)));
         each.collect::<Vec<_>>().join(",")
+    }
+
+    /// The first broker serves the console.
+    fn console_properties(&self, index: u16) -> String {
+        if self.no_console || index != 1 {
+            return String::new();
+        }
+        let port = self.console_port.unwrap_or_else(|| {
+            let takes_default =
+                self.port == DEFAULT_PORT && check_port(DEFAULT_CONSOLE_PORT).is_ok();
+            if takes_default { DEFAULT_CONSOLE_PORT } else { 0 }
+        });
+        format!(
+            "millrace.console.listener=http://127.0.0.1:{port}\nmillrace.console.allow.changes=true\n"
+        )
     }
 
     fn properties(&self, index: u16, directory: &Path) -> String {
@@ -90,11 +115,12 @@ impl DevArgs {
              transaction.state.log.replication.factor={replicas}\n\
              transaction.state.log.min.isr={in_sync}\n\
              group.initial.rebalance.delay.ms=0\n\
-             millrace.http.listener=127.0.0.1:{}\n",
+             millrace.http.listener=127.0.0.1:{}\n{}",
             voters.collect::<Vec<_>>().join(","),
             client + CONTROLLER_PORTS_FROM,
             directory.join(format!("broker-{index}/data")).display(),
             client + HTTP_PORTS_FROM,
+            self.console_properties(index),
         )
     }
 }
@@ -226,7 +252,13 @@ async fn says_ready(log: &Path) -> Result<bool, Failure> {
     Ok(false)
 }
 
-fn explain(args: &DevArgs, brokers: &[Broker]) {
+/// The console's URL, as the first broker has logged it.
+fn console_url(directory: &Path) -> Option<String> {
+    let log = std::fs::read_to_string(directory.join("broker-1/output")).ok()?;
+    log.split_once(console::ANNOUNCEMENT)?.1.split([' ', '"']).next().map(str::to_owned)
+}
+
+fn explain(args: &DevArgs, brokers: &[Broker], console_url: Option<String>) {
     for broker in brokers {
         println!(
             "  broker {} at localhost:{}, process {}, metrics at http://localhost:{}/metrics",
@@ -235,6 +267,9 @@ fn explain(args: &DevArgs, brokers: &[Broker]) {
             broker.process.id().unwrap_or_default(),
             args.client_port(broker.index) + HTTP_PORTS_FROM,
         );
+    }
+    if let Some(url) = console_url {
+        println!("  web console at {url}");
     }
     let bootstrap = args.bootstrap();
     let replicas = args.nodes.min(3);

@@ -92,6 +92,11 @@ impl Authorizer {
         matches!(self.decider, Some(Decider::Acls { .. }))
     }
 
+    /// Whether a principal is in `super.users`.
+    pub fn is_super_user(&self, principal: &Principal) -> bool {
+        self.super_users.contains(principal)
+    }
+
     /// Whether a policy service decides.
     pub fn is_remote(&self) -> bool {
         matches!(self.decider, Some(Decider::Remote(_)))

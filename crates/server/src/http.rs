@@ -5,6 +5,7 @@
 
 pub(crate) mod agent;
 mod connections;
+pub mod console;
 
 use std::sync::Arc;
 

@@ -1,0 +1,90 @@
+//! Runs the web console beside a broker, on threads of its own.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use millrace_console::{Console, KafkaListener, LISTENER};
+use millrace_model::Principal;
+use millrace_server::http::console::ConsoleListener;
+use millrace_server::{Broker, Host, Tasks};
+use millrace_tools::failure::Failure;
+use tokio::runtime::{Builder, Runtime};
+
+use crate::memory;
+
+/// In a broker's log, the console's URL follows these words.
+pub const ANNOUNCEMENT: &str = "the console is at ";
+
+/// For searches, logins and name lookups. They end when idle.
+const BLOCKING_THREADS: usize = 4;
+
+/// The console's threads. It serves until this is dropped.
+pub struct Threads(Option<Runtime>);
+
+struct OwnBroker(Arc<ConsoleListener>);
+
+/// Starts the console, if the node's settings turn it on.
+pub async fn start(broker: &Broker) -> Result<Threads, Failure> {
+    let (node, config) = (broker.node(), broker.node().config());
+    let is_set = |name: &str| config.settings.given(name).is_some_and(|value| !value.is_empty());
+    if !is_set(LISTENER) || !config.is_broker {
+        let mut names = config.settings.names().into_iter();
+        if let Some(name) = names.find(|name| name.starts_with("millrace.console.") && is_set(name))
+        {
+            tracing::warn!(
+                "The setting {name} has no effect: only a broker with {LISTENER} has a console."
+            );
+        }
+        return Ok(Threads(None));
+    }
+    let own = ConsoleListener::of(node, &|name| broker.port(name));
+    let own = Arc::new(own.map_err(|error| Failure::new(error.0))?);
+    let listener = KafkaListener {
+        node: node.id,
+        mechanisms: own.mechanisms.clone(),
+        subject_claim: own.subject_claim.clone(),
+        trust: own.trust.clone(),
+    };
+    let runtime = Builder::new_multi_thread()
+        .worker_threads(1)
+        .max_blocking_threads(BLOCKING_THREADS)
+        .thread_name("console")
+        .on_thread_park(memory::at_park)
+        .enable_all()
+        .build()?;
+    let tasks = Tasks::on(runtime.handle().clone());
+    let threads = Threads(Some(runtime));
+    let host = Host { network: own.clone(), ..Host::real(tasks.clone(), tasks.clone()) };
+    let broker = Box::new(OwnBroker(own.clone()));
+    let starting = tasks.spawn(async move {
+        let console = Console::new(host, &|name| config.settings.given(name), listener, broker)?;
+        console.start().await
+    });
+    let url = starting.await.expect("the start does not panic").map_err(Failure::new)?;
+    tracing::info!(listener = own.name, login = !own.mechanisms.is_empty(), "{ANNOUNCEMENT}{url}");
+    if node.authorizer.is_remote() {
+        tracing::warn!(
+            "the policy service sees the console's address, not the browser's; a policy that \
+             decides by address should refuse the client id millrace-console"
+        );
+    }
+    Ok(threads)
+}
+
+impl Drop for Threads {
+    fn drop(&mut self) {
+        if let Some(runtime) = self.0.take() {
+            runtime.shutdown_background();
+        }
+    }
+}
+
+impl millrace_console::Broker for OwnBroker {
+    fn address(&self) -> Option<(String, u16)> {
+        self.0.advertised()
+    }
+
+    fn bypassed_acl(&self, principal: &Principal, browser: Option<IpAddr>) -> Option<String> {
+        self.0.bypassed_acl(principal, browser)
+    }
+}

@@ -1,0 +1,119 @@
+//! The routes below `/api/`. A GET changes nothing; a POST needs `millrace.console.allow.changes`.
+//!
+//! Lists answer with `total` and a page of `items`. Integers of 64 bits are decimal strings, since
+//! JavaScript's numbers would lose digits. A value that is unknown, or that the person may not see,
+//! is null.
+
+mod acls;
+mod cluster;
+mod configs;
+mod groups;
+mod messages;
+mod reset;
+mod topics;
+mod users;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use millrace_client::{ClientError, ClusterClient, TopicMetadata, TopicPartition};
+use millrace_model::Operation;
+use serde_json::{Value, json};
+
+use crate::error::{Kind, Result};
+use crate::limits::CHANGE_VISIBLE_TIMEOUT;
+use crate::params::Params;
+use crate::state::State;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// A request that has passed all checks.
+pub struct Call {
+    pub state: Arc<State>,
+    /// Has the login of the person who asks.
+    pub client: ClusterClient,
+    pub params: Params,
+}
+
+/// The names of a request's fields, separated by spaces, and its handler.
+pub type Route = (&'static str, fn(Call) -> BoxFuture<'static, Result<Value>>);
+
+macro_rules! routes {
+    ($($method:ident $path:literal => $handler:path, $fields:expr;)*) => {
+        /// The route of a method and a path.
+        pub fn route(method: &str, path: &str) -> Option<Route> {
+            match (method, path) {
+                $((stringify!($method), $path) => Some(($fields, |call| $handler(call).boxed())),)*
+                _ => None,
+            }
+        }
+    };
+}
+
+routes! {
+    GET "cluster" => cluster::describe, "";
+    GET "disks" => cluster::disks, "broker";
+    GET "quorum" => cluster::quorum, "";
+    GET "topics" => topics::list, "internal unhealthy q sort descending skip limit";
+    GET "topic" => topics::describe, "topic unhealthy skip limit";
+    POST "topics/create" => topics::create, "topic partitions replication_factor configs";
+    POST "topics/delete" => topics::delete, "topic";
+    POST "topics/partitions" => topics::add_partitions, "topic partitions";
+    GET "messages" => messages::search, messages::SEARCH_FIELDS;
+    POST "messages/produce" => messages::produce, "topic partition key value headers encoding";
+    GET "groups" => groups::list, "state topic q sort descending skip limit";
+    GET "group" => groups::describe, "group q sort descending skip limit";
+    POST "groups/delete" => groups::delete, "group";
+    GET "groups/reset-preview" => reset::preview, "group topic partition to value";
+    POST "groups/reset" => reset::execute, "group items";
+    GET "configs" => configs::describe, "kind name";
+    POST "configs/alter" => configs::alter, "kind name changes";
+    GET "acls" => acls::list, "q skip limit";
+    POST "acls/create" => acls::create, acls::FIELDS;
+    POST "acls/delete" => acls::delete, acls::FIELDS;
+    GET "users" => users::list, "q skip limit";
+    POST "users/set" => users::set, "user mechanism password iterations";
+    POST "users/delete" => users::delete, "user mechanism";
+}
+
+/// The answer to a change. A broker learns of a change a moment after the controller has made it,
+/// and a page that reloads at once should show it. If `is_shown` fails, the wait ends.
+async fn once_shown<F>(is_shown: impl Fn() -> F) -> Result<Value>
+where
+    F: Future<Output = std::result::Result<bool, ClientError>>,
+{
+    let shown = async {
+        while !is_shown().await.unwrap_or(true) {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    };
+    let _ = tokio::time::timeout(CHANGE_VISIBLE_TIMEOUT, shown).await;
+    Ok(json!({}))
+}
+
+/// The partition of a topic that the field `partition` names, or all of them.
+fn chosen_partitions(topic: &TopicMetadata, params: &Params) -> Result<Vec<TopicPartition>> {
+    let name = &topic.name;
+    let mut all = topic.partitions.iter().map(|partition| (name.clone(), partition.index));
+    let Some(index) = params.optional_number::<i32>("partition")? else { return Ok(all.collect()) };
+    let missing = || Kind::NotFound.because(format!("The topic {name} has no partition {index}."));
+    Ok(vec![all.find(|(_, known)| *known == index).ok_or_else(missing)?])
+}
+
+/// An integer of 64 bits. Kafka's protocol has negative ones for "unknown".
+fn long(number: impl Into<Option<i64>>) -> Value {
+    number.into().filter(|number| *number >= 0).map(|number| number.to_string()).into()
+}
+
+/// The sum, if all parts are known.
+fn sum(mut parts: impl Iterator<Item = Option<i64>>) -> Option<i64> {
+    parts.try_fold(0, |sum: i64, part| Some(sum.saturating_add(part?)))
+}
+
+/// The names of the operations in a field of authorized operations (KIP-430).
+fn operations(bits: i32) -> Value {
+    let allowed = Operation::VALUES.iter().filter(|operation| bits & operation.bit() != 0);
+    allowed.map(|operation| operation.constant()).collect()
+}

@@ -1,0 +1,109 @@
+//! Searches and produces records. Neither creates a topic, and a search joins no group.
+
+use std::sync::Arc;
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use bytes::Bytes;
+use millrace_client::{Producer, ProducerOptions, ProducerRecord};
+use serde_json::{Value, json};
+
+use super::{Call, chosen_partitions, long};
+use crate::error::{Error, Kind, Result};
+use crate::limits::{BROKER_TIMEOUT, FULL_BYTES, PREVIEW_BYTES};
+use crate::params::{Params, invalid};
+use crate::search::{Filter, Found, Order, Search, Start, View};
+
+/// The fields of a search.
+pub const SEARCH_FIELDS: &str =
+    "topic partition order offset time key text key_format value_format full limit cursor";
+
+const VIEWS: [(&str, View); 5] = [
+    ("auto", View::Auto),
+    ("text", View::Text),
+    ("json", View::Json),
+    ("hex", View::Hex),
+    ("protobuf", View::Protobuf),
+];
+
+/// The next records of a search. Until `cursor` is null, the same query with it brings more.
+pub async fn search(Call { state, client, params }: Call) -> Result<Value> {
+    let order = params.choice("order", &[("newest", Order::Newest), ("oldest", Order::Oldest)])?;
+    let (start, limit) = (start(&params)?, params.limit()?);
+    let filter = Arc::new(Filter {
+        key: params.optional_text("key")?.map(str::to_owned),
+        text: params.optional_text("text")?.filter(|text| !text.is_empty()).map(str::to_lowercase),
+        key_view: params.choice("key_format", &VIEWS)?,
+        value_view: params.choice("value_format", &VIEWS)?,
+        shown_bytes: if params.flag("full")? { FULL_BYTES } else { PREVIEW_BYTES },
+        registry: state.registry.clone(),
+    });
+    let turn = Arc::new(state.searches.take().await?);
+    let topic = client.fetch_topic(params.text("topic")?, false).await?;
+    let mut search =
+        Search { client: &client, topic: &topic.name, filter, turn, found: Found::default() };
+    let mut position = match params.optional_text("cursor")? {
+        None => search.begin(topic.id, &chosen_partitions(&topic, &params)?, order, start).await,
+        Some(cursor) => {
+            let kept = state.cursors.lock().get(cursor);
+            kept.filter(|position| position.topic == topic.id && position.order == order)
+                .ok_or_else(|| Kind::Conflict.because("This search has expired; start it again."))?
+        }
+    };
+    let found = search.run(&mut position, limit).await?;
+    let remaining = position.remaining();
+    let cursor = (remaining > 0).then(|| state.host.random.uuid().to_string());
+    if let Some(cursor) = &cursor {
+        state.cursors.lock().insert(cursor.clone(), position, state.host.clock.now());
+    }
+    Ok(json!({
+        "items": found.items,
+        "cursor": cursor,
+        "scanned": found.scanned,
+        "remaining": remaining.to_string(),
+        "warnings": found.warnings,
+    }))
+}
+
+fn start(params: &Params) -> Result<Start> {
+    let has_partition = params.optional_number::<i32>("partition")?.is_some();
+    match (params.optional_number("offset")?, params.optional_number("time")?) {
+        (None, None) => Ok(Start::Edge),
+        (None, Some(time @ 0..)) => Ok(Start::Time(time)),
+        (None, Some(_)) => Err(invalid("time", "must not be before 1970")),
+        (Some(offset @ 0..), None) if has_partition => Ok(Start::Offset(offset)),
+        (Some(_), _) => Err(invalid("offset", "must be 0 or more, with a partition and no time")),
+    }
+}
+
+/// Writes one record with `acks=all`. A key selects the partition as in Kafka's producer.
+pub async fn produce(Call { client, mut params, .. }: Call) -> Result<Value> {
+    let is_base64 = params.choice("encoding", &[("text", false), ("base64", true)])?;
+    let mut headers = Vec::new();
+    for header in params.take_list("headers", "key value")? {
+        headers.push((header.text("key")?.to_owned(), bytes(&header, "value", false)?));
+    }
+    let record = ProducerRecord {
+        partition: params.optional_number("partition")?,
+        key: bytes(&params, "key", is_base64)?,
+        value: bytes(&params, "value", is_base64)?,
+        headers,
+        timestamp: None,
+    };
+    let topic = client.fetch_topic(params.text("topic")?, false).await?;
+    // A producer would wait for a missing partition to appear.
+    chosen_partitions(&topic, &params)?;
+    let options = ProducerOptions {
+        delivery_timeout: BROKER_TIMEOUT,
+        request_timeout: BROKER_TIMEOUT,
+        ..ProducerOptions::default()
+    };
+    let written = Producer::new(&client, options).send_and_wait(&topic.name, record).await;
+    let written = written.map_err(|error| Error::from(&*error))?;
+    Ok(json!({"partition": written.partition, "offset": long(written.offset.get())}))
+}
+
+fn bytes(params: &Params, name: &str, is_base64: bool) -> Result<Option<Bytes>> {
+    let Some(text) = params.optional_text(name)? else { return Ok(None) };
+    let bytes = if is_base64 { BASE64_STANDARD.decode(text.trim()) } else { Ok(text.into()) };
+    Ok(Some(bytes.map_err(|_| invalid(name, "is not base64"))?.into()))
+}

@@ -1,0 +1,208 @@
+//! Topics and their partitions. Offsets and sizes are asked only for the rows of a page.
+
+use std::collections::BTreeMap;
+
+use futures::future::join_all;
+use millrace_client::{ClientError, ClusterClient, EARLIEST, LATEST, NewTopic, TopicPartition};
+use millrace_model::{BrokerId, ErrorCode, Operation};
+use millrace_protocol::messages::describe_log_dirs_request::{
+    DescribableLogDirTopic, DescribeLogDirsRequest,
+};
+use millrace_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
+use millrace_protocol::messages::metadata_response::{
+    MetadataResponsePartition as Partition, MetadataResponseTopic as Topic,
+};
+use serde_json::{Value, json};
+
+use super::{Call, cluster, long, once_shown, operations, sum};
+use crate::error::Result;
+use crate::limits::OPTIONAL_CALL_TIMEOUT;
+
+#[derive(Clone, Copy)]
+enum Sort {
+    Name,
+    Partitions,
+    Bytes,
+}
+
+const SORTS: [(&str, Sort); 3] =
+    [("name", Sort::Name), ("partitions", Sort::Partitions), ("bytes", Sort::Bytes)];
+
+/// A number for each partition whose leader has answered.
+type Figures = BTreeMap<TopicPartition, i64>;
+
+/// A page of the topics that the person may describe.
+pub async fn list(Call { client, params, .. }: Call) -> Result<Value> {
+    let (internal, unhealthy) = (params.flag("internal")?, params.flag("unhealthy")?);
+    let is_wanted = params.filter()?;
+    let mut topics = client.refresh(None, false).await?.topics;
+    topics.retain(|topic| {
+        (internal || !topic.is_internal)
+            && (!unhealthy || topic.partitions.iter().any(is_unhealthy))
+            && is_wanted(name(topic))
+    });
+    topics.sort_by(|one, other| one.name.cmp(&other.name));
+    match params.choice("sort", &SORTS)? {
+        Sort::Name => {}
+        Sort::Partitions => topics.sort_by_key(|topic| topic.partitions.len()),
+        Sort::Bytes => {
+            let sizes = sizes(&client, &topics).await?;
+            topics.sort_by_cached_key(|topic| sum(keys(topic).map(|key| sizes.get(&key).copied())));
+        }
+    }
+    let (total, topics) = params.page(topics)?;
+    let [starts, ends, sizes] = figures(&client, &topics).await?;
+    let items = topics.iter().map(|topic| {
+        let mut item = summary(topic);
+        item["records"] =
+            long(sum(keys(topic).map(|key| Some(ends.get(&key)? - starts.get(&key)?))));
+        item["bytes"] = long(sum(keys(topic).map(|key| sizes.get(&key).copied())));
+        item
+    });
+    Ok(json!({"total": total, "items": Value::from_iter(items)}))
+}
+
+/// One topic with a page of its partitions.
+pub async fn describe(Call { client, params, .. }: Call) -> Result<Value> {
+    let name = Some(params.text("topic")?.to_owned());
+    let request = MetadataRequest {
+        topics: Some(vec![MetadataRequestTopic { name, ..Default::default() }]),
+        allow_auto_topic_creation: false,
+        include_topic_authorized_operations: true,
+        ..Default::default()
+    };
+    let mut topic = client.refresh_by(&request).await?.topics.pop().unwrap_or_default();
+    ClientError::check(topic.error_code, None)?;
+    let mut answer = summary(&topic);
+    if params.flag("unhealthy")? {
+        topic.partitions.retain(is_unhealthy);
+    }
+    topic.partitions.sort_by_key(|partition| partition.partition_index);
+    let (total, partitions) = params.page(topic.partitions)?;
+    topic.partitions = partitions;
+    let [starts, ends, sizes] = figures(&client, std::slice::from_ref(&topic)).await?;
+    let items = topic.partitions.iter().zip(keys(&topic)).map(|(partition, key)| {
+        json!({
+            "partition": partition.partition_index,
+            "leader": (!is_offline(partition)).then_some(partition.leader_id),
+            "leader_epoch": partition.leader_epoch,
+            "replicas": partition.replica_nodes,
+            "isr": partition.isr_nodes,
+            "start": long(starts.get(&key).copied()),
+            "end": long(ends.get(&key).copied()),
+            "bytes": long(sizes.get(&key).copied()),
+        })
+    });
+    answer["id"] = topic.topic_id.to_string().into();
+    answer["operations"] = operations(topic.topic_authorized_operations);
+    answer["total"] = total.into();
+    answer["items"] = items.collect();
+    Ok(answer)
+}
+
+/// Creates a topic.
+pub async fn create(Call { client, params, .. }: Call) -> Result<Value> {
+    let configs = params.pairs("configs")?.into_iter();
+    let topic = NewTopic {
+        name: params.text("topic")?.to_owned(),
+        partitions: params.optional_number("partitions")?,
+        replication_factor: params.optional_number("replication_factor")?,
+        assignment: Vec::new(),
+        configs: configs.filter_map(|(key, value)| Some((key.into(), value?.into()))).collect(),
+    };
+    client.create_topic(&topic).await?;
+    once_shown(|| async { Ok(partition_count(&client, &topic.name).await? > 0) }).await
+}
+
+/// Deletes a topic.
+pub async fn delete(Call { client, params, .. }: Call) -> Result<Value> {
+    let topic = params.text("topic")?;
+    client.delete_topic(topic).await?;
+    once_shown(|| async { Ok(partition_count(&client, topic).await? == 0) }).await
+}
+
+/// Raises the number of a topic's partitions to `partitions`.
+pub async fn add_partitions(Call { client, params, .. }: Call) -> Result<Value> {
+    let (topic, count) = (params.text("topic")?, params.number("partitions")?);
+    client.create_partitions(topic, count, &[]).await?;
+    once_shown(|| async { Ok(partition_count(&client, topic).await? >= count as usize) }).await
+}
+
+async fn partition_count(
+    client: &ClusterClient,
+    topic: &str,
+) -> std::result::Result<usize, ClientError> {
+    match client.fetch_topic(topic, false).await {
+        Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => Ok(0),
+        found => Ok(found?.partitions.len()),
+    }
+}
+
+/// The start offsets, end offsets and sizes of partitions.
+async fn figures(client: &ClusterClient, topics: &[Topic]) -> Result<[Figures; 3]> {
+    let partitions = &Vec::from_iter(topics.iter().flat_map(keys));
+    let offsets = |timestamp| async move {
+        let found = client.list_offsets(partitions, timestamp, false).await;
+        found.into_iter().map(|(key, (offset, _))| (key, offset.get())).collect()
+    };
+    Ok([offsets(EARLIEST).await, offsets(LATEST).await, sizes(client, topics).await?])
+}
+
+/// The bytes of the leaders' logs. They need Describe on the cluster.
+async fn sizes(client: &ClusterClient, topics: &[Topic]) -> Result<Figures> {
+    let mut sizes = Figures::new();
+    if cluster::rights(client).await? & Operation::Describe.bit() == 0 {
+        return Ok(sizes);
+    }
+    let mut by_leader: BTreeMap<i32, BTreeMap<String, Vec<i32>>> = BTreeMap::new();
+    for topic in topics {
+        for (partition, (name, index)) in topic.partitions.iter().zip(keys(topic)) {
+            by_leader.entry(partition.leader_id).or_default().entry(name).or_default().push(index);
+        }
+    }
+    let answers = join_all(by_leader.into_iter().map(|(leader, led)| async move {
+        let led = led.into_iter().map(|(name, indexes)| DescribableLogDirTopic::new(name, indexes));
+        let request = DescribeLogDirsRequest { topics: Some(led.collect()), ..Default::default() };
+        client.broker(BrokerId(leader)).await?.call(&request, OPTIONAL_CALL_TIMEOUT).await
+    }));
+    let directories = answers.await.into_iter().flatten().flat_map(|answer| answer.results);
+    for topic in directories.flat_map(|directory| directory.topics) {
+        for log in topic.partitions.iter().filter(|log| !log.is_future_key) {
+            sizes.insert((topic.name.clone(), log.partition_index), log.partition_size);
+        }
+    }
+    Ok(sizes)
+}
+
+fn summary(topic: &Topic) -> Value {
+    let partitions = || topic.partitions.iter();
+    json!({
+        "name": name(topic),
+        "internal": topic.is_internal,
+        "partitions": topic.partitions.len(),
+        // A partition that is being moved has more replicas for a while.
+        "replication_factor": partitions().map(|partition| partition.replica_nodes.len()).min(),
+        "under_replicated": partitions().filter(|p| is_under_replicated(p)).count(),
+        "offline": partitions().filter(|p| is_offline(p)).count(),
+    })
+}
+
+fn name(topic: &Topic) -> &str {
+    topic.name.as_deref().unwrap_or_default()
+}
+
+fn keys(topic: &Topic) -> impl Iterator<Item = TopicPartition> {
+    topic.partitions.iter().map(|partition| (name(topic).to_owned(), partition.partition_index))
+}
+
+fn is_offline(partition: &Partition) -> bool {
+    partition.leader_id == BrokerId::NONE.get()
+}
+
+fn is_under_replicated(partition: &Partition) -> bool {
+    partition.isr_nodes.len() < partition.replica_nodes.len()
+}
+
+fn is_unhealthy(partition: &Partition) -> bool {
+    is_offline(partition) || is_under_replicated(partition)
+}

@@ -1,0 +1,29 @@
+//! What the console knows about the broker in whose process it runs.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use millrace_model::{BrokerId, Principal, Secret};
+use millrace_security::Mechanism;
+
+/// The running broker.
+pub trait Broker: Send + Sync {
+    /// The advertised host and port of the [`KafkaListener`]; `None` until clients are served.
+    fn address(&self) -> Option<(String, u16)>;
+
+    /// An ACL by host that could give `principal` more rights through the console than at the
+    /// browser's address. `browser` is `None` if a proxy hides that address.
+    fn bypassed_acl(&self, principal: &Principal, browser: Option<IpAddr>) -> Option<String>;
+}
+
+/// The listener of which the console is a client.
+pub struct KafkaListener {
+    /// The broker's id.
+    pub node: BrokerId,
+    /// The logins that the console offers. Empty if the listener is open.
+    pub mechanisms: Vec<Mechanism>,
+    /// The claim of a token that names its user.
+    pub subject_claim: String,
+    /// If the listener has TLS, the `ssl.*` settings by which a client trusts it. They hold no key.
+    pub trust: Option<BTreeMap<String, Secret>>,
+}

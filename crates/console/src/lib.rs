@@ -1,0 +1,27 @@
+//! The web console: the pages in `web/`, and the JSON API that they call.
+//!
+//! **The console has no rights of its own.** It is a Kafka client with the login of the person who
+//! looks, so the brokers' ACLs, quotas and audit log apply. It learns about the process that it
+//! runs in only through [`Broker`].
+//!
+//! A request passes `listener` (connections, TLS), `guard` (other sites), `http` (session, limits)
+//! and a handler in `api`. `search` reads records, with the schemas of `registry`.
+
+mod api;
+mod broker;
+mod error;
+mod guard;
+mod http;
+mod limits;
+mod listener;
+mod params;
+mod registry;
+mod search;
+mod sessions;
+mod settings;
+mod state;
+mod stores;
+
+pub use broker::{Broker, KafkaListener};
+pub use listener::Console;
+pub use settings::LISTENER;

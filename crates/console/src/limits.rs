@@ -1,0 +1,106 @@
+//! The bounds of the console. It shares its process with a broker, whose memory it must not take.
+
+use std::time::Duration;
+
+/// Open HTTP connections. A browser uses six.
+pub const MAX_CONNECTIONS: usize = 256;
+/// For a TLS handshake, for the head of the next request, and for a body.
+pub const READ_TIMEOUT: Duration = Duration::from_secs(15);
+/// A connection ends at this age, also if the browser has stopped reading.
+pub const MAX_CONNECTION_AGE: Duration = Duration::from_secs(60);
+/// The URL and headers of a request.
+pub const MAX_HEAD_BYTES: usize = 32 << 10;
+/// The body of a login, which has room for a large token.
+pub const MAX_LOGIN_BYTES: usize = 32 << 10;
+/// Any other body. The reset of 10,000 partitions with the longest topic names fits.
+pub const MAX_BODY_BYTES: usize = 4 << 20;
+/// Objects, arrays and their entries in a body, which cost far more memory than their text.
+pub const MAX_BODY_ENTRIES: usize = 100_000;
+/// Requests that run at once. Others wait for [`QUEUE_TIMEOUT`].
+pub const MAX_REQUESTS: usize = 8;
+/// Searches among them.
+pub const MAX_SEARCHES: usize = 2;
+/// Logins that run at once. They take no turn from a person who has logged in.
+pub const MAX_LOGINS: usize = 2;
+/// How long a request waits for its turn.
+pub const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
+/// For a whole request.
+pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// For one call to a broker.
+pub const BROKER_TIMEOUT: Duration = Duration::from_secs(10);
+/// For a call whose answer a page can do without.
+pub const OPTIONAL_CALL_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long the answer to a change waits until the broker shows the change.
+pub const CHANGE_VISIBLE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Sessions of all users.
+pub const MAX_SESSIONS: usize = 256;
+/// Sessions of one user. A further login ends the oldest.
+pub const MAX_SESSIONS_PER_USER: usize = 8;
+/// A session ends after this long without a request.
+pub const SESSION_IDLE: Duration = Duration::from_secs(30 * 60);
+/// A session ends at this age.
+pub const MAX_SESSION_AGE: Duration = Duration::from_secs(12 * 3600);
+/// A session's connections to the brokers end at this age, so a withdrawn password ends the session.
+pub const MAX_CLIENT_AGE: Duration = Duration::from_secs(60);
+/// How often expired sessions and cursors are dropped, while there are any.
+pub const SWEEP_INTERVAL: Duration = Duration::from_secs(20);
+/// How long a key store or trust store is used before its file is read again.
+pub const STORE_RELOAD_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Rows of a page, unless the request names a number.
+pub const DEFAULT_PAGE_ROWS: usize = 50;
+/// Rows of a page.
+pub const MAX_PAGE_ROWS: usize = 500;
+/// Groups that one request asks about at once.
+pub const GROUPS_AT_ONCE: usize = 8;
+/// Groups whose offsets one request reads, to sort them by lag or to select them by topic.
+pub const MAX_COMPARED_GROUPS: usize = 10_000;
+/// Partitions of a group that are shown with their member.
+pub const MAX_ASSIGNED_PARTITIONS: usize = 100_000;
+/// A longer name in an assignment names no topic.
+pub const MAX_TOPIC_NAME_BYTES: usize = 249;
+
+/// A search answers with a cursor after this long.
+pub const SEARCH_TIME: Duration = Duration::from_secs(2);
+/// The same after so many fetched bytes.
+pub const SEARCH_BYTES: usize = 64 << 20;
+/// The same once its matches have so much text.
+pub const MATCH_BYTES: usize = 2 << 20;
+/// Partitions in one lookup by time.
+pub const LOOKUPS_AT_ONCE: usize = 256;
+/// The first fetch of a search from a partition. Each further one may be twice as large.
+pub const MIN_FETCH_BYTES: usize = 16 << 10;
+/// A fetch of a search. A broker sends a larger first batch all the same.
+pub const MAX_FETCH_BYTES: usize = 1 << 20;
+/// A batch after decompression.
+pub const MAX_BATCH_BYTES: usize = 64 << 20;
+/// Records of one batch that a scan holds.
+pub const MAX_SCANNED_RECORDS: usize = 1 << 16;
+/// For the scan of one fetch.
+pub const SCAN_TIME: Duration = Duration::from_millis(500);
+/// The text of a key, of a value, and of all headers, in a list of records.
+pub const PREVIEW_BYTES: usize = 16 << 10;
+/// The same for a record that is asked for in full.
+pub const FULL_BYTES: usize = 1 << 20;
+/// Headers that a record is shown with.
+pub const MAX_SHOWN_HEADERS: usize = 1000;
+/// Warnings in the answer to a search.
+pub const MAX_WARNINGS: usize = 10;
+/// Cursors of all users.
+pub const MAX_CURSORS: usize = 1024;
+/// Partitions in all cursors; about 50 bytes each.
+pub const MAX_CURSOR_PARTITIONS: usize = 200_000;
+/// A cursor ends at this age.
+pub const MAX_CURSOR_AGE: Duration = Duration::from_secs(15 * 60);
+
+/// For one schema with all that it refers to.
+pub const REGISTRY_TIMEOUT: Duration = Duration::from_secs(3);
+/// Schemas that one request fetches. Binary data can look like many different schema ids.
+pub const MAX_SCHEMA_LOOKUPS: usize = 32;
+/// Cached schemas and failures.
+pub const MAX_SCHEMAS: usize = 512;
+/// The source text of the cached schemas.
+pub const MAX_SCHEMA_BYTES: usize = 8 << 20;
+/// How long the registry is not asked again for a schema that it failed to give.
+pub const SCHEMA_RETRY: Duration = Duration::from_secs(30);

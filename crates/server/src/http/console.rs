@@ -1,0 +1,141 @@
+//! What a broker tells the web console in its process. The console is an ordinary client of one
+//! listener, and gets neither a key nor a credential from here.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use millrace_host::{BoxListener, BoxStream, Network, tls};
+use millrace_metadata::{Acl, Acls};
+use millrace_model::{Permission, Principal, Secret};
+use millrace_security::Mechanism;
+
+use crate::config::{Config, ConfigError, Endpoint, refuse};
+use crate::node::Node;
+
+const SETTING: &str = "millrace.console.broker.listener.name";
+
+/// The listener of which the console is a client.
+pub struct ConsoleListener {
+    /// Its name.
+    pub name: String,
+    /// Its logins that a person can type. Empty if it is open.
+    pub mechanisms: Vec<Mechanism>,
+    /// `sasl.oauthbearer.sub.claim.name`.
+    pub subject_claim: String,
+    /// If it has TLS, its `ssl.*` settings without those of its key.
+    pub trust: Option<BTreeMap<String, Secret>>,
+    node: Arc<Node>,
+    bound: (String, u16),
+}
+
+impl ConsoleListener {
+    /// The listener that the settings of a broker select. `port_of` gives a listener's port.
+    ///
+    /// # Errors
+    /// If they select none, or one at which no person can log in through a browser.
+    pub fn of(
+        node: &Arc<Node>,
+        port_of: &dyn Fn(&str) -> Option<u16>,
+    ) -> Result<ConsoleListener, ConfigError> {
+        let config = node.config();
+        let endpoint = select(&config)?;
+        let name = &endpoint.name;
+        let (settings, protocol) = (config.settings.of_listener(name), config.protocol(name));
+        let oauth = settings.of_mechanism(Mechanism::OAuthBearer.name());
+        let enabled =
+            settings.list("sasl.enabled.mechanisms").into_iter().filter_map(Mechanism::parse);
+        let mechanisms = Vec::from_iter(enabled.filter(|mechanism| match mechanism {
+            _ if !protocol.has_sasl() => false,
+            Mechanism::Plain | Mechanism::Scram(_) => true,
+            Mechanism::OAuthBearer => !oauth.text("sasl.oauthbearer.jwks.endpoint.url").is_empty(),
+            Mechanism::Gssapi | Mechanism::Node => false,
+        }));
+        // With SASL the setting counts only with the listener's prefix (KIP-684).
+        let client_auth = settings.given("ssl.client.auth").filter(|_| !protocol.has_sasl());
+        let client_auth = settings.prefixed("ssl.client.auth").or(client_auth).unwrap_or_default();
+        if (protocol.has_tls() && client_auth.eq_ignore_ascii_case("required"))
+            || (protocol.has_sasl() && mechanisms.is_empty())
+        {
+            return refuse(format!(
+                "The console cannot log a person in at the listener {name}; set {SETTING} to one \
+                 with PLAIN, SCRAM or signed tokens that requires no client certificate."
+            ));
+        }
+        let is_of_trust = |name: &&str| !name.starts_with("ssl.key") && *name != "ssl.client.auth";
+        let trust = tls::SETTINGS.into_iter().filter(is_of_trust);
+        let trust = trust.filter_map(|name| Some((name.into(), settings.given(name)?.into())));
+        Ok(ConsoleListener {
+            name: name.clone(),
+            mechanisms,
+            subject_claim: oauth.text("sasl.oauthbearer.sub.claim.name").to_owned(),
+            trust: protocol.has_tls().then(|| trust.collect()),
+            node: node.clone(),
+            bound: (endpoint.connectable_host(), port_of(name).unwrap_or(endpoint.port)),
+        })
+    }
+
+    /// The advertised host and port; `None` until this broker serves clients.
+    pub fn advertised(&self) -> Option<(String, u16)> {
+        let is_serving = *self.node.lifecycle.serving.borrow();
+        let image = self.node.image();
+        let listener = image.broker(self.node.id)?.listener(&self.name)?;
+        is_serving.then(|| (listener.host.clone(), listener.port))
+    }
+
+    /// An ACL because of which `principal` may have more rights at some address than at `browser`.
+    /// An unknown address is taken to have the fewest rights.
+    pub fn bypassed_acl(&self, principal: &Principal, browser: Option<IpAddr>) -> Option<String> {
+        let authorizer = &self.node.authorizer;
+        if !authorizer.uses_acls() || authorizer.is_super_user(principal) {
+            return None;
+        }
+        bypassed(self.node.image().acls(), principal, browser).map(Acl::to_string)
+    }
+}
+
+/// The node's network, in which its own advertised address leads to its own socket. In a container
+/// that address often works only outside.
+impl Network for ConsoleListener {
+    fn listen<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<BoxListener>> {
+        self.node.host.network.listen(host, port)
+    }
+
+    fn connect<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<BoxStream>> {
+        let is_own = self.advertised().is_some_and(|own| own.0 == host && own.1 == port);
+        let (host, port) =
+            if is_own { (self.bound.0.as_str(), self.bound.1) } else { (host, port) };
+        self.node.host.network.connect(host, port)
+    }
+}
+
+/// Among several listeners there is no default, since one that is open may be meant for nodes only.
+fn select(config: &Config) -> Result<&Endpoint, ConfigError> {
+    let wanted = config.settings.text(SETTING);
+    let all = config.listeners.iter().filter(|own| !config.is_controller_listener(&own.name));
+    let mut chosen =
+        all.clone().filter(|own| wanted.is_empty() || own.name.eq_ignore_ascii_case(wanted));
+    if let (Some(endpoint), None) = (chosen.next(), chosen.next()) {
+        return Ok(endpoint);
+    }
+    let names = Vec::from_iter(all.map(|own| own.name.as_str())).join(", ");
+    refuse(format!(
+        "The console needs a listener to log people in; set {SETTING} to one of {names}."
+    ))
+}
+
+/// Brokers see the console's address, which address translation may change on the way. So the
+/// browser's address must be as good as any: it has no DENY of its own, and lacks no ALLOW.
+fn bypassed<'a>(acls: &'a Acls, principal: &Principal, browser: Option<IpAddr>) -> Option<&'a Acl> {
+    let own = acls.iter().filter(|acl| [principal.as_str(), "User:*"].contains(&&*acl.principal));
+    let own = Vec::from_iter(own.map(Arc::as_ref));
+    let right = |acl: &'a Acl| (acl.permission, acl.kind, acl.pattern, &acl.name, acl.operation);
+    let holds = |acl: &Acl| acl.host == "*" || browser.is_some_and(|address| acl.is_at(address));
+    let at_browser = BTreeSet::from_iter(own.iter().copied().filter(|acl| holds(acl)).map(right));
+    own.into_iter().find(|acl| match acl.permission {
+        Permission::Allow => !at_browser.contains(&right(acl)),
+        Permission::Deny => acl.host != "*" && (browser.is_none() || holds(acl)),
+    })
+}
