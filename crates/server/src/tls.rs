@@ -13,6 +13,7 @@ use std::io;
 use std::sync::Arc;
 
 use millrace_host::{BoxStream, Host, log_limited};
+use millrace_protocol::report::CertificateReport;
 use tokio::sync::{Notify, watch};
 
 use crate::config::{Config, ConfigError, Settings};
@@ -84,6 +85,11 @@ impl NodeTls {
         }
         self.reload_now.notify_one();
         Ok(())
+    }
+
+    /// For each listener with a key, the certificate that expires first.
+    pub fn certificates(&self) -> Vec<CertificateReport> {
+        self.listeners.iter().filter_map(|(stores, _)| stores.first_to_expire()).collect()
     }
 
     /// Keeps the stores up to date and reports their expiry, for as long as `configs` has a sender.

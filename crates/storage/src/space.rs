@@ -37,6 +37,7 @@ pub(crate) fn measure(directory: &Directory) {
     let was_low = directory.low.load(Ordering::Relaxed);
     let is_low = is_short(&space, reserve, queued, was_low);
     directory.free_bytes.store(space.free_bytes, Ordering::Relaxed);
+    directory.total_bytes.store(space.total_bytes, Ordering::Release);
     if is_low == was_low {
         return;
     }

@@ -5,7 +5,9 @@
 //! previous commit. A directory is slow when all waits were long for a while, or when nothing was
 //! written for as long.
 
-use millrace_model::limits::{HEALTHY_AFTER, SLOW_AFTER, SLOW_SYNC};
+use std::time::Duration;
+
+use millrace_model::limits::{HEALTHY_AFTER, RECENT_SYNC_AGE, RECENT_SYNCS, SLOW_AFTER, SLOW_SYNC};
 use tokio::time::Instant;
 
 /// The recent group commits of a directory.
@@ -20,6 +22,8 @@ pub(crate) struct SyncHealth {
     /// Since when batches have waited without a completed group commit, and the number of commits
     /// then.
     stuck: Option<(Instant, u64)>,
+    /// A ring of the latest waits, each with its end.
+    recent: [Option<(Duration, Instant)>; RECENT_SYNCS],
     pub(crate) slow: bool,
 }
 
@@ -27,11 +31,17 @@ impl SyncHealth {
     /// A group commit ended whose first waiter has waited since `since`.
     pub(crate) fn synced(&mut self, since: Instant, now: Instant) {
         self.ended += 1;
-        if now.saturating_duration_since(since) >= SLOW_SYNC {
-            self.long(since, now)
-        } else {
-            self.row = None
-        }
+        let wait = now.saturating_duration_since(since);
+        self.recent[self.ended as usize % RECENT_SYNCS] = Some((wait, now));
+        if wait >= SLOW_SYNC { self.long(since, now) } else { self.row = None }
+    }
+
+    /// The median of the latest waits. Old and missing ones count as short, so that a few long
+    /// waits of an idle directory mean nothing.
+    pub(crate) fn median_wait(&self, now: Instant) -> Option<Duration> {
+        let mut waits = self.recent.map(|it| it.filter(|(_, end)| now < *end + RECENT_SYNC_AGE));
+        waits.sort_unstable();
+        waits[RECENT_SYNCS / 2].map(|(wait, _)| wait)
     }
 
     fn long(&mut self, since: Instant, now: Instant) {
@@ -56,8 +66,6 @@ impl SyncHealth {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     const GAP: Duration = Duration::from_millis(5);
@@ -84,6 +92,16 @@ mod tests {
         assert!(after(&[5_000]));
         assert!(!after(&[600, 600, 600, 1, 600, 600, 600]), "a quick one between");
         assert!(!after(&[400; 20]));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_median_needs_enough_recent_waits() {
+        let (mut sync_health, now) = (SyncHealth::default(), Instant::now());
+        sync_health.synced(now, now + SLOW_SYNC);
+        assert_eq!(sync_health.median_wait(now), None);
+        (1..RECENT_SYNCS).for_each(|_| sync_health.synced(now, now + GAP));
+        assert_eq!(sync_health.median_wait(now), Some(GAP));
+        assert_eq!(sync_health.median_wait(now + 2 * RECENT_SYNC_AGE), None);
     }
 
     #[tokio::test(start_paused = true)]

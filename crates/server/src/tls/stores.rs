@@ -3,6 +3,7 @@
 use millrace_host::tls::{Certificate, Tls, TlsError, TlsSettings};
 use millrace_host::{Host, Mutex};
 use millrace_model::Timestamp;
+use millrace_protocol::report::CertificateReport;
 
 use crate::config::{Config, ConfigError, Settings};
 
@@ -50,7 +51,7 @@ impl Purpose {
         if self.between_brokers {
             check_between_nodes(&tls)?;
         }
-        Ok(Opened { tls, fingerprint: read.fingerprint(), reported_days: None })
+        Ok(Opened { tls, fingerprint: read.fingerprint(), reported_days: None, is_stale: false })
     }
 
     fn refusal(&self, why: &TlsError) -> ConfigError {
@@ -70,6 +71,8 @@ struct Opened {
     fingerprint: Vec<u8>,
     /// The days left at the last report.
     reported_days: Option<i64>,
+    /// Whether the last reload refused the stores that the settings name.
+    is_stale: bool,
 }
 
 impl Stores {
@@ -96,7 +99,9 @@ impl Stores {
 
     /// Takes the stores that `settings` name, if they have changed and are good.
     pub fn reload(&self, settings: &Settings) -> Result<(), ConfigError> {
-        if let Some(next) = self.successor(settings).map_err(|why| self.purpose.refusal(&why))? {
+        let successor = self.successor(settings);
+        self.opened.lock().is_stale = successor.is_err();
+        if let Some(next) = successor.map_err(|why| self.purpose.refusal(&why))? {
             *self.opened.lock() = next;
             tracing::info!(
                 listener = self.listener(),
@@ -105,6 +110,19 @@ impl Stores {
             self.log_warnings();
         }
         Ok(())
+    }
+
+    /// The certificate that expires first, of the chain and its trusted authority.
+    pub fn first_to_expire(&self) -> Option<CertificateReport> {
+        let tls = self.current();
+        let authority = tls.own_authority();
+        let first = tls.chain().iter().chain(&authority).min_by_key(|it| it.not_after)?;
+        Some(CertificateReport {
+            listener: self.listener().to_owned(),
+            subject: first.subject.clone(),
+            not_after_ms: first.not_after.get(),
+            is_renewal_refused: self.opened.lock().is_stale,
+        })
     }
 
     /// Returns the seconds until a certificate of the chain expires. Logs that once for each chain,

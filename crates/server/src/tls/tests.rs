@@ -209,29 +209,16 @@ async fn handshakes_take_turns_and_a_silent_peer_holds_none() {
 async fn metrics_show_the_time_left_and_a_refused_store() {
     let (rig, metrics) = (Rig::start("", false).await.unwrap(), Metrics::new(std::iter::empty()));
     let config = rig.configs.borrow().clone();
-    let now = crate::metrics::Snapshot {
-        node: config.node_id,
-        image: Arc::default(),
-        unreachable: [].into(),
-        since_controller: Duration::ZERO,
-        is_active_controller: false,
-        request_bytes: 0,
-        records_bytes: 0,
-        denials: 0,
-        policy_failures: 0,
-        io: Default::default(),
-        directories: Vec::new(),
-        scrubbed: Default::default(),
-    };
     for (key, refused) in [("node.key", 1), ("alice.key", 0)] {
         mount(&rig.folder, "keys", &[key, "renewed.pem"]);
         rig.tls.reload(&config.settings, &metrics).await;
-        let text = metrics.render(&now);
+        let text = metrics.render();
         let value = |name| -> i64 {
             let name = format!("millrace_{name}{{listener=\"SSL\"}} ");
             text.lines().find_map(|line| line.strip_prefix(&name)).unwrap().parse().unwrap()
         };
         assert_eq!(value("tls_stores_refused"), refused);
+        assert_eq!(rig.tls.certificates()[0].is_renewal_refused, refused == 1);
         let left = rig.stores().report_expiry().unwrap();
         assert!((left..left + 60).contains(&value("certificate_remaining_seconds")));
     }

@@ -1,0 +1,119 @@
+//! What a broker tells `millrace doctor` beyond Kafka's messages.
+//!
+//! A report is a tagged field (KIP-482) of a response, and is sent only if the request has the same
+//! tag. So stock clients never get one, and a broker without reports answers as usual. Every struct
+//! ends with tagged fields, where later versions can add to it.
+
+use crate::{DecodeError, EncodeError, ReadWire, Reader, TaggedFields, WriteWire, Writer};
+
+/// Far above the tags of Kafka, which count from 0.
+const TAG: u32 = 10_000;
+
+macro_rules! reports {
+    ($($(#[$doc:meta])* $name:ident { $($(#[$about:meta])* $field:ident: $type:ty,)* })*) => {$(
+        $(#[$doc])*
+        #[derive(Clone, Debug, Default, PartialEq, Eq)]
+        pub struct $name {
+            $($(#[$about])* pub $field: $type,)*
+        }
+
+        impl ReadWire<'_> for $name {
+            fn read(r: &mut Reader<'_>, v: i16, flex: bool) -> Result<Self, DecodeError> {
+                let report = $name { $($field: ReadWire::read(r, v, flex)?,)* };
+                TaggedFields::read(r).map(|_| report)
+            }
+        }
+
+        impl WriteWire for $name {
+            fn write(&self, w: &mut Writer, v: i16, flex: bool) -> Result<(), EncodeError> {
+                $(self.$field.write(w, v, flex)?;)*
+                TaggedFields::default().write(w);
+                Ok(())
+            }
+        }
+    )*};
+}
+
+reports! {
+    /// The answering node, in a response to DescribeCluster. Needs Describe on the cluster.
+    NodeReport {
+        /// Its wall clock, in milliseconds since 1970.
+        wall_ms: i64,
+        /// Whether it has lost contact with the active controller.
+        lacks_controller: bool,
+        /// The topics of the cluster, also those that the client may not describe.
+        topic_count: u32,
+        /// Its replicas with damaged batches.
+        damaged_replicas: u32,
+        /// Its log directories.
+        directories: Vec<DirectoryReport>,
+        /// Its listeners with a certificate.
+        certificates: Vec<CertificateReport>,
+    }
+
+    /// A log directory.
+    DirectoryReport {
+        /// Its path, as in DescribeLogDirs.
+        path: String,
+        /// Why it is offline.
+        failure: Option<String>,
+        /// Whether it refuses records for lack of space.
+        is_full: bool,
+        /// Whether it is so slow that other brokers lead in its place.
+        is_slow: bool,
+        /// The median of its recent waits for a sync; 0 if there were too few.
+        sync_ms: u32,
+    }
+
+    /// The certificate that expires first, of a listener's chain and its trusted authority.
+    CertificateReport {
+        /// The name of the listener.
+        listener: String,
+        /// The distinguished name of the certificate's owner.
+        subject: String,
+        /// When it expires, in milliseconds since 1970.
+        not_after_ms: i64,
+        /// Whether the listener refuses the stores that its settings name now.
+        is_renewal_refused: bool,
+    }
+
+    /// A group's latest rebalances that had no long pause between them, in a response to ListGroups.
+    RebalanceReport {
+        /// Their number.
+        count: u32,
+        /// The time since the first began.
+        since_first_ms: i64,
+        /// The time since the last began.
+        since_last_ms: i64,
+        /// The most members that the group had in them.
+        most_members: u32,
+    }
+}
+
+/// The tagged fields of a request that asks for a report.
+pub fn question() -> TaggedFields {
+    let mut fields = TaggedFields::default();
+    fields.push(TAG, &[]);
+    fields
+}
+
+/// Whether the tagged fields of a request ask for a report.
+pub fn is_asked(fields: &TaggedFields) -> bool {
+    fields.iter().any(|(tag, _)| tag == TAG)
+}
+
+/// The tagged fields of a response with this report. They are empty if one of its texts is too long
+/// for the wire.
+pub fn answer(report: &impl WriteWire) -> TaggedFields {
+    let (mut fields, mut writer) = (TaggedFields::default(), Writer::new());
+    if report.write(&mut writer, 0, true).is_ok() {
+        fields.push(TAG, &writer.into_bytes());
+    }
+    fields
+}
+
+/// The report in the tagged fields of a response; `None` if it is missing or malformed.
+pub fn read<'a, T: ReadWire<'a>>(fields: &'a TaggedFields) -> Option<T> {
+    let (_, bytes) = fields.iter().find(|(tag, _)| *tag == TAG)?;
+    T::read(&mut Reader::new(bytes), 0, true).ok()
+}
