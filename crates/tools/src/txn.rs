@@ -1,7 +1,7 @@
 //! `millrace txn explain`: which transaction holds a last stable offset, since when, what is
 //! missing, and what to do. It changes nothing.
 
-mod diagnosis;
+pub mod diagnosis;
 
 use clap::{Args, Subcommand};
 use millrace_client::{ClientError, ClusterClient, OpenTransaction, TransactionDescription};

@@ -8,9 +8,12 @@ use crate::explanation::{quoted, say};
 /// The last lines of an explanation.
 #[derive(Debug)]
 pub struct Diagnosis {
-    missing: String,
-    to_do: String,
-    command: Option<String>,
+    /// What the transaction waits for.
+    pub missing: String,
+    /// The advice.
+    pub to_do: String,
+    /// The command that the advice announces.
+    pub command: Option<String>,
 }
 
 impl Diagnosis {
@@ -117,13 +120,19 @@ impl Diagnosis {
 
 /// A time in UTC, with its distance from `now`.
 pub fn moment(time: Timestamp, now: Timestamp) -> String {
-    let span = match time.get().abs_diff(now.get()) / 1_000 {
-        seconds @ ..120 => format!("{seconds} s"),
-        seconds @ ..7_200 => format!("{} min", seconds / 60),
-        seconds => format!("{} h", seconds / 3_600),
-    };
+    let span = span(time.get().saturating_sub(now.get()));
     let utc = time.to_utc();
     if time > now { format!("{utc} (in {span})") } else { format!("{utc} ({span} ago)") }
+}
+
+/// The length of a time in milliseconds, in a unit that fits it.
+pub fn span(ms: i64) -> String {
+    match ms.unsigned_abs() / 1_000 {
+        seconds @ ..120 => format!("{seconds} s"),
+        seconds @ ..7_200 => format!("{} min", seconds / 60),
+        seconds @ ..172_800 => format!("{} h", seconds / 3_600),
+        seconds => format!("{} days", seconds / 86_400),
+    }
 }
 
 #[cfg(test)]

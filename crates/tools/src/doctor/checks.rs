@@ -1,0 +1,41 @@
+//! Pure functions from the facts of a cluster to findings.
+
+mod causes;
+mod faults;
+mod groups;
+mod leaders;
+mod nodes;
+mod placement;
+mod quorum;
+mod settings;
+mod transactions;
+
+#[cfg(test)]
+mod tests;
+
+use super::facts::Facts;
+use super::finding::Finding;
+use super::wording::Commands;
+
+const CHECKS: &[fn(&Facts, &Commands) -> Vec<Finding>] = &[
+    faults::check,
+    groups::behind,
+    groups::rebalancing,
+    leaders::check,
+    nodes::certificates,
+    nodes::clocks,
+    nodes::upgrade,
+    placement::check,
+    quorum::check,
+    settings::of_brokers,
+    settings::of_topics,
+    settings::throttles,
+    transactions::check,
+];
+
+/// The findings of all checks, worst first.
+pub fn all(facts: &Facts, commands: &Commands) -> Vec<Finding> {
+    let mut findings = Vec::from_iter(CHECKS.iter().flat_map(|check| check(facts, commands)));
+    findings.sort_by_key(|finding| (finding.severity, finding.check));
+    findings
+}

@@ -1,0 +1,202 @@
+//! What is known of a cluster: plain data, without a judgement.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use millrace_client::admin::configs::ConfigEntry;
+use millrace_client::{TopicPartition, TransactionDescription};
+use millrace_model::{BrokerId, Offset, ProducerId, Timestamp};
+use millrace_protocol::report::{DirectoryReport, NodeReport, RebalanceReport};
+
+/// The names of the settings that are gathered.
+pub mod keys {
+    pub const MIN_INSYNC: &str = "min.insync.replicas";
+    pub const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
+    pub const DURABILITY: &str = "millrace.durability";
+    pub const FLUSH_MESSAGES: &str = "flush.messages";
+    pub const THROTTLED_REPLICAS: [&str; 2] =
+        ["leader.replication.throttled.replicas", "follower.replication.throttled.replicas"];
+    pub const VERIFICATION: &str = "transaction.partition.verification.enable";
+    pub const THROTTLED_RATES: [&str; 2] =
+        ["leader.replication.throttled.rate", "follower.replication.throttled.rate"];
+}
+
+/// A cluster at one moment.
+#[derive(Default)]
+pub struct Facts {
+    pub cluster_id: String,
+    /// The time by the median of the brokers' clocks.
+    pub now: Timestamp,
+    /// `--max-delay`.
+    pub max_delay_ms: i64,
+    /// All registered brokers.
+    pub brokers: BTreeMap<BrokerId, Broker>,
+    pub quorum: Quorum,
+    /// The finalized level of each feature that is on.
+    pub features: BTreeMap<String, i16>,
+    pub partitions: BTreeMap<TopicPartition, Partition>,
+    pub topics: BTreeMap<String, Settings>,
+    /// The partitions that are being reassigned, with their new replicas; `None` if not known.
+    pub moves: Option<BTreeMap<TopicPartition, Vec<BrokerId>>>,
+    pub groups: BTreeMap<String, Group>,
+    /// The producers whose open records are older than `--max-delay`.
+    pub transactions: BTreeMap<ProducerId, Transaction>,
+    /// What could not be gathered, by reason.
+    pub unchecked: BTreeMap<String, BTreeSet<&'static str>>,
+}
+
+/// A registered broker.
+#[derive(Default)]
+pub struct Broker {
+    pub rack: Option<String>,
+    pub is_fenced: bool,
+    /// Why this command got no answer from it.
+    pub silence: Option<String>,
+    pub report: Option<NodeReport>,
+    pub clock: Option<Clock>,
+    pub directories: BTreeMap<String, Directory>,
+    /// The highest level that it supports of each feature.
+    pub features: BTreeMap<String, i16>,
+    pub settings: Settings,
+}
+
+/// A clock, compared with that of this command.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Clock {
+    pub ahead_ms: i64,
+    /// Half the round trip.
+    pub uncertainty_ms: i64,
+}
+
+/// A log directory.
+#[derive(Default)]
+pub struct Directory {
+    pub state: DirectoryReport,
+    /// 0 or less if not known.
+    pub total_bytes: i64,
+    pub free_bytes: i64,
+    pub replica_bytes: BTreeMap<TopicPartition, i64>,
+    /// Whether it takes no new replicas, as during a drain.
+    pub is_cordoned: bool,
+}
+
+/// The metadata quorum.
+#[derive(Default)]
+pub enum Quorum {
+    #[default]
+    Unknown,
+    /// No active controller answers.
+    Lost,
+    /// For each voter, the milliseconds since it had all metadata; `None` if the active controller
+    /// has never seen that.
+    Voters(BTreeMap<BrokerId, Option<i64>>),
+}
+
+/// A partition.
+#[derive(Default)]
+pub struct Partition {
+    pub leader: Option<BrokerId>,
+    pub replicas: Vec<BrokerId>,
+    pub isr: Vec<BrokerId>,
+    /// Replicas outside the ISR that may lead (KIP-966).
+    pub eligible: Vec<BrokerId>,
+    /// Replicas on a fenced broker or in a failed directory.
+    pub offline: Vec<BrokerId>,
+}
+
+/// Some settings of a topic or broker; none if they could not be read.
+#[derive(Default)]
+pub struct Settings(pub Vec<ConfigEntry>);
+
+/// A group.
+#[derive(Default)]
+pub struct Group {
+    /// Kafka's name of its state.
+    pub state: String,
+    pub rebalances: Option<RebalanceReport>,
+    /// The partitions that it has not read to their end.
+    pub lags: BTreeMap<TopicPartition, Lag>,
+}
+
+/// The offsets of a partition from a group's position on.
+#[derive(Default)]
+pub struct Lag {
+    /// Those below the log start offset.
+    pub deleted: i64,
+    /// Those in the log, up to the last stable offset.
+    pub unread: i64,
+    /// The unread ones that are older than `--max-delay`.
+    pub overdue: i64,
+}
+
+/// Records that were open before and after their coordinator was asked.
+#[derive(Default)]
+pub struct Transaction {
+    pub first_offsets: BTreeMap<TopicPartition, Offset>,
+    /// `None` if no coordinator shows the producer.
+    pub described: Option<TransactionDescription>,
+}
+
+impl Facts {
+    /// The median of the brokers' clocks. The clock of this command breaks a tie.
+    pub fn median_clock(&self) -> Clock {
+        let mut clocks = Vec::from_iter(self.brokers.values().filter_map(|broker| broker.clock));
+        if clocks.len().is_multiple_of(2) {
+            clocks.push(Clock::default());
+        }
+        clocks.sort_unstable();
+        clocks[clocks.len() / 2]
+    }
+
+    /// The brokers that serve and take new replicas.
+    pub fn open_brokers(&self) -> Vec<BrokerId> {
+        let open = self.brokers.iter().filter(|(_, it)| it.serves() && !it.is_cordoned());
+        open.map(|(id, _)| *id).collect()
+    }
+
+    /// The replicas that a reassignment adds to a partition; `None` if it does not move.
+    pub fn adding(&self, partition: &TopicPartition) -> Option<&Vec<BrokerId>> {
+        self.moves.as_ref()?.get(partition)
+    }
+
+    /// The `min.insync.replicas` of a topic.
+    pub fn min_insync(&self, topic: &str) -> Option<usize> {
+        self.topics.get(topic)?.get(keys::MIN_INSYNC)?.parse().ok()
+    }
+}
+
+impl Broker {
+    /// Whether it answers, and the controller counts it as alive.
+    pub fn serves(&self) -> bool {
+        !self.is_fenced && self.silence.is_none()
+    }
+
+    /// Whether it says that it has no contact with a controller.
+    pub fn lacks_controller(&self) -> bool {
+        self.report.as_ref().is_some_and(|report| report.lacks_controller)
+    }
+
+    fn is_cordoned(&self) -> bool {
+        !self.directories.is_empty() && self.directories.values().all(|it| it.is_cordoned)
+    }
+}
+
+impl Settings {
+    /// The value of a setting, unless it is empty.
+    pub fn get(&self, key: &str) -> Option<&str> {
+        let entry = self.0.iter().find(|entry| entry.name == key)?;
+        entry.value.as_deref().map(str::trim).filter(|value| !value.is_empty())
+    }
+
+    /// Whether a setting has this value.
+    pub fn is(&self, key: &str, value: &str) -> bool {
+        self.get(key).is_some_and(|found| found.eq_ignore_ascii_case(value))
+    }
+
+    /// Whether a setting is made for one topic or broker, so that it wins over the cluster's default.
+    pub fn is_own(&self, key: &str) -> bool {
+        const DYNAMIC_TOPIC_OR_BROKER: [i8; 2] = [1, 2];
+        let mut own =
+            self.0.iter().filter(|it| DYNAMIC_TOPIC_OR_BROKER.contains(&it.config_source));
+        own.any(|entry| entry.name == key)
+    }
+}

@@ -1,0 +1,107 @@
+//! One cause of trouble, and the steps that help.
+
+use clap::ValueEnum;
+
+/// How urgent a finding is, worst first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Severity {
+    /// Clients fail or data is lost, now or within days.
+    Critical,
+    /// Clients are slowed, or the next fault will hurt them.
+    Warning,
+    /// Worth knowing. It does not change the exit code.
+    Note,
+}
+
+/// The kind of a finding. Findings of one severity are printed in this order. Scripts rely on the
+/// names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
+pub enum Check {
+    NoQuorum,
+    BrokerDown,
+    BrokerCutOff,
+    BrokerUnreachable,
+    DiskFailed,
+    DiskFull,
+    DiskSlow,
+    DamagedData,
+    NoLeader,
+    ReplicasBehind,
+    HangingTransaction,
+    WeakQuorum,
+    Certificate,
+    Clock,
+    LongTransaction,
+    GroupRebalances,
+    GroupBehind,
+    SingleReplica,
+    SingleRack,
+    UncleanElection,
+    MinInsyncReplicas,
+    Durability,
+    TransactionVerification,
+    Throttle,
+    LeaderSkew,
+    Upgrade,
+    Reassignment,
+    SeparateControllers,
+}
+
+/// What a check has found.
+#[derive(Debug)]
+pub struct Finding {
+    pub severity: Severity,
+    pub check: Check,
+    /// What is wrong, and where.
+    pub problem: String,
+    /// What follows from it.
+    pub effects: Vec<String>,
+    /// What helps, the best first.
+    pub steps: Vec<Step>,
+}
+
+/// A piece of advice.
+#[derive(Debug)]
+pub struct Step {
+    pub advice: String,
+    /// Lines for a POSIX shell.
+    pub commands: Vec<String>,
+}
+
+impl Severity {
+    /// Critical, or else a warning.
+    pub fn critical_if(is_critical: bool) -> Severity {
+        if is_critical { Severity::Critical } else { Severity::Warning }
+    }
+}
+
+impl Check {
+    /// A finding of this kind.
+    pub fn found(self, severity: Severity, problem: String) -> Finding {
+        Finding { severity, check: self, problem, effects: Vec::new(), steps: Vec::new() }
+    }
+
+    /// The same as a warning.
+    pub fn warning(self, problem: String) -> Finding {
+        self.found(Severity::Warning, problem)
+    }
+
+    /// Its name in the output and in `--ignore`.
+    pub fn name(self) -> String {
+        self.to_possible_value().expect("no check is hidden").get_name().to_owned()
+    }
+}
+
+impl Finding {
+    /// The same with one effect more.
+    pub fn effect(mut self, effect: &str) -> Finding {
+        self.effects.push(effect.to_owned());
+        self
+    }
+
+    /// The same with one step more.
+    pub fn step(mut self, advice: &str, commands: impl IntoIterator<Item = String>) -> Finding {
+        self.steps.push(Step { advice: advice.to_owned(), commands: Vec::from_iter(commands) });
+        self
+    }
+}

@@ -1,0 +1,38 @@
+//! Asks a cluster for its facts. Brokers are asked side by side, and about many things at once.
+
+mod brokers;
+mod groups;
+mod metadata;
+mod offsets;
+mod survey;
+mod transactions;
+
+use millrace_client::ClusterClient;
+use millrace_model::Timestamp;
+
+use self::offsets::Offsets;
+use self::survey::Survey;
+use super::facts::Facts;
+use crate::failure::Failure;
+
+/// Gathers what the brokers tell this client, and notes the rest in [`Facts::unchecked`].
+///
+/// # Errors
+/// If no broker answers.
+pub async fn facts(cluster: ClusterClient, max_delay_ms: i64) -> Result<Facts, Failure> {
+    let mut survey = Survey::new(cluster);
+    let mut facts = Facts { max_delay_ms, ..Facts::default() };
+    let source = Box::pin(brokers::gather(&mut survey, &mut facts)).await?;
+    let own_time = survey.cluster.machine().clock.wall();
+    facts.now = Timestamp(own_time.get().saturating_add(facts.median_clock().ahead_ms));
+    Box::pin(metadata::gather(&survey, source, &mut facts)).await;
+    // Before the groups, so that a group that keeps up is at or beyond these offsets.
+    let offsets = Box::pin(Offsets::gather(&survey, &facts)).await;
+    facts.groups = Box::pin(groups::gather(&survey, &facts, &offsets)).await;
+    match Box::pin(transactions::gather(&survey, &facts, &offsets)).await {
+        Ok(transactions) => facts.transactions = transactions,
+        Err(error) => survey.failed(transactions::SUBJECT, &error),
+    }
+    facts.unchecked = survey.into_unchecked();
+    Ok(facts)
+}

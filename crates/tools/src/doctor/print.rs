@@ -1,0 +1,79 @@
+//! The findings as text and as JSON.
+
+use serde_json::{Value, json};
+
+use super::facts::Facts;
+use super::finding::{Finding, Severity, Step};
+use super::wording::counted;
+use crate::admin::join;
+use crate::explanation::{paragraph, say};
+
+/// Findings of one check, and commands of one step, in the text. JSON has all.
+const MAX_SHOWN: usize = 5;
+
+/// Prints the findings, what was not checked, and a summary.
+pub fn text(facts: &Facts, findings: &[Finding]) {
+    for alike in findings.chunk_by(|a, b| (a.severity, a.check) == (b.severity, b.check)) {
+        alike.iter().take(MAX_SHOWN).for_each(print_finding);
+        if let more @ 1.. = alike.len().saturating_sub(MAX_SHOWN) {
+            say("", format!("and {more} more of [{}]; -o json prints all", alike[0].check.name()));
+            paragraph();
+        }
+    }
+    for (reason, subjects) in &facts.unchecked {
+        say("Not checked", format!("{}: {reason}", join(subjects, ", ")));
+    }
+    let count = |severity| findings.iter().filter(|it| it.severity == severity).count();
+    let verdict = match (count(Severity::Critical), count(Severity::Warning)) {
+        (0, 0) => "no problem found".to_owned(),
+        (critical, warnings) => format!("{critical} critical, {}", counted(warnings, "warning")),
+    };
+    let seen = [
+        counted(facts.brokers.len(), "broker"),
+        counted(facts.partitions.len(), "partition"),
+        counted(facts.groups.len(), "group"),
+    ];
+    say("Result", format!("{verdict} in cluster {} ({})", facts.cluster_id, seen.join(", ")));
+}
+
+/// The same as one document.
+pub fn document(facts: &Facts, findings: &[Finding], status: &str) -> Value {
+    let step = |step: &Step| json!({"advice": step.advice, "commands": step.commands});
+    let findings = findings.iter().map(|finding| {
+        json!({
+            "severity": label(finding.severity).to_lowercase(),
+            "check": finding.check.name(),
+            "problem": finding.problem,
+            "effects": finding.effects,
+            "steps": Value::from_iter(finding.steps.iter().map(step)),
+        })
+    });
+    let unchecked = facts.unchecked.iter().map(|(why, what)| json!({"what": what, "why": why}));
+    json!({
+        "clusterId": facts.cluster_id,
+        "status": status,
+        "findings": Value::from_iter(findings),
+        "unchecked": Value::from_iter(unchecked),
+    })
+}
+
+fn print_finding(finding: &Finding) {
+    say(label(finding.severity), format!("{} [{}]", finding.problem, finding.check.name()));
+    finding.effects.iter().for_each(|effect| say("  Effect", effect));
+    for Step { advice, commands } in &finding.steps {
+        say("  To do", format!("{advice}{}", if commands.is_empty() { "" } else { ":" }));
+        commands.iter().take(MAX_SHOWN).for_each(|command| say("", format!("  {command}")));
+        if let more @ 1.. = commands.len().saturating_sub(MAX_SHOWN) {
+            say("", format!("  # and {more} more; -o json prints all"));
+        }
+    }
+    paragraph();
+}
+
+fn label(severity: Severity) -> &'static str {
+    match severity {
+        Severity::Critical => "CRITICAL",
+        Severity::Warning => "WARNING",
+        Severity::Note => "NOTE",
+    }
+}
