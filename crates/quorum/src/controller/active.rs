@@ -337,7 +337,11 @@ impl<'a> ActiveController<'a> {
         }
         let batch = batch.finish();
         let limit = self.member.options.timing.proposal + transfer_time(batch.len());
-        let outcome = write(self.member.clone(), Proposal(batch), limit);
+        let member = self.member.clone();
+        let outcome = async move {
+            renew_lease_if_slow(&member, instant).await;
+            write(member, Proposal(batch), limit).await
+        };
         self.in_flight = Some(InFlightBatch { outcome: Box::pin(outcome), decisions });
     }
 
@@ -350,6 +354,19 @@ impl<'a> ActiveController<'a> {
             let version = outcome.map(|applied| applied.version);
             decisions.into_iter().for_each(|decision| decision.resolve(version.clone()));
         }
+    }
+}
+
+/// No heartbeat leaves while the controller decides. If the lease ran out meanwhile, openraft would refuse
+/// the batch, and again after each retry. So a slow batch waits for the majority's next answer.
+async fn renew_lease_if_slow(member: &Member, began: Instant) {
+    let (clock, timing) = (&member.host.clock, &member.options.timing);
+    let ended = clock.now();
+    while ended > began + timing.heartbeat
+        && member.majority().confirmed_at < ended
+        && clock.now() < ended + timing.lease()
+    {
+        tokio::time::sleep(MIN_SWEEP_INTERVAL).await;
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use millrace_metadata::{Decision, Image, Record};
 use millrace_quorum::ForwardError;
 
 use crate::cluster::{Cluster, Stopwatch, trace, until};
@@ -120,4 +121,21 @@ fn a_leader_without_a_majority_confirms_nothing() {
     cluster.confirm("late", "2");
     cluster.start(controller).unwrap();
     cluster.wait_for_setting("late", "2");
+}
+
+#[test]
+fn a_decision_that_outlasts_the_lease_is_committed() {
+    trace();
+    let cluster = Cluster::started(2, 2);
+    let slow = |_: &Image, _: &mut _, _| {
+        std::thread::sleep(Duration::from_millis(450));
+        let record = Record::FeatureLevel { name: "slow".into(), level: 1 };
+        Decision { records: vec![record], reply: () }
+    };
+    until("the decision", || {
+        let at = cluster.wait_for_controller();
+        let quorum = cluster.quorum(at).clone();
+        let deadline = tokio::time::Instant::now() + Duration::from_secs(5);
+        cluster.on(at, async move { quorum.decide(deadline, slow).await }).ok()
+    });
 }
