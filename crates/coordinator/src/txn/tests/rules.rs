@@ -57,7 +57,7 @@ fn a_commit_at_the_last_epoch_brings_a_new_producer_id() {
         confirm ab => CompleteCommit 2/0
         failover
         commit 1/32766 => is 2/0
-        add 1/32767 a => ProducerFenced
+        add 1/32767 a => barrier, ProducerFenced
         add 2/0 a => Ongoing 2/0, since 101";
     check(&[Planted::NoRoomToFence, Planted::ProducerIdNotRenewed], &open(script));
 }
