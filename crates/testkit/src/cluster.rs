@@ -4,10 +4,12 @@ mod node;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::Duration;
 
 use crate::admin::{Admin, NodeId, PartitionState};
-use crate::{Links, Properties, System, ports, wait};
+use crate::process::output_within;
+use crate::{Links, Process, Properties, System, ports, wait};
 
 pub use node::Node;
 
@@ -22,6 +24,8 @@ pub struct Options {
     pub proxied: bool,
     /// The first so many nodes are controllers too; all, by default.
     pub controllers: Option<usize>,
+    /// The last so many nodes are no part of the cluster until [`Cluster::join`].
+    pub spare: usize,
     /// Properties of every node, over those that the harness sets.
     pub properties: Properties,
     /// Where a node's data lie, when not below the cluster's directory.
@@ -44,6 +48,7 @@ impl Options {
             nodes: 3,
             proxied: false,
             controllers: None,
+            spare: 0,
             properties: Properties::new(),
             data: BTreeMap::new(),
             more_data: BTreeMap::new(),
@@ -97,6 +102,12 @@ impl Options {
         self
     }
 
+    /// The same with the last so many nodes left out at first.
+    pub fn spare(mut self, spare: usize) -> Options {
+        self.spare = spare;
+        self
+    }
+
     /// The same with so many nodes.
     pub fn nodes(mut self, nodes: usize) -> Options {
         self.nodes = nodes;
@@ -121,21 +132,32 @@ impl Cluster {
     /// When that does not come to be.
     pub fn start(options: &Options) -> Cluster {
         let mut cluster = Cluster::format(options);
-        for node in cluster.nodes.values_mut() {
-            node.start();
-        }
-        let ids = cluster.ids();
-        for id in ids {
-            cluster.wait_started(id);
-        }
-        cluster.wait_known();
+        cluster.start_all();
         cluster
+    }
+
+    /// Starts the nodes but for the spare ones, and waits until they know each other.
+    pub fn start_all(&mut self) {
+        self.nodes.values_mut().filter(|node| !node.is_spare).for_each(Node::start);
+        self.nodes.values_mut().filter(|node| !node.is_spare).for_each(Node::wait_started);
+        self.wait_known();
+    }
+
+    /// Formats and starts a spare node, which finds the quorum at the controllers that run. If it is a
+    /// controller itself, it only observes.
+    pub fn join(&mut self, id: NodeId) {
+        let running = self.nodes.values().filter(|node| node.should_answer());
+        let addresses = Vec::from_iter(running.filter_map(Node::controller_address));
+        self.node_mut(id).set_property("controller.quorum.bootstrap.servers", &addresses.join(","));
+        self.node(id).format(&self.cluster_id);
+        self.restart(id);
+        self.wait_known();
     }
 
     /// Lays out and formats the directories without starting anything.
     pub fn format(options: &Options) -> Cluster {
         let cluster = Cluster::around_data(options, &fresh_id());
-        for node in cluster.nodes.values() {
+        for node in cluster.nodes.values().filter(|node| !node.is_spare) {
             node.format(&cluster.cluster_id);
         }
         cluster
@@ -208,6 +230,37 @@ impl Cluster {
     pub fn admin(&self) -> Admin {
         let answering = self.nodes.values().filter(|node| node.should_answer());
         Admin::new(answering.map(Node::client_port).collect())
+    }
+
+    /// Our binary with the words of `line` and the brokers that should answer, in the cluster's folder.
+    pub fn tool(&self, line: &str) -> Command {
+        let System::Millrace { binary } = System::millrace() else { unreachable!("it is ours") };
+        let running = self.nodes.values().filter(|node| node.should_answer());
+        let servers =
+            Vec::from_iter(running.map(|node| format!("127.0.0.1:{}", node.client_port())));
+        let mut command = Command::new(binary.canonicalize().expect("the binary is there"));
+        let words = Vec::from_iter(line.split_whitespace());
+        // These two take the brokers before their own verbs.
+        let at = if matches!(words[0], "features" | "quorum") { 1 } else { words.len() };
+        command
+            .args(&words[..at])
+            .args(["--bootstrap-server", &servers.join(",")])
+            .args(&words[at..]);
+        command.current_dir(&self.folder);
+        command
+    }
+
+    /// Starts [`Cluster::tool`] without waiting. Only one may run at a time.
+    pub fn start_tool(&self, line: &str) -> Process {
+        Process::start(self.tool(line), &self.folder.join("tool-output"))
+    }
+
+    /// Runs [`Cluster::tool`]. Returns its standard output, or all that it printed if it fails.
+    pub fn tool_output(&self, line: &str) -> Result<String, String> {
+        let ended = output_within(self.tool(line), Duration::from_secs(120));
+        let printed = String::from_utf8_lossy(&ended.stdout).into_owned();
+        let errors = String::from_utf8_lossy(&ended.stderr);
+        if ended.status.success() { Ok(printed) } else { Err(format!("{printed}{errors}")) }
     }
 
     /// SIGKILL.

@@ -8,7 +8,8 @@ use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, kill_process};
+pub use rustix::process::Signal;
+use rustix::process::{Pid, kill_process};
 
 use crate::guardian::note_down;
 
@@ -60,6 +61,18 @@ impl Process {
         let all = fs::read(&self.log).unwrap_or_default();
         let from = all.len().min(self.log_from as usize);
         String::from_utf8_lossy(&all[from..]).into_owned()
+    }
+
+    /// Waits until it has written `text`.
+    ///
+    /// # Panics
+    /// When it ends without that, or `limit` passes.
+    pub fn wait_output(&mut self, text: &str, limit: Duration) {
+        crate::wait::until(text, limit, || {
+            let (is_running, output) = (self.is_running(), self.output());
+            assert!(is_running || output.contains(text), "it ended without '{text}':\n{output}");
+            if output.contains(text) { Ok(()) } else { Err(output) }
+        });
     }
 
     /// Whether it still runs (a stopped process counts as running).

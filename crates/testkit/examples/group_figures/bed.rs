@@ -28,6 +28,8 @@ impl Bed {
     /// Starts three brokers and waits for the internal topic.
     pub fn start(system: &System, durability: &str) -> Bed {
         let mut options = Options::three()
+            // `loading` reads the line of each partition.
+            .variable("RUST_LOG", "info,openraft=error,millrace_server::coordinator::load=debug")
             .with("group.initial.rebalance.delay.ms", "200")
             .with("group.consumer.max.session.timeout.ms", "600000")
             .with("group.consumer.session.timeout.ms", "600000")

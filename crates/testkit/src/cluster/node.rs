@@ -68,10 +68,18 @@ impl<'a> Layout<'a> {
 
     /// Each voter as `id@host:port`.
     fn voters(&self) -> Vec<String> {
-        let voters = self.ports.iter().filter(|(id, _)| self.is_controller(**id));
+        let voters = self.ports.iter().filter(|(id, _)| self.is_first_voter(**id));
         let address =
             |(id, ports): (&NodeId, &Ports)| format!("{id}@127.0.0.1:{}", ports.controller_seen);
         voters.map(address).collect()
+    }
+
+    fn is_first_voter(&self, id: NodeId) -> bool {
+        self.is_controller(id) && !self.is_spare(id)
+    }
+
+    fn is_spare(&self, id: NodeId) -> bool {
+        id as usize > self.options.nodes - self.options.spare
     }
 
     fn is_controller(&self, id: NodeId) -> bool {
@@ -82,7 +90,7 @@ impl<'a> Layout<'a> {
         let ports = &self.ports[&id];
         let added = ports.added.iter().map(|(name, port)| format!(",{name}://127.0.0.1:{port}"));
         let added: String = added.collect();
-        let brokers = self.options.nodes;
+        let brokers = self.options.nodes - self.options.spare;
         let factor = brokers.min(3);
         let in_sync = brokers.min(2);
         let mut listeners = format!(
@@ -121,14 +129,14 @@ impl<'a> Layout<'a> {
             .with("group.consumer.session.timeout.ms", 6_000)
             .with("group.consumer.min.heartbeat.interval.ms", 500)
             .with("group.consumer.heartbeat.interval.ms", 500);
-        if self.options.system.is_millrace() {
+        if self.options.system.is_millrace() && !self.is_spare(id) {
             properties.set("controller.quorum.voters", self.voters().join(","));
         } else {
             let voters = self.voters();
             let addresses = voters.iter().filter_map(|voter| Some(voter.split_once('@')?.1));
             let addresses: Vec<&str> = addresses.collect();
             properties.set("controller.quorum.bootstrap.servers", addresses.join(","));
-            // Stock Kafka tells the voters' addresses from the advertised ones.
+            // Without a list of voters, their addresses are the advertised ones.
             if self.is_controller(id) {
                 let advertised = properties.get("advertised.listeners").unwrap_or_default();
                 let seen = ports.controller_seen;
@@ -143,6 +151,8 @@ impl<'a> Layout<'a> {
 
 /// One broker: stopped, running or paused.
 pub struct Node {
+    /// Whether it joins after the cluster has formed.
+    pub(super) is_spare: bool,
     id: NodeId,
     ports: Ports,
     folder: PathBuf,
@@ -174,6 +184,7 @@ impl Node {
         let properties = layout.properties(id, &all.join(","));
         properties.write(&folder.join("server.properties"));
         Node {
+            is_spare: layout.is_spare(id),
             id,
             ports: layout.ports[&id].clone(),
             folder,
@@ -189,7 +200,7 @@ impl Node {
             started: Instant::now(),
             ready_after: None,
             initial_controllers: layout
-                .is_controller(id)
+                .is_first_voter(id)
                 .then(|| layout.initial_controllers.clone()),
         }
     }
@@ -215,6 +226,9 @@ impl Node {
     pub fn format_command(&self, cluster_id: &str) -> Command {
         let voters = self.initial_controllers.as_deref();
         let mut command = self.system.format(&self.properties_file(), cluster_id, voters);
+        if self.is_spare && self.system.is_millrace() {
+            command.arg("--no-initial-controllers");
+        }
         command.args(&self.format_arguments).envs(&self.environment);
         command
     }
@@ -232,6 +246,12 @@ impl Node {
     /// The port of the listener between controllers.
     pub fn controller_port(&self) -> u16 {
         self.ports.controller
+    }
+
+    /// Where other nodes reach it as a controller, if it is one.
+    pub(super) fn controller_address(&self) -> Option<String> {
+        let is_controller = self.properties.get("process.roles")?.contains("controller");
+        is_controller.then(|| format!("127.0.0.1:{}", self.ports.controller_seen))
     }
 
     /// The port of the listener with this name.

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use millrace_model::BrokerId;
 use proptest::prelude::*;
 use proptest::sample::subsequence;
+use proptest::test_runner::RngSeed;
 
 use super::{drain, rebalance};
 use crate::moves::layout::{Broker, Layout, Load, Move, Partition, State};
@@ -60,6 +61,8 @@ fn check_valid(moves: &[Move], open: &[BrokerId]) {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..Default::default() })]
+
     #[test]
     fn a_rebalance_is_valid_and_leaves_nothing_to_do(before in clusters("[a-dA]{4,9}", [1, 4], 999)) {
         let moves = rebalance(&before);

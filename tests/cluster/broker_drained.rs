@@ -1,0 +1,140 @@
+//! A drain is refused, interrupted, killed, resumed and taken back under load. Then a dead broker is
+//! drained, and comes back with an empty disk. (R13, R20)
+
+use std::time::Duration;
+
+use millrace_testkit::admin::NewTopic;
+use millrace_testkit::process::Signal;
+use millrace_testkit::{Cluster, NodeId, Options, wait};
+use millrace_tests::run::TOPIC;
+use millrace_tests::{Run, Workload};
+use serde_json::{Value, json};
+
+const MINUTE: Duration = Duration::from_secs(60);
+
+/// At this rate no move ends.
+const ENDLESS: &str = "broker drain 4 --yes --throttle 1";
+
+/// A throttle of the operator, which has to outlast the drain.
+const OWN_RATE: &str = "leader.replication.throttled.rate=900000000";
+
+#[test]
+fn broker_drained() {
+    let mut cluster = Cluster::format(&Options::three().nodes(5).controllers(3));
+    for (id, rack) in (1..).zip(["a", "b", "a", "c", "c"]) {
+        cluster.node_mut(id).set_property("broker.rack", rack);
+    }
+    cluster.start_all();
+    // The readers would have it placed by chance.
+    succeed(&cluster, "topics --create --topic __consumer_offsets --replica-assignment 3");
+    let mut workload = Workload::default().on(&[1, 2, 4]);
+    workload.pace.per_second = 300;
+    let mut run = Run::on("broker drained", cluster, &workload);
+    let (cluster, first) = (&mut run.cluster, workload.assignment(&[]));
+    succeed(cluster, &format!("configs --broker 1 --alter --add-config {OWN_RATE}"));
+    fail(cluster, "broker drain 9 --yes", "no broker 9");
+    fail(cluster, "broker drain 3 4 5 --yes", "Too few brokers");
+    fail(cluster, "broker drain 4", "Nothing was moved");
+    fail(cluster, "rebalance --undo --yes", "no way back");
+
+    interrupted(cluster);
+    wait_at_rest(cluster, |replicas| replicas == first);
+    let mut drain = cluster.start_tool(ENDLESS);
+    drain.wait_output("Moved 0 of 6 partitions", MINUTE);
+    drain.kill();
+    succeed(cluster, "broker drain 4 --yes --batch 2 --throttle 1G --stop-timeout 0");
+    // Broker 3 is as empty as broker 5, but in the rack of broker 1.
+    wait_at_rest(cluster, |all| all.iter().all(|of| of.contains(&5) && of.len() == 3));
+    succeed(cluster, "broker drain 4 --undo --yes");
+    wait_at_rest(cluster, |replicas| replicas == first);
+
+    dead_and_replaced(cluster);
+    run.finish().expect_sound();
+}
+
+fn interrupted(cluster: &Cluster) {
+    let mut drain = cluster.start_tool(ENDLESS);
+    drain.wait_output("Moved 0 of 6 partitions", MINUTE);
+    assert_eq!(throttles(cluster).len(), 2 * 5, "four brokers and the topic");
+    fail(cluster, ENDLESS, "Another command is using");
+    fail(cluster, "rebalance --yes", "is being moved already");
+    fail(cluster, "cluster unregister --id 4", "still has 6 replica(s)");
+    fail(cluster, "topics --create --topic new --replica-assignment 4", "cordoned");
+    let topic = NewTopic {
+        name: "new",
+        assignment: Vec::new(),
+        partitions: 8,
+        replication: 2,
+        configs: Vec::new(),
+    };
+    cluster.admin().create_topic(&topic).expect("a topic");
+    cluster.wait_partitions("new", "no replica on broker 4", MINUTE, |partitions| {
+        partitions.len() == 8 && partitions.iter().all(|of| !of.replicas.contains(&4))
+    });
+    assert!(cluster.admin().reassign("new", &[(0, Some(vec![1, 4]))]).is_err());
+    drain.signal(Signal::INT);
+    assert_eq!(
+        drain.wait(MINUTE).and_then(|status| status.code()),
+        Some(130),
+        "{}",
+        drain.output()
+    );
+}
+
+fn dead_and_replaced(cluster: &mut Cluster) {
+    cluster.kill(4);
+    wait::until("broker 4 to be fenced", MINUTE, || {
+        match cluster.tool_output("rebalance --dry-run") {
+            Err(said) if said.contains("Broker 4 is down") => Ok(()),
+            other => Err(format!("{other:?}")),
+        }
+    });
+    let printed = documents(cluster, "broker drain 4 --yes --throttle 1G");
+    assert_eq!(printed[0]["brokers"][3]["before"]["replicas"], 6);
+    assert_eq!(printed[1], json!({"changed": 6, "unregistered": [4]}));
+    fail(cluster, "broker drain 4 --undo --yes", "start it first");
+
+    cluster.restart_wiped(4);
+    cluster.wait_known();
+    let plan = &documents(cluster, "rebalance --yes")[0];
+    let next = &documents(cluster, "rebalance --dry-run")[0];
+    for place in 0..5 {
+        let held = &next["brokers"][place]["before"]["replicas"];
+        assert_eq!(*held, plan["brokers"][place]["after"]["replicas"]);
+        assert!(held.as_u64() >= Some(3), "{next}");
+    }
+    succeed(cluster, "rebalance --undo --yes");
+    wait_at_rest(cluster, |all| all.iter().all(|of| !of.contains(&4)));
+}
+
+/// Waits until all brokers show these replicas, and wants only the operator's throttle.
+fn wait_at_rest(cluster: &Cluster, is_right: impl Fn(Vec<Vec<NodeId>>) -> bool) {
+    cluster.wait_partitions(TOPIC, "the replicas", MINUTE, |partitions| {
+        is_right(partitions.iter().map(|of| of.replicas.clone()).collect())
+    });
+    wait::until("the throttle to be gone", MINUTE, || match throttles(cluster) {
+        left if left == [OWN_RATE] => Ok(()),
+        left => Err(format!("{left:?}")),
+    });
+}
+
+fn throttles(cluster: &Cluster) -> Vec<String> {
+    let describe = |kind| succeed(cluster, &format!("configs --describe --entity-type {kind}"));
+    let all = ["brokers", "topics"].map(describe).concat();
+    let settings = all.lines().filter_map(|line| line.split_whitespace().next());
+    settings.filter(|setting| setting.contains("throttled")).map(str::to_owned).collect()
+}
+
+fn documents(cluster: &Cluster, line: &str) -> Vec<Value> {
+    let printed = succeed(cluster, &format!("{line} -o json"));
+    printed.lines().map(|line| serde_json::from_str(line).expect("only JSON")).collect()
+}
+
+fn succeed(cluster: &Cluster, line: &str) -> String {
+    cluster.tool_output(line).unwrap_or_else(|said| panic!("{line}: {said}"))
+}
+
+fn fail(cluster: &Cluster, line: &str, expected: &str) {
+    let said = cluster.tool_output(line).expect_err(line);
+    assert!(said.contains(expected), "{line}: {said}");
+}
