@@ -93,6 +93,9 @@ pub fn write(message: &Message, structure: &Struct) -> String {
             );
         }
         write += &format!("self.{name}.write(w, v, {flex})?;\n");
+        if name == "error_code" || name == "partition_error_code" {
+            write += &format!("w.note_error(self.{name});\n");
+        }
         text += &with_refusal(message, field, &write);
     }
     if message.is_flexible() {

@@ -12,6 +12,7 @@ mod header;
 mod iter;
 mod legacy;
 mod record;
+pub mod restored;
 mod scan;
 mod validate;
 

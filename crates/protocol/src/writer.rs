@@ -21,6 +21,7 @@ pub enum Segment {
 /// segments.
 #[derive(Debug, Default)]
 pub struct Writer {
+    errors: Vec<(i16, u64)>,
     done: Vec<Done>,
     /// Bytes in `done`.
     done_bytes: usize,
@@ -229,6 +230,22 @@ impl Writer {
             }
         }
         whole.freeze()
+    }
+
+    /// The error codes in the messages that were written, and how often each occurs.
+    pub fn errors(&self) -> &[(i16, u64)] {
+        &self.errors
+    }
+
+    /// Counts an error code that was written, unless it is NONE.
+    pub(crate) fn note_error(&mut self, code: i16) {
+        if code == 0 {
+            return;
+        }
+        match self.errors.iter_mut().find(|(known, _)| *known == code) {
+            Some((_, count)) => *count += 1,
+            None => self.errors.push((code, 1)),
+        }
     }
 }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use millrace_model::liveness::Contact;
 use millrace_model::{BrokerId, LeaderEpoch, Offset, Planted};
 use millrace_protocol::batch::UnvalidatedBatch;
+use millrace_protocol::batch::restored::RestoredBatches;
 use millrace_storage::{AppendError, Appended, PreviousBatch};
 use tokio::time::Instant;
 
@@ -61,6 +62,22 @@ impl Replica {
         acks: Acks,
     ) -> Result<Appended, AppendFailure> {
         Ok(self.append_when(Some(epoch), batch, acks, PreviousBatch::Unnumbered)?.0)
+    }
+
+    /// Appends the batches of a backup at their own offsets, under the conditions of acks=all.
+    ///
+    /// # Errors
+    /// Nothing is appended then.
+    pub fn append_restored(
+        self: &Arc<Self>,
+        batches: RestoredBatches,
+    ) -> Result<(Appended, LeaderEpoch), AppendFailure> {
+        self.act(|inner, log, now, fx| {
+            let epoch = self.may_append(inner, Acks::All)?;
+            let appended = self.log().append_restored(batches, epoch)?;
+            inner.core.log_moved(log, now, fx);
+            Ok((appended, epoch))
+        })
     }
 
     fn append_when(

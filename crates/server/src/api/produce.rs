@@ -21,15 +21,18 @@
 //!
 //! The first batch of a transaction waits for its coordinator (`transaction`). Needs Write on the
 //! topic, and for transactional batches on the transactional id.
+//!
+//! One value of `acks` that Kafka refuses marks the batches of a backup (`restore`).
 
 mod append;
 mod append_blockers;
 mod request;
 mod response;
+mod restore;
 mod sent_batches;
 mod transaction;
 
-use millrace_protocol::api::ApiKey;
+use millrace_protocol::batch::restored;
 use tokio::time::Instant;
 
 use super::{
@@ -42,6 +45,9 @@ pub use sent_batches::SentBatches;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (3, 13);
+
+/// Since this version a response has tagged fields.
+const FIRST_FLEXIBLE_VERSION: i16 = 9;
 
 /// Appends the request's batches once their logs are open and have room. The response follows when
 /// `acks` is satisfied.
@@ -57,12 +63,23 @@ pub fn begin(context: Context, request: RequestFrame) -> Result<PipelinedRequest
     let start = move |context, produce| {
         append(context, produce, correlation_id, throttle_time_ms, deadline)
     };
-    if blockers.is_empty() && produce.transaction.is_none() {
+    if blockers.is_empty() && produce.transaction.is_none() && produce.acks != restored::ACKS {
         return Ok(PipelinedRequest::Started(start(context, produce)));
     }
     Ok(PipelinedRequest::Blocked(Box::pin(async move {
         for blocker in blockers {
             blocker.wait(&context, deadline).await;
+        }
+        if produce.acks == restored::ACKS {
+            let topics = Box::pin(restore::append_all(&context, produce)).await;
+            return Ok(answer(
+                context,
+                topics,
+                restored::ACKS,
+                correlation_id,
+                throttle_time_ms,
+                deadline,
+            ));
         }
         transaction::join(&context, &mut produce).await;
         Ok(start(context, produce))
@@ -77,14 +94,28 @@ fn append(
     deadline: Instant,
 ) -> ResponseFuture {
     let acks = produce.acks;
-    let mut topics = append_all(&context, produce);
+    let topics = append_all(&context, produce);
     if acks == 0 {
         return Box::pin(async move { Ok(finish_without_response(&topics)) });
     }
+    answer(context, topics, acks, correlation_id, throttle_time_ms, deadline)
+}
+
+fn answer(
+    context: Context,
+    mut topics: Vec<TopicOutcome>,
+    acks: i16,
+    correlation_id: i32,
+    throttle_time_ms: i32,
+    deadline: Instant,
+) -> ResponseFuture {
     Box::pin(async move {
         wait_all(&mut topics, acks, deadline).await;
-        let response = response::respond(&context, topics, throttle_time_ms);
-        super::reply(ApiKey::Produce, context.api_version, correlation_id, &response, Vec::new())
+        let mut response = response::respond(&context, topics, throttle_time_ms);
+        if acks == restored::ACKS && context.api_version >= FIRST_FLEXIBLE_VERSION {
+            response.unknown_tagged_fields.push(restored::RESPONSE_TAG, &[]);
+        }
+        context.reply(correlation_id, &response, Vec::new())
     })
 }
 

@@ -4,8 +4,9 @@ use std::fmt;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use millrace_model::{LeaderEpoch, Offset, Planted, Timestamp};
-use millrace_protocol::batch::{Rules, UnvalidatedBatch, ValidBatch};
+use millrace_model::{ErrorCode, LeaderEpoch, Offset, Planted, Timestamp};
+use millrace_protocol::batch::restored::RestoredBatches;
+use millrace_protocol::batch::{Refusal, Rules, UnvalidatedBatch, ValidBatch};
 
 use super::{Appended, Bounds, Log, LogMode, LogState, PendingWrite, recompress};
 use crate::batch::{self, BatchPlace};
@@ -83,6 +84,28 @@ impl Log {
             log_start: state.log_start,
             duplicate: false,
         })
+    }
+
+    /// Appends the batches of a backup as the leader of `epoch`. Producers are recorded, not checked.
+    ///
+    /// # Errors
+    /// OFFSET_OUT_OF_RANGE if the batches do not begin at the log end.
+    pub fn append_restored(
+        &self,
+        batches: RestoredBatches,
+        epoch: LeaderEpoch,
+    ) -> Result<Appended, AppendError> {
+        let (first, now) = (batches.first_offset(), self.context.host.clock.wall());
+        let bytes = batches.stamped(epoch).freeze();
+        let mut state = self.state();
+        self.check_leader(&state, epoch)?;
+        if first != state.log_end {
+            let message = format!("the log ends at offset {}, not at {first}", state.log_end);
+            return Err(Refusal::new(ErrorCode::OffsetOutOfRange, message).into());
+        }
+        self.append_batches(&mut state, bytes, now, false);
+        let (last, log_start) = (state.log_end.plus(-1), state.log_start);
+        Ok(Appended { first, last, append_time: Timestamp::NONE, log_start, duplicate: false })
     }
 
     /// Appends batches from the leader unchanged. `base` must be the log end. Gaps between batches

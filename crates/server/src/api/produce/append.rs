@@ -83,7 +83,7 @@ pub fn is_closed_to_client(context: &Context, topic: &Topic) -> bool {
 
 /// The topic that a request names, if the client may write to it. A client without that right does
 /// not learn whether a name exists.
-fn writable_topic<'a>(
+pub fn writable_topic<'a>(
     context: &Context,
     image: &'a Image,
     sent: &TopicBatches,
@@ -118,7 +118,12 @@ pub fn append_all(context: &Context, produce: ProduceBatches) -> Vec<TopicOutcom
                 let target =
                     PartitionTarget { context, name: &name, id, index, topic, not_joined, acks };
                 let partition = topic.ok().map(|topic| PartitionId { topic: topic.id, index });
-                PartitionOutcome { index, partition, outcome: target.append_in_sequence(batches) }
+                let size = batches.len();
+                let outcome = target.append_in_sequence(batches);
+                if let Some(error) = outcome.error() {
+                    context.node.metrics.batches_refused(error, size);
+                }
+                PartitionOutcome { index, partition, outcome }
             },
         );
         TopicOutcome { partitions: partitions.collect(), name, id }
@@ -181,13 +186,16 @@ impl PartitionTarget<'_> {
         if let Some(error) = self.not_joined {
             return Err(transaction::refusal(error, context.api_version));
         }
-        let size = batch.size();
-        let outcome = match (replica.append(batch, acks, previous), acks) {
-            (Err(failure), _) => return Ok(append_failed(failure, name, index)),
-            (Ok((appended, _)), Acks::None) => AppendOutcome::Appended(appended),
-            (Ok((appended, epoch)), _) => AppendOutcome::AwaitingAcks(appended, replica, epoch),
+        let (size, records) = (batch.size(), batch.header().record_count);
+        let (appended, epoch) = match replica.append(batch, acks, previous) {
+            Ok(appended) => appended,
+            Err(failure) => return Ok(append_failed(failure, name, index)),
         };
-        context.node.metrics.batches_appended(size);
+        context.node.metrics.batches_appended(replica.traffic(), size, records);
+        let outcome = match acks {
+            Acks::None => AppendOutcome::Appended(appended),
+            Acks::Leader | Acks::All => AppendOutcome::AwaitingAcks(appended, replica, epoch),
+        };
         Ok((SendOutcome::Appended, outcome))
     }
 }
