@@ -1,4 +1,4 @@
-//! A small HTTP/1.1 client for one URL, such as a key set or a decision service.
+//! A small HTTP/1.1 client for one server: of a key set, a decision service or backups.
 //!
 //! Time and size of an answer are bounded. The client follows no redirect and uses no proxy.
 
@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::header::HOST;
-use http::{Method, Request, Response, Uri};
+use http::{Request, Response, StatusCode, Uri};
 use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
 use hyper::body::Incoming;
 use hyper::client::conn::http1;
@@ -89,7 +89,7 @@ impl HttpClient {
 
     /// As [`HttpClient::get`], with these headers.
     pub async fn get_with(&self, headers: &[(&str, &str)]) -> Result<Bytes, HttpError> {
-        self.request(Method::GET, headers, Bytes::new()).await
+        self.request("GET", headers, Bytes::new()).await
     }
 
     /// The body of the answer to a POST, with the errors of [`HttpClient::get`]. The request must be
@@ -100,44 +100,75 @@ impl HttpClient {
 
     /// As [`HttpClient::post_json`], with these headers.
     pub async fn post(&self, headers: &[(&str, &str)], body: Bytes) -> Result<Bytes, HttpError> {
-        self.request(Method::POST, headers, body).await
+        self.request("POST", headers, body).await
     }
 
     async fn request(
         &self,
-        method: Method,
+        method: &str,
         headers: &[(&str, &str)],
         body: Bytes,
     ) -> Result<Bytes, HttpError> {
-        let authority = self.url.authority().map_or("", |authority| authority.as_str());
         let target = self.url.path_and_query().map(ToString::to_string).unwrap_or_default();
+        let (status, body) = self.call(method, &target, headers, body).await?;
+        let status = StatusCode::from_u16(status).expect("the answer had this status");
+        if !status.is_success() {
+            return Err(self.failed(&target, &format!("the answer has the status {status}")));
+        }
+        Ok(body)
+    }
+
+    /// Status and body of the answer to a request for `target`, a path with its query on the URL's
+    /// server. The request must be safe to repeat.
+    ///
+    /// # Errors
+    /// If the answer is late or too large.
+    pub async fn call(
+        &self,
+        method: &str,
+        target: &str,
+        headers: &[(&str, &str)],
+        body: Bytes,
+    ) -> Result<(u16, Bytes), HttpError> {
+        let authority = self.authority();
         let mut request = Request::builder().method(method).uri(target).header(HOST, authority);
         for (name, value) in headers {
             request = request.header(*name, *value);
         }
         let exchange = Box::pin(async { self.exchange(request.body(Full::new(body))?).await });
         let why = match tokio::time::timeout(self.timeout, exchange).await {
-            Ok(Ok(body)) => return Ok(body),
+            Ok(Ok(answer)) => return Ok(answer),
             Ok(Err(error)) if error.is::<LengthLimitError>() => {
                 format!("the answer has more than {} bytes", self.max_body_bytes)
             }
             Ok(Err(error)) => error.source().unwrap_or(&*error).to_string(),
             Err(_) => format!("no answer within {} ms", self.timeout.as_millis()),
         };
-        Err(HttpError(format!("the request to {authority}{} failed: {why}", self.url.path())))
+        Err(self.failed(target, &why))
     }
 
-    async fn exchange(&self, request: Request<Full<Bytes>>) -> Result<Bytes, Failure> {
+    fn authority(&self) -> &str {
+        self.url.authority().map_or("", |authority| authority.as_str())
+    }
+
+    fn failed(&self, target: &str, why: &str) -> HttpError {
+        let path = target.split_once('?').map_or(target, |(path, _)| path);
+        HttpError(format!("the request to {}{path} failed: {why}", self.authority()))
+    }
+
+    async fn exchange(&self, request: Request<Full<Bytes>>) -> Result<(u16, Bytes), Failure> {
         let (connection, response) = self.send(request).await?;
-        if !response.status().is_success() {
-            return Err(format!("the answer has the status {}", response.status()).into());
-        }
-        let body = Limited::new(response.into_body(), self.max_body_bytes).collect().await?;
+        let status = response.status();
+        let body = match Limited::new(response.into_body(), self.max_body_bytes).collect().await {
+            // The status says more than the fault of an error page.
+            Err(_) if !status.is_success() => return Ok((status.as_u16(), Bytes::new())),
+            body => body?,
+        };
         let mut idle = self.idle.lock();
         if idle.len() < MAX_IDLE_HTTP_CONNECTIONS {
             idle.push((connection, self.host.clock.now()));
         }
-        Ok(body.to_bytes())
+        Ok((status.as_u16(), body.to_bytes()))
     }
 
     async fn send(

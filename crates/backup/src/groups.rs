@@ -1,0 +1,126 @@
+//! Saves and restores the committed offsets of groups, with their metadata.
+
+use std::collections::BTreeMap;
+
+use millrace_client::{ClientError, ClusterClient};
+use millrace_model::ErrorCode;
+use millrace_protocol::messages::offset_commit_request::{
+    OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use millrace_protocol::messages::offset_fetch_request::{
+    OffsetFetchRequest, OffsetFetchRequestGroup,
+};
+use millrace_tools::failure::Failure;
+
+use crate::manifest::Position;
+use crate::retry::{cannot, concurrently, retry};
+
+/// The newest version of OffsetCommit and OffsetFetch that names topics.
+const VERSION: i16 = 9;
+
+const OFFSETS_TOPIC: &str = "__consumer_offsets";
+
+/// Positions by group.
+pub type Groups = BTreeMap<String, Vec<Position>>;
+
+/// The positions of all groups.
+pub async fn save(cluster: &ClusterClient) -> Result<Groups, Failure> {
+    let ids = retry(cluster, || list(cluster)).await.map_err(cannot("list the groups"))?;
+    let read = ids.iter().map(async |id| {
+        positions(cluster, id).await.map_err(cannot(format!("read the positions of group {id}")))
+    });
+    let read = concurrently(read).await?;
+    Ok(ids.into_iter().zip(read).collect())
+}
+
+/// Drops the positions in other partitions, and the groups that have none then.
+pub fn retain(groups: &mut Groups, has_partition: &dyn Fn(&str, i32) -> bool) {
+    groups.retain(|_, positions| {
+        positions.retain(|position| has_partition(&position.topic, position.partition));
+        !positions.is_empty()
+    });
+}
+
+/// Commits all positions.
+pub async fn restore(cluster: &ClusterClient, groups: &Groups) -> Result<(), Failure> {
+    let commits = groups.iter().map(async |(id, positions)| {
+        let failed = cannot(format!("restore the positions of group {id}"));
+        commit(cluster, id, positions).await.map_err(|error| match error.code() {
+            Some(ErrorCode::UnknownMemberId) => failed("stop its members first".to_owned()),
+            _ => failed(error.to_string()),
+        })
+    });
+    concurrently(commits).await.map(drop)
+}
+
+/// No broker lists a group whose coordinator is absent or moving, so that is an error.
+async fn list(cluster: &ClusterClient) -> Result<Vec<String>, ClientError> {
+    let coordinators = || async {
+        let answer = cluster.refresh(Some(&[OFFSETS_TOPIC]), false).await?;
+        let partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
+        let leaders = partitions.map(|it| (it.partition_index, it.leader_id));
+        Ok::<_, ClientError>(BTreeMap::from_iter(leaders))
+    };
+    let before = coordinators().await?;
+    let listed = cluster.list_groups(&[], &[]).await?;
+    if before.values().any(|leader| *leader < 0) || before != coordinators().await? {
+        let message = Some(format!("a partition of {OFFSETS_TOPIC} has no leader"));
+        return Err(ClientError::Broker { code: ErrorCode::LeaderNotAvailable, message });
+    }
+    Ok(listed.into_iter().map(|group| group.id).collect())
+}
+
+async fn positions(cluster: &ClusterClient, id: &str) -> Result<Vec<Position>, ClientError> {
+    let group =
+        OffsetFetchRequestGroup { group_id: id.to_owned(), topics: None, ..Default::default() };
+    let request = OffsetFetchRequest { groups: vec![group], ..Default::default() };
+    let asked = cluster.call_coordinator(id, &request, VERSION, |answer| {
+        answer.groups.first().map_or(0, |group| group.error_code)
+    });
+    let mut positions = Vec::new();
+    for topic in asked.await?.1.groups.into_iter().flat_map(|group| group.topics) {
+        for found in topic.partitions {
+            ClientError::check(found.error_code, None)?;
+            positions.push(Position {
+                topic: topic.name.clone(),
+                partition: found.partition_index,
+                offset: found.committed_offset,
+                metadata: found.metadata,
+            });
+        }
+    }
+    Ok(positions)
+}
+
+async fn commit(
+    cluster: &ClusterClient,
+    id: &str,
+    positions: &[Position],
+) -> Result<(), ClientError> {
+    let partition = |position: &Position| OffsetCommitRequestPartition {
+        partition_index: position.partition,
+        committed_offset: position.offset,
+        committed_leader_epoch: -1,
+        committed_metadata: position.metadata.clone(),
+        ..Default::default()
+    };
+    // A request becomes one batch, which all topics together could make too large.
+    for of_topic in positions.chunk_by(|one, next| one.topic == next.topic) {
+        let request = OffsetCommitRequest {
+            group_id: id.to_owned(),
+            generation_id_or_member_epoch: -1,
+            topics: vec![OffsetCommitRequestTopic {
+                name: of_topic[0].topic.clone(),
+                partitions: of_topic.iter().map(partition).collect(),
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        let asked = cluster.call_coordinator(id, &request, VERSION, |answer| {
+            let partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
+            partitions.map(|it| it.error_code).find(|code| *code != 0).unwrap_or(0)
+        });
+        asked.await?;
+    }
+    Ok(())
+}

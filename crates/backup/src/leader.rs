@@ -1,0 +1,172 @@
+//! Requests to the leader of one partition. They name the topic by its id, so they never reach a
+//! topic that was made anew.
+
+use std::fmt;
+use std::time::Duration;
+
+use bytes::Bytes;
+use millrace_client::{ClientError, ClusterClient, Connection};
+use millrace_model::{ErrorCode, TopicId};
+use millrace_protocol::batch::{BatchHeader, restored};
+use millrace_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
+use millrace_protocol::messages::produce_request::{
+    PartitionProduceData, ProduceRequest, TopicProduceData,
+};
+
+use crate::retry::{Retries, is_temporary, retry};
+
+/// ListOffsets' names for the two ends of a log.
+const LATEST: i64 = -1;
+const EARLIEST: i64 = -2;
+
+/// The broker that leads a partition at the time of each request.
+#[derive(Clone, Copy)]
+pub struct Leader<'a> {
+    pub cluster: &'a ClusterClient,
+    pub topic: &'a str,
+    pub id: TopicId,
+    pub index: i32,
+}
+
+impl fmt::Display for Leader<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}", self.topic, self.index)
+    }
+}
+
+impl Leader<'_> {
+    /// The log start offset.
+    pub async fn start(&self) -> Result<i64, ClientError> {
+        self.offset(EARLIEST).await
+    }
+
+    /// The high watermark.
+    pub async fn end(&self) -> Result<i64, ClientError> {
+        self.offset(LATEST).await
+    }
+
+    async fn offset(&self, which: i64) -> Result<i64, ClientError> {
+        Ok(Box::pin(self.cluster.list_offset(self.topic, self.index, which)).await?.get())
+    }
+
+    /// The header of the batch that holds the offset before `end`, if the log still has it.
+    pub async fn batch_before(&self, end: i64) -> Result<Option<BatchHeader>, ClientError> {
+        Ok(self.fetch(end - 1, None, 1).await?.and_then(|bytes| BatchHeader::parse(&bytes).ok()))
+    }
+
+    /// Batches from an offset on; the last may be cut off. `None` if the log lacks the offset, or
+    /// if the batch before it is not from `last_epoch` any more (KIP-320).
+    pub async fn fetch(
+        &self,
+        from: i64,
+        last_epoch: Option<i32>,
+        max_bytes: usize,
+    ) -> Result<Option<Bytes>, ClientError> {
+        let wanted = FetchPartition {
+            partition: self.index,
+            fetch_offset: from,
+            last_fetched_epoch: last_epoch.unwrap_or(-1),
+            partition_max_bytes: i32::try_from(max_bytes).unwrap_or(i32::MAX),
+            ..Default::default()
+        };
+        let mut retries = Retries::default();
+        loop {
+            match Box::pin(self.fetch_once(wanted.clone())).await {
+                Err(error) if error.code() == Some(ErrorCode::OffsetOutOfRange) => return Ok(None),
+                Err(error) if is_temporary(&error) && retries.pause(self.cluster).await => {
+                    self.cluster.refresh_after_error(self.topic).await;
+                }
+                outcome => return outcome,
+            }
+        }
+    }
+
+    async fn fetch_once(&self, mut wanted: FetchPartition) -> Result<Option<Bytes>, ClientError> {
+        let (view, connection) = self.cluster.partition_leader(self.topic, self.index).await?;
+        wanted.current_leader_epoch = view.leader_epoch.get();
+        let (topic, topic_id, partitions) = (self.topic, self.id.0, vec![wanted]);
+        let topics = vec![FetchTopic { topic, topic_id, partitions, ..Default::default() }];
+        let request = FetchRequest { topics, ..Default::default() };
+        loop {
+            let answer = connection.call(&request, self.cluster.request_timeout()).await?;
+            ClientError::check(answer.error_code, None)?;
+            obey_quota(answer.throttle_time_ms).await;
+            let found = answer.responses.first().and_then(|topic| topic.partitions.first());
+            if found.is_none() && answer.throttle_time_ms > 0 {
+                continue;
+            }
+            let found = found.ok_or_else(no_partition)?;
+            ClientError::check(found.error_code, None)?;
+            let batches = found.records.as_ref().and_then(|records| records.as_bytes()).cloned();
+            return Ok((found.diverging_epoch.end_offset < 0).then(|| batches.unwrap_or_default()));
+        }
+    }
+
+    /// Appends batches at their own offsets and waits until they are committed. It tries once.
+    pub async fn append(&self, batches: &[u8]) -> Result<(), ClientError> {
+        let (_, connection) = self.cluster.partition_leader(self.topic, self.index).await?;
+        self.append_at(&connection, batches).await
+    }
+
+    async fn append_at(&self, broker: &Connection, batches: &[u8]) -> Result<(), ClientError> {
+        let (index, limit) = (self.index, self.cluster.request_timeout());
+        let data = PartitionProduceData { index, records: Some(batches), ..Default::default() };
+        let request = ProduceRequest {
+            acks: restored::ACKS,
+            timeout_ms: i32::try_from(limit.as_millis() / 2).unwrap_or(i32::MAX),
+            topic_data: vec![TopicProduceData {
+                name: self.topic,
+                topic_id: self.id.0,
+                partition_data: vec![data],
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        let answer = broker.call(&request, limit).await?;
+        if !answer.unknown_tagged_fields.iter().any(|(tag, _)| tag == restored::RESPONSE_TAG) {
+            return Err(ClientError::Codec(format!(
+                "the broker at {} cannot keep the offsets of records; upgrade it to this version \
+                 of Millrace",
+                broker.address()
+            )));
+        }
+        obey_quota(answer.throttle_time_ms).await;
+        let found = answer.responses.first().and_then(|topic| topic.partition_responses.first());
+        let found = found.ok_or_else(no_partition)?;
+        ClientError::check(found.error_code, found.error_message.clone())
+    }
+}
+
+/// Checks that every live broker takes restored batches from this client. It writes nothing.
+pub async fn check_brokers(cluster: &ClusterClient) -> Result<(), ClientError> {
+    let id = TopicId(cluster.machine().random.uuid());
+    let unknown = Leader { cluster, topic: "", id, index: 0 };
+    retry(cluster, || async {
+        cluster.refresh(Some(&[]), false).await?;
+        for node in cluster.nodes() {
+            match unknown.append_at(&cluster.connect(&node).await?, &[]).await {
+                Err(error) if error.code() == Some(ErrorCode::UnknownTopicId) => {}
+                Err(ClientError::Broker {
+                    code: code @ ErrorCode::ClusterAuthorizationFailed,
+                    ..
+                }) => {
+                    let message = Some("this client needs Alter on the cluster".to_owned());
+                    return Err(ClientError::Broker { code, message });
+                }
+                outcome => outcome?,
+            }
+        }
+        Ok(())
+    })
+    .await
+}
+
+async fn obey_quota(throttle_time_ms: i32) {
+    if let Ok(ms @ 1..) = u64::try_from(throttle_time_ms) {
+        tokio::time::sleep(Duration::from_millis(ms)).await;
+    }
+}
+
+fn no_partition() -> ClientError {
+    ClientError::Codec("the broker's answer lacks the partition".to_owned())
+}

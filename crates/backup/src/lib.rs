@@ -1,0 +1,24 @@
+//! `millrace backup` and `millrace restore`, both clients of a cluster.
+//!
+//! A `store` is a folder or a bucket. An `archive` in it has files of record batches, which never
+//! change, and a `manifest` for each snapshot. `save` adds a snapshot, `inspect` lists and verifies
+//! them, and `restore` brings one back. `settings`, `access` and `groups` each save and restore one
+//! kind of state.
+//!
+//! - **A snapshot exists once its manifest does**, and that is written last.
+//! - **No file is used before its checksum is verified.**
+//! - **A restore keeps no state outside the cluster.** It continues where each log ends.
+
+mod access;
+mod archive;
+mod groups;
+mod inspect;
+mod leader;
+mod limits;
+mod manifest;
+pub mod restore;
+mod retry;
+pub mod save;
+mod selection;
+mod settings;
+mod store;

@@ -1,0 +1,208 @@
+//! The description of one snapshot: a line of JSON with the format and a checksum, and a line of
+//! JSON with the content. The names of the fields are part of the format.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::limits::MAX_OFFSET;
+
+/// Rises with each change that an older version would restore wrongly.
+const FORMAT: u64 = 1;
+
+/// Values of settings by name.
+pub type Settings = BTreeMap<String, String>;
+
+/// Everything that a restore needs, but for the batches.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Manifest {
+    pub cluster_id: String,
+    /// When the backup began, in milliseconds since 1970.
+    pub began_ms: i64,
+    pub topics: BTreeMap<String, Topic>,
+    pub groups: BTreeMap<String, Vec<Position>>,
+    /// By the kind and the name of their resource.
+    pub settings: BTreeMap<String, BTreeMap<String, Settings>>,
+    pub quotas: Vec<Quota>,
+    pub acls: Vec<Acl>,
+    /// What the cluster had and the snapshot lacks, in words.
+    pub not_saved: Vec<String>,
+}
+
+/// One topic.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Topic {
+    pub id: String,
+    pub replication_factor: i16,
+    /// The topic's own settings.
+    pub settings: Settings,
+    /// The inherited settings that delete records: each value, and the broker's setting behind it.
+    pub inherited: BTreeMap<String, (String, String)>,
+    pub partitions: Vec<Partition>,
+}
+
+/// One partition.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Partition {
+    /// The log start offset. The first file may begin earlier.
+    pub start: i64,
+    /// The offset behind the last batch.
+    pub end: i64,
+    /// The leader epoch and the checksum of the last batch.
+    pub last_batch: Option<(i32, u32)>,
+    /// The producer epoch and the first offset of each transaction without a marker, by producer id.
+    pub open_transactions: BTreeMap<i64, (i16, i64)>,
+    pub files: Vec<DataFile>,
+}
+
+/// Whole batches of one partition, as its leader sent them.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct DataFile {
+    pub key: String,
+    /// The offset behind the last batch.
+    pub end: i64,
+    /// The smallest of the batches' largest timestamps.
+    pub oldest_ms: Option<i64>,
+    pub bytes: u32,
+    pub crc32c: u32,
+}
+
+/// A committed offset. Its leader epoch would mean nothing in another cluster.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Position {
+    pub topic: String,
+    pub partition: i32,
+    pub offset: i64,
+    pub metadata: Option<String>,
+}
+
+/// The quotas of one entity.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Quota {
+    pub entity: BTreeMap<String, Option<String>>,
+    pub values: BTreeMap<String, f64>,
+}
+
+/// One rule, with the codes of Kafka's protocol.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Acl {
+    pub resource_type: i8,
+    pub resource_name: String,
+    pub pattern_type: i8,
+    pub principal: String,
+    pub host: String,
+    pub operation: i8,
+    pub permission: i8,
+}
+
+impl Manifest {
+    /// The content of the file.
+    pub fn encode(&self) -> Bytes {
+        let body = serde_json::to_string(self).expect("all keys are texts or numbers") + "\n";
+        let head = json!({ "format": FORMAT, "crc32c": crc32c::crc32c(body.as_bytes()) });
+        format!("{head}\n{body}").into()
+    }
+
+    /// Reads a file. The error continues a sentence that begins with the file's name.
+    pub fn decode(bytes: &[u8]) -> Result<Manifest, String> {
+        let line_end = bytes.iter().position(|byte| *byte == b'\n');
+        let (head, body) = bytes.split_at(line_end.map_or(0, |at| at + 1));
+        let head: Value = serde_json::from_slice(head).unwrap_or_default();
+        match head["format"].as_u64() {
+            Some(FORMAT) => {}
+            Some(other) => return Err(format!("has format {other} and needs a newer Millrace")),
+            None => return Err("is damaged: its first line names no format".to_owned()),
+        }
+        if head["crc32c"] != crc32c::crc32c(body) {
+            return Err("is damaged: its checksum is wrong".to_owned());
+        }
+        let manifest: Manifest =
+            serde_json::from_slice(body).map_err(|error| format!("is damaged: {error}"))?;
+        manifest.validate()?;
+        Ok(manifest)
+    }
+
+    /// Checks that the offsets of each partition rise and are in range.
+    pub fn validate(&self) -> Result<(), String> {
+        for (topic, index, saved) in self.partitions() {
+            let ends = saved.files.iter().map(|file| file.end);
+            if ![0, saved.start].into_iter().chain(ends).chain([saved.end, MAX_OFFSET]).is_sorted()
+            {
+                return Err(format!("has offsets out of range for {topic}-{index}"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Each partition with its topic and number.
+    pub fn partitions(&self) -> impl Iterator<Item = (&str, i32, &Partition)> {
+        self.topics.iter().flat_map(|(name, topic)| {
+            topic.partitions.iter().zip(0..).map(move |(saved, index)| (&**name, index, saved))
+        })
+    }
+
+    /// The files of all partitions.
+    pub fn files(&self) -> impl Iterator<Item = &DataFile> {
+        self.partitions().flat_map(|(_, _, saved)| &saved.files)
+    }
+
+    /// The size of all files.
+    pub fn bytes(&self) -> u64 {
+        self.files().map(|file| u64::from(file.bytes)).sum()
+    }
+}
+
+impl Topic {
+    /// The own or inherited value of a setting that deletes records.
+    pub fn value(&self, name: &str) -> &str {
+        let inherited = self.inherited.get(name).map(|(value, _)| value);
+        self.settings.get(name).or(inherited).map_or("", String::as_str)
+    }
+
+    /// Whether compaction changes old batches.
+    pub fn is_compacted(&self) -> bool {
+        self.value("cleanup.policy").contains("compact")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Every later version must read this.
+    const FORMAT_1: &str = r#"{"cluster_id":"c","began_ms":5,"topics":{"t":{"id":"i",
+        "replication_factor":3,"settings":{"a":"b"},"inherited":{"retention.ms":["1","x=1"]},
+        "partitions":[{"start":2,"end":9,"last_batch":[1,7],"open_transactions":{"4":[0,8]},
+        "files":[{"key":"k","end":9,"oldest_ms":3,"bytes":70,"crc32c":6}]}]}},
+        "groups":{"g":[{"topic":"t","partition":0,"offset":3,"metadata":"m"}]},
+        "settings":{"cluster":{"":{"c":"d"}}},"quotas":[{"entity":{"user":null},"values":{"q":1.5}}],
+        "acls":[{"resource_type":2,"resource_name":"t","pattern_type":3,"principal":"User:a",
+        "host":"*","operation":3,"permission":3}],"not_saved":["s"]}"#;
+
+    fn read(format: u64, body: &str) -> Result<Manifest, String> {
+        let sum = crc32c::crc32c(body.as_bytes());
+        Manifest::decode(format!("{{\"format\":{format},\"crc32c\":{sum}}}\n{body}").as_bytes())
+    }
+
+    #[test]
+    fn format_1_is_read_whole_and_a_newer_one_is_refused() {
+        let again = Manifest::decode(&read(1, FORMAT_1).unwrap().encode()).unwrap();
+        assert_eq!(json!(again), FORMAT_1.parse::<Value>().unwrap());
+        assert!(read(2, FORMAT_1).unwrap_err().contains("newer"));
+        let crossed = FORMAT_1.replace("\"start\":2", "\"start\":12");
+        assert!(read(1, &crossed).unwrap_err().contains("t-0"));
+    }
+
+    #[test]
+    fn every_changed_byte_and_every_cut_is_found() {
+        let whole = read(1, FORMAT_1).unwrap().encode();
+        for at in 0..whole.len() {
+            let mut changed = whole.to_vec();
+            changed[at] ^= 1;
+            assert!(Manifest::decode(&changed).is_err(), "{at}");
+            assert!(Manifest::decode(&whole[..at]).is_err(), "{at}");
+        }
+    }
+}

@@ -1,0 +1,187 @@
+//! `millrace restore`: brings a snapshot back, each record at its offset.
+//!
+//! Brokers, topics and the presence of files are checked before the first change. Each later step
+//! can be repeated. Quotas and ACLs come last, because they may hold this client back.
+
+mod layout;
+mod partition;
+mod topic;
+
+use std::collections::BTreeSet;
+
+use clap::Args;
+use millrace_client::ClusterClient;
+use millrace_model::Timestamp;
+use millrace_tools::connect::Bootstrap;
+use millrace_tools::failure::Failure;
+use millrace_tools::output::Output;
+use millrace_tools::progress::Progress;
+use serde_json::json;
+
+use crate::archive::Archive;
+use crate::manifest::Manifest;
+use crate::retry::{cannot, concurrently};
+use crate::selection::{Part, Selection, or_skip};
+use crate::{access, groups, leader, settings};
+use topic::Target;
+
+/// The arguments of `millrace restore`.
+#[derive(Args, Debug)]
+pub struct RestoreArgs {
+    /// A folder, or `s3://BUCKET/PREFIX`
+    place: String,
+    #[command(flatten)]
+    bootstrap: Bootstrap,
+    /// The snapshot to restore [default: the newest]
+    #[arg(long, value_name = "NUMBER")]
+    snapshot: Option<u32>,
+    #[command(flatten)]
+    selection: Selection,
+    /// The replicas of each partition [default: as in the backup]
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(i16).range(1..))]
+    replication_factor: Option<i16>,
+    /// A setting for all restored topics, over that of the backup; may be repeated
+    #[arg(long, value_name = "NAME=VALUE")]
+    config: Vec<String>,
+    /// Only check that the restore can begin
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    output: Output,
+}
+
+/// Runs the command to its end.
+///
+/// # Errors
+/// If the restore is refused or incomplete. Another run continues an incomplete one.
+pub fn run(args: &RestoreArgs) -> Result<(), Failure> {
+    millrace_tools::block_on(Box::pin(restore(args)))
+}
+
+async fn restore(args: &RestoreArgs) -> Result<(), Failure> {
+    let archive = &Archive::open(&args.place)?;
+    let snapshot = archive.choose(args.snapshot).await?.pop().expect("there is at least one");
+    let mut manifest = archive.manifest(snapshot).await?;
+    narrow(&mut manifest, args)?;
+    let began = Timestamp(manifest.began_ms).to_utc();
+    args.output
+        .line(format!("Snapshot {snapshot} of cluster {}, from {began}.", manifest.cluster_id));
+    let cluster = &args.bootstrap.cluster("restore")?;
+    let complete = Box::pin(check(cluster, archive, &manifest)).await?;
+    manifest.topics.retain(|name, _| !complete.contains(name));
+    groups::retain(&mut manifest.groups, &|topic, _| manifest.topics.contains_key(topic));
+    targets(cluster, archive, &manifest).for_each(|target| target.warn());
+    if !args.dry_run {
+        Box::pin(write(cluster, archive, &manifest)).await.map_err(|why| {
+            let advice = format!("run the command again with --snapshot {snapshot} to continue it");
+            Failure::new(format!("{why}\nThe restore is incomplete; {advice}."))
+        })?;
+    }
+    manifest.not_saved.iter().for_each(|what| eprintln!("Not in the backup: {what}."));
+    let (topics, groups) = (manifest.topics.len(), manifest.groups.len());
+    let (acls, bytes) = (manifest.acls.len(), manifest.bytes());
+    let verb = if args.dry_run { "Would restore" } else { "Restored" };
+    args.output.print(
+        format!("{verb} {topics} topic(s), {groups} group(s), {acls} ACL(s), {bytes} bytes."),
+        &json!({
+            "snapshot": snapshot, "topics": topics, "groups": groups, "acls": acls, "bytes": bytes,
+            "complete_before": complete, "not_saved": manifest.not_saved, "dry_run": args.dry_run,
+        }),
+    );
+    Ok(())
+}
+
+/// Changes a manifest to what the options ask for.
+fn narrow(manifest: &mut Manifest, args: &RestoreArgs) -> Result<(), Failure> {
+    let selection = &args.selection;
+    selection.check(&Vec::from_iter(manifest.topics.keys().map(String::as_str)), "the snapshot")?;
+    manifest.topics.retain(|name, _| selection.has_topic(name));
+    for topic in manifest.topics.values_mut() {
+        topic.replication_factor = args.replication_factor.unwrap_or(topic.replication_factor);
+        for setting in &args.config {
+            let malformed = || Failure::new(format!("--config {setting} is not NAME=VALUE"));
+            let (name, value) = setting.split_once('=').ok_or_else(malformed)?;
+            topic.inherited.remove(name);
+            topic.settings.insert(name.to_owned(), value.to_owned());
+        }
+    }
+    let of_cluster = |part| selection.has(part) && !selection.names_topics();
+    manifest.groups.retain(|_, _| selection.has(Part::Groups));
+    manifest.settings.retain(|_, _| of_cluster(Part::Settings));
+    manifest.quotas.retain(|_| of_cluster(Part::Quotas));
+    manifest.acls.retain(|_| of_cluster(Part::Acls));
+    manifest.not_saved.retain(|_| !selection.names_topics());
+    Ok(())
+}
+
+fn targets<'a>(
+    cluster: &'a ClusterClient,
+    archive: &'a Archive,
+    manifest: &'a Manifest,
+) -> impl Iterator<Item = Target<'a>> {
+    let began_ms = manifest.began_ms;
+    manifest.topics.iter().map(move |(name, saved)| Target {
+        cluster,
+        archive,
+        name,
+        saved,
+        began_ms,
+    })
+}
+
+/// Checks what can be checked without a change. Returns the topics that need no restore.
+async fn check(
+    cluster: &ClusterClient,
+    archive: &Archive,
+    manifest: &Manifest,
+) -> Result<BTreeSet<String>, Failure> {
+    let listed = cluster.list_topics().await?.into_iter();
+    let existing = BTreeSet::from_iter(listed.filter(|(_, internal)| !internal).map(|it| it.0));
+    leader::check_brokers(cluster).await.map_err(cannot("restore"))?;
+    let present = archive.data_keys().await?;
+    for (topic, index, saved) in manifest.partitions() {
+        if let Some(file) = saved.files.iter().find(|file| !present.contains(&file.key)) {
+            let why = format!("of {topic}-{index} is missing; use --exclude or --snapshot");
+            return Err(archive.fault(&file.key, &why));
+        }
+    }
+    if !manifest.acls.is_empty() && access::acls(cluster).await?.is_none() {
+        return Err(Failure::new(
+            "the backup has ACLs, but the cluster has no authorizer; set authorizer.class.name, \
+             or use --skip acls",
+        ));
+    }
+    if let Some(other) = existing.iter().find(|name| !manifest.topics.contains_key(*name))
+        && let Some(setting) = settings::differing(cluster, manifest).await?.first()
+    {
+        return Err(Failure::new(format!(
+            "the backup would change the cluster's {setting}, also for the existing topic {other}; \
+             use --skip settings, or choose topics with --topic"
+        )));
+    }
+    let checks = targets(cluster, archive, manifest).map(async |target| {
+        if !existing.contains(target.name) {
+            return target.check_absent().await.map(|()| None);
+        }
+        Ok(target.check_existing().await?.then(|| target.name.to_owned()))
+    });
+    Ok(concurrently(checks).await?.into_iter().flatten().collect())
+}
+
+async fn write(
+    cluster: &ClusterClient,
+    archive: &Archive,
+    manifest: &Manifest,
+) -> Result<(), Failure> {
+    settings::restore(cluster, manifest).await.map_err(or_skip("settings"))?;
+    let targets = Vec::from_iter(targets(cluster, archive, manifest));
+    let ids = concurrently(targets.iter().map(Target::create)).await?;
+    let progress = Progress::bytes("restoring", Some(manifest.bytes()));
+    let partitions = targets.iter().zip(ids).flat_map(|(target, id)| target.partitions(id));
+    concurrently(partitions.map(|partition| partition.fill(&progress))).await?;
+    drop(progress);
+    groups::restore(cluster, &manifest.groups).await.map_err(or_skip("groups"))?;
+    concurrently(targets.iter().map(Target::release)).await?;
+    access::restore_quotas(cluster, &manifest.quotas).await.map_err(or_skip("quotas"))?;
+    access::restore_acls(cluster, &manifest.acls).await.map_err(or_skip("acls"))
+}

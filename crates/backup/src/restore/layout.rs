@@ -1,0 +1,169 @@
+//! The batches of a restored log, from offset 0 and without gaps. They depend only on the snapshot.
+//!
+//! They come in pieces: one for each file, and a last one that aborts the open transactions.
+
+use bytes::{Bytes, BytesMut};
+use millrace_model::{Offset, ProducerEpoch, ProducerId, Timestamp};
+use millrace_protocol::batch::restored::{MAX_SPAN, detached, filler};
+use millrace_protocol::batch::{self, BatchBuilder, BatchHeader, BatchOptions, ControlType};
+
+use crate::limits::REQUEST_BYTES;
+use crate::manifest::Partition;
+
+/// The log that a saved partition becomes.
+pub struct Layout<'a> {
+    pub saved: &'a Partition,
+    /// The timestamp of the added markers.
+    pub time: Timestamp,
+}
+
+impl Layout<'_> {
+    /// The end of the complete log.
+    pub fn end(&self) -> i64 {
+        self.saved.end + self.saved.open_transactions.len() as i64
+    }
+
+    /// The number of the piece that holds an offset.
+    pub fn piece_of(&self, offset: i64) -> usize {
+        self.saved.files.partition_point(|file| file.end <= offset)
+    }
+
+    /// The piece of a file with this content; `None` if the content does not fit its place.
+    pub fn piece(&self, number: usize, content: &[u8]) -> Option<Bytes> {
+        let (mut next, end) = (self.start_of(number), self.start_of(number + 1));
+        let mut piece = BytesMut::with_capacity(content.len());
+        for batch in batch::batches(content) {
+            let bytes = batch.ok()?.bytes;
+            let header = batch::check_crc(bytes).ok()?;
+            if header.next_offset().get() <= self.saved.start {
+                continue;
+            }
+            if ![next, header.base_offset, header.last_offset(), end].is_sorted() {
+                return None;
+            }
+            piece.extend_from_slice(&filler(next, header.base_offset));
+            piece.extend_from_slice(&detached(&header, bytes));
+            next = header.next_offset();
+        }
+        (next == end).then(|| piece.freeze())
+    }
+
+    /// The piece behind the files. No coordinator knows the open transactions, so without a marker
+    /// they would hold `read_committed` consumers back for ever.
+    pub fn last_piece(&self) -> Bytes {
+        let mut piece = filler(self.start_of(self.saved.files.len()), Offset(self.saved.end));
+        for ((id, (epoch, _)), offset) in self.saved.open_transactions.iter().zip(self.saved.end..)
+        {
+            let mut marker = BatchBuilder::new(BatchOptions {
+                base_offset: Offset(offset),
+                producer_id: ProducerId(*id),
+                producer_epoch: ProducerEpoch(*epoch),
+                transactional: true,
+                control: true,
+                ..BatchOptions::default()
+            });
+            // The value is version 0 of Kafka's `EndTxnMarker`, with coordinator epoch 0.
+            marker.push(self.time, Some(&ControlType::Abort.key()), Some(&[0; 6]), &[]);
+            let marker = marker.build().expect("only compression can fail");
+            let header = BatchHeader::parse(&marker).expect("the batch is whole");
+            piece.extend_from_slice(&detached(&header, &marker));
+        }
+        piece.freeze()
+    }
+
+    fn start_of(&self, number: usize) -> Offset {
+        Offset(self.saved.files[..number].last().map_or(0, |file| file.end))
+    }
+}
+
+/// The headers of a piece's batches.
+pub fn headers(piece: &[u8]) -> impl Iterator<Item = BatchHeader> {
+    batch::batches(piece).map_while(|batch| batch.ok()?.header().ok())
+}
+
+/// The batches of a piece from an offset on that fit one request, and the offset behind them.
+pub fn next_request(piece: &[u8], from: i64) -> Option<(&[u8], i64)> {
+    let (mut skipped, mut size, mut end) = (0, 0, from);
+    for header in headers(piece) {
+        let next = header.next_offset().get();
+        if next <= from {
+            skipped += header.size;
+        } else if size == 0 || (size + header.size <= REQUEST_BYTES && next - from <= MAX_SPAN) {
+            (size, end) = (size + header.size, next);
+        } else {
+            break;
+        }
+    }
+    (size > 0).then(|| (&piece[skipped..skipped + size], end))
+}
+
+#[cfg(test)]
+mod tests {
+    use millrace_protocol::batch::restored::RestoredBatches;
+
+    use super::*;
+    use crate::manifest::DataFile;
+
+    const FAR: i64 = 1_000_000_000_000;
+
+    /// Two records of producer 7.
+    fn pair(offset: i64, transactional: bool, value_bytes: usize) -> Vec<u8> {
+        let (base_offset, producer_id) = (Offset(offset), ProducerId(7));
+        let options =
+            BatchOptions { base_offset, producer_id, transactional, ..Default::default() };
+        let mut batch = BatchBuilder::new(options);
+        for _ in 0..2 {
+            batch.push(Timestamp(5), None, Some(&vec![1; value_bytes]), &[]);
+        }
+        batch.build().unwrap().to_vec()
+    }
+
+    #[test]
+    fn a_leader_takes_every_request_of_a_log_with_gaps() {
+        let content =
+            [pair(FAR, false, 1), pair(FAR + 2, false, REQUEST_BYTES), pair(2 * FAR, true, 1)];
+        let saved = Partition {
+            start: FAR + 3,
+            end: 2 * FAR + 2,
+            open_transactions: [(7, (0, 2 * FAR))].into(),
+            files: vec![DataFile { end: 2 * FAR + 2, ..DataFile::default() }],
+            last_batch: None,
+        };
+        let layout = Layout { saved: &saved, time: Timestamp(9) };
+        let pieces = [layout.piece(0, &content.concat()).unwrap(), layout.last_piece()];
+        let (mut end, mut seen) = (0, Vec::new());
+        while let Some((batches, next)) = next_request(&pieces[layout.piece_of(end)], end) {
+            let valid = RestoredBatches::validate(batches.into()).unwrap();
+            assert_eq!(valid.first_offset().get(), std::mem::replace(&mut end, next));
+            let filled = headers(batches).filter(|header| header.record_count > 0);
+            seen.extend(filled.map(|it| (it.base_offset.get(), it.producer_id.get())));
+        }
+        let id = (1 << 62) + 7;
+        assert_eq!(seen, [(FAR + 2, -1), (2 * FAR, id), (2 * FAR + 2, id)]);
+        assert_eq!(end, layout.end());
+        assert_eq!(layout.piece(0, &content[..2].concat()), None);
+        assert_eq!(layout.piece(0, &content.concat().repeat(2)), None);
+    }
+
+    #[test]
+    fn a_leader_refuses_what_no_restore_sends() {
+        let gap = |from, to| filler(Offset(from), Offset(to)).to_vec();
+        let two = pair(0, false, 1);
+        let narrow = BatchHeader { last_offset_delta: 0, ..BatchHeader::parse(&two).unwrap() };
+        for (bytes, expected) in [
+            (Vec::new(), "cut off"),
+            ([gap(0, 5), vec![0]].concat(), "cut off"),
+            ([&gap(0, 5)[..60], &[1]].concat(), "crc"),
+            ([gap(0, 5), gap(6, 9)].concat(), "begins at offset 6"),
+            (gap(-1, 5), "out of range"),
+            (gap(i64::MAX - 1, i64::MAX), "out of range"),
+            (gap(0, MAX_SPAN + 1), "out of range"),
+            (pair(0, false, 1), "producer id 7"),
+            (pair(0, true, 1), "producer id 7"),
+            (detached(&narrow, &two).to_vec(), "out of order"),
+        ] {
+            let refusal = RestoredBatches::validate(bytes[..].into()).unwrap_err();
+            assert!(refusal.message.contains(expected), "{refusal}");
+        }
+    }
+}

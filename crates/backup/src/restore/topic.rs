@@ -1,0 +1,190 @@
+//! Creates a topic for a restore, and gives it its own settings afterwards.
+//!
+//! In between the topic is held: neither retention nor compaction touches it. Its `retention.ms`
+//! ends with the time of the snapshot, by which a later run knows the topic as its own.
+
+use millrace_client::admin::configs::ConfigKind;
+use millrace_client::{ClientError, ClusterClient};
+use millrace_model::{ErrorCode, Timestamp, TopicId};
+use millrace_protocol::messages::create_topics_request::{
+    CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
+};
+use millrace_tools::failure::Failure;
+
+use super::layout::Layout;
+use super::partition::TargetLog;
+use crate::archive::Archive;
+use crate::leader::Leader;
+use crate::manifest::{Settings, Topic};
+use crate::retry::{cannot, retry};
+use crate::settings;
+
+/// The `retention.ms` of a held topic is this plus the time of the snapshot.
+const HELD_MS: i64 = 9_000_000_000_000_000_000;
+
+/// No snapshot has a later time, so a larger `retention.ms` is an operator's.
+const MAX_TIME_MS: i64 = 10_000_000_000_000;
+
+/// A topic to be restored.
+pub struct Target<'a> {
+    pub cluster: &'a ClusterClient,
+    pub archive: &'a Archive,
+    pub name: &'a str,
+    pub saved: &'a Topic,
+    /// The time of the snapshot.
+    pub began_ms: i64,
+}
+
+impl Target<'_> {
+    /// Checks that the controller would create the topic.
+    pub async fn check_absent(&self) -> Result<(), Failure> {
+        let checked = retry(self.cluster, || self.ask_to_create(&self.saved.settings, true)).await;
+        checked.map_err(|error| self.not_created(&error))
+    }
+
+    /// Refuses an existing topic unless it comes from this snapshot. True if it is complete.
+    pub async fn check_existing(&self) -> Result<bool, Failure> {
+        let (id, is_held) = self.examine().await?;
+        for log in self.partitions(id) {
+            match Box::pin(log.position()).await? {
+                Some(end) if is_held || end == log.layout.end() => {}
+                _ => return Err(self.exists()),
+            }
+        }
+        if !is_held {
+            eprintln!("Note: topic {} ends as in the backup, and stays as it is.", self.name);
+        }
+        Ok(!is_held)
+    }
+
+    /// Tells the operator how the topic will differ from the snapshot.
+    pub fn warn(&self) {
+        let (name, partitions) = (self.name, &self.saved.partitions);
+        let open = partitions.iter().filter(|it| !it.open_transactions.is_empty()).count();
+        if open > 0 {
+            eprintln!("Note: open transactions in {open} partition(s) of {name} are aborted.");
+        }
+        let now = self.cluster.machine().clock.wall().get();
+        let mut times = partitions.iter().flat_map(|it| &it.files).filter_map(|it| it.oldest_ms);
+        if self.saved.value("cleanup.policy").contains("delete")
+            && let Ok(retention_ms @ 0..) = self.saved.value("retention.ms").parse::<i64>()
+            && times.any(|time| time < now - retention_ms)
+        {
+            eprintln!(
+                "Note: {name} has records older than its retention.ms, which brokers delete after \
+                 the restore; --config retention.ms=-1 keeps them."
+            );
+        }
+    }
+
+    /// Creates the held topic, unless an earlier run has.
+    pub async fn create(&self) -> Result<TopicId, Failure> {
+        let mut settings = self.saved.settings.clone();
+        settings.extend(self.hold().map(|(name, value)| (name.to_owned(), value)));
+        match retry(self.cluster, || self.ask_to_create(&settings, false)).await {
+            Err(error) if error.code() == Some(ErrorCode::TopicAlreadyExists) => {}
+            created => created.map_err(|error| self.not_created(&error))?,
+        }
+        let (id, is_held) = self.examine().await?;
+        if is_held { Ok(id) } else { Err(self.exists()) }
+    }
+
+    /// The partitions of the topic with this id.
+    pub fn partitions(&self, id: TopicId) -> impl Iterator<Item = TargetLog<'_>> {
+        self.saved.partitions.iter().zip(0..).map(move |(saved, index)| TargetLog {
+            archive: self.archive,
+            leader: Leader { cluster: self.cluster, topic: self.name, id, index },
+            layout: Layout { saved, time: Timestamp(self.began_ms) },
+        })
+    }
+
+    /// Ends the hold. Where this cluster's defaults would delete other records than those of the
+    /// saved cluster, the topic gets the old value as its own.
+    pub async fn release(&self) -> Result<(), Failure> {
+        let (name, hold) = (self.name, self.hold());
+        let entries = settings::describe(self.cluster, ConfigKind::Topic, name).await?;
+        let mut changes = Vec::new();
+        for entry in &entries {
+            let key = entry.name.as_str();
+            if let Some(value) = self.saved.settings.get(key) {
+                changes.push((key, Some(value.as_str())));
+            } else if let Some((value, origin)) = self.saved.inherited.get(key)
+                && *origin != settings::origin(entry)
+            {
+                eprintln!("Note: {name} gets {key}={value}, the default of the saved cluster.");
+                changes.push((key, Some(value.as_str())));
+            } else if hold.iter().any(|(held, _)| *held == key) {
+                changes.push((key, None));
+            }
+        }
+        settings::alter(self.cluster, ConfigKind::Topic, name, &changes).await
+    }
+
+    fn hold(&self) -> [(&'static str, String); 3] {
+        [
+            ("cleanup.policy", "delete".to_owned()),
+            ("retention.bytes", "-1".to_owned()),
+            ("retention.ms", HELD_MS.saturating_add(self.began_ms).to_string()),
+        ]
+    }
+
+    /// The id of the existing topic, and whether it is held for this snapshot.
+    async fn examine(&self) -> Result<(TopicId, bool), Failure> {
+        let name = self.name;
+        let found = retry(self.cluster, || self.cluster.fetch_topic(name, false)).await;
+        let found = found.map_err(cannot(format!("find topic {name}")))?;
+        let present = settings::of_topic(self.cluster, name).await?;
+        let time = present.value("retention.ms").parse().unwrap_or(0_i64).saturating_sub(HELD_MS);
+        if time != self.began_ms && (1..MAX_TIME_MS).contains(&time) {
+            return Err(Failure::new(format!(
+                "topic {name} is being restored from the snapshot of {}; name that one with \
+                 --snapshot, or delete the topic",
+                Timestamp(time).to_utc()
+            )));
+        }
+        if found.partitions.len() != self.saved.partitions.len() {
+            return Err(self.exists());
+        }
+        Ok((found.id, time == self.began_ms))
+    }
+
+    async fn ask_to_create(
+        &self,
+        settings: &Settings,
+        validate_only: bool,
+    ) -> Result<(), ClientError> {
+        let configs = settings
+            .iter()
+            .map(|(name, value)| CreatableTopicConfig::new(name.clone(), Some(value.clone())));
+        let request = CreateTopicsRequest {
+            topics: vec![CreatableTopic {
+                name: self.name.to_owned(),
+                num_partitions: self.saved.partitions.len().try_into().unwrap_or(i32::MAX),
+                replication_factor: self.saved.replication_factor,
+                configs: configs.collect(),
+                ..Default::default()
+            }],
+            validate_only,
+            ..Default::default()
+        };
+        let mut results = self.cluster.call(&request).await?.topics.into_iter();
+        results.try_for_each(|result| ClientError::check(result.error_code, result.error_message))
+    }
+
+    fn not_created(&self, error: &ClientError) -> Failure {
+        let advice = match error.code() {
+            Some(ErrorCode::InvalidReplicationFactor) => " (see --replication-factor)",
+            Some(ErrorCode::InvalidConfig) => " (see --config)",
+            _ => "",
+        };
+        Failure::new(format!("cannot create topic {}: {error}{advice}", self.name))
+    }
+
+    fn exists(&self) -> Failure {
+        Failure::new(format!(
+            "topic {} exists and differs from the backup; stop its clients and delete it, or leave \
+             it out with --exclude",
+            self.name
+        ))
+    }
+}

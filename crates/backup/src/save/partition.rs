@@ -1,0 +1,207 @@
+//! Copies the new batches of one partition into files.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use bytes::Bytes;
+use millrace_protocol::batch::{self, BatchHeader, check_crc};
+use millrace_tools::failure::Failure;
+use millrace_tools::progress::Progress;
+use tokio::time::Instant;
+
+use crate::archive::{Archive, data_key};
+use crate::leader::Leader;
+use crate::limits::{FILE_BYTES, MAX_CATCH_UPS, MAX_RESTARTS, REQUEST_BYTES, RETRY_BACKOFF};
+use crate::manifest::{DataFile, Partition, Topic};
+use crate::retry::{Retries, cannot};
+
+/// What the partitions of one backup share.
+pub struct Run<'a> {
+    pub archive: &'a Archive,
+    pub snapshot: u32,
+    /// Tells this run from others for the same snapshot.
+    pub id: u64,
+    /// The count and the size of the files so far.
+    pub files: Cell<u64>,
+    pub bytes: Cell<u64>,
+    pub transaction_wait: Duration,
+    pub progress: Progress,
+}
+
+impl Run<'_> {
+    /// Tells the operator why earlier files of a partition are not used.
+    pub fn note_anew(&self, leader: Leader<'_>, why: &str) {
+        self.progress.suspend(|| eprintln!("Note: saving {leader} from its start, because {why}."));
+    }
+}
+
+/// Where a snapshot of a partition ends.
+#[derive(Clone, Copy)]
+pub struct Cut {
+    /// The high watermark at the start of the backup.
+    pub end: i64,
+    /// Until then, the copy goes beyond `end` for the markers of earlier transactions. A producer
+    /// learns of its commit before the markers are written.
+    pub deadline: Instant,
+}
+
+struct Copier<'a> {
+    run: &'a Run<'a>,
+    leader: Leader<'a>,
+    cut: Cut,
+    /// Includes the batches of `buffer`, but for their file.
+    saved: Partition,
+    buffer: Vec<u8>,
+    oldest_ms: Option<i64>,
+}
+
+/// Continues `base` up to the cut, or saves the whole log if that does not continue it.
+pub async fn save(
+    run: &Run<'_>,
+    leader: Leader<'_>,
+    topic: &Topic,
+    mut base: Option<Partition>,
+    mut cut: Cut,
+) -> Result<Partition, Failure> {
+    for _ in 0..=MAX_RESTARTS {
+        let start = leader.start().await?;
+        let empty = Partition { end: start, ..Partition::default() };
+        let mut saved = base.take().unwrap_or(empty);
+        // The files before the previous log start are dropped, so it cannot go back.
+        saved.start = saved.start.max(start);
+        saved.files.retain(|file| file.end > start);
+        let mut copier = Copier { run, leader, cut, saved, buffer: Vec::new(), oldest_ms: None };
+        if copier.log_continues(topic).await? && copier.copy_all(topic).await? {
+            copier.close_file().await?;
+            return Ok(copier.saved);
+        }
+        let (start, end) = (leader.start().await?, copier.saved.end);
+        let why = if start > end {
+            format!("offsets {end} to {} were deleted before a backup had them", start - 1)
+        } else {
+            format!("its log was truncated below offset {end}")
+        };
+        run.note_anew(leader, &why);
+        cut.end = leader.end().await?;
+    }
+    Err(Failure::new("its records are deleted faster than they are saved; raise its retention"))
+}
+
+impl Copier<'_> {
+    /// Whether the log still has what was saved last. Leader epochs show a truncation. Only the
+    /// checksum shows that a whole cluster was put back to an earlier state.
+    async fn log_continues(&self, topic: &Topic) -> Result<bool, Failure> {
+        let Partition { start, end, last_batch, .. } = self.saved;
+        if start > end || self.fetch(1).await?.is_none() {
+            return Ok(false);
+        }
+        let Some((_, crc)) = last_batch.filter(|_| !topic.is_compacted()) else { return Ok(true) };
+        Ok(self.leader.batch_before(end).await?.is_none_or(|last| last.crc == crc))
+    }
+
+    /// Copies up to the cut, and a compacted log up to its present end: compaction may have removed
+    /// a key's record before the cut because of a newer one behind it.
+    async fn copy_all(&mut self, topic: &Topic) -> Result<bool, Failure> {
+        let mut is_whole = self.copy().await?;
+        for _ in 0..MAX_CATCH_UPS {
+            if !is_whole || !topic.is_compacted() {
+                break;
+            }
+            self.cut.end = self.leader.end().await?;
+            if self.cut.end <= self.saved.end {
+                break;
+            }
+            is_whole = self.copy().await?;
+        }
+        Ok(is_whole)
+    }
+
+    /// Copies up to the cut. False if the log lost the next batch meanwhile.
+    async fn copy(&mut self) -> Result<bool, Failure> {
+        let clock = &self.leader.cluster.machine().clock;
+        let (mut goal, mut is_last_look) = (self.cut.end, false);
+        let mut retries = Retries::default();
+        while !self.is_complete() {
+            let from = self.saved.end;
+            if from >= goal {
+                if is_last_look {
+                    break;
+                }
+                is_last_look = clock.now() >= self.cut.deadline;
+                tokio::time::sleep_until(self.cut.deadline.min(clock.now() + RETRY_BACKOFF)).await;
+                goal = self.leader.end().await?;
+                continue;
+            }
+            let Some(batches) = self.fetch(REQUEST_BYTES).await? else { return Ok(false) };
+            self.take(&batches).map_err(cannot(format!("read behind offset {from}")))?;
+            if self.saved.end > from {
+                retries = Retries::default();
+            } else if !retries.pause(self.leader.cluster).await {
+                return Err(Failure::new(format!("its leader sends no batch at offset {from}")));
+            }
+            if self.buffer.len() >= FILE_BYTES {
+                self.close_file().await?;
+            }
+        }
+        Ok(true)
+    }
+
+    fn is_complete(&self) -> bool {
+        let mut open = self.saved.open_transactions.values();
+        self.saved.end >= self.cut.end && open.all(|(_, first)| *first >= self.cut.end)
+    }
+
+    async fn fetch(&self, max_bytes: usize) -> Result<Option<Bytes>, Failure> {
+        let last_epoch = self.saved.last_batch.map(|(epoch, _)| epoch);
+        Ok(self.leader.fetch(self.saved.end, last_epoch, max_bytes).await?)
+    }
+
+    /// Buffers the whole batches of an answer that belong to the snapshot.
+    fn take(&mut self, batches: &[u8]) -> Result<(), batch::BatchError> {
+        for batch in batch::batches(batches) {
+            let bytes = batch?.bytes;
+            let header = check_crc(bytes)?;
+            if header.next_offset().get() > self.saved.end && !self.is_complete() {
+                self.buffer.extend_from_slice(bytes);
+                self.note(&header);
+            }
+        }
+        Ok(())
+    }
+
+    fn note(&mut self, header: &BatchHeader) {
+        self.saved.end = header.next_offset().get();
+        self.saved.last_batch = Some((header.leader_epoch.get(), header.crc));
+        if let time @ 0.. = header.max_timestamp.get() {
+            self.oldest_ms = Some(self.oldest_ms.map_or(time, |oldest| oldest.min(time)));
+        }
+        let (open, producer) = (&mut self.saved.open_transactions, header.producer_id.get());
+        if header.is_control() {
+            open.remove(&producer);
+        } else if header.is_transactional() {
+            open.entry(producer)
+                .or_insert_with(|| (header.producer_epoch.get(), header.base_offset.get()));
+        }
+    }
+
+    async fn close_file(&mut self) -> Result<(), Failure> {
+        let (run, content) = (self.run, Bytes::from(std::mem::take(&mut self.buffer)));
+        if content.is_empty() {
+            return Ok(());
+        }
+        let file = DataFile {
+            key: data_key(run.snapshot, run.id, run.files.replace(run.files.get() + 1)),
+            end: self.saved.end,
+            oldest_ms: self.oldest_ms.take(),
+            bytes: content.len().try_into().expect("a file exceeds its size by one answer at most"),
+            crc32c: crc32c::crc32c(&content),
+        };
+        if !run.archive.store.create(&file.key, content).await? {
+            return Err(run.archive.fault(&file.key, "exists already"));
+        }
+        run.bytes.set(run.bytes.get() + u64::from(file.bytes));
+        run.progress.set(run.bytes.get());
+        self.saved.files.push(file);
+        Ok(())
+    }
+}

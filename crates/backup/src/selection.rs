@@ -1,0 +1,77 @@
+//! The options that choose what is saved or restored.
+
+use clap::{Args, ValueEnum};
+use millrace_tools::failure::Failure;
+use regex::Regex;
+
+/// The chosen topics and kinds of state.
+#[derive(Args, Debug)]
+pub struct Selection {
+    /// Only the topics whose whole name matches; may be repeated
+    #[arg(long, value_name = "REGEX", value_parser = Pattern::parse)]
+    topic: Vec<Pattern>,
+    /// Not the topics whose whole name matches; may be repeated
+    #[arg(long, value_name = "REGEX", value_parser = Pattern::parse)]
+    exclude: Vec<Pattern>,
+    /// Leave these out
+    #[arg(long, value_enum, value_delimiter = ',', value_name = "PART,...")]
+    skip: Vec<Part>,
+}
+
+/// A kind of state beside topics.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Part {
+    /// The positions of groups
+    Groups,
+    /// The settings of the cluster, of groups and of client metrics
+    Settings,
+    /// The quotas of clients
+    Quotas,
+    /// The ACLs
+    Acls,
+}
+
+#[derive(Clone, Debug)]
+struct Pattern {
+    text: String,
+    whole: Regex,
+}
+
+impl Pattern {
+    fn parse(text: &str) -> Result<Pattern, regex::Error> {
+        Ok(Pattern { text: text.to_owned(), whole: Regex::new(&format!("^(?:{text})$"))? })
+    }
+}
+
+impl Selection {
+    /// Whether `--topic` is given.
+    pub fn names_topics(&self) -> bool {
+        !self.topic.is_empty()
+    }
+
+    /// Whether this topic is chosen.
+    pub fn has_topic(&self, name: &str) -> bool {
+        let matches = |patterns: &[Pattern]| patterns.iter().any(|it| it.whole.is_match(name));
+        (self.topic.is_empty() || matches(&self.topic)) && !matches(&self.exclude)
+    }
+
+    /// Whether this part is chosen.
+    pub fn has(&self, part: Part) -> bool {
+        !self.skip.contains(&part)
+    }
+
+    /// Refuses a `--topic` that matches none of the names in `place`.
+    pub fn check(&self, names: &[&str], place: &str) -> Result<(), Failure> {
+        match self.topic.iter().find(|it| !names.iter().any(|name| it.whole.is_match(name))) {
+            Some(it) => {
+                Err(Failure::new(format!("--topic {} matches no topic of {place}", it.text)))
+            }
+            None => Ok(()),
+        }
+    }
+}
+
+/// Words the failure of a part, whose name for `--skip` is `part`.
+pub fn or_skip(part: &str) -> impl FnOnce(Failure) -> Failure {
+    move |failure| Failure::new(format!("{failure}; --skip {part} leaves this part out"))
+}

@@ -1,0 +1,147 @@
+//! Saves and restores the settings that were made through the API.
+
+use millrace_client::ClusterClient;
+use millrace_client::admin::configs::{ConfigEntry, ConfigKind};
+use millrace_tools::failure::Failure;
+
+use crate::manifest::{Manifest, Settings, Topic};
+use crate::retry::{cannot, retry};
+
+/// Values of `DescribeConfigsResponse.ConfigSource`.
+const OF_TOPIC: i8 = 1;
+const OF_ONE_BROKER: i8 = 2;
+
+/// Each kind of resource beside topics: its name in a manifest, and the source of its own settings.
+const KINDS: [(ConfigKind, &str, i8); 3] = [
+    (ConfigKind::Broker, "cluster", 3),
+    (ConfigKind::ClientMetrics, "client-metrics", 7),
+    (ConfigKind::Group, "group", 8),
+];
+
+/// The settings of a topic that decide which records are deleted.
+const DELETING: [&str; 5] = [
+    "cleanup.policy",
+    "delete.retention.ms",
+    "min.compaction.lag.ms",
+    "retention.bytes",
+    "retention.ms",
+];
+
+/// All settings of a resource.
+pub async fn describe(
+    cluster: &ClusterClient,
+    kind: ConfigKind,
+    name: &str,
+) -> Result<Vec<ConfigEntry>, Failure> {
+    let entries = retry(cluster, || cluster.describe_configs(kind, name)).await;
+    entries.map_err(cannot(format!("read the settings of {}", subject(kind, name))))
+}
+
+/// Sets and deletes settings of a resource, all or none.
+pub async fn alter(
+    cluster: &ClusterClient,
+    kind: ConfigKind,
+    name: &str,
+    changes: &[(&str, Option<&str>)],
+) -> Result<(), Failure> {
+    let altered = retry(cluster, || cluster.alter_configs(kind, name, changes)).await;
+    altered.map_err(cannot(format!("restore the settings of {}", subject(kind, name))))
+}
+
+/// A topic with only its settings filled in.
+pub async fn of_topic(cluster: &ClusterClient, name: &str) -> Result<Topic, Failure> {
+    let mut topic = Topic::default();
+    for entry in describe(cluster, ConfigKind::Topic, name).await? {
+        let (origin, Some(value)) = (origin(&entry), entry.value) else { continue };
+        // The throttles of a reassignment name brokers of this cluster.
+        if entry.config_source == OF_TOPIC && !entry.name.ends_with(".throttled.replicas") {
+            topic.settings.insert(entry.name, value);
+        } else if DELETING.contains(&&*entry.name) {
+            topic.inherited.insert(entry.name, (value, origin));
+        }
+    }
+    Ok(topic)
+}
+
+/// The broker's setting that applies if a topic has no value of its own, as `NAME=VALUE`.
+pub fn origin(entry: &ConfigEntry) -> String {
+    let found = entry.synonyms.iter().find(|synonym| synonym.source != OF_TOPIC);
+    found.map(|it| format!("{}={}", it.name, it.value.as_deref().unwrap_or(""))).unwrap_or_default()
+}
+
+/// Adds the settings of the cluster, of groups and of client metrics to a manifest.
+pub async fn save(cluster: &ClusterClient, manifest: &mut Manifest) -> Result<(), Failure> {
+    for (kind, label, source) in KINDS {
+        let names = match kind {
+            ConfigKind::Broker => Ok(vec![String::new()]),
+            _ => retry(cluster, || cluster.list_config_resources(kind)).await,
+        };
+        for name in names.map_err(cannot(format!("list the {label} settings")))? {
+            let mut own = Settings::new();
+            for entry in describe(cluster, kind, &name).await? {
+                match entry.value {
+                    _ if entry.config_source != source => {}
+                    Some(value) if !entry.is_sensitive => _ = own.insert(entry.name, value),
+                    _ => manifest.not_saved.push(format!("the secret setting {}", entry.name)),
+                }
+            }
+            manifest.settings.entry(label.to_owned()).or_default().insert(name, own);
+        }
+    }
+    for id in cluster.nodes().iter().map(|node| node.id.to_string()) {
+        let names = match Box::pin(cluster.describe_configs(ConfigKind::Broker, &id)).await {
+            Ok(all) => {
+                let own = all.into_iter().filter(|entry| entry.config_source == OF_ONE_BROKER);
+                Vec::from_iter(own.map(|entry| entry.name)).join(", ")
+            }
+            Err(error) => error.to_string(),
+        };
+        if !names.is_empty() {
+            manifest.not_saved.push(format!("the settings of broker {id} alone ({names})"));
+        }
+    }
+    Ok(())
+}
+
+/// The names of the cluster's settings that [`restore`] would change.
+pub async fn differing<'a>(
+    cluster: &ClusterClient,
+    manifest: &'a Manifest,
+) -> Result<Vec<&'a str>, Failure> {
+    let (kind, label, _) = KINDS[0];
+    let Some(saved) = manifest.settings.get(label).and_then(|all| all.get("")) else {
+        return Ok(Vec::new());
+    };
+    let present = describe(cluster, kind, "").await?;
+    let differing = saved.iter().filter(|(key, value)| {
+        !present.iter().any(|entry| entry.name == **key && entry.value.as_ref() == Some(value))
+    });
+    Ok(differing.map(|(key, _)| key.as_str()).collect())
+}
+
+/// Makes the settings of a manifest. Other settings stay.
+pub async fn restore(cluster: &ClusterClient, manifest: &Manifest) -> Result<(), Failure> {
+    let differing = differing(cluster, manifest).await?;
+    if !differing.is_empty() {
+        eprintln!("Note: the cluster gets the backup's {}.", differing.join(", "));
+    }
+    for (kind, label, _) in KINDS {
+        for (name, saved) in manifest.settings.get(label).into_iter().flatten() {
+            let mut changes = Vec::from_iter(saved.iter().map(|(key, it)| (&**key, Some(&**it))));
+            changes.retain(|(key, _)| kind != ConfigKind::Broker || differing.contains(key));
+            if !changes.is_empty() {
+                alter(cluster, kind, name, &changes).await?;
+            }
+        }
+    }
+    Ok(())
+}
+
+fn subject(kind: ConfigKind, name: &str) -> String {
+    match kind {
+        ConfigKind::Topic => format!("topic {name}"),
+        ConfigKind::Group => format!("group {name}"),
+        ConfigKind::ClientMetrics => format!("subscription {name}"),
+        ConfigKind::Broker | ConfigKind::BrokerLogger => "the cluster".to_owned(),
+    }
+}
