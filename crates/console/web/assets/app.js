@@ -64,7 +64,7 @@ async function draw(unasked) {
   const [signal, url] = [beginPage(), location.hash];
   const [first, name] = path();
   const section = SECTIONS.find((section) => section.path === first);
-  const title = name ?? section?.title ?? "Millrace";
+  const title = section ? name || section.title : "Unknown page";
   document.title = `${title} · Millrace`;
   if (!unasked) main.ariaBusy = "true";
   try {

@@ -8,6 +8,7 @@ export const MAX_MESSAGES = 500;
 const STEP_MESSAGES = 50;
 /** After this many calls the user is asked, so that a forgotten tab does not read a whole topic. */
 const STEP_CALLS = 30;
+const FOLLOW_CALLS = 5;
 const FOLLOW_MS = 2000;
 
 /** Ends with the page that began it. */
@@ -62,7 +63,7 @@ export class Search {
     this.#step.abort();
   }
 
-  /** Repeats the first call again and again, except while the user reads a message. */
+  /** Repeats the search from its start, except while the user reads a message. */
   async follow() {
     this.#changed();
     while (!this.#page.aborted) {
@@ -73,7 +74,17 @@ export class Search {
 
   async #repeat() {
     try {
-      const found = await get("messages", { ...this.#query, limit: STEP_MESSAGES }, this.#page);
+      const query = { ...this.#query, limit: STEP_MESSAGES };
+      let found = await get("messages", query, this.#page);
+      // With thousands of partitions, the first calls only find out where to begin.
+      for (let calls = 1; calls < FOLLOW_CALLS && found.cursor && !found.items.length; calls++) {
+        const next = await get("messages", { ...query, cursor: found.cursor }, this.#page);
+        found = {
+          ...next,
+          scanned: found.scanned + next.scanned,
+          warnings: [...found.warnings, ...next.warnings],
+        };
+      }
       this.messages = [];
       this.warnings.clear();
       this.scanned = 0;

@@ -5,11 +5,21 @@ import { ApiError, get, tryGet } from "../api.js";
 import { count, plural } from "../format.js";
 import { may } from "../session.js";
 import { h } from "../ui/dom.js";
-import { banner, card, failure, figures, heading, link, stack, state } from "../ui/parts.js";
+import {
+  banner,
+  card,
+  failure,
+  figures,
+  heading,
+  link,
+  sentence,
+  stack,
+  state,
+} from "../ui/parts.js";
 import { table } from "../ui/table.js";
 import { BROKER_COLUMNS, diskTone, usedShare, withDisks } from "./brokers.js";
 import { GROUP_COLUMNS } from "./groups.js";
-import { silentVoters } from "./quorum.js";
+import { majority, NO_MAJORITY, silentVoters } from "./quorum.js";
 import { TOPIC_COLUMNS } from "./topics.js";
 
 const TOP_ROWS = 5;
@@ -133,8 +143,9 @@ function quorumProblems(quorum) {
   const more = () => link("Show the quorum", ["quorum"]);
   if (!quorum) return [];
   if (quorum instanceof ApiError) {
-    return [["bad", "The state of the controllers is unknown.", quorum.message, more()]];
+    return [["bad", "The state of the controllers is unknown.", sentence(quorum), more()]];
   }
+  if (majority(quorum).spare < 0) return [["bad", ...NO_MAJORITY, more()]];
   return silentVoters(quorum).map(({ id }) => [
     "warn",
     `Controller ${id} does not answer.`,
@@ -156,7 +167,7 @@ function brokerProblems({ id, fenced, disks }) {
       ],
     ];
   if (disks instanceof ApiError) {
-    return [["warn", `The disks of broker ${id} are unknown.`, disks.message, more()]];
+    return [["warn", `The disks of broker ${id} are unknown.`, sentence(disks), more()]];
   }
   return disks.flatMap((disk) => diskProblems(id, disk, more()));
 }

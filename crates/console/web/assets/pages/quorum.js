@@ -3,17 +3,19 @@
 import { get } from "../api.js";
 import { count, time, UNKNOWN, words, zone } from "../format.js";
 import { h } from "../ui/dom.js";
-import { badge, card, figures, heading, stack } from "../ui/parts.js";
+import { badge, banner, card, figures, heading, stack } from "../ui/parts.js";
 import { table } from "../ui/table.js";
 
 /** A node is silent if the leader has not heard from it for this long. */
 const SILENCE_MS = 5000;
+export const NO_MAJORITY = /** @type {const} */ ([
+  "No majority of the controllers answers.",
+  "Topics, settings and leaders cannot change. Start the missing controllers.",
+]);
 
 export async function quorumPage() {
   const quorum = await get("quorum");
-  const voters = quorum.nodes.filter(({ role }) => role !== "observer").length;
-  const answering = voters - silentVoters(quorum).length;
-  const spare = Math.max(answering - Math.floor(voters / 2) - 1, 0);
+  const { voters, answering, spare } = majority(quorum);
   const nodes = table("nodes", quorum.nodes, [
     { title: "Node", cell: ({ id }) => h("strong", "", id) },
     { title: "Role", cell: ({ role }) => badge(words(role), role === "leader" ? "info" : "") },
@@ -38,15 +40,26 @@ export async function quorumPage() {
       title: "Quorum",
       note: "The controllers hold the cluster's metadata. A majority of the voters must run.",
     }),
+    spare < 0 && banner("bad", NO_MAJORITY.join(" ")),
     figures(
       ["Leader", `Node ${quorum.leader}`],
       ["Voters that answer", `${answering} of ${voters}`, answering < voters && "warn"],
-      ["Voters that may fail", spare, !spare && voters > 1 && "warn"],
+      ["Voters that may fail", Math.max(spare, 0), spare <= 0 && voters > 1 && "warn"],
       ["Epoch", quorum.epoch],
       ["High watermark", quorum.high_watermark],
     ),
     card("Nodes", nodes),
   );
+}
+
+/**
+ * `spare` is how many more voters may fail. It is negative without a majority.
+ * @param {Api.Quorum} quorum
+ */
+export function majority(quorum) {
+  const voters = quorum.nodes.filter(({ role }) => role !== "observer").length;
+  const answering = voters - silentVoters(quorum).length;
+  return { voters, answering, spare: answering - Math.floor(voters / 2) - 1 };
 }
 
 /** @param {Api.Quorum} quorum */

@@ -143,6 +143,7 @@ export function state(name, title, text, action) {
  */
 export function sentence(error) {
   const text = error instanceof Error ? error.message : String(error);
+  if (/^[A-Z_]+$/.test(text)) return `The cluster answered ${text}.`;
   return text
     .replace(/^([A-Z_]+): (.*?)\.?$/s, "$2 ($1).")
     .replace(/^[a-z](?=[a-z]* )/, (first) => first.toUpperCase());
