@@ -4,7 +4,6 @@
 use std::fs;
 
 use millrace_testkit::Options;
-use millrace_tests::load::{Load, Pace};
 
 use super::patient::{Patient, with_faults};
 
@@ -13,7 +12,7 @@ fn faults_of_machines_are_found_with_their_effects() {
     let folder = tempfile::tempdir().unwrap();
     let mut patient = Patient::start(with_faults(Options::three().proxied(), folder.path()));
     patient.create("load", "1:2:3");
-    let load = Load::start(&patient.cluster.bootstrap(), "load", 1, &Pace::default());
+    let load = patient.load(1);
     patient.expect_health();
 
     for (fault, check, words) in

@@ -8,7 +8,7 @@ use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProdu
 use kafka_protocol::messages::{ProduceRequest, TopicName, TransactionalId};
 use millrace_testkit::certificates::{Authority, Store};
 use millrace_testkit::{Options, Wire, batch, wait};
-use millrace_tests::load::{Load, Pace, client};
+use millrace_tests::load::client;
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 
 use super::patient::{MINUTE, Patient};
@@ -29,8 +29,8 @@ fn mistakes_are_found_and_the_advice_cures_them() {
 
     patient.create("load", "1:2:3,2:3:1,3:1:2");
     patient.create("orders", "1:2:3");
-    let load = Load::start(&patient.cluster.bootstrap(), "load", 3, &Pace::default());
-    patient.run("millrace consume $AT --topic load --group reader --max-messages 100");
+    let load = patient.load(3);
+    patient.run("millrace consume $AT --topic load --group reader --max-messages 10");
     patient.expect_health();
     let text = patient.run("millrace doctor $AT");
     assert!(text.lines().count() == 1 && text.contains("no problem found"), "{text}");

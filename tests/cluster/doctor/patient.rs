@@ -7,6 +7,7 @@ use std::time::Duration;
 use millrace_testkit::process::output_within;
 use millrace_testkit::{Cluster, NodeId, Options, System, wait};
 use millrace_tests::SmallDisk;
+use millrace_tests::load::{Load, Pace};
 use serde_json::Value;
 
 pub const MINUTE: Duration = Duration::from_secs(60);
@@ -49,6 +50,12 @@ impl Patient {
             "millrace topics $AT --create --if-not-exists --topic {topic} --replica-assignment {replicas}"
         ));
         self.cluster.wait_in_sync(topic, MINUTE);
+    }
+
+    /// Starts a producer on the topic `load`.
+    pub fn load(&self, partitions: i32) -> Load {
+        let pace = Pace { producers: 1, per_second: 50, ..Pace::default() };
+        Load::start(&self.cluster.bootstrap(), "load", partitions, &pace)
     }
 
     /// Waits until exactly these checks have findings, in this order, and the findings contain
