@@ -236,3 +236,19 @@ async fn a_compacted_topic_keeps_the_newest_of_each_key() {
     assert_eq!(delete(&mut wire, 2, "c", 5).await, (44, -1), "POLICY_VIOLATION");
     assert_eq!(earliest(&mut wire, "c").await, 0);
 }
+
+/// After a start, logs are open before the metadata with their topics' settings are known.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restart_does_not_apply_the_brokers_retention_to_a_topic_that_keeps_more() {
+    let properties = "log.retention.check.interval.ms=1\nlog.initial.task.delay.ms=0\n";
+    let node = TestNode::start(properties).await;
+    let mut wire = node.connect().await;
+    create_with(&mut wire, "t", &[("retention.ms", "-1")]).await;
+    produce(&mut wire, "t", 1_000).await;
+    let node = node.restart().await;
+    let mut wire = node.connect().await;
+    while earliest(&mut wire, "t").await < 0 {
+        tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+    }
+    assert_eq!(earliest(&mut wire, "t").await, 0);
+}

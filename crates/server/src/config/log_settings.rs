@@ -91,7 +91,12 @@ pub fn store_options(config: &Config, base: StoreOptions) -> StoreOptions {
         producer_expiration: broker.millis("producer.id.expiration.ms"),
         scrub_bytes_per_second: broker.get("millrace.scrub.bytes.per.second"),
         scrub_interval: broker.millis("millrace.scrub.interval.ms"),
-        default_settings: log_settings(broker, &TopicOverrides::new()),
+        // A log has these until the metadata are known. Its topic may keep more than the defaults.
+        default_settings: LogSettings {
+            delete: false,
+            compact: false,
+            ..log_settings(broker, &TopicOverrides::new())
+        },
         ..base
     }
 }
