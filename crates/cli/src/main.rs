@@ -5,6 +5,8 @@
 
 mod bench;
 mod completion;
+mod config;
+mod console;
 mod dev;
 mod entrypoint;
 mod format;
@@ -60,6 +62,12 @@ enum Command {
     Dev(dev::DevArgs),
     #[command(flatten)]
     Tool(Tool),
+    /// Explain a setting: its value, source and meaning, and what a change would do
+    Config(config::ConfigArgs),
+    /// Save topics, settings, groups and ACLs to a folder or to S3
+    Backup(millrace_backup::save::BackupArgs),
+    /// Bring a backup back, each record at its offset
+    Restore(millrace_backup::restore::RestoreArgs),
     /// Find out why a client is let in or refused
     Security(security::SecurityArgs),
     /// Ask a broker on this machine whether it is ready
@@ -106,12 +114,15 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Start(args) => start::run(&args),
         Command::Stop(args) => stop::run(&args),
         Command::Format(args) => block_on(Box::pin(async { format::run(args) })),
-        Command::RandomUuid(output) => random_uuid::run(output),
+        Command::RandomUuid(output) => block_on(Box::pin(async move { random_uuid::run(output) })),
         Command::Dev(args) => block_on(Box::pin(dev::run(args))),
         Command::Storage(args) => block_on(Box::pin(storage::run(args))),
         Command::DumpLog(args) => dump_log::run(&args),
         Command::MetadataShell(args) => shell::run(&args),
         Command::Tool(tool) => tool.run(),
+        Command::Config(args) => block_on(Box::pin(config::run(args))),
+        Command::Backup(args) => millrace_backup::save::run(&args),
+        Command::Restore(args) => millrace_backup::restore::run(&args),
         Command::Security(args) => block_on(Box::pin(security::run(args))),
         Command::Health(args) => block_on(Box::pin(health::run(args))),
         Command::Bench(args) => bench::run(args),

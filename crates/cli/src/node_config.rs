@@ -33,12 +33,21 @@ const CLIENT_FILES: [&str; 2] = [
 /// `NAME=VALUE` in `overrides` goes before them. Returns with them the warnings to log. Needs a
 /// runtime.
 pub fn load(file: Option<&Path>, overrides: &[String]) -> Result<(Config, Vec<String>), Failure> {
+    let mut sources = sources(file, overrides)?;
+    if !sources.client.is_empty() {
+        write_client_files(&mut sources);
+    }
+    Config::load(&sources).map_err(|error| Failure::new(error.to_string()))
+}
+
+/// The same settings by their source, not checked yet.
+pub fn sources(file: Option<&Path>, overrides: &[String]) -> Result<Sources, Failure> {
     let mut variables: Properties = std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
         .collect();
     let overrides = overrides.iter().map(|text| split_override(text)).collect::<Result<_, _>>()?;
     let refuse = |error: ConfigError| Failure::new(error.to_string());
-    let mut sources = match (file, file.and_then(appended_lines)) {
+    Ok(match (file, file.and_then(appended_lines)) {
         (Some(path), None) => {
             let sources = Sources::with_file(path, environment::read(variables.into_iter()));
             Sources { overrides, ..sources.map_err(refuse)? }
@@ -50,11 +59,7 @@ pub fn load(file: Option<&Path>, overrides: &[String]) -> Result<(Config, Vec<St
                 .in_container(Path::new("/"), &millrace_client::this_machine())
                 .map_err(refuse)?
         }
-    };
-    if !sources.client.is_empty() {
-        write_client_files(&mut sources);
-    }
-    Config::load(&sources).map_err(refuse)
+    })
 }
 
 fn split_override(text: &str) -> Result<(String, String), Failure> {

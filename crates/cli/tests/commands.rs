@@ -3,6 +3,8 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod commands {
+    mod console;
+    mod explain;
     mod files;
     mod secured;
     mod stock_names;

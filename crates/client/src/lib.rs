@@ -25,7 +25,9 @@ mod waits;
 pub use admin::{NewTopic, PartitionDescription, TopicDescription};
 pub use cluster::{BrokerNode, ClusterClient, PartitionMetadata, TopicMetadata};
 pub use connection::{Connection, KafkaRequest};
-pub use consumer::{Consumer, ConsumerOptions, ConsumerRecord, FetchedBatches, StartPosition};
+pub use consumer::{
+    CommittedBatches, Consumer, ConsumerOptions, ConsumerRecord, FetchedBatches, StartPosition,
+};
 pub use error::ClientError;
 pub use group_consumer::{
     Assignor, ClassicOptions, GroupConsumer, GroupOptions, GroupProtocol, Rebalance,
@@ -33,6 +35,7 @@ pub use group_consumer::{
 pub use groups::{CommittedOffset, GroupDescription, GroupListing, GroupMember, TopicPartition};
 pub use machine::this_machine;
 pub use millrace_protocol::compression::Compression;
+pub use offsets::{EARLIEST, LATEST, MAX_TIMESTAMP};
 pub use producer::{
     Acks, Producer, ProducerOptions, ProducerRecord, RecordMetadata, RequestTotals, SendResult,
 };

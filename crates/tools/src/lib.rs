@@ -19,6 +19,7 @@ mod consumer_perf;
 mod cub;
 pub mod date_format;
 mod delegation_tokens;
+mod doctor;
 mod e2e_latency;
 pub mod explanation;
 pub mod failure;
@@ -29,6 +30,7 @@ pub mod java;
 mod leader_election;
 mod log_dirs;
 pub mod measure;
+mod moves;
 pub mod output;
 mod plan_file;
 mod produce;
@@ -119,6 +121,10 @@ verbs! {
     DelegationTokens(delegation_tokens::DelegationTokensArgs) => delegation_tokens::run,
     /// Move replicas between brokers or log directories
     ReassignPartitions(reassign_partitions::ReassignArgs) => reassign_partitions::run,
+    /// Take brokers out of a cluster
+    Broker(moves::drain::BrokerArgs) => moves::drain::run,
+    /// Even out the replicas, leaders and bytes of the brokers
+    Rebalance(moves::rebalance::MoveArgs) => moves::rebalance::run,
     /// Elect leaders of partitions
     LeaderElection(leader_election::LeaderElectionArgs) => leader_election::run,
     /// Print the sizes of replicas in each log directory
@@ -131,13 +137,15 @@ verbs! {
     Features(features::FeaturesArgs) => features::run,
     /// Show the id and the nodes of a cluster, or unregister a node
     Cluster(cluster::ClusterArgs) => cluster::run,
-    /// Show the metadata quorum
+    /// Show the metadata quorum, and add or remove controllers
     #[command(alias = "metadata-quorum")]
     Quorum(quorum::QuorumArgs) => quorum::run,
     /// Make a Kafka Streams application process its input again
     StreamsApplicationReset(streams_reset::StreamsResetArgs) => streams_reset::run,
     /// Wait until a cluster has enough brokers
     Cub(cub::CubArgs) => cub::run,
+    /// Say what is wrong with a cluster, worst first, and what helps
+    Doctor(doctor::DoctorArgs) => doctor::run,
     /// Explain what holds a transaction or a partition back
     Txn(txn::TxnArgs) => txn::run,
 }

@@ -29,7 +29,8 @@ impl Stop {
         Stop::on(&[SignalKind::interrupt()])
     }
 
-    fn on(kinds: &[SignalKind]) -> Stop {
+    /// The same for these signals.
+    pub fn on(kinds: &[SignalKind]) -> Stop {
         let stop = watch::Sender::new(None);
         for kind in kinds {
             // Without a handler the signal still ends the process.

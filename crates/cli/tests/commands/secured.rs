@@ -201,6 +201,7 @@ async fn security_check_names_listener_principal_rule_and_remedy() {
     };
     let produce = "millrace produce --command-config scram --topic orders <<< x";
     node.check(produce, 1, &["millrace security check"]);
+    doctor_names_what_it_may_not_check(&node);
     let text = check(
         "--client scram --producer --topic orders",
         1,
@@ -268,4 +269,11 @@ fn security_check_does_not_guess_a_hidden_setting() {
     let check = "millrace security check --bootstrap-server $SERVER --user bob --listener plaintext --topic t";
     assert!(!node.check(check, 1, &["add --config"]).contains("kafka-acls.sh"));
     node.check(&format!("{check} --config server.properties"), 0, &["acl.found=true"]);
+}
+
+fn doctor_names_what_it_may_not_check(node: &Node) {
+    let expected = ["Not checked clocks, certificates", "this user lacks Describe on the cluster"];
+    let doctor = "millrace doctor --timeout 60000 --command-config scram";
+    let text = node.check(doctor, 1, &expected);
+    assert!(!text.contains("some topics"), "only the node's report counts hidden topics: {text}");
 }

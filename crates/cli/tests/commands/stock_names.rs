@@ -178,3 +178,9 @@ fn a_consumer_finds_new_topics_and_commits_when_it_is_terminated() {
     let describe = "millrace groups --bootstrap-server $SERVER --describe --group g";
     node.check(describe, 0, &["no active members", "new-1 0 1 1 0", "new-2 0 1 1 0"]);
 }
+
+#[test]
+fn random_uuid_prints_an_id() {
+    let (status, id) = run("millrace random-uuid");
+    assert_eq!((status, id.trim().len()), (0, 22), "{id}");
+}
