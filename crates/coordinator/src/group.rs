@@ -18,6 +18,7 @@ mod record;
 mod request;
 mod settings;
 pub(crate) mod state;
+mod streaks;
 pub(crate) mod sync;
 pub(crate) mod timers;
 pub(crate) mod topics;

@@ -47,6 +47,7 @@ impl Shard for GroupShard {
             Input::Request { reply_to, request: Request { client, call } } => {
                 call.handle(&mut shard, &Caller { reply_to, client });
                 if let Some(group) = call.group() {
+                    shard.soft.note_classic_rebalance(group, now.steady);
                     shard.soft.reschedule(group);
                 }
             }

@@ -10,8 +10,10 @@ mod active_clock;
 pub mod disk;
 mod essential;
 pub mod gssapi;
+mod histogram;
 pub mod http;
 mod lock;
+pub mod log_group;
 pub mod log_limit;
 pub mod network;
 pub mod properties;
@@ -25,6 +27,7 @@ use std::sync::Arc;
 
 pub use active_clock::ActiveClock;
 pub use disk::{Disk, DiskDirectory, DiskFile};
+pub use histogram::Histogram;
 pub use lock::{Mutex, RwLock};
 pub use network::{BoxListener, BoxStream, Network};
 pub use random::Random;

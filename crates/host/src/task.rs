@@ -83,6 +83,13 @@ impl Tasks {
         }
     }
 
+    /// How long these threads have worked, all together.
+    pub fn busy_time(&self) -> Duration {
+        let Executor::Runtime(runtime) = &self.0 else { return Duration::ZERO };
+        let metrics = runtime.metrics();
+        (0..metrics.num_workers()).map(|thread| metrics.worker_total_busy_duration(thread)).sum()
+    }
+
     /// Gives the processor to another thread. Long background work calls this often: a thread that
     /// wakes up may otherwise wait milliseconds until the running one has used up its time slice.
     pub fn yield_thread(&self) {

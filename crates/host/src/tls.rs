@@ -88,6 +88,15 @@ impl Tls {
         &self.chain
     }
 
+    /// The trusted certificate of the issuer of [`Tls::chain`]; of several, the last to expire.
+    pub fn own_authority(&self) -> Option<Certificate> {
+        let issuer = certificate::parse(&self.chain.last()?.der).ok()?.issuer().as_raw().to_vec();
+        let trust = &self.verifier.trust;
+        let named = trust.subjects.iter().zip(&trust.certificates);
+        let issuers = named.filter(|(subject, _)| subject.as_ref() == issuer);
+        issuers.filter_map(|(_, der)| Certificate::from_der(der).ok()).max_by_key(|it| it.not_after)
+    }
+
     /// Completes the handshake as the server. Returns the subject of the client's certificate too,
     /// if the client has sent one. The caller sets the time limit.
     ///

@@ -313,3 +313,25 @@ pub const DECOY_SAMPLE_USERS: usize = 256;
 
 /// Bytes of a plan that a command reads. A million partitions take about 100 MiB in JSON.
 pub const MAX_PLAN_FILE_BYTES: u64 = 256 << 20;
+
+/// Group commits of which a log directory reports the median wait.
+pub const RECENT_SYNCS: usize = 31;
+
+/// Older group commits do not count for that median.
+pub const RECENT_SYNC_AGE: std::time::Duration = std::time::Duration::from_secs(60);
+
+/// Groups of one partition of `__consumer_offsets` whose rebalances are counted.
+pub const MAX_REBALANCE_STREAKS: usize = 64;
+
+/// After this long without a rebalance the count begins anew: three times the default of
+/// `max.poll.interval.ms`, which is the period of the most common loop.
+pub const REBALANCE_STREAK_PAUSE: std::time::Duration = std::time::Duration::from_secs(900);
+
+/// A topic or partition without traffic for this long has no series of its own on `/metrics`.
+pub const METRICS_IDLE_AFTER: std::time::Duration = std::time::Duration::from_secs(15 * 60);
+
+/// Topics whose size `/metrics` shows, idle or not.
+pub const LARGEST_TOPICS_SHOWN: usize = 20;
+
+/// Accounts of quotas that `/metrics` shows. Clients choose their ids, and so the number of accounts.
+pub const MAX_QUOTA_ACCOUNTS_SHOWN: usize = 500;

@@ -28,6 +28,7 @@ mod replicas;
 mod service;
 mod shared;
 mod throttle;
+mod traffic;
 mod waiting;
 mod wire;
 
@@ -35,7 +36,7 @@ pub use core::{
     Assignment, FollowerState, Following, IsrChange, Leadership, PeerView, ReplicaState, Role,
 };
 pub use failure::{AppendFailure, ReadFailure};
-pub use metrics::ReplicationMetrics;
+pub use metrics::{ReplicatedBytes, ReplicationMetrics};
 pub use options::{
     AssignedReplica, ControllerLink, ReplicaOptions, ReplicaSettings, ThrottleRates,
     ThrottledTraffic,
@@ -44,4 +45,5 @@ pub use replica::{
     Acks, DeleteFailure, FetchIsolation, OffsetsView, ReadRequest, ReadResult, Replica,
 };
 pub use replicas::{ClusterView, Events, Replicas};
+pub use traffic::{TopicTraffic, TrafficTotals};
 pub use waiting::Waiter;

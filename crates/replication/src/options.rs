@@ -105,6 +105,8 @@ pub struct AssignedReplica {
     pub settings: LogSettings,
     /// The traffic that is limited while followers are not in sync.
     pub throttled: ThrottledTraffic,
+    /// The replicas that a reassignment adds. Metrics show their traffic apart.
+    pub adding: Vec<BrokerId>,
     /// Whether it leads or follows.
     pub assignment: Assignment,
 }

@@ -17,7 +17,9 @@ mod transactions;
 use std::sync::{Arc, MutexGuard, OnceLock, Weak};
 
 use millrace_host::Mutex;
-use millrace_model::{DirectoryId, Durability, LeaderEpoch, Offset, PartitionId, TopicName};
+use millrace_model::{
+    BrokerId, DirectoryId, Durability, LeaderEpoch, Offset, PartitionId, TopicName,
+};
 use millrace_storage::{Bounds, Log, LogSettings};
 use tokio::time::Instant;
 
@@ -25,6 +27,7 @@ use crate::core::{ActiveTime, Core, Effects, LogBounds, LogView, ReplicaState};
 use crate::leader_connection::LeaderConnection;
 use crate::options::{AssignedReplica, ThrottledTraffic};
 use crate::shared::ReplicationContext;
+use crate::traffic::TopicTraffic;
 use crate::waiting::{OffsetWaiters, Waiter, Wakeup};
 pub(crate) use actions::Actions;
 pub use append::Acks;
@@ -40,6 +43,7 @@ pub struct Replica {
     /// The recorded log directory.
     directory: Option<DirectoryId>,
     shared: Arc<ReplicationContext>,
+    traffic: Arc<TopicTraffic>,
     log: OnceLock<Arc<Log>>,
     inner: Mutex<LockedReplica>,
 }
@@ -55,6 +59,8 @@ pub(crate) struct LockedReplica {
     follower_routes: Vec<FollowerRoute>,
     /// The traffic that is limited while followers are not in sync.
     pub(crate) throttled: ThrottledTraffic,
+    /// The replicas that a reassignment adds.
+    pub(crate) adding: Vec<BrokerId>,
     /// Callers that wait for the high watermark.
     commits: OffsetWaiters,
     /// Callers that wait for this replica's durable end.
@@ -123,6 +129,7 @@ impl Replica {
             synced: false,
             follower_routes: Vec::new(),
             throttled: ThrottledTraffic::default(),
+            adding: Vec::new(),
             commits: OffsetWaiters::default(),
             durables: OffsetWaiters::default(),
             watchers: Vec::new(),
@@ -132,11 +139,13 @@ impl Replica {
             repairing: false,
             assigned_leadership: None,
         };
+        let traffic = shared.traffic.lock().add_replica(assigned.id.topic, &assigned.topic);
         Arc::new(Replica {
             id: assigned.id,
             topic: assigned.topic.clone(),
             directory: assigned.directory,
             shared,
+            traffic,
             log: OnceLock::new(),
             inner: Mutex::new(inner),
         })
@@ -150,6 +159,11 @@ impl Replica {
     /// The topic's name.
     pub fn topic(&self) -> &TopicName {
         &self.topic
+    }
+
+    /// Counts what clients write and read of the topic.
+    pub fn traffic(&self) -> &TopicTraffic {
+        &self.traffic
     }
 
     /// The log, once it is open; a replica that leads or follows has one.

@@ -6,17 +6,18 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use millrace_host::ActiveClock;
-use millrace_model::{BrokerId, DirectoryId, LeaderEpoch, Offset, PartitionId};
+use millrace_model::{BrokerId, DirectoryId, LeaderEpoch, Offset, PartitionId, TopicName};
 use millrace_rpc::Routes;
 use millrace_storage::StoreEvents;
 use tokio::sync::mpsc::{self, UnboundedReceiver};
 use tokio::time::Instant;
 
-use crate::core::{Assignment, IsrChange, Leadership, View};
+use crate::core::{Assignment, IsrChange, Leadership, Role, View};
 use crate::metrics::ReplicationMetrics;
 use crate::options::{AssignedReplica, ReplicaOptions, ThrottleRates};
 use crate::replica::{Actions, Replica};
 use crate::shared::ReplicationContext;
+use crate::traffic::TrafficTotals;
 use crate::{remote_high_watermarks, service};
 
 /// The brokers as the newest image shows them, and this one as the controller registered it.
@@ -179,6 +180,7 @@ impl Replicas {
     fn assign(&self, assigned: AssignedReplica) {
         let replica = self.prepare(&assigned);
         replica.lock().throttled = assigned.throttled;
+        replica.lock().adding = assigned.adding;
         if let Assignment::Lead(lead) = &assigned.assignment {
             self.count_isr_change(&replica, lead);
             replica.assigned_leadership(lead.epoch);
@@ -202,9 +204,9 @@ impl Replicas {
         let (before, _) = inner.core.isr_and_min();
         if inner.core.epoch() == lead.epoch && before > 0 {
             if lead.isr.len() < before {
-                self.0.isr_shrinks.fetch_add(1, Ordering::Relaxed);
+                self.0.metrics.isr_shrinks.fetch_add(1, Ordering::Relaxed);
             } else if lead.isr.len() > before {
-                self.0.isr_expands.fetch_add(1, Ordering::Relaxed);
+                self.0.metrics.isr_expands.fetch_add(1, Ordering::Relaxed);
             }
         }
     }
@@ -247,8 +249,20 @@ impl Replicas {
     }
 
     /// Metrics of all replicas.
-    pub fn metrics(&self) -> ReplicationMetrics {
-        ReplicationMetrics::of(&self.0)
+    pub fn metrics(&self) -> &ReplicationMetrics {
+        &self.0.metrics
+    }
+
+    /// How many replicas have failed.
+    pub fn offline_count(&self) -> usize {
+        let failed = self.0.offline.lock().clone();
+        let replicas = failed.into_iter().filter_map(|id| self.get(id));
+        replicas.filter(|replica| replica.lock().core.role() == Role::Offline).count()
+    }
+
+    /// The topics that clients have lately written or read here, by name.
+    pub fn active_topics(&self) -> Vec<(TopicName, TrafficTotals)> {
+        self.0.traffic.lock().active(self.0.host.clock.now())
     }
 
     /// Ends all streams and all replicas, whose callers get an error. The logs stay open.
@@ -312,6 +326,7 @@ async fn alter_isrs(
         let mut actions = Actions::default();
         for (place, (replica, request)) in newest.into_values().enumerate() {
             let granted = granted.get(place) == Some(&true);
+            shared.metrics.failed_isr_updates.fetch_add(u64::from(!granted), Ordering::Relaxed);
             replica.decide(&mut actions, |inner, _, now, fx| {
                 inner.core.isr_answered(&request, granted, now, fx);
             });

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-use millrace_host::{ActiveClock, Host, Mutex, RwLock};
+use millrace_host::{ActiveClock, Host, Mutex, RwLock, log_grouped};
 use millrace_model::{BrokerId, PartitionId};
 use millrace_rpc::PeerChannels;
 use millrace_storage::Store;
@@ -15,9 +15,11 @@ use tokio_util::sync::CancellationToken;
 use crate::core::{IsrChange, Rules, View};
 use crate::follower_stream::FollowerStream;
 use crate::leader_connection::LeaderConnection;
+use crate::metrics::ReplicationMetrics;
 use crate::options::{ControllerLink, ReplicaOptions, ReplicaSettings};
 use crate::replica::Replica;
 use crate::throttle::Throttle;
+use crate::traffic::Traffic;
 
 /// The delay before a refused or lost ISR change is requested again.
 const ISR_BACKOFF: Duration = Duration::from_millis(100);
@@ -37,8 +39,10 @@ pub(crate) struct ReplicationContext {
     pub(crate) rules: Rules,
     pub(crate) clock: ActiveClock,
     pub(crate) stopping: CancellationToken,
-    pub(crate) isr_shrinks: AtomicU64,
-    pub(crate) isr_expands: AtomicU64,
+    pub(crate) metrics: ReplicationMetrics,
+    pub(crate) traffic: Mutex<Traffic>,
+    /// The replicas that have failed.
+    pub(crate) offline: Mutex<BTreeSet<PartitionId>>,
     /// Takes replicas that begin to need regular ticks. Each is in there at most once.
     pub(crate) tick_list: mpsc::UnboundedSender<Arc<Replica>>,
     pub(crate) throttle: Throttle,
@@ -78,8 +82,9 @@ impl ReplicationContext {
             rules: Rules { lag_max, session, isr_backoff: ISR_BACKOFF },
             clock,
             stopping: CancellationToken::new(),
-            isr_shrinks: AtomicU64::new(0),
-            isr_expands: AtomicU64::new(0),
+            metrics: ReplicationMetrics::default(),
+            traffic: Mutex::default(),
+            offline: Mutex::default(),
             tick_list,
             throttle: Throttle::default(),
             view: RwLock::default(),
@@ -121,7 +126,10 @@ impl ReplicationContext {
     }
 
     pub(crate) fn remove_replica(&self, id: PartitionId) -> Option<Arc<Replica>> {
-        self.shards[shard(id)].write().remove(&id)
+        let replica = self.shards[shard(id)].write().remove(&id)?;
+        self.traffic.lock().remove_replica(id.topic);
+        self.offline.lock().remove(&id);
+        Some(replica)
     }
 
     /// All replicas.
@@ -187,7 +195,7 @@ impl ReplicationContext {
         let shared = self.clone();
         self.host.tasks.spawn(async move {
             if let Err(error) = shared.store.delete(id).await {
-                tracing::warn!(partition = %id, %error, "cannot delete the log of a partition that has left this broker; check the log directory");
+                log_grouped!(warn, id, "cannot delete the log of a partition that has left this broker; check the log directory", %error);
             }
             shared.deleting.send_if_modified(|ids| ids.remove(&id));
         });

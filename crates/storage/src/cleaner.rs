@@ -16,10 +16,12 @@ mod transactions;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
-use millrace_host::{Mutex, log_limited};
+use millrace_host::{Mutex, log_grouped, log_limited};
 use millrace_model::{Offset, Timestamp};
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 use crate::checkpoints;
 use crate::error::StorageError;
@@ -46,11 +48,39 @@ pub(crate) struct LogCleaner {
     /// Logs that wait for a higher `max.decompressed.message.bytes`, with the size that they need.
     oversized: Mutex<BTreeMap<u64, usize>>,
     running: Mutex<usize>,
+    metrics: Mutex<CleanerMetrics>,
+}
+
+/// The state of compaction (Kafka classes `LogCleaner` and `LogCleanerManager`).
+#[derive(Clone, Copy, Debug, Default)]
+pub struct CleanerMetrics {
+    /// When a task last looked for a log to compact.
+    pub searched_at: Option<Instant>,
+    /// The largest share of dirty bytes that it saw.
+    pub max_dirty_ratio: f64,
+    /// How long the last compaction took.
+    pub last_duration: Duration,
+    /// The share of its task's `log.cleaner.dedupe.buffer.size` that its keys took.
+    pub last_buffer_ratio: f64,
+    /// Logs that cannot be compacted.
+    pub uncleanable: usize,
 }
 
 impl LogCleaner {
     pub(crate) fn new(options: CleanerOptions) -> Arc<LogCleaner> {
         Arc::new(LogCleaner { options: Mutex::new(Arc::new(options)), ..LogCleaner::default() })
+    }
+
+    pub(crate) fn metrics(&self) -> CleanerMetrics {
+        let oversized = self.oversized.lock().len();
+        let uncleanable = oversized + self.uncleanable.lock().len();
+        CleanerMetrics { uncleanable, ..*self.metrics.lock() }
+    }
+
+    /// Forgets why a log could not be compacted.
+    pub(crate) fn forget(&self, log: &Log) {
+        self.uncleanable.lock().remove(&log.number);
+        self.oversized.lock().remove(&log.number);
     }
 
     /// Applies other options.
@@ -96,7 +126,7 @@ async fn run(store: Weak<StoreInner>, place: usize) {
         tokio::select! {
             biased;
             () = cleaners.changed.notified() => {}
-            () = tokio::time::sleep(options.backoff.max(std::time::Duration::from_millis(1))) => {}
+            () = tokio::time::sleep(options.backoff.max(Duration::from_millis(1))) => {}
         }
     }
 }
@@ -107,7 +137,10 @@ async fn clean_dirtiest(inner: &Arc<StoreInner>, options: &Arc<CleanerOptions>) 
     let Some((log, range)) = inner.blocking(move |store| store.claim_dirtiest(now)).await else {
         return false;
     };
+    inner.cleaners.forget(&log);
+    let began = inner.context.host.clock.now();
     let cleaned = clean(inner, options, &log, range, now).await;
+    inner.cleaners.metrics.lock().last_duration = inner.context.host.clock.now() - began;
     inner.cleaners.in_progress.lock().remove(&log.number);
     match cleaned {
         Ok(end) if end > range.first_dirty => return true,
@@ -178,10 +211,11 @@ async fn clean(
         }
     };
     let stats = cleaning.stats;
-    tracing::info!(
-        partition = %log.id(), topic = %log.topic(), from = %range.first_dirty, to = %end,
-        keys = stats.keys, read_bytes = stats.read_bytes, left_bytes = stats.left_bytes,
-        "compacted a log"
+    let used = stats.keys as u64 * offset_map::ENTRY_BYTES;
+    inner.cleaners.metrics.lock().last_buffer_ratio = used as f64 / memory.max(1) as f64;
+    log_grouped!(
+        info, log.id(), "compacted a log", topic = %log.topic(), from = %range.first_dirty,
+        to = %end, keys = stats.keys, read_bytes = stats.read_bytes, left_bytes = stats.left_bytes
     );
     let log = log.clone();
     context.host.tasks.blocking(move || checkpoints::note_cleaned(&log, end)).await?;
@@ -192,6 +226,7 @@ impl StoreInner {
     /// The log that needs compaction most. It is marked as in progress.
     fn claim_dirtiest(&self, now: Timestamp) -> Option<(Arc<Log>, Range)> {
         let mut dirtiest: Option<(Arc<Log>, Range)> = None;
+        let mut max_dirty_ratio = 0f64;
         for log in self.all_logs() {
             let settings = log.settings();
             let exceeds_limit = |size: &usize| *size > settings.max_decompressed_message_bytes;
@@ -203,7 +238,11 @@ impl StoreInner {
             {
                 continue;
             }
-            match cleanable_range::of(&log, now) {
+            let range = cleanable_range::of(&log, now);
+            if let Ok(Some(range)) = &range {
+                max_dirty_ratio = max_dirty_ratio.max(range.ratio);
+            }
+            match range {
                 Ok(Some(range)) if range.is_due(settings.min_cleanable_ppm) => {
                     let is_dirtier = |(_, best): &(_, Range)| range.ratio > best.ratio;
                     if dirtiest.as_ref().is_none_or(is_dirtier) {
@@ -216,6 +255,9 @@ impl StoreInner {
                 Err(error) => self.give_up(&log, &error.to_string()),
             }
         }
+        let mut metrics = self.cleaners.metrics.lock();
+        metrics.searched_at = Some(self.context.host.clock.now());
+        metrics.max_dirty_ratio = max_dirty_ratio;
         let (log, range) = dirtiest?;
         self.cleaners.in_progress.lock().insert(log.number).then_some((log, range))
     }

@@ -1,15 +1,15 @@
 //! What the logs of one directory share, and what the logs of one store share.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use millrace_host::{DiskDirectory, Host, Mutex};
+use millrace_host::{DiskDirectory, Histogram, Host, Mutex};
 use millrace_model::limits::SLOW_SYNC;
-use millrace_model::{DirectoryId, Timestamp};
+use millrace_model::{DirectoryId, PartitionId, Timestamp};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -39,6 +39,8 @@ pub(crate) struct StoreContext {
     pub(crate) writes: AtomicU64,
     /// Counters of the scrub.
     pub(crate) scrubbed: Mutex<ScrubStats>,
+    /// The logs that the metrics must measure again.
+    pub(crate) changed_logs: Mutex<BTreeSet<PartitionId>>,
     /// Wakes the maintenance task: a log start must become durable, or a full disk must be watched.
     pub(crate) maintenance_wakeup: Notify,
 }
@@ -114,6 +116,9 @@ pub(crate) struct Directory {
     pub(crate) reported: Mutex<DirectoryHealth>,
     /// How long group commits take.
     pub(crate) sync_health: Mutex<SyncHealth>,
+    pub(crate) sync_waits: Arc<Histogram>,
+    /// The size of the file system; 0 before the first measurement.
+    pub(crate) total_bytes: AtomicU64,
     /// Free bytes at the last measurement.
     pub(crate) free_bytes: AtomicU64,
     /// Bytes that wait to be written.
@@ -285,7 +290,10 @@ impl Directory {
 
     /// A group commit ended whose first waiter has waited since `since`.
     pub(crate) fn synced(&self, since: Instant) {
-        self.update_sync_health(|sync_health, now| sync_health.synced(since, now));
+        self.update_sync_health(|sync_health, now| {
+            self.sync_waits.observe(now - since);
+            sync_health.synced(since, now);
+        });
     }
 
     /// Checks whether writes are stuck, or whether the directory has recovered.

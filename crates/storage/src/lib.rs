@@ -60,6 +60,7 @@ mod txn_index;
 mod verify;
 mod writer;
 
+pub use cleaner::CleanerMetrics;
 pub use directory::{DirectoryHealth, ScrubStats};
 pub use error::{AppendError, FailedLog, OpenFailure, ReadError, StorageError};
 pub use log::{Appended, Bounds, Log, TimestampLookup};
@@ -70,6 +71,7 @@ pub use settings::{
     CleanerOptions, LogDirectory, LogSettings, StoreEvents, StoreOptions, TimestampType,
     TopicCompression,
 };
+pub use store::metrics::{DirectoryMetrics, LogSize, StoreMetrics};
 pub use store::moving::{FutureLog, MoveRefusal};
 pub use store::{DirectoryState, RecoveryReport, Store};
 pub use txn_index::AbortedTransaction;

@@ -12,7 +12,7 @@ mod state;
 mod transactions;
 
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, MutexGuard, Weak};
 
 use millrace_host::{Mutex, RwLock, Worker};
@@ -79,6 +79,9 @@ pub struct Log {
     first_unstable: AtomicI64,
     /// Held while an index of aborted transactions is read or made.
     txn_index_loading: tokio::sync::Mutex<()>,
+    /// Whether it is in [`StoreContext::changed_logs`].
+    pub(crate) has_changed: AtomicBool,
+    pub(crate) end_when_opened: Offset,
     me: Weak<Log>,
 }
 
@@ -103,7 +106,7 @@ impl Log {
         let number = context.next_log.fetch_add(1, Ordering::Relaxed);
         let place = RwLock::new(Arc::new(LogLocation { directory, writer, files: number }));
         let first_unstable = state.producers.unstable.first().map_or(-1, Offset::get).into();
-        let state = Mutex::new(state);
+        let (end_when_opened, state) = (state.log_end, Mutex::new(state));
         Arc::new_cyclic(|me| Log {
             id,
             topic,
@@ -113,12 +116,22 @@ impl Log {
             state,
             first_unstable,
             txn_index_loading: tokio::sync::Mutex::default(),
+            has_changed: AtomicBool::new(false),
+            end_when_opened,
             me: me.clone(),
         })
     }
 
     pub(crate) fn state(&self) -> MutexGuard<'_, LogState> {
         self.state.lock()
+    }
+
+    /// Tells the metrics that segments, producers or damages have changed. The writer calls it for
+    /// appends, so that they do not wait for the list.
+    pub(crate) fn note_change(&self) {
+        if !self.has_changed.swap(true, Ordering::SeqCst) {
+            self.context.changed_logs.lock().insert(self.id);
+        }
     }
 
     pub(crate) fn place(&self) -> Arc<LogLocation> {

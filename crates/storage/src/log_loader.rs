@@ -15,7 +15,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use millrace_host::disk::{self, OpenMode};
-use millrace_host::{DiskFile, log_limited};
+use millrace_host::{DiskFile, log_grouped, log_limited};
 use millrace_model::{Offset, Timestamp};
 
 use crate::batch::{self, Header};
@@ -224,7 +224,7 @@ impl LogLoader<'_> {
     }
 
     fn rebuild_loaded(&mut self, base: Offset, size: u64) -> Result<(), StorageError> {
-        tracing::warn!(directory = %self.folder.path.display(), %base, "an index is missing or damaged; making it anew from the batches");
+        log_grouped!(warn, self.folder.path.display(), "an index is missing or damaged; making it anew from the batches", %base);
         let rebuilt = self.rebuild(base, size, Offset(i64::MAX))?;
         if let Some((bytes, why)) = rebuilt.torn {
             let why = format!("{why}, {bytes} bytes before the end of segment {base}");
@@ -300,7 +300,7 @@ impl LogLoader<'_> {
     fn scan(&mut self, base: Offset, follows_scanned: bool) -> Result<bool, StorageError> {
         if follows_scanned && base != self.found.end && !self.found.sparse {
             let why = "the end of the segment before it is lost";
-            tracing::warn!(directory = %self.folder.path.display(), %base, why, "truncating a log after a crash");
+            log_grouped!(warn, self.folder.path.display(), "truncating a log after a crash", %base, why);
             self.drop_from(&[base])?;
             return Ok(false);
         }
@@ -319,7 +319,7 @@ impl LogLoader<'_> {
             return Err(StorageError::corrupt(&self.folder.path, why));
         }
         let file = self.folder.open(&names::file(base, FileKind::Log), OpenMode::ReadWrite)?;
-        tracing::warn!(path = %file.path.display(), bytes, why, "truncating a torn end after a crash");
+        log_grouped!(warn, self.folder.path.display(), "truncating a torn end after a crash", %base, bytes, why);
         file.set_len(rebuilt.segment.size)?;
         self.found.cut_bytes += bytes;
         self.keep(rebuilt)?;

@@ -225,6 +225,10 @@ impl ProducerStates {
         self.by_id.iter().map(|(id, producer)| (*id, (last(producer), producer.epoch))).collect()
     }
 
+    pub(crate) fn count(&self) -> usize {
+        self.by_id.len()
+    }
+
     pub(crate) fn clear(&mut self) {
         *self = ProducerStates::default();
     }

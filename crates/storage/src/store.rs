@@ -2,6 +2,7 @@
 
 mod awaiting_space;
 mod maintenance;
+pub(crate) mod metrics;
 pub(crate) mod moving;
 mod open;
 mod open_failures;
@@ -15,7 +16,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use millrace_host::disk::{OpenMode, Space};
-use millrace_host::{Host, Mutex, RwLock, Worker};
+use millrace_host::{Host, Mutex, RwLock, Worker, log_grouped};
 use millrace_model::{BrokerEpoch, DirectoryId, Offset, PartitionId, TopicName};
 use tokio::sync::{Notify, oneshot};
 
@@ -55,6 +56,7 @@ pub(crate) struct StoreInner {
     lost: Vec<DirectoryState>,
     pub(crate) moves: moving::Moves,
     logs: RwLock<BTreeMap<PartitionId, Arc<Log>>>,
+    ledger: Mutex<metrics::Ledger>,
     /// Makes the directories of new logs, one after the other. Logs are made by the hundred, and
     /// the file system is no faster with several threads.
     maker: Worker<CreateLog>,
@@ -155,8 +157,7 @@ impl Store {
 
     /// What the scrub has read and found.
     pub fn scrubbed(&self) -> ScrubStats {
-        let damaged = self.logs().iter().filter(|log| log.damaged_from().is_some()).count();
-        ScrubStats { damaged_logs: damaged as u64, ..*self.0.context.scrubbed.lock() }
+        self.metrics().scrubbed
     }
 
     /// The log directories.
@@ -168,6 +169,12 @@ impl Store {
             free_bytes: open.directory.free_bytes.load(Ordering::Relaxed),
         };
         self.0.directories.iter().map(state).chain(self.0.lost.iter().cloned()).collect()
+    }
+
+    /// The median wait of a directory's recent group commits; `None` if it had too few.
+    pub fn median_sync_wait(&self, id: DirectoryId) -> Option<Duration> {
+        let open = self.0.directories.iter().find(|open| open.directory.id == id)?;
+        open.directory.sync_health.lock().median_wait(self.0.context.host.clock.now())
     }
 
     /// Space on a directory's file system; may wait for the disk.
@@ -242,7 +249,11 @@ impl Store {
     /// Closes a log and renames its directory with `-stray`. The files stay.
     pub async fn rename_to_stray(&self, id: PartitionId) -> Result<(), StorageError> {
         if let Some(path) = self.retire(id, STRAY_DIRECTORY).await? {
-            tracing::warn!(path = %path.display(), "no partition of the cluster belongs to this directory; it was renamed and can be deleted");
+            log_grouped!(
+                warn,
+                path.display(),
+                "no partition of the cluster belongs to this directory; it was renamed and can be deleted"
+            );
         }
         Ok(())
     }
@@ -259,6 +270,7 @@ impl Store {
             return self.0.blocking(move |store| store.retire_awaiting_space(id, suffix)).await;
         };
         log.state().mode = LogMode::Deleted;
+        self.forget_metrics(&log);
         log.directory().mark_high_watermarks_changed();
         log.directory().check_online()?;
         let unique = self.0.context.host.random.uuid();
@@ -360,6 +372,7 @@ impl StoreInner {
         open.directory.note_unsynced_log(&state.directory_unsynced);
         let log = Log::new(id, topic, open.directory.clone(), open.writer.clone(), state);
         self.logs.write().insert(id, log.clone());
+        log.note_change();
         Ok(log)
     }
 

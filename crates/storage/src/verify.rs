@@ -258,6 +258,7 @@ impl SegmentVerifier {
         let log_start = state.log_start;
         let is_new = state.damages.set(self.segment, std::mem::take(&mut self.found));
         state.damages.forget_before(log_start);
+        log.note_change();
         if is_new && let Some(first) = state.damages.first() {
             drop(state);
             tracing::error!(

@@ -225,6 +225,7 @@ impl Writer {
             Err(error) => self.directory.fail(error),
         }
         self.reopen(log);
+        log.note_change();
         let _ = reply.send(done);
     }
 

@@ -96,6 +96,8 @@ impl<'a> GroupDraft<'a> {
         if wanted || hash != self.state.metadata_hash {
             self.add_record(records::group_epoch(self.id, self.state.epoch + 1, hash));
             self.soft.counters.consumer_rebalances += 1;
+            let members = self.state.members.len();
+            self.soft.streaks.note(self.id, self.state.epoch, members, self.context.now);
         }
         if self.state.has_partition_metadata {
             self.add_record(records::partition_metadata_tombstone(self.id));

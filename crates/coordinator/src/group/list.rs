@@ -2,6 +2,7 @@
 //! number for metrics.
 
 use millrace_model::ErrorCode;
+use millrace_protocol::report;
 
 use super::classic::{CONSUMER_PROTOCOL_TYPE, ClassicGroupState};
 use super::decision::{Caller, Decision, GroupView, Outcome};
@@ -28,6 +29,16 @@ impl GroupRequest for ListGroupsRequest {
         let mut groups: Vec<_> = all_groups(shard.replicated, shard.soft).map(listed).collect();
         groups
             .retain(|each| passes(&states, &each.group_state) && passes(&types, &each.group_type));
+        if report::is_asked(&self.unknown_tagged_fields) {
+            let now = shard.context.now;
+            for group in &mut groups {
+                // A timer may have begun a rebalance, with no request since.
+                shard.soft.note_classic_rebalance(&group.group_id, now);
+                if let Some(streak) = shard.soft.streaks.report(&group.group_id, now) {
+                    group.unknown_tagged_fields = report::answer(&streak);
+                }
+            }
+        }
         Ok(Some(groups))
     }
 }

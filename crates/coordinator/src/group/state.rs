@@ -6,8 +6,9 @@ use std::collections::BTreeMap;
 
 use millrace_model::Timestamp;
 
-use super::classic::{ClassicGroup, RecordedGroup};
+use super::classic::{ClassicGroup, ClassicGroupState, RecordedGroup};
 use super::offsets::Offsets;
+use super::streaks::Streaks;
 use super::timers::Timers;
 use super::{GroupCounters, GroupId, MemberId, Record, Response};
 use crate::consumer;
@@ -57,6 +58,7 @@ pub(crate) struct SoftState {
     /// For each group, a time no later than its earliest timer.
     pub deadlines: Timers<GroupId>,
     pub counters: GroupCounters,
+    pub streaks: Streaks,
     /// Cached hashes of topics; a changed hash starts a new epoch of a consumer group.
     pub topic_hashes: consumer::TopicHashes,
 }
@@ -103,6 +105,18 @@ impl SoftState {
     /// The soft state of this group, if it is a classic group in use.
     pub fn classic(&self, id: &str) -> Option<&ClassicGroup> {
         self.groups.get(id)?.classic.as_ref()
+    }
+
+    /// Counts the rebalance of a classic group, if one is under way.
+    pub fn note_classic_rebalance(&mut self, id: &str, now: Timestamp) {
+        let Some(group) = self.classic(id) else { return };
+        let generation = match group.state {
+            ClassicGroupState::PreparingRebalance { .. } => group.generation.saturating_add(1),
+            ClassicGroupState::CompletingRebalance => group.generation,
+            ClassicGroupState::Empty | ClassicGroupState::Stable => return,
+        };
+        let members = group.members.len();
+        self.streaks.note(id, generation, members, now);
     }
 
     /// Makes the shard wake up for the group's timers, or forget the group if nothing is left of

@@ -31,7 +31,7 @@ pub(super) enum Role {
 /// The content of a trust store.
 #[derive(Debug)]
 pub(super) struct Trust {
-    certificates: Vec<CertificateDer<'static>>,
+    pub certificates: Vec<CertificateDer<'static>>,
     /// The subjects of `certificates`, in their order. A client chooses its certificate by them.
     pub subjects: Vec<DistinguishedName>,
     authorities: Arc<RootCertStore>,

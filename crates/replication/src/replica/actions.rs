@@ -92,6 +92,9 @@ impl Replica {
             if !matches!(inner.core.role(), Role::Leader { .. }) {
                 inner.follower_routes.clear();
             }
+            if inner.core.role() == Role::Offline {
+                self.shared.offline.lock().insert(self.id);
+            }
             inner.failed_joins = 0;
             actions.update_leader_connection.push(self.clone());
         }

@@ -190,8 +190,9 @@ impl Replica {
             return None;
         };
         let more = inner.core.sent(to, next.header, end)?;
+        let bytes = parts.iter().map(Bytes::len).sum();
+        self.shared.metrics.sent.add(bytes, inner.adding.contains(&to));
         if let Some(limits) = inner.limits(to) {
-            let bytes = parts.iter().map(Bytes::len).sum();
             self.shared.throttle.spend(limits, bytes, self.shared.host.clock.now());
         }
         Some(NextMessage::Batches(wire::append(self.id, next, parts), more))

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use millrace_host::log_grouped;
 use millrace_model::Durability;
 use millrace_storage::{Log, StorageError};
 
@@ -54,7 +55,7 @@ impl Replica {
                 Err(StorageError::NoSpace) => tokio::time::sleep(RETRY).await,
                 Err(error @ StorageError::Occupied { .. }) => {
                     if !std::mem::replace(&mut is_logged, true) {
-                        tracing::info!(partition = %self.id, %error, "waiting to create the log of a new replica");
+                        log_grouped!(info, self.id, "waiting to create the log of a new replica", %error);
                     }
                     match store.unusable(&self.topic, self.id.index) {
                         Some(why) => self.recover_unusable_directory(why, &mut pause).await?,
@@ -126,10 +127,10 @@ impl Replica {
             }
             match job {
                 Job::Cut(to) => {
-                    tracing::info!(partition = %replica.id, %to, "truncated the log to what it has in common with the leader's");
+                    log_grouped!(info, replica.id, "truncated the log to what it has in common with the leader's", %to);
                 }
                 Job::Restart(at) => {
-                    tracing::info!(partition = %replica.id, %at, "deleted all records; the log begins where the leader's does");
+                    log_grouped!(info, replica.id, "deleted all records; the log begins where the leader's does", %at);
                 }
                 Job::Open | Job::MakeDurable(_) => {
                     replica.lock().synced |= log.durability() == Durability::Fsync;
@@ -140,7 +141,7 @@ impl Replica {
     }
 
     fn job_failed(self: &Arc<Self>, error: &StorageError) {
-        tracing::error!(partition = %self.id, %error, "cannot use the log; the replica is offline until the broker restarts");
+        log_grouped!(error, self.id, "cannot use the log; the replica is offline until the broker restarts", %error);
         self.fail();
     }
 

@@ -90,12 +90,14 @@ impl Replica {
                 if !inner.core.may_append(base, fx) {
                     return;
                 }
+                let bytes = batches.iter().map(Bytes::len).sum();
+                self.shared.metrics.received.add(bytes, inner.adding.contains(&self.shared.node));
                 let appended = batches.into_iter().try_fold(base, |base, batch| {
                     self.log().append_as_follower(base, batch).map(|bounds| bounds.log_end)
                 });
                 if let Err(error) = appended {
                     log_limited!(
-                        warn, self.id, partition = %self.id, %error,
+                        warn, error, partition = %self.id, %error,
                         "cannot append batches of the leader; asking for them again"
                     );
                     return inner.core.append_failed(fx);

@@ -135,7 +135,8 @@ fn a_silent_follower_leaves_the_isr_and_comes_back() {
             change.isr.iter().all(|(id, _)| id.get() != 3)
         };
         assert!(granted.iter().any(without), "{granted:?}");
-        assert!(cluster.broker(1).replicas.metrics().isr_shrinks > 0);
+        let replicas = cluster.broker(1).replicas.clone();
+        assert!(replicas.metrics().isr_shrinks.load(std::sync::atomic::Ordering::Relaxed) > 0);
 
         cluster.release(3, 1);
         cluster.wait_for_isr(0, &[1, 2, 3]).await;

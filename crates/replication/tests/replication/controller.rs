@@ -92,6 +92,7 @@ impl Partition {
             directory: None,
             settings: self.settings.clone(),
             throttled: self.throttled.clone(),
+            adding: Vec::new(),
             assignment,
         })
     }

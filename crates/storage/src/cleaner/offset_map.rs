@@ -9,7 +9,7 @@ use millrace_model::Offset;
 use siphasher::sip128::{Hasher128, SipHasher24};
 
 /// Bytes of an entry.
-const ENTRY_BYTES: u64 = 24;
+pub(super) const ENTRY_BYTES: u64 = 24;
 
 /// The smallest map holds the keys of a few batches.
 const MIN_SLOTS: u64 = 12;

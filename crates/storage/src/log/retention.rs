@@ -5,6 +5,7 @@
 
 use std::sync::atomic::Ordering;
 
+use millrace_host::log_grouped;
 use millrace_model::{Offset, Timestamp};
 
 use super::{Log, LogMode, LogState};
@@ -43,13 +44,9 @@ impl Log {
             }
         };
         let Some(removed) = removed else { return Ok(false) };
-        tracing::info!(
-            topic = %self.topic(),
-            partition = self.id().index,
-            segments = removed.len(),
-            log_start = %self.bounds().log_start,
-            "deleted old segments"
-        );
+        let partition = format!("{}-{}", self.topic(), self.id().index);
+        let (segments, log_start) = (removed.len(), self.bounds().log_start);
+        log_grouped!(info, partition, "deleted old segments", segments, %log_start);
         self.start_moved(removed);
         Ok(true)
     }
@@ -64,6 +61,7 @@ impl Log {
 
     /// After a move of the log start: makes it durable soon, and deletes the segments before it.
     pub(super) fn start_moved(&self, removed: Vec<Offset>) {
+        self.note_change();
         self.directory().log_starts_changed.store(true, Ordering::Relaxed);
         self.context.maintenance_wakeup.notify_one();
         if !removed.is_empty() {

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use millrace_host::log_grouped;
 use millrace_model::PartitionId;
 use tokio::time::Instant;
 
@@ -75,7 +76,11 @@ impl StoreInner {
             let path = &waiting.named.folder.path;
             match self.open_now(open, &waiting) {
                 Ok(()) => {
-                    tracing::info!(path = %path.display(), "opened a partition that had waited for disk space");
+                    log_grouped!(
+                        info,
+                        path.display(),
+                        "opened a partition that had waited for disk space"
+                    );
                     directory.stop_awaiting_space(&waiting.named, &unopened);
                 }
                 Err(StorageError::NoSpace) => {
@@ -122,6 +127,7 @@ impl StoreInner {
         let topic = waiting.named.key.0.clone();
         let log = Log::new(id, topic, directory.clone(), open.writer.clone(), loaded.state);
         let mut logs = self.logs.write();
+        log.note_change();
         if let Some(other) = logs.get(&id) {
             let why = format!("the partition is in {} already", other.path().display());
             return Err(StorageError::corrupt(&log.path(), why));

@@ -167,7 +167,14 @@ impl StoreInner {
                 && directory.high_watermarks_changed.swap(false, Ordering::Relaxed);
             if which.recovery_points {
                 let expiration = *self.context.producer_expiration.lock();
-                logs.iter().for_each(|log| log.state().expire_producers(work.now, expiration));
+                for log in &logs {
+                    let mut state = log.state();
+                    let before = state.producers.count();
+                    state.expire_producers(work.now, expiration);
+                    if state.producers.count() != before {
+                        log.note_change();
+                    }
+                }
             }
             if self.closed.load(Ordering::SeqCst) {
                 return;

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use millrace_host::{Mutex, Worker};
+use millrace_host::{Mutex, Worker, log_grouped};
 use millrace_model::{DirectoryId, PartitionId};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
@@ -183,7 +183,7 @@ impl Store {
 
 async fn run(inner: Arc<StoreInner>, log: Arc<Log>, moving: Arc<LogMove>) {
     let (id, to) = (log.id(), moving.to.path.display().to_string());
-    tracing::info!(partition = %id, to, "moving a log to another directory");
+    log_grouped!(info, id, "moving a log to another directory", to);
     let permit = inner.moves.permits.acquire().await;
     let outcome = loop {
         match attempt(&inner, &log, &moving).await {
@@ -197,11 +197,11 @@ async fn run(inner: Arc<StoreInner>, log: Arc<Log>, moving: Arc<LogMove>) {
     inner.moves.ended(id, &moving);
     match outcome {
         Ok(()) => {
-            tracing::info!(partition = %id, to, "moved a log to another directory");
+            log_grouped!(info, id, "moved a log to another directory", to);
             inner.context.options.events.relocated(id, moving.to.id);
         }
         Err(error) => {
-            tracing::warn!(partition = %id, to, %error, "did not move a log; it stays in its directory");
+            log_grouped!(warn, id, "did not move a log; it stays in its directory", to, %error);
             let Folder { disk, path } = moving.future.clone();
             inner.context.host.tasks.blocking(move || _ = disk.remove_directory(&path)).await;
         }

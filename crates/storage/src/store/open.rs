@@ -74,6 +74,7 @@ pub(super) async fn store(options: StoreOptions) -> Result<(Store, RecoveryRepor
         return Err(StorageError::NoDirectory(why.join("; ")));
     }
     report.logs = logs.len();
+    logs.values().for_each(|log| log.note_change());
     // As in Kafka, all directories must have the same epoch.
     let one = clean.iter().all(|epoch| *epoch == clean[0]) && report.offline.is_empty();
     report.clean_shutdown = clean[0].filter(|_| one);
@@ -90,6 +91,7 @@ pub(super) async fn store(options: StoreOptions) -> Result<(Store, RecoveryRepor
         lost,
         moves,
         logs: RwLock::new(logs),
+        ledger: Mutex::default(),
         closed: AtomicBool::new(false),
     });
     let host = &inner.context.host;
@@ -111,6 +113,7 @@ fn context(options: &StoreOptions) -> Arc<StoreContext> {
         trusted_clock: Mutex::default(),
         writes: AtomicU64::new(0),
         scrubbed: Mutex::default(),
+        changed_logs: Mutex::default(),
         maintenance_wakeup: Notify::new(),
     })
 }
@@ -235,6 +238,8 @@ fn lock_directory(
         low: AtomicBool::new(false),
         reported: Mutex::default(),
         sync_health: Mutex::default(),
+        sync_waits: Arc::default(),
+        total_bytes: AtomicU64::new(0),
         free_bytes: AtomicU64::new(u64::MAX),
         queued_bytes: AtomicUsize::new(0),
         room: Notify::new(),

@@ -57,6 +57,7 @@ impl WrittenLog {
 /// Takes the pending work of a log, with the durability that applies to it.
 fn take_work(log: &Log) -> (PendingWork, Durability) {
     let mut state = log.state();
+    log.note_change();
     (std::mem::take(&mut state.pending), state.settings.durability)
 }
 

@@ -106,6 +106,7 @@ impl Writer {
 fn note_replaced(wanted: Replacement) -> u64 {
     let Replacement { log, mut segment, replaced, .. } = wanted;
     let mut state = log.state();
+    log.note_change();
     let first = state.floor(segment.base);
     let last = first + replaced.len();
     segment.created = state.segments[last - 1].created;
