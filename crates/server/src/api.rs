@@ -37,6 +37,7 @@ mod controller_decisions;
 mod dispatch;
 mod fields;
 mod groups;
+mod loggers;
 mod mutations;
 mod own_stores;
 mod rights;
@@ -44,9 +45,11 @@ mod security_decisions;
 mod table;
 mod tokens;
 mod transactions;
+mod voters;
 
 pub mod add_offsets_to_txn;
 pub mod add_partitions_to_txn;
+pub mod add_raft_voter;
 pub mod alter_client_quotas;
 pub mod alter_configs;
 pub mod alter_partition_reassignments;
@@ -100,6 +103,7 @@ pub mod offset_fetch;
 pub mod offset_for_leader_epoch;
 pub mod produce;
 pub mod push_telemetry;
+pub mod remove_raft_voter;
 pub mod renew_delegation_token;
 pub mod sasl_authenticate;
 pub mod sasl_handshake;
@@ -108,6 +112,7 @@ pub mod txn_offset_commit;
 pub mod unregister_broker;
 pub mod unregister_controller;
 pub mod update_features;
+pub mod update_raft_voter;
 pub mod write_txn_markers;
 
 pub use controller_decisions::decide;
@@ -154,6 +159,8 @@ pub enum Access {
 pub enum Listeners {
     /// Listeners of brokers only.
     Broker,
+    /// Listeners of controllers only.
+    Controller,
     /// Listeners of both kinds.
     Both,
 }
@@ -234,6 +241,28 @@ impl Context {
     pub fn listener(&self) -> &str {
         &self.caller.listener
     }
+
+    /// Writes the body of the answer, and counts its errors.
+    fn encode<T: Message>(&self, body: &T) -> Result<Bytes, RequestError> {
+        let mut writer = Writer::with_capacity(256);
+        body.encode(&mut writer, self.api_version)?;
+        self.node.metrics.requests(self.api_key).failed(writer.errors());
+        Ok(writer.into_bytes())
+    }
+
+    /// The same as a whole response: length, header and body. The body has a hole for each of
+    /// `records`, in their order.
+    fn reply<T: Message>(
+        &self,
+        correlation_id: i32,
+        body: &T,
+        records: Vec<ResponseRecords>,
+    ) -> Result<Reply, RequestError> {
+        let mut writer = start_response(self.api_key, self.api_version, correlation_id);
+        body.encode(&mut writer, self.api_version)?;
+        self.node.metrics.requests(self.api_key).failed(writer.errors());
+        Ok(Reply::Segments(response_segments(writer, records)))
+    }
 }
 
 /// Reads the body of a request.
@@ -244,31 +273,14 @@ pub fn decode<'a, T: Decode<'a>>(body: &'a [u8], version: i16) -> Result<T, Requ
     Ok(T::decode(&mut Reader::new(body), version)?)
 }
 
-/// Writes the body of an answer.
+/// Writes the body of a message.
 ///
 /// # Errors
-/// If the answer cannot be written in this version: a bug.
+/// If the message cannot be written in this version: a bug.
 pub fn encode<T: Message>(body: &T, version: i16) -> Result<Bytes, RequestError> {
     let mut writer = Writer::with_capacity(256);
     body.encode(&mut writer, version)?;
     Ok(writer.into_bytes())
-}
-
-/// A whole response: length, header and body. The body has a hole for each of `records`, in their
-/// order.
-///
-/// # Errors
-/// If the answer cannot be written in this version: a bug.
-pub fn reply<T: Message>(
-    key: ApiKey,
-    version: i16,
-    correlation_id: i32,
-    body: &T,
-    records: Vec<ResponseRecords>,
-) -> Result<Reply, RequestError> {
-    let mut writer = start_response(key, version, correlation_id);
-    body.encode(&mut writer, version)?;
-    Ok(Reply::Segments(response_segments(writer, records)))
 }
 
 fn response_segments(writer: Writer, records: Vec<ResponseRecords>) -> Vec<ResponseSegment> {

@@ -6,6 +6,7 @@
 //! 4. The broker registers. Clients are served once the controller has unfenced it.
 
 mod assignments;
+mod change_log;
 mod controller_client;
 mod directory_failures;
 mod forward;

@@ -7,6 +7,7 @@
 mod container;
 pub mod describe;
 pub mod environment;
+pub mod explain;
 mod groups;
 mod listener_settings;
 mod listeners;

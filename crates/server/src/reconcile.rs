@@ -79,6 +79,7 @@ impl Reconciler {
         broker.replicas.update(cluster_view(image, own_epoch), assigned, removed);
         broker.groups.update(&config, image, delta);
         broker.transactions.update(&config, image, delta);
+        self.node.metrics.cluster_changed(delta);
     }
 
     /// This broker's replicas whose assignment or settings changed, and those that it no longer has.
@@ -174,8 +175,8 @@ impl Reconciler {
             })
         };
         let throttled = throttles::throttled_replicas(own, self.node.id, id.index, partition);
-        let topic = topic.clone();
-        Some(AssignedReplica { id, topic, directory, settings, throttled, assignment })
+        let (topic, adding) = (topic.clone(), partition.adding.clone());
+        Some(AssignedReplica { id, topic, directory, settings, throttled, adding, assignment })
     }
 
     /// Renames the logs on disk that the image does not assign to this broker.
@@ -186,8 +187,6 @@ impl Reconciler {
             if self.has_replica(image.partition(id)) {
                 continue;
             }
-            tracing::warn!(partition = %id,
-                "renaming a log that is not assigned to this broker to -stray; delete it if unneeded");
             if let Err(error) = store.rename_to_stray(id).await {
                 tracing::error!(partition = %id, %error, "cannot rename a stray log");
             }

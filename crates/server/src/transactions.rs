@@ -12,7 +12,7 @@ mod peers;
 mod wire;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use millrace_host::{Host, log_limited};
@@ -22,13 +22,11 @@ use millrace_protocol::hash::partition_for_group;
 use millrace_quorum::Quorum;
 use millrace_replication::Replicas;
 use millrace_rpc::PeerChannels;
-use millrace_storage::Store;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use crate::Config;
 use crate::coordinator::{Coordinator, CoordinatorKind, Groups, TransactionalIds};
-use crate::metrics::TransactionSnapshot;
 pub use join::TransactionalWriter;
 use peers::Peers;
 
@@ -42,6 +40,10 @@ type Leadership = (PartitionId, LeaderEpoch);
 pub struct Transactions {
     /// The transactional ids that this broker coordinates.
     pub coordinator: Coordinator<TransactionalIds>,
+    /// Partitions that have asked a coordinator to join a transaction.
+    pub(crate) joins: AtomicU64,
+    /// Those that could not join.
+    pub(crate) failed_joins: AtomicU64,
     node: BrokerId,
     host: Host,
     quorum: Quorum,
@@ -69,6 +71,8 @@ impl Transactions {
         let kind = TransactionalIds::new(&config, sender);
         let transactions = Arc::new(Transactions {
             coordinator: Coordinator::new(kind, host.clone(), replicas.clone()),
+            joins: AtomicU64::new(0),
+            failed_joins: AtomicU64::new(0),
             node: config.node_id,
             host,
             quorum,
@@ -101,16 +105,9 @@ impl Transactions {
         self.stopping.cancel();
     }
 
-    /// The transactions of this broker's shards and logs, for metrics.
-    pub async fn measure(&self, store: &Store) -> TransactionSnapshot {
-        let shards = self.coordinator.collect_metrics().await;
-        let (now, limit) = (self.host.clock.wall(), self.max_timeout + LATE_AFTER);
-        let open = store.logs().into_iter().filter_map(|log| log.oldest_open_transaction());
-        TransactionSnapshot {
-            now,
-            shards: shards.into_iter().map(|(_, counts)| counts).collect(),
-            late_partitions: open.filter(|open| open.last_timestamp.after(limit) < now).count(),
-        }
+    /// A transaction is late if it is still open this long after its last batch.
+    pub fn late_after(&self) -> Duration {
+        self.max_timeout + LATE_AFTER
     }
 
     /// Runs a task until the broker stops.

@@ -10,3 +10,4 @@ mod matrix;
 mod policy_service;
 mod requests;
 mod two_nodes;
+mod voters;

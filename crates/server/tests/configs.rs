@@ -19,6 +19,7 @@ use crate::topics::create;
 
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
+const LOGGER: i8 = 8;
 const SET: i8 = 0;
 const DELETE: i8 = 1;
 
@@ -172,7 +173,7 @@ const REFUSED: &[(Change<'_>, &str)] = &[
         "42 max.connections.per.ip can be set to zero only if \
          max.connections.per.ip.overrides property is set.",
     ),
-    ((8, "1", &[]), "42 Unknown resource type 8"),
+    ((9, "1", &[]), "42 Unknown resource type 9"),
 ];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -195,7 +196,8 @@ async fn what_cannot_be_is_refused_in_kafkas_words() {
         (TOPIC, "nowhere", 3, ""),
         (BROKER, "2", 42, "Unexpected broker id, expected 1 or empty string, but received 2"),
         (BROKER, "x", 42, "Broker id must be an integer, but it is: x"),
-        (8, "1", 42, "Unsupported resource type: BROKER_LOGGER"),
+        (LOGGER, "2", 42, "Unexpected broker id, expected 1 but received 2"),
+        (LOGGER, "", 42, "Broker id must not be empty"),
     ];
     for (kind, name, code, words) in cases {
         let described = describe(&mut wire, kind, name, &[]).await;
@@ -231,4 +233,44 @@ async fn the_older_request_deletes_what_it_does_not_name() {
     let set = described.configs.iter().filter(|entry| entry.config_source == 1);
     let set: Vec<_> = set.map(|entry| entry.name.as_str()).collect();
     assert_eq!(set, ["segment.ms"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn log_levels_change_beside_other_settings() {
+    let node = TestNode::start("").await;
+    let mut wire = node.connect_to("CONTROLLER").await;
+    let (parent, child) = ("millrace_storage", "millrace_storage.cleaner");
+    let debug = (parent, SET, Some("DEBUG"));
+    let levels: Change<'_> = (LOGGER, "1", &[debug]);
+    for (id, change, expected) in [
+        ("2", ("h2", DELETE, None), "42 Unexpected node id. Expected 1, but received 2"),
+        ("1", ("kafka", SET, Some("INFO")), "40 Logger kafka does not exist!"),
+        ("1", ("h2", SET, Some("info")), "40 Cannot set the log level of h2 to info"),
+        ("1", ("h2", SET, None), "42 Null value not supported for : h2"),
+        ("1", ("h2", 2, Some("INFO")), "42 APPEND operation is not allowed"),
+        ("1", ("root", DELETE, None), "42 Removing the log level of the root logger"),
+    ] {
+        let refused = alter(&mut wire, false, &[(LOGGER, id, &[debug, change])]).await;
+        assert!(refused[0].starts_with(expected), "{refused:?}");
+    }
+    assert_eq!(alter(&mut wire, true, &[levels]).await, ["0 "]);
+    assert_eq!(show(&mut wire, LOGGER, "1", child).await, "INFO/6");
+
+    let directory: Change<'_> = (BROKER, "1", &[("cordoned.log.dirs", SET, Some("/data"))]);
+    let size: Change<'_> = (BROKER, "", &[("message.max.bytes", SET, Some("800000"))]);
+    let whole = "40 Millrace cordons only whole brokers; set cordoned.log.dirs=*.";
+    assert_eq!(alter(&mut wire, false, &[directory, levels, size]).await, [whole, "0 ", "0 "]);
+    assert_eq!(show(&mut wire, LOGGER, "1", child).await, "DEBUG/6");
+    assert_eq!(alter(&mut wire, false, &[(LOGGER, "1", &[(parent, DELETE, None)])]).await, ["0 "]);
+    assert_eq!(show(&mut wire, LOGGER, "1", child).await, "INFO/6");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn log_levels_need_rights_on_the_cluster() {
+    let closed = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+    let node = TestNode::start(closed).await;
+    let mut wire = node.connect().await;
+    let refused = alter(&mut wire, false, &[(LOGGER, "1", &[("audit", SET, Some("FATAL"))])]).await;
+    assert_eq!(refused, ["31 Cluster authorization failed."]);
+    assert_eq!(describe(&mut wire, LOGGER, "1", &[]).await.error_code, 31);
 }

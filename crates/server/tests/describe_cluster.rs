@@ -20,6 +20,7 @@ async fn tells_of_nodes_of_the_listeners_kind() {
             let response: DescribeClusterResponse = wire.ask(version, &request).await;
             assert_eq!(response.error_code, 0);
             assert_eq!(response.endpoint_type, kind);
+            assert!(response.unknown_tagged_fields.is_empty(), "a report was not asked for");
             assert_eq!(response.cluster_id, CLUSTER_ID);
             assert_eq!(response.controller_id, 1);
             assert_eq!(response.cluster_authorized_operations, 8_096);

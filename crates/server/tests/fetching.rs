@@ -28,7 +28,7 @@ async fn produce(wire: &mut Wire, bytes: usize) -> usize {
     produce_to(wire, 0, bytes).await
 }
 
-async fn produce_to(wire: &mut Wire, index: i32, bytes: usize) -> usize {
+pub async fn produce_to(wire: &mut Wire, index: i32, bytes: usize) -> usize {
     let mut batch = BatchBuilder::compressed(Compression::None);
     let value: Vec<u8> = (0..bytes).map(|n| (n % 251) as u8).collect();
     batch.push(Timestamp(1_000), None, Some(&value), &[]);
@@ -53,7 +53,7 @@ async fn produce_to(wire: &mut Wire, index: i32, bytes: usize) -> usize {
 }
 
 /// Asks for everything from the beginning.
-fn fetch(min_bytes: usize) -> FetchRequest<'static> {
+pub fn fetch(min_bytes: usize) -> FetchRequest<'static> {
     let max_bytes = 50 << 20;
     FetchRequest {
         max_wait_ms: 60_000,

@@ -39,7 +39,7 @@ const LONG_WINDOW: &str = "quota.window.num=1\nquota.window.size.seconds=100\n";
 const CLIENT: (&str, Option<&str>) = ("client-id", Some("wire"));
 
 /// Sets a quota on a new connection; 0 removes it.
-async fn set(node: &TestNode, entity: &[(&str, Option<&str>)], key: &str, value: f64) {
+pub async fn set(node: &TestNode, entity: &[(&str, Option<&str>)], key: &str, value: f64) {
     let entity =
         entity.iter().map(|&(kind, name)| EntityData::new(kind.into(), name.map(String::from)));
     let entry =

@@ -5,6 +5,10 @@
 //! A broker listener lists brokers, and a controller listener lists controllers. A request for the
 //! other kind is an error. The controller that brokers name is a live broker, as in Metadata;
 //! controllers name the active one. Only a controller listener requires a right, Alter on Cluster.
+//!
+//! A client with Describe on Cluster gets a [`report`] of the answering node, if it asks for one.
+
+mod node_report;
 
 use millrace_metadata::{Image, Listener};
 use millrace_model::{BrokerId, ErrorCode, Operation};
@@ -12,6 +16,7 @@ use millrace_protocol::messages::describe_cluster_request::DescribeClusterReques
 use millrace_protocol::messages::describe_cluster_response::{
     DescribeClusterBroker, DescribeClusterResponse,
 };
+use millrace_protocol::report;
 
 use super::metadata::named_controller;
 use super::{Context, ListenerKind, authorized};
@@ -54,6 +59,11 @@ pub async fn handle(context: &Context, request: DescribeClusterRequest) -> Descr
     };
     if request.include_cluster_authorized_operations {
         response.cluster_authorized_operations = authorized::on_cluster(context).await;
+    }
+    if report::is_asked(&request.unknown_tagged_fields)
+        && context.authorize_cluster(Operation::Describe).await.is_ok()
+    {
+        response.unknown_tagged_fields = report::answer(&node_report::of(&context.node));
     }
     response
 }

@@ -2,7 +2,8 @@
 //!
 //! - 1: throttle time; 3: flexible; 4: states (KIP-518); 5: types (KIP-848).
 //!
-//! Each broker lists the groups that it coordinates and the client may describe.
+//! Each broker lists the groups that it coordinates and the client may describe. On request, a group
+//! has a [report](millrace_protocol::report) of its rebalances.
 
 use futures::future::join_all;
 use millrace_model::{ErrorCode, Operation, ResourceKind};

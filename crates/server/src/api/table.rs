@@ -3,14 +3,14 @@
 use millrace_model::Operation;
 use millrace_protocol::api::ApiKey;
 
-use super::{Access, Api, Handler, ListenerKind, Listeners, decode, encode};
+use super::{Access, Api, Handler, ListenerKind, Listeners, decode};
 
 /// The `refuse` of an API, over bytes.
 macro_rules! refuse {
     ($module:ident) => {
         |context, body, why| {
             let request = decode(body, context.api_version)?;
-            encode(&super::$module::refuse(&request, why), context.api_version)
+            context.encode(&super::$module::refuse(&request, why))
         }
     };
 }
@@ -42,7 +42,7 @@ macro_rules! serial {
         let handler = Handler::Serial(|context, body| {
             Box::pin(async move {
                 let request = decode(&body, context.api_version)?;
-                encode(&handle(&context, request).await, context.api_version)
+                context.encode(&handle(&context, request).await)
             })
         });
         let (listeners, access) = (Listeners::$listeners, access!($module, $($access)+));
@@ -60,7 +60,7 @@ macro_rules! at_controller {
                     let request = decode(&body, context.api_version)?;
                     let handled = handle(&context, &request).await;
                     let response = handled.unwrap_or_else(|why| refuse(&request, why));
-                    encode(&response, context.api_version)
+                    context.encode(&response)
                 })
             },
             refuse: refuse!($module),
@@ -133,6 +133,9 @@ pub static API_TABLE: &[Api] = &[
     serial!(PushTelemetry, push_telemetry, Broker, Open),
     serial!(ListConfigResources, list_config_resources, Broker, Cluster(DescribeConfigs)),
     serial!(DescribeTopicPartitions, describe_topic_partitions, Broker, ByResource),
+    at_controller!(AddRaftVoter, add_raft_voter, Cluster(Alter)),
+    at_controller!(RemoveRaftVoter, remove_raft_voter, Cluster(Alter)),
+    serial!(UpdateRaftVoter, update_raft_voter, Controller, Cluster(ClusterAction)),
     at_controller!(UnregisterController, unregister_controller, Cluster(Alter)),
 ];
 
@@ -144,7 +147,11 @@ pub fn apis_served_on(kind: ListenerKind) -> impl Iterator<Item = &'static Api> 
 impl Api {
     /// Whether a kind of listener serves it.
     pub fn is_served_on(&self, kind: ListenerKind) -> bool {
-        self.listeners == Listeners::Both || kind == ListenerKind::Broker
+        match self.listeners {
+            Listeners::Broker => kind == ListenerKind::Broker,
+            Listeners::Controller => kind == ListenerKind::Controller,
+            Listeners::Both => true,
+        }
     }
 }
 

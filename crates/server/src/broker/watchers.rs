@@ -8,6 +8,7 @@ use millrace_model::BrokerEpoch;
 use millrace_quorum::BrokerStatus;
 use tokio::sync::watch;
 
+use super::change_log::log_changes;
 use super::controller_client::report_directory_health;
 use super::quorum::advertised;
 use super::start::NodeResources;
@@ -51,6 +52,7 @@ pub(super) fn register(
     report_directory_health(session, store);
     let reconciler = Reconciler { node: node.clone(), channels: resources.channels.clone() };
     node.host.spawn_essential(&node.host.control, "reconciler", reconciler.run(session.state()));
+    node.spawn("log of changes", log_changes(node.clone()));
     node.spawn("readiness", serve_when_unfenced(node.clone(), session.state()));
     node.spawn("registration", log_registration_refusals(session.state()));
 }

@@ -72,6 +72,8 @@ impl Transactions {
                 }
                 other => other,
             });
+            self.joins.fetch_add(verifies.into(), Ordering::Relaxed);
+            self.failed_joins.fetch_add((verifies && result.is_err()).into(), Ordering::Relaxed);
         }
         results
     }

@@ -211,6 +211,9 @@ fn of_cluster(name: (&str, &str), v: i16, _: Uuid) -> Option<Call> {
         ("DescribeQuorum", "") => {
             call!(DescribeQuorum v; topics[topic_name = "__cluster_metadata", partitions[]])
         }
+        ("AddRaftVoter", "") => call!(AddRaftVoter v; voter_id: 9),
+        ("RemoveRaftVoter", "") => call!(RemoveRaftVoter v; voter_id: 9),
+        ("UpdateRaftVoter", "controller") => call!(UpdateRaftVoter v; voter_id: 9),
         ("UnregisterBroker", "") => call!(UnregisterBroker v; broker_id: 9),
         ("UnregisterController", "") => call!(UnregisterController v; controller_id: 9),
         ("UpdateFeatures", "") => call!(UpdateFeatures v;

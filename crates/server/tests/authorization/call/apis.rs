@@ -15,6 +15,8 @@ apis! {
         add_offsets_to_txn_response::AddOffsetsToTxnResponse;
     AddPartitionsToTxn: add_partitions_to_txn_request::AddPartitionsToTxnRequest,
         add_partitions_to_txn_response::AddPartitionsToTxnResponse;
+    AddRaftVoter: add_raft_voter_request::AddRaftVoterRequest,
+        add_raft_voter_response::AddRaftVoterResponse;
     AlterClientQuotas: alter_client_quotas_request::AlterClientQuotasRequest,
         alter_client_quotas_response::AlterClientQuotasResponse;
     AlterConfigs: alter_configs_request::AlterConfigsRequest,
@@ -111,6 +113,8 @@ apis! {
     Produce: produce_request::ProduceRequest, produce_response::ProduceResponse;
     PushTelemetry: push_telemetry_request::PushTelemetryRequest,
         push_telemetry_response::PushTelemetryResponse;
+    RemoveRaftVoter: remove_raft_voter_request::RemoveRaftVoterRequest,
+        remove_raft_voter_response::RemoveRaftVoterResponse;
     RenewDelegationToken: renew_delegation_token_request::RenewDelegationTokenRequest,
         renew_delegation_token_response::RenewDelegationTokenResponse;
     SaslAuthenticate: sasl_authenticate_request::SaslAuthenticateRequest,
@@ -126,6 +130,8 @@ apis! {
         unregister_controller_response::UnregisterControllerResponse;
     UpdateFeatures: update_features_request::UpdateFeaturesRequest,
         update_features_response::UpdateFeaturesResponse;
+    UpdateRaftVoter: update_raft_voter_request::UpdateRaftVoterRequest,
+        update_raft_voter_response::UpdateRaftVoterResponse;
     WriteTxnMarkers: write_txn_markers_request::WriteTxnMarkersRequest,
         write_txn_markers_response::WriteTxnMarkersResponse;
 }
