@@ -3,6 +3,8 @@
 
 #[path = "cluster/all_brokers_killed_at_once.rs"]
 mod all_brokers_killed_at_once;
+#[path = "cluster/backup_restored.rs"]
+mod backup_restored;
 #[path = "cluster/bit_flipped_in_a_sealed_segment.rs"]
 mod bit_flipped_in_a_sealed_segment;
 #[path = "cluster/bits_flipped_while_serving.rs"]
@@ -11,6 +13,8 @@ mod bits_flipped_while_serving;
 mod bits_rot_before_a_power_cut;
 #[path = "cluster/broker_cut_off_from_the_others.rs"]
 mod broker_cut_off_from_the_others;
+#[path = "cluster/broker_drained.rs"]
+mod broker_drained;
 #[path = "cluster/broker_stopped_for_ten_seconds.rs"]
 mod broker_stopped_for_ten_seconds;
 #[path = "cluster/controller_disks_wiped_one_after_the_other.rs"]
@@ -23,8 +27,14 @@ mod coordinator_killed;
 mod data_of_released_versions_opened;
 #[path = "cluster/disk_full.rs"]
 mod disk_full;
+#[path = "cluster/doctor.rs"]
+mod doctor;
 #[path = "cluster/durability_changed_under_faults.rs"]
 mod durability_changed_under_faults;
+#[path = "cluster/events_are_logged_once.rs"]
+mod events_are_logged_once;
+#[path = "cluster/every_node_replaced.rs"]
+mod every_node_replaced;
 #[path = "cluster/fetch_from_a_follower_that_lags.rs"]
 mod fetch_from_a_follower_that_lags;
 #[path = "cluster/follower_disk_wiped.rs"]

@@ -62,6 +62,8 @@ mod tool_inspect;
 mod tool_load;
 #[path = "compat/tool_options.rs"]
 mod tool_options;
+#[path = "compat/tool_quorum.rs"]
+mod tool_quorum;
 #[path = "compat/tool_reassign.rs"]
 mod tool_reassign;
 #[path = "compat/tool_streams.rs"]
@@ -97,6 +99,7 @@ const CASES: &[&[Case]] = &[
     clients::CASES,
     client_transactions::CASES,
     client_releases::CASES,
+    tool_quorum::CASES,
     quick_start::CASES,
 ];
 

@@ -17,6 +17,7 @@ pub const CASES: &[Case] = &[
     ("settings_of_a_topic_change", topic),
     ("settings_of_brokers_change", broker),
     ("settings_of_a_group_change", group),
+    ("log_levels_change", loggers),
     ("configs_options_mean_the_same_in_both_tools", options),
 ];
 
@@ -87,6 +88,26 @@ fn options(bench: &mut Bench) {
         .both_bare(TOOL, &[&at_controller[..], &["--describe", "--all", "--broker", "2"]].concat());
     let expected = r#""name":"segment.jitter.ms","source":"DYNAMIC_TOPIC_CONFIG","value":"77""#;
     expect_json(bench, TOOL, "--describe --topic options", expected);
+}
+
+/// At the listeners of brokers and of controllers. Stock Kafka has other loggers.
+fn loggers(bench: &mut Bench) {
+    if !bench.cluster.system().is_millrace() {
+        return;
+    }
+    let logger = "millrace_storage.cleaner";
+    for (option, listener) in [("server", "PLAINTEXT"), ("controller", "CONTROLLER")] {
+        let at = format!("--bootstrap-{option} {}", bench.cluster.bootstrap_of(listener));
+        let mut run = |rest: &str| {
+            let line = format!("{at} --entity-type broker-loggers --entity-name {rest}");
+            bench.run_bare(TOOL, &Vec::from_iter(line.split(' '))).expect_success().output
+        };
+        run(&format!("2 --alter --add-config {logger}=DEBUG"));
+        assert!(run("2 --describe").contains(&format!("  {logger}=DEBUG sensitive=false")));
+        assert!(run("1 --describe").contains(&format!("  {logger}=INFO ")));
+        run(&format!("2 --alter --delete-config {logger}"));
+        assert!(run("2 --describe").contains(&format!("  {logger}=INFO ")));
+    }
 }
 
 fn topic(bench: &mut Bench) {

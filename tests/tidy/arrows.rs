@@ -41,8 +41,14 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("client", &["model", "protocol", "security", "host"]),
     ("tools", &["client", "model", "protocol", "security", "host"]),
     ("offline", &["tools", "model", "protocol", "metadata", "host", "storage", "quorum"]),
+    ("backup", &["tools", "client", "model", "protocol", "host"]),
+    ("decode", &["model"]),
+    ("console", &["decode", "client", "model", "protocol", "security", "host"]),
     // The binary builds the real host that the broker runs on.
-    ("cli", &["server", "tools", "offline", "client", "model", "security", "host"]),
+    (
+        "cli",
+        &["server", "tools", "offline", "backup", "console", "client", "model", "security", "host"],
+    ),
 ];
 
 /// Crates that may use any other, since only tests use them.

@@ -36,7 +36,7 @@ const OUTSIDE_HOST: &[Ban] = &[
 ];
 
 /// Where the seams end: the host itself, the binary around the broker, and what only tests use.
-const BEYOND_THE_SEAMS: &[&str] = &["host", "tools", "offline", "cli", "testkit"];
+const BEYOND_THE_SEAMS: &[&str] = &["host", "tools", "offline", "backup", "cli", "testkit"];
 
 /// Clocks, I/O and chance in pure crates.
 pub fn impure_sources(tree: &Tree) -> Vec<String> {

@@ -99,7 +99,7 @@ impl Patient {
         let System::Millrace { binary } = System::millrace() else { unreachable!("it is ours") };
         let mut shell = Command::new("sh");
         shell.arg("-c").arg(format!("millrace() {{ \"$BINARY\" \"$@\"; }}; {line}"));
-        shell.env("BINARY", binary);
+        shell.env("BINARY", binary).current_dir(self.cluster.folder());
         shell.env("AT", format!("--bootstrap-server={}", self.cluster.bootstrap()));
         output_within(shell, MINUTE)
     }
