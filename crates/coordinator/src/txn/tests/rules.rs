@@ -57,7 +57,7 @@ fn a_commit_at_the_last_epoch_brings_a_new_producer_id() {
         confirm ab => CompleteCommit 2/0
         failover
         commit 1/32766 => is 2/0
-        add 1/32767 a => ProducerFenced
+        add 1/32767 a => barrier, ProducerFenced
         add 2/0 a => Ongoing 2/0, since 101";
     check(&[Planted::NoRoomToFence, Planted::ProducerIdNotRenewed], &open(script));
 }
@@ -174,7 +174,7 @@ fn only_idle_ids_expire_and_they_come_back_with_a_new_producer_id() {
         sleep 2999
         failover
         sleep 1 => forgotten
-        add 1/1 a => InvalidProducerIdMapping
+        add 1/1 a => barrier, InvalidProducerIdMapping
         init 1/1 => Empty 2/0, is 2/0
         sleep 3000 => forgotten";
     check(&[], &open(script));
