@@ -81,6 +81,10 @@ const REGRESSIONS: &[(u64, &str)] = &[
     (410_000_172, "a deposed leader without a marker refused the next transaction for good"),
     (410_000_672, "a replica that was moved away and back unseen missed a compacted marker"),
     (
+        510_001_291,
+        "a checkpoint from the leader was the only one, and its damage stopped the start",
+    ),
+    (
         FIRST_LEAN_SEED + 468,
         "recovery took a gap of compaction at the checkpointed high watermark for a torn end",
     ),

@@ -2,7 +2,8 @@
 //!
 //! A file is `magic u32, length u32, crc32c u32`, then `millrace.raft.CheckpointHeader` of that
 //! length, which holds length and checksum of the image that follows. The newest two are kept: if
-//! the newest cannot be read, the other one and the log make the same image.
+//! the newest cannot be read, the other one and the log make the same image. The log does not lead up to
+//! a checkpoint from the leader, so that one is kept twice.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -21,6 +22,13 @@ const PREFIX_BYTES: usize = 12;
 const SUFFIX: &str = ".checkpoint";
 const KEPT: usize = 2;
 
+/// Where a checkpoint comes from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Source {
+    OwnLog,
+    Leader,
+}
+
 fn path(directory: &Path, meta: &SnapshotMeta) -> PathBuf {
     let (term, index) = meta.last_log_id.map_or((0, 0), |last| (last.leader_id.term, last.index));
     directory.join(format!("{index:020}-{term:010}{SUFFIX}"))
@@ -34,7 +42,12 @@ fn names(disk: &dyn Disk, directory: &Path) -> io::Result<Vec<String>> {
 }
 
 /// Writes a checkpoint and removes all but the newest two.
-pub(crate) fn save(disk: &dyn Disk, directory: &Path, checkpoint: &Snapshot) -> io::Result<()> {
+pub(crate) fn save(
+    disk: &dyn Disk,
+    directory: &Path,
+    checkpoint: &Snapshot,
+    source: Source,
+) -> io::Result<()> {
     let image = &checkpoint.snapshot;
     let meta = Some(wire::encode_meta(&checkpoint.meta));
     let (length, checksum) = (image.len() as u64, crc32c::crc32c(image));
@@ -45,9 +58,17 @@ pub(crate) fn save(disk: &dyn Disk, directory: &Path, checkpoint: &Snapshot) -> 
     content.put_u32(crc32c::crc32c(&header));
     content.put_slice(&header);
     content.put_slice(image);
-    disk::replace_file(disk, &path(directory, &checkpoint.meta), content.freeze())?;
+    let (path, content) = (path(directory, &checkpoint.meta), content.freeze());
+    disk::replace_file(disk, &path, content.clone())?;
+    if source == Source::Leader {
+        disk::replace_file(disk, &path.with_extension(format!("copy{SUFFIX}")), content)?;
+    }
     for name in names(disk, directory)?.iter().rev().skip(KEPT) {
-        disk.remove_file(&directory.join(name))?;
+        match disk.remove_file(&directory.join(name)) {
+            // Checkpoints of both sources may be saved at the same time.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            outcome => outcome?,
+        }
     }
     Ok(())
 }
@@ -97,10 +118,22 @@ mod tests {
     }
 
     #[test]
+    fn a_checkpoint_from_the_leader_survives_damage_to_either_file() {
+        for damaged in 0..KEPT {
+            let dir = tempfile::tempdir().unwrap();
+            save(&RealDisk, dir.path(), &checkpoint(5), Source::OwnLog).unwrap();
+            save(&RealDisk, dir.path(), &checkpoint(90), Source::Leader).unwrap();
+            let damaged = dir.path().join(&names(&RealDisk, dir.path()).unwrap()[damaged]);
+            RealDisk.open(&damaged, OpenMode::ReadWrite).unwrap().set_len(7).unwrap();
+            assert_eq!(newest(&RealDisk, dir.path()).unwrap().unwrap().meta, checkpoint(90).meta);
+        }
+    }
+
+    #[test]
     fn two_are_kept_and_a_damaged_one_is_passed_over() {
         let dir = tempfile::tempdir().unwrap();
         for index in [5, 10, 15] {
-            save(&RealDisk, dir.path(), &checkpoint(index)).unwrap();
+            save(&RealDisk, dir.path(), &checkpoint(index), Source::OwnLog).unwrap();
         }
         assert_eq!(names(&RealDisk, dir.path()).unwrap().len(), 2);
         let found = newest(&RealDisk, dir.path()).unwrap().unwrap();

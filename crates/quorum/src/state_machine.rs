@@ -17,7 +17,7 @@ use openraft::OptionalSend;
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use tokio::sync::watch;
 
-use crate::checkpoint;
+use crate::checkpoint::{self, Source};
 use crate::error::is_full;
 use crate::types::{
     Applied, LogId, Payload, Proposal, Snapshot, SnapshotMeta, StoredMembership, TypeConfig,
@@ -149,12 +149,13 @@ impl Files {
     }
 
     /// Waits while the disk is full. The log keeps the checkpoint's entries until it is saved.
-    async fn save(&self, checkpoint: &Snapshot) -> io::Result<()> {
+    async fn save(&self, checkpoint: &Snapshot, source: Source) -> io::Result<()> {
         self.counts.bytes.store(checkpoint.snapshot.len() as u64, Ordering::Relaxed);
         loop {
             let (disk, directory) = (self.disk.clone(), self.directory.clone());
             let saved = checkpoint.clone();
-            let saving = self.tasks.blocking(move || checkpoint::save(&*disk, &directory, &saved));
+            let saving =
+                self.tasks.blocking(move || checkpoint::save(&*disk, &directory, &saved, source));
             match saving.await {
                 Err(error) if is_full(&error) => {
                     let path = self.directory.display();
@@ -221,7 +222,9 @@ impl RaftStateMachine<TypeConfig> for Machine {
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, encoded: Bytes) -> io::Result<()> {
         let image = self.files.decode(encoded.clone()).await?;
-        self.files.save(&Snapshot { meta: meta.clone(), snapshot: encoded }).await?;
+        self.files
+            .save(&Snapshot { meta: meta.clone(), snapshot: encoded }, Source::Leader)
+            .await?;
         self.install(image, meta);
         Ok(())
     }
@@ -245,7 +248,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
         let image = self.image.clone();
         let image = self.files.tasks.blocking(move || image.encode_snapshot()).await;
         let checkpoint = Snapshot { meta: self.meta.clone(), snapshot: image };
-        self.files.save(&checkpoint).await?;
+        self.files.save(&checkpoint, Source::OwnLog).await?;
         Ok(checkpoint)
     }
 }
