@@ -5,7 +5,7 @@ use std::process::Command;
 
 use crate::source::Tree;
 
-const PURE: &[&str] = &["model", "protocol", "metadata", "coordinator", "security"];
+const PURE: &[&str] = &["model", "protocol", "metadata", "coordinator", "security", "decode"];
 
 /// What a pure crate must not even link: with these in reach, time, I/O or chance creep in.
 const IMPURE: &[&str] =
