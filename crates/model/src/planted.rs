@@ -68,6 +68,22 @@ planted! {
         ForgottenRefusal,
         /// After a crash the torn end of a log is taken for whole batches.
         TornTailKept,
+        /// Compaction takes a segment that the writer has not finished.
+        CleansUnwritten,
+        /// A reader goes on in a new file at a position that it remembers from the old one.
+        OldPositionInNewFile,
+        /// Readers open a compacted segment by name while the name is still the old file's.
+        NamedBeforeRename,
+        /// A read looks its segment up again, and begins behind records that were deleted meanwhile.
+        ReadSkipsDeleted,
+        /// A move between directories takes an epoch that began during its last step for written.
+        MoveForgetsEpoch,
+        /// A checkpoint writes the offsets of a log that is being truncated or moved.
+        CheckpointDuringChange,
+        /// A checkpoint writes the logs that it listed before its syncs.
+        CheckpointOfOldList,
+        /// A new replica refuses the batch in which the leader's log begins.
+        FirstBatchRefused,
         /// A voter does not keep its vote.
         VoteNotKept,
         /// The metadata log answers before it has synced.

@@ -1,21 +1,24 @@
 //! Writes the checkpoint files of a directory, after syncing what they promise.
 //!
 //! Everything before a recovery point is synced: batches, indexes of closed segments and leader
-//! epochs. So a truncation lowers the recovery point first. A checkpoint holds one lock while it
-//! reads the offsets of the logs and writes them, so it cannot undo that.
+//! epochs. So a truncation lowers the recovery point first. The files know logs by name. So a
+//! checkpoint holds one lock while it lists the logs, reads their offsets and writes them. It leaves
+//! the entries of a log alone while the writer truncates, restarts or moves it.
 
 pub(crate) mod epoch_files;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use millrace_host::disk::OpenMode;
-use millrace_model::{Offset, PartitionId};
+use millrace_model::{Offset, PartitionId, Planted};
 
-use crate::directory::{Closed, Directory};
-use crate::error::StorageError;
-use crate::log::{Log, LogMode};
+use crate::directory::Directory;
+use crate::error::{IfExists, IoContext, StorageError};
+use crate::log::{Log, LogMode, LogState};
 use crate::names::{FileKind, LogName, PARTITION_METADATA};
+use crate::segment_files::SegmentFiles;
 use crate::text_files::{Checkpoints, LogCheckpoint, write_checkpoints};
 
 /// The files that a checkpoint writes.
@@ -43,27 +46,28 @@ impl CheckpointKinds {
         }
     }
 
-    /// Sets the offsets of a log for these files; `before` has the written ones.
-    fn fill(self, entry: &mut LogCheckpoint, log: &Log, before: &LogCheckpoint) {
-        if self.recovery_points {
-            let point = recovery_point(log, before.recovery_point.unwrap_or_default());
-            (entry.recovery_point, entry.cleaned) = (Some(point), before.cleaned);
+    /// Sets the offsets of a log for these files.
+    fn fill(self, entry: &mut LogCheckpoint, log: &Log, state: &LogState) {
+        if self.recovery_points && epoch_files::is_current(log, state) {
+            let unsynced = state.unsynced_closed_segments.first().copied();
+            entry.recovery_point = Some(state.synced_end.min(unsynced.unwrap_or(state.synced_end)));
         }
         if self.log_starts {
-            let state = log.state();
-            // While the log is being changed, `restart_at` owns this entry. Unlike Kafka, we also
-            // write a log start that is the base of the first segment, because the files of deleted
-            // segments may come back after a crash.
-            let start = match state.mode {
-                LogMode::Open | LogMode::Closed => Some(state.log_start),
-                LogMode::Changing | LogMode::Deleted => before.log_start,
-            };
-            entry.log_start = start.filter(|start| *start > Offset::ZERO);
+            // Unlike Kafka, we also write a log start that is the base of the first segment, because
+            // the files of deleted segments may come back after a crash.
+            entry.log_start = Some(state.log_start).filter(|start| *start > Offset::ZERO);
         }
         if self.high_watermarks {
-            entry.high_watermark = Some(log.high_watermark_to_checkpoint());
+            entry.high_watermark = Some(state.high_watermark_to_checkpoint());
         }
     }
+}
+
+/// Whether the offsets of a log describe its files in this directory.
+fn is_settled(directory: &Directory, log: &Log, state: &LogState) -> bool {
+    let is_at_rest = matches!(state.mode, LogMode::Open | LogMode::Closed);
+    (is_at_rest || Planted::CheckpointDuringChange.is_here())
+        && std::ptr::eq(&*log.directory(), directory)
 }
 
 /// Changes the checkpoint of one log, which is named by topic and partition.
@@ -84,14 +88,14 @@ fn change(
     write_checkpoints(&directory.context.folder(&directory.path), &mut written, &next)
 }
 
-/// Writes that a log is compacted up to `end`.
-pub(crate) fn note_cleaned(log: &Log, end: Offset) -> Result<(), StorageError> {
-    let mut result = Ok(());
+/// Writes that a log is compacted up to `end`, unless it has changed since `generation`.
+pub(crate) fn note_cleaned(log: &Log, end: Offset, generation: u64) -> Result<(), StorageError> {
+    let mut result = Err(StorageError::Replaced);
     change(&log.directory(), log.name(), |entry| {
         let state = log.state();
-        match state.mode {
-            LogMode::Open => entry.cleaned = Some(end.min(state.log_end)),
-            _ => result = Err(StorageError::Busy),
+        if state.mode == LogMode::Open && state.generation == generation {
+            entry.cleaned = Some(end);
+            result = Ok(());
         }
     })?;
     result
@@ -105,25 +109,25 @@ pub(crate) fn lower_recovery_point(log: &Log, to: Offset) -> Result<(), StorageE
     })
 }
 
-/// Prepares the files for a log that becomes empty and begins at `at`.
-pub(crate) fn restart_at(log: &Log, at: Offset) -> Result<(), StorageError> {
+/// Prepares the files for a log that begins anew at `at`, in a segment with this base.
+pub(crate) fn restart_at(log: &Log, at: Offset, base: Offset) -> Result<(), StorageError> {
     change(&log.directory(), log.name(), |entry| {
-        entry.log_start = entry.log_start.map(|start| start.min(at));
+        // Usually the name of the segment is enough.
+        let lowered = entry.log_start.map(|start| start.min(at));
+        entry.log_start = if base < at { Some(at) } else { lowered };
         (entry.recovery_point, entry.cleaned) = (None, None);
     })
 }
 
-/// Writes the offsets of a log into the files of its new directory, before it moves there. They are
-/// kept until the move ends.
+/// Writes the offsets of a log into the files of its new directory, before it moves there.
 pub(crate) fn adopt(log: &Log, to: &Directory) -> Result<(), StorageError> {
     let cleaned = log.directory().checkpoint_of(&log.name()).cleaned;
-    to.kept.lock().insert(log.name(), Closed::Damaged);
     change(to, log.name(), |entry| {
         let state = log.state();
         *entry = LogCheckpoint {
             recovery_point: Some(state.written_end),
             log_start: Some(state.log_start),
-            high_watermark: Some(state.high_watermark),
+            high_watermark: Some(state.high_watermark_to_checkpoint()),
             cleaned,
         };
     })
@@ -134,38 +138,52 @@ pub(crate) fn forget(directory: &Directory, name: &LogName) -> Result<(), Storag
     change(directory, name.clone(), |entry| *entry = LogCheckpoint::default())
 }
 
-/// Writes checkpoints of all logs of a directory.
+/// Writes checkpoints of all logs of a directory. `list` returns the logs that are in it now.
 pub(crate) fn write(
     directory: &Directory,
-    logs: &[Arc<Log>],
+    list: impl Fn() -> Vec<Arc<Log>>,
     which: CheckpointKinds,
 ) -> Result<(), StorageError> {
     if which == CheckpointKinds::default() || directory.is_offline() {
         return Ok(());
     }
+    let mut logs = list();
     if which.recovery_points {
-        logs.iter().try_for_each(|log| sync_closed(log))?;
+        for log in &logs {
+            match sync_closed(log) {
+                // The segments that stay are synced by the next checkpoint.
+                Ok(()) | Err(StorageError::Replaced) => {}
+                Err(error) => return Err(error),
+            }
+        }
     }
     if which.recovery_points || which.high_watermarks {
         // High watermarks are written more often than recovery points. After a crash the epoch
         // files must be recent, to find batches with a wrong epoch.
-        epoch_files::write(directory, logs)?;
+        epoch_files::write(directory, &logs)?;
     }
     let mut written = directory.checkpoints.lock();
+    // A log that moves here is in `kept` until it is in the list, so `kept` is read first.
+    let mut present: BTreeSet<LogName> = directory.kept.lock().keys().cloned().collect();
+    if !Planted::CheckpointOfOldList.is_here() {
+        logs = list();
+    }
+    // A log that moves away is in `kept` from before it leaves the list.
+    present.extend(directory.kept.lock().keys().cloned());
     let mut next = written.clone();
-    {
-        let kept = directory.kept.lock();
-        let gone = next.iter_mut().filter(|(name, _)| !kept.contains_key(*name));
-        gone.for_each(|(_, entry)| which.clear(entry));
+    for log in &logs {
+        let state = log.state();
+        if is_settled(directory, log, &state) {
+            which.fill(next.entry(log.name()).or_default(), log, &state);
+        }
+        present.insert(log.name());
     }
-    for log in logs {
-        let before = written.get(&log.name()).copied().unwrap_or_default();
-        which.fill(next.entry(log.name()).or_default(), log, &before);
-    }
+    let gone = next.iter_mut().filter(|(name, _)| !present.contains(*name));
+    gone.for_each(|(_, entry)| which.clear(entry));
     write_checkpoints(&directory.context.folder(&directory.path), &mut written, &next)?;
     if which.log_starts {
         // The lock is still held, so a restart of the log cannot come in between.
-        let moved = note_durable_starts(&written, logs);
+        let moved = note_durable_starts(directory, &written, &logs);
         drop(written);
         if !moved.is_empty() {
             directory.context.options.events.start_moved(&moved);
@@ -175,7 +193,11 @@ pub(crate) fn write(
 }
 
 /// Records which log starts are durable now. Returns the logs for which that is new.
-fn note_durable_starts(written: &Checkpoints, logs: &[Arc<Log>]) -> Vec<PartitionId> {
+fn note_durable_starts(
+    directory: &Directory,
+    written: &Checkpoints,
+    logs: &[Arc<Log>],
+) -> Vec<PartitionId> {
     let mut moved = Vec::new();
     for log in logs {
         let Some(start) = written.get(&log.name()).and_then(|entry| entry.log_start) else {
@@ -183,7 +205,7 @@ fn note_durable_starts(written: &Checkpoints, logs: &[Arc<Log>]) -> Vec<Partitio
         };
         let mut state = log.state();
         let start = start.min(state.log_start);
-        if state.mode == LogMode::Open && start > state.durable_log_start {
+        if is_settled(directory, log, &state) && start > state.durable_log_start {
             state.durable_log_start = start;
             // Old epochs are dropped only now. Until the new start is durable, a crash may bring
             // back their records.
@@ -194,36 +216,36 @@ fn note_durable_starts(written: &Checkpoints, logs: &[Arc<Log>]) -> Vec<Partitio
     moved
 }
 
-/// The largest offset before which everything of the log is synced.
-fn recovery_point(log: &Log, before: Offset) -> Offset {
-    let state = log.state();
-    if state.epochs.changed {
-        return before;
-    }
-    let unsynced = state.unsynced_closed_segments.first().copied();
-    state.synced_end.min(unsynced.unwrap_or(state.synced_end))
-}
-
-/// Syncs the files of closed segments.
+/// Syncs the files of complete segments.
 fn sync_closed(log: &Log) -> Result<(), StorageError> {
-    let (closed, generation) = {
-        let state = log.state();
-        (state.unsynced_closed_segments.clone(), state.generation)
-    };
-    if closed.is_empty() {
-        return Ok(());
-    }
-    for base in &closed {
-        log.folder().sync_files(*base, &[FileKind::Log, FileKind::Index, FileKind::TimeIndex])?;
+    let state = log.state();
+    let files_at = |base: &Offset| state.segments[state.floor(*base)].files.clone();
+    let closed: Vec<_> = state.unsynced_closed_segments.iter().map(files_at).collect();
+    drop(state);
+    let Some(last) = closed.last() else { return Ok(()) };
+    for segment in &closed {
+        match sync_segment(segment) {
+            // A compacted or moved segment is synced, and a deleted one need not be. A truncation
+            // takes the last one too.
+            Ok(()) | Err(StorageError::Replaced) => {}
+            Err(error) => return Err(error),
+        }
     }
     sync_dir_entries(log)?;
     let mut state = log.state();
-    if state.generation == generation {
-        state.unsynced_closed_segments.retain(|base| !closed.contains(base));
-        let last = closed.last().copied().unwrap_or(Offset::ZERO);
-        let next = state.segments.iter().find(|segment| segment.base > last);
-        let synced = next.map_or(state.synced_end, |next| next.base);
-        state.synced_end = state.synced_end.max(synced.min(state.durable_end));
+    let place = state.place_of(last).ok_or(StorageError::Replaced)?;
+    let synced = state.segments[place + 1].base;
+    state.unsynced_closed_segments.retain(|base| *base >= synced);
+    state.synced_end = state.synced_end.max(synced.min(state.durable_end));
+    Ok(())
+}
+
+fn sync_segment(segment: &SegmentFiles) -> Result<(), StorageError> {
+    for kind in [FileKind::Log, FileKind::Index, FileKind::TimeIndex] {
+        // A handle of its own, so that the writer's handle still reports a failed write.
+        if let Some(file) = segment.open_uncached(kind, OpenMode::Read).if_exists()? {
+            file.sync_data().doing("syncing", &segment.path(kind))?;
+        }
     }
     Ok(())
 }

@@ -1,8 +1,8 @@
 //! Compaction keeps the newest record of each key (Kafka class `LogCleaner`).
 //!
 //! Each cleaner task takes the log with the largest share of dirty bytes, and compacts it in small
-//! steps with the pauses that the throttle demands. Only closed segments with committed records are
-//! compacted.
+//! steps with the pauses that the throttle demands. Only complete segments with committed records
+//! are compacted.
 
 mod backoff;
 mod cleanable_range;
@@ -146,7 +146,8 @@ async fn clean_dirtiest(inner: &Arc<StoreInner>, options: &Arc<CleanerOptions>) 
         Ok(end) if end > range.first_dirty => return true,
         Ok(_) => inner.give_up(&log, "the keys of one batch exceed log.cleaner.dedupe.buffer.size"),
         // The log was changed, closed or deleted meanwhile.
-        Err(StorageError::Busy | StorageError::Deleted | StorageError::Offline(_)) => {}
+        Err(StorageError::Replaced | StorageError::Busy | StorageError::Offline(_)) => {}
+        // A read or the scrub records a missing segment as damage.
         Err(error) if error.is_missing_file() => {}
         Err(error @ StorageError::Oversized(record)) => {
             tracing::error!(partition = %log.id(), topic = %log.topic(), %error, "cannot compact a log");
@@ -185,22 +186,18 @@ async fn clean(
     let mut cleaning = Cleaning::begin(log.clone(), range, map, now);
     let mut backoff = CleanerBackoff::default();
     let end = loop {
-        if inner.closed.load(Ordering::SeqCst) {
-            cleaning.abandon();
-            return Err(StorageError::Busy);
-        }
         let began = context.host.clock.now();
         let bytes = backoff.step_bytes(step_bytes, began);
         let step;
-        (step, cleaning) =
-            context.host.tasks.blocking(move || (cleaning.step(bytes), cleaning)).await;
+        let work = move || (cleaning.step(bytes).inspect_err(|_| cleaning.abandon()), cleaning);
+        (step, cleaning) = context.host.tasks.blocking(work).await;
         // Time in which the task yielded needs no further pause.
         let ended = context.host.clock.now();
         let took = (ended - began).saturating_sub(std::mem::take(&mut cleaning.yielded_time));
         if let Some(pause) = backoff.pause(took, context.writes.load(Ordering::Relaxed), ended) {
             tokio::time::sleep(pause).await;
         }
-        match step.inspect_err(|_| cleaning.abandon())? {
+        match step? {
             Step::Moved(bytes) => {
                 inner.cleaners.throttle.pause(bytes, options, context.host.clock.now()).await;
             }
@@ -218,7 +215,8 @@ async fn clean(
         to = %end, keys = stats.keys, read_bytes = stats.read_bytes, left_bytes = stats.left_bytes
     );
     let log = log.clone();
-    context.host.tasks.blocking(move || checkpoints::note_cleaned(&log, end)).await?;
+    let generation = cleaning.generation;
+    context.host.tasks.blocking(move || checkpoints::note_cleaned(&log, end, generation)).await?;
     Ok(end)
 }
 
@@ -249,7 +247,7 @@ impl StoreInner {
                         dirtiest = Some((log, range));
                     }
                 }
-                Ok(_) => {}
+                Ok(_) | Err(StorageError::Replaced) => {}
                 Err(error) if error.is_missing_file() => {}
                 Err(error @ StorageError::Io { .. }) => log.directory().fail(&error),
                 Err(error) => self.give_up(&log, &error.to_string()),

@@ -45,9 +45,9 @@ impl DamagedRanges {
         self.0.iter().rfind(before).map_or(0, |range| range.resume)
     }
 
-    /// The range that begins at `offset`.
-    pub(crate) fn beginning_at(&self, offset: Offset) -> Option<&DamagedRange> {
-        self.0.iter().find(|range| range.from == offset)
+    /// The range that holds `offset`.
+    pub(crate) fn holding(&self, offset: Offset) -> Option<&DamagedRange> {
+        self.from(offset).filter(|range| range.from <= offset)
     }
 
     /// Replaces the ranges of one segment. Returns true if there is new damage.
@@ -103,7 +103,8 @@ mod tests {
         assert_eq!(damages.from(Offset(19)), Some(&range(10, 20, 0)));
         assert_eq!(damages.from(Offset(20)), Some(&range(120, 130, 100)));
         assert_eq!(damages.from(Offset(130)), None);
-        assert!(damages.beginning_at(Offset(120)).is_some());
+        assert!(damages.holding(Offset(120)).is_some());
+        assert!(damages.holding(Offset(119)).is_none());
         damages.forget_before(Offset(15));
         assert_eq!(damages.first(), Some(Offset(10)), "it reaches beyond");
         damages.forget_before(Offset(20));

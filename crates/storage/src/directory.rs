@@ -27,7 +27,7 @@ use crate::trusted_clock::TrustedClock;
 pub(crate) struct StoreContext {
     pub(crate) host: Host,
     pub(crate) options: StoreOptions,
-    pub(crate) handles: OpenFiles,
+    pub(crate) handles: Arc<OpenFiles>,
     /// Bytes in the tails of all logs.
     pub(crate) tail_bytes: AtomicUsize,
     /// `producer.id.expiration.ms`.
@@ -47,7 +47,7 @@ pub(crate) struct StoreContext {
 
 impl StoreContext {
     pub(crate) fn folder(&self, path: impl Into<PathBuf>) -> Folder {
-        Folder { disk: self.host.disk.clone(), path: path.into() }
+        Folder::new(self.host.disk.clone(), path.into())
     }
 
     /// The time by which retention decides.
@@ -85,13 +85,15 @@ pub enum DirectoryHealth {
     Offline(String),
 }
 
-/// Why a log on disk is not open.
+/// Why a log on disk is not open in its directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Closed {
     /// Its files are damaged.
     Damaged,
     /// Opening it needs to write, and the disk was full.
     NoSpace,
+    /// It is in the last step of a move from or to this directory.
+    Moving,
 }
 
 /// One log directory in use.
@@ -127,7 +129,7 @@ pub(crate) struct Directory {
     pub(crate) room: Notify,
     /// The content of the checkpoint files; locked while they are written.
     pub(crate) checkpoints: Mutex<Checkpoints>,
-    /// Logs that could not be opened. Checkpoints keep their entries.
+    /// Logs that have a folder here and are not open here. Checkpoints keep their entries.
     pub(crate) kept: Mutex<BTreeMap<LogName, Closed>>,
     /// Logs could not be opened for lack of space.
     pub(crate) has_logs_awaiting_space: AtomicBool,
@@ -157,7 +159,7 @@ impl Directory {
     pub(crate) fn occupied(&self, path: PathBuf, name: &LogName) -> StorageError {
         match self.kept.lock().get(name) {
             Some(Closed::NoSpace) => StorageError::NoSpace,
-            Some(Closed::Damaged) | None => {
+            Some(Closed::Damaged | Closed::Moving) | None => {
                 let why = "it belongs to another topic or is damaged".to_owned();
                 StorageError::Occupied { path, why }
             }
@@ -259,6 +261,12 @@ impl Directory {
         if !self.high_watermarks_changed.load(Ordering::Relaxed) {
             self.high_watermarks_changed.store(true, Ordering::Relaxed);
         }
+    }
+
+    /// A log start must become durable soon.
+    pub(crate) fn mark_log_starts_changed(&self) {
+        self.log_starts_changed.store(true, Ordering::Relaxed);
+        self.context.maintenance_wakeup.notify_one();
     }
 
     /// Remembers a new log, whose directory must be synced before its first batch is durable.

@@ -8,8 +8,8 @@ use crate::batch::Header;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Epochs {
     entries: Vec<(LeaderEpoch, Offset)>,
-    /// The file does not have the current entries.
-    pub(crate) changed: bool,
+    /// The number of changes since the file was read.
+    changes: u64,
 }
 
 impl Epochs {
@@ -19,12 +19,17 @@ impl Epochs {
         for (epoch, start) in entries {
             epochs.assign(epoch, start);
         }
-        epochs.changed = false;
+        epochs.changes = 0;
         epochs
     }
 
     pub(crate) fn entries(&self) -> &[(LeaderEpoch, Offset)] {
         &self.entries
+    }
+
+    /// The number of changes since the file was read. It identifies the current entries.
+    pub(crate) fn changes(&self) -> u64 {
+        self.changes
     }
 
     /// The newest epoch; `NONE` if the log never had one.
@@ -42,11 +47,11 @@ impl Epochs {
             && (*last > epoch || *last_start > start || (*last < epoch && *last_start == start))
         {
             self.entries.pop();
-            self.changed = true;
+            self.changes += 1;
         }
         if self.last() != epoch {
             self.entries.push((epoch, start));
-            self.changed = true;
+            self.changes += 1;
         }
     }
 
@@ -87,7 +92,7 @@ impl Epochs {
         let keep = self.entries.partition_point(|(_, start)| *start < end);
         if keep < self.entries.len() {
             self.entries.truncate(keep);
-            self.changed = true;
+            self.changes += 1;
         }
     }
 
@@ -99,13 +104,13 @@ impl Epochs {
         if floor > 0 || self.entries[floor].1 < start {
             self.entries.drain(..floor);
             self.entries[0].1 = start;
-            self.changed = true;
+            self.changes += 1;
         }
     }
 
     /// Removes all epochs.
     pub(crate) fn clear(&mut self) {
-        self.changed = !self.entries.is_empty();
+        self.changes += u64::from(!self.entries.is_empty());
         self.entries.clear();
     }
 }
@@ -132,8 +137,13 @@ impl RecoveredEpochs {
     /// Begins without a usable file.
     pub(crate) fn without_file() -> RecoveredEpochs {
         let mut recovered = RecoveredEpochs::default();
-        recovered.epochs.changed = true;
+        recovered.epochs.changes = 1;
         recovered
+    }
+
+    /// The first offset that the file knows.
+    pub(crate) fn start_in_file(&self) -> Option<Offset> {
+        self.in_file.entries.first().map(|(_, start)| *start)
     }
 
     /// Adds a batch. Batches come in the order of their offsets.
@@ -194,7 +204,7 @@ mod tests {
         assert_eq!(cache.entries(), epochs(&[(0, 0), (4, 10)]).entries());
         cache.assign(LeaderEpoch(2), Offset(5));
         assert_eq!(cache.entries(), epochs(&[(0, 0), (2, 5)]).entries());
-        assert!(cache.changed);
+        assert!(cache.changes() > 0);
         let mut cache = epochs(&[(3, 0), (5, 100)]);
         cache.assign(LeaderEpoch(3), Offset(50));
         assert_eq!(cache.entries(), epochs(&[(3, 0)]).entries());

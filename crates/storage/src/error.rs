@@ -37,6 +37,9 @@ pub enum StorageError {
     /// Another truncation or restart of the log is under way.
     #[error("the log is being truncated")]
     Busy,
+    /// The writer has replaced, cut, moved or removed the files meanwhile. The caller begins again.
+    #[error("the files of the log were replaced meanwhile")]
+    Replaced,
     /// A stored record exceeds a limit that was lowered after its append (INVALID_RECORD).
     #[error("a record has {} bytes; raise max.decompressed.message.bytes from {}", .0.size, .0.limit)]
     Oversized(OversizedRecord),
@@ -152,7 +155,7 @@ pub enum ReadError {
         /// The first readable offset after them.
         to: Offset,
     },
-    /// The log was truncated or restarted during the read. The caller asks again.
+    /// The segment was compacted, truncated or moved during the read. The caller asks again.
     #[error("the log changed while it was read")]
     Changed,
     /// The directory is offline (KAFKA_STORAGE_ERROR).
@@ -163,7 +166,16 @@ pub enum ReadError {
     Deleted,
     /// The disk returned an error, or bytes that were never written (KAFKA_STORAGE_ERROR).
     #[error(transparent)]
-    Storage(#[from] StorageError),
+    Storage(StorageError),
+}
+
+impl From<StorageError> for ReadError {
+    fn from(error: StorageError) -> ReadError {
+        match error {
+            StorageError::Replaced => ReadError::Changed,
+            other => ReadError::Storage(other),
+        }
+    }
 }
 
 impl StorageError {

@@ -2,22 +2,23 @@
 //! All calls may wait for the disk.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use millrace_host::disk::OpenMode;
-use millrace_host::{Disk, DiskFile};
+use millrace_host::{Disk, DiskFile, RwLock};
 use millrace_model::Offset;
 
 use crate::error::{IfExists, IoContext, StorageError};
 use crate::names::{self, FileKind};
 
 /// A directory of the file system, usually that of one partition.
-#[derive(Clone)]
 pub(crate) struct Folder {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) path: PathBuf,
+    /// False once the path may mean another folder. Held during each call that uses the path.
+    is_in_use: RwLock<bool>,
 }
 
 /// An open file.
@@ -27,15 +28,39 @@ pub(crate) struct NamedFile {
 }
 
 impl Folder {
+    pub(crate) fn new(disk: Arc<dyn Disk>, path: PathBuf) -> Folder {
+        Folder { disk, path, is_in_use: RwLock::new(true) }
+    }
+
+    /// Ends the use of the folder, before it is renamed. Waits for calls that are under way. Later
+    /// calls fail with [`StorageError::Replaced`], so they cannot reach a new folder of this name.
+    pub(crate) fn retire(&self) {
+        *self.is_in_use.write() = false;
+    }
+
+    fn call<T>(
+        &self,
+        what: &str,
+        path: &Path,
+        call: impl FnOnce(&dyn Disk) -> io::Result<T>,
+    ) -> Result<T, StorageError> {
+        let is_in_use = self.is_in_use.read();
+        if !*is_in_use {
+            return Err(StorageError::Replaced);
+        }
+        call(self.disk.as_ref()).doing(what, path)
+    }
+
     /// The names of all entries, sorted.
     pub(crate) fn list(&self) -> Result<Vec<String>, StorageError> {
-        let entries = self.disk.list(&self.path).doing("listing", &self.path)?;
+        let entries = self.call("listing", &self.path, |disk| disk.list(&self.path))?;
         Ok(entries.into_iter().map(|entry| entry.name).collect())
     }
 
     pub(crate) fn open(&self, name: &str, mode: OpenMode) -> Result<NamedFile, StorageError> {
         let path = self.path.join(name);
-        Ok(NamedFile { handle: self.disk.open(&path, mode).doing("opening", &path)?, path })
+        let handle = self.call("opening", &path, |disk| disk.open(&path, mode))?;
+        Ok(NamedFile { handle, path })
     }
 
     /// Opens a file of a segment for reading.
@@ -67,19 +92,19 @@ impl Folder {
 
     pub(crate) fn rename(&self, from: &str, to: &str) -> Result<(), StorageError> {
         let from = self.path.join(from);
-        self.disk.rename(&from, &self.path.join(to)).doing("renaming", &from)
+        self.call("renaming", &from, |disk| disk.rename(&from, &self.path.join(to)))
     }
 
     /// Removes a file. A missing one is no error.
     pub(crate) fn remove(&self, name: &str) -> Result<(), StorageError> {
         let path = self.path.join(name);
-        self.disk.remove_file(&path).doing("removing", &path).if_exists().map(drop)
+        self.call("removing", &path, |disk| disk.remove_file(&path)).if_exists().map(drop)
     }
 
     /// Syncs the names in the folder.
     pub(crate) fn sync(&self) -> Result<(), StorageError> {
-        let folder = self.disk.open_directory(&self.path);
-        folder.and_then(|folder| folder.sync()).doing("syncing", &self.path)
+        let folder = self.call("syncing", &self.path, |disk| disk.open_directory(&self.path))?;
+        folder.sync().doing("syncing", &self.path)
     }
 
     /// Syncs the files with these names.
@@ -122,4 +147,14 @@ impl NamedFile {
     pub(crate) fn sync(&self) -> Result<(), StorageError> {
         self.handle.sync_data().doing("syncing", &self.path)
     }
+}
+
+/// Reads a whole file; `None` if it has more than `limit` bytes.
+pub(crate) fn read_whole(file: &dyn DiskFile, limit: u64) -> io::Result<Option<Vec<u8>>> {
+    let len = Some(file.len()?).filter(|len| *len <= limit);
+    let Some(len) = len.and_then(|len| usize::try_from(len).ok()) else { return Ok(None) };
+    let mut content = vec![0; len];
+    let read = file.read_at(&mut content, 0)?;
+    content.truncate(read);
+    Ok(Some(content))
 }

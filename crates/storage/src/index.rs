@@ -160,17 +160,13 @@ pub(crate) fn entry<E: IndexEntry>(file: &dyn DiskFile, place: u64) -> io::Resul
     Ok(E::decode(bytes))
 }
 
-/// The number of whole entries in an index of a segment, and the last entry. A time index that
-/// ends within an entry has no last one.
-pub(crate) fn last<E: IndexEntry>(
-    folder: &Folder,
-    base: Offset,
-) -> Result<(u64, Option<E>), StorageError> {
-    let Some(file) = folder.reader(base, E::KIND).if_exists()? else { return Ok((0, None)) };
+/// The number of whole entries in an index, and the last entry. A time index that ends within an
+/// entry has no last one.
+pub(crate) fn last<E: IndexEntry>(file: &dyn DiskFile) -> io::Result<(u64, Option<E>)> {
     let len = file.len()?;
     let is_torn = E::KIND == FileKind::TimeIndex && len % E::BYTES != 0;
     let last = (len / E::BYTES).checked_sub(1).filter(|_| !is_torn);
-    Ok((len / E::BYTES, file.read(|file| last.map(|last| entry(file, last)).transpose())?))
+    Ok((len / E::BYTES, last.map(|last| entry(file, last)).transpose()?))
 }
 
 /// Truncates an index of a segment to the entries for which `keep` holds.

@@ -10,6 +10,8 @@
 //! writes what all its logs have queued, makes it durable in one group commit and calls
 //! [`StoreEvents`]. So memory decides the layout of a segment, and the writer only carries it out.
 //!
+//! The writer owns the files of a log; `OWNERSHIP.md` has the rules for all other threads.
+//!
 //! **Invariants**
 //! - The tail holds all batches that are not in a file yet. A batch in the tail is never read from
 //!   a file.
@@ -19,6 +21,8 @@
 //!   truncation changes a file.
 //! - After a failed write or sync nothing in that directory is acknowledged any more. A full disk
 //!   is not a failure: its writes wait until there is space.
+//! - A closed segment ends where the next one begins, also after compaction. Any other gap between
+//!   segments is damage.
 //! - No reader gets a batch that is known to be damaged, and followers get no batch without a check
 //!   of its checksum.
 //! - The last stable offset and the aborted transactions follow from the batches and the high
@@ -48,6 +52,8 @@ mod producers;
 mod read_plan;
 mod scan;
 mod segment;
+mod segment_files;
+mod segment_view;
 mod settings;
 mod space;
 mod store;

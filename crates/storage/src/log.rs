@@ -12,9 +12,10 @@ mod state;
 mod transactions;
 
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, MutexGuard, Weak};
 
+use bytes::Bytes;
 use millrace_host::{Mutex, RwLock, Worker};
 use millrace_model::{
     DirectoryId, Durability, LeaderEpoch, Offset, PartitionId, Planted, Timestamp, TopicName,
@@ -25,11 +26,11 @@ use crate::directory::{Directory, StoreContext};
 use crate::error::{ReadError, StorageError};
 use crate::files::Folder;
 use crate::index::ALL_IN_FILE;
-use crate::names::{self, LogName};
+use crate::names::LogName;
 use crate::producers::{Admissions, ProducerInfo};
 use crate::read_plan::ReadPlan;
 use crate::settings::LogSettings;
-use crate::writer::{Job, Reply};
+use crate::writer::{Job, Reply, Restart};
 
 pub(crate) use disk_read::{DiskRead, SegmentSearch};
 pub use lookup::TimestampLookup;
@@ -90,8 +91,9 @@ pub struct Log {
 pub(crate) struct LogLocation {
     pub(crate) directory: Arc<Directory>,
     pub(crate) writer: Worker<Job>,
-    /// The number by which the open files of this log are cached.
-    pub(crate) files: u64,
+    pub(crate) folder: Arc<Folder>,
+    /// The leader epoch file in this folder has the epochs as they were after so many changes.
+    pub(crate) written_epoch_changes: AtomicU64,
 }
 
 impl Log {
@@ -104,7 +106,10 @@ impl Log {
     ) -> Arc<Log> {
         let context = directory.context.clone();
         let number = context.next_log.fetch_add(1, Ordering::Relaxed);
-        let place = RwLock::new(Arc::new(LogLocation { directory, writer, files: number }));
+        let folder = state.active().files.folder.clone();
+        let written_epoch_changes = AtomicU64::new(0);
+        let place = LogLocation { directory, writer, folder, written_epoch_changes };
+        let place = RwLock::new(Arc::new(place));
         let first_unstable = state.producers.unstable.first().map_or(-1, Offset::get).into();
         let (end_when_opened, state) = (state.log_end, Mutex::new(state));
         Arc::new_cyclic(|me| Log {
@@ -138,23 +143,23 @@ impl Log {
         self.place.read().clone()
     }
 
-    /// Moves the log to `directory`. The caller has stopped all changes of the log.
-    pub(crate) fn relocated(&self, directory: Arc<Directory>, writer: Worker<Job>) {
-        let files = self.context.next_log.fetch_add(1, Ordering::Relaxed);
-        *self.place.write() = Arc::new(LogLocation { directory, writer, files });
+    /// Gives the log another place. The caller holds the lock of its state.
+    pub(crate) fn set_place(&self, place: LogLocation) {
+        *self.place.write() = Arc::new(place);
     }
 
     pub(crate) fn directory(&self) -> Arc<Directory> {
-        self.place().directory.clone()
+        self.place.read().directory.clone()
     }
 
-    /// The directory with the log's files.
+    /// The path of the log's folder, for messages.
     pub(crate) fn path(&self) -> PathBuf {
-        self.directory().path.join(names::partition(&self.topic, self.id.index))
+        self.folder().path.clone()
     }
 
-    pub(crate) fn folder(&self) -> Folder {
-        self.context.folder(self.path())
+    /// The folder with the log's files.
+    pub(crate) fn folder(&self) -> Arc<Folder> {
+        self.place.read().folder.clone()
     }
 
     pub(crate) fn name(&self) -> LogName {
@@ -171,7 +176,7 @@ impl Log {
         done.await.unwrap_or_else(|_| self.directory().writer_gone())
     }
 
-    fn arc(&self) -> Arc<Log> {
+    pub(crate) fn arc(&self) -> Arc<Log> {
         self.me.upgrade().expect("a log is only ever used through its Arc")
     }
 
@@ -206,7 +211,7 @@ impl Log {
 
     /// Bytes of all batches.
     pub fn size_bytes(&self) -> u64 {
-        self.state().segments.iter().map(|segment| segment.size).sum()
+        self.state().live_segments().iter().map(|segment| segment.size).sum()
     }
 
     /// The settings in force.
@@ -286,8 +291,7 @@ impl Log {
 
     /// The high watermark noted last, within the log's bounds.
     pub fn high_watermark_checkpoint(&self) -> Offset {
-        let state = self.state();
-        state.high_watermark.max(state.log_start).min(state.log_end)
+        self.state().bounded_high_watermark()
     }
 
     /// If the log ended before the checkpointed high watermark when it was opened, committed
@@ -303,21 +307,12 @@ impl Log {
         self.directory().mark_high_watermarks_changed();
     }
 
-    /// The high watermark for the next checkpoint.
-    pub(crate) fn high_watermark_to_checkpoint(&self) -> Offset {
-        let committed = self.missing_records_end();
-        committed.unwrap_or_else(|| self.high_watermark_checkpoint())
-    }
-
     /// Moves the log start forward, at most to the log end. Segments before it are deleted in the
     /// background. Does nothing during a truncation or a restart, which sets the log start itself.
     pub fn advance_log_start(&self, to: Offset) {
         let mut state = self.state();
-        if state.mode == LogMode::Open
-            && let Some(removed) = state.advance_log_start(to)
-        {
-            drop(state);
-            self.start_moved(removed);
+        if matches!(state.mode, LogMode::Open | LogMode::Moving) && state.advance_log_start(to) {
+            self.start_moved(&state);
         }
     }
 
@@ -344,7 +339,7 @@ impl Log {
         match state.mode {
             LogMode::Deleted => return Err(ReadError::Deleted),
             LogMode::Closed => return Err(ReadError::Offline),
-            LogMode::Open | LogMode::Changing => {}
+            LogMode::Open | LogMode::Changing | LogMode::Moving => {}
         }
         if from < state.log_start || from > state.log_end {
             let (log_start, log_end) = (state.log_start, state.log_end);
@@ -365,11 +360,9 @@ impl Log {
             Some(run) => upper.min(run.from),
             None => upper,
         };
-        let generation = state.generation;
-        let hint = state.hint(from);
-        let log = self.arc();
-        let read = DiskRead { log, from, max_bytes, upper, at_least_one, generation, hint };
-        Ok(ReadPlan::on_disk(read))
+        let search = SegmentSearch::new(&state, from);
+        let read = DiskRead { log: self.arc(), search, max_bytes, upper, at_least_one };
+        Ok(ReadPlan::on_disk(read, state.generation))
     }
 
     /// Whether an append finds room in the queue; see [`Log::wait_for_queue_capacity`].
@@ -421,24 +414,34 @@ impl Log {
         if to >= self.bounds().log_end {
             return self.check_changeable(&self.state());
         }
-        self.change(|reply| Job::Truncate(self.arc(), to, reply)).await
+        self.change(LogMode::Changing, |reply| Job::Truncate(self.arc(), to, reply)).await
     }
 
     /// Deletes all records. The empty log then begins at `at`. Durable when this returns.
     pub async fn restart_at(&self, at: Offset) -> Result<(), StorageError> {
-        self.change(|reply| Job::Restart(self.arc(), at, reply)).await
+        let wanted = Restart { at, batches: None };
+        self.change(LogMode::Changing, |reply| Job::Restart(self.arc(), wanted, reply)).await
     }
 
-    /// Has the writer do a job during which the log is in [`LogMode::Changing`].
+    /// Like [`Log::restart_at`], where the leader's log begins within a batch. The log then holds
+    /// `batches`, for which [`Log::begins_within`] was true, and begins at `at` all the same (Kafka
+    /// method `Partition.doAppendRecordsToFollowerOrFutureReplica`).
+    pub async fn restart_within(&self, at: Offset, batches: Bytes) -> Result<(), StorageError> {
+        let wanted = Restart { at, batches: Some(batches) };
+        self.change(LogMode::Changing, |reply| Job::Restart(self.arc(), wanted, reply)).await
+    }
+
+    /// Has the writer do a job during which the log is in `mode`.
     pub(crate) async fn change(
         &self,
+        mode: LogMode,
         job: impl FnOnce(Reply<()>) -> Job,
     ) -> Result<(), StorageError> {
         let (reply, done) = oneshot::channel();
         {
             let mut state = self.state();
             self.check_changeable(&state)?;
-            state.mode = LogMode::Changing;
+            state.mode = mode;
             self.submit(job(reply));
         }
         done.await.unwrap_or_else(|_| self.directory().writer_gone())
@@ -448,7 +451,7 @@ impl Log {
         self.directory().check_online()?;
         match state.mode {
             LogMode::Open => Ok(()),
-            LogMode::Changing => Err(StorageError::Busy),
+            LogMode::Changing | LogMode::Moving => Err(StorageError::Busy),
             LogMode::Closed => Err(StorageError::closed()),
             LogMode::Deleted => Err(StorageError::Deleted),
         }
@@ -468,7 +471,7 @@ impl Log {
     }
 
     /// Submits a write job for the log, unless the writer has one.
-    fn queue(&self, state: &mut LogState) {
+    pub(crate) fn queue(&self, state: &mut LogState) {
         if !state.pending.queued {
             state.pending.queued = true;
             state.pending.since = Some(self.context.host.clock.now());

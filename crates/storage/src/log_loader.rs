@@ -6,6 +6,7 @@
 //! is recorded as damaged, so that replication fetches it again. If more is missing there, the log
 //! is not opened, and its files are not changed.
 
+mod gaps;
 pub(crate) mod progress;
 mod swaps;
 
@@ -29,7 +30,8 @@ use crate::log::LogState;
 use crate::names::{self, FileKind, LEADER_EPOCHS, LOG_STARTS, RECOVERY_POINTS};
 use crate::producers::{self, ProducerStates, TxnIndexBuilder};
 use crate::scan::{Scanner, Step};
-use crate::segment::{self, RebuiltSegment, Segment};
+use crate::segment::{self, Extent, RebuiltSegment, Segment};
+use crate::segment_files::SegmentFiles;
 use crate::settings::LogSettings;
 use crate::text_files::{self, LogCheckpoint};
 use crate::txn_index::TxnIndex;
@@ -66,15 +68,19 @@ pub(crate) struct LoadedLog {
     pub(crate) scanned: usize,
     /// Bytes that were truncated.
     pub(crate) cut_bytes: u64,
+    /// The bases of segments that do not end where the next one begins. They must be verified.
+    pub(crate) suspects: Vec<Offset>,
 }
 
 /// Opens one log.
 struct LogLoader<'a> {
-    folder: &'a Folder,
+    folder: &'a Arc<Folder>,
     params: &'a LoadParams,
     recovery_point: Offset,
     high_watermark: Offset,
     now: Timestamp,
+    /// Kafka's compaction leaves gaps between segments.
+    compacted_by_kafka: bool,
     /// The files in the folder.
     names: BTreeSet<String>,
     found: LoadedSegments,
@@ -85,20 +91,23 @@ struct LogLoader<'a> {
 struct LoadedSegments {
     segments: Vec<Segment>,
     end: Offset,
+    /// Where the batches of the last segment end; `None` if a header is damaged.
+    segment_end: Option<Offset>,
+    suspects: Vec<Offset>,
     epochs: RecoveredEpochs,
     scanned: Vec<Offset>,
     /// Whether the segment that was scanned last has transactional batches.
     transactional: bool,
-    sparse: bool,
     cut_bytes: u64,
     damages: DamagedRanges,
 }
 
 /// Opens a partition's directory.
 pub(crate) fn open(
-    folder: &Folder,
+    folder: &Arc<Folder>,
     params: &LoadParams,
     checkpoint: LogCheckpoint,
+    made_by_kafka: bool,
 ) -> Result<LoadedLog, StorageError> {
     let mut loader = LogLoader {
         folder,
@@ -106,16 +115,18 @@ pub(crate) fn open(
         recovery_point: checkpoint.recovery_point.unwrap_or_default(),
         high_watermark: checkpoint.high_watermark.unwrap_or_default(),
         now: params.directory.context.host.clock.wall(),
+        compacted_by_kafka: made_by_kafka && checkpoint.cleaned.is_some(),
         names: folder.list()?.into_iter().collect(),
         found: LoadedSegments::default(),
     };
     loader.complete_swaps()?;
-    let bases = names::bases(&loader.names, FileKind::Log);
+    let mut bases = names::bases(&loader.names, FileKind::Log);
     let is_orphan =
         |(base, kind)| kind != FileKind::Snapshot && bases.binary_search(&base).is_err();
     loader.remove_where(|name| names::parse_file(name).is_some_and(is_orphan))?;
     loader.read_epochs(&bases)?;
     let log_start = checkpoint.log_start.unwrap_or_default();
+    loader.mark_missing_start(&mut bases, log_start)?;
     loader.found.end = bases.first().copied().unwrap_or(log_start);
     loader.open_segments(&bases)?;
     loader.finish(log_start)
@@ -129,6 +140,11 @@ impl LogLoader<'_> {
     fn remove_where(&mut self, which: impl Fn(&str) -> bool) -> Result<(), StorageError> {
         let mut names = self.names.extract_if(.., |name| which(name));
         names.try_for_each(|name| self.folder.remove(&name))
+    }
+
+    fn files(&self, base: Offset) -> Arc<SegmentFiles> {
+        let cache = self.params.directory.context.handles.clone();
+        SegmentFiles::new(base, self.folder.clone(), cache)
     }
 
     fn jitter_ms(&self) -> i64 {
@@ -172,9 +188,15 @@ impl LogLoader<'_> {
         let point = self.recovery_point;
         let first_scanned = if self.params.clean { bases.len() } else { floor(bases, point) };
         for (place, base) in bases.iter().enumerate() {
+            if !self.continues_at(*base, place > first_scanned)? {
+                let why = "the end of the segment before it is lost";
+                log_grouped!(warn, self.folder.path.display(), "truncating a log after a crash", %base, why);
+                self.drop_from(&bases[place..])?;
+                break;
+            }
             if place < first_scanned {
                 self.trust(*base, place + 1 == bases.len())?;
-            } else if !self.scan(*base, place > first_scanned)? {
+            } else if !self.scan(*base)? {
                 self.drop_from(&bases[place + 1..])?;
                 break;
             }
@@ -187,6 +209,22 @@ impl LogLoader<'_> {
             return Err(StorageError::corrupt(&self.folder.path, why));
         }
         Ok(())
+    }
+
+    /// Compares the end of the last loaded segment with the base of the next. Returns false if the
+    /// log ends before that one, because a crash has cost records that were not synced.
+    fn continues_at(&mut self, next: Offset, was_scanned: bool) -> Result<bool, StorageError> {
+        let Some(end) = self.found.segment_end.filter(|end| *end != next) else { return Ok(true) };
+        let is_explained = self.explains_gap(end, next)?;
+        let Some(last) = self.found.segments.last_mut() else { return Ok(true) };
+        if is_explained {
+            last.ends_early = true;
+        } else if was_scanned && end >= self.recovery_point {
+            return Ok(false);
+        } else {
+            self.found.suspects.push(last.base);
+        }
+        Ok(true)
     }
 
     fn size(&self, base: Offset) -> Result<u64, StorageError> {
@@ -205,11 +243,11 @@ impl LogLoader<'_> {
         if size > 0 && !(has(FileKind::Index) && has(FileKind::TimeIndex)) {
             return self.rebuild_loaded(base, size);
         }
-        let mut segment = Segment::new(base, self.now, 0);
+        let mut segment = Segment::new(self.files(base), self.now, 0);
         segment.txn_index = TxnIndex::unread(size);
         if is_last {
             segment.jitter_ms = self.jitter_ms();
-            match segment.load(self.folder, size)? {
+            match segment.load(size)? {
                 Some(end) => self.found.end = self.found.end.max(end),
                 None => return self.rebuild_loaded(base, size),
             }
@@ -218,6 +256,7 @@ impl LogLoader<'_> {
             segment.index.written_offsets = ALL_IN_FILE;
             segment.index.written_times = ALL_IN_FILE;
             segment.max_timestamp = None;
+            self.found.segment_end = gaps::end_of(&segment.files, size)?;
         }
         self.found.segments.push(segment);
         Ok(())
@@ -252,14 +291,15 @@ impl LogLoader<'_> {
         };
         let file = self.folder.reader(base, FileKind::Log)?;
         let mut uncounted = 0;
-        let rebuilt = segment::rebuild(file.handle.as_ref(), &params, |header| {
-            self.found.epochs.claim(header);
-            self.found.transactional |= header.is_transactional();
-            uncounted += header.size as u64;
-            if uncounted >= PROGRESS_BYTES {
-                self.params.progress.advance(0, std::mem::take(&mut uncounted));
-            }
-        });
+        let rebuilt =
+            segment::rebuild(&self.files(base), file.handle.as_ref(), &params, |header| {
+                self.found.epochs.claim(header);
+                self.found.transactional |= header.is_transactional();
+                uncounted += header.size as u64;
+                if uncounted >= PROGRESS_BYTES {
+                    self.params.progress.advance(0, std::mem::take(&mut uncounted));
+                }
+            });
         self.params.progress.advance(0, uncounted);
         rebuilt.doing("reading", &file.path)
     }
@@ -271,12 +311,13 @@ impl LogLoader<'_> {
             log_limited!(error, path, directory = %path, from = %range.from, to = %range.to, "a batch is damaged and must be fetched from another replica; check the disk");
         }
         self.found.damages.set(segment.base, rebuilt.damaged);
-        segment.write_index(self.folder)?;
+        segment.write_index()?;
         segment.txn_index = TxnIndex::unread(segment.size);
         self.rewrite_txn_index(&segment)?;
         segment.jitter_ms = self.jitter_ms();
         self.found.scanned.push(segment.base);
         self.found.end = self.found.end.max(rebuilt.end);
+        self.found.segment_end = Some(rebuilt.end);
         self.found.segments.push(segment);
         Ok(())
     }
@@ -289,24 +330,17 @@ impl LogLoader<'_> {
             return Ok(());
         }
         let segments = self.found.segments.iter().chain([segment]);
-        let segments: Vec<_> = segments.map(|it| (it.base, it.size)).collect();
+        let segments: Vec<_> = segments.map(Segment::extent).collect();
         // A damaged segment gets its index when it is repaired.
-        let index = TxnIndexBuilder::rebuild(self.folder, &segments)?.ok();
+        let index = TxnIndexBuilder::rebuild(&segments)?.ok();
         let write = index.and_then(|index| index.unwritten(Some(segment.size)));
         write.map_or(Ok(()), |write| write.write(self.folder, segment.base))
     }
 
-    /// Scans a segment that may have a torn end. Returns false if the log ends in it or before it.
-    fn scan(&mut self, base: Offset, follows_scanned: bool) -> Result<bool, StorageError> {
-        if follows_scanned && base != self.found.end && !self.found.sparse {
-            let why = "the end of the segment before it is lost";
-            log_grouped!(warn, self.folder.path.display(), "truncating a log after a crash", %base, why);
-            self.drop_from(&[base])?;
-            return Ok(false);
-        }
+    /// Scans a segment that may have a torn end. Returns false if the log ends in it.
+    fn scan(&mut self, base: Offset) -> Result<bool, StorageError> {
         let size = self.size(base)?;
         let rebuilt = self.rebuild(base, size, self.recovery_point)?;
-        self.found.sparse |= rebuilt.sparse;
         let Some((bytes, why)) = rebuilt.torn.clone() else {
             self.keep(rebuilt)?;
             return Ok(true);
@@ -352,12 +386,15 @@ impl LogLoader<'_> {
             let bases: Vec<Offset> =
                 self.found.segments.iter().map(|segment| segment.base).collect();
             self.drop_from(&bases)?;
-            self.found.segments = vec![Segment::new(log_start, self.now, jitter_ms)];
+            self.found.segments = vec![Segment::new(self.files(log_start), self.now, jitter_ms)];
             self.found.end = log_start;
             epochs.clear();
         }
-        let LoadedSegments { segments, end, scanned, cut_bytes, mut damages, .. } =
-            std::mem::take(&mut self.found);
+        let LoadedSegments {
+            mut segments, end, scanned, cut_bytes, mut damages, mut suspects, ..
+        } = std::mem::take(&mut self.found);
+        segments.iter_mut().rev().skip(1).for_each(|closed| closed.is_complete = true);
+        let extents: Vec<_> = segments.iter().map(Segment::extent).collect();
         let is_beyond = |(offset, kind)| kind == FileKind::Snapshot && offset > end;
         self.remove_where(|name| names::parse_file(name).is_some_and(is_beyond))?;
         let log_start = segments[0].base.max(log_start);
@@ -367,14 +404,16 @@ impl LogLoader<'_> {
         let mut state = LogState::new(self.params.settings.clone(), segments, log_start, end);
         let committed = self.high_watermark.max(log_start).min(end);
         (state.producers, state.snapshot_end) =
-            load_producers(self.folder, &state.segments, log_start..end, committed, self.now)?;
+            load_producers(&extents, log_start..end, committed, self.now)?;
         state.high_watermark = committed;
         state.missing_records_end = (self.high_watermark > end).then_some(self.high_watermark);
         state.epochs = epochs;
         state.damages = damages;
-        let closed = scanned.iter().filter(|base| **base != state.active().base);
+        let closed =
+            scanned.iter().filter(|base| (extents[0].0.base..state.active().base).contains(base));
         state.unsynced_closed_segments = closed.copied().collect();
-        Ok(LoadedLog { state, scanned: scanned.len(), cut_bytes })
+        suspects.retain(|base| *base >= state.live_segments()[0].base);
+        Ok(LoadedLog { state, scanned: scanned.len(), cut_bytes, suspects })
     }
 }
 
@@ -394,13 +433,12 @@ fn floor(bases: &[Offset], offset: Offset) -> usize {
 /// The producers at the end of a log with these offsets. Also returns the offset of the snapshot
 /// that they come from, -1 if there is none.
 pub(crate) fn load_producers(
-    folder: &Folder,
-    segments: &[Segment],
+    segments: &[Extent],
     offsets: Range<Offset>,
     high_watermark: Offset,
     now: Timestamp,
 ) -> Result<(ProducerStates, Offset), StorageError> {
-    let replay = |latest| replay_producers(folder, segments, &offsets, high_watermark, latest);
+    let replay = |latest| replay_producers(segments, &offsets, high_watermark, latest);
     let (mut producers, snapshot) = replay(offsets.end)?;
     if snapshot > high_watermark && producers.has_markers() {
         // A snapshot does not have the transactions whose markers are not committed yet.
@@ -412,20 +450,21 @@ pub(crate) fn load_producers(
 
 /// The producers of the newest usable snapshot up to `latest`, updated by the batches behind it.
 fn replay_producers(
-    folder: &Folder,
-    segments: &[Segment],
+    segments: &[Extent],
     &Range { start: log_start, end }: &Range<Offset>,
     high_watermark: Offset,
     latest: Offset,
 ) -> Result<(ProducerStates, Offset), StorageError> {
-    let (mut producers, snapshot) = newest_snapshot(folder, segments[0].base, latest)?;
+    let (first, _) = &segments[0];
+    let (mut producers, snapshot) = newest_snapshot(&first.folder, first.base, latest)?;
     producers.unstable.note_high_watermark(high_watermark);
     let from = snapshot.unwrap_or(log_start);
-    for (place, segment) in segments.iter().enumerate() {
-        if segments.get(place + 1).map_or(end, |next| next.base) > from && segment.size > 0 {
-            let file = folder.reader(segment.base, FileKind::Log)?;
-            let start = segment::index_floor(folder, segment.base, from)?;
-            file.read(|file| note_producers(file, start, segment.size, from, &mut producers))?;
+    for (place, (files, size)) in segments.iter().enumerate() {
+        if segments.get(place + 1).map_or(end, |(next, _)| next.base) > from && *size > 0 {
+            let start = segment::index_floor(files, from)?;
+            let note =
+                |file: &dyn DiskFile| note_producers(file, start, *size, from, &mut producers);
+            files.read_uncached(FileKind::Log, note)?;
         }
     }
     Ok((producers, snapshot.unwrap_or(Offset(-1))))

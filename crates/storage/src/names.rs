@@ -95,6 +95,11 @@ pub(crate) fn suffixed(base: Offset, kind: FileKind, suffix: &str) -> String {
     file(base, kind) + suffix
 }
 
+/// The name of the empty file by which an operator accepts that records from `from` on are missing.
+pub(crate) fn accepted_gap(from: Offset) -> String {
+    format!("{:020}.gap", from.get())
+}
+
 /// The offsets in the names of the files of one kind.
 pub(crate) fn bases<'a>(all: impl IntoIterator<Item = &'a String>, kind: FileKind) -> Vec<Offset> {
     let files = all.into_iter().filter_map(|name| parse_file(name));

@@ -1,23 +1,21 @@
 //! A cache of open files. Files are opened when they are used; the least recently used are closed.
 
 use std::collections::BTreeMap;
-use std::io;
-use std::ops::RangeInclusive;
-use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
-use millrace_host::disk::OpenMode;
-use millrace_host::{Disk, DiskFile, Mutex};
-use millrace_model::Offset;
+use millrace_host::{DiskFile, Mutex};
 
 use crate::names::FileKind;
 
-/// One file of one log of this run.
+/// Identifies the files of a segment. A number is never used again in a run, although names are.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct SegmentNumber(u64);
+
+/// One file of one segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct FileKey {
-    /// The log's number in this run, which is never used again.
-    pub(crate) log: u64,
-    pub(crate) base: Offset,
+    pub(crate) segment: SegmentNumber,
     pub(crate) kind: FileKind,
 }
 
@@ -25,6 +23,7 @@ pub(crate) struct FileKey {
 pub(crate) struct OpenFiles {
     limit: usize,
     open: Mutex<Cache>,
+    next_number: AtomicU64,
 }
 
 #[derive(Default)]
@@ -47,7 +46,12 @@ impl Cache {
 
 impl OpenFiles {
     pub(crate) fn new(limit: usize) -> OpenFiles {
-        OpenFiles { limit: limit.max(1), open: Mutex::default() }
+        OpenFiles { limit: limit.max(1), open: Mutex::default(), next_number: AtomicU64::new(0) }
+    }
+
+    /// A number that no other segment has.
+    pub(crate) fn next_number(&self) -> SegmentNumber {
+        SegmentNumber(self.next_number.fetch_add(1, Ordering::Relaxed))
     }
 
     /// The file, if it is open.
@@ -55,21 +59,11 @@ impl OpenFiles {
         self.open.lock().touch(key)
     }
 
-    /// The file; opens it if necessary, which may wait for the disk.
-    pub(crate) fn open(
-        &self,
-        disk: &dyn Disk,
-        key: FileKey,
-        path: &Path,
-        mode: OpenMode,
-    ) -> io::Result<Arc<dyn DiskFile>> {
-        if let Some(file) = self.get(key) {
-            return Ok(file);
-        }
-        let file = disk.open(path, mode)?;
+    /// Keeps a file open. Returns the handle to use, which another thread may have opened first.
+    pub(crate) fn insert(&self, key: FileKey, file: Arc<dyn DiskFile>) -> Arc<dyn DiskFile> {
         let mut open = self.open.lock();
         if let Some(other) = open.touch(key) {
-            return Ok(other);
+            return other;
         }
         let now = open.now;
         open.files.insert(key, (file.clone(), now));
@@ -79,16 +73,16 @@ impl OpenFiles {
         {
             open.files.remove(&oldest);
         }
-        Ok(file)
+        file
     }
 
-    /// Closes the files of the segments of a log with these bases.
-    pub(crate) fn close(&self, log: u64, bases: RangeInclusive<Offset>) {
+    /// Closes the files of a segment.
+    pub(crate) fn close(&self, segment: SegmentNumber) {
         let Cache { files, by_age, .. } = &mut *self.open.lock();
-        let first = FileKey { log, base: *bases.start(), kind: FileKind::Log };
-        let last = FileKey { log, base: *bases.end(), kind: FileKind::Snapshot };
-        for (_, (_, used)) in files.extract_if(first..=last, |_, _| true) {
-            by_age.remove(&used);
+        for kind in FileKind::ALL {
+            if let Some((_, used)) = files.remove(&FileKey { segment, kind }) {
+                by_age.remove(&used);
+            }
         }
     }
 
@@ -101,16 +95,16 @@ impl OpenFiles {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use millrace_host::disk::RealDisk;
+    use millrace_host::disk::{Disk, OpenMode, RealDisk};
 
     #[test]
     fn the_least_recently_used_file_is_closed() {
         let dir = tempfile::tempdir().unwrap();
         let handles = OpenFiles::new(2);
-        let key = |base| FileKey { log: 1, base: Offset(base), kind: FileKind::Log };
-        let open = |base: i64| {
-            let path = dir.path().join(base.to_string());
-            handles.open(&RealDisk, key(base), &path, OpenMode::Create).unwrap();
+        let key = |number| FileKey { segment: SegmentNumber(number), kind: FileKind::Log };
+        let open = |number: u64| {
+            let path = dir.path().join(number.to_string());
+            handles.insert(key(number), RealDisk.open(&path, OpenMode::Create).unwrap());
         };
         open(1);
         open(2);
@@ -118,7 +112,8 @@ mod tests {
         open(3);
         assert!(handles.get(key(2)).is_none());
         assert!(handles.get(key(1)).is_some());
-        handles.close(1, Offset(0)..=Offset(3));
+        handles.close(SegmentNumber(1));
+        handles.close(SegmentNumber(3));
         assert_eq!(handles.len(), 0);
     }
 }

@@ -78,8 +78,8 @@ impl ReadPlan {
         ReadPlan { parts, disk_read: None, generation }
     }
 
-    pub(crate) fn on_disk(read: DiskRead) -> ReadPlan {
-        ReadPlan { parts: Vec::new(), generation: read.generation, disk_read: Some(Box::new(read)) }
+    pub(crate) fn on_disk(read: DiskRead, generation: u64) -> ReadPlan {
+        ReadPlan { parts: Vec::new(), disk_read: Some(Box::new(read)), generation }
     }
 
     /// Whether there is nothing to read.
@@ -112,7 +112,7 @@ impl ReadPlan {
         let Some(read) = self.disk_read else { return Ok(self.parts) };
         match read.load_from_page_cache() {
             Some(bytes) if read.is_intact(&bytes) => Ok(vec![bytes]),
-            cached => tasks.blocking(move || read.load_verified(cached)).await.map(Vec::from_iter),
+            _ => tasks.blocking(move || read.load_verified()).await.map(Vec::from_iter),
         }
     }
 

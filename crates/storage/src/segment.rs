@@ -1,27 +1,36 @@
 //! One segment of a log: its state in memory, and how it is loaded from disk.
 
 use std::io;
+use std::sync::Arc;
 
 use millrace_host::{DiskFile, Host};
 use millrace_model::{Offset, Timestamp};
 
 use crate::batch::{BatchPlace, Header};
 use crate::damaged_ranges::DamagedRange;
-use crate::error::{IfExists, IoContext, StorageError};
-use crate::files::{Folder, NamedFile};
-use crate::index::{self, OffsetEntry, SegmentIndex, TimeEntry};
+use crate::error::{IfExists, StorageError};
+use crate::index::{self, IndexEntry, OffsetEntry, SegmentIndex, TimeEntry};
 use crate::names::FileKind;
 use crate::scan::{Scanner, Step};
+use crate::segment_files::SegmentFiles;
 use crate::settings::LogSettings;
 use crate::txn_index::{MAX_ABORTED, TxnIndex};
 
 /// Positions in an index are signed 32-bit numbers, so a segment cannot be larger.
 const MAX_SEGMENT_BYTES: u64 = i32::MAX as u64;
 
+/// The files of a segment, and the bytes of its `.log` file that count.
+pub(crate) type Extent = (Arc<SegmentFiles>, u64);
+
 /// A segment. The last one of a log is active; the others are closed.
-#[derive(Clone, Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Segment {
     pub(crate) base: Offset,
+    pub(crate) files: Arc<SegmentFiles>,
+    /// The segment is closed, and all its batches and index entries are in its files.
+    pub(crate) is_complete: bool,
+    /// The segment ends before the next one begins, and that is no damage.
+    pub(crate) ends_early: bool,
     /// Bytes, including those that are not written yet.
     pub(crate) size: u64,
     /// Bytes in the file.
@@ -34,6 +43,8 @@ pub(crate) struct Segment {
     /// The largest timestamp and the last offset of its batch; `None` if not known yet, in a closed
     /// segment.
     pub(crate) max_timestamp: Option<(Timestamp, Offset)>,
+    /// A header is damaged, so batches behind it may be newer than `max_timestamp`.
+    pub(crate) hides_timestamps: bool,
     /// When the segment became active in this run.
     pub(crate) created: Timestamp,
     /// Subtracted from `segment.ms`.
@@ -44,14 +55,33 @@ pub(crate) struct Segment {
 
 impl Segment {
     /// An empty segment.
-    pub(crate) fn new(base: Offset, now: Timestamp, jitter_ms: i64) -> Segment {
-        let max_timestamp = Some((Timestamp::NONE, base));
-        Segment { base, max_timestamp, created: now, jitter_ms, ..Segment::default() }
+    pub(crate) fn new(files: Arc<SegmentFiles>, now: Timestamp, jitter_ms: i64) -> Segment {
+        Segment {
+            base: files.base,
+            max_timestamp: Some((Timestamp::NONE, files.base)),
+            files,
+            is_complete: false,
+            ends_early: false,
+            size: 0,
+            written: 0,
+            index: SegmentIndex::default(),
+            txn_index: TxnIndex::default(),
+            first_timestamp: None,
+            hides_timestamps: false,
+            created: now,
+            jitter_ms,
+            sparse: false,
+        }
     }
 
     /// An empty segment that becomes active now.
-    pub(crate) fn active(base: Offset, settings: &LogSettings, host: &Host) -> Segment {
-        Segment::new(base, host.clock.wall(), settings.jitter_ms(&host.random))
+    pub(crate) fn active(files: Arc<SegmentFiles>, settings: &LogSettings, host: &Host) -> Segment {
+        Segment::new(files, host.clock.wall(), settings.jitter_ms(&host.random))
+    }
+
+    /// Its files, and the bytes of its batches.
+    pub(crate) fn extent(&self) -> Extent {
+        (self.files.clone(), self.size)
     }
 
     /// Whether a batch must go into a new segment (Kafka method `LogSegment.shouldRoll`).
@@ -99,58 +129,59 @@ impl Segment {
     }
 
     /// Writes the index entries that are in memory.
-    pub(crate) fn write_index(&mut self, folder: &Folder) -> Result<(), StorageError> {
-        self.index.write(folder, self.base)?;
+    pub(crate) fn write_index(&mut self) -> Result<(), StorageError> {
+        self.index.write(&self.files.folder, self.base)?;
         self.index.mark_written(self.index.offsets.len(), self.index.times.len());
         Ok(())
     }
 
     /// Loads a file of `size` bytes with complete indexes into this empty segment. Only reads the
-    /// batches behind the last index entry. Returns the offset that follows the last batch; `None`
-    /// if indexes and batches do not fit together.
-    pub(crate) fn load(
-        &mut self,
-        folder: &Folder,
-        size: u64,
-    ) -> Result<Option<Offset>, StorageError> {
-        let base = self.base;
-        (self.size, self.written) = (size, size);
-        (self.index.written_times, self.index.last_time) = index::last(folder, base)?;
-        let (entries, last_entry) = index::last::<OffsetEntry>(folder, base)?;
-        let start = last_entry.map_or(0, |entry| u64::from(entry.position));
+    /// batches behind the last entries of the indexes. Returns the offset that follows the last
+    /// batch; `None` if indexes and batches do not fit together.
+    pub(crate) fn load(&mut self, size: u64) -> Result<Option<Offset>, StorageError> {
+        let files = self.files.clone();
+        self.size = size;
+        self.written = size;
+        (self.index.written_times, self.index.last_time) = last_entry(&files)?;
+        let (entries, last_offset_entry) = last_entry::<OffsetEntry>(&files)?;
+        let indexed = last_offset_entry.map_or(0, |entry| u64::from(entry.position));
         self.index.written_offsets = entries;
-        self.index.bytes_since_entry = size.saturating_sub(start);
-        let file = folder.reader(base, FileKind::Log)?;
-        self.first_timestamp = first_timestamp(&file, size)?;
+        self.index.bytes_since_entry = size.saturating_sub(indexed);
+        // The time index may have lost its end, so the batches behind its last entry are read too.
+        let mut timed = 0;
         if let Some(last) = self.index.last_time {
-            let offset = base.plus(last.offset.into());
+            let offset = self.base.plus(last.offset.into());
+            let from = index_floor(&files, offset)?;
+            let confirm = |file: &dyn DiskFile| confirm(file, from, size, offset, last.timestamp);
+            let Some(position) = files.read_uncached(FileKind::Log, confirm)? else {
+                return Ok(None);
+            };
             self.max_timestamp = Some((last.timestamp, offset));
-            let from = index_floor(folder, base, offset)?;
-            match timestamp_at(file.handle.as_ref(), from, size, offset) {
-                Ok(found) if found == Some(last.timestamp) => {}
-                Err(error) if error.kind() != io::ErrorKind::InvalidData => {
-                    return Err(StorageError::io("searching", &file.path, error));
+            timed = position;
+        }
+        if indexed >= size {
+            return Ok((size == 0).then_some(self.base));
+        }
+        files.read_uncached(FileKind::Log, |file| {
+            self.first_timestamp = first_timestamp(file, size)?;
+            if timed < indexed {
+                let scanner = Scanner::headers(file, timed, indexed);
+                if scanner.for_each(|header| self.note_timestamp(header))?.is_some() {
+                    // Either a header or the index is damaged. Reads find out which.
+                    self.hides_timestamps = true;
                 }
-                _ => return Ok(None),
             }
-        }
-        if start >= size {
-            return Ok((size == 0).then_some(base));
-        }
-        let mut end = base;
-        let torn = Scanner::headers(file.handle.as_ref(), start, size).for_each(|header| {
-            end = header.next_offset();
-            self.note_timestamp(header);
-        });
-        Ok(torn.doing("reading", &file.path)?.is_none().then_some(end))
+            let mut end = self.base;
+            let torn = Scanner::headers(file, indexed, size).for_each(|header| {
+                end = header.next_offset();
+                self.note_timestamp(header);
+            })?;
+            Ok(torn.is_none().then_some(end))
+        })
     }
 
     fn note_timestamp(&mut self, batch: &Header) {
-        let newest = self.max_timestamp.map_or(Timestamp::NONE, |(timestamp, _)| timestamp);
-        // A batch that compaction emptied has no record of that time any more.
-        if batch.record_count > 0 && batch.max_timestamp > newest {
-            self.max_timestamp = Some((batch.max_timestamp, batch.last_offset()));
-        }
+        note_timestamp(&mut self.max_timestamp, batch);
     }
 
     /// Adds the largest timestamp so far to the time index.
@@ -163,42 +194,73 @@ impl Segment {
     }
 }
 
+fn note_timestamp(largest: &mut Option<(Timestamp, Offset)>, batch: &Header) {
+    let newest = largest.map_or(Timestamp::NONE, |(timestamp, _)| timestamp);
+    // A batch that compaction emptied has no record of that time any more.
+    if batch.record_count > 0 && batch.max_timestamp > newest {
+        *largest = Some((batch.max_timestamp, batch.last_offset()));
+    }
+}
+
+/// The number of entries in an index of a segment, and the last one.
+pub(crate) fn last_entry<E: IndexEntry>(
+    files: &SegmentFiles,
+) -> Result<(u64, Option<E>), StorageError> {
+    Ok(files.read_uncached(E::KIND, index::last).if_exists()?.unwrap_or((0, None)))
+}
+
 /// The largest timestamp of the first batch in a segment's file of `size` bytes.
-pub(crate) fn first_timestamp(
-    file: &NamedFile,
-    size: u64,
-) -> Result<Option<Timestamp>, StorageError> {
-    match file.read(|file| Scanner::headers(file, 0, size).next_header())? {
-        Step::Batch(_, header) => Ok(Some(header.max_timestamp)),
+pub(crate) fn first_timestamp(file: &dyn DiskFile, size: u64) -> io::Result<Option<Timestamp>> {
+    Ok(first_header(file, size)?.map(|header| header.max_timestamp))
+}
+
+/// The header of the first batch in a segment's file of `size` bytes.
+pub(crate) fn first_header(file: &dyn DiskFile, size: u64) -> io::Result<Option<Header>> {
+    match Scanner::headers(file, 0, size).next_header()? {
+        Step::Batch(_, header) => Ok(Some(header)),
         Step::End | Step::Torn(_) => Ok(None),
     }
 }
 
-/// The position in a segment's file where the search for `from` begins, by the index file.
-pub(crate) fn index_floor(
-    folder: &Folder,
-    base: Offset,
-    from: Offset,
-) -> Result<u64, StorageError> {
-    let Some(offset) = index::relative(base, from) else { return Ok(0) };
-    let Some(file) = folder.reader(base, FileKind::Index).if_exists()? else { return Ok(0) };
-    file.read(|file| index::position_for(file, index::ALL_IN_FILE, offset))
+/// The offset that follows the last batch from position `from` to `to`; `None` if there is none, or
+/// if the bytes are no whole batches.
+pub(crate) fn end_of_batches(
+    file: &dyn DiskFile,
+    from: u64,
+    to: u64,
+) -> io::Result<Option<Offset>> {
+    let mut end = None;
+    let scanner = Scanner::headers(file, from, to);
+    let torn = scanner.for_each(|header| end = Some(header.next_offset()))?;
+    Ok(end.filter(|_| torn.is_none()))
 }
 
-/// The largest timestamp of the batch that holds `target`, to check an entry of the time index.
-/// Searches like [`seek_from_index`].
-pub(crate) fn timestamp_at(
+/// The position in a segment's file where the search for `from` begins, by the index file.
+pub(crate) fn index_floor(files: &SegmentFiles, from: Offset) -> Result<u64, StorageError> {
+    let Some(offset) = index::relative(files.base, from) else { return Ok(0) };
+    let search = |file: &dyn DiskFile| index::position_for(file, index::ALL_IN_FILE, offset);
+    Ok(files.read_uncached(FileKind::Index, search).if_exists()?.unwrap_or(0))
+}
+
+/// Checks an entry of the time index: returns the position of the batch that holds `target`, if its
+/// largest timestamp is `timestamp`. Searches like [`seek_from_index`].
+pub(crate) fn confirm(
     file: &dyn DiskFile,
     position: u64,
     end: u64,
     target: Offset,
-) -> io::Result<Option<Timestamp>> {
-    let found = seek_from_index(file, position, end, target)?.map(|(_, header)| header);
-    Ok(found.filter(|header| header.base_offset <= target).map(|header| header.max_timestamp))
+    timestamp: Timestamp,
+) -> io::Result<Option<u64>> {
+    let found = match seek_from_index(file, position, end, target) {
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => None,
+        found => found?,
+    };
+    let fits = |header: &Header| header.base_offset <= target && header.max_timestamp == timestamp;
+    Ok(found.filter(|(_, header)| fits(header)).map(|(position, _)| position))
 }
 
 /// The result of [`rebuild`].
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct RebuiltSegment {
     /// The segment. All its index entries are in memory.
     pub(crate) segment: Segment,
@@ -206,8 +268,6 @@ pub(crate) struct RebuiltSegment {
     pub(crate) end: Offset,
     /// Bytes behind the last batch, and why they are no batch.
     pub(crate) torn: Option<(u64, String)>,
-    /// Whether records are missing between or within batches, as compaction leaves it.
-    pub(crate) sparse: bool,
     /// Durable batches with wrong checksums.
     pub(crate) damaged: Vec<DamagedRange>,
 }
@@ -266,8 +326,6 @@ impl RebuiltSegment {
             // Its timestamp may be wrong too.
             header.record_count = 0;
         }
-        self.sparse |=
-            header.base_offset > self.end || header.record_count != header.last_offset_delta + 1;
         self.end = header.next_offset();
         self.segment.add(&header, interval_bytes);
         if intact {
@@ -279,13 +337,14 @@ impl RebuiltSegment {
 /// Scans a segment with checksums and makes its indexes anew in memory. Calls `visit` for each
 /// intact batch (Kafka method `LogSegment.recover`).
 pub(crate) fn rebuild(
+    files: &Arc<SegmentFiles>,
     file: &dyn DiskFile,
     params: &RebuildParams,
     mut visit: impl FnMut(&Header),
 ) -> io::Result<RebuiltSegment> {
     let mut scanner = Scanner::whole(file, 0, params.size);
-    let segment = Segment::new(params.base, params.now, 0);
-    let mut rebuilt = RebuiltSegment { segment, end: params.base, ..RebuiltSegment::default() };
+    let segment = Segment::new(files.clone(), params.now, 0);
+    let mut rebuilt = RebuiltSegment { segment, end: params.base, torn: None, damaged: Vec::new() };
     let misplaced = |header: &Header| format!("offset {} comes out of order", header.base_offset);
     let mut behind_gap: Option<PendingBatch> = None;
     let torn = loop {
@@ -328,7 +387,7 @@ pub(crate) fn rebuild(
 }
 
 /// The position and the header of a batch.
-type BatchAt = (u64, Header);
+pub(crate) type BatchAt = (u64, Header);
 
 /// Like [`seek`], from a position that an index gave. If the batches there contradict the index,
 /// the search begins at the start of the file.
@@ -354,15 +413,20 @@ pub(crate) fn seek_from_index(
     seek(file, 0, end, target)
 }
 
-/// The largest timestamp of a segment by its headers, and the last offset of its batch. `None` if
-/// no record has a timestamp.
-pub(crate) fn largest_time(
-    file: &dyn DiskFile,
-    end: u64,
-) -> io::Result<Option<(Timestamp, Offset)>> {
-    let mut segment = Segment::default();
-    Scanner::headers(file, 0, end).for_each(|header| segment.note_timestamp(header))?;
-    Ok(segment.max_timestamp)
+/// The result of [`largest_time`].
+pub(crate) struct LargestTime {
+    /// The timestamp and the last offset of its batch; `None` if no record has a timestamp.
+    pub(crate) found: Option<(Timestamp, Offset)>,
+    /// Whether all headers could be read.
+    pub(crate) is_certain: bool,
+}
+
+/// The largest timestamp of the batches from position `from` to `end`, by their headers.
+pub(crate) fn largest_time(file: &dyn DiskFile, from: u64, end: u64) -> io::Result<LargestTime> {
+    let mut found = None;
+    let scanner = Scanner::headers(file, from, end);
+    let torn = scanner.for_each(|header| note_timestamp(&mut found, header))?;
+    Ok(LargestTime { found, is_certain: torn.is_none() })
 }
 
 /// The first batch that ends after `target`. The search reads headers from `at` to `end`.

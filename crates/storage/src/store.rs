@@ -20,7 +20,7 @@ use millrace_host::{Host, Mutex, RwLock, Worker, log_grouped};
 use millrace_model::{BrokerEpoch, DirectoryId, Offset, PartitionId, TopicName};
 use tokio::sync::{Notify, oneshot};
 
-use crate::checkpoints::{self, CheckpointKinds};
+use crate::checkpoints::{self, CheckpointKinds, epoch_files};
 use crate::cleaner::{self, LogCleaner};
 use crate::directory::{Directory, DirectoryHealth, ScrubStats, StoreContext};
 use crate::error::{FailedLog, IoContext, StorageError};
@@ -30,6 +30,7 @@ use crate::names::{
     self, CLEAN_SHUTDOWN, DELETED_DIRECTORY, FileKind, LogName, PARTITION_METADATA, STRAY_DIRECTORY,
 };
 use crate::segment::Segment;
+use crate::segment_files::SegmentFiles;
 use crate::settings::{CleanerOptions, LogSettings, StoreOptions};
 use crate::text_files;
 use crate::trash;
@@ -46,6 +47,15 @@ struct OpenDirectory {
     directory: Arc<Directory>,
     writer: Worker<Job>,
     awaiting_space: Arc<Mutex<LogsAwaitingSpace>>,
+}
+
+impl OpenDirectory {
+    /// Submits a job to the writer and waits for the result.
+    async fn ask(&self, job: impl FnOnce(Reply<()>) -> Job) -> Result<(), StorageError> {
+        let (reply, done) = oneshot::channel();
+        self.writer.submit(job(reply));
+        done.await.unwrap_or_else(|_| self.directory.writer_gone())
+    }
 }
 
 pub(crate) struct StoreInner {
@@ -285,12 +295,18 @@ impl Store {
         if self.0.closed.swap(true, Ordering::SeqCst) {
             return Ok(());
         }
+        // A truncation or a move that is under way ends first. A move decides which directory closes
+        // the log.
+        while !self.0.refuse_changes() {
+            for open in &self.0.directories {
+                // A failed directory is reported below.
+                let _ = open.ask(Job::Barrier).await;
+            }
+        }
         let mut first_error = Ok(());
         for open in &self.0.directories {
             let logs = self.0.logs_of(&open.directory);
-            let (reply, done) = oneshot::channel();
-            open.writer.submit(Job::Close(logs.clone(), reply));
-            let mut closed = done.await.unwrap_or_else(|_| open.directory.writer_gone());
+            let mut closed = open.ask(|reply| Job::Close(logs.clone(), reply)).await;
             if closed.is_ok() {
                 let directory = open.directory.clone();
                 closed = self.0.blocking(move |_| mark_closed(&directory, &logs, epoch)).await;
@@ -322,6 +338,21 @@ impl StoreInner {
 
     pub(crate) fn all_logs(&self) -> Vec<Arc<Log>> {
         self.logs.read().values().cloned().collect()
+    }
+
+    /// Closes the logs for appends, which the marker of a clean shutdown would not cover. Returns
+    /// false if the writer is still changing a log.
+    fn refuse_changes(&self) -> bool {
+        let mut all_closed = true;
+        for log in self.all_logs() {
+            let mut state = log.state();
+            match state.mode {
+                LogMode::Open => state.mode = LogMode::Closed,
+                LogMode::Changing | LogMode::Moving => all_closed &= log.is_offline(),
+                LogMode::Closed | LogMode::Deleted => {}
+            }
+        }
+        all_closed
     }
 
     /// The logs in one directory.
@@ -360,7 +391,7 @@ impl StoreInner {
         }
         let open = self.directory_for(job.place)?;
         checkpoints::forget(&open.directory, &(topic.clone(), id.index))?;
-        let folder = self.context.folder(open.directory.path.join(&name));
+        let folder = Arc::new(self.context.folder(open.directory.path.join(&name)));
         let state = self.make(&folder, job).inspect_err(|error| {
             let _ = disk.remove_directory(&folder.path);
             if let StorageError::Io { .. } = error {
@@ -371,7 +402,12 @@ impl StoreInner {
         open.directory.mark_high_watermarks_changed();
         open.directory.note_unsynced_log(&state.directory_unsynced);
         let log = Log::new(id, topic, open.directory.clone(), open.writer.clone(), state);
-        self.logs.write().insert(id, log.clone());
+        let mut logs = self.logs.write();
+        if self.closed.load(Ordering::SeqCst) {
+            return Err(StorageError::closed());
+        }
+        logs.insert(id, log.clone());
+        drop(logs);
         log.note_change();
         Ok(log)
     }
@@ -413,13 +449,14 @@ impl StoreInner {
     }
 
     /// Makes the files of a new log.
-    fn make(&self, folder: &Folder, job: &CreateLog) -> Result<LogState, StorageError> {
+    fn make(&self, folder: &Arc<Folder>, job: &CreateLog) -> Result<LogState, StorageError> {
         folder.disk.create_directories(&folder.path).doing("making", &folder.path)?;
         let identity = text_files::encode_partition_metadata(job.id.topic);
         folder.open(PARTITION_METADATA, OpenMode::CreateNew)?.write_at(identity.into(), 0)?;
         folder.open(&names::file(Offset::ZERO, FileKind::Log), OpenMode::CreateNew)?;
         let settings = Arc::new(job.settings.clone());
-        let first = Segment::active(Offset::ZERO, &settings, &self.context.host);
+        let files = SegmentFiles::new(Offset::ZERO, folder.clone(), self.context.handles.clone());
+        let first = Segment::active(files, &settings, &self.context.host);
         let mut state = LogState::new(settings, vec![first], Offset::ZERO, Offset::ZERO);
         state.directory_unsynced.store(true, Ordering::Relaxed);
         state.unsynced_dir_entries = true;
@@ -433,7 +470,9 @@ fn mark_closed(
     logs: &[Arc<Log>],
     epoch: BrokerEpoch,
 ) -> Result<(), StorageError> {
-    checkpoints::write(directory, logs, CheckpointKinds::ALL)?;
+    checkpoints::write(directory, || logs.to_vec(), CheckpointKinds::ALL)?;
+    // A log start that became durable has changed the epochs. The next start compares the two.
+    epoch_files::write(directory, logs)?;
     if !directory.kept.lock().is_empty() {
         // The next start must scan the damaged logs again.
         return Ok(());

@@ -122,6 +122,11 @@ pub(crate) fn verify_text(text: &str) -> Result<&str, String> {
     }
 }
 
+/// Whether a text ends with a checksum. Kafka writes none.
+pub(crate) fn has_checksum(text: &str) -> bool {
+    verify_text(text).is_ok_and(|content| content.len() + CHECKSUM_CHARS <= text.len())
+}
+
 fn encode_entries(entries: impl Iterator<Item = String>) -> String {
     let entries: Vec<String> = entries.collect();
     if entries.is_empty() {

@@ -8,12 +8,12 @@
 //! these two. Any other index is made anew from the batches, so neither file needs a sync.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use millrace_host::disk;
 use millrace_model::{Offset, ProducerId};
 
-use crate::error::{IfExists, IoContext, StorageError};
-use crate::files::Folder;
+use crate::error::{IfExists, StorageError};
+use crate::files::{self, Folder};
 use crate::names::{self, FileKind};
+use crate::segment_files::SegmentFiles;
 
 const VERSION: i16 = 0;
 pub(crate) const ENTRY_BYTES: usize = 2 + 4 * 8;
@@ -61,19 +61,14 @@ impl TxnIndex {
     }
 
     /// Reads the index for `size` bytes of a segment; `None` if it is missing, stale or damaged.
-    pub(crate) fn read(
-        folder: &Folder,
-        base: Offset,
-        size: u64,
-    ) -> Result<Option<TxnIndex>, StorageError> {
+    pub(crate) fn read(files: &SegmentFiles, size: u64) -> Result<Option<TxnIndex>, StorageError> {
         // An entry is smaller than its marker, so a file that is larger than the segment is damaged.
-        let read = |kind| match folder.reader(base, kind).if_exists()? {
-            Some(file) if file.len()? <= size => {
-                disk::read_file(&*folder.disk, &file.path, size).doing("reading", &file.path)
-            }
-            _ => Ok(Default::default()),
+        let read = |kind| {
+            let content = files.read_uncached(kind, |file| files::read_whole(file, size));
+            content.if_exists().map(|content| content.flatten().unwrap_or_default())
         };
-        let (entries, found) = (read(FileKind::TxnIndex)?, read(FileKind::TxnChecksum)?);
+        let entries = read(FileKind::TxnIndex)?;
+        let found = read(FileKind::TxnChecksum)?;
         if found.len() != CHECKSUM_FILE_BYTES {
             return Ok(None);
         }

@@ -1,5 +1,7 @@
 //! Verifies the batches of a segment's file and records damaged ranges.
 //!
+//! Records that are missing between the last batch and the next segment are damage too.
+//!
 //! Checksums cover neither the base offset nor the leader epoch of a batch; see [`BatchPlace`].
 
 use std::io;
@@ -12,11 +14,13 @@ use millrace_model::Offset;
 
 use crate::batch::{self, BatchPlace, Header};
 use crate::damaged_ranges::DamagedRange;
-use crate::error::StorageError;
+use crate::error::{IfExists, StorageError};
 use crate::index::{self, IndexEntry, OffsetEntry};
-use crate::log::{Log, LogMode, LogState};
+use crate::log::Log;
 use crate::names::{self, FileKind};
 use crate::scan::{Scanner, Step};
+use crate::segment_files::SegmentFiles;
+use crate::segment_view::SegmentView;
 
 /// Bytes of one step when a whole segment is verified at once.
 const STEP_BYTES: u64 = 4 << 20;
@@ -33,11 +37,7 @@ pub(crate) enum VerifyProgress {
 /// Verifies one segment, step by step.
 pub(crate) struct SegmentVerifier {
     log: Arc<Log>,
-    segment: Offset,
-    /// The base of the next segment, or the written end.
-    next: Offset,
-    size: u64,
-    generation: u64,
+    segment: SegmentView,
     at: u64,
     expected: Offset,
     /// The gap before the last batch. If the next batch does not fit, the last batch had a wrong
@@ -55,46 +55,36 @@ struct BatchPosition {
 }
 
 impl SegmentVerifier {
-    /// Verifies the segment with this base; `None` if it does not exist or is empty.
-    pub(crate) fn of(log: &Arc<Log>, segment: Offset) -> Option<SegmentVerifier> {
-        let state = log.state();
-        let place = state.segments.binary_search_by_key(&segment, |s| s.base).ok()?;
-        let next = state.segments.get(place + 1);
-        let size = state.segments[place].written;
-        let usable = size > 0 && matches!(state.mode, LogMode::Open | LogMode::Changing);
-        usable.then(|| SegmentVerifier {
-            log: log.clone(),
-            segment,
-            next: next.map_or(state.written_end, |next| next.base),
-            size,
-            generation: state.generation,
-            at: 0,
-            expected: segment,
-            gap: None,
-            found: Vec::new(),
-            open: false,
-        })
-    }
-
-    fn is_current(&self, state: &LogState) -> bool {
-        state.generation == self.generation
-            && matches!(state.mode, LogMode::Open | LogMode::Changing)
-            && state.segments.iter().any(|s| s.base == self.segment)
+    /// Verifies the written part of a segment.
+    pub(crate) fn of(log: Arc<Log>, segment: SegmentView) -> SegmentVerifier {
+        let expected = segment.base();
+        SegmentVerifier { log, segment, at: 0, expected, gap: None, found: Vec::new(), open: false }
     }
 
     /// Reads about so many bytes; may wait for the disk. Damage is recorded in the log when the
     /// segment is done.
     pub(crate) fn step(&mut self, bytes: u64) -> Result<VerifyProgress, StorageError> {
         let from = self.at;
-        let walked = self.open().and_then(|file| self.walk(&file, bytes));
-        let is_missing = matches!(&walked, Err(error) if error.kind() == io::ErrorKind::NotFound);
-        if is_missing || !self.is_current(&self.log.state()) {
-            return Ok(VerifyProgress::Done(0));
+        let files = self.segment.files.clone();
+        let walked = match self.segment.size {
+            0 => Ok(()),
+            // Not through the cache of open files, which is for readers.
+            _ => files.read_uncached(FileKind::Log, |file| self.walk(file, bytes)),
+        };
+        match walked.if_exists() {
+            Ok(Some(())) => {}
+            Ok(None) => self.add_missing_rest(),
+            Err(StorageError::Replaced) => return Ok(VerifyProgress::Done(0)),
+            Err(error) => return Err(self.log.handle_read_error(error)),
         }
-        walked.map_err(|error| self.log.handle_read_error(error))?;
         let read = self.at.saturating_sub(from);
-        if self.at < self.size {
+        if self.at < self.segment.size {
             return Ok(VerifyProgress::More(read));
+        }
+        self.close(self.segment.end, self.segment.size);
+        let covered = self.found.last().map_or(self.expected, |last| last.to.max(self.expected));
+        if self.segment.must_reach_end && covered < self.segment.end {
+            self.add_missing_rest();
         }
         self.record_damage();
         Ok(VerifyProgress::Done(read))
@@ -107,7 +97,8 @@ impl SegmentVerifier {
     ) -> Result<VerifyProgress, StorageError> {
         let from = self.at;
         let needs_disk = |file: &Arc<dyn DiskFile>| file.read_at_nowait(&mut [0], from).is_err();
-        let cold = self.open().ok().filter(needs_disk);
+        let file = self.segment.files.open_uncached(FileKind::Log, OpenMode::Read);
+        let cold = file.ok().filter(needs_disk);
         let progress = self.step(bytes);
         if let Some(file) = cold {
             // Only an optimization, so an error does not matter.
@@ -116,23 +107,20 @@ impl SegmentVerifier {
         progress
     }
 
-    fn open(&self) -> io::Result<Arc<dyn DiskFile>> {
-        let path = self.log.path().join(names::file(self.segment, FileKind::Log));
-        // Not through the cache of open files, which is for readers.
-        self.log.context.host.disk.open(&path, OpenMode::Read)
-    }
-
-    fn walk(&mut self, file: &Arc<dyn DiskFile>, bytes: u64) -> io::Result<()> {
+    fn walk(&mut self, file: &dyn DiskFile, bytes: u64) -> io::Result<()> {
+        let size = self.segment.size;
         let until = self.at.saturating_add(bytes.max(1));
-        let mut scanner = Scanner::whole(file.as_ref(), self.at, self.size);
-        while self.at < until.min(self.size) {
+        let mut scanner = Scanner::whole(file, self.at, size);
+        while self.at < until.min(size) {
             match scanner.next_verified()? {
                 Step::Batch(position, header) if self.fits(&header) => self.pass(position, &header),
                 Step::Batch(position, header) => self.add_misplaced(position, &header),
                 Step::End => break,
+                // A truncation has cut the file. The caller drops all that was read.
+                Step::Torn(_) if self.segment.files.check().is_err() => break,
                 Step::Torn(why) => {
-                    self.skip(file.as_ref(), &why)?;
-                    scanner = Scanner::whole(file.as_ref(), self.at, self.size);
+                    self.skip(file, &why)?;
+                    scanner = Scanner::whole(file, self.at, size);
                 }
             }
             self.at = scanner.position();
@@ -140,9 +128,25 @@ impl SegmentVerifier {
         Ok(())
     }
 
+    /// The file is missing, or it ends before the next segment begins.
+    fn add_missing_rest(&mut self) {
+        let from = self.expected;
+        let to = self.segment.end;
+        log_limited!(
+            error, self.log.id(), directory = %self.log.path().display(), %from, %to,
+            accept_with = names::accepted_gap(from),
+            "records are missing, since a segment file is gone or too short; another replica will \
+             supply them. If there is none, put the file back, or accept the loss by making the \
+             named empty file in this directory, and restart the broker"
+        );
+        self.add(BatchPosition { offset: from, position: self.at }, to, self.segment.size);
+        self.at = self.segment.size;
+        self.expected = to;
+    }
+
     /// Whether a batch belongs at its place.
     fn fits(&self, header: &Header) -> bool {
-        let place = BatchPlace { limit: self.next, ..BatchPlace::at(self.expected) };
+        let place = BatchPlace { limit: self.segment.end, ..BatchPlace::at(self.expected) };
         place.check(header).is_ok() && self.log.state().knows_epoch(header)
     }
 
@@ -155,7 +159,8 @@ impl SegmentVerifier {
 
     /// This batch or the one before it has a wrong offset.
     fn add_misplaced(&mut self, position: u64, header: &Header) {
-        let in_order = |from: Offset| header.base_offset >= from && header.base_offset < self.next;
+        let in_order =
+            |from: Offset| header.base_offset >= from && header.base_offset < self.segment.end;
         if let Some(gap) = self.gap.take()
             && header.base_offset < self.expected
             && in_order(gap.offset)
@@ -185,9 +190,9 @@ impl SegmentVerifier {
     fn skip(&mut self, file: &dyn DiskFile, why: &str) -> io::Result<()> {
         let (offset, position) = (self.expected, self.at);
         self.gap = None;
-        let (at, to) = self.next_intact(file)?.unwrap_or((self.size, self.next));
+        let (at, to) = self.next_intact(file)?.unwrap_or((self.segment.size, self.segment.end));
         log_limited!(
-            warn, self.log.id(), directory = %self.log.path().display(), segment = %self.segment,
+            warn, self.log.id(), directory = %self.log.path().display(), segment = %self.segment.base(),
             position, %offset, why, "a batch is damaged; check the disk"
         );
         self.add(BatchPosition { offset, position }, to, at);
@@ -199,14 +204,16 @@ impl SegmentVerifier {
     /// The position and offset of the next intact batch behind the damaged one. Tries the length of
     /// the damaged batch first, then the entries of the index.
     fn next_intact(&self, file: &dyn DiskFile) -> io::Result<Option<(u64, Offset)>> {
-        if let Step::Batch(at, header) = Scanner::headers(file, self.at, self.size).next_header()?
+        if let Step::Batch(at, header) =
+            Scanner::headers(file, self.at, self.segment.size).next_header()?
             && let Some(found) = self.intact_at(file, at + header.size as u64)?
         {
             return Ok(Some(found));
         }
-        let unwritten = self.log.state().segment_mut(self.segment).map(|s| s.index.offsets.clone());
-        if let Ok(index) = self.log.folder().reader(self.segment, FileKind::Index) {
-            let index = index.handle.as_ref();
+        let files = &self.segment.files;
+        let unwritten = self.log.state().segment_of(files).map(|it| it.index.offsets.clone());
+        if let Ok(index) = files.open_uncached(FileKind::Index, OpenMode::Read) {
+            let index = index.as_ref();
             let entries = index.len()? / OffsetEntry::BYTES;
             let is_before = |entry: OffsetEntry| u64::from(entry.position) <= self.at;
             for place in index::floor(index, entries, is_before)?.0..entries {
@@ -225,14 +232,14 @@ impl SegmentVerifier {
         if at <= self.at {
             return Ok(None);
         }
-        match Scanner::whole(file, at, self.size).next_verified()? {
+        match Scanner::whole(file, at, self.segment.size).next_verified()? {
             Step::Batch(_, header) if self.fits(&header) => Ok(Some((at, header.base_offset))),
             _ => Ok(None),
         }
     }
 
     fn add(&mut self, from: BatchPosition, to: Offset, resume: u64) {
-        if from.offset >= self.next {
+        if from.offset >= self.segment.end {
             return;
         }
         if let Some(last) = self.found.last_mut()
@@ -245,24 +252,26 @@ impl SegmentVerifier {
         self.found.push(DamagedRange {
             from: from.offset,
             to: to.max(from.offset.next()),
-            segment: self.segment,
+            segment: self.segment.base(),
             position: from.position,
             resume,
         });
     }
 
     fn record_damage(&mut self) {
-        self.close(self.next, self.size);
         let log = &self.log;
         let mut state = log.state();
+        if state.place_of(&self.segment.files).is_none() {
+            return;
+        }
         let log_start = state.log_start;
-        let is_new = state.damages.set(self.segment, std::mem::take(&mut self.found));
+        let is_new = state.damages.set(self.segment.base(), std::mem::take(&mut self.found));
         state.damages.forget_before(log_start);
         log.note_change();
         if is_new && let Some(first) = state.damages.first() {
             drop(state);
             tracing::error!(
-                partition = %log.id(), topic = %log.topic(), segment = %self.segment, %first,
+                partition = %log.id(), topic = %log.topic(), segment = %self.segment.base(), %first,
                 "a log is damaged on its disk and must be fetched from another replica; check the disk"
             );
             log.context.scrubbed.lock().damages += 1;
@@ -278,10 +287,29 @@ impl Log {
     }
 
     /// Verifies a whole segment and records damage; may wait for the disk for long.
-    pub(crate) fn verify_segment(self: &Arc<Log>, segment: Offset) -> Result<(), StorageError> {
-        let Some(mut verifier) = SegmentVerifier::of(self, segment) else { return Ok(()) };
+    pub(crate) fn verify_segment(&self, files: &SegmentFiles) -> Result<(), StorageError> {
+        let state = self.state();
+        let segment = state.view(state.place_of(files).ok_or(StorageError::Replaced)?);
+        drop(state);
+        let mut verifier = SegmentVerifier::of(self.arc(), segment);
         while let VerifyProgress::More(_) = verifier.step(STEP_BYTES)? {}
-        Ok(())
+        files.check()
+    }
+
+    /// Like [`Log::verify_segment`], for the segment that holds `offset` now.
+    pub(crate) fn verify_segment_at(&self, offset: Offset) -> Result<(), StorageError> {
+        let state = self.state();
+        let files = state.segments[state.floor(offset)].files.clone();
+        drop(state);
+        self.verify_segment(&files)
+    }
+
+    /// Verifies the segments that did not end at the next one when the log was opened.
+    pub(crate) fn verify_suspects(&self, bases: &[Offset]) {
+        for base in bases {
+            // A disk that fails takes the directory offline. Reads meet all other errors again.
+            let _ = self.verify_segment_at(*base);
+        }
     }
 
     /// Whether batches that were read from `from` on are intact. If `dense`, there may be no gaps.

@@ -28,17 +28,16 @@ use tokio::time::Instant;
 use crate::directory::{Directory, StoreContext};
 use crate::error::StorageError;
 use crate::log::{Log, LogMode};
+use crate::segment_files::SegmentFiles;
 use crate::space;
 use follower_cache::FollowerCacheTrimmer;
 
+pub(crate) use control::Restart;
 pub(crate) use relocate::Relocation;
 pub(crate) use replace::{Replacement, remove_cleaned};
 
 /// Time between two measurements of free space.
 const SPACE_INTERVAL: Duration = Duration::from_millis(100);
-
-/// The bases of all segments.
-const ALL_SEGMENTS: RangeInclusive<Offset> = Offset(i64::MIN)..=Offset(i64::MAX);
 
 /// Receives the result of a job.
 pub(crate) type Reply<T> = oneshot::Sender<Result<T, StorageError>>;
@@ -53,18 +52,20 @@ pub(crate) enum Job {
     Age,
     /// Truncate a log, which is in `LogMode::Changing`, to this end, durably.
     Truncate(Arc<Log>, Offset, Reply<()>),
-    /// Delete all records of a log, which is in `LogMode::Changing`, and begin it at this offset.
-    Restart(Arc<Log>, Offset, Reply<()>),
-    /// Remove the files of these segments, which lie before the log start.
-    Remove(Arc<Log>, Vec<Offset>),
-    /// Replace segments by a compacted one. The reply is the log's new generation, or `Busy` if the
-    /// log changed meanwhile.
+    /// Delete all records of a log, which is in `LogMode::Changing`, and begin it anew.
+    Restart(Arc<Log>, Restart, Reply<()>),
+    /// Remove the segments before the log start.
+    RemoveDeleted(Arc<Log>),
+    /// Replace segments by a compacted one. The reply is the log's new generation, or `Replaced` if
+    /// the log changed meanwhile.
     Replace(Box<Replacement>, Reply<u64>),
-    /// Move a log, which is in `LogMode::Changing`, to another directory, durably. The reply is
-    /// `Busy` if the log changed while it was copied.
+    /// Move a log, which is in `LogMode::Moving`, to another directory, durably. The reply is
+    /// `Busy` if too much of the log changed since it was copied.
     Relocate(Box<Relocation>, Reply<()>),
     /// Give the folder of a log, which is in `LogMode::Deleted`, this name. The reply is its path.
     Retire(Arc<Log>, String, Reply<PathBuf>),
+    /// Reply when all earlier jobs are done.
+    Barrier(Reply<()>),
     /// Write, complete and sync the files of all logs of the directory.
     Close(Vec<Arc<Log>>, Reply<()>),
 }
@@ -76,10 +77,10 @@ impl Job {
             Job::Write(log)
             | Job::Truncate(log, ..)
             | Job::Restart(log, ..)
-            | Job::Remove(log, ..)
+            | Job::RemoveDeleted(log)
             | Job::Retire(log, ..) => Some(log),
             Job::Relocate(wanted, ..) => Some(&wanted.log),
-            Job::Retry | Job::Age | Job::Replace(..) | Job::Close(..) => None,
+            Job::Retry | Job::Age | Job::Replace(..) | Job::Barrier(_) | Job::Close(..) => None,
         }
     }
 }
@@ -93,9 +94,9 @@ pub(crate) struct Writer {
     dirty: BTreeMap<(u64, Offset), Arc<dyn DiskFile>>,
     /// Logs whose writes found no space.
     stalled: BTreeMap<u64, Arc<Log>>,
-    /// Segments that could not be removed for lack of space: the file of the next segment must
-    /// exist first.
-    unremoved: Vec<(Arc<Log>, Vec<Offset>)>,
+    /// Logs whose deleted segments could not be removed for lack of space: the file of the next
+    /// segment must exist first.
+    unremoved: BTreeMap<u64, Arc<Log>>,
     /// A round is under way.
     busy: bool,
     checked_space_at: Option<Instant>,
@@ -149,10 +150,10 @@ impl Writer {
                     self.context.writes.fetch_add(1, Ordering::Relaxed);
                 }
                 Job::Retry => {
-                    group.append(&mut self.stalled);
-                    for (log, bases) in std::mem::take(&mut self.unremoved) {
-                        self.remove(&log, bases);
+                    for log in std::mem::take(&mut self.unremoved).into_values() {
+                        self.remove_deleted(&log);
                     }
+                    group.append(&mut self.stalled);
                 }
                 Job::Age => self.evict(),
                 other => {
@@ -187,11 +188,11 @@ impl Writer {
                 let done = self.may_change(&log).and_then(|()| self.truncate(&log, to));
                 self.finish_change(&log, done, reply);
             }
-            Job::Restart(log, at, reply) => {
-                let done = self.may_change(&log).and_then(|()| self.restart(&log, at));
+            Job::Restart(log, wanted, reply) => {
+                let done = self.may_change(&log).and_then(|()| self.restart(&log, wanted));
                 self.finish_change(&log, done, reply);
             }
-            Job::Remove(log, bases) => self.remove(&log, bases),
+            Job::RemoveDeleted(log) => self.remove_deleted(&log),
             Job::Replace(wanted, reply) => {
                 let done = self.replace(*wanted);
                 if let Err(error @ (StorageError::Io { .. } | StorageError::Corrupt { .. })) = &done
@@ -200,8 +201,9 @@ impl Writer {
                 }
                 let _ = reply.send(done);
             }
-            Job::Relocate(wanted, reply) => _ = reply.send(self.relocate(&wanted)),
+            Job::Relocate(wanted, reply) => _ = reply.send(self.relocate(*wanted)),
             Job::Retire(log, name, reply) => _ = reply.send(self.retire(&log, &name)),
+            Job::Barrier(reply) => _ = reply.send(Ok(())),
             Job::Close(logs, reply) => _ = reply.send(self.close(&logs)),
         }
     }
@@ -210,7 +212,7 @@ impl Writer {
     fn may_change(&self, log: &Log) -> Result<(), StorageError> {
         self.directory.check_online()?;
         match log.state().mode {
-            LogMode::Changing => Ok(()),
+            LogMode::Changing | LogMode::Moving => Ok(()),
             LogMode::Deleted => Err(StorageError::Deleted),
             LogMode::Open | LogMode::Closed => Err(StorageError::closed()),
         }
@@ -232,18 +234,25 @@ impl Writer {
     /// Allows appends again after a change.
     fn reopen(&self, log: &Log) {
         let mut state = log.state();
-        if state.mode == LogMode::Changing {
+        if matches!(state.mode, LogMode::Changing | LogMode::Moving) {
             state.mode = LogMode::Open;
+            // Checkpoints have left the log out meanwhile.
+            let directory = log.directory();
+            directory.mark_high_watermarks_changed();
+            if state.log_start > state.durable_log_start {
+                directory.mark_log_starts_changed();
+            }
+            log.remove_deleted_segments(&state);
         }
         if !self.directory.is_offline() {
             state.validate();
         }
     }
 
-    /// Closes the files of the segments with these bases, synced or not.
-    fn close_files(&mut self, log: &Log, bases: RangeInclusive<Offset>) {
-        self.dirty.extract_if(dirty_keys(log, &bases), |_, _| true).for_each(drop);
-        self.context.handles.close(log.place().files, bases);
+    /// Closes the files of a retired segment, synced or not.
+    fn close_files(&mut self, log: &Log, segment: &SegmentFiles) {
+        self.dirty.remove(&(log.number, segment.base));
+        segment.close();
     }
 }
 
@@ -256,7 +265,7 @@ impl Drop for Writer {
     }
 }
 
-/// The keys in [`Writer::dirty`] of the segments of a log with these bases.
-fn dirty_keys(log: &Log, bases: &RangeInclusive<Offset>) -> RangeInclusive<(u64, Offset)> {
-    (log.number, *bases.start())..=(log.number, *bases.end())
+/// The keys in [`Writer::dirty`] of the segments of a log.
+fn dirty_keys(log: &Log) -> RangeInclusive<(u64, Offset)> {
+    (log.number, Offset(i64::MIN))..=(log.number, Offset(i64::MAX))
 }

@@ -2,11 +2,12 @@
 //! their syncs.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use crate::directory::Directory;
-use crate::error::{IfExists, IoContext, StorageError};
-use crate::files::Folder;
-use crate::log::Log;
+use crate::error::{IoContext, StorageError};
+use crate::files::NamedFile;
+use crate::log::{Log, LogLocation, LogState};
 use crate::names::LEADER_EPOCHS;
 use crate::text_files;
 
@@ -14,47 +15,81 @@ use crate::text_files;
 /// file.
 const SYNC_ALL_FROM: usize = 4;
 
-/// Writes the changed leader epochs of these logs, durably. Skips logs that are being deleted.
+/// The new content of one log's file.
+struct EpochFile {
+    place: Arc<LogLocation>,
+    text: String,
+    /// The number of changes that the text includes.
+    changes: u64,
+}
+
+/// Whether the file of a log has its current epochs.
+pub(crate) fn is_current(log: &Log, state: &LogState) -> bool {
+    log.place().written_epoch_changes.load(Ordering::SeqCst) == state.epochs.changes()
+}
+
+/// Writes the changed leader epochs of these logs, durably. Skips logs that leave the directory
+/// meanwhile.
 pub(crate) fn write(directory: &Directory, logs: &[Arc<Log>]) -> Result<(), StorageError> {
     // Waits for files that another thread is writing: the caller needs those to be durable too.
     let _writing = directory.writing_epochs.lock();
-    let changed: Vec<&Arc<Log>> = logs.iter().filter(|log| log.state().epochs.changed).collect();
-    let texts: Vec<(Folder, String)> = changed.iter().map(|log| take(log)).collect();
-    let written = if directory.can_sync_all && texts.len() >= SYNC_ALL_FROM {
-        replace_together(directory, texts)
+    let files: Vec<EpochFile> = logs.iter().filter_map(|log| changed(directory, log)).collect();
+    if directory.can_sync_all && files.len() >= SYNC_ALL_FROM {
+        replace_together(directory, &files)?;
     } else {
-        texts.into_iter().try_for_each(|(Folder { disk, path }, text)| {
-            text_files::replace(&*disk, &path.join(LEADER_EPOCHS), text).if_exists().map(drop)
-        })
-    };
-    if written.is_err() {
-        for log in changed {
-            log.state().epochs.changed = true;
-        }
+        files.iter().try_for_each(|file| unless_gone(file.replace()))?;
     }
-    written
+    for file in files {
+        file.place.written_epoch_changes.store(file.changes, Ordering::SeqCst);
+    }
+    Ok(())
 }
 
-/// The folder and the new content of a log's file.
-fn take(log: &Log) -> (Folder, String) {
-    let mut state = log.state();
-    state.epochs.changed = false;
-    (log.folder(), text_files::encode_epochs(state.epochs.entries()))
+fn changed(directory: &Directory, log: &Log) -> Option<EpochFile> {
+    let state = log.state();
+    let place = log.place();
+    (std::ptr::eq(&*place.directory, directory) && !is_current(log, &state)).then(|| EpochFile {
+        place,
+        text: text_files::encode_epochs(state.epochs.entries()),
+        changes: state.epochs.changes(),
+    })
 }
 
-fn replace_together(
-    directory: &Directory,
-    texts: Vec<(Folder, String)>,
-) -> Result<(), StorageError> {
-    let (root, temporary) = (&directory.path, format!("{LEADER_EPOCHS}.tmp"));
+fn temporary_name() -> String {
+    format!("{LEADER_EPOCHS}.tmp")
+}
+
+impl EpochFile {
+    fn write_temporary(&self) -> Result<NamedFile, StorageError> {
+        self.place.folder.write(&temporary_name(), self.text.clone().into())
+    }
+
+    fn rename(&self) -> Result<(), StorageError> {
+        self.place.folder.rename(&temporary_name(), LEADER_EPOCHS)
+    }
+
+    fn replace(&self) -> Result<(), StorageError> {
+        self.write_temporary()?.sync()?;
+        self.rename()?;
+        self.place.folder.sync()
+    }
+}
+
+/// A folder that is gone needs no file any more.
+fn unless_gone<T>(result: Result<T, StorageError>) -> Result<(), StorageError> {
+    match result {
+        Ok(_) | Err(StorageError::Replaced) => Ok(()),
+        Err(error) if error.is_missing_file() => Ok(()),
+        Err(error) => Err(error),
+    }
+}
+
+fn replace_together(directory: &Directory, files: &[EpochFile]) -> Result<(), StorageError> {
+    let root = &directory.path;
     // A file descriptor of its own, so that the writer's descriptor still reports a failed write.
     let file_system = directory.context.host.disk.open_directory(root).doing("opening", root)?;
-    for (folder, text) in &texts {
-        folder.write(&temporary, text.clone().into()).if_exists()?;
-    }
+    files.iter().try_for_each(|file| unless_gone(file.write_temporary()))?;
     file_system.sync_filesystem().doing("syncing", root)?;
-    for (folder, _) in &texts {
-        folder.rename(&temporary, LEADER_EPOCHS).if_exists()?;
-    }
+    files.iter().try_for_each(|file| unless_gone(file.rename()))?;
     file_system.sync_filesystem().doing("syncing", root)
 }

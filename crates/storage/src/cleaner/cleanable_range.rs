@@ -7,6 +7,7 @@ use crate::error::StorageError;
 use crate::log::{Log, LogMode, LogState};
 use crate::names::FileKind;
 use crate::segment;
+use crate::segment_view::CompleteSegment;
 
 /// The part of a log that may be compacted.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -19,6 +20,8 @@ pub(crate) struct Range {
     pub(crate) ratio: f64,
     /// `max.compaction.lag.ms` demands compaction.
     pub(crate) overdue: bool,
+    /// The generation of the log that has this range.
+    pub(crate) generation: u64,
 }
 
 impl Range {
@@ -31,6 +34,7 @@ impl Range {
 
 /// The range of a log; may wait for the disk. `None` if the log cannot be compacted now.
 pub(crate) fn of(log: &Log, now: Timestamp) -> Result<Option<Range>, StorageError> {
+    let generation = log.state().generation;
     let cleaned = log.directory().checkpoint_of(&log.name()).cleaned;
     let state = log.state();
     if state.mode != LogMode::Open || log.is_offline() {
@@ -38,16 +42,17 @@ pub(crate) fn of(log: &Log, now: Timestamp) -> Result<Option<Range>, StorageErro
     }
     let known = cleaned.filter(|at| (state.log_start..=state.log_end).contains(at));
     let first_dirty = known.unwrap_or(state.log_start);
-    // Closed segments with dirty records.
-    let dirty = &state.segments[state.floor(first_dirty)..state.segments.len() - 1];
-    let dirty: Vec<Offset> = dirty.iter().map(|segment| segment.base).collect();
-    let (mut upper, settings) = (state.uncleanable_from(), state.settings.clone());
+    let dirty: Vec<CompleteSegment> = state.complete_segments(first_dirty).collect();
+    // A follower's high watermark may be far ahead of what its writer has finished.
+    let complete_end = dirty.last().map_or(first_dirty, |last| last.end);
+    let mut upper = state.first_undecided().min(complete_end);
+    let settings = state.settings.clone();
     drop(state);
     if settings.min_compaction_lag_ms > 0 {
         let youngest = now.get().saturating_sub(settings.min_compaction_lag_ms);
-        for base in &dirty {
-            if log.newest_timestamp(*base)?.get() > youngest {
-                upper = upper.min(*base);
+        for segment in &dirty {
+            if log.newest_timestamp(segment)?.get() > youngest {
+                upper = upper.min(segment.base());
                 break;
             }
         }
@@ -55,40 +60,46 @@ pub(crate) fn of(log: &Log, now: Timestamp) -> Result<Option<Range>, StorageErro
     let mut overdue = false;
     if settings.max_compaction_lag_ms < i64::MAX {
         let until = now.get().saturating_sub(settings.max_compaction_lag_ms);
-        for base in &dirty {
-            let first = first_time(log, *base)?.get();
+        for segment in &dirty {
+            let first = first_time(log, segment)?.get();
             overdue |= first > 0 && first < until;
         }
     }
     let state = log.state();
+    if state.generation != generation || state.log_start > first_dirty {
+        return Ok(None);
+    }
     let upper = state.segments[state.floor(upper)].base.max(first_dirty);
-    Ok(Some(Range { first_dirty, upper, ratio: state.dirty_ratio(first_dirty, upper), overdue }))
+    let ratio = state.dirty_ratio(first_dirty, upper);
+    Ok(Some(Range { first_dirty, upper, ratio, overdue, generation }))
 }
 
 impl LogState {
-    /// Compaction ends here: at the last stable offset, and before the active segment.
-    fn uncleanable_from(&self) -> Offset {
-        let bound = self.high_watermark.min(self.active().base);
+    /// The last stable offset. Compaction ends there at the latest.
+    fn first_undecided(&self) -> Offset {
+        let bound = self.high_watermark;
         self.producers.unstable.first().map_or(bound, |first| bound.min(first))
     }
 
     fn dirty_ratio(&self, first_dirty: Offset, upper: Offset) -> f64 {
-        let sizes = self.segments.iter().take_while(|s| s.base < upper).map(|s| s.size);
-        let dirty: u64 = sizes.clone().skip(self.floor(first_dirty)).sum();
+        let sizes = self.live_segments().iter().take_while(|s| s.base < upper).map(|s| s.size);
+        let clean_segments = self.floor(first_dirty) - self.floor(self.log_start);
+        let dirty: u64 = sizes.clone().skip(clean_segments).sum();
         dirty as f64 / sizes.sum::<u64>().max(1) as f64
     }
 }
 
 /// The largest timestamp of a segment's first batch.
-fn first_time(log: &Log, base: Offset) -> Result<Timestamp, StorageError> {
-    let known = log.state().segment_mut(base).and_then(|s| s.first_timestamp);
-    if let Some(known) = known {
+fn first_time(log: &Log, segment: &CompleteSegment) -> Result<Timestamp, StorageError> {
+    let files = &segment.files;
+    if let Some(known) = log.state().segment_of(files)?.first_timestamp {
         return Ok(known);
     }
-    let file = log.folder().reader(base, FileKind::Log)?;
-    let first = segment::first_timestamp(&file, file.len()?)?.unwrap_or(Timestamp::NONE);
-    if let Some(segment) = log.state().segment_mut(base) {
-        segment.first_timestamp = Some(first);
+    if segment.size == 0 {
+        return Ok(Timestamp::NONE);
     }
+    let first = files.read(FileKind::Log, |file| segment::first_timestamp(file, segment.size))?;
+    let first = first.unwrap_or(Timestamp::NONE);
+    log.state().segment_of(files)?.first_timestamp = Some(first);
     Ok(first)
 }

@@ -1,16 +1,17 @@
 //! Writes a compacted segment. Its files end in `.cleaned` until it replaces the old segments.
 
 use bytes::{Bytes, BytesMut};
-use millrace_model::{Offset, Timestamp};
+use millrace_model::Timestamp;
 
 use crate::batch::{self, Header};
 use crate::error::StorageError;
-use crate::files::{Folder, NamedFile};
+use crate::files::NamedFile;
 use crate::index;
 use crate::log::Log;
 use crate::names::{self, CLEANED_SUFFIX, FileKind};
 use crate::producers::TxnIndexBuilder;
 use crate::segment::Segment;
+use crate::segment_files::SegmentFiles;
 
 /// Bytes of one write. Small, since the task does not yield during a write.
 const WRITE_BYTES: usize = 128 << 10;
@@ -20,7 +21,6 @@ const SYNC_BYTES: u64 = 16 << 20;
 
 /// A compacted segment while it is written.
 pub(crate) struct CleanedSegment {
-    folder: Folder,
     file: NamedFile,
     interval_bytes: u64,
     pub(crate) segment: Segment,
@@ -33,14 +33,17 @@ pub(crate) struct CleanedSegment {
 }
 
 impl CleanedSegment {
-    /// An empty segment.
-    pub(crate) fn create(log: &Log, base: Offset, now: Timestamp) -> Result<Self, StorageError> {
-        let (folder, name) = (log.folder(), names::suffixed(base, FileKind::Log, CLEANED_SUFFIX));
+    /// An empty segment that will take the name of `first`.
+    pub(crate) fn create(
+        log: &Log,
+        first: &SegmentFiles,
+        now: Timestamp,
+    ) -> Result<Self, StorageError> {
+        let name = names::suffixed(first.base, FileKind::Log, CLEANED_SUFFIX);
         Ok(CleanedSegment {
-            file: folder.write(&name, Bytes::new())?,
-            folder,
+            file: first.folder.write(&name, Bytes::new())?,
             interval_bytes: log.settings().index_interval_bytes,
-            segment: Segment::new(base, now, 0),
+            segment: Segment::new(first.sibling(first.base), now, 0),
             buffer: BytesMut::new(),
             unsynced: 0,
             dropped: None,
@@ -94,11 +97,21 @@ impl CleanedSegment {
         self.segment.txn_index = aborted.end_segment();
         self.segment.add_time();
         self.segment.written = self.segment.size;
-        let (base, index) = (self.segment.base, &mut self.segment.index);
-        let name = |kind| names::suffixed(base, kind, CLEANED_SUFFIX);
-        self.folder.write(&name(FileKind::Index), index::encode(&index.offsets))?.sync()?;
-        self.folder.write(&name(FileKind::TimeIndex), index::encode(&index.times))?.sync()?;
+        let Segment { files, index, .. } = &mut self.segment;
+        let mut handles = Vec::new();
+        let contents = [
+            (FileKind::Index, index::encode(&index.offsets)),
+            (FileKind::TimeIndex, index::encode(&index.times)),
+        ];
+        for (kind, content) in contents {
+            let name = names::suffixed(files.base, kind, CLEANED_SUFFIX);
+            let file = files.folder.write(&name, content)?;
+            file.sync()?;
+            handles.push((kind, file.handle));
+        }
         self.file.sync()?;
+        handles.push((FileKind::Log, self.file.handle));
+        files.hold_unnamed(handles);
         index.mark_written(index.offsets.len(), index.times.len());
         Ok(self.segment)
     }

@@ -3,10 +3,9 @@
 //! It first reads the dirty part and maps each key to its newest offset, as far as memory allows.
 //! Then it writes all segments up to there anew, without records that are not the newest of their
 //! key. Between two steps the task may pause or stop. If the log is truncated or deleted meanwhile,
-//! the compaction ends with [`StorageError::Busy`], and is tried again later.
+//! the compaction ends with [`StorageError::Replaced`], and is tried again later.
 
 use std::collections::VecDeque;
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,9 +21,12 @@ use crate::batch::{self, BatchPlace, Header};
 use crate::error::{IfExists, StorageError};
 use crate::index;
 use crate::log::{Log, LogMode};
-use crate::names::{self, FileKind};
+use crate::names::{CLEANED_SUFFIX, FileKind};
+use crate::open_files::SegmentNumber;
 use crate::producers::TxnIndexBuilder;
 use crate::scan::{ReadBuffer, Scanner, Step as Scanned};
+use crate::segment_files::SegmentFiles;
+use crate::segment_view::CompleteSegment;
 use crate::settings::LogSettings;
 use crate::writer::{Replacement, remove_cleaned};
 
@@ -47,19 +49,10 @@ pub(crate) enum Step {
     Done(Offset),
 }
 
-/// A segment to read.
-#[derive(Clone, Copy, Debug)]
-struct Source {
-    base: Offset,
-    size: u64,
-    /// The base of the next segment.
-    next: Offset,
-}
-
 /// The state of the second phase.
 struct Rewriting {
     /// Each group of segments becomes one segment.
-    groups: VecDeque<Vec<Source>>,
+    groups: VecDeque<Vec<CompleteSegment>>,
     /// Number of completely read segments of the first group.
     done: usize,
     output: Option<CleanedSegment>,
@@ -81,8 +74,8 @@ pub(crate) struct Cleaning {
     /// The generation of the log that this compaction is based on.
     pub(crate) generation: u64,
     now: Timestamp,
-    /// The last buffer read, and the base of its segment.
-    window: (Offset, ReadBuffer),
+    /// The last buffer read, and its segment.
+    window: Option<(SegmentNumber, ReadBuffer)>,
     /// Where the next batch belongs.
     place: BatchPlace,
     map: OffsetMap,
@@ -91,7 +84,7 @@ pub(crate) struct Cleaning {
     /// The aborted transactions that still have batches in the new segments.
     aborted: TxnIndexBuilder,
     /// Segments whose keys are not mapped yet.
-    unmapped: VecDeque<Source>,
+    unmapped: VecDeque<CompleteSegment>,
     rewriting: Option<Box<Rewriting>>,
     /// The position in the segment that is being read.
     at: u64,
@@ -102,14 +95,13 @@ pub(crate) struct Cleaning {
 
 impl Cleaning {
     pub(crate) fn begin(log: Arc<Log>, range: Range, map: OffsetMap, now: Timestamp) -> Cleaning {
-        let generation = log.state().generation;
         Cleaning {
             unmapped: sources(&log, range.first_dirty, range.upper).into(),
             log,
             range,
-            generation,
+            generation: range.generation,
             now,
-            window: (range.first_dirty, ReadBuffer::default()),
+            window: None,
             place: BatchPlace::at(Offset::ZERO),
             map,
             outcomes: None,
@@ -125,7 +117,7 @@ impl Cleaning {
     fn check(&self) -> Result<(), StorageError> {
         let state = self.log.state();
         let same = state.mode == LogMode::Open && state.generation == self.generation;
-        if same && !self.log.is_offline() { Ok(()) } else { Err(StorageError::Busy) }
+        if same && !self.log.is_offline() { Ok(()) } else { Err(StorageError::Replaced) }
     }
 
     /// Reads and writes about `limit` bytes; may wait for the disk.
@@ -140,36 +132,38 @@ impl Cleaning {
     /// Removes the unfinished output.
     pub(crate) fn abandon(&mut self) {
         if let Some(output) = self.rewriting.take().and_then(|work| work.output) {
-            // The next start removes what remains.
-            let _ = remove_cleaned(&self.log.folder(), output.segment.base);
+            // The next compaction or start removes what remains.
+            let _ = remove_cleaned(&output.segment.files);
         }
     }
 
-    /// Records the damage of a segment, unless the log has changed since it was read.
-    fn found_damage(&self, base: Offset, why: &str) -> StorageError {
-        let path = self.log.path().join(names::file(base, FileKind::Log));
-        let examined = self.check().and_then(|()| self.log.verify_segment(base));
-        examined.err().unwrap_or_else(|| StorageError::corrupt(&path, why))
+    /// Records the damage of a segment, unless it has left the log since it was read.
+    fn found_damage(&self, segment: &SegmentFiles, why: &str) -> StorageError {
+        let examined = self.log.verify_segment(segment);
+        examined.err().unwrap_or_else(|| StorageError::corrupt(&segment.path(FileKind::Log), why))
     }
 
     /// Reads about `limit` bytes of a segment from `at` on and calls `visit` for each batch. Returns
     /// the next position; `None` at the end, or if `visit` returned false.
     fn walk(
         &mut self,
-        source: Source,
+        source: &CompleteSegment,
         (at, limit): (u64, u64),
         mut visit: impl FnMut(&mut Cleaning, &[u8], &Header) -> Result<bool, StorageError>,
     ) -> Result<Option<u64>, StorageError> {
         let log = self.log.clone();
-        let failed = |error| read_error(&log, source.base, error);
-        let file = log.open(source.base, FileKind::Log).map_err(failed)?;
-        let (read_of, window) = std::mem::take(&mut self.window);
-        let window = if read_of == source.base { window } else { ReadBuffer::default() };
-        let mut scanner = Scanner::resume(file.as_ref(), at, source.size, window);
-        if at == 0 || read_of != source.base {
-            self.place.expected = source.base;
+        let files = &source.files;
+        let window = self.window.take().filter(|(read_of, _)| *read_of == files.number);
+        if at == 0 || window.is_none() {
+            self.place.expected = source.base();
         }
-        self.place.limit = source.next;
+        self.place.limit = source.end;
+        if source.size == 0 {
+            return self.check_end(source).map(|()| None);
+        }
+        let file = files.open(FileKind::Log)?;
+        let window = window.map(|(_, buffer)| buffer).unwrap_or_default();
+        let mut scanner = Scanner::resume(file.as_ref(), at, source.size, window);
         let max_record_bytes = log.settings().max_decompressed_message_bytes;
         let mut yielded_at = at;
         while scanner.position() < at + limit {
@@ -179,15 +173,15 @@ impl Cleaning {
                 log.context.host.tasks.yield_thread();
                 self.yielded_time += log.context.host.clock.now() - began;
             }
-            let (position, header) = match scanner.next_verified().map_err(failed)? {
-                Scanned::End => return Ok(None),
+            let (position, header) = match files.checked(FileKind::Log, scanner.next_verified())? {
+                Scanned::End => return self.check_end(source).map(|()| None),
                 Scanned::Batch(position, header) => (position, header),
-                Scanned::Torn(why) => return Err(self.found_damage(source.base, &why)),
+                Scanned::Torn(why) => return Err(self.found_damage(files, &why)),
             };
             let knows_epoch = log.state().knows_epoch(&header);
             let fits = self.place.advance(&header, knows_epoch);
-            fits.map_err(|why| self.found_damage(source.base, &why))?;
-            let bytes = scanner.batch(position, &header).map_err(failed)?;
+            fits.map_err(|why| self.found_damage(files, &why))?;
+            let bytes = files.checked(FileKind::Log, scanner.batch(position, &header))?;
             check_record_sizes(bytes, &header, max_record_bytes)
                 .map_err(StorageError::Oversized)?;
             if !visit(self, bytes, &header)? {
@@ -195,19 +189,27 @@ impl Cleaning {
             }
         }
         let position = scanner.position();
-        self.window = (source.base, scanner.buffer);
+        self.window = Some((files.number, scanner.buffer));
         Ok(Some(position))
     }
 
+    /// Fails if records are missing behind the last batch. A merged segment would hide that.
+    fn check_end(&self, source: &CompleteSegment) -> Result<(), StorageError> {
+        if source.must_reach_end && self.place.expected < source.end {
+            return Err(self.found_damage(&source.files, "it ends before the next segment"));
+        }
+        Ok(())
+    }
+
     fn map_keys(&mut self, limit: u64) -> Result<Step, StorageError> {
-        let Some(source) = self.unmapped.front().copied() else { return self.begin_rewriting() };
+        let Some(source) = self.unmapped.front().cloned() else { return self.begin_rewriting() };
         let (mut start, first_dirty) = (self.at, self.range.first_dirty);
-        if start == 0 && source.base < first_dirty {
-            let floor = self.log.index_floor(source.base, index::ALL_IN_FILE, first_dirty);
-            start = floor.map_err(|error| read_error(&self.log, source.base, error))?;
+        if start == 0 && source.base() < first_dirty {
+            // If the search fails, the walk from the beginning finds out why.
+            start = source.seek(first_dirty).ok().flatten().map_or(0, |(position, _)| position);
         }
         let mut full = false;
-        let walked = self.walk(source, (start, limit), |cleaning, bytes, header| {
+        let walked = self.walk(&source, (start, limit), |cleaning, bytes, header| {
             full = !cleaning.map_batch(bytes, header)?;
             Ok(!full)
         })?;
@@ -220,7 +222,7 @@ impl Cleaning {
         self.at = walked.unwrap_or(0);
         if walked.is_none() {
             // There may be a gap before the next segment, from an earlier compaction.
-            self.map.latest = source.next.min(self.range.upper).plus(-1);
+            self.map.latest = source.end.min(self.range.upper).plus(-1);
             self.unmapped.pop_front();
         }
         Ok(Step::Moved(moved))
@@ -267,33 +269,34 @@ impl Cleaning {
     /// transaction do not replace older ones.
     fn collect_outcomes(&mut self, from: Offset) -> Result<(), StorageError> {
         let state = self.log.state();
-        let sources = state.segments[state.floor(from)..].iter().map(|s| (s.base, s.written));
-        let (sources, committed) = (sources.collect::<Vec<_>>(), state.high_watermark);
+        let places = state.floor(from)..state.segments.len();
+        let sources: Vec<_> = places.map(|place| state.view(place)).collect();
+        let committed = state.high_watermark;
         drop(state);
         let mut outcomes = TransactionOutcomes::default();
-        'segments: for (base, size) in sources.into_iter().filter(|(_, size)| *size > 0) {
-            let failed = |error| read_error(&self.log, base, error);
-            let file = self.log.open(base, FileKind::Log).map_err(failed)?;
-            let mut scanner = Scanner::headers(file.as_ref(), 0, size);
+        'segments: for source in sources.iter().filter(|source| source.size > 0) {
+            let files = &source.files;
+            let file = files.open(FileKind::Log)?;
+            let mut scanner = Scanner::headers(file.as_ref(), 0, source.size);
             loop {
-                let (at, header) = match scanner.next_header().map_err(failed)? {
+                let (at, header) = match files.checked(FileKind::Log, scanner.next_header())? {
                     Scanned::Batch(at, header) => (at, header),
                     Scanned::End => break,
-                    Scanned::Torn(why) => return Err(self.found_damage(base, &why)),
+                    Scanned::Torn(why) => return Err(self.found_damage(files, &why)),
                 };
                 let is_decided =
                     || outcomes.first_open().is_none_or(|first| first >= self.range.upper);
                 if header.next_offset() > committed
-                    || (at == 0 && base >= self.range.upper && is_decided())
+                    || (at == 0 && source.base() >= self.range.upper && is_decided())
                 {
                     break 'segments;
                 }
                 let mut marker = None;
                 // If a damaged marker were passed over, the producer's next one would decide.
                 if header.is_control() || header.size <= MAX_MARKER_BYTES {
-                    let bytes = scanner.batch(at, &header).map_err(failed)?;
+                    let bytes = files.checked(FileKind::Log, scanner.batch(at, &header))?;
                     if !batch::crc_matches(bytes) {
-                        return Err(self.found_damage(base, "a checksum does not match"));
+                        return Err(self.found_damage(files, "a checksum does not match"));
                     }
                     if header.is_control() {
                         marker = filter::control_type(bytes)
@@ -309,6 +312,10 @@ impl Cleaning {
         if let Some(undecided) = outcomes.first_open().filter(|first| *first < self.range.upper) {
             let state = self.log.state();
             self.range.upper = state.segments[state.floor(undecided)].base;
+            if self.range.upper <= self.range.first_dirty {
+                // The marker is committed, but not written here yet.
+                return Err(StorageError::Busy);
+            }
         }
         self.transactions = CleanedTransactions::new(&outcomes);
         self.outcomes = Some(outcomes);
@@ -321,8 +328,13 @@ impl Cleaning {
         if end <= self.range.first_dirty {
             return Ok(Step::Done(self.range.first_dirty));
         }
+        // A start takes a `.swap` for unfinished if it finds an earlier `.cleaned`.
+        let folder = self.log.folder();
+        for name in folder.list()?.iter().filter(|name| name.ends_with(CLEANED_SUFFIX)) {
+            folder.remove(name)?;
+        }
         let settings = self.log.settings();
-        let groups = self.group(sources(&self.log, Offset::ZERO, end), &settings)?;
+        let groups = group(sources(&self.log, Offset::ZERO, end), &settings)?;
         self.transactions =
             self.outcomes.as_ref().map(CleanedTransactions::new).unwrap_or_default();
         let rules = Rules {
@@ -337,49 +349,16 @@ impl Cleaning {
         Ok(Step::Moved(0))
     }
 
-    /// Groups segments so that each group fits in one by size, indexes and offsets (Kafka method
-    /// `Cleaner.groupSegmentsBySize`).
-    fn group(
-        &self,
-        sources: Vec<Source>,
-        settings: &LogSettings,
-    ) -> Result<VecDeque<Vec<Source>>, StorageError> {
-        let mut groups: VecDeque<Vec<Source>> = VecDeque::new();
-        let (mut size, mut index) = (0, (0, 0));
-        for source in sources {
-            let offsets = self.index_bytes(source.base, FileKind::Index)?;
-            let times = self.index_bytes(source.base, FileKind::TimeIndex)?;
-            (size, index) = (size + source.size, (index.0 + offsets, index.1 + times));
-            if let Some(last) = groups.back_mut()
-                && size <= settings.segment_bytes.min(i32::MAX as u64 / 2)
-                && u64::max(index.0, index.1) <= settings.segment_index_bytes
-                && index::relative(last[0].base, source.next).is_some()
-            {
-                last.push(source);
-            } else {
-                groups.push_back(vec![source]);
-                (size, index) = (source.size, (offsets, times));
-            }
-        }
-        Ok(groups)
-    }
-
-    fn index_bytes(&self, base: Offset, kind: FileKind) -> Result<u64, StorageError> {
-        let len = self.log.open(base, kind).and_then(|file| file.len());
-        Ok(len.map_err(|error| read_error(&self.log, base, error)).if_exists()?.unwrap_or(0))
-    }
-
     fn rewrite_segments(&mut self, work: &mut Rewriting, limit: u64) -> Result<Step, StorageError> {
         let Some(group) = work.groups.front() else {
             return Ok(Step::Done(self.map.latest.next()));
         };
         let output = match work.output.take() {
             Some(output) => output,
-            None => CleanedSegment::create(&self.log, group[0].base, self.now)?,
+            None => CleanedSegment::create(&self.log, &group[0].files, self.now)?,
         };
-        let Some(source) = group.get(work.done).copied() else {
-            let replaced = group.iter().map(|source| source.base).collect();
-            work.groups.pop_front();
+        let Some(source) = group.get(work.done) else {
+            let replaced = work.groups.pop_front().unwrap_or_default();
             work.done = 0;
             return self.finish(output, replaced);
         };
@@ -403,11 +382,16 @@ impl Cleaning {
     }
 
     /// Completes the segment that replaces one group.
-    fn finish(&mut self, new: CleanedSegment, replaced: Vec<Offset>) -> Result<Step, StorageError> {
-        let (log, base, generation) = (self.log.clone(), new.segment.base, self.generation);
+    fn finish(
+        &mut self,
+        new: CleanedSegment,
+        replaced: Vec<CompleteSegment>,
+    ) -> Result<Step, StorageError> {
+        let log = self.log.clone();
+        let generation = self.generation;
         let dropped_marker = new.dropped_marker;
-        let segment = new.finish(&mut self.aborted);
-        let segment = segment.inspect_err(|_| _ = remove_cleaned(&log.folder(), base))?;
+        let files = new.segment.files.clone();
+        let segment = new.finish(&mut self.aborted).inspect_err(|_| _ = remove_cleaned(&files))?;
         self.stats.left_bytes += segment.size;
         let replacement = Replacement { log, segment, replaced, generation, dropped_marker };
         Ok(Step::Replace(Box::new(replacement)))
@@ -416,12 +400,12 @@ impl Cleaning {
     /// Releases rewritten pages from the page cache in small ranges. Removing the file would
     /// release them at once, which occupies a core for some 10 ms for 100 MB. Unsynced pages need
     /// not be written any more.
-    fn release(&self, source: Source, from: u64, until: Option<u64>) {
+    fn release(&self, source: &CompleteSegment, from: u64, until: Option<u64>) {
         let from = from - from % RELEASE_BYTES;
         let until = until.map_or(source.size, |until| until - until % RELEASE_BYTES);
         if until > from
-            && !self.log.state().unsynced_closed_segments.contains(&source.base)
-            && let Ok(file) = self.log.open(source.base, FileKind::Log)
+            && !self.log.state().unsynced_closed_segments.contains(&source.base())
+            && let Ok(file) = source.files.open(FileKind::Log)
         {
             // A hint, so errors are ignored.
             let _ = file.drop_cache_range(from, until - from);
@@ -429,14 +413,38 @@ impl Cleaning {
     }
 }
 
-/// The closed segments that reach into a range.
-fn sources(log: &Log, from: Offset, to: Offset) -> Vec<Source> {
-    let state = log.state();
-    let pairs = state.segments.iter().zip(&state.segments[1..]);
-    let all = pairs.map(|(it, next)| Source { base: it.base, size: it.written, next: next.base });
-    all.filter(|source| source.next > from && source.base < to).collect()
+/// The complete segments that reach into a range.
+fn sources(log: &Log, from: Offset, to: Offset) -> Vec<CompleteSegment> {
+    log.state().complete_segments(from).take_while(|source| source.base() < to).collect()
 }
 
-fn read_error(log: &Log, base: Offset, error: io::Error) -> StorageError {
-    StorageError::io("reading", &log.path().join(names::file(base, FileKind::Log)), error)
+/// Groups segments so that each group fits in one by size, indexes and offsets (Kafka method
+/// `Cleaner.groupSegmentsBySize`).
+fn group(
+    sources: Vec<CompleteSegment>,
+    settings: &LogSettings,
+) -> Result<VecDeque<Vec<CompleteSegment>>, StorageError> {
+    let mut groups: VecDeque<Vec<CompleteSegment>> = VecDeque::new();
+    // Bytes of the last group's batches, offset indexes and time indexes.
+    let mut sums = [0; 3];
+    for source in sources {
+        let offsets = index_bytes(&source, FileKind::Index)?;
+        let times = index_bytes(&source, FileKind::TimeIndex)?;
+        sums = [sums[0] + source.size, sums[1] + offsets, sums[2] + times];
+        if let Some(last) = groups.back_mut()
+            && sums[0] <= settings.segment_bytes.min(i32::MAX as u64 / 2)
+            && sums[1].max(sums[2]) <= settings.segment_index_bytes
+            && index::relative(last[0].base(), source.end).is_some()
+        {
+            last.push(source);
+        } else {
+            sums = [source.size, offsets, times];
+            groups.push_back(vec![source]);
+        }
+    }
+    Ok(groups)
+}
+
+fn index_bytes(segment: &CompleteSegment, kind: FileKind) -> Result<u64, StorageError> {
+    Ok(segment.files.read(kind, |file| file.len()).if_exists()?.unwrap_or(0))
 }

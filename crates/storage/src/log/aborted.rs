@@ -2,6 +2,8 @@
 //!
 //! An index is read when a transaction first needs it. So a log without transactions never pays.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use millrace_host::log_limited;
 use millrace_model::{Offset, Planted};
@@ -11,6 +13,8 @@ use crate::batch;
 use crate::error::{ReadError, StorageError};
 use crate::producers::{DamagedSegment, TxnIndexBuilder};
 use crate::read_plan::ReadPlan;
+use crate::segment::Segment;
+use crate::segment_files::SegmentFiles;
 use crate::txn_index::{AbortedTransaction, MAX_ABORTED, TxnIndex};
 
 impl Log {
@@ -29,9 +33,9 @@ impl Log {
         let Some((mut from, to)) = transactional_range(&parts) else { return Ok((parts, found)) };
         loop {
             let unread = self.state().collect_aborted(generation, from, to, &mut found)?;
-            let Some(base) = unread else { break };
-            Box::pin(self.load_txn_index(base)).await?;
-            from = from.max(base);
+            let Some(segment) = unread else { break };
+            from = from.max(segment.base);
+            Box::pin(self.load_txn_index(segment)).await?;
         }
         if Planted::AbortedNotNamed.is_here() {
             found.retain(|aborted| aborted.last < to);
@@ -51,7 +55,8 @@ impl Log {
         if !std::mem::replace(&mut index.is_used, true) && index.unread_bytes > 0 {
             // New entries are written behind the old ones. After an error the next reader tries again.
             let log = self.arc();
-            self.context.host.tasks.spawn(async move { _ = log.load_txn_index(base).await });
+            let segment = active.files.clone();
+            self.context.host.tasks.spawn(async move { _ = log.load_txn_index(segment).await });
         }
         if aborted.is_some() {
             state.pending.txn_indexes.insert(base);
@@ -59,25 +64,24 @@ impl Log {
     }
 
     /// Brings the whole index of a segment into memory.
-    async fn load_txn_index(&self, base: Offset) -> Result<(), ReadError> {
+    async fn load_txn_index(&self, segment: Arc<SegmentFiles>) -> Result<(), ReadError> {
         let _one_at_a_time = self.txn_index_loading.lock().await;
         let log = self.arc();
-        self.context.host.tasks.blocking(move || log.load_txn_index_now(base)).await
+        self.context.host.tasks.blocking(move || log.load_txn_index_now(&segment)).await
     }
 
-    fn load_txn_index_now(&self, base: Offset) -> Result<(), ReadError> {
-        let (generation, size) = {
-            let mut state = self.state();
-            let size = state.segment_mut(base).map_or(0, |it| it.txn_index.unread_bytes);
-            (state.generation, size)
-        };
+    fn load_txn_index_now(&self, files: &Arc<SegmentFiles>) -> Result<(), ReadError> {
+        let base = files.base;
+        let size = self.state().segment_of(files)?.txn_index.unread_bytes;
         if size == 0 {
             return Ok(());
         }
-        let loaded = self.read_or_rebuild(base, size);
+        let loaded = self.read_or_rebuild(files, size);
         let mut state = self.state();
-        let is_current = state.generation == generation && state.mode == LogMode::Open;
-        let segment = state.segment_mut(base).filter(|_| is_current).ok_or(ReadError::Changed)?;
+        if state.mode != LogMode::Open {
+            return Err(ReadError::Changed);
+        }
+        let segment = state.segment_of(files)?;
         let mut index = loaded?;
         if size < segment.size {
             index.aborted.append(&mut segment.txn_index.aborted);
@@ -91,14 +95,14 @@ impl Log {
     }
 
     /// The index for the first `size` bytes of a segment; waits for the disk.
-    fn read_or_rebuild(&self, base: Offset, size: u64) -> Result<TxnIndex, ReadError> {
-        let folder = self.folder();
+    fn read_or_rebuild(&self, files: &Arc<SegmentFiles>, size: u64) -> Result<TxnIndex, ReadError> {
+        let base = files.base;
         let check_disk = |error: &StorageError| {
             if error.is_disk_failure() && !error.is_missing_file() {
                 self.directory().fail(error);
             }
         };
-        if let Some(index) = TxnIndex::read(&folder, base, size).inspect_err(check_disk)? {
+        if let Some(index) = TxnIndex::read(files, size).inspect_err(check_disk)? {
             return Ok(index);
         }
         let state = self.state();
@@ -106,14 +110,14 @@ impl Log {
             return Err(ReadError::Damaged { from: run.from, to: run.to });
         }
         let before = state.segments.iter().take_while(|segment| segment.base < base);
-        let segments: Vec<_> = before.map(|it| (it.base, it.size)).chain([(base, size)]).collect();
+        let segments: Vec<_> = before.map(Segment::extent).chain([(files.clone(), size)]).collect();
         drop(state);
-        let path = folder.path.display();
+        let path = files.folder.path.display();
         log_limited!(info, path, directory = %path, %base,
             "a segment has no valid index of aborted transactions; making it from the batches");
-        let rebuilt = TxnIndexBuilder::rebuild(&folder, &segments).inspect_err(check_disk)?;
+        let rebuilt = TxnIndexBuilder::rebuild(&segments).inspect_err(check_disk)?;
         rebuilt.or_else(|DamagedSegment(damaged)| {
-            self.arc().verify_segment(damaged)?;
+            self.verify_segment_at(damaged)?;
             let run = self.state().damages.from(damaged).cloned().ok_or(ReadError::Changed)?;
             Err(ReadError::Damaged { from: run.from, to: run.to })
         })
@@ -145,14 +149,14 @@ impl Log {
 
 impl LogState {
     /// Adds the aborted transactions that overlap the offsets from `from` to before `to`. Stops at a
-    /// segment whose index is not in memory, and returns its base.
+    /// segment whose index is not in memory, and returns its files.
     fn collect_aborted(
         &self,
         generation: u64,
         from: Offset,
         to: Offset,
         found: &mut Vec<AbortedTransaction>,
-    ) -> Result<Option<Offset>, ReadError> {
+    ) -> Result<Option<Arc<SegmentFiles>>, ReadError> {
         if self.generation != generation || from < self.segments[0].base {
             return Err(ReadError::Changed);
         }
@@ -163,7 +167,7 @@ impl LogState {
                 break;
             }
             if index.unread_bytes > 0 {
-                return Ok(Some(segment.base));
+                return Ok(Some(segment.files.clone()));
             }
             if !index.collect(from, to, found) {
                 break;

@@ -1,6 +1,7 @@
 //! Appends of a leader and of a follower.
 
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
@@ -12,6 +13,7 @@ use super::{Appended, Bounds, Log, LogMode, LogState, PendingWrite, recompress};
 use crate::batch::{self, BatchPlace};
 use crate::error::AppendError;
 use crate::producers::{PreviousBatch, SequenceCheck};
+use crate::segment_files::SegmentFiles;
 use crate::settings::TimestampType;
 
 impl Log {
@@ -122,6 +124,17 @@ impl Log {
         Ok(state.bounds())
     }
 
+    /// Whether the log is empty and begins within the first of these intact batches. DeleteRecords
+    /// can move the leader's log start there. Such batches need [`Log::restart_within`].
+    pub fn begins_within(&self, batches: &[u8]) -> bool {
+        let Ok(first) = batch::parse(batches) else { return false };
+        let Bounds { log_start, log_end, .. } = self.bounds();
+        log_start == log_end
+            && first.base_offset < log_start
+            && log_start < first.next_offset()
+            && batch::verify(batches, BatchPlace::at(first.base_offset), |_| true).is_ok()
+    }
+
     /// Checks that the leader of `epoch` may append.
     pub(super) fn check_leader(
         &self,
@@ -142,7 +155,7 @@ impl Log {
         }
         match state.mode {
             LogMode::Open => Ok(()),
-            LogMode::Changing => Err(AppendError::Busy),
+            LogMode::Changing | LogMode::Moving => Err(AppendError::Busy),
             LogMode::Closed => Err(AppendError::Offline),
             LogMode::Deleted => Err(AppendError::Deleted),
         }
@@ -150,7 +163,7 @@ impl Log {
 
     /// Adds checked batches with final offsets to the segment, the tail, the producers, the epochs
     /// and the queue of the writer.
-    pub(super) fn append_batches(
+    pub(crate) fn append_batches(
         &self,
         state: &mut LogState,
         batches: Bytes,
@@ -159,15 +172,17 @@ impl Log {
     ) {
         let base = state.log_end;
         // A run of batches for one segment: its start in `batches`, its segment and position.
-        let (mut start, mut run): (usize, Option<(Offset, u64)>) = (0, None);
+        let mut start = 0;
+        let mut run: Option<(Arc<SegmentFiles>, u64)> = None;
         for (at, header) in batch::whole_batches(&batches) {
-            let place = state.place(&header, now, &self.context.host);
-            if let Some((segment, position)) = run.take_if(|(segment, _)| *segment != place.0) {
+            let placed_at = state.place(&header, now, &self.context.host);
+            let active = state.active().base;
+            if let Some((segment, position)) = run.take_if(|(segment, _)| segment.base != active) {
                 let (end, bytes) = (state.log_end, batches.slice(start..at));
                 state.pending.chunks.push(PendingWrite { segment, position, end, bytes, followed });
                 start = at;
             }
-            run.get_or_insert(place);
+            run.get_or_insert_with(|| (state.active().files.clone(), placed_at));
             let control = header.is_control().then(|| &batches[at..at + header.size]);
             let marker = control.and_then(batch::control_marker);
             let aborted = state.producers.note(&header, marker, Some(now));

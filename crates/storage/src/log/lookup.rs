@@ -1,7 +1,5 @@
 //! Finds records by timestamp.
 
-use std::io;
-
 use bytes::Bytes;
 use millrace_model::{LeaderEpoch, Offset, Timestamp};
 use millrace_protocol::batch::check_record_sizes;
@@ -11,7 +9,8 @@ use crate::batch::{self, Header};
 use crate::error::{IfExists, ReadError, StorageError};
 use crate::index::{self, TimeEntry};
 use crate::names::FileKind;
-use crate::segment::{self, Segment};
+use crate::segment::{self, LargestTime};
+use crate::segment_view::SegmentView;
 
 /// Bytes of one read in search of a record.
 const SEARCH_BYTES: usize = 256 << 10;
@@ -52,10 +51,20 @@ impl Log {
 
     /// The first record with the largest timestamp of the log (KIP-734); `None` in an empty log.
     pub async fn max_timestamp(&self) -> Result<Option<TimestampLookup>, ReadError> {
-        let (log, tasks) = (self.arc(), &self.context.host.tasks);
-        let Some((largest, last)) = tasks.blocking(move || log.largest_timestamp()).await? else {
-            return Ok(None);
-        };
+        loop {
+            let generation = self.state().generation;
+            let found = self.find_max_timestamp().await?;
+            // Compaction may have removed the record between the two steps of the search.
+            if found.is_some() || self.state().generation == generation {
+                return Ok(found);
+            }
+        }
+    }
+
+    async fn find_max_timestamp(&self) -> Result<Option<TimestampLookup>, ReadError> {
+        let log = self.arc();
+        let largest = self.context.host.tasks.blocking(move || log.largest_timestamp()).await?;
+        let Some((largest, last)) = largest else { return Ok(None) };
         for bytes in self.search(last).await? {
             if let Some((at, header)) = batch::whole_batches(&bytes).next() {
                 let whole = bytes.slice(at..at + header.size);
@@ -77,6 +86,7 @@ impl Log {
             match found {
                 // Deleted meanwhile: the search continues behind that.
                 Err(ReadError::OutOfRange { log_start, .. }) if log_start > from => {}
+                Err(ReadError::Changed) if self.view_at(from).is_ok() => {}
                 found => return found,
             }
         }
@@ -103,90 +113,107 @@ impl Log {
         Ok(found.map(|(offset, timestamp)| (offset, timestamp, header.leader_epoch)))
     }
 
+    /// The segment that holds `offset` or the later log start, and whether it is the last one.
+    ///
+    /// # Errors
+    /// If a truncation or a deletion has retired it. Other changes put a new segment in its place.
+    fn view_at(&self, offset: Offset) -> Result<(SegmentView, bool), StorageError> {
+        let state = self.state();
+        let place = state.floor(offset.max(state.log_start));
+        state.segments[place].files.check()?;
+        Ok((state.view(place), place + 1 == state.segments.len()))
+    }
+
+    /// Calls `visit` for the segments in their order, until it finds something. If a segment is
+    /// replaced meanwhile, its successor is visited.
+    fn find_in_segments<T>(
+        &self,
+        mut visit: impl FnMut(&SegmentView) -> Result<Option<T>, StorageError>,
+    ) -> Result<Option<T>, StorageError> {
+        let mut from = Offset::ZERO;
+        loop {
+            let (segment, is_last) = self.view_at(from)?;
+            match visit(&segment) {
+                Err(StorageError::Replaced) => {}
+                Ok(None) if !is_last => from = segment.end,
+                found => return found.map_err(|error| self.handle_read_error(error)),
+            }
+        }
+    }
+
     /// The offset where the search for `timestamp` begins; `None` if no segment has such a record.
     fn time_floor(&self, timestamp: Timestamp) -> Result<Option<Offset>, StorageError> {
-        for base in self.bases() {
-            if self.segment_max_timestamp(base)?.is_none_or(|(largest, _)| largest < timestamp) {
-                continue;
+        self.find_in_segments(|segment| {
+            if self.segment_max_timestamp(segment)?.is_none_or(|(largest, _)| largest < timestamp) {
+                return Ok(None);
             }
             let mut state = self.state();
-            let Some(Segment { index, .. }) = state.segment_mut(base) else { continue };
-            let (mut floor, written) = (index.unwritten_time_floor(timestamp), index.written_times);
+            let index = &state.segment_of(&segment.files)?.index;
+            let mut floor = index.unwritten_time_floor(timestamp);
+            let written = index.written_times;
             drop(state);
-            if floor.is_none()
-                && written > 0
-                && let Some(file) = self.folder().reader(base, FileKind::TimeIndex).if_exists()?
-            {
+            if floor.is_none() && written > 0 {
                 let before = |entry: TimeEntry| entry.timestamp <= timestamp;
-                let found = index::floor(file.handle.as_ref(), written, before);
-                let confirmed = found.and_then(|(_, entry)| self.confirmed(base, entry));
-                floor = confirmed.map_err(|error| self.handle_read_error(error))?;
+                let found = segment
+                    .files
+                    .read_uncached(FileKind::TimeIndex, |file| index::floor(file, written, before));
+                let entry = found.if_exists()?.and_then(|(_, entry)| entry);
+                floor = confirmed_position(segment, entry)?.and(entry);
             }
-            return Ok(Some(base.plus(floor.map_or(0, |entry| entry.offset.into()))));
-        }
-        Ok(None)
+            Ok(Some(segment.base().plus(floor.map_or(0, |entry| entry.offset.into()))))
+        })
     }
 
-    /// An entry of a segment's time index, if the batches confirm it.
-    fn confirmed(&self, base: Offset, entry: Option<TimeEntry>) -> io::Result<Option<TimeEntry>> {
-        let written = self.state().segment_mut(base).map(|segment| segment.written);
-        let Some((entry, written)) = entry.zip(written) else { return Ok(None) };
-        let target = base.plus(entry.offset.into());
-        let file = self.open(base, FileKind::Log)?;
-        let start = self.index_floor(base, index::ALL_IN_FILE, target)?;
-        let found = segment::timestamp_at(file.as_ref(), start, written, target)?;
-        Ok((found == Some(entry.timestamp)).then_some(entry))
-    }
-
-    /// The newest entry of a segment's time index. If the batches contradict it, their headers are
-    /// read.
-    fn last_time(&self, base: Offset) -> Result<Option<(Timestamp, Offset)>, StorageError> {
-        let (_, last) = index::last::<TimeEntry>(&self.folder(), base)?;
-        let written = self.state().segment_mut(base).map_or(0, |s| s.written);
-        if last.is_none() && written == 0 {
-            return Ok(None);
-        }
-        let by_batches = || {
-            if let Some(last) = self.confirmed(base, last)? {
-                return Ok(Some((last.timestamp, base.plus(last.offset.into()))));
-            }
-            tracing::debug!(directory = %self.path().display(), %base, "ignoring a damaged time index");
-            segment::largest_time(self.open(base, FileKind::Log)?.as_ref(), written)
-        };
-        by_batches().map_err(|error| self.handle_read_error(error))
-    }
-
-    fn largest_timestamp(&self) -> Result<Option<(Timestamp, Offset)>, ReadError> {
+    fn largest_timestamp(&self) -> Result<Option<(Timestamp, Offset)>, StorageError> {
         let mut largest: Option<(Timestamp, Offset)> = None;
-        for base in self.bases() {
-            if let Some(found) = self.segment_max_timestamp(base)?
+        self.find_in_segments::<()>(|segment| {
+            if let Some(found) = self.segment_max_timestamp(segment)?
                 && largest.is_none_or(|(timestamp, _)| found.0 > timestamp)
             {
                 largest = Some(found);
             }
-        }
+            Ok(None)
+        })?;
         Ok(largest)
-    }
-
-    fn bases(&self) -> Vec<Offset> {
-        self.state().segments.iter().map(|segment| segment.base).collect()
     }
 
     /// The largest timestamp of a segment, and the last offset of its batch.
     pub(super) fn segment_max_timestamp(
         &self,
-        base: Offset,
+        view: &SegmentView,
     ) -> Result<Option<(Timestamp, Offset)>, StorageError> {
-        match self.state().segment_mut(base).map(|segment| segment.max_timestamp) {
-            None => return Ok(None),
-            Some(Some(known)) => return Ok(Some(known).filter(|(time, _)| *time >= Timestamp(0))),
-            Some(None) => {}
+        if let Some(known) = self.state().segment_of(&view.files)?.max_timestamp {
+            return Ok(Some(known).filter(|(time, _)| *time >= Timestamp(0)));
         }
-        let largest = self.last_time(base)?;
-        if let Some(segment) = self.state().segment_mut(base) {
-            let known = largest.unwrap_or((Timestamp::NONE, base));
-            segment.max_timestamp.get_or_insert(known);
-        }
-        Ok(largest)
+        let LargestTime { found, is_certain } = read_largest_time(view)?;
+        let mut state = self.state();
+        let segment = state.segment_of(&view.files)?;
+        segment.max_timestamp = Some(found.unwrap_or((Timestamp::NONE, view.base())));
+        segment.hides_timestamps = !is_certain;
+        Ok(found)
     }
+}
+
+/// The largest timestamp of a closed segment. The time index only says where to begin: it may be
+/// damaged or have lost its end, and retention deletes by this result.
+fn read_largest_time(segment: &SegmentView) -> Result<LargestTime, StorageError> {
+    if segment.size == 0 {
+        return Ok(LargestTime { found: None, is_certain: true });
+    }
+    let (_, last) = segment::last_entry::<TimeEntry>(&segment.files)?;
+    let from = confirmed_position(segment, last)?.unwrap_or(0);
+    segment.files.read(FileKind::Log, |file| segment::largest_time(file, from, segment.size))
+}
+
+/// The position of the batch that an entry of the time index names, if the batch confirms it.
+fn confirmed_position(
+    segment: &SegmentView,
+    entry: Option<TimeEntry>,
+) -> Result<Option<u64>, StorageError> {
+    let Some(entry) = entry else { return Ok(None) };
+    let target = segment.base().plus(entry.offset.into());
+    let start = segment.index_floor(target)?;
+    segment.files.read(FileKind::Log, |file| {
+        segment::confirm(file, start, segment.size, target, entry.timestamp)
+    })
 }

@@ -3,117 +3,139 @@
 //! Whole segments are deleted, the oldest first, and none with an uncommitted record. If all
 //! records of the active segment are too old, an empty segment replaces it.
 
-use std::sync::atomic::Ordering;
-
 use millrace_host::log_grouped;
-use millrace_model::{Offset, Timestamp};
+use millrace_model::Timestamp;
 
 use super::{Log, LogMode, LogState};
 use crate::error::StorageError;
 use crate::names::FileKind;
+use crate::open_files::SegmentNumber;
+use crate::segment_view::SegmentView;
 use crate::writer::Job;
 
 /// The result of a check.
 enum RetentionScan {
-    /// This number of segments can be deleted.
+    /// The segments before this place can be deleted.
     Old(usize),
     /// The largest timestamp of this segment must be read first.
-    Unknown(Offset),
+    Unknown(SegmentView),
 }
+
+/// Timestamps of segments that were read from disk.
+type ReadTimes = Vec<(SegmentNumber, Timestamp)>;
 
 impl Log {
     /// Deletes segments that are too old at `now`, or beyond the size limit; may wait for the disk.
     /// Returns true if the log start moved.
     pub(crate) fn retain(&self, now: Timestamp) -> Result<bool, StorageError> {
-        let mut times = Vec::new();
-        let removed = loop {
+        let mut times = ReadTimes::new();
+        loop {
             let mut state = self.state();
             if state.mode != LogMode::Open || self.is_offline() {
                 return Ok(false);
             }
+            let first = state.floor(state.log_start);
             match state.find_expired(&times, now) {
-                RetentionScan::Old(0) => {
+                RetentionScan::Old(kept) if kept == first => {
                     // The files of removed segments may have come back after a crash.
-                    break Some(state.remove_segments_before_start()).filter(|old| !old.is_empty());
+                    self.remove_deleted_segments(&state);
+                    return Ok(false);
                 }
-                RetentionScan::Old(count) => break self.delete_oldest(&mut state, count),
-                RetentionScan::Unknown(base) => {
+                RetentionScan::Old(kept) => {
+                    self.delete_before(&mut state, kept);
+                    let log_start = state.log_start;
                     drop(state);
-                    times.push((base, self.newest_timestamp(base)?));
+                    let partition = format!("{}-{}", self.topic(), self.id().index);
+                    let segments = kept - first;
+                    log_grouped!(info, partition, "deleted old segments", segments, %log_start);
+                    return Ok(true);
+                }
+                RetentionScan::Unknown(segment) => {
+                    drop(state);
+                    let newest = self.newest_timestamp(&segment);
+                    let newest = newest.map_err(|error| self.handle_read_error(error))?;
+                    times.push((segment.files.number, newest));
                 }
             }
-        };
-        let Some(removed) = removed else { return Ok(false) };
-        let partition = format!("{}-{}", self.topic(), self.id().index);
-        let (segments, log_start) = (removed.len(), self.bounds().log_start);
-        log_grouped!(info, partition, "deleted old segments", segments, %log_start);
-        self.start_moved(removed);
-        Ok(true)
+        }
     }
 
-    fn delete_oldest(&self, state: &mut LogState, count: usize) -> Option<Vec<Offset>> {
-        if count == state.segments.len() {
+    /// Moves the log start to the segment at place `kept`.
+    fn delete_before(&self, state: &mut LogState, kept: usize) {
+        if kept == state.segments.len() {
             state.roll_at(state.log_end, self.context.host.clock.wall(), &self.context.host);
             self.queue(state);
         }
-        state.advance_log_start(state.segments[count].base)
+        state.advance_log_start(state.segments[kept].base);
+        self.start_moved(state);
     }
 
     /// After a move of the log start: makes it durable soon, and deletes the segments before it.
-    pub(super) fn start_moved(&self, removed: Vec<Offset>) {
+    pub(super) fn start_moved(&self, state: &LogState) {
         self.note_change();
-        self.directory().log_starts_changed.store(true, Ordering::Relaxed);
-        self.context.maintenance_wakeup.notify_one();
-        if !removed.is_empty() {
-            self.submit(Job::Remove(self.arc(), removed));
+        self.directory().mark_log_starts_changed();
+        self.remove_deleted_segments(state);
+    }
+
+    /// Has the writer remove the segments before the log start, if there are any.
+    pub(crate) fn remove_deleted_segments(&self, state: &LogState) {
+        if state.floor(state.log_start) > 0 {
+            self.submit(Job::RemoveDeleted(self.arc()));
         }
     }
 
-    /// The largest timestamp of a segment, or the modification time of its file if it has none
-    /// (Kafka method `LogSegment.largestTimestamp`).
-    pub(crate) fn newest_timestamp(&self, base: Offset) -> Result<Timestamp, StorageError> {
-        if let Some((timestamp, _)) = self.segment_max_timestamp(base)? {
-            return Ok(timestamp);
+    /// The largest timestamp of a segment. If its batches do not tell, the modification time of its
+    /// file counts (Kafka method `LogSegment.largestTimestamp`).
+    pub(crate) fn newest_timestamp(&self, view: &SegmentView) -> Result<Timestamp, StorageError> {
+        let newest = self.segment_max_timestamp(view)?.map(|(timestamp, _)| timestamp);
+        let mut state = self.state();
+        let segment = state.segment_of(&view.files)?;
+        if let Some(newest) = newest.filter(|_| !segment.hides_timestamps) {
+            return Ok(newest);
         }
-        let file = self.folder().reader(base, FileKind::Log)?.handle;
+        let created = segment.created;
+        drop(state);
+        let modified = match view.size {
+            0 => None,
+            _ => view.files.read(FileKind::Log, |file| Ok(file.modified().ok()))?,
+        };
         // If the file system has no such time, the segment is as old as this run.
-        let created = self.state().segment_mut(base).map(|segment| segment.created);
-        Ok(file.modified().ok().or(created).unwrap_or(Timestamp(i64::MAX)))
+        Ok(modified.unwrap_or(created).max(newest.unwrap_or(Timestamp::NONE)))
     }
 }
 
 impl LogState {
-    /// The number of segments that can be deleted. `times` are timestamps that were read from disk.
-    fn find_expired(&self, times: &[(Offset, Timestamp)], now: Timestamp) -> RetentionScan {
-        let mut count = 0;
+    /// Finds the first segment that must stay.
+    fn find_expired(&self, times: &ReadTimes, now: Timestamp) -> RetentionScan {
+        let mut kept = self.floor(self.log_start);
         if !self.settings.delete {
-            return RetentionScan::Old(0);
+            return RetentionScan::Old(kept);
         }
         let limit = self.settings.retention_bytes;
-        let total: u64 = self.segments.iter().map(|segment| segment.size).sum();
+        let total: u64 = self.live_segments().iter().map(|segment| segment.size).sum();
         let mut excess = u64::try_from(limit).ok().and_then(|limit| total.checked_sub(limit));
         while let Some(left) = &mut excess
-            && self.is_deletable(count)
-            && self.segments[count].size <= *left
+            && self.is_deletable(kept)
+            && self.segments[kept].size <= *left
         {
-            *left -= self.segments[count].size;
-            count += 1;
+            *left -= self.segments[kept].size;
+            kept += 1;
         }
         let span = self.settings.retention_ms;
-        while span >= 0 && self.is_deletable(count) {
-            let segment = &self.segments[count];
+        while span >= 0 && self.is_deletable(kept) {
+            let segment = &self.segments[kept];
             let known = segment.max_timestamp.map(|(timestamp, _)| timestamp);
-            let read = times.iter().find(|(base, _)| *base == segment.base);
-            let read = read.map(|(_, newest)| *newest);
-            let Some(newest) = known.filter(|known| *known >= Timestamp(0)).or(read) else {
-                return RetentionScan::Unknown(segment.base);
+            let known = known.filter(|known| *known >= Timestamp(0) && !segment.hides_timestamps);
+            let read = times.iter().find(|(number, _)| *number == segment.files.number);
+            let Some(newest) = known.or_else(|| read.map(|(_, newest)| *newest)) else {
+                return RetentionScan::Unknown(self.view(kept));
             };
             if now.get().saturating_sub(newest.get()) <= span {
                 break;
             }
-            count += 1;
+            kept += 1;
         }
-        RetentionScan::Old(count)
+        RetentionScan::Old(kept)
     }
 
     /// Whether the segment exists and is committed completely. The active segment must not be

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use millrace_host::Host;
-use millrace_model::{LeaderEpoch, Offset, Timestamp};
+use millrace_model::{LeaderEpoch, Offset, Planted, Timestamp};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -17,8 +17,11 @@ use crate::damaged_ranges::DamagedRanges;
 use crate::epochs::Epochs;
 use crate::error::StorageError;
 use crate::index;
+use crate::open_files::SegmentNumber;
 use crate::producers::{self, Admissions, ProducerStates};
 use crate::segment::Segment;
+use crate::segment_files::SegmentFiles;
+use crate::segment_view::{CompleteSegment, SegmentView};
 use crate::settings::LogSettings;
 use crate::tail::Tail;
 
@@ -34,6 +37,8 @@ pub(crate) enum LogMode {
     Open,
     /// A truncation or restart is under way. Appends and other truncations are refused.
     Changing,
+    /// The last step of a move to another directory is under way. Only the log start may change.
+    Moving,
     /// The store was closed. No change is allowed.
     Closed,
     /// The log was deleted. No change is allowed.
@@ -43,7 +48,7 @@ pub(crate) enum LogMode {
 /// Batches with their place in a segment's file, to be written.
 #[derive(Clone, Debug)]
 pub(crate) struct PendingWrite {
-    pub(crate) segment: Offset,
+    pub(crate) segment: Arc<SegmentFiles>,
     pub(crate) position: u64,
     /// The offset that follows the last batch.
     pub(crate) end: Offset,
@@ -99,7 +104,7 @@ impl PendingWork {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ReadHint {
     pub(crate) offset: Offset,
-    pub(crate) segment: Offset,
+    pub(crate) segment: SegmentNumber,
     pub(crate) position: u64,
 }
 
@@ -122,7 +127,9 @@ pub(crate) struct LogState {
     pub(crate) missing_records_end: Option<Offset>,
     /// The log does not begin earlier after a power cut.
     pub(crate) durable_log_start: Offset,
-    /// The segments by rising base; the last one is active. Never empty.
+    /// The segments by rising base; the last one is active. Never empty. An append may add one at
+    /// the end; only the writer replaces or removes them. So the first ones may lie before the log
+    /// start.
     pub(crate) segments: Vec<Segment>,
     pub(crate) tail: Tail,
     pub(crate) pending: PendingWork,
@@ -133,13 +140,13 @@ pub(crate) struct LogState {
     pub(crate) damages: DamagedRanges,
     /// The offset of the newest producer snapshot.
     pub(crate) snapshot_end: Offset,
-    /// Closed segments whose index files are not synced.
+    /// Complete segments whose files may not be synced, by rising base.
     pub(crate) unsynced_closed_segments: Vec<Offset>,
     /// New file names in the log's directory are not synced.
     pub(crate) unsynced_dir_entries: bool,
     /// The log's directory and its `partition.metadata` are not synced.
     pub(crate) directory_unsynced: Arc<AtomicBool>,
-    /// Incremented by each change that makes positions in files invalid.
+    /// Incremented when batches are compacted, truncated or moved.
     pub(crate) generation: u64,
     hints: [Option<ReadHint>; READ_HINTS],
     next_hint: usize,
@@ -172,6 +179,16 @@ impl LogState {
         Bounds { log_start: self.log_start, log_end: self.log_end, durable_end: self.durable_end }
     }
 
+    /// The high watermark that was noted last, within the log's bounds.
+    pub(crate) fn bounded_high_watermark(&self) -> Offset {
+        self.high_watermark.max(self.log_start).min(self.log_end)
+    }
+
+    /// The high watermark for the next checkpoint.
+    pub(crate) fn high_watermark_to_checkpoint(&self) -> Offset {
+        self.missing_records_end.unwrap_or_else(|| self.bounded_high_watermark())
+    }
+
     pub(crate) fn active(&self) -> &Segment {
         self.segments.last().expect("a log always has an active segment")
     }
@@ -191,16 +208,62 @@ impl LogState {
         Some(&mut self.segments[place])
     }
 
-    /// Places a batch in the active segment, or in a new one if necessary. Returns the segment's
-    /// base and the position.
-    pub(crate) fn place(&mut self, batch: &Header, now: Timestamp, host: &Host) -> (Offset, u64) {
+    /// The place in `segments` of the one with these files; `None` if it has left the log.
+    pub(crate) fn place_of(&self, files: &SegmentFiles) -> Option<usize> {
+        files.check().ok()?;
+        let place = self.floor(files.base);
+        (self.segments[place].files.number == files.number).then_some(place)
+    }
+
+    /// The segment with these files.
+    ///
+    /// # Errors
+    /// [`StorageError::Replaced`] if it has left the log.
+    pub(crate) fn segment_of(
+        &mut self,
+        files: &SegmentFiles,
+    ) -> Result<&mut Segment, StorageError> {
+        let place = self.place_of(files).ok_or(StorageError::Replaced)?;
+        Ok(&mut self.segments[place])
+    }
+
+    /// The segments from the one with the log start on.
+    pub(crate) fn live_segments(&self) -> &[Segment] {
+        &self.segments[self.floor(self.log_start)..]
+    }
+
+    /// The written part of the segment at a place in `segments`.
+    pub(crate) fn view(&self, place: usize) -> SegmentView {
+        let end = self.segments.get(place + 1).map_or(self.written_end, |next| next.base);
+        SegmentView::of(&self.segments[place], end)
+    }
+
+    /// The complete segments from the one that holds `from` on, or from the log start if that is
+    /// later.
+    pub(crate) fn complete_segments(&self, from: Offset) -> impl Iterator<Item = CompleteSegment> {
+        let pairs = self.segments[self.floor(from.max(self.log_start))..].windows(2);
+        pairs.map_while(|pair| CompleteSegment::of(&pair[0], pair[1].base))
+    }
+
+    /// Makes the files of all segments from a place on unusable for readers, before the writer
+    /// changes them.
+    pub(crate) fn retire_from(&mut self, place: usize) -> Vec<Arc<SegmentFiles>> {
+        self.generation += 1;
+        let retired: Vec<_> = self.segments[place..].iter().map(|it| it.files.clone()).collect();
+        retired.iter().for_each(|files| files.retire());
+        retired
+    }
+
+    /// Places a batch in the active segment, or in a new one if necessary. Returns its position.
+    pub(crate) fn place(&mut self, batch: &Header, now: Timestamp, host: &Host) -> u64 {
         if self.active().should_roll(batch, &self.settings, now) {
             let fits_index = index::relative(self.log_end, batch.last_offset()).is_some();
-            self.roll_at(if fits_index { self.log_end } else { batch.base_offset }, now, host);
+            let base = if fits_index { self.log_end } else { batch.base_offset };
+            self.active_mut().ends_early = base > self.log_end;
+            self.roll_at(base, now, host);
         }
         let interval_bytes = self.settings.index_interval_bytes;
-        let active = self.active_mut();
-        (active.base, active.add(batch, interval_bytes))
+        self.active_mut().add(batch, interval_bytes)
     }
 
     /// Closes the active segment, which is not empty, and begins one at `base`.
@@ -212,10 +275,11 @@ impl LogState {
         closed.add_time();
         closed.txn_index.first_open = first_open;
         closed.txn_index.is_used |= first_open.is_some();
+        let files = closed.files.sibling(base);
         let closed = closed.base;
         self.pending.closing.push(closed);
         self.pending.snapshots.push((base, producers::encode(&self.producers)));
-        self.segments.push(Segment::new(base, now, jitter_ms));
+        self.segments.push(Segment::new(files, now, jitter_ms));
     }
 
     /// Forgets producers that have not written for `span` and have no open transaction.
@@ -224,23 +288,15 @@ impl LogState {
         self.admissions.expire(&self.producers, now);
     }
 
-    /// Moves the log start. Returns the bases of the segments before it; `None` if it did not move.
-    pub(crate) fn advance_log_start(&mut self, to: Offset) -> Option<Vec<Offset>> {
+    /// Moves the log start forward. Returns false if it did not move.
+    pub(crate) fn advance_log_start(&mut self, to: Offset) -> bool {
         let to = to.min(self.log_end);
         if to <= self.log_start {
-            return None;
+            return false;
         }
         self.log_start = to;
         self.damages.forget_before(to);
-        Some(self.remove_segments_before_start())
-    }
-
-    /// Takes out the segments that end at or before the log start, and returns their bases.
-    pub(super) fn remove_segments_before_start(&mut self) -> Vec<Offset> {
-        let keep = self.floor(self.log_start);
-        let removed: Vec<Offset> = self.segments.drain(..keep).map(|s| s.base).collect();
-        self.unsynced_closed_segments.retain(|base| !removed.contains(base));
-        removed
+        true
     }
 
     /// The largest epoch that is not above `epoch`, and its end. `None` if the log has no record of
@@ -258,22 +314,20 @@ impl LogState {
         offset < self.log_start || self.epochs.agree(offset, epoch)
     }
 
-    /// The place where the read that ended before `offset` stopped.
-    pub(crate) fn hint(&self, offset: Offset) -> Option<ReadHint> {
-        self.hints.iter().flatten().find(|hint| hint.offset == offset).copied()
+    /// The position in a segment where the read that ended before `offset` stopped.
+    pub(crate) fn hint(&self, segment: SegmentNumber, offset: Offset) -> Option<u64> {
+        let mut hints = self.hints.iter().flatten().filter(|hint| hint.offset == offset);
+        if Planted::OldPositionInNewFile.is_here() {
+            return hints.next().map(|hint| hint.position);
+        }
+        hints.find(|hint| hint.segment == segment).map(|hint| hint.position)
     }
 
     pub(crate) fn remember(&mut self, hint: ReadHint) {
-        if self.hint(hint.offset).is_none() {
+        if self.hint(hint.segment, hint.offset).is_none() {
             self.hints[self.next_hint] = Some(hint);
             self.next_hint = (self.next_hint + 1) % READ_HINTS;
         }
-    }
-
-    /// Invalidates positions in files.
-    pub(crate) fn invalidate(&mut self) {
-        self.generation += 1;
-        self.hints = [None; READ_HINTS];
     }
 
     /// The invariants, checked after every change.

@@ -1,14 +1,15 @@
 //! Makes the index of aborted transactions from batches.
 
-use millrace_host::disk;
 use millrace_model::Offset;
 
 use super::{MAX_SNAPSHOT_BYTES, ProducerStates, decode};
 use crate::batch::{self, BatchPlace, Header};
-use crate::error::{IfExists, IoContext, StorageError};
-use crate::files::Folder;
-use crate::names::{self, FileKind};
+use crate::error::{IfExists, StorageError};
+use crate::files;
+use crate::names::FileKind;
 use crate::scan::{Scanner, Step};
+use crate::segment::Extent;
+use crate::segment_files::SegmentFiles;
 use crate::txn_index::TxnIndex;
 
 /// Follows the transactions of a log from segment to segment.
@@ -40,26 +41,28 @@ impl TxnIndexBuilder {
         TxnIndex { first_open, is_used, ..std::mem::take(&mut self.index) }
     }
 
-    /// Makes the index of the last of `segments`, which are the bases and sizes from the log's first
-    /// segment on. Reading begins at the newest segment with an intact producer snapshot.
+    /// Makes the index of the last of `segments`, which begin with the log's first segment. Reading
+    /// begins at the newest segment with an intact producer snapshot.
     pub(crate) fn rebuild(
-        folder: &Folder,
-        segments: &[(Offset, u64)],
+        segments: &[Extent],
     ) -> Result<Result<TxnIndex, DamagedSegment>, StorageError> {
-        let (mut builder, mut first) = (TxnIndexBuilder::default(), 0);
-        for (place, (base, _)) in segments.iter().enumerate().rev() {
-            let path = folder.path.join(names::file(*base, FileKind::Snapshot));
-            let content = disk::read_file(&*folder.disk, &path, MAX_SNAPSHOT_BYTES);
-            let content = content.doing("reading", &path).if_exists()?;
+        let mut builder = TxnIndexBuilder::default();
+        let mut first = 0;
+        for (place, (segment, _)) in segments.iter().enumerate().rev() {
+            let content = segment.read_uncached(FileKind::Snapshot, |file| {
+                files::read_whole(file, MAX_SNAPSHOT_BYTES)
+            });
+            let content = content.if_exists()?.flatten();
             if let Some(producers) = content.and_then(|content| decode(&content).ok()) {
-                (builder.producers, first) = (producers, place);
+                builder.producers = producers;
+                first = place;
                 break;
             }
         }
         let mut index = TxnIndex::default();
-        for (base, size) in &segments[first..] {
-            if *size > 0 && !builder.add_segment(folder, *base, *size)? {
-                return Ok(Err(DamagedSegment(*base)));
+        for (segment, size) in &segments[first..] {
+            if *size > 0 && !builder.add_segment(segment, *size)? {
+                return Ok(Err(DamagedSegment(segment.base)));
             }
             index = builder.end_segment();
         }
@@ -67,14 +70,10 @@ impl TxnIndexBuilder {
     }
 
     /// Adds the batches of a segment. False if they are damaged.
-    fn add_segment(
-        &mut self,
-        folder: &Folder,
-        base: Offset,
-        size: u64,
-    ) -> Result<bool, StorageError> {
-        folder.reader(base, FileKind::Log)?.read(|file| {
-            let (mut scanner, mut place) = (Scanner::whole(file, 0, size), BatchPlace::at(base));
+    fn add_segment(&mut self, segment: &SegmentFiles, size: u64) -> Result<bool, StorageError> {
+        segment.read_uncached(FileKind::Log, |file| {
+            let mut scanner = Scanner::whole(file, 0, size);
+            let mut place = BatchPlace::at(segment.base);
             loop {
                 match scanner.next_verified()? {
                     Step::Batch(at, header) if place.advance(&header, true).is_ok() => {

@@ -126,6 +126,7 @@ impl StoreInner {
         }
         let topic = waiting.named.key.0.clone();
         let log = Log::new(id, topic, directory.clone(), open.writer.clone(), loaded.state);
+        log.verify_suspects(&loaded.suspects);
         let mut logs = self.logs.write();
         log.note_change();
         if let Some(other) = logs.get(&id) {

@@ -147,7 +147,7 @@ impl StoreInner {
                 match log.retain(now).if_exists() {
                     Ok(Some(true)) => moved.push(log.id()),
                     // Nothing is old, or the log was deleted or truncated meanwhile.
-                    Ok(_) | Err(StorageError::Corrupt { .. } | StorageError::Deleted) => {}
+                    Ok(_) | Err(StorageError::Corrupt { .. } | StorageError::Replaced) => {}
                     Err(error) => open.directory.fail(error),
                 }
             }
@@ -159,7 +159,6 @@ impl StoreInner {
 
     fn checkpoint(&self, work: DueTasks) {
         for OpenDirectory { directory, .. } in &self.directories {
-            let logs = self.logs_of(directory);
             let moved = directory.log_starts_changed.swap(false, Ordering::Relaxed);
             let mut which = work.which;
             which.log_starts |= moved;
@@ -167,7 +166,7 @@ impl StoreInner {
                 && directory.high_watermarks_changed.swap(false, Ordering::Relaxed);
             if which.recovery_points {
                 let expiration = *self.context.producer_expiration.lock();
-                for log in &logs {
+                for log in self.logs_of(directory) {
                     let mut state = log.state();
                     let before = state.producers.count();
                     state.expire_producers(work.now, expiration);
@@ -179,13 +178,13 @@ impl StoreInner {
             if self.closed.load(Ordering::SeqCst) {
                 return;
             }
-            match checkpoints::write(directory, &logs, which) {
+            match checkpoints::write(directory, || self.logs_of(directory), which) {
                 Ok(()) => continue,
                 Err(StorageError::NoSpace) => {
                     let directory = directory.path.display();
                     log_limited!(warn, directory, %directory, "log directory has no space for a checkpoint; trying again later");
                 }
-                // A log was deleted meanwhile.
+                // The directory is gone. The next check takes it offline.
                 Err(error) if error.is_missing_file() => {}
                 Err(error) => directory.fail(error),
             }

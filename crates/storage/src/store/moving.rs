@@ -18,10 +18,11 @@ use tokio::time::Instant;
 use super::{Store, StoreInner};
 use crate::directory::Directory;
 use crate::error::{IoContext, StorageError};
-use crate::file_copy::{CopiedLengths, copy_piece};
+use crate::file_copy::LogCopy;
 use crate::files::Folder;
-use crate::log::Log;
-use crate::names::{self, FUTURE_DIRECTORY, FileKind};
+use crate::log::{Log, LogMode};
+use crate::names::{FUTURE_DIRECTORY, FileKind};
+use crate::segment_files::SegmentFiles;
 use crate::writer::{Job, Relocation};
 
 /// When a round copies no more than this, the writer refuses appends and copies the rest.
@@ -53,7 +54,7 @@ struct RateDebt {
 struct LogMove {
     to: Arc<Directory>,
     writer: Worker<Job>,
-    future: Folder,
+    future: Arc<Folder>,
     /// Copied bytes of batches.
     copied: AtomicU64,
     cancelled: AtomicBool,
@@ -142,10 +143,11 @@ impl Store {
         if Arc::ptr_eq(&log.directory(), &to.directory) {
             return Ok(());
         }
+        let future = to.directory.retired_path(&log.name(), FUTURE_DIRECTORY);
         let moving = Arc::new(LogMove {
             to: to.directory.clone(),
             writer: to.writer.clone(),
-            future: self.0.context.folder(to.directory.retired_path(&log.name(), FUTURE_DIRECTORY)),
+            future: Arc::new(self.0.context.folder(future)),
             copied: AtomicU64::new(0),
             cancelled: AtomicBool::new(false),
         });
@@ -202,8 +204,8 @@ async fn run(inner: Arc<StoreInner>, log: Arc<Log>, moving: Arc<LogMove>) {
         }
         Err(error) => {
             log_grouped!(warn, id, "did not move a log; it stays in its directory", to, %error);
-            let Folder { disk, path } = moving.future.clone();
-            inner.context.host.tasks.blocking(move || _ = disk.remove_directory(&path)).await;
+            let future = moving.future.clone();
+            inner.blocking(move |_| _ = future.disk.remove_directory(&future.path)).await;
         }
     }
 }
@@ -213,72 +215,60 @@ fn should_continue(inner: &StoreInner, moving: &LogMove) -> bool {
     !closed && !moving.cancelled.load(Ordering::Relaxed) && !moving.to.is_offline()
 }
 
-/// The generation of a log, and the files that can be copied while it is in use, because they only
-/// grow. Each comes with the length up to which it may be copied.
-fn stable_files(log: &Log) -> (u64, Vec<(String, u64)>) {
-    let state = log.state();
-    let active = state.active().base;
+/// The files that can be copied while the log is in use, each with the length that will not change:
+/// the written batches of every segment, and the indexes of complete ones.
+fn stable_files(log: &Log) -> Vec<(Arc<SegmentFiles>, FileKind, u64)> {
     let mut files = Vec::new();
-    for segment in &state.segments {
-        let name = |kind| names::file(segment.base, kind);
-        files.push((name(FileKind::Log), segment.written));
-        let closing = state.pending.closing.contains(&segment.base);
-        let complete = segment.index.offsets.is_empty() && segment.index.times.is_empty();
-        if segment.base != active && complete && !closing {
+    for segment in log.state().live_segments() {
+        files.push((segment.files.clone(), FileKind::Log, segment.written));
+        if segment.is_complete {
             let indexes = [FileKind::Index, FileKind::TimeIndex];
-            files.extend(indexes.map(|kind| (name(kind), u64::MAX)));
+            files.extend(indexes.map(|kind| (segment.files.clone(), kind, u64::MAX)));
         }
     }
-    (state.generation, files)
+    files
 }
 
 async fn attempt(inner: &StoreInner, log: &Arc<Log>, moving: &LogMove) -> Result<(), StorageError> {
     let tasks = &inner.context.host.tasks;
-    let Folder { disk, path } = moving.future.clone();
+    let future = moving.future.clone();
     let make = move || {
-        let _ = disk.remove_directory(&path);
-        disk.create_directories(&path).doing("making", &path)
+        let _ = future.disk.remove_directory(&future.path);
+        future.disk.create_directories(&future.path).doing("making", &future.path)
     };
     tasks.blocking(make).await?;
-    let mut copied = CopiedLengths::new();
-    let (generation, mut files) = stable_files(log);
+    moving.copied.store(0, Ordering::Relaxed);
+    let mut copy = LogCopy::new(moving.future.clone());
     let mut synced = false;
     loop {
         let mut moved = 0;
-        for (name, upto) in files {
+        for (segment, kind, upto) in stable_files(log) {
             loop {
                 if !should_continue(inner, moving) {
                     return Err(StorageError::Deleted);
                 }
-                let from = copied.get(&name).copied().unwrap_or(0);
-                let (source, target, file) = (log.folder(), moving.future.clone(), name.clone());
-                let copy = move || copy_piece(&source, &target, &file, from, upto);
-                let bytes @ 1.. = tasks.blocking(copy).await? else { break };
-                copied.insert(name.clone(), from + bytes);
+                let segment = segment.clone();
+                let piece;
+                (piece, copy) =
+                    tasks.blocking(move || (copy.copy_piece(&segment, kind, upto), copy)).await;
+                let bytes @ 1.. = piece? else { break };
                 moved += bytes;
                 moving.copied.fetch_add(bytes, Ordering::Relaxed);
                 pause(inner, moving, bytes).await;
             }
-        }
-        let (now, next) = stable_files(log);
-        if now != generation {
-            moving.copied.store(0, Ordering::Relaxed);
-            return Err(StorageError::Busy);
         }
         if moved <= LAST_BYTES {
             if synced {
                 break;
             }
             // Syncs now, so that the last step has little to sync.
-            let (folder, names) = (moving.future.clone(), Vec::from_iter(copied.keys().cloned()));
-            tasks.blocking(move || folder.sync_named(&names)).await?;
+            copy = tasks.blocking(move || copy.sync().map(|()| copy)).await?;
             synced = true;
         }
-        files = next;
     }
-    let (to, writer, future) = (moving.to.clone(), moving.writer.clone(), moving.future.clone());
-    let wanted = Box::new(Relocation { log: log.clone(), to, writer, future, copied, generation });
-    log.change(|reply| Job::Relocate(wanted, reply)).await
+    let to = moving.to.clone();
+    let wanted = Box::new(Relocation { log: log.clone(), to, writer: moving.writer.clone(), copy });
+    log.change(LogMode::Moving, |reply| Job::Relocate(wanted, reply)).await
 }
 
 /// Keeps to `replica.alter.log.dirs.io.max.bytes.per.second`, together with all other moves.

@@ -38,7 +38,7 @@ pub(super) struct LockedDirectory {
 
 /// The directory of a partition.
 pub(super) struct PartitionDirectory {
-    pub(super) folder: Folder,
+    pub(super) folder: Arc<Folder>,
     pub(super) key: LogName,
 }
 
@@ -106,7 +106,7 @@ fn context(options: &StoreOptions) -> Arc<StoreContext> {
     Arc::new(StoreContext {
         host: options.host.clone(),
         options: options.clone(),
-        handles: OpenFiles::new(options.max_open_files),
+        handles: Arc::new(OpenFiles::new(options.max_open_files)),
         tail_bytes: AtomicUsize::new(0),
         producer_expiration: Mutex::new(options.producer_expiration),
         next_log: AtomicU64::new(0),
@@ -150,6 +150,10 @@ impl Opening {
             self.report.scanned_segments += loaded.scanned;
             self.report.cut_bytes += loaded.cut_bytes;
             let log = Log::new(id, topic, directory.clone(), writer.clone(), loaded.state);
+            if !loaded.suspects.is_empty() {
+                let log = log.clone();
+                context.host.tasks.blocking(move || log.verify_suspects(&loaded.suspects)).await;
+            }
             let log = match self.logs.remove(&id) {
                 Some(other) => self.choose(context, other, log).await,
                 None => log,
@@ -220,7 +224,7 @@ fn lock_directory(
         if entry.name.ends_with(DELETED_DIRECTORY) || entry.name.ends_with(FUTURE_DIRECTORY) {
             disk.remove_directory(&folder.path).doing("removing", &folder.path)?;
         } else if let Some(key) = names::parse_partition(&entry.name) {
-            partitions.push(PartitionDirectory { folder, key });
+            partitions.push(PartitionDirectory { folder: Arc::new(folder), key });
         } else if !entry.name.ends_with(STRAY_DIRECTORY) {
             tracing::debug!(name = entry.name, "ignoring a directory that belongs to no partition");
         }

@@ -209,7 +209,7 @@ impl DirectoryScrub {
                 self.passed();
                 read
             }
-            // The segment was truncated meanwhile.
+            // The file became shorter while it was read. The next pass finds that.
             Err(StorageError::Corrupt { .. }) => {
                 self.passed();
                 0
@@ -239,20 +239,15 @@ impl DirectoryScrub {
                 _ => Offset::ZERO,
             };
             let found = log.upgrade().and_then(|log| {
-                let state = log.state();
-                let (_active, closed) = state.segments.split_last()?;
-                let next = closed.iter().find(|it| it.written == it.size && it.base >= from)?;
-                Some((log.clone(), next.base))
+                let next = log.state().complete_segments(from).find(|it| it.base() >= from)?;
+                Some((log, next))
             });
-            let Some((log, base)) = found else {
+            let Some((log, segment)) = found else {
                 self.left.pop();
                 continue;
             };
-            self.position.at = Some((key.clone(), base));
-            match SegmentVerifier::of(&log, base) {
-                None => self.passed(),
-                verifier => return verifier,
-            }
+            self.position.at = Some((key.clone(), segment.base()));
+            return Some(SegmentVerifier::of(log, (*segment).clone()));
         }
         None
     }

@@ -3,7 +3,6 @@
 //!
 //! Files are opened one at a time, since there may be more logs than file descriptors.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use millrace_host::disk::OpenMode;
@@ -12,22 +11,15 @@ use millrace_model::Offset;
 use super::Writer;
 use crate::checkpoints::epoch_files;
 use crate::error::StorageError;
-use crate::log::{Log, LogMode};
+use crate::log::Log;
 use crate::names::{self, FileKind};
 use crate::producers;
 
 impl Writer {
+    /// Completes the files of these logs, which are in `LogMode::Closed`.
     pub(super) fn close(&mut self, logs: &[Arc<Log>]) -> Result<(), StorageError> {
-        // Nothing may be appended from here on, since the marker of the clean shutdown would not
-        // cover it.
-        let mut last = BTreeMap::new();
-        for log in logs {
-            let mut state = log.state();
-            state.mode = LogMode::Closed;
-            if !state.pending.is_empty() {
-                last.insert(log.number, log.clone());
-            }
-        }
+        let has_work = |log: &&Arc<Log>| !log.state().pending.is_empty();
+        let last = logs.iter().filter(has_work).map(|log| (log.number, log.clone())).collect();
         self.commit(last);
         self.directory.check_online()?;
         if !self.stalled.is_empty() {

@@ -10,13 +10,13 @@ use millrace_host::DiskFile;
 use millrace_model::{Durability, Offset, PartitionId, Planted};
 use tokio::time::Instant;
 
-use super::{ALL_SEGMENTS, Evictable, Writer, dirty_keys};
+use super::{Evictable, Writer, dirty_keys};
 use crate::checkpoints;
 use crate::error::{IoContext, StorageError};
-use crate::files::Folder;
 use crate::index::MAX_UNWRITTEN_ENTRIES;
-use crate::log::{Log, PendingWork, Waiter};
+use crate::log::{Log, PendingWork, PendingWrite, Waiter};
 use crate::names::{self, FileKind};
+use crate::segment_files::SegmentFiles;
 
 /// From this number of files on, one sync of the file system replaces a sync of each file. Each
 /// fdatasync of a file that grew commits the journal, which took 0.2 to 1 ms on the disks we
@@ -154,11 +154,12 @@ impl Writer {
 
     /// Writes a log's pending batches into its files.
     fn write(&mut self, log: &Arc<Log>, work: &PendingWork) -> Result<(), StorageError> {
-        for run in work.chunks.chunk_by(|a, b| a.segment == b.segment) {
-            let (base, position) = (run[0].segment, run[0].position);
-            let file = self.segment_file(log, base, position)?;
+        for run in work.chunks.chunk_by(|a, b| a.segment.number == b.segment.number) {
+            let PendingWrite { ref segment, position, .. } = run[0];
+            let base = segment.base;
+            let file = self.segment_file(log, segment, position)?;
             let buffers: Vec<Bytes> = run.iter().map(|chunk| chunk.bytes.clone()).collect();
-            let path = || log.path().join(names::file(base, FileKind::Log));
+            let path = || segment.path(FileKind::Log);
             self.dirty.insert((log.number, base), file.clone());
             let written = file.write_at(&buffers, position);
             written.map_err(|error| StorageError::io("writing", &path(), error))?;
@@ -185,15 +186,15 @@ impl Writer {
     fn segment_file(
         &self,
         log: &Log,
-        base: Offset,
+        segment: &SegmentFiles,
         position: u64,
     ) -> Result<Arc<dyn DiskFile>, StorageError> {
         if position > 0
-            && let Some(file) = self.dirty.get(&(log.number, base))
+            && let Some(file) = self.dirty.get(&(log.number, segment.base))
         {
             return Ok(file.clone());
         }
-        let file = log.open_to_write(base)?;
+        let file = segment.open_to_write()?;
         if position == 0 {
             // Usually the file is new.
             if file.len()? > 0 {
@@ -211,11 +212,9 @@ impl Writer {
 
     /// Releases the preallocated space that a closed segment did not use.
     fn release(&self, log: &Log, base: Offset) -> Result<(), StorageError> {
-        let size = log.state().segment_mut(base).map(|segment| segment.size);
-        let Some(size) = size.filter(|_| log.settings().preallocate) else { return Ok(()) };
-        let path = log.path().join(names::file(base, FileKind::Log));
-        let file = log.open(base, FileKind::Log).doing("opening", &path)?;
-        file.set_len(size).doing("releasing", &path)
+        let extent = log.state().segment_mut(base).map(|segment| segment.extent());
+        let Some((files, size)) = extent else { return Ok(()) };
+        if log.settings().preallocate { files.open_to_write()?.set_len(size) } else { Ok(()) }
     }
 
     /// Updates the log's state after a write.
@@ -223,7 +222,7 @@ impl Writer {
         self.directory.queued_bytes.fetch_sub(work.bytes(), Ordering::Relaxed);
         let mut state = log.state();
         for chunk in &work.chunks {
-            if let Some(segment) = state.segment_mut(chunk.segment) {
+            if let Some(segment) = state.segment_mut(chunk.segment.base) {
                 segment.written = chunk.position_after();
             }
             state.written_end = chunk.end;
@@ -231,7 +230,12 @@ impl Writer {
         if let Some((offset, _)) = work.snapshots.last() {
             state.snapshot_end = *offset;
         }
-        state.unsynced_closed_segments.extend(&work.closing);
+        for base in &work.closing {
+            if let Some(segment) = state.segment_mut(*base) {
+                segment.is_complete = true;
+                state.unsynced_closed_segments.push(*base);
+            }
+        }
         let end = state.written_end;
         if durability == Durability::PageCache {
             state.durable_end = end;
@@ -309,7 +313,7 @@ impl Writer {
         let mut files = Vec::new();
         let mut directories = Vec::new();
         for done in written.iter().filter(|done| done.must_sync()) {
-            let own = self.dirty.range(dirty_keys(&done.log, &ALL_SEGMENTS));
+            let own = self.dirty.range(dirty_keys(&done.log));
             files.extend(own.map(|(key, file)| (*key, file.clone())));
             if done.unsynced_dir_entries && !Planted::NamesNotSynced.is_here() {
                 directories.push(done.log.folder());
@@ -328,7 +332,7 @@ impl Writer {
             file.sync_data().doing("syncing", &path)?;
             self.dirty.remove(&key);
         }
-        directories.iter().try_for_each(Folder::sync)
+        directories.iter().try_for_each(|folder| folder.sync())
     }
 
     /// Evicts batches from the tails: those beyond the budget, and those that are old enough.

@@ -4,37 +4,60 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use bytes::Bytes;
+use millrace_host::DiskFile;
 use millrace_host::disk::OpenMode;
 use millrace_model::Offset;
 
-use super::{ALL_SEGMENTS, Writer, dirty_keys};
+use super::{Writer, dirty_keys};
+use crate::batch;
 use crate::checkpoints;
-use crate::damaged_ranges::DamagedRanges;
+use crate::damaged_ranges::{DamagedRange, DamagedRanges};
 use crate::error::{IoContext, StorageError};
 use crate::index::{self, OffsetEntry, TimeEntry};
 use crate::log::{Log, LogState, SegmentSearch};
 use crate::log_loader;
 use crate::names::{self, FileKind};
 use crate::producers::ProducerStates;
-use crate::segment::{self, RebuildParams, Segment};
+use crate::segment::{self, Extent, RebuildParams, Segment};
+use crate::segment_files::SegmentFiles;
+
+/// How a log begins anew.
+pub(crate) struct Restart {
+    /// The new log start.
+    pub(crate) at: Offset,
+    /// The first batches, if `at` lies within the first of them.
+    pub(crate) batches: Option<Bytes>,
+}
+
+impl Restart {
+    fn empty(at: Offset) -> Restart {
+        Restart { at, batches: None }
+    }
+}
 
 /// Where a log is truncated.
 struct TruncationPoint {
     segment: Offset,
     position: u64,
-    /// The new log end: the start of a batch, or the end of the last one.
+    /// The new log end: the end of the last batch that stays, or the base of an empty segment.
     end: Offset,
 }
 
 impl TruncationPoint {
+    /// What stays of the segments of a log.
+    fn extents(&self, state: &LogState) -> Vec<Extent> {
+        let cut = state.floor(self.segment);
+        let whole = state.segments[..cut].iter().map(Segment::extent);
+        whole.chain([(state.segments[cut].files.clone(), self.position)]).collect()
+    }
+
     /// Whether a transaction is open here; reads the files.
     fn is_within_transaction(&self, log: &Log) -> Result<bool, StorageError> {
-        let mut segments = log.state().segments.clone();
-        segments.retain(|segment| segment.base < self.segment);
-        segments.push(Segment { base: self.segment, size: self.position, ..Segment::default() });
-        let (offsets, now) = (log.bounds().log_start..self.end, log.context.host.clock.wall());
-        let (producers, _) =
-            log_loader::load_producers(&log.folder(), &segments, offsets, self.end, now)?;
+        let extents = self.extents(&log.state());
+        let offsets = log.bounds().log_start..self.end;
+        let now = log.context.host.clock.wall();
+        let (producers, _) = log_loader::load_producers(&extents, offsets, self.end, now)?;
         Ok(producers.unstable.first_open().is_some())
     }
 }
@@ -44,19 +67,20 @@ impl Writer {
         if !log.state().pending.chunks.is_empty() {
             return Err(StorageError::NoSpace);
         }
-        if to < log.state().log_start {
-            return self.restart(log, to);
-        }
-        let cut = self.find_truncation_point(log, to)?;
+        // The log start does not move while the log is being changed.
         let log_start = log.state().log_start;
+        if to < log_start {
+            return self.restart(log, Restart::empty(to));
+        }
+        let cut = find_truncation_point(log, to)?;
         if cut.end < log_start {
             // The log start lies in a batch that is removed, so the log becomes empty.
-            return self.restart(log, log_start);
+            return self.restart(log, Restart::empty(log_start));
         }
-        let repairs = log.state().damages.beginning_at(to).is_some();
+        let repairs = log.state().damages.holding(to).is_some();
         if repairs && log.settings().compact && cut.is_within_transaction(log)? {
             // The leader's compaction may have removed the marker that would be cut off here.
-            return self.restart(log, log_start);
+            return self.restart(log, Restart::empty(log_start));
         }
         log.write_index(cut.segment)?;
         checkpoints::lower_recovery_point(log, cut.end)?;
@@ -64,39 +88,39 @@ impl Writer {
     }
 
     fn truncate_at(&mut self, log: &Arc<Log>, cut: &TruncationPoint) -> Result<(), StorageError> {
-        let beyond = |base: Offset, kind: FileKind| match kind {
+        let mut state = log.state();
+        let place = state.floor(cut.segment);
+        let mut extents = cut.extents(&state);
+        let retired = state.retire_from(place);
+        let log_start = state.log_start;
+        let committed = state.high_watermark.min(cut.end);
+        drop(state);
+        retired.iter().for_each(|segment| self.close_files(log, segment));
+        remove_files(log, |base, kind| match kind {
             FileKind::Snapshot => base > cut.end,
             FileKind::TxnIndex | FileKind::TxnChecksum => base >= cut.segment,
             _ => base > cut.segment,
-        };
-        self.remove_files(log, beyond)?;
-        let mut active = self.truncate_segment(log, cut)?;
-
-        // The log start does not move while the log is being changed.
-        let (now, log_start) = (self.context.host.clock.wall(), log.state().log_start);
-        let mut segments = log.state().segments.clone();
-        if let Some(old) = segments.iter().find(|segment| segment.base == cut.segment) {
-            active.txn_index = old.txn_index.truncated(cut.position, cut.end);
-        }
-        segments.retain(|segment| segment.base < cut.segment);
-        segments.push(active);
-        let committed = log.state().high_watermark.min(cut.end);
-        let (producers, snapshot_end) = log_loader::load_producers(
-            &log.folder(),
-            &segments,
-            log_start..cut.end,
-            committed,
-            now,
-        )?;
+        })?;
+        // The same file holds other batches from now on, so it is another segment.
+        let files = retired[0].sibling(cut.segment);
+        let mut active = self.truncate_segment(log, &files, cut)?;
+        extents[place] = active.extent();
+        let now = self.context.host.clock.wall();
+        let (producers, snapshot_end) =
+            log_loader::load_producers(&extents, log_start..cut.end, committed, now)?;
 
         let mut state = log.state();
-        state.segments = segments;
+        active.txn_index = state.segments[place].txn_index.truncated(cut.position, cut.end);
+        state.segments.truncate(place);
+        state.segments.push(active);
         state.producers = producers;
         state.snapshot_end = snapshot_end;
         state.epochs.truncate_from_end(cut.end);
         state.unsynced_closed_segments.retain(|base| *base < cut.segment);
         state.damages.forget_from(cut.end);
         self.context.tail_bytes.fetch_sub(state.tail.truncate(cut.end), Ordering::Relaxed);
+        state.pending.closing.retain(|base| *base < cut.segment);
+        state.pending.snapshots.retain(|(offset, _)| *offset <= cut.end);
         state.pending.txn_indexes.insert(cut.segment);
         set_end(log, &mut state, cut.end);
         Ok(())
@@ -104,7 +128,7 @@ impl Writer {
 
     /// Syncs all files of a log.
     fn sync_log(&mut self, log: &Log) -> Result<(), StorageError> {
-        let own = dirty_keys(log, &ALL_SEGMENTS);
+        let own = dirty_keys(log);
         for ((_, base), file) in self.dirty.extract_if(own, |_, _| true) {
             let path = log.path().join(names::file(base, FileKind::Log));
             file.sync_data().doing("syncing", &path)?;
@@ -123,122 +147,131 @@ impl Writer {
         }
     }
 
-    fn find_truncation_point(
-        &self,
-        log: &Log,
-        to: Offset,
-    ) -> Result<TruncationPoint, StorageError> {
-        let state = log.state();
-        if let Some(damaged) = state.damages.beginning_at(to) {
-            // The file cannot be searched there.
-            return Ok(TruncationPoint {
-                segment: damaged.segment,
-                position: damaged.position,
-                end: to,
-            });
-        }
-        let search = SegmentSearch::new(&state.segments[state.floor(to)], to, None);
-        drop(state);
-        let path = log.path().join(names::file(search.base, FileKind::Log));
-        let (position, end) = match search.run(log, to).doing("searching", &path)? {
-            Some(found) => (found.position, to.min(found.header.base_offset)),
-            None => (search.written, to),
-        };
-        Ok(TruncationPoint { segment: search.base, position, end })
-    }
-
     /// Truncates the segment's file, durably, and its indexes, and loads it again.
     fn truncate_segment(
         &mut self,
         log: &Log,
+        files: &Arc<SegmentFiles>,
         cut: &TruncationPoint,
     ) -> Result<Segment, StorageError> {
-        let (base, size, folder) = (cut.segment, cut.position, log.folder());
-        let file = log.open_to_write(base)?;
+        let TruncationPoint { segment: base, position: size, .. } = *cut;
+        let folder = &files.folder;
+        let file = files.open_to_write()?;
         file.set_len(size)?;
         self.dirty.insert((log.number, base), file.handle.clone());
         self.sync_log(log)?;
         let end = index::relative(base, cut.end).unwrap_or(u32::MAX);
-        index::truncate(&folder, base, |entry: OffsetEntry| u64::from(entry.position) < size)?;
-        index::truncate(&folder, base, |entry: TimeEntry| entry.offset < end)?;
-        let mut segment = Segment::active(base, &log.settings(), &self.context.host);
-        if segment.load(&folder, size)?.is_some() {
+        index::truncate(folder, base, |entry: OffsetEntry| u64::from(entry.position) < size)?;
+        index::truncate(folder, base, |entry: TimeEntry| entry.offset < end)?;
+        let mut segment = Segment::active(files.clone(), &log.settings(), &self.context.host);
+        if segment.load(size)?.is_some() {
             return Ok(segment);
         }
         // The indexes contradict the batches, so they are made anew.
         let (interval_bytes, now) = (log.settings().index_interval_bytes, segment.created);
         let params = RebuildParams { base, size, interval_bytes, now, ..RebuildParams::default() };
-        let mut rebuilt = file.read(|file| segment::rebuild(file, &params, |_| {}))?;
-        rebuilt.segment.write_index(&folder)?;
+        let mut rebuilt = file.read(|file| segment::rebuild(files, file, &params, |_| {}))?;
+        rebuilt.segment.write_index()?;
         match rebuilt.torn {
             None => Ok(Segment { jitter_ms: segment.jitter_ms, ..rebuilt.segment }),
             Some((_, why)) => Err(StorageError::corrupt(&folder.path, why)),
         }
     }
 
-    /// Removes the files of a log for which `which` is true. The newest go first, so that a crash
-    /// leaves the beginning of the log.
-    fn remove_files(
-        &mut self,
-        log: &Log,
-        which: impl Fn(Offset, FileKind) -> bool,
-    ) -> Result<(), StorageError> {
-        let folder = log.folder();
-        for name in folder.list()?.iter().rev() {
-            if let Some((base, kind)) = names::parse_file(name)
-                && which(base, kind)
-            {
-                if kind == FileKind::Log {
-                    self.close_files(log, base..=base);
-                }
-                folder.remove(name)?;
-            }
+    pub(super) fn restart(&mut self, log: &Arc<Log>, wanted: Restart) -> Result<(), StorageError> {
+        let first_batch = wanted.batches.as_ref().and_then(|batches| batch::parse(batches).ok());
+        let base = first_batch.map_or(wanted.at, |header| header.base_offset);
+        checkpoints::restart_at(log, wanted.at, base)?;
+        self.begin_anew(log, base, wanted).map_err(|error| Writer::fatal(error, log))?;
+        if first_batch.is_some() {
+            self.commit([(log.number, log.clone())].into());
         }
         Ok(())
     }
 
-    pub(super) fn restart(&mut self, log: &Arc<Log>, at: Offset) -> Result<(), StorageError> {
-        checkpoints::restart_at(log, at)?;
-        self.empty(log, at).map_err(|error| Writer::fatal(error, log))
-    }
-
-    fn empty(&mut self, log: &Arc<Log>, at: Offset) -> Result<(), StorageError> {
-        self.drop_pending(log);
-        self.remove_files(log, |_, _| true)?;
-        log.folder().open(&names::file(at, FileKind::Log), OpenMode::Create)?;
+    /// Replaces all files of a log by an empty segment at `base`.
+    fn begin_anew(&mut self, log: &Log, base: Offset, wanted: Restart) -> Result<(), StorageError> {
+        let retired = self.drop_segments(log);
+        remove_files(log, |_, _| true)?;
+        let files = retired[0].sibling(base);
+        files.folder.open(&names::file(base, FileKind::Log), OpenMode::Create)?;
         self.sync_log(log)?;
 
+        let now = self.context.host.clock.wall();
         let mut state = log.state();
-        state.segments = vec![Segment::active(at, &state.settings, &self.context.host)];
+        state.segments = vec![Segment::active(files, &state.settings, &self.context.host)];
         state.producers = ProducerStates::default();
         state.snapshot_end = Offset(-1);
         state.epochs.clear();
         state.damages = DamagedRanges::default();
         state.unsynced_closed_segments.clear();
-        state.log_start = at;
-        state.durable_log_start = at;
-        set_end(log, &mut state, at);
+        state.log_start = wanted.at;
+        state.durable_log_start = wanted.at;
+        set_end(log, &mut state, base);
+        if let Some(batches) = wanted.batches {
+            log.append_batches(&mut state, batches, now, true);
+            state.epochs.truncate_from_start(wanted.at);
+        }
         Ok(())
     }
 
-    /// Drops the pending writes and the tail.
-    fn drop_pending(&mut self, log: &Log) {
+    /// Drops the pending writes and the tail, and retires and closes all segments.
+    fn drop_segments(&mut self, log: &Log) -> Vec<Arc<SegmentFiles>> {
         self.stalled.remove(&log.number);
+        self.unremoved.remove(&log.number);
         let mut state = log.state();
+        let retired = state.retire_from(0);
         let mut pending = std::mem::take(&mut state.pending);
         self.context.tail_bytes.fetch_sub(state.tail.clear(), Ordering::Relaxed);
         drop(state);
         self.directory.queued_bytes.fetch_sub(pending.bytes(), Ordering::Relaxed);
         pending.answer(&Err(StorageError::Deleted));
+        retired.iter().for_each(|segment| self.close_files(log, segment));
+        retired
     }
 
     pub(super) fn retire(&mut self, log: &Log, name: &str) -> Result<PathBuf, StorageError> {
-        self.drop_pending(log);
-        self.close_files(log, ALL_SEGMENTS);
+        self.drop_segments(log);
+        let folder = log.folder();
+        folder.retire();
         // Not synced: if the old name comes back after a power cut, the directory belongs to no
         // partition and is renamed again.
-        self.directory.rename(&log.path(), self.directory.path.join(name))
+        self.directory.rename(&folder.path, self.directory.path.join(name))
     }
+}
+
+fn find_truncation_point(log: &Log, to: Offset) -> Result<TruncationPoint, StorageError> {
+    let state = log.state();
+    if let Some(damaged) = state.damages.holding(to) {
+        // The file cannot be searched there.
+        let DamagedRange { segment, position, from: end, .. } = *damaged;
+        return Ok(TruncationPoint { segment, position, end });
+    }
+    let search = SegmentSearch::new(&state, to);
+    drop(state);
+    let segment = &search.segment;
+    let (position, next) = match search.run()? {
+        Some((position, header)) => (position, to.min(header.base_offset)),
+        None => (segment.size, to),
+    };
+    // Compaction may have left a gap before the cut. The log must end where its file does.
+    let end = if position == 0 {
+        segment.base()
+    } else {
+        let start = segment.index_floor(next.plus(-1))?.max(search.least);
+        let read = |file: &dyn DiskFile| segment::end_of_batches(file, start, position);
+        segment.files.read(FileKind::Log, read)?.filter(|end| *end <= next).unwrap_or(next)
+    };
+    Ok(TruncationPoint { segment: segment.base(), position, end })
+}
+
+/// Removes the files of a log for which `which` is true. The newest go first, so that a crash leaves
+/// the beginning of the log.
+fn remove_files(log: &Log, which: impl Fn(Offset, FileKind) -> bool) -> Result<(), StorageError> {
+    let folder = log.folder();
+    let is_wanted =
+        |name: &&String| names::parse_file(name).is_some_and(|(at, kind)| which(at, kind));
+    folder.list()?.iter().rev().filter(is_wanted).try_for_each(|name| folder.remove(name))
 }
 
 fn set_end(log: &Log, state: &mut LogState, end: Offset) {
@@ -247,6 +280,6 @@ fn set_end(log: &Log, state: &mut LogState, end: Offset) {
     state.durable_end = end;
     state.synced_end = end;
     state.high_watermark = state.high_watermark.min(end);
-    state.invalidate();
+    state.generation += 1;
     log.publish_unstable(state);
 }

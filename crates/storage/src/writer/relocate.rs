@@ -3,24 +3,29 @@
 //!
 //! Most of the log is in the new directory already, under a name that ends in `-future`. Appends
 //! are refused while the rest is copied and synced. Then the new directory gets the partition's
-//! name, and the old one is renamed, both durably. After a power cut in between, the next start
-//! finds the partition in two directories with the same content, and renames one.
+//! name, and the old one is renamed, both durably. Readers change over between the two renames.
+//! After a power cut in between, the next start finds the partition in two directories with the
+//! same content, and renames one.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use millrace_host::Worker;
+use millrace_model::Planted;
 
-use super::{ALL_SEGMENTS, Job, Writer};
+use super::{Job, Writer};
 use crate::checkpoints;
-use crate::directory::Directory;
+use crate::directory::{Closed, Directory};
 use crate::error::StorageError;
-use crate::file_copy::{CopiedLengths, copy_rest};
-use crate::files::Folder;
-use crate::log::Log;
+use crate::file_copy::LogCopy;
+use crate::log::{Log, LogLocation};
 use crate::names::{self, DELETED_DIRECTORY, LEADER_EPOCHS};
+use crate::segment_files::SegmentFiles;
 use crate::text_files;
 use crate::trash;
+
+/// Most bytes of batches that the last step copies. Compaction may have replaced copied segments.
+const MAX_LAST_BYTES: u64 = 64 << 20;
 
 /// A log and its new directory.
 pub(crate) struct Relocation {
@@ -28,59 +33,102 @@ pub(crate) struct Relocation {
     pub(crate) to: Arc<Directory>,
     pub(crate) writer: Worker<Job>,
     /// The copied files.
-    pub(crate) future: Folder,
-    pub(crate) copied: CopiedLengths,
-    /// The generation of the log when they were copied.
-    pub(crate) generation: u64,
+    pub(crate) copy: LogCopy,
 }
 
 impl Writer {
     /// Moves the log. On an error it stays in its directory.
-    pub(super) fn relocate(&mut self, wanted: &Relocation) -> Result<(), StorageError> {
-        let log = &wanted.log;
-        let done = self.may_change(log).and_then(|()| self.relocate_now(wanted));
-        self.reopen(log);
-        wanted.to.kept.lock().remove(&log.name());
-        if done.is_ok() {
-            wanted.to.mark_high_watermarks_changed();
-            self.directory.mark_high_watermarks_changed();
-        }
+    pub(super) fn relocate(&mut self, wanted: Relocation) -> Result<(), StorageError> {
+        let log = wanted.log.clone();
+        let to = wanted.to.clone();
+        let name = log.name();
+        let done = self.may_change(&log).and_then(|()| {
+            let path = to.path.join(names::partition(log.topic(), log.id().index));
+            if self.context.host.disk.exists(&path) {
+                return Err(to.occupied(path, &name));
+            }
+            // While the log has two folders, the checkpoints of both directories keep its offsets.
+            let directories = [self.directory.clone(), to.clone()];
+            for directory in &directories {
+                directory.kept.lock().insert(name.clone(), Closed::Moving);
+            }
+            let done = self.relocate_now(wanted);
+            for directory in &directories {
+                directory.kept.lock().remove(&name);
+                directory.mark_high_watermarks_changed();
+            }
+            done
+        });
+        self.reopen(&log);
         done
     }
 
-    fn relocate_now(&mut self, wanted: &Relocation) -> Result<(), StorageError> {
-        let Relocation { log, to, future, .. } = wanted;
-        let active = {
-            let state = log.state();
-            if !state.pending.chunks.is_empty() {
-                return Err(StorageError::NoSpace);
-            }
-            if state.generation != wanted.generation {
-                return Err(StorageError::Busy);
-            }
-            state.active().base
-        };
+    fn relocate_now(&mut self, wanted: Relocation) -> Result<(), StorageError> {
+        let Relocation { log, to, writer, mut copy } = wanted;
+        if self.stalled.contains_key(&log.number) {
+            return Err(StorageError::NoSpace);
+        }
+        let state = log.state();
+        let segments: Vec<_> = (0..state.segments.len()).map(|place| state.view(place)).collect();
+        let active = state.active().base;
+        let is_written = state.pending.chunks.is_empty() && state.pending.closing.is_empty();
+        drop(state);
+        if !is_written || copy.missing_bytes(&segments) > MAX_LAST_BYTES {
+            return Err(StorageError::Busy);
+        }
         log.write_index(active)?;
-        copy_rest(&log.folder(), future, &wanted.copied)?;
-        let epochs = text_files::encode_epochs(log.state().epochs.entries());
+        copy.complete(&log.folder(), &segments)?;
+        let state = log.state();
+        let epochs = text_files::encode_epochs(state.epochs.entries());
+        let epoch_changes = state.epochs.changes();
+        drop(state);
+        let future = &copy.target;
         text_files::replace(future.disk.as_ref(), &future.path.join(LEADER_EPOCHS), epochs)?;
-        checkpoints::adopt(log, to)?;
+        checkpoints::adopt(&log, &to)?;
         let name = names::partition(log.topic(), log.id().index);
-        let place = to.rename(&future.path, to.path.join(name))?;
+        let path = to.rename(&future.path, to.path.join(name))?;
         if let Err(error) = to.sync_names() {
             // It is not known whether the new name survives. The next start would find both
             // directories, with the same content.
-            let _ = future.disk.rename(&place, &future.path);
+            let _ = future.disk.rename(&path, &future.path);
             to.fail(&error);
             return Err(error);
         }
+        let folder = Arc::new(self.context.folder(path));
+        let written_epoch_changes = epoch_changes.into();
+        self.change_over(
+            &log,
+            LogLocation { directory: to, writer, folder, written_epoch_changes },
+        );
+        Ok(())
+    }
+
+    /// Gives the log its new place, where all files are synced, and renames the old folder.
+    fn change_over(&mut self, log: &Log, place: LogLocation) {
+        let old_folder = log.folder();
+        let mut state = log.state();
+        let old_segments = state.retire_from(0);
+        for segment in &mut state.segments {
+            let cache = self.context.handles.clone();
+            segment.files = SegmentFiles::new(segment.base, place.folder.clone(), cache);
+        }
+        state.synced_end = state.written_end;
+        state.durable_end = state.durable_end.max(state.written_end);
+        state.unsynced_closed_segments.clear();
+        state.unsynced_dir_entries = false;
+        state.directory_unsynced.store(false, Ordering::Relaxed);
+        if Planted::MoveForgetsEpoch.is_here() {
+            place.written_epoch_changes.store(state.epochs.changes(), Ordering::SeqCst);
+        }
+        log.set_place(place);
+        drop(state);
+
+        self.unremoved.remove(&log.number);
+        old_segments.iter().for_each(|segment| self.close_files(log, segment));
+        old_folder.retire();
         let aside = self.directory.retired_path(&log.name(), DELETED_DIRECTORY);
-        let aside = self.directory.rename(&log.path(), aside);
-        let aside = aside.and_then(|aside| self.directory.sync_names().map(|()| aside));
-        self.close_files(log, ALL_SEGMENTS);
-        log.relocated(to.clone(), wanted.writer.clone());
-        note_relocated(log);
-        match aside {
+        let aside = self.directory.rename(&old_folder.path, aside);
+        match aside.and_then(|aside| self.directory.sync_names().map(|()| aside)) {
             Ok(aside) => {
                 let due = self.context.host.clock.now() + log.settings().file_delete_delay();
                 self.directory.trash.lock().add(due, aside, trash::Kind::Directory);
@@ -88,19 +136,5 @@ impl Writer {
             }
             Err(error) => self.directory.fail(&error),
         }
-        Ok(())
     }
-}
-
-/// All files are synced, and none is open.
-fn note_relocated(log: &Log) {
-    let mut state = log.state();
-    state.synced_end = state.written_end;
-    state.durable_end = state.durable_end.max(state.written_end);
-    state.unsynced_closed_segments.clear();
-    state.unsynced_dir_entries = false;
-    state.directory_unsynced.store(false, Ordering::Relaxed);
-    state.epochs.changed = false;
-    state.invalidate();
-    state.validate();
 }

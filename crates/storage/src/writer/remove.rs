@@ -1,4 +1,4 @@
-//! Removes the files of segments before the log start.
+//! Removes the segments before the log start.
 //!
 //! After a power cut the log must not end before its durable end, even if it is empty. So the first
 //! segment that stays is durable before any file is removed, and the log begins there at the
@@ -14,60 +14,90 @@ use crate::checkpoints;
 use crate::error::{IfExists, StorageError};
 use crate::log::{Log, LogMode};
 use crate::names::{self, FileKind};
+use crate::segment_files::SegmentFiles;
 use crate::trash;
 
 impl Writer {
-    /// Removes segments. If the disk is too full for that, it is tried again when there is space.
-    pub(super) fn remove(&mut self, log: &Arc<Log>, bases: Vec<Offset>) {
+    /// Removes the segments before the log start. If the disk is too full for that, it is tried
+    /// again when there is space.
+    pub(super) fn remove_deleted(&mut self, log: &Arc<Log>) {
         if self.directory.is_offline() {
             return;
         }
-        match self.remove_segments(log, &bases) {
+        match self.remove_segments(log) {
             Ok(()) => {}
             Err(StorageError::NoSpace) => {
                 self.directory.note_full();
-                self.unremoved.push((log.clone(), bases));
+                self.unremoved.insert(log.number, log.clone());
             }
             Err(error) => self.directory.fail(&error),
         }
     }
 
-    fn remove_segments(&mut self, log: &Log, bases: &[Offset]) -> Result<(), StorageError> {
+    fn remove_segments(&mut self, log: &Log) -> Result<(), StorageError> {
         let state = log.state();
-        let first = state.segments[0].base;
-        // A segment that a restart made anew meanwhile is kept.
-        let gone: Vec<Offset> = bases.iter().copied().filter(|base| *base < first).collect();
-        if state.mode == LogMode::Deleted || gone.is_empty() {
+        if matches!(state.mode, LogMode::Deleted | LogMode::Closed) {
             return Ok(());
         }
+        let deleted = &state.segments[..state.floor(state.log_start)];
+        // A segment stays while writes to it are pending.
+        let count = deleted.iter().take_while(|segment| segment.written == segment.size).count();
+        let awaits_space = count < deleted.len() && self.stalled.contains_key(&log.number);
+        let first = state.segments[count].base;
         drop(state);
-        log.folder().open(&names::file(first, FileKind::Log), OpenMode::Create)?;
-        // The first remaining snapshot has the producers of the removed segments.
-        log.folder().sync_files(first, &[FileKind::Snapshot])?;
-        checkpoints::sync_dir_entries(log)?;
-        gone.into_iter().try_for_each(|base| self.discard(log, base, &FileKind::ALL))
+        if count > 0 {
+            self.remove_first(log, count, first)?;
+        }
+        if awaits_space { Err(StorageError::NoSpace) } else { Ok(()) }
     }
 
-    /// Renames the files of a segment, to remove them after a delay. On a full disk they are
+    /// Removes `count` segments, so that the log's files begin with the one at `first`.
+    fn remove_first(&mut self, log: &Log, count: usize, first: Offset) -> Result<(), StorageError> {
+        let folder = log.folder();
+        folder.open(&names::file(first, FileKind::Log), OpenMode::Create)?;
+        // The first remaining snapshot has the producers of the removed segments.
+        folder.sync_files(first, &[FileKind::Snapshot])?;
+        checkpoints::sync_dir_entries(log)?;
+
+        let mut state = log.state();
+        let removed: Vec<_> = state.segments.drain(..count).map(|segment| segment.files).collect();
+        removed.iter().for_each(|files| files.retire());
+        state.unsynced_closed_segments.retain(|base| *base >= first);
+        state.pending.closing.retain(|base| *base >= first);
+        state.pending.snapshots.retain(|(offset, _)| *offset >= first);
+        // A removed segment that was never synced may come back torn, and end the log there.
+        state.unsynced_dir_entries = true;
+        drop(state);
+        removed.iter().try_for_each(|files| self.discard(log, files, &FileKind::ALL))
+    }
+
+    /// Renames the files of a retired segment, to remove them after a delay. On a full disk they are
     /// removed at once. Otherwise another thread removes them, since that takes long for large
     /// files.
     pub(super) fn discard(
         &mut self,
         log: &Log,
-        base: Offset,
+        segment: &SegmentFiles,
         kinds: &[FileKind],
     ) -> Result<(), StorageError> {
-        self.close_files(log, base..=base);
-        let (folder, delay) = (log.folder(), log.settings().file_delete_delay());
+        self.close_files(log, segment);
+        let folder = &segment.folder;
+        let delay = log.settings().file_delete_delay();
         let waits = !self.directory.is_full() && self.directory.trash.lock().takes_more();
         for kind in kinds {
-            let (name, aside) =
-                (names::file(base, *kind), names::suffixed(base, *kind, ".deleted"));
-            if !waits {
-                folder.remove(&name)?;
-            } else if folder.rename(&name, &aside).if_exists()?.is_some() {
-                let due = self.context.host.clock.now() + delay;
-                self.directory.trash.lock().add(due, folder.path.join(aside), trash::Kind::File);
+            let name = names::file(segment.base, *kind);
+            let aside = names::suffixed(segment.base, *kind, ".deleted");
+            let renamed = waits.then(|| folder.rename(&name, &aside).if_exists());
+            match renamed {
+                Some(Ok(None)) => {}
+                Some(Ok(Some(()))) => {
+                    let due = self.context.host.clock.now() + delay;
+                    let path = folder.path.join(aside);
+                    self.directory.trash.lock().add(due, path, trash::Kind::File);
+                }
+                // A longer name needs space too.
+                None | Some(Err(StorageError::NoSpace)) => folder.remove(&name)?,
+                Some(Err(error)) => return Err(error),
             }
         }
         if waits && delay.is_zero() {

@@ -2,20 +2,25 @@
 //!
 //! The files of the new segment are synced and end in `.cleaned`. They are renamed to `.swap`,
 //! durably. From then on the replacement counts: a start that finds a `.swap` removes the old
-//! segments and gives the new one its name.
+//! segments and gives the new one its name. So readers get the new segment at that moment, by its
+//! open handles, and do not see the renames that follow.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use millrace_model::Offset;
+use millrace_model::{Offset, Planted};
 
 use super::Writer;
 use crate::checkpoints;
 use crate::error::StorageError;
 use crate::files::Folder;
-use crate::log::{Log, LogMode};
+use crate::index::ALL_IN_FILE;
+use crate::log::{Log, LogMode, LogState};
 use crate::names::{self, CLEANED_SUFFIX, FileKind, SWAP};
 use crate::segment::Segment;
+use crate::segment_files::SegmentFiles;
+use crate::segment_view::CompleteSegment;
 
 /// The files of a compacted segment.
 const CLEANED_KINDS: [FileKind; 3] = [FileKind::Index, FileKind::TimeIndex, FileKind::Log];
@@ -24,25 +29,26 @@ const CLEANED_KINDS: [FileKind; 3] = [FileKind::Index, FileKind::TimeIndex, File
 pub(crate) struct Replacement {
     pub(crate) log: Arc<Log>,
     pub(crate) segment: Segment,
-    /// The segments to replace, by rising base. The first has the base of the new one.
-    pub(crate) replaced: Vec<Offset>,
-    /// The generation of the log when they were read.
+    /// The segments to replace as they were read, by rising base. The first has the base of the new
+    /// one.
+    pub(crate) replaced: Vec<CompleteSegment>,
+    /// The generation of the log that the compaction is based on. It has read later segments too.
     pub(crate) generation: u64,
     /// Whether a transaction marker was removed.
     pub(crate) dropped_marker: bool,
 }
 
-/// Removes the files of an earlier attempt.
-pub(crate) fn remove_cleaned(folder: &Folder, base: Offset) -> Result<(), StorageError> {
-    let name = |kind| names::suffixed(base, kind, CLEANED_SUFFIX);
-    CLEANED_KINDS.into_iter().try_for_each(|kind| folder.remove(&name(kind)))
+/// Removes the files of a compacted segment that will not be used.
+pub(crate) fn remove_cleaned(segment: &SegmentFiles) -> Result<(), StorageError> {
+    let name = |kind| names::suffixed(segment.base, kind, CLEANED_SUFFIX);
+    CLEANED_KINDS.into_iter().try_for_each(|kind| segment.folder.remove(&name(kind)))
 }
 
 /// Gives the files of a compacted segment another suffix.
-fn change_suffix(folder: &Folder, base: Offset, from: &str, to: &str) -> Result<(), StorageError> {
-    CLEANED_KINDS.into_iter().try_for_each(|kind| {
-        folder.rename(&names::suffixed(base, kind, from), &names::suffixed(base, kind, to))
-    })
+fn change_suffix(segment: &SegmentFiles, from: &str, to: &str) -> Result<(), StorageError> {
+    let name = |kind, suffix| names::suffixed(segment.base, kind, suffix);
+    let rename = |kind| segment.folder.rename(&name(kind, from), &name(kind, to));
+    CLEANED_KINDS.into_iter().try_for_each(rename)
 }
 
 /// Removes the producer snapshots before a marker that is removed. A replay from one of them would
@@ -55,73 +61,105 @@ fn remove_snapshots_up_to(folder: &Folder, base: Offset) -> Result<(), StorageEr
     folder.sync()
 }
 
+impl Replacement {
+    /// The places of the replaced segments in the log, if they are what compaction has read.
+    fn places(&self, state: &LogState) -> Option<Range<usize>> {
+        let first = state.place_of(&self.replaced.first()?.files)?;
+        let places = first..first + self.replaced.len();
+        let is_same = |(segment, read): (&Segment, &CompleteSegment)| {
+            segment.files.number == read.files.number
+                && (segment.size == read.size || Planted::CleansUnwritten.is_here())
+        };
+        let segments = state.segments.get(places.clone())?;
+        segments.iter().zip(&self.replaced).all(is_same).then_some(places)
+    }
+
+    /// Puts the new segment in the place of the old ones, and retires those. Returns the new
+    /// generation of the log.
+    fn install(self) -> u64 {
+        let log = self.log.clone();
+        let mut state = log.state();
+        let places = self.places(&state).expect("only the writer changes complete segments");
+        let Replacement { mut segment, replaced, .. } = self;
+        let last = &state.segments[places.end - 1];
+        segment.created = last.created;
+        segment.ends_early = last.ends_early;
+        segment.is_complete = true;
+        segment.index.written_offsets = ALL_IN_FILE;
+        segment.index.written_times = ALL_IN_FILE;
+        let bases = segment.base..state.segments[places.end].base;
+        // The tail may hold aborted batches that the new index no longer names.
+        let evicted_end = bases.end.min(state.written_end);
+        log.context.tail_bytes.fetch_sub(state.tail.evict_to(evicted_end), Ordering::Relaxed);
+        state.segments.splice(places, [segment]);
+        for old in &replaced {
+            old.files.retire();
+            state.damages.forget_segment(old.base());
+        }
+        state.unsynced_closed_segments.retain(|base| !bases.contains(base));
+        state.generation += 1;
+        state.validate();
+        log.note_change();
+        state.generation
+    }
+}
+
 impl Writer {
     /// Replaces the segments. Returns the new generation of the log.
     pub(super) fn replace(&mut self, wanted: Replacement) -> Result<u64, StorageError> {
-        let (log, base) = (&wanted.log.clone(), wanted.segment.base);
-        let folder = log.folder();
-        if !self.may_replace(&wanted) {
-            remove_cleaned(&folder, base)?;
-            return Err(StorageError::Busy);
+        let log = wanted.log.clone();
+        let new = wanted.segment.files.clone();
+        let old = wanted.replaced.clone();
+        if let Err(error) = self.begin_swap(&wanted) {
+            // The next compaction or start removes what remains.
+            let _ = remove_cleaned(&new);
+            return Err(error);
         }
-        if wanted.dropped_marker {
-            remove_snapshots_up_to(&folder, base)?;
-        }
-        change_suffix(&folder, base, CLEANED_SUFFIX, SWAP)?;
-        self.swap(log, &wanted.replaced, base).map_err(|error| Writer::fatal(error, log))?;
-        let generation = note_replaced(wanted);
-        match log.write_txn_index(base, true) {
+        checkpoints::sync_dir_entries(&log).map_err(|error| Writer::fatal(error, &log))?;
+        let generation = wanted.install();
+        self.finish_swap(&log, &old, &new).map_err(|error| Writer::fatal(error, &log))?;
+        match log.write_txn_index(new.base, true) {
             // The index stays in memory, and is made anew after a start.
             Ok(()) | Err(StorageError::NoSpace) => Ok(generation),
             Err(error) => Err(error),
         }
     }
 
-    fn may_replace(&self, wanted: &Replacement) -> bool {
-        if self.directory.is_offline() {
-            return false;
-        }
+    /// Renames the new files to `.swap`, if the log is as compaction has read it. After an error the
+    /// replacement does not count.
+    fn begin_swap(&self, wanted: &Replacement) -> Result<(), StorageError> {
+        self.directory.check_online()?;
         let state = wanted.log.state();
-        let same = state.mode == LogMode::Open && state.generation == wanted.generation;
-        let first = state.floor(wanted.segment.base);
-        let there = state.segments[first..].iter().map(|segment| segment.base);
-        let last = wanted.replaced.last().copied();
-        same && there.take(wanted.replaced.len()).eq(wanted.replaced.iter().copied())
-            && last.is_some_and(|last| last < state.active().base)
+        let is_same = state.mode == LogMode::Open && state.generation == wanted.generation;
+        if !is_same || wanted.places(&state).is_none() {
+            return Err(StorageError::Replaced);
+        }
+        drop(state);
+        let new = &wanted.segment.files;
+        if wanted.dropped_marker {
+            remove_snapshots_up_to(&new.folder, new.base)?;
+        }
+        change_suffix(new, CLEANED_SUFFIX, SWAP)
     }
 
-    /// Makes the replacement durable and carries it out.
-    fn swap(&mut self, log: &Log, replaced: &[Offset], base: Offset) -> Result<(), StorageError> {
-        checkpoints::sync_dir_entries(log)?;
-        for old in replaced {
-            // The snapshot of the producers before the segment stays valid.
-            let kinds = if *old == base { &FileKind::ALL[..5] } else { &FileKind::ALL };
-            self.discard(log, *old, kinds)?;
+    /// Removes the old files, and gives the new ones their names.
+    fn finish_swap(
+        &mut self,
+        log: &Log,
+        old: &[CompleteSegment],
+        new: &SegmentFiles,
+    ) -> Result<(), StorageError> {
+        if Planted::NamedBeforeRename.is_here() {
+            new.note_named();
         }
-        change_suffix(&log.folder(), base, SWAP, "")?;
+        for segment in old {
+            // The snapshot of the producers before the segment stays valid.
+            let is_first = segment.base() == new.base;
+            let kinds = if is_first { &FileKind::ALL[..5] } else { &FileKind::ALL };
+            self.discard(log, &segment.files, kinds)?;
+        }
+        change_suffix(new, SWAP, "")?;
+        new.note_named();
         checkpoints::sync_dir_entries(log)
     }
-}
-
-fn note_replaced(wanted: Replacement) -> u64 {
-    let Replacement { log, mut segment, replaced, .. } = wanted;
-    let mut state = log.state();
-    log.note_change();
-    let first = state.floor(segment.base);
-    let last = first + replaced.len();
-    segment.created = state.segments[last - 1].created;
-    segment.index.written_offsets = crate::index::ALL_IN_FILE;
-    segment.index.written_times = crate::index::ALL_IN_FILE;
-    // The tail may hold aborted batches that the new index no longer names.
-    let end = state.segments[last].base.min(state.written_end);
-    log.context.tail_bytes.fetch_sub(state.tail.evict_to(end), Ordering::Relaxed);
-    state.segments.splice(first..last, [segment]);
-    for base in &replaced {
-        state.damages.forget_segment(*base);
-    }
-    state.unsynced_closed_segments.retain(|base| !replaced.contains(base));
-    state.pending.closing.retain(|base| !replaced.contains(base));
-    state.invalidate();
-    state.validate();
-    state.generation
 }

@@ -1,0 +1,93 @@
+//! What a reader takes of a segment under the log's lock, to read it without the lock.
+
+use std::ops::Deref;
+use std::sync::Arc;
+
+use millrace_model::{Offset, Planted};
+
+use crate::error::{IfExists, StorageError};
+use crate::index;
+use crate::names::FileKind;
+use crate::segment::{self, BatchAt, Segment};
+use crate::segment_files::SegmentFiles;
+
+/// The written part of a segment at one moment. These bytes do not change until the segment is
+/// retired.
+#[derive(Clone, Debug)]
+pub(crate) struct SegmentView {
+    pub(crate) files: Arc<SegmentFiles>,
+    /// Bytes in the file.
+    pub(crate) size: u64,
+    /// No batch reaches beyond this offset: the base of the next segment, or the written end.
+    pub(crate) end: Offset,
+    /// The last batch must reach `end`. Otherwise records are missing.
+    pub(crate) must_reach_end: bool,
+    /// Entries in the `.index` file.
+    index_entries: u64,
+}
+
+/// A closed segment whose batches and indexes are all in its files. Compaction and the scrub accept
+/// no other.
+#[derive(Clone, Debug)]
+pub(crate) struct CompleteSegment(SegmentView);
+
+impl SegmentView {
+    /// The view of a segment that `end` follows.
+    pub(crate) fn of(segment: &Segment, end: Offset) -> SegmentView {
+        SegmentView {
+            files: segment.files.clone(),
+            size: segment.written,
+            end,
+            must_reach_end: segment.is_complete && !segment.ends_early,
+            index_entries: segment.index.written_offsets,
+        }
+    }
+
+    pub(crate) fn base(&self) -> Offset {
+        self.files.base
+    }
+
+    /// The first batch that ends after `from`; may wait for the disk.
+    pub(crate) fn seek(&self, from: Offset) -> Result<Option<BatchAt>, StorageError> {
+        self.seek_at(self.index_floor(from)?, from)
+    }
+
+    /// Like [`SegmentView::seek`], from the position of a batch at or before the wanted one.
+    pub(crate) fn seek_at(
+        &self,
+        start: u64,
+        from: Offset,
+    ) -> Result<Option<BatchAt>, StorageError> {
+        if self.size == 0 {
+            return Ok(None);
+        }
+        self.files
+            .read(FileKind::Log, |file| segment::seek_from_index(file, start, self.size, from))
+    }
+
+    /// The position where the search for `from` begins, by the index file.
+    pub(crate) fn index_floor(&self, from: Offset) -> Result<u64, StorageError> {
+        let offset = index::relative(self.base(), from).filter(|_| self.index_entries > 0);
+        let Some(offset) = offset else { return Ok(0) };
+        let search = self
+            .files
+            .read(FileKind::Index, |file| index::position_for(file, self.index_entries, offset));
+        Ok(search.if_exists()?.unwrap_or(0))
+    }
+}
+
+impl CompleteSegment {
+    /// The view of a segment that `end` follows; `None` until the writer has finished it.
+    pub(crate) fn of(segment: &Segment, end: Offset) -> Option<CompleteSegment> {
+        let is_complete = segment.is_complete || Planted::CleansUnwritten.is_here();
+        is_complete.then(|| CompleteSegment(SegmentView::of(segment, end)))
+    }
+}
+
+impl Deref for CompleteSegment {
+    type Target = SegmentView;
+
+    fn deref(&self) -> &SegmentView {
+        &self.0
+    }
+}
