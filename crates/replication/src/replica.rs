@@ -16,6 +16,7 @@ mod transactions;
 
 use std::sync::{Arc, MutexGuard, OnceLock, Weak};
 
+use bytes::Bytes;
 use millrace_host::Mutex;
 use millrace_model::{
     BrokerId, DirectoryId, Durability, LeaderEpoch, Offset, PartitionId, TopicName,
@@ -70,6 +71,8 @@ pub(crate) struct LockedReplica {
     connection: Option<Arc<LeaderConnection>>,
     /// Joins without success since the last one that succeeded.
     failed_joins: u32,
+    /// The leader's batches in which the log begins, until the job that restarts it takes them.
+    first_batches: Option<Bytes>,
     /// Whether it gets regular ticks.
     in_tick_list: bool,
     /// Whether a task repairs its damaged log.
@@ -135,6 +138,7 @@ impl Replica {
             watchers: Vec::new(),
             connection: None,
             failed_joins: 0,
+            first_batches: None,
             in_tick_list: false,
             repairing: false,
             assigned_leadership: None,

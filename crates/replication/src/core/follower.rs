@@ -177,6 +177,15 @@ impl Core {
         base == self.bounds.log_end
     }
 
+    /// The log is empty and begins within the first batch of an accepted message. It begins anew with
+    /// that batch, and the follower joins again (rule 9).
+    pub fn restart_with_batch(&mut self, fx: &mut Effects) {
+        if let Some(stream) = self.stage().stream() {
+            self.start_job(Job::Restart(self.bounds.log_start), fx);
+            self.set_stage(Stage::Truncating { stream });
+        }
+    }
+
     fn join_later(&mut self, fx: &mut Effects) {
         if let Stage::Following { stream, acked } | Stage::Joining { stream, acked } = self.stage()
         {

@@ -109,12 +109,17 @@ impl Replica {
         };
         let replica = self.clone();
         self.shared.host.tasks.spawn(async move {
+            let restarts = matches!(job, Job::Restart(_));
+            let first_batches = if restarts { replica.lock().first_batches.take() } else { None };
             loop {
                 let done = match job {
                     Job::Open => return,
                     Job::MakeDurable(_) => log.make_durable().await,
                     Job::Cut(to) => log.truncate_to(to).await,
-                    Job::Restart(at) => log.restart_at(at).await,
+                    Job::Restart(at) => match first_batches.clone() {
+                        Some(batches) => log.restart_within(at, batches).await,
+                        None => log.restart_at(at).await,
+                    },
                 };
                 match done {
                     Ok(()) => break,
@@ -129,6 +134,7 @@ impl Replica {
                 Job::Cut(to) => {
                     log_grouped!(info, replica.id, "truncated the log to what it has in common with the leader's", %to);
                 }
+                Job::Restart(_) if first_batches.is_some() => {}
                 Job::Restart(at) => {
                     log_grouped!(info, replica.id, "deleted all records; the log begins where the leader's does", %at);
                 }

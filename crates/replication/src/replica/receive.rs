@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use millrace_host::log_limited;
-use millrace_model::{BrokerEpoch, BrokerId, LeaderEpoch, Offset};
+use millrace_model::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, Planted};
 use millrace_rpc::proto::replication as proto;
 
 use super::{Actions, Replica};
@@ -92,6 +92,12 @@ impl Replica {
                 }
                 let bytes = batches.iter().map(Bytes::len).sum();
                 self.shared.metrics.received.add(bytes, inner.adding.contains(&self.shared.node));
+                if let Some(first) = batches.first().filter(|it| self.log().begins_within(it))
+                    && !Planted::FirstBatchRefused.is_here()
+                {
+                    inner.first_batches = Some(first.clone());
+                    return inner.core.restart_with_batch(fx);
+                }
                 let appended = batches.into_iter().try_fold(base, |base, batch| {
                     self.log().append_as_follower(base, batch).map(|bounds| bounds.log_end)
                 });

@@ -7,7 +7,7 @@ use millrace_replication::{Acks, AppendFailure, DeleteFailure};
 use tokio::time::Instant;
 
 use crate::cluster::{Cluster, Setup, partition, run, until};
-use crate::records::batch;
+use crate::records::{batch, ten_records};
 
 fn soon(millis: u64) -> Instant {
     Instant::now() + Duration::from_millis(millis)
@@ -56,4 +56,27 @@ fn a_deletion_is_answered_when_every_live_replica_keeps_it() {
         let told = || (cluster.state(3, 0).log_start == Offset(5)).then_some(());
         until("the third replica to begin there too", told).await;
     });
+}
+
+#[test]
+fn a_new_replica_gets_in_sync_when_the_log_begins_within_a_batch() {
+    // The leader sends the batch from memory, or from its disk.
+    for tail_budget_bytes in [64 << 20, 0] {
+        run(async {
+            let mut cluster =
+                Cluster::prepared(Setup { tail_budget_bytes, ..Setup::default() }, 2).await;
+            cluster.start(1).await;
+            cluster.create(0, &[1, 2], &[1], 1).await;
+            for _ in 0..3 {
+                cluster.produce(1, 0, ten_records(), Acks::All).await.unwrap();
+            }
+            let leader = cluster.replica(1, 0);
+            leader.delete_records(Some(Offset(15)), soon(0)).await.ok();
+            assert_eq!(cluster.state(1, 0).log_start, Offset(15));
+            cluster.start(2).await;
+            cluster.wait_for_isr(0, &[1, 2]).await;
+            assert_eq!(cluster.replica(2, 0).log().durable_log_start(), Offset(15));
+            assert!(cluster.log(2, 0).await == cluster.log(1, 0).await);
+        });
+    }
 }

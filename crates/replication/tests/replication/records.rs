@@ -8,7 +8,16 @@ pub fn batch(value: &[u8]) -> UnvalidatedBatch {
     build(value, BatchOptions::default())
 }
 
-/// The same of an idempotent producer.
+/// A batch of ten records.
+pub fn ten_records() -> UnvalidatedBatch {
+    let mut builder = BatchBuilder::new(BatchOptions::default());
+    for value in 0..10 {
+        builder.push(Timestamp(1_000), None, Some(&[value]), &[]);
+    }
+    UnvalidatedBatch::of(builder.build().unwrap(), Origin::Client { produce_version: 13 }).unwrap()
+}
+
+/// A batch of one record of an idempotent producer.
 pub fn idempotent(value: &[u8], sequence: i32) -> UnvalidatedBatch {
     let options = BatchOptions {
         producer_id: ProducerId(7),
