@@ -126,6 +126,8 @@ async fn find(
 fn code_of_search(error: ReadError) -> ErrorCode {
     match error {
         ReadError::Storage(StorageError::Oversized(_)) => ErrorCode::InvalidRecord,
+        // The log is being truncated or deleted, so this broker does not lead it.
+        ReadError::Changed | ReadError::Deleted => ErrorCode::NotLeaderOrFollower,
         _ => ErrorCode::KafkaStorageError,
     }
 }

@@ -2,9 +2,10 @@
 
 use std::error::Error;
 use std::fmt::Display;
+use std::time::Duration;
 
 use millrace_coordinator::{RecordOrigin, Shard, TransactionMarker};
-use millrace_host::log_grouped;
+use millrace_host::{log_grouped, log_limited};
 use millrace_model::limits::MAX_DECOMPRESSED_BATCH_BYTES;
 use millrace_model::{Offset, ProducerId};
 use millrace_protocol::batch::{BatchError, ControlType, RawBatch, batches};
@@ -15,6 +16,9 @@ use super::log::{CoordinatorLog, LeadershipLost, LogReadError};
 
 /// Bytes that are replayed before other tasks of the thread run.
 const MAX_BYTES_BEFORE_YIELD: usize = 256 * 1024;
+
+/// The pause before a read that has failed is tried again.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// Progress of loading.
 #[derive(Default)]
@@ -43,7 +47,19 @@ impl<K: CoordinatorKind, L: CoordinatorLog> Driver<K, L> {
                     continue;
                 }
                 Err(LogReadError::LeadershipLost) => return Err(LeadershipLost),
-                Err(LogReadError::Unreadable(why)) => return Err(self.load_failed(&why)),
+                Err(LogReadError::Unreadable(why)) => {
+                    let partition = format!("{}-{}", K::TOPIC, self.partition);
+                    log_limited!(
+                        error,
+                        partition,
+                        partition,
+                        why,
+                        "cannot read a coordinator's partition; its clients have no coordinator \
+                         until that works or another broker leads it"
+                    );
+                    tokio::time::sleep(RETRY_PAUSE).await;
+                    continue;
+                }
             };
             if chunks.is_empty() {
                 break;

@@ -31,11 +31,11 @@ pub struct LeadershipLost;
 /// Why a read failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LogReadError {
-    /// The log start has moved beyond the read offset: read again from the new start.
+    /// Compaction or retention has changed the log: read again, from the log start if that is later.
     OffsetsChanged,
     /// This broker does not lead any more.
     LeadershipLost,
-    /// The log cannot be read.
+    /// The log cannot be read now.
     Unreadable(String),
 }
 
@@ -177,7 +177,7 @@ impl CoordinatorLog for ReplicaLog {
             damaged @ ReadFailure::Damaged { .. } => LogReadError::Unreadable(damaged.to_string()),
             _ => LogReadError::LeadershipLost,
         })?;
-        read.plan.load(&self.tasks).await.map_err(|error| match error {
+        read.plan.load_verified(&self.tasks).await.map_err(|error| match error {
             ReadError::Changed | ReadError::OutOfRange { .. } => LogReadError::OffsetsChanged,
             ReadError::Deleted => LogReadError::LeadershipLost,
             ReadError::Offline | ReadError::Damaged { .. } | ReadError::Storage(_) => {

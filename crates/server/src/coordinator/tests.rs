@@ -298,6 +298,18 @@ async fn nothing_is_served_before_the_leadership_begins_and_all_is_loaded() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_load_goes_on_after_reads_that_fail() {
+    let log = FakeLog::leading();
+    let earlier = start(&log);
+    earlier.ask(add(0, 5)).await.unwrap();
+    earlier.driver.abort();
+    log.fail_reads(3);
+    let running = start(&log);
+    tokio::time::sleep(Duration::from_secs(10)).await;
+    assert_eq!(running.ask(SumRequest::Get(0)).await, Ok(5));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_partition_that_cannot_be_read_is_not_served() {
     let log = FakeLog::leading();
     let earlier = start(&log);

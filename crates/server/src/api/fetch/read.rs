@@ -26,6 +26,9 @@ use crate::api::{Context, known_epoch};
 use crate::connection::memory::MemoryReservation;
 use crate::connection::records::ResponseRecords;
 
+/// How often one read of a partition is planned, if its segment leaves the log each time.
+const READ_ATTEMPTS: usize = 3;
+
 /// The result of a fetch.
 #[derive(Default)]
 pub struct Fetched {
@@ -190,6 +193,28 @@ impl Reader<'_> {
     }
 
     async fn read(&self, target: &FetchTarget, replica: &Replica, seen: usize) -> PartitionRead {
+        let mut attempts_left = READ_ATTEMPTS;
+        loop {
+            attempts_left -= 1;
+            match self.try_read(target, replica, seen).await {
+                Err(_) if attempts_left > 0 => {}
+                // A follower is being truncated. The client's next request reads again.
+                Ok(read) | Err(read) => return read,
+            }
+        }
+    }
+
+    /// Plans a read and loads its batches.
+    ///
+    /// # Errors
+    /// An answer without records, if the segment left the log in between. A new plan finds its
+    /// successor, or the error for the client.
+    async fn try_read(
+        &self,
+        target: &FetchTarget,
+        replica: &Replica,
+        seen: usize,
+    ) -> Result<PartitionRead, PartitionRead> {
         let preferred = self.params.rack.as_ref().and_then(|rack| {
             preferred::replica_near(self.context, self.image, replica, rack, target.next)
         });
@@ -206,32 +231,34 @@ impl Reader<'_> {
         };
         let read = match replica.read(&request) {
             Ok(read) => read,
-            Err(failure) => return self.failed(target, code_of_read(&failure)),
+            Err(failure) => return Ok(self.failed(target, code_of_read(&failure))),
         };
         let data = self.partition_data(target, &read, preferred);
         let mut found = self.without_records(data, preferred.is_some() || read.diverging.is_some());
         if read.plan.is_empty() {
-            return found;
+            return Ok(found);
         }
         // If memory limits the read, waiting for `min_bytes` would not help.
         found.must_answer |= share < room;
         if memory.free_bytes() == 0 {
             if seen > 0 {
-                return found;
+                return Ok(found);
             }
             memory.wait_for_room().await;
         }
         found.reservation.grow_to(read.plan.len());
         match self.load(replica, read.plan, &mut found.data).await {
             Ok(parts) => found.parts = parts,
-            // The log changed during the read. The client's next request reads it again.
-            Err(ReadError::Changed) => {}
-            Err(error) => return self.unreadable(target, &error),
+            Err(ReadError::Changed | ReadError::OutOfRange { .. } | ReadError::Deleted) => {
+                found.reservation.shrink_to(0);
+                return Err(found);
+            }
+            Err(error) => return Ok(self.unreadable(target, &error)),
         }
         found.bytes = found.parts.iter().map(Bytes::len).sum();
         found.reservation.grow_to(found.bytes);
         found.reservation.shrink_to(found.bytes);
-        found
+        Ok(found)
     }
 
     /// Loads the batches, and names their aborted transactions in `data` if the client needs them.

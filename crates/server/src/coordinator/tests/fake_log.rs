@@ -30,6 +30,7 @@ struct State {
     role: Role,
     failure: Option<AppendFailure>,
     limit: usize,
+    failing_reads: usize,
 }
 
 pub struct FakeLog {
@@ -50,6 +51,7 @@ impl FakeLog {
                 role: Role::Leading,
                 failure: None,
                 limit: 1_000_000,
+                failing_reads: 0,
             }),
             changed: Notify::new(),
             reads: AtomicUsize::new(0),
@@ -118,6 +120,11 @@ impl FakeLog {
             header.producer_id.get()
         };
         self.headers().into_iter().map(producer).collect()
+    }
+
+    /// So many of the next reads fail.
+    pub fn fail_reads(&self, count: usize) {
+        self.state().failing_reads = count;
     }
 
     pub fn reads(&self) -> usize {
@@ -206,7 +213,11 @@ impl CoordinatorLog for Arc<FakeLog> {
 
     async fn read(&self, from: Offset, max_bytes: usize) -> Result<Vec<Bytes>, LogReadError> {
         self.reads.fetch_add(1, Ordering::Relaxed);
-        let state = self.state();
+        let mut state = self.state();
+        if state.failing_reads > 0 {
+            state.failing_reads -= 1;
+            return Err(LogReadError::Unreadable("the disk is away".to_owned()));
+        }
         let mut left = max_bytes;
         let mut parts = Vec::new();
         for batch in &state.batches {
