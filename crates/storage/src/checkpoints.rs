@@ -59,6 +59,9 @@ impl CheckpointKinds {
         }
         if self.high_watermarks {
             entry.high_watermark = Some(state.high_watermark_to_checkpoint());
+            if state.bounded_high_watermark() > state.durable_end {
+                log.directory().mark_high_watermarks_changed();
+            }
         }
     }
 }

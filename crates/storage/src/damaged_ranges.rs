@@ -45,6 +45,11 @@ impl DamagedRanges {
         self.0.iter().rfind(before).map_or(0, |range| range.resume)
     }
 
+    /// Whether the segment with this base has damage.
+    pub(crate) fn is_in(&self, segment: Offset) -> bool {
+        self.0.iter().any(|range| range.segment == segment)
+    }
+
     /// The range that holds `offset`.
     pub(crate) fn holding(&self, offset: Offset) -> Option<&DamagedRange> {
         self.from(offset).filter(|range| range.from <= offset)

@@ -79,8 +79,10 @@ struct LogLoader<'a> {
     recovery_point: Offset,
     high_watermark: Offset,
     now: Timestamp,
-    /// Kafka's compaction leaves gaps between segments.
-    compacted_by_kafka: bool,
+    /// The log is compacted up to this offset.
+    cleaned: Option<Offset>,
+    /// The first offsets of the gaps in a log that Kafka may have made; `None` after its first start.
+    adopted_gaps: Option<Vec<Offset>>,
     /// The files in the folder.
     names: BTreeSet<String>,
     found: LoadedSegments,
@@ -102,21 +104,23 @@ struct LoadedSegments {
     damages: DamagedRanges,
 }
 
-/// Opens a partition's directory.
+/// Opens a partition's directory. With `maybe_kafkas`, Kafka may have made it.
 pub(crate) fn open(
     folder: &Arc<Folder>,
     params: &LoadParams,
     checkpoint: LogCheckpoint,
-    made_by_kafka: bool,
+    maybe_kafkas: bool,
 ) -> Result<LoadedLog, StorageError> {
+    let names: BTreeSet<String> = folder.list()?.into_iter().collect();
     let mut loader = LogLoader {
         folder,
         params,
         recovery_point: checkpoint.recovery_point.unwrap_or_default(),
         high_watermark: checkpoint.high_watermark.unwrap_or_default(),
         now: params.directory.context.host.clock.wall(),
-        compacted_by_kafka: made_by_kafka && checkpoint.cleaned.is_some(),
-        names: folder.list()?.into_iter().collect(),
+        cleaned: checkpoint.cleaned,
+        adopted_gaps: (maybe_kafkas && !names.contains(names::ADOPTED)).then(Vec::new),
+        names,
         found: LoadedSegments::default(),
     };
     loader.complete_swaps()?;
@@ -129,7 +133,11 @@ pub(crate) fn open(
     loader.mark_missing_start(&mut bases, log_start)?;
     loader.found.end = bases.first().copied().unwrap_or(log_start);
     loader.open_segments(&bases)?;
-    loader.finish(log_start)
+    match loader.finish_adoption() {
+        // The next start tries again.
+        Ok(()) | Err(StorageError::NoSpace) => loader.finish(log_start),
+        Err(error) => Err(error),
+    }
 }
 
 impl LogLoader<'_> {
@@ -209,22 +217,6 @@ impl LogLoader<'_> {
             return Err(StorageError::corrupt(&self.folder.path, why));
         }
         Ok(())
-    }
-
-    /// Compares the end of the last loaded segment with the base of the next. Returns false if the
-    /// log ends before that one, because a crash has cost records that were not synced.
-    fn continues_at(&mut self, next: Offset, was_scanned: bool) -> Result<bool, StorageError> {
-        let Some(end) = self.found.segment_end.filter(|end| *end != next) else { return Ok(true) };
-        let is_explained = self.explains_gap(end, next)?;
-        let Some(last) = self.found.segments.last_mut() else { return Ok(true) };
-        if is_explained {
-            last.ends_early = true;
-        } else if was_scanned && end >= self.recovery_point {
-            return Ok(false);
-        } else {
-            self.found.suspects.push(last.base);
-        }
-        Ok(true)
     }
 
     fn size(&self, base: Offset) -> Result<u64, StorageError> {

@@ -16,6 +16,8 @@ pub(crate) const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
 pub(crate) const SOUND: &str = ".millrace-sound";
 /// The position of the scrub.
 pub(crate) const SCRUB: &str = ".millrace-scrub";
+/// Exists in the directory of a partition that Kafka or format 1 made, once its gaps are recorded.
+pub(crate) const ADOPTED: &str = ".millrace-adopted";
 /// The identity of a log directory.
 pub(crate) const META_PROPERTIES: &str = "meta.properties";
 /// Logs are compacted up to these offsets.
@@ -95,7 +97,7 @@ pub(crate) fn suffixed(base: Offset, kind: FileKind, suffix: &str) -> String {
     file(base, kind) + suffix
 }
 
-/// The name of the empty file by which an operator accepts that records from `from` on are missing.
+/// The name of the empty file that accepts a gap between two segments from `from` on.
 pub(crate) fn accepted_gap(from: Offset) -> String {
     format!("{:020}.gap", from.get())
 }

@@ -133,6 +133,61 @@ async fn a_start_finds_a_segment_that_lost_whole_batches() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_start_finds_a_segment_that_is_cut_within_a_batch() {
+    let sim = Machine::whole().await.stop(true).await;
+    shorten(&sim, &file(SPAN, "log"), stored(0).len() as u64 + 70);
+    Machine::start(&sim).await.check_gap(SPAN + 3, 2 * SPAN).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_first_segment_can_be_put_back() {
+    for log_start in [0, 4] {
+        let machine = Machine::whole().await;
+        machine.log.advance_log_start(Offset(log_start));
+        let sim = machine.stop(true).await;
+        sim.mount().rename(&file(0, "log"), Path::new("/saved")).unwrap();
+        let machine = Machine::start(&sim).await;
+        assert_eq!(machine.log.damaged_from(), Some(Offset(log_start)));
+        let sim = machine.stop(true).await;
+        sim.mount().rename(Path::new("/saved"), &file(0, "log")).unwrap();
+        let machine = Machine::start(&sim).await;
+        tokio::time::sleep(Duration::from_secs(5)).await;
+        assert_eq!(machine.log.damaged_from(), None);
+        assert_eq!(machine.first_at(4).await.unwrap(), 3);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_the_gaps_that_a_log_of_kafka_came_with_are_accepted() {
+    let sim = Machine::whole().await.stop(true).await;
+    // Kafka writes no checksum behind the topic id.
+    shorten(&sim, Path::new("/data/t-0/partition.metadata"), 43);
+    shorten(&sim, &file(0, "log"), stored(0).len() as u64);
+    let machine = Machine::start(&sim).await;
+    assert_eq!(machine.first_at(3).await.unwrap(), SPAN);
+    let sim = machine.stop(true).await;
+    sim.mount().remove_file(&file(2 * SPAN, "log")).unwrap();
+    assert_eq!(Machine::start(&sim).await.log.damaged_from(), Some(Offset(2 * SPAN)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn retention_keeps_a_gap_until_the_segment_behind_it_is_old() {
+    let batch = |base: i64| {
+        let timestamp = if base < SPAN { 1 } else { NOW.0 };
+        Batch { timestamp, ..Batch::default() }.stored(base, 1)
+    };
+    let machine = Machine::start(&SimDisk::new(1)).await;
+    machine.log.reconfigure(LogSettings { segment_ms: i64::MAX, ..settings() });
+    machine.append((0..END).step_by(3).map(batch)).await;
+    let sim = machine.stop(true).await;
+    sim.mount().remove_file(&file(SPAN, "log")).unwrap();
+    let machine = Machine::start(&sim).await;
+    machine.log.reconfigure(LogSettings { retention_ms: 1_000, ..settings() });
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    assert_eq!(machine.log.damaged_from(), Some(Offset(SPAN)));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_read_finds_a_segment_that_went_missing_since_the_start() {
     let machine = Machine::start(&Machine::whole().await.stop(true).await).await;
     machine.sim.mount().remove_file(&file(SPAN, "log")).unwrap();

@@ -326,6 +326,10 @@ impl Cleaning {
         self.stats.keys = self.map.len();
         let end = self.map.latest.next();
         if end <= self.range.first_dirty {
+            if self.log.bounds().log_start > self.range.first_dirty {
+                // The dirty segments were deleted since the range was chosen.
+                return Err(StorageError::Replaced);
+            }
             return Ok(Step::Done(self.range.first_dirty));
         }
         // A start takes a `.swap` for unfinished if it finds an earlier `.cleaned`.

@@ -121,6 +121,7 @@ impl LogState {
             *left -= self.segments[kept].size;
             kept += 1;
         }
+        let kept_by_size = kept;
         let span = self.settings.retention_ms;
         while span >= 0 && self.is_deletable(kept) {
             let segment = &self.segments[kept];
@@ -134,6 +135,10 @@ impl LogState {
                 break;
             }
             kept += 1;
+        }
+        // The age of damaged or missing records is not known. They go with the next intact segment.
+        while kept > kept_by_size && self.damages.is_in(self.segments[kept - 1].base) {
+            kept -= 1;
         }
         RetentionScan::Old(kept)
     }

@@ -184,9 +184,11 @@ impl LogState {
         self.high_watermark.max(self.log_start).min(self.log_end)
     }
 
-    /// The high watermark for the next checkpoint.
+    /// The high watermark for the next checkpoint. A follower's may be ahead of its files, and a
+    /// start would take the difference for lost records.
     pub(crate) fn high_watermark_to_checkpoint(&self) -> Offset {
-        self.missing_records_end.unwrap_or_else(|| self.bounded_high_watermark())
+        self.missing_records_end
+            .unwrap_or_else(|| self.bounded_high_watermark().min(self.durable_end))
     }
 
     pub(crate) fn active(&self) -> &Segment {

@@ -1,16 +1,17 @@
 //! Finds segments that are missing or too short.
 //!
 //! A closed segment ends where the next one begins. That holds after compaction too, which keeps the
-//! last batch of a segment, at least empty.
+//! last batch of a segment, at least empty. Kafka's compaction does not. So the gaps that a log of
+//! Kafka has at its first start here are recorded as accepted, and only those.
 
-use millrace_host::DiskFile;
 use millrace_host::disk::OpenMode;
+use millrace_host::{DiskFile, log_grouped};
 use millrace_model::Offset;
 
 use super::LogLoader;
 use crate::error::StorageError;
 use crate::index::{self, OffsetEntry};
-use crate::names::{self, FileKind};
+use crate::names::{self, ADOPTED, FileKind};
 use crate::segment;
 use crate::segment_files::SegmentFiles;
 
@@ -29,12 +30,60 @@ pub(super) fn end_of(files: &SegmentFiles, size: u64) -> Result<Option<Offset>, 
 }
 
 impl LogLoader<'_> {
-    /// Whether the log may continue at `next` behind a segment that ends at `end`.
-    pub(super) fn explains_gap(&self, end: Offset, next: Offset) -> Result<bool, StorageError> {
-        if end > next {
-            return Ok(false);
+    /// Compares the end of the last loaded segment with the base of the next. Returns false if the
+    /// log ends before that one, because a crash has cost records that were not synced.
+    pub(super) fn continues_at(
+        &mut self,
+        next: Offset,
+        was_scanned: bool,
+    ) -> Result<bool, StorageError> {
+        let Some(last) = self.found.segments.len().checked_sub(1) else { return Ok(true) };
+        match self.found.segment_end {
+            Some(end) if end == next => {}
+            Some(end) if end < next => {
+                let may_be_torn = was_scanned && end >= self.recovery_point;
+                if self.explains_gap(end, next)? || self.adopts_gap(end, next, may_be_torn) {
+                    self.found.segments[last].ends_early = true;
+                } else if may_be_torn {
+                    return Ok(false);
+                } else {
+                    self.found.suspects.push(self.found.segments[last].base);
+                }
+            }
+            _ => self.found.suspects.push(self.found.segments[last].base),
         }
-        if self.compacted_by_kafka || self.names.contains(&names::accepted_gap(end)) {
+        Ok(true)
+    }
+
+    /// Accepts a gap that Kafka's compaction may have left, at the first start of such a log.
+    fn adopts_gap(&mut self, end: Offset, next: Offset, may_be_torn: bool) -> bool {
+        let Some(gaps) = &mut self.adopted_gaps else { return false };
+        let is_adopted = !may_be_torn || Some(next) <= self.cleaned;
+        gaps.extend(is_adopted.then_some(end));
+        is_adopted
+    }
+
+    /// Records the adopted gaps, so that later ones count as damage.
+    pub(super) fn finish_adoption(&self) -> Result<(), StorageError> {
+        let Some(gaps) = &self.adopted_gaps else { return Ok(()) };
+        for from in gaps {
+            self.folder.open(&names::accepted_gap(*from), OpenMode::Create)?;
+        }
+        if !gaps.is_empty() {
+            self.folder.sync()?;
+            log_grouped!(
+                info,
+                self.folder.path.display(),
+                "accepting gaps between segments, which Kafka's compaction may have left",
+                gaps = gaps.len()
+            );
+        }
+        self.folder.open(ADOPTED, OpenMode::Create).map(drop)
+    }
+
+    /// Whether a gap is accepted, or the format demands it.
+    fn explains_gap(&self, end: Offset, next: Offset) -> Result<bool, StorageError> {
+        if self.names.contains(&names::accepted_gap(end)) {
             return Ok(true);
         }
         // A follower begins a segment at a batch that lies too far ahead for the index.
@@ -59,7 +108,19 @@ impl LogLoader<'_> {
             self.folder.sync()?;
             self.names.insert(name);
             bases.insert(0, start);
+        } else if let Ok(place @ 1..) = bases.binary_search(&start)
+            && self.is_covered(bases[place - 1], start)?
+        {
+            // An operator has put the missing segment back.
+            self.remove(&names::file(start, FileKind::Log))?;
+            self.folder.sync()?;
+            bases.remove(place);
         }
         Ok(())
+    }
+
+    /// Whether the segment at `base` is empty, and the one at `before` reaches beyond it.
+    fn is_covered(&self, before: Offset, base: Offset) -> Result<bool, StorageError> {
+        Ok(self.size(base)? == 0 && end_of(&self.files(before), self.size(before)?)? > Some(base))
     }
 }

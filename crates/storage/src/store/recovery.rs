@@ -169,8 +169,8 @@ pub(super) fn open(params: &LoadParams, named: &PartitionDirectory) -> Result<Op
         }
     };
     let failed = |error| Failure { id: Some(id), ..Failure::from(error) };
-    let made_by_kafka = !text.is_some_and(|text| text_files::has_checksum(&text));
-    let log = log_loader::open(folder, params, checkpoint, made_by_kafka).map_err(failed)?;
+    let maybe_kafkas = !text.is_some_and(|text| text_files::has_checksum(&text));
+    let log = log_loader::open(folder, params, checkpoint, maybe_kafkas).map_err(failed)?;
     if log.scanned > 0 && !params.directory.can_sync_all {
         let synced = folder.list().and_then(|names| folder.sync_named(&names));
         synced.and_then(|()| folder.sync()).map_err(failed)?;
