@@ -21,7 +21,7 @@ use millrace_host::Mutex;
 use millrace_model::{
     BrokerId, DirectoryId, Durability, LeaderEpoch, Offset, PartitionId, TopicName,
 };
-use millrace_storage::{Bounds, Log, LogSettings};
+use millrace_storage::{Bounds, Log, LogSettings, StorageError};
 use tokio::time::Instant;
 
 use crate::core::{ActiveTime, Core, Effects, LogBounds, LogView, ReplicaState};
@@ -296,9 +296,19 @@ impl Replica {
         }
         let replica = self.clone();
         self.shared.host.tasks.spawn(async move {
-            if let Err(error) = log.make_durable().await {
-                tracing::warn!(partition = %replica.id, %error, "cannot sync the log after a change to fsync; check the disk");
-                return;
+            loop {
+                match log.make_durable().await {
+                    Ok(()) => break,
+                    // The log is being truncated or moved, or waits for space.
+                    Err(StorageError::Busy | StorageError::NoSpace) => {
+                        tokio::time::sleep(jobs::RETRY).await;
+                    }
+                    Err(StorageError::Deleted) => return,
+                    Err(error) => {
+                        tracing::warn!(partition = %replica.id, %error, "cannot sync the log after a change to fsync; check the disk");
+                        return;
+                    }
+                }
             }
             replica.lock().synced = log.durability() == Durability::Fsync;
             replica.act(|inner, log, now, fx| inner.core.log_moved(log, now, fx));

@@ -159,9 +159,9 @@ impl Replica {
                     return self.batches(inner, stream.peer, next, parts);
                 }
                 // The log has changed meanwhile, by compaction for instance: try again.
-                Ok(_) | Err(ReadError::Changed) => {
-                    stream.enqueue(SendQueueKind::CatchUp, self.clone())
-                }
+                Err(ReadError::Changed) => stream.enqueue(SendQueueKind::CatchUp, self.clone()),
+                // The log ends with an accepted gap. The follower joins again after a pause.
+                Ok(_) => inner.core.out_of_range(stream.peer, stream.id, fx),
                 Err(error) => self.read_failed(inner, stream, &error, fx),
             }
             None

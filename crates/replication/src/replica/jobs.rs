@@ -11,7 +11,7 @@ use super::Replica;
 use crate::core::Job;
 
 /// The delay before a job is tried again on a full disk.
-const RETRY: Duration = Duration::from_millis(500);
+pub(super) const RETRY: Duration = Duration::from_millis(500);
 
 /// The delay before looking again whether another directory of the same name is gone.
 const OCCUPIED_RETRY: Duration = Duration::from_millis(50);
