@@ -183,6 +183,12 @@ impl OffsetSweeper {
 fn expire_group(shard: &mut Decision<'_>, id: &str, slice: &mut SweepSlice) {
     let Some(group) = shard.find(id) else { return };
     let before = slice.records.len();
+    delete_orphaned_offsets(shard, id, slice);
+    if slice.records.len() > before {
+        // The next sweep sees the group without them.
+        shard.soft.counters.offset_deletions += (slice.records.len() - before) as u64;
+        return;
+    }
     let all_expired = expire_offsets(shard, id, group, slice);
     let expired = slice.records.len() - before;
     let is_unused = match group {
@@ -193,6 +199,33 @@ fn expire_group(shard: &mut Decision<'_>, id: &str, slice: &mut SweepSlice) {
         slice.records.extend(group.tombstones(id));
     }
     shard.soft.counters.offset_expirations += expired as u64;
+}
+
+/// Deletes a group's offsets of topics that were deleted while no shard was running. A recent offset
+/// stays, since its topic may be newer than this shard's view of the cluster.
+fn delete_orphaned_offsets(shard: &Decision<'_>, id: &str, slice: &mut SweepSlice) {
+    let (known, context) = (&shard.replicated.offsets, shard.context);
+    let is_orphaned = |committed: &CommittedOffset| {
+        let age_ms = context.wall.get().saturating_sub(committed.committed_at.get());
+        age_ms >= context.settings.offsets_retention_check_interval_ms
+            && !committed.topic_id.0.is_zero()
+            && context.topics.name_of(committed.topic_id).is_none()
+    };
+    for (topic, partitions) in known.committed_of(id).into_iter().flatten() {
+        slice.examined += partitions.len();
+        let current = context.topics.by_name(topic).map(|topic| topic.id);
+        for (partition, committed) in partitions {
+            if slice.is_full() {
+                return;
+            }
+            if Some(committed.topic_id) != current
+                && is_orphaned(committed)
+                && !known.is_pending(id, topic, *partition)
+            {
+                slice.records.push(offsets::tombstone(id, topic, *partition));
+            }
+        }
+    }
 }
 
 /// Deletes the old offsets of a group, and returns whether no committed offset is left.

@@ -9,7 +9,7 @@ use super::GroupRequest;
 use super::decision::{Caller, Decision, GroupView, Outcome};
 use super::offsets::{CommittedOffset, Offsets};
 use super::request::append_error_code;
-use super::topics::Context;
+use super::topics::Topics;
 use crate::wire::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
 use crate::wire::offset_fetch_response::{
     OffsetFetchResponseGroup, OffsetFetchResponsePartitions, OffsetFetchResponseTopics,
@@ -53,9 +53,10 @@ impl GroupRequest for FetchOffsets {
         if let Some(GroupView::Consumer(state)) = view {
             state.validate_fetch(request.member_id.as_deref(), request.member_epoch)?;
         }
-        let reader = Reader { offsets, group, is_known: view.is_some(), require_stable };
+        let cluster = shard.context.topics;
+        let reader = Reader { offsets, cluster, group, is_known: view.is_some(), require_stable };
         let topics = match &request.topics {
-            None => reader.all(shard.context),
+            None => reader.all(),
             Some(topics) => topics.iter().map(|topic| reader.topic(topic)).collect(),
         };
         Ok(Some(OffsetFetchResponseGroup { group_id: group.into(), topics, ..Default::default() }))
@@ -65,6 +66,7 @@ impl GroupRequest for FetchOffsets {
 /// Reads the offsets of one group.
 struct Reader<'a> {
     offsets: &'a Offsets,
+    cluster: &'a dyn Topics,
     group: &'a str,
     /// Offsets that outlived their group do not count.
     is_known: bool,
@@ -72,13 +74,14 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    /// If the caller names the topic's id, an offset of an earlier topic with the same name does
-    /// not count.
+    /// The id of the topic that has this name now; zero if there is none.
+    fn id_of(&self, name: &str) -> Uuid {
+        self.cluster.by_name(name).map_or(Uuid::ZERO, |topic| topic.id.0)
+    }
+
     fn topic(&self, topic: &OffsetFetchRequestTopics) -> OffsetFetchResponseTopics {
-        let is_of_topic = |committed: &&CommittedOffset| {
-            let (actual, expected) = (committed.topic_id.0, topic.topic_id);
-            actual.is_zero() || expected.is_zero() || actual == expected
-        };
+        let id = if topic.topic_id.is_zero() { self.id_of(&topic.name) } else { topic.topic_id };
+        let is_of_topic = |committed: &&CommittedOffset| counts_for(committed, id);
         let partitions = topic.partition_indexes.iter().map(|&index| {
             let committed = self.offsets.get(self.group, &topic.name, index).filter(is_of_topic);
             self.answer(&topic.name, index, committed.filter(|_| self.is_known))
@@ -91,12 +94,13 @@ impl Reader<'_> {
         }
     }
 
-    fn all(&self, context: Context<'_>) -> Vec<OffsetFetchResponseTopics> {
+    fn all(&self) -> Vec<OffsetFetchResponseTopics> {
         let known = self.offsets.committed_of(self.group).filter(|_| self.is_known);
         let topics = known.into_iter().flatten().map(|(topic, partitions)| {
-            let id = context.topics.by_name(topic).map_or(Uuid::ZERO, |topic| topic.id.0);
+            let id = self.id_of(topic);
             let answers = partitions
                 .iter()
+                .filter(|(_, committed)| counts_for(committed, id))
                 .map(|(partition, committed)| self.answer(topic, *partition, Some(committed)));
             OffsetFetchResponseTopics {
                 name: topic.to_string(),
@@ -105,7 +109,7 @@ impl Reader<'_> {
                 ..Default::default()
             }
         });
-        topics.collect()
+        topics.filter(|topic| !topic.partitions.is_empty()).collect()
     }
 
     fn answer(
@@ -127,4 +131,11 @@ impl Reader<'_> {
             ..Default::default()
         }
     }
+}
+
+/// Whether an offset counts for the topic with this id; zero is an unknown id. The offsets of an
+/// earlier topic with the same name are still there if no shard was running at its deletion.
+fn counts_for(committed: &CommittedOffset, topic: Uuid) -> bool {
+    let committed_for = committed.topic_id.0;
+    committed_for.is_zero() || topic.is_zero() || committed_for == topic
 }

@@ -294,6 +294,31 @@ fn deletion_of_a_topic_takes_its_offsets() {
 }
 
 #[test]
+fn offsets_of_a_topic_deleted_during_a_failover_do_not_reach_its_successor() {
+    check(
+        "> commit - t-0=1 u-0=3
+         record g t-0=1
+         record g u-0=3
+         - commit: t-0=NONE u-0=NONE
+         > drop-unnoticed t
+         > fail-over
+         > create t
+         > fetch t-0 u-0
+         fetch: t-0=-1 u-0=3
+         > fetch all
+         fetch: u-0=3
+         > at 600001
+         record g t-0=gone
+         > commit - t-0=2
+         record g t-0=2
+         - commit: t-0=NONE
+         > at 1800001
+         > fetch all
+         fetch: t-0=2 u-0=3",
+    );
+}
+
+#[test]
 fn offsets_of_a_topic_made_anew_stay() {
     check(
         "> commit - t-0=1 t-1=1
@@ -316,7 +341,7 @@ fn offsets_of_a_topic_made_anew_stay() {
 }
 
 #[test]
-fn who_names_a_topic_by_its_id_gets_no_offset_of_an_earlier_one() {
+fn a_topic_gets_no_offset_of_an_earlier_one_by_name_or_by_id() {
     check(
         "> create v
          > commit - v-0=5
@@ -324,7 +349,7 @@ fn who_names_a_topic_by_its_id_gets_no_offset_of_an_earlier_one() {
          - commit: v-0=NONE
          > create v
          > fetch v-0
-         fetch: v-0=5
+         fetch: v-0=-1
          > fetch v-0 by-id
          fetch: v-0=-1
          > commit - v-0=6

@@ -144,6 +144,10 @@ impl Player {
                 let dropped = self.bench.topics.delete(who).expect("a topic");
                 self.bench.notice(ClusterEvent::TopicsDeleted(vec![dropped]))
             }
+            "drop-unnoticed" => {
+                self.bench.topics.delete(who).expect("a topic");
+                Vec::new()
+            }
             "set" => {
                 self.set(&words);
                 Vec::new()
