@@ -19,7 +19,8 @@
 //!
 //! Left out: fetches by Kafka brokers as followers (a replica id of 0 or more) are refused with
 //! CLUSTER_AUTHORIZATION_FAILED: Millrace has its own replication protocol. The replica id -2 of
-//! Kafka's replica verification tool reads up to the log end. Tiered storage: there is none.
+//! Kafka's replica verification tool is a consumer that may ask followers. Tiered storage: there is
+//! none.
 
 mod preferred;
 mod read;

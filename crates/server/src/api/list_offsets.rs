@@ -7,8 +7,8 @@
 //! Without tiered storage the earliest local offset is the earliest one, and the two tiering
 //! offsets are -1, as in Kafka. A new leader that does not know yet what is committed answers
 //! OFFSET_NOT_AVAILABLE (LEADER_NOT_AVAILABLE before version 5) if its answer could be below an
-//! earlier one. With `read_committed` the log ends at the last stable offset. Needs Describe on the
-//! topic.
+//! earlier one. With `read_committed` the log ends at the last stable offset. As in Kafka, the
+//! debugging replica id (-2) gets the log end at any isolation level. Needs Describe on the topic.
 
 use millrace_model::{ErrorCode, LeaderEpoch, Offset, Operation, ResourceKind, Timestamp};
 use millrace_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest};

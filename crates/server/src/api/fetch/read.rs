@@ -288,10 +288,10 @@ impl Reader<'_> {
             from: target.next,
             max_bytes,
             at_least_one: is_first,
-            upper: match (params.replica_id, params.read_committed) {
-                (-2, _) => FetchIsolation::LogEnd,
-                (_, true) => FetchIsolation::LastStable,
-                (_, false) => FetchIsolation::HighWatermark,
+            upper: if params.read_committed {
+                FetchIsolation::LastStable
+            } else {
+                FetchIsolation::HighWatermark
             },
             current_leader_epoch: known_epoch(target.requested.current_leader_epoch),
             // This epoch applies to the requested offset only, not to a later `next`.
