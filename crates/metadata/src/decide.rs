@@ -20,6 +20,7 @@ mod elect;
 mod features;
 mod fence;
 mod heartbeat;
+pub mod internal_topics;
 mod place;
 mod producer_ids;
 mod quotas;

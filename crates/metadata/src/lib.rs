@@ -27,7 +27,7 @@ pub use acl::{Acl, AclFilter, Acls, PatternFilter, Rights, Verdict};
 pub use broker::{Broker, ControllerRegistration, DegradedDirectories, Listener};
 pub use config::{Resource, ResourceKind, names as config_names};
 pub use credential::{DelegationToken, ScramMechanism, ScramUser};
-pub use decide::{Decision, Refusal};
+pub use decide::{Decision, Refusal, internal_topics};
 pub use feature::{FeatureRange, SUPPORTED_FEATURES, names as feature_names};
 pub use image::{ApplyError, Changed, Delta, Image, Load, SnapshotError, Topic};
 pub use partition::{Partition, Recovery, UNASSIGNED_DIRECTORY};

@@ -11,6 +11,10 @@ pub const MAX_UNAUTHENTICATED_FRAME_BYTES: usize = 512 * 1024;
 /// has at most five requests in flight (KIP-98).
 pub const REMEMBERED_BATCHES: usize = 5;
 
+/// Batches remembered before those of [`REMEMBERED_BATCHES`], and as many again of earlier leaders:
+/// the batches in flight at two changes of the leader. Each takes 32 bytes.
+pub const OLDER_BATCHES: usize = 2 * REMEMBERED_BATCHES;
+
 /// No producer is forgotten for this long after a start, since files do not tell when its newest batch
 /// was appended. Clients retry a batch for minutes (`delivery.timeout.ms`, 2 minutes by default).
 pub const PRODUCER_RETRY_SPAN: std::time::Duration = std::time::Duration::from_secs(3600);
@@ -167,6 +171,14 @@ pub const RECORD_OVERHEAD_BYTES: usize = 80;
 /// Partitions for which one group may commit offsets. It is more than a cluster has, and keeps a
 /// client that invents partitions from filling the coordinator's memory.
 pub const MAX_GROUP_OFFSETS: usize = 500_000;
+
+/// The smallest `max.message.bytes` and `max.decompressed.message.bytes` of an internal topic. One
+/// record holds all members of a group. Half of Kafka's default admits the limits that clusters have.
+pub const MIN_INTERNAL_MESSAGE_BYTES: i64 = 512 << 10;
+
+/// The smallest `message.timestamp.before.max.ms` of an internal topic. A coordinator reads the clock
+/// before its log does, and a busy broker can stall between the two.
+pub const MIN_INTERNAL_TIMESTAMP_AGE_MS: i64 = 60_000;
 
 /// A group commit slower than this counts as slow. Healthy disks take some milliseconds, busy ones
 /// some tens.

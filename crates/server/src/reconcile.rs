@@ -145,7 +145,9 @@ impl Reconciler {
             image.partition(id).filter(|partition| self.has_replica(Some(partition)))?;
         let topic = &image.topic(id.topic)?.name;
         let own = configs_of(image, &Resource::topic(topic));
-        let mut settings = log_settings(&self.node.config().settings, own);
+        let config = self.node.config();
+        let own = crate::config::topic::overrides(&config.settings, topic.as_str(), own);
+        let mut settings = log_settings(&config.settings, &own);
         settings.keeps_markers = partition.isr.len() < partition.replicas.len();
         if image.configured_durability(topic) == Durability::Fsync {
             // The controller assumes that this topic is synced, so no broker setting may weaken that.
@@ -174,7 +176,7 @@ impl Reconciler {
                 in_isr_or_elr: members.iter().any(|members| members.contains(&self.node.id)),
             })
         };
-        let throttled = throttles::throttled_replicas(own, self.node.id, id.index, partition);
+        let throttled = throttles::throttled_replicas(&own, self.node.id, id.index, partition);
         let (topic, adding) = (topic.clone(), partition.adding.clone());
         Some(AssignedReplica { id, topic, directory, settings, throttled, adding, assignment })
     }

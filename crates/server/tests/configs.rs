@@ -70,7 +70,7 @@ async fn describe(wire: &mut Wire, kind: i8, name: &str, keys: &[&str]) -> Descr
 }
 
 /// One setting as `value/source name=value/source ...`.
-async fn show(wire: &mut Wire, kind: i8, name: &str, key: &str) -> String {
+pub async fn show(wire: &mut Wire, kind: i8, name: &str, key: &str) -> String {
     let described = describe(wire, kind, name, &[key]).await;
     let [entry] = described.configs.as_slice() else {
         return format!("{} settings", described.configs.len());

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use millrace_model::{BrokerId, ErrorCode};
 
+use super::internal_topics;
 use super::{Decision, Draft, Refusal, refuse};
 use crate::config::{Resource, ResourceKind, names};
 use crate::image::Image;
@@ -170,6 +171,9 @@ impl Draft {
             }
         }
         rules.validate(resource, &settings)?;
+        if resource.kind == ResourceKind::Topic {
+            internal_topics::check_settings(&resource.name, &known, &settings)?;
+        }
         Ok(records)
     }
 }

@@ -3,6 +3,7 @@
 use millrace_model::{BrokerId, ErrorCode};
 
 use super::create_topics::{MAX_PARTITIONS_AT_ONCE, too_many_partitions};
+use super::internal_topics;
 use super::place::{Random, place};
 use super::{Decision, Draft, Refusal, refuse};
 use crate::image::{Image, Topic};
@@ -38,6 +39,7 @@ impl Draft {
         let topic = self.image.topic_named(&asked.topic).cloned();
         let topic = topic.ok_or(ErrorCode::UnknownTopicOrPartition)?;
         let additional = check_count(&topic, asked)?;
+        internal_topics::check_more_partitions(&asked.topic)?;
         if additional > MAX_PARTITIONS_AT_ONCE {
             return Err(too_many_partitions());
         }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use millrace_model::{BrokerId, ErrorCode, PartitionId, TopicId, TopicName, Uuid};
 
 use super::configs::ConfigRules;
+use super::internal_topics;
 use super::place::{Random, place};
 use super::{Decision, Draft, Refusal, refuse};
 use crate::config::Resource;
@@ -106,11 +107,8 @@ impl Draft {
         let id = self.fresh_topic_id(random);
         self.push(Record::Topic { id, name: name.clone(), unknown: UnknownFields::default() });
         // Kafka reports an invalid setting before an invalid assignment.
-        self.extend(self.settings_changed(
-            rules,
-            &Resource::topic(&name),
-            topic.configs.clone(),
-        )?);
+        let settings = internal_topics::initial_settings(&topic.name, &topic.configs);
+        self.extend(self.settings_changed(rules, &Resource::topic(&name), settings)?);
         let assignments = self.assignments(topic, defaults, random)?;
         self.add_partitions(id, 0, &assignments);
         let factor = assignments.first().map_or(0, Vec::len);
@@ -127,7 +125,7 @@ impl Draft {
         }
         match self.image.colliding_topic(&name) {
             Some(other) => invalid(format!("Topic '{name}' collides with existing topic: {other}")),
-            None => Ok(name),
+            None => internal_topics::check_new_name(&name).map(|()| name),
         }
     }
 

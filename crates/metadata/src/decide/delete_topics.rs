@@ -2,17 +2,21 @@
 
 use millrace_model::{ErrorCode, TopicId};
 
+use super::internal_topics;
 use super::{Decision, Draft, Refusal, refuse};
 use crate::image::Image;
 use crate::record::Record;
 
 /// Deletes topics with their partitions and configurations; each has its own answer, in order.
+///
+/// Codes: UNKNOWN_TOPIC_ID, and INVALID_TOPIC_EXCEPTION for an internal topic.
 pub fn delete_topics(image: &Image, topics: &[TopicId]) -> Decision<Vec<Result<(), Refusal>>> {
     let mut draft = Draft::of(image);
     let results = topics.iter().map(|id| {
-        if draft.image.topic(*id).is_none() {
+        let Some(topic) = draft.image.topic(*id) else {
             return refuse(ErrorCode::UnknownTopicId, "This server does not host this topic ID.");
-        }
+        };
+        internal_topics::check_deletion(topic.name.as_str())?;
         draft.push(Record::RemoveTopic { id: *id });
         Ok(())
     });

@@ -6,6 +6,7 @@
 
 use millrace_model::{BrokerId, ErrorCode};
 
+use super::internal_topics::TRANSACTION_STATE;
 use super::{Decision, Draft, Refusal, all_or_nothing, refuse};
 use crate::feature::{
     FeatureRange, KAFKA_4_4_RECORDS, LEVEL_OF_KAFKA_4_3, RECORDS_FEATURE, SECURITY_RECORDS,
@@ -13,9 +14,6 @@ use crate::feature::{
 };
 use crate::image::Image;
 use crate::record::{Record, SecurityRecord};
-
-/// The first transactional producer creates this topic.
-const TRANSACTION_STATE_TOPIC: &str = "__transaction_state";
 
 /// Records that the voters are about to change, which ends the way back to `kraft.version` 0.
 /// `voters` are those after the change.
@@ -82,7 +80,7 @@ fn records_of(level: i16) -> &'static str {
 /// Refuses a broker without transactions once they are in use, at any `transaction.version`. It would
 /// write no markers, and show aborted records to all consumers.
 pub(super) fn check_transactions(image: &Image, features: &[FeatureRange]) -> Result<(), Refusal> {
-    let in_use = image.topic_named(TRANSACTION_STATE_TOPIC).is_some();
+    let in_use = image.topic_named(TRANSACTION_STATE).is_some();
     if in_use && !supports(features, names::TRANSACTION, 1) {
         let why = "Unable to register because the cluster uses transactions, which this release \
                    does not have; upgrade the broker.";
@@ -125,8 +123,7 @@ impl Draft {
             && !can_run(names::METADATA_VERSION)
             && supports(features, names::METADATA_VERSION, LEVEL_OF_KAFKA_4_3);
         let lowers_kraft = !can_run(names::KRAFT);
-        if !can_run(names::TRANSACTION) && self.image.topic_named(TRANSACTION_STATE_TOPIC).is_none()
-        {
+        if !can_run(names::TRANSACTION) && self.image.topic_named(TRANSACTION_STATE).is_none() {
             self.push(Record::FeatureLevel { name: names::TRANSACTION.into(), level: 0 });
         }
         if lowers_kraft {

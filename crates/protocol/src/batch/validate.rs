@@ -169,6 +169,11 @@ impl UnvalidatedBatch {
         &self.header
     }
 
+    /// The batch, as its producer wrote it.
+    pub fn bytes(&self) -> &[u8] {
+        &self.bytes
+    }
+
     /// Bytes of the batch.
     pub fn size(&self) -> usize {
         self.header.size

@@ -2,7 +2,8 @@
 //!
 //! - 2: flexible; 3: quotas (KIP-599).
 //!
-//! A topic that occurs twice in a request is refused, the others are not.
+//! A topic that occurs twice in a request is refused, the others are not. Unlike in Kafka, internal
+//! topics are refused.
 
 use millrace_metadata::decide::{MorePartitions, create_partitions};
 use millrace_metadata::{Image, Refusal};
@@ -14,14 +15,10 @@ use millrace_protocol::messages::create_partitions_response::{
     CreatePartitionsResponse, CreatePartitionsTopicResult,
 };
 
-use super::internal::TRANSACTION_STATE;
 use super::{Context, broker_ids, code_and_message, duplicates, mutations};
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 3);
-
-const FIXED_PARTITIONS: &str = "The partitions of __transaction_state are fixed: transactional \
-                                ids would move away from their open transactions.";
 
 /// Adds partitions to topics, or only validates the request.
 pub async fn handle(
@@ -32,10 +29,7 @@ pub async fn handle(
     let names = request.topics.iter().map(|topic| topic.name.as_str());
     let grants = context.authorize_each(Operation::Alter, ResourceKind::Topic, names).await;
     let unique = request.topics.iter().filter(|topic| !twice.contains(topic.name.as_str()));
-    let check = |name: &str| match grants.get(name)?.name() {
-        TRANSACTION_STATE => Err(Refusal::new(ErrorCode::InvalidPartitions, FIXED_PARTITIONS)),
-        _ => Ok(()),
-    };
+    let check = |name: &str| grants.get(name).map(drop).map_err(Refusal::from);
     let (allowed, refused): (Vec<_>, Vec<_>) = unique.partition(|topic| check(&topic.name).is_ok());
     let topics = allowed.iter().copied().map(wanted).collect();
     let (random, validate_only) = (context.node.host.random.clone(), request.validate_only);

@@ -19,6 +19,7 @@ use millrace_protocol::messages::create_topics_response::{
 use super::internal::CLUSTER_METADATA;
 use super::{Context, broker_ids, duplicates, mutations};
 use crate::config::rules::TableRules;
+use crate::config::topic::overrides;
 use crate::config::{Settings, describe};
 
 /// The versions that are served.
@@ -127,7 +128,8 @@ fn respond_without_settings(topic: &NewTopic, created: &CreatedTopic) -> Creatab
 
 fn respond(settings: &Settings, topic: &NewTopic, created: CreatedTopic) -> CreatableTopicResult {
     let own = topic.configs.iter().filter_map(|(name, value)| Some((name.clone(), value.clone()?)));
-    let configs = describe::topic(settings, &own.collect()).into_iter();
+    let own = own.collect();
+    let configs = describe::topic(settings, &overrides(settings, &topic.name, &own)).into_iter();
     let configs = configs.map(|described| CreatableTopicConfigs {
         name: described.name,
         value: described.value.filter(|_| !described.sensitive),

@@ -3,7 +3,7 @@
 //! - 3: TOPIC_DELETION_DISABLED; 4: flexible; 5: messages, quotas (KIP-599); 6: by id (KIP-516).
 //!
 //! A topic that is named twice, by name or by id or by both, is refused. The order of the answers
-//! means nothing; Kafka shuffles them.
+//! means nothing; Kafka shuffles them. Unlike in Kafka, internal topics are refused.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -19,8 +19,8 @@ use millrace_protocol::messages::describe_configs_response::{
 use super::Context;
 use super::alterations::{authorize, refuse};
 use super::loggers::{self, BROKER_LOGGER};
-use crate::config::Settings;
 use crate::config::describe::{self, Described};
+use crate::config::{Settings, topic};
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (1, 4);
@@ -78,7 +78,7 @@ fn describe_resource(
         ResourceKind::Topic => match (TopicName::new(name), image.topic_named(name)) {
             (Err(why), _) => Err(Refusal::new(ErrorCode::InvalidTopicException, why.to_string())),
             (_, None) => Err(Refusal::new(ErrorCode::UnknownTopicOrPartition, "")),
-            _ => Ok(describe::topic(settings, &overrides)),
+            _ => Ok(describe::topic(settings, &topic::overrides(settings, name, &overrides))),
         },
         ResourceKind::Broker if name.is_empty() => Ok(describe::all_brokers(&overrides)),
         ResourceKind::Broker => match name.parse::<i32>() {

@@ -1,27 +1,51 @@
-//! Topics that the broker itself writes (Kafka class `org.apache.kafka.common.internals.Topic`).
+//! Topics that the broker itself writes: their creation, and the records that a repair may add. The
+//! changes that they refuse are in [`millrace_metadata::internal_topics`].
 
+use millrace_coordinator::group::RecordError;
+use millrace_coordinator::{group, txn};
+use millrace_model::ErrorCode;
+use millrace_protocol::batch::{HEADER_BYTES, RecordSet};
+use millrace_protocol::compression::output_limit;
 use millrace_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 
 use super::Context;
+use super::errors::PartitionError;
 use super::metadata::auto_creation;
 use crate::Config;
-use crate::coordinator::{CoordinatorKind, TransactionalIds};
 
-/// The topic that stores group membership and committed offsets.
-pub const GROUP_OFFSETS: &str = crate::config::OffsetsTopic::NAME;
-
-/// The topic that stores the state of transactional ids.
-pub const TRANSACTION_STATE: &str = TransactionalIds::TOPIC;
-
-/// The name of Kafka's metadata log, which is not a topic.
-pub const CLUSTER_METADATA: &str = "__cluster_metadata";
+pub use millrace_metadata::internal_topics::{
+    CLUSTER_METADATA, GROUP_OFFSETS, TRANSACTION_STATE, is_internal,
+};
 
 /// The smallest `segment.bytes` that a topic may have.
 const MIN_TOPIC_SEGMENT_BYTES: i64 = 1 << 20;
 
-/// Whether clients may not write to this topic nor make it themselves.
-pub fn is_internal(topic: &str) -> bool {
-    matches!(topic, GROUP_OFFSETS | TRANSACTION_STATE | "__share_group_state")
+/// Checks a client's batch for an internal topic. A record that the coordinator cannot read would keep
+/// the partition from loading on every broker.
+///
+/// # Errors
+/// INVALID_RECORD.
+pub fn check_records(topic: &str, batch: &[u8]) -> Result<(), PartitionError> {
+    let refuse = |why: String| {
+        let message = format!("The coordinator of {topic} could not load this batch: {why}");
+        PartitionError::with(ErrorCode::InvalidRecord, message)
+    };
+    let limit = output_limit(batch.len().saturating_sub(HEADER_BYTES));
+    let records = RecordSet::of_batch(batch, limit).map_err(|error| refuse(error.to_string()))?;
+    for record in records.iter() {
+        let record = record.map_err(|error| refuse(error.to_string()))?;
+        let key = record.key.ok_or_else(|| refuse("a record has no key".to_owned()))?;
+        let decoded = match topic {
+            GROUP_OFFSETS => match group::Record::decode(key, record.value) {
+                Ok(_) | Err(RecordError::Unknown(_)) => Ok(()),
+                Err(error) => Err(error.to_string()),
+            },
+            TRANSACTION_STATE => txn::Record::decode(key, record.value).map(drop),
+            _ => Err("this version has no such coordinator".to_owned()),
+        };
+        decoded.map_err(refuse)?;
+    }
+    Ok(())
 }
 
 /// Creates an internal topic unless it exists; the caller finds the result in the image. As in

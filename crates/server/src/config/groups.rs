@@ -20,7 +20,7 @@ pub struct OffsetsTopic {
 
 impl OffsetsTopic {
     /// The name of the topic.
-    pub const NAME: &str = "__consumer_offsets";
+    pub const NAME: &str = millrace_metadata::internal_topics::GROUP_OFFSETS;
 }
 
 /// The settings of groups: the broker's, and those that single groups have in the image.
@@ -28,7 +28,8 @@ pub fn group_settings(given: &Settings, image: &Image) -> group::Settings {
     let consumer = given.list("group.coordinator.rebalance.protocols").contains(&"consumer");
     let minutes: i64 = given.get("offsets.retention.minutes");
     let offsets_topic = Resource { kind: ResourceKind::Topic, name: OffsetsTopic::NAME.to_owned() };
-    let topic_configs = configs_of(image, &offsets_topic);
+    let topic_configs =
+        topic::overrides(given, OffsetsTopic::NAME, configs_of(image, &offsets_topic));
     group::Settings {
         min_session_timeout_ms: given.get("group.min.session.timeout.ms"),
         max_session_timeout_ms: given.get("group.max.session.timeout.ms"),
@@ -45,7 +46,7 @@ pub fn group_settings(given: &Settings, image: &Image) -> group::Settings {
         offset_metadata_max_bytes: given.get("offset.metadata.max.bytes"),
         offsets_retention_ms: minutes.saturating_mul(60_000),
         offsets_retention_check_interval_ms: given.get("offsets.retention.check.interval.ms"),
-        max_batch_bytes: topic::number(given, topic_configs, "max.message.bytes"),
+        max_batch_bytes: topic::number(given, &topic_configs, "max.message.bytes"),
         groups: of_single_groups(image),
     }
 }

@@ -1,13 +1,35 @@
 //! The settings of one topic: its own, else those of the broker, else the table's.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::str::FromStr;
+
+use millrace_metadata::internal_topics::{GUARDED_SETTINGS, is_internal};
 
 use super::settings::{CLUSTER_WIDE, Settings, Source};
 use super::table::{Scope, property};
 
 /// A topic's own values by name, in canonical form.
 pub type TopicOverrides = BTreeMap<String, String>;
+
+/// A topic's own values. An internal topic also has a safe value in place of each of the broker's that
+/// would break it. Those cannot be refused: they are right for other topics, and may come from a file.
+pub fn overrides<'a>(
+    broker: &Settings,
+    topic: &str,
+    own: &'a TopicOverrides,
+) -> Cow<'a, TopicOverrides> {
+    let mut overrides = Cow::Borrowed(own);
+    if !is_internal(topic) {
+        return overrides;
+    }
+    for setting in GUARDED_SETTINGS.iter().filter(|setting| !own.contains_key(setting.name)) {
+        if value(broker, own, setting.name).is_some_and(|inherited| !setting.allows(&inherited)) {
+            overrides.to_mut().insert(setting.name.to_owned(), setting.safe_value());
+        }
+    }
+    overrides
+}
 
 /// The value of a topic's setting: its own, else what the broker has for it, else the table's.
 pub fn value(broker: &Settings, own: &TopicOverrides, name: &str) -> Option<String> {

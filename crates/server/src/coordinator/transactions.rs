@@ -42,10 +42,11 @@ impl TransactionalIds {
 fn settings(config: &Config, image: &Image) -> Arc<Settings> {
     let given = &config.settings;
     let topic = Resource { kind: ResourceKind::Topic, name: TransactionalIds::TOPIC.to_owned() };
+    let topic_configs = topic::overrides(given, &topic.name, configs_of(image, &topic));
     Arc::new(Settings {
         max_timeout_ms: given.get("transaction.max.timeout.ms"),
         id_expiration_ms: given.get("transactional.id.expiration.ms"),
-        max_batch_bytes: topic::number(given, configs_of(image, &topic), "max.message.bytes"),
+        max_batch_bytes: topic::number(given, &topic_configs, "max.message.bytes"),
     })
 }
 
@@ -58,7 +59,7 @@ impl CoordinatorKind for TransactionalIds {
     type ClusterSnapshot = Settings;
     type Metrics = TransactionCounts;
 
-    const TOPIC: &str = "__transaction_state";
+    const TOPIC: &str = millrace_metadata::internal_topics::TRANSACTION_STATE;
     const TICKS_AT_ONCE: usize = 128;
 
     fn options(&self) -> DriverOptions {

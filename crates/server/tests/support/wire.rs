@@ -12,13 +12,15 @@ use tokio::net::TcpStream;
 pub struct Wire {
     stream: TcpStream,
     next: i32,
+    /// The client id of the next requests.
+    pub client_id: &'static str,
 }
 
 impl Wire {
     pub async fn connect(port: u16) -> Wire {
         let stream = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
         stream.set_nodelay(true).unwrap();
-        Wire { stream, next: 1 }
+        Wire { stream, next: 1, client_id: "wire" }
     }
 
     /// Sends a request; returns its correlation id.
@@ -26,7 +28,7 @@ impl Wire {
         let key = ApiKey::try_from(M::API_KEY).unwrap();
         let id = self.next;
         self.next += 1;
-        let mut writer = start_request(key, version, id, Some("wire")).unwrap();
+        let mut writer = start_request(key, version, id, Some(self.client_id)).unwrap();
         request.encode(&mut writer, version).unwrap();
         self.send_bytes(&writer.into_bytes()).await;
         id
