@@ -87,25 +87,6 @@ async fn no_batch_is_taken_before_one_that_was_refused() {
     assert_eq!(produce(&mut wire, "t", 7, 2).await, Ok(3));
 }
 
-/// The broker remembers the offsets of a producer's last five batches. Older ones come again where a
-/// client had more on their way, as Java's has when their leader stands still and another one leads.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_batch_older_than_those_remembered_is_a_duplicate() {
-    let node = TestNode::start("").await;
-    let mut wire = node.connect().await;
-    create(&mut wire, "t", 1).await;
-    for sequence in 0..10 {
-        assert_eq!(produce(&mut wire, "t", 7, sequence).await, Ok(i64::from(sequence)));
-    }
-    let duplicate = Err(ErrorCode::DuplicateSequenceNumber);
-    for sequence in 0..5 {
-        assert_eq!(produce(&mut wire, "t", 7, sequence).await, duplicate, "{sequence}");
-    }
-    for sequence in 5..11 {
-        assert_eq!(produce(&mut wire, "t", 7, sequence).await, Ok(i64::from(sequence)));
-    }
-}
-
 /// A producer goes on with its sequences though the topic is another one now.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_topic_made_anew_takes_any_sequence() {

@@ -58,10 +58,25 @@ async fn fetch(
     isolation_level: i8,
     max_wait_ms: i32,
 ) -> (usize, i64, Option<Vec<i64>>) {
+    fetch_as(wire, -1, isolation_level, max_wait_ms).await
+}
+
+async fn fetch_as(
+    wire: &mut Wire,
+    replica_id: i32,
+    isolation_level: i8,
+    max_wait_ms: i32,
+) -> (usize, i64, Option<Vec<i64>>) {
     let partitions = vec![FetchPartition { partition_max_bytes: 1 << 20, ..Default::default() }];
     let topics = vec![FetchTopic { topic: NAME, partitions, ..Default::default() }];
-    let request =
-        FetchRequest { isolation_level, max_wait_ms, min_bytes: 1, topics, ..Default::default() };
+    let request = FetchRequest {
+        replica_id,
+        isolation_level,
+        max_wait_ms,
+        min_bytes: 1,
+        topics,
+        ..Default::default()
+    };
     let data = wire.ask::<_, FetchResponse>(12, &request).await.responses[0].partitions.remove(0);
     let count = data.records.unwrap().as_bytes().map_or(0, |bytes| batches(bytes).count());
     let aborted =
@@ -108,6 +123,8 @@ async fn batches_are_verified_and_read_when_their_transaction_has_ended() {
     assert_eq!(write(producer, 3, id, 0).await, OK);
     assert_eq!(fetch(reader, 0, 0).await, (1, 0, None));
     assert_eq!(fetch(reader, 1, 0).await, (0, 0, Some(vec![])));
+    assert_eq!(fetch_as(reader, -2, 0, 0).await, (1, 0, None));
+    assert_eq!(fetch_as(reader, -2, 1, 0).await, (0, 0, Some(vec![])), "a debugging consumer");
     assert_eq!((latest(reader, 0).await, latest(reader, 1).await), (1, 0));
     let woken = tokio::join!(fetch(reader, 1, 30_000), producer.end(4, false));
     assert_eq!(woken, ((2, 2, Some(vec![0])), OK));
@@ -118,6 +135,22 @@ async fn batches_are_verified_and_read_when_their_transaction_has_ended() {
     assert_eq!(fetch(reader, 1, 0).await, (4, 4, Some(vec![0])));
     producer.epoch -= 1;
     assert_eq!(write(producer, 12, id, 2).await, InvalidProducerEpoch);
+}
+
+/// A client without KIP-890 keeps its epoch after an abort, and may use a sequence again.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_aborted_batch_does_not_stand_for_one_of_the_next_transaction() {
+    let (_node, mut producer) = start("").await;
+    let (producer, id) = (&mut producer, Some(NAME));
+    assert_eq!(producer.add(3, NAME, &[0]).await, [OK]);
+    assert_eq!(write(producer, 11, id, 0).await, OK);
+    assert_eq!(write(producer, 11, id, 0).await, OK, "a duplicate in the open transaction");
+    assert_eq!(producer.end(4, false).await, OK);
+    producer.wait_for("CompleteAbort").await;
+    assert_eq!(producer.add(3, NAME, &[0]).await, [OK]);
+    assert_eq!(write(producer, 11, id, 0).await, ErrorCode::OutOfOrderSequenceNumber);
+    assert_eq!(write(producer, 11, id, 1).await, OK);
+    assert_eq!(write(producer, 11, id, 0).await, ErrorCode::OutOfOrderSequenceNumber);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -71,7 +71,7 @@ pub use directory::{DirectoryHealth, ScrubStats};
 pub use error::{AppendError, FailedLog, OpenFailure, ReadError, StorageError};
 pub use log::{Appended, Bounds, Log, TimestampLookup};
 pub use meta::MetaProperties;
-pub use producers::{Joined, Marker, MarkerSource, PreviousBatch, ProducerInfo};
+pub use producers::{Joined, Marker, MarkerSource, PreviousBatch, ProducerInfo, RememberedBatch};
 pub use read_plan::{FileRange, ReadPlan};
 pub use settings::{
     CleanerOptions, LogDirectory, LogSettings, StoreEvents, StoreOptions, TimestampType,

@@ -55,7 +55,7 @@ pub struct Bounds {
 /// The result of an append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Appended {
-    /// Offset of the first record; -1 for a duplicate so old that it is not known any more.
+    /// Offset of the first record.
     pub first: Offset,
     /// Offset of the last record.
     pub last: Offset,
@@ -63,7 +63,7 @@ pub struct Appended {
     pub append_time: Timestamp,
     /// The log's first offset.
     pub log_start: Offset,
-    /// The log had the batch already, at these offsets. Nothing was appended.
+    /// The log had a batch with these sequences, at these offsets. Nothing was appended.
     pub duplicate: bool,
 }
 

@@ -1,16 +1,14 @@
 //! The idempotent producers of a log (Kafka classes `ProducerStateManager`, `ProducerStateEntry`,
 //! `ProducerAppendInfo`; KIP-98).
 //!
-//! A leader compares each batch with the last five of its producer. A batch that the log has is
-//! answered with its first offset. A batch after a gap or from an older producer epoch is refused.
-//! Followers and recovery only record batches.
-//!
-//! A batch older than those five is a duplicate too, if the log has all sequences from there on. Its
-//! offset is unknown by then. Kafka calls such a batch out of order. Then librdkafka's producer fails
-//! for good, and those of Java and franz-go write the records twice. Snapshots hold only five batches,
-//! so a batch older than those of the snapshot that the log started from is still out of order.
+//! A leader compares the sequences of each batch with the remembered batches of its producer. If they
+//! are those of one batch, nothing is appended, and the caller gets that batch's offsets. Equal
+//! sequences do not prove equal records, so the caller compares these before it acknowledges the batch
+//! ([`RememberedBatch`]). Any other batch that is not the next one is refused, as in Kafka. Followers
+//! and recovery only record batches.
 
 mod admission;
+mod remembered;
 mod replay;
 mod snapshot;
 mod unstable;
@@ -19,15 +17,19 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use millrace_model::limits::{PRODUCER_RETRY_SPAN, REMEMBERED_BATCHES};
-use millrace_model::{Offset, PartitionId, ProducerEpoch, ProducerId, Sequence, Timestamp};
+use millrace_model::{
+    LeaderEpoch, Offset, PartitionId, ProducerEpoch, ProducerId, Sequence, Timestamp,
+};
 
 use crate::batch::{Header, Outcome};
 use crate::error::AppendError;
 use crate::txn_index::AbortedTransaction;
+use remembered::OlderBatches;
 use unstable::UnstableTransactions;
 
 pub(crate) use admission::Admissions;
 pub use admission::{Joined, Marker, MarkerSource};
+pub use remembered::RememberedBatch;
 pub(crate) use replay::{DamagedSegment, TxnIndexBuilder};
 pub(crate) use snapshot::{MAX_SNAPSHOT_BYTES, decode, encode};
 
@@ -39,6 +41,8 @@ pub(crate) struct BatchMetadata {
     /// Last offset minus first offset.
     pub(crate) offset_delta: i32,
     pub(crate) timestamp: Timestamp,
+    /// Its checksum in the log; `None` if it was read from a snapshot.
+    pub(crate) crc: Option<u32>,
 }
 
 impl BatchMetadata {
@@ -61,9 +65,9 @@ pub(crate) struct ProducerState {
     /// The newest batch is last; only the first `remembered` places are used.
     batches: [BatchMetadata; REMEMBERED_BATCHES],
     remembered: usize,
-    /// How many sequences up to the newest are in the log without a gap, as far as that is known; at
-    /// most [`MAX_GAPLESS`].
-    gapless: i32,
+    older: OlderBatches,
+    /// The leader epoch of the newest batch; `NONE` if that batch is known from a snapshot.
+    leader_epoch: LeaderEpoch,
     /// The largest timestamp of the newest batch, from the client.
     pub(crate) last_timestamp: Timestamp,
     /// When the newest batch was appended, by this broker's clock. `None` if the producer was read
@@ -75,14 +79,12 @@ pub(crate) struct ProducerState {
     pub(crate) transaction_start: Option<Offset>,
 }
 
-/// Sequences are compared within half of their range.
-const MAX_GAPLESS: i32 = 1 << 30;
-
 const NO_BATCH: BatchMetadata = BatchMetadata {
     last_sequence: Sequence::NONE,
     last_offset: Offset(-1),
     offset_delta: 0,
     timestamp: Timestamp::NONE,
+    crc: None,
 };
 
 impl ProducerState {
@@ -91,7 +93,8 @@ impl ProducerState {
             epoch,
             batches: [NO_BATCH; REMEMBERED_BATCHES],
             remembered: 0,
-            gapless: 0,
+            older: OlderBatches::default(),
+            leader_epoch: LeaderEpoch::NONE,
             last_timestamp: Timestamp::NONE,
             appended_at: None,
             coordinator_epoch: -1,
@@ -104,12 +107,8 @@ impl ProducerState {
     }
 
     fn remember(&mut self, batch: BatchMetadata) {
-        if batch.first_sequence() != self.last_sequence().plus(1) {
-            self.gapless = 0;
-        }
-        let count = batch.offset_delta.saturating_add(1);
-        self.gapless = self.gapless.saturating_add(count).min(MAX_GAPLESS);
         if self.remembered == REMEMBERED_BATCHES {
+            self.older.keep_preceding(self.batches[0]);
             self.batches.rotate_left(1);
             self.remembered -= 1;
         }
@@ -121,7 +120,7 @@ impl ProducerState {
         if self.epoch != epoch {
             self.epoch = epoch;
             self.remembered = 0;
-            self.gapless = 0;
+            self.older = OlderBatches::default();
         }
     }
 
@@ -139,28 +138,6 @@ impl ProducerState {
             coordinator_epoch: self.coordinator_epoch,
             transaction_start: self.transaction_start,
         }
-    }
-
-    fn duplicate_of(&self, header: &Header) -> Option<SequenceCheck> {
-        if header.producer_epoch != self.epoch {
-            return None;
-        }
-        let same = |batch: &&BatchMetadata| {
-            batch.first_sequence() == header.base_sequence
-                && batch.last_sequence == header.last_sequence()
-        };
-        if let Some(batch) = self.batches().iter().find(same) {
-            let (first, last) = (batch.first_offset(), batch.last_offset);
-            return Some(SequenceCheck::Duplicate { first, last, timestamp: batch.timestamp });
-        }
-        let oldest = self.batches().first()?;
-        let age = self.last_sequence().get().wrapping_sub(header.base_sequence.get()) & i32::MAX;
-        let is_older = oldest.first_sequence().is_after(header.last_sequence());
-        (is_older && age < self.gapless).then(|| SequenceCheck::Duplicate {
-            first: Offset(-1),
-            last: oldest.first_offset().plus(-1),
-            timestamp: oldest.timestamp,
-        })
     }
 }
 
@@ -198,13 +175,13 @@ pub enum PreviousBatch {
 pub(crate) enum SequenceCheck {
     /// The batch is the next one.
     Append,
-    /// The log has the batch already.
+    /// The log has a batch with these sequences.
     Duplicate {
-        /// Its first offset; -1 if it is older than the remembered batches.
+        /// Its first offset.
         first: Offset,
-        /// Its last offset, or a later one before the remembered batches.
+        /// Its last offset.
         last: Offset,
-        /// Its timestamp, or that of the oldest remembered batch.
+        /// Its largest timestamp, or the time of its append.
         timestamp: Timestamp,
     },
 }
@@ -257,8 +234,9 @@ impl ProducerStates {
             };
         };
         let is_numbered = previous != PreviousBatch::Unnumbered;
-        if is_numbered && let Some(duplicate) = producer.duplicate_of(header) {
-            return Ok(duplicate);
+        if is_numbered && let Some(batch) = producer.remembered_as(header) {
+            let RememberedBatch { first, last, timestamp, .. } = batch;
+            return Ok(SequenceCheck::Duplicate { first, last, timestamp });
         }
         let (id, epoch) = (header.producer_id, header.producer_epoch);
         if epoch < producer.epoch {
@@ -327,11 +305,16 @@ impl ProducerStates {
             let aborted = AbortedTransaction { producer: header.producer_id, first, last, stable };
             return (!marker?.commit).then_some(aborted);
         }
+        if producer.leader_epoch != header.leader_epoch {
+            producer.leader_epoch = header.leader_epoch;
+            producer.older.keep_of_earlier_leader(&producer.batches[..producer.remembered]);
+        }
         producer.remember(BatchMetadata {
             last_sequence: header.last_sequence(),
             last_offset: header.last_offset(),
             offset_delta: header.last_offset_delta,
             timestamp: header.max_timestamp,
+            crc: Some(header.crc),
         });
         producer.last_timestamp = header.max_timestamp;
         if header.is_transactional() && producer.transaction_start.is_none() {

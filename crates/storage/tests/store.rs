@@ -115,31 +115,28 @@ async fn a_producer_must_first_send_its_truncated_batches_again() {
     assert!(matches!(gap, Err(AppendError::OutOfOrderSequence(_))), "{gap:?}");
 }
 
-/// Kafka forgets all but the last five batches, and calls older ones out of order.
+/// Kafka forgets all but the last five batches.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_duplicate_is_recognized_however_old_it_is() {
+async fn fifteen_batches_and_the_last_of_earlier_leaders_are_remembered() {
     let dir = tempfile::tempdir().unwrap();
     let options = options(dir.path(), real_host(), Arc::new(Told::default()));
     let (store, _) = Store::open(options).await.unwrap();
     let log = store.create(partition(1, 0), &topic("t"), small()).await.unwrap();
-    let send = |first: i32, count: i32| {
+    let send = |first: i32, count: i32, epoch: i32| {
         let batch = Batch { producer: (7, 0, first), count, ..Batch::default() };
-        append_after(&log, batch.bytes(), LeaderEpoch(0), Unknown)
+        append_after(&log, batch.bytes(), LeaderEpoch(epoch), Unknown)
     };
-    // A log takes any sequence of a producer that it does not know.
-    for first in (30..60).step_by(3) {
-        assert!(!send(first, 3).unwrap().duplicate);
+    // The first leader appends ten batches, and the second thirty.
+    for first in (0..120).step_by(3) {
+        assert!(!send(first, 3, i32::from(first >= 30)).unwrap().duplicate);
     }
-    let known = send(45, 3).unwrap();
-    assert!(known.duplicate);
-    assert_eq!((known.first, known.last), (Offset(15), Offset(17)));
-    for first in [30, 42] {
-        let older = send(first, 3).unwrap();
-        assert!(older.duplicate);
-        assert_eq!((older.first, older.last), (Offset(-1), Offset(14)), "committed once 14 is");
+    for first in [15, 27, 75, 102, 105, 117] {
+        let known = send(first, 3, 1).unwrap();
+        assert!(known.duplicate);
+        assert_eq!((known.first.0, known.last.0), (first.into(), i64::from(first) + 2));
     }
-    for (first, count) in [(27, 3), (45, 2), (42, 6), (61, 3)] {
-        let refused = send(first, count);
+    for (first, count) in [(0, 3), (12, 3), (30, 3), (72, 3), (105, 2), (102, 6), (121, 3)] {
+        let refused = send(first, count, 1);
         assert!(matches!(refused, Err(AppendError::OutOfOrderSequence(_))), "{refused:?}");
     }
 }

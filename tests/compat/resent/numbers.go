@@ -1,4 +1,5 @@
-// SERVER TOPIC COUNT: writes numbers in small batches, and fails unless all are acknowledged.
+// SERVER TOPIC COUNT [PURGE]: writes numbers in small batches, and fails unless all are acknowledged.
+// After PURGE records the client forgets the topic, and so begins its sequences again.
 package main
 
 import (
@@ -26,6 +27,13 @@ func main() {
 	records := make([]*kgo.Record, count)
 	for number := range records {
 		records[number] = kgo.StringRecord(fmt.Sprintf("%080d", number))
+	}
+	if len(os.Args) > 4 {
+		before, err := strconv.Atoi(os.Args[4])
+		check(err)
+		check(client.ProduceSync(context.Background(), records[:before]...).FirstErr())
+		client.PurgeTopicsFromProducing(os.Args[2])
+		records = records[before:]
 	}
 	check(client.ProduceSync(context.Background(), records...).FirstErr())
 }

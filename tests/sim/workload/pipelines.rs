@@ -328,10 +328,6 @@ impl Pipeline {
         let batch = &mut self.batches[place];
         batch.is_under_way = false;
         batch.not_before = Instant::now() + self.backoff;
-        if error.code() == Some(ErrorCode::DuplicateSequenceNumber) {
-            self.acknowledged(place, -1);
-            return true;
-        }
         let is_about_connection = error.code().is_none();
         if is_about_connection || error.code() == Some(ErrorCode::NotLeaderOrFollower) {
             self.misled = true;

@@ -12,9 +12,8 @@
 //!
 //! If the image names this broker as leader and the log is still opening, the request waits
 //! briefly; Kafka answers NOT_LEADER_OR_FOLLOWER. Batches of an idempotent producer are appended in
-//! the order of their arrival on the connection (`sent_batches`); a duplicate older than the last
-//! five batches is answered with DUPLICATE_SEQUENCE_NUMBER once it is committed, which clients
-//! count as success. Kafka calls both out of order.
+//! the order of their arrival on the connection (`sent_batches`). A batch with known sequences is
+//! acknowledged only if the log has its records (`duplicates`); Kafka compares the sequences alone.
 //!
 //! acks=0 gets no answer; if anything failed the connection is closed, as in Kafka, so that the
 //! client looks for the new leader.
@@ -26,6 +25,7 @@
 
 mod append;
 mod append_blockers;
+mod duplicates;
 mod request;
 mod response;
 mod restore;
@@ -110,7 +110,7 @@ fn answer(
     deadline: Instant,
 ) -> ResponseFuture {
     Box::pin(async move {
-        wait_all(&mut topics, acks, deadline).await;
+        wait_all(&context, &mut topics, acks, deadline).await;
         let mut response = response::respond(&context, topics, throttle_time_ms);
         if acks == restored::ACKS && context.api_version >= FIRST_FLEXIBLE_VERSION {
             response.unknown_tagged_fields.push(restored::RESPONSE_TAG, &[]);

@@ -12,7 +12,7 @@ use millrace_protocol::batch::{Refusal, Rules, UnvalidatedBatch, ValidBatch};
 use super::{Appended, Bounds, Log, LogMode, LogState, PendingWrite, recompress};
 use crate::batch::{self, BatchPlace};
 use crate::error::AppendError;
-use crate::producers::{PreviousBatch, SequenceCheck};
+use crate::producers::{PreviousBatch, RememberedBatch, SequenceCheck};
 use crate::segment_files::SegmentFiles;
 use crate::settings::TimestampType;
 
@@ -86,6 +86,11 @@ impl Log {
             log_start: state.log_start,
             duplicate: false,
         })
+    }
+
+    /// The batch that [`Log::append_as_leader`] would now report as the duplicate of `header`.
+    pub fn remembered_batch(&self, header: &batch::Header) -> Option<RememberedBatch> {
+        header.has_producer_id().then(|| self.state().producers.remembered_as(header))?
     }
 
     /// Appends the batches of a backup as the leader of `epoch`. Producers are recorded, not checked.

@@ -119,6 +119,7 @@ fn decode_batch(input: &mut &[u8]) -> BatchMetadata {
         last_offset: Offset(input.get_i64()),
         offset_delta: input.get_i32().max(0),
         timestamp: Timestamp(input.get_i64()),
+        crc: None,
     }
 }
 
@@ -145,11 +146,12 @@ mod tests {
                 last_offset: Offset(100 * i64::from(batch) + 9),
                 offset_delta: 9,
                 timestamp: Timestamp(1_000 + i64::from(batch)),
+                crc: None,
             });
         }
         producer.last_timestamp = producer.batches().last().unwrap_or(&NO_BATCH).timestamp;
         // A snapshot tells nothing of batches before those that are remembered.
-        producer.gapless = 10 * i32::try_from(producer.batches().len()).unwrap();
+        producer.older = super::super::OlderBatches::default();
         producer
     }
 

@@ -11,12 +11,13 @@ use millrace_replication::{Acks, AppendFailure, Replica};
 use millrace_storage::{AppendError, Appended, PreviousBatch};
 use tokio::time::Instant;
 
+use super::duplicates::Resent;
 use super::request::{PartitionBatches, ProduceBatches, TopicBatches};
 use super::sent_batches::{SendOutcome, SentTo};
 use super::transaction;
 use crate::api::Context;
 use crate::api::errors::{PartitionError, append_error, code_of_append};
-use crate::api::internal::is_internal;
+use crate::api::internal::{self, is_internal};
 
 /// The result for one topic.
 pub struct TopicOutcome {
@@ -42,8 +43,9 @@ pub struct PartitionOutcome {
 pub enum AppendOutcome {
     /// They are in the log.
     Appended(Appended),
-    /// They are in the log, and the response waits for their durability.
-    AwaitingAcks(Appended, Arc<Replica>, LeaderEpoch),
+    /// They are in the log, and the response waits for their durability. If they were sent again, it
+    /// also waits for the proof that the log has their records.
+    AwaitingAcks(Appended, Arc<Replica>, LeaderEpoch, Option<Box<Resent>>),
     /// They are in the log, but not as durable as the client wanted.
     NotDurable(Appended, ErrorCode),
     /// They are not in the log.
@@ -186,15 +188,27 @@ impl PartitionTarget<'_> {
         if let Some(error) = self.not_joined {
             return Err(transaction::refusal(error, context.api_version));
         }
+        if is_internal(name) {
+            internal::check_records(name, batch.bytes())?;
+        }
         let (size, records) = (batch.size(), batch.header().record_count);
+        let resent = Resent::find(&replica, batch.header(), batch.bytes());
         let (appended, epoch) = match replica.append(batch, acks, previous) {
             Ok(appended) => appended,
             Err(failure) => return Ok(append_failed(failure, name, index)),
         };
         context.node.metrics.batches_appended(replica.traffic(), size, records);
+        let resent =
+            resent.filter(|resent| appended.duplicate && resent.first_offset() == appended.first);
         let outcome = match acks {
+            // Another connection brought these sequences after the look-up. The retry is compared.
+            _ if appended.duplicate && resent.is_none() => {
+                AppendOutcome::NotDurable(appended, ErrorCode::RequestTimedOut)
+            }
             Acks::None => AppendOutcome::Appended(appended),
-            Acks::Leader | Acks::All => AppendOutcome::AwaitingAcks(appended, replica, epoch),
+            Acks::Leader | Acks::All => {
+                AppendOutcome::AwaitingAcks(appended, replica, epoch, resent)
+            }
         };
         Ok((SendOutcome::Appended, outcome))
     }
@@ -228,17 +242,28 @@ fn warn_of_clocks(topic: &str, out_of_range: &OutOfRangeTimestamp) {
 }
 
 /// Waits for the requested `acks`, partition by partition, until the deadline.
-pub async fn wait_all(topics: &mut [TopicOutcome], acks: i16, deadline: Instant) {
+pub async fn wait_all(
+    context: &Context,
+    topics: &mut [TopicOutcome],
+    acks: i16,
+    deadline: Instant,
+) {
     for partition in topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
-        let AppendOutcome::AwaitingAcks(appended, replica, epoch) = &partition.outcome else {
+        let AppendOutcome::AwaitingAcks(appended, replica, epoch, resent) = &partition.outcome
+        else {
             continue;
         };
         let appended = *appended;
         let acks = if acks == 1 { Acks::Leader } else { Acks::All };
         let waited = replica.wait_committed(appended.last, *epoch, acks, deadline);
-        partition.outcome = match waited.await {
-            Ok(()) => AppendOutcome::Appended(appended),
-            Err(failure) => AppendOutcome::NotDurable(appended, code_of_append(&failure)),
+        partition.outcome = match (waited.await, resent) {
+            (Ok(()), None) => AppendOutcome::Appended(appended),
+            (Ok(()), Some(resent)) => {
+                let proven =
+                    Box::pin(resent.prove(replica, *epoch, &context.node.host.tasks)).await;
+                proven.map_or_else(AppendOutcome::Refused, |()| AppendOutcome::Appended(appended))
+            }
+            (Err(failure), _) => AppendOutcome::NotDurable(appended, code_of_append(&failure)),
         };
     }
 }

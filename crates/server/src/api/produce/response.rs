@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use millrace_metadata::Image;
-use millrace_model::{BrokerId, ErrorCode, Offset};
+use millrace_model::{BrokerId, ErrorCode};
 use millrace_protocol::messages::produce_response::{
     BatchIndexAndErrorMessage, NodeEndpoint, PartitionProduceResponse, ProduceResponse,
     TopicProduceResponse,
@@ -53,14 +53,8 @@ fn partition_response(index: i32, outcome: AppendOutcome) -> PartitionProduceRes
     let (appended, error) = match outcome {
         AppendOutcome::Refused(refused) => return refused_response(index, refused),
         AppendOutcome::NotDurable(appended, error) => (appended, error),
-        AppendOutcome::Appended(appended) | AppendOutcome::AwaitingAcks(appended, ..) => {
-            // The log no longer knows the offset of an old duplicate.
-            let has_offset = appended.first >= Offset::ZERO;
-            (
-                appended,
-                if has_offset { ErrorCode::None } else { ErrorCode::DuplicateSequenceNumber },
-            )
-        }
+        AppendOutcome::Appended(appended) => (appended, ErrorCode::None),
+        AppendOutcome::AwaitingAcks(appended, ..) => (appended, ErrorCode::RequestTimedOut),
     };
     PartitionProduceResponse {
         index,

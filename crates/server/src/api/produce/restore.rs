@@ -60,5 +60,5 @@ async fn append(
     if appended.first == Offset::ZERO {
         context.audit_cluster_change(Operation::Alter, format!("began to restore {name}-{index}"));
     }
-    Ok(AppendOutcome::AwaitingAcks(appended, replica, epoch))
+    Ok(AppendOutcome::AwaitingAcks(appended, replica, epoch, None))
 }
