@@ -9,6 +9,10 @@ mod clients;
 mod command;
 #[path = "backup_restored/history.rs"]
 mod history;
+#[path = "backup_restored/losses.rs"]
+mod losses;
+#[path = "backup_restored/parts.rs"]
+mod parts;
 
 use std::process::Command;
 use std::time::Duration;

@@ -1,8 +1,9 @@
 //! The snapshots in a store: `snapshots/NUMBER.json` and `data/NUMBER-RUN/COUNT.log`.
 //!
 //! Two backups cannot harm each other. Each run writes to a directory of its own, and only one can
-//! create the manifest of a number. Pruning spares the newest snapshot and the files of later
-//! numbers, which is all that a run needs if it can still succeed.
+//! create the manifest of a number. Pruning spares the run's own snapshot and all of later
+//! numbers, which is all that another run needs if it can still succeed. It deletes manifests before
+//! files, so a crash leaves only files that no snapshot names. The next pruning deletes those.
 
 use std::collections::BTreeSet;
 
@@ -49,7 +50,7 @@ impl Archive {
             (manifest_key(number) == *key).then_some(number)
         };
         let keys = self.store.list("snapshots/").await?;
-        Ok(Vec::from_iter(keys.iter().filter_map(number).collect::<BTreeSet<u32>>()))
+        Ok(Vec::from_iter(keys.keys().filter_map(number).collect::<BTreeSet<u32>>()))
     }
 
     /// The wanted snapshot, or all; at least one.
@@ -67,27 +68,46 @@ impl Archive {
 
     /// The checked manifest of a snapshot.
     pub async fn manifest(&self, snapshot: u32) -> Result<Manifest, Failure> {
+        self.manifest_or_damage(snapshot).await?
+    }
+
+    /// The same, with an inner error for a manifest that no later try and no version can read.
+    pub async fn manifest_or_damage(
+        &self,
+        snapshot: u32,
+    ) -> Result<Result<Manifest, Failure>, Failure> {
         let key = manifest_key(snapshot);
-        Manifest::decode(&self.existing(&key).await?).map_err(|why| self.fault(&key, &why))
+        let Some(content) = self.store.read(&key).await? else {
+            return Ok(Err(self.fault(&key, "is missing")));
+        };
+        let decoded = Manifest::decode(&content).map_err(|why| self.fault(&key, &why));
+        if Manifest::is_newer(&content) { decoded.map(Ok) } else { Ok(decoded) }
     }
 
     /// The checked content of a file.
     pub async fn batches(&self, file: &DataFile) -> Result<Bytes, Failure> {
+        self.batches_or_damage(file).await?.map_err(|why| self.fault(&file.key, &why))
+    }
+
+    /// The same, with an inner error if the store answers and the file is wrong. That error
+    /// continues a sentence that begins with the file's name.
+    pub async fn batches_or_damage(
+        &self,
+        file: &DataFile,
+    ) -> Result<Result<Bytes, String>, Failure> {
         snapshot_of(&file.key).ok_or_else(|| self.fault(&file.key, "is no file of a backup"))?;
-        let content = self.existing(&file.key).await?;
-        if content.len() != file.bytes as usize {
-            let why = format!("is damaged: it has {} bytes, not {}", content.len(), file.bytes);
-            return Err(self.fault(&file.key, &why));
-        }
-        if crc32c::crc32c(&content) != file.crc32c {
-            return Err(self.fault(&file.key, "is damaged: its checksum is wrong"));
-        }
-        Ok(content)
+        let Some(content) = self.store.read(&file.key).await? else {
+            return Ok(Err("is missing".to_owned()));
+        };
+        Ok(file.check_size(content.len() as u64).and_then(|()| {
+            let is_intact = crc32c::crc32c(&content) == file.crc32c;
+            is_intact.then_some(content).ok_or_else(|| "is damaged: its checksum is wrong".into())
+        }))
     }
 
     /// The keys of all files of batches.
-    pub async fn data_keys(&self) -> Result<BTreeSet<String>, Failure> {
-        Ok(self.store.list("data/").await?.into_iter().collect())
+    async fn data_keys(&self) -> Result<BTreeSet<String>, Failure> {
+        Ok(self.store.list("data/").await?.into_keys().collect())
     }
 
     /// Makes a snapshot exist. All its files must be durable.
@@ -102,19 +122,29 @@ impl Archive {
         Err(self.fault(&key, "was written by another backup meanwhile; run one at a time"))
     }
 
-    /// Deletes all but the newest `keep` snapshots, then the files that those do not name. Returns
-    /// how many snapshots it deleted.
-    pub async fn prune(&self, keep: usize) -> Result<usize, Failure> {
+    /// Deletes the snapshots before `newest` that are not among `spared`, then the files that the
+    /// others do not name. Returns how many snapshots it deleted.
+    pub async fn prune(&self, newest: u32, spared: &BTreeSet<u32>) -> Result<usize, Failure> {
         let all = self.snapshots().await?;
-        let (old, kept) = all.split_at(all.len().saturating_sub(keep));
+        // A later run knows losses that this one does not, and prunes by itself.
+        if all.last() != Some(&newest) {
+            return Ok(0);
+        }
+        let (kept, old): (Vec<u32>, Vec<u32>) =
+            all.into_iter().partition(|number| *number == newest || spared.contains(number));
         let mut unused = self.data_keys().await?;
-        unused.retain(|key| snapshot_of(key).is_some_and(|number| Some(&number) <= all.last()));
+        unused.retain(|key| snapshot_of(key).is_some_and(|number| number <= newest));
         for snapshot in kept {
-            for file in self.manifest(*snapshot).await?.files() {
-                unused.remove(&file.key);
+            match self.manifest_or_damage(snapshot).await? {
+                Ok(manifest) => manifest.files().for_each(|file| _ = unused.remove(&file.key)),
+                Err(why) if snapshot == newest => return Err(why),
+                Err(why) => {
+                    eprintln!("Note: {why}, so no file that it may name is deleted.");
+                    unused.retain(|key| snapshot_of(key) > Some(snapshot));
+                }
             }
         }
-        for snapshot in old {
+        for snapshot in &old {
             self.store.delete(&manifest_key(*snapshot)).await?;
         }
         concurrently(unused.iter().map(|key| self.store.delete(key))).await?;
@@ -124,10 +154,6 @@ impl Archive {
     /// A failure whose sentence begins with an object's name.
     pub fn fault(&self, key: &str, why: &str) -> Failure {
         Failure::new(format!("{} {why}", self.store.name(key)))
-    }
-
-    async fn existing(&self, key: &str) -> Result<Bytes, Failure> {
-        self.store.read(key).await?.ok_or_else(|| self.fault(key, "is missing"))
     }
 }
 
@@ -154,12 +180,35 @@ mod tests {
         }
         archive.commit(1, &naming(&unused[0])).await.unwrap();
         archive.commit(2, &naming(&spared[0])).await.unwrap();
-        assert_eq!(archive.prune(1).await.unwrap(), 1);
+        assert_eq!(archive.prune(1, &[1].into()).await.unwrap(), 0, "a later run has finished");
+        assert_eq!(archive.prune(2, &[2].into()).await.unwrap(), 1);
         assert_eq!(archive.data_keys().await.unwrap(), spared.into());
         for late in [1, 2] {
             let refused = archive.commit(late, &Manifest::default()).await.unwrap_err();
             assert!(refused.message.contains("another backup"));
         }
+    }
+
+    #[tokio::test]
+    async fn pruning_goes_on_after_a_crash_and_spares_the_files_of_a_damaged_manifest() {
+        let folder = tempfile::tempdir().unwrap();
+        let archive = Archive::open(folder.path().to_str().unwrap()).unwrap();
+        let keys = [1, 2, 3].map(|snapshot| data_key(snapshot, 7, 0));
+        for (key, snapshot) in keys.iter().zip(1..) {
+            assert!(archive.store.create(key, Bytes::from("x")).await.unwrap());
+            archive.commit(snapshot, &naming(key)).await.unwrap();
+        }
+        archive.store.delete(&manifest_key(1)).await.unwrap();
+        let second = folder.path().join(manifest_key(2));
+        let whole = std::fs::read(&second).unwrap();
+        std::fs::write(&second, "{\"format\":2}\n").unwrap();
+        assert!(archive.prune(3, &[2, 3].into()).await.unwrap_err().message.contains("newer"));
+        std::fs::write(&second, "").unwrap();
+        archive.prune(3, &[2, 3].into()).await.unwrap();
+        assert_eq!(archive.data_keys().await.unwrap(), keys.clone().into());
+        std::fs::write(&second, whole).unwrap();
+        archive.prune(3, &[2, 3].into()).await.unwrap();
+        assert_eq!(Vec::from_iter(archive.data_keys().await.unwrap()), keys[1..]);
     }
 
     #[tokio::test]

@@ -26,11 +26,13 @@ pub type Groups = BTreeMap<String, Vec<Position>>;
 /// The positions of all groups.
 pub async fn save(cluster: &ClusterClient) -> Result<Groups, Failure> {
     let ids = retry(cluster, || list(cluster)).await.map_err(cannot("list the groups"))?;
-    let read = ids.iter().map(async |id| {
-        positions(cluster, id).await.map_err(cannot(format!("read the positions of group {id}")))
-    });
-    let read = concurrently(read).await?;
+    let read = concurrently(ids.iter().map(|id| positions(cluster, id))).await?;
     Ok(ids.into_iter().zip(read).collect())
+}
+
+/// The positions of one group.
+pub async fn positions(cluster: &ClusterClient, id: &str) -> Result<Vec<Position>, Failure> {
+    fetch(cluster, id).await.map_err(cannot(format!("read the positions of group {id}")))
 }
 
 /// Drops the positions in other partitions, and the groups that have none then.
@@ -70,7 +72,7 @@ async fn list(cluster: &ClusterClient) -> Result<Vec<String>, ClientError> {
     Ok(listed.into_iter().map(|group| group.id).collect())
 }
 
-async fn positions(cluster: &ClusterClient, id: &str) -> Result<Vec<Position>, ClientError> {
+async fn fetch(cluster: &ClusterClient, id: &str) -> Result<Vec<Position>, ClientError> {
     let group =
         OffsetFetchRequestGroup { group_id: id.to_owned(), topics: None, ..Default::default() };
     let request = OffsetFetchRequest { groups: vec![group], ..Default::default() };

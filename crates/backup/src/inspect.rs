@@ -10,27 +10,32 @@ use millrace_tools::table::Table;
 use serde_json::json;
 
 use crate::archive::Archive;
+use crate::manifest::Loss;
 use crate::retry::concurrently;
 
 /// Prints a row for each snapshot.
 pub async fn list(archive: &Archive, output: Output) -> Result<(), Failure> {
     let mut table = Table::new(&["SNAPSHOT", "BEGAN", "CLUSTER", "TOPICS", "GROUPS", "BYTES"]);
-    let mut verdict = Ok(());
+    let (mut verdict, mut notes) = (Ok(()), Vec::new());
     for number in archive.choose(None).await? {
         let Ok(saved) = archive.manifest(number).await.inspect_err(|why| eprintln!("{why}")) else {
             verdict = Err(Failure::silent(1));
             continue;
         };
         let began = Timestamp(saved.began_ms).to_utc();
+        let lacks = Vec::from_iter(saved.losses.iter().flatten().map(Loss::to_string));
         let (topics, groups, bytes) = (saved.topics.len(), saved.groups.len(), saved.bytes());
         output.json(&json!({
             "snapshot": number, "began": began, "cluster_id": saved.cluster_id,
             "topics": topics, "groups": groups, "bytes": bytes, "not_saved": saved.not_saved,
+            "lacks": lacks,
         }));
+        notes = lacks.iter().map(|lost| format!("Snapshot {number} lacks {lost}.")).collect();
         let counts = [topics.to_string(), groups.to_string(), bytes.to_string()];
         table.row([number.to_string(), began, saved.cluster_id].into_iter().chain(counts));
     }
     output.line(table.spaced(&[]).trim_end());
+    notes.iter().for_each(|note| output.line(note));
     verdict
 }
 

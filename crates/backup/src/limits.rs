@@ -38,3 +38,12 @@ pub const MAX_RESTARTS: usize = 5;
 /// How often the copy of a compacted log goes on to what was written meanwhile. Each round is
 /// shorter, and compaction never uses the records of the active segment.
 pub const MAX_CATCH_UPS: usize = 5;
+
+/// The bytes of earlier files that a backup reads again to find rot, beside those with a new stamp.
+pub const REREAD_BYTES: u64 = 128 << 20;
+
+/// For how many days pruning spares the snapshots before a deletion, unless an option says otherwise.
+pub const KEEP_LOST_DAYS: u32 = 30;
+
+/// The topics that a message about a loss names.
+pub const MAX_NAMED_TOPICS: usize = 5;

@@ -1,13 +1,14 @@
 //! The description of one snapshot: a line of JSON with the format and a checksum, and a line of
 //! JSON with the content. The names of the fields are part of the format.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::limits::MAX_OFFSET;
+use crate::selection::Part;
 
 /// Rises with each change that an older version would restore wrongly.
 const FORMAT: u64 = 1;
@@ -29,6 +30,34 @@ pub struct Manifest {
     pub acls: Vec<Acl>,
     /// What the cluster had and the snapshot lacks, in words.
     pub not_saved: Vec<String>,
+    /// What older snapshots have and this one lacks. Earlier versions did not write this field.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub losses: Option<Vec<Loss>>,
+}
+
+/// What one snapshot was the last to have.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Loss {
+    /// The fuller snapshot.
+    pub snapshot: u32,
+    /// When the first backup without it began, in milliseconds since 1970.
+    pub since_ms: i64,
+    /// Whether only the operator can end this loss: more than half of the topics went at once, or
+    /// the backup's options left something out.
+    pub is_lasting: bool,
+    pub topics: BTreeMap<String, LostTopic>,
+    /// The kinds of state of which the next snapshot had nothing.
+    pub parts: BTreeSet<Part>,
+}
+
+/// A topic as the fuller snapshot has it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct LostTopic {
+    pub id: String,
+    /// The end of each partition.
+    pub ends: Vec<i64>,
+    /// A log lost saved records. Other records at their offsets do not bring them back.
+    pub is_truncated: bool,
 }
 
 /// One topic.
@@ -67,6 +96,18 @@ pub struct DataFile {
     pub oldest_ms: Option<i64>,
     pub bytes: u32,
     pub crc32c: u32,
+    /// Earlier versions did not write this field.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub seen: Option<Seen>,
+}
+
+/// The last time that a backup wrote or read a file.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Seen {
+    /// When that backup began, in milliseconds since 1970.
+    pub at_ms: i64,
+    /// The file's stamp in the listing then.
+    pub stamp: Option<String>,
 }
 
 /// A committed offset. Its leader epoch would mean nothing in another cluster.
@@ -105,11 +146,14 @@ impl Manifest {
         format!("{head}\n{body}").into()
     }
 
+    /// Whether a file is of a later version, and not just damaged.
+    pub fn is_newer(bytes: &[u8]) -> bool {
+        split(bytes).0["format"].as_u64().is_some_and(|format| format > FORMAT)
+    }
+
     /// Reads a file. The error continues a sentence that begins with the file's name.
     pub fn decode(bytes: &[u8]) -> Result<Manifest, String> {
-        let line_end = bytes.iter().position(|byte| *byte == b'\n');
-        let (head, body) = bytes.split_at(line_end.map_or(0, |at| at + 1));
-        let head: Value = serde_json::from_slice(head).unwrap_or_default();
+        let (head, body) = split(bytes);
         match head["format"].as_u64() {
             Some(FORMAT) => {}
             Some(other) => return Err(format!("has format {other} and needs a newer Millrace")),
@@ -148,9 +192,44 @@ impl Manifest {
         self.partitions().flat_map(|(_, _, saved)| &saved.files)
     }
 
+    /// The same, to be changed.
+    pub fn files_mut(&mut self) -> impl Iterator<Item = &mut DataFile> {
+        let partitions = self.topics.values_mut().flat_map(|topic| &mut topic.partitions);
+        partitions.flat_map(|saved| &mut saved.files)
+    }
+
+    /// Whether the snapshot has any state of this kind.
+    pub fn has(&self, part: Part) -> bool {
+        match part {
+            Part::Groups => !self.groups.is_empty(),
+            Part::Settings => {
+                self.settings.values().flat_map(BTreeMap::values).any(|own| !own.is_empty())
+            }
+            Part::Quotas => !self.quotas.is_empty(),
+            Part::Acls => !self.acls.is_empty(),
+        }
+    }
+
     /// The size of all files.
     pub fn bytes(&self) -> u64 {
         self.files().map(|file| u64::from(file.bytes)).sum()
+    }
+}
+
+/// The parsed first line of a file, and the rest.
+fn split(bytes: &[u8]) -> (Value, &[u8]) {
+    let line_end = bytes.iter().position(|byte| *byte == b'\n');
+    let (head, body) = bytes.split_at(line_end.map_or(0, |at| at + 1));
+    (serde_json::from_slice(head).unwrap_or_default(), body)
+}
+
+impl DataFile {
+    /// Checks the size in the store. The error continues a sentence that begins with the file's name.
+    pub fn check_size(&self, bytes: u64) -> Result<(), String> {
+        if bytes == u64::from(self.bytes) {
+            return Ok(());
+        }
+        Err(format!("is damaged: it has {bytes} bytes, not {}", self.bytes))
     }
 }
 

@@ -1,10 +1,12 @@
 //! `millrace restore`: brings a snapshot back, each record at its offset.
 //!
-//! Brokers, topics and the presence of files are checked before the first change. Each later step
+//! Brokers, topics, groups and the sizes of files are checked before the first change. Each later step
 //! can be repeated. Quotas and ACLs come last, because they may hold this client back.
 
 mod layout;
 mod partition;
+mod positions;
+mod rename;
 mod topic;
 
 use std::collections::BTreeSet;
@@ -19,10 +21,12 @@ use millrace_tools::progress::Progress;
 use serde_json::json;
 
 use crate::archive::Archive;
-use crate::manifest::Manifest;
+use crate::inventory::Inventory;
+use crate::manifest::{Loss, Manifest};
 use crate::retry::{cannot, concurrently};
-use crate::selection::{Part, Selection, or_skip};
-use crate::{access, groups, leader, settings};
+use crate::selection::{Part, Pattern, Selection, or_skip};
+use crate::{access, groups, leader, loss, settings};
+use rename::Rename;
 use topic::Target;
 
 /// The arguments of `millrace restore`.
@@ -32,11 +36,23 @@ pub struct RestoreArgs {
     place: String,
     #[command(flatten)]
     bootstrap: Bootstrap,
-    /// The snapshot to restore [default: the newest]
+    /// The snapshot to restore [default: the newest, unless an older one has more]
     #[arg(long, value_name = "NUMBER")]
     snapshot: Option<u32>,
+    /// Take the newest snapshot, even if an older one has more
+    #[arg(long, conflicts_with = "snapshot")]
+    accept_loss: bool,
     #[command(flatten)]
     selection: Selection,
+    /// Only the positions of the groups whose whole id matches; may be repeated
+    #[arg(long, value_name = "REGEX", value_parser = Pattern::parse)]
+    group: Vec<Pattern>,
+    /// Only set the positions of groups, in topics that exist
+    #[arg(long, conflicts_with_all = ["skip", "replication_factor", "config"])]
+    groups_only: bool,
+    /// Restore a topic, and the positions in it, under another name; may be repeated
+    #[arg(long, value_name = "OLD=NEW", value_parser = Rename::parse)]
+    rename: Vec<Rename>,
     /// The replicas of each partition [default: as in the backup]
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(i16).range(1..))]
     replication_factor: Option<i16>,
@@ -60,16 +76,24 @@ pub fn run(args: &RestoreArgs) -> Result<(), Failure> {
 
 async fn restore(args: &RestoreArgs) -> Result<(), Failure> {
     let archive = &Archive::open(&args.place)?;
-    let snapshot = archive.choose(args.snapshot).await?.pop().expect("there is at least one");
+    let snapshots = archive.choose(args.snapshot).await?;
+    let snapshot = *snapshots.last().expect("there is at least one");
     let mut manifest = archive.manifest(snapshot).await?;
+    if args.snapshot.is_none() && !args.accept_loss {
+        refuse_poorer(
+            args,
+            snapshot,
+            loss::standing(archive, &snapshots, snapshot, &manifest).await?,
+        )?;
+    }
+    args.rename.iter().for_each(|rename| rename.warn(&manifest));
     narrow(&mut manifest, args)?;
+    rename::apply(&mut manifest, &args.rename)?;
     let began = Timestamp(manifest.began_ms).to_utc();
     args.output
         .line(format!("Snapshot {snapshot} of cluster {}, from {began}.", manifest.cluster_id));
     let cluster = &args.bootstrap.cluster("restore")?;
-    let complete = Box::pin(check(cluster, archive, &manifest)).await?;
-    manifest.topics.retain(|name, _| !complete.contains(name));
-    groups::retain(&mut manifest.groups, &|topic, _| manifest.topics.contains_key(topic));
+    let complete = Box::pin(prepare(args, cluster, archive, &mut manifest)).await?;
     targets(cluster, archive, &manifest).for_each(|target| target.warn());
     if !args.dry_run {
         Box::pin(write(cluster, archive, &manifest)).await.map_err(|why| {
@@ -91,6 +115,29 @@ async fn restore(args: &RestoreArgs) -> Result<(), Failure> {
     Ok(())
 }
 
+impl RestoreArgs {
+    fn wants(&self, part: Part) -> bool {
+        let is_whole_cluster = !self.selection.names_topics() && !self.groups_only;
+        self.selection.has(part) && (part == Part::Groups || is_whole_cluster)
+    }
+}
+
+/// Fails if the newest snapshot lacks something that the options ask for and an older one has.
+fn refuse_poorer(args: &RestoreArgs, newest: u32, mut losses: Vec<Loss>) -> Result<(), Failure> {
+    losses.retain_mut(|loss| {
+        loss.topics.retain(|name, _| args.selection.has_topic(name));
+        loss.parts.retain(|part| args.wants(*part));
+        !loss.is_empty()
+    });
+    if losses.is_empty() {
+        return Ok(());
+    }
+    let lost = Vec::from_iter(losses.iter().map(ToString::to_string)).join(", and ");
+    Err(Failure::new(format!(
+        "the newest snapshot, {newest}, lacks {lost}; choose one with --snapshot NUMBER"
+    )))
+}
+
 /// Changes a manifest to what the options ask for.
 fn narrow(manifest: &mut Manifest, args: &RestoreArgs) -> Result<(), Failure> {
     let selection = &args.selection;
@@ -105,12 +152,18 @@ fn narrow(manifest: &mut Manifest, args: &RestoreArgs) -> Result<(), Failure> {
             topic.settings.insert(name.to_owned(), value.to_owned());
         }
     }
-    let of_cluster = |part| selection.has(part) && !selection.names_topics();
-    manifest.groups.retain(|_, _| selection.has(Part::Groups));
-    manifest.settings.retain(|_, _| of_cluster(Part::Settings));
-    manifest.quotas.retain(|_| of_cluster(Part::Quotas));
-    manifest.acls.retain(|_| of_cluster(Part::Acls));
-    manifest.not_saved.retain(|_| !selection.names_topics());
+    if let Some(unused) =
+        args.group.iter().find(|it| !manifest.groups.keys().any(|id| it.matches(id)))
+    {
+        return Err(Failure::new(format!("--group {unused} matches no group of the snapshot")));
+    }
+    let is_chosen = |id: &str| args.group.is_empty() || args.group.iter().any(|it| it.matches(id));
+    manifest.groups.retain(|id, _| args.wants(Part::Groups) && is_chosen(id));
+    groups::retain(&mut manifest.groups, &|topic, _| manifest.topics.contains_key(topic));
+    manifest.settings.retain(|_, _| args.wants(Part::Settings));
+    manifest.quotas.retain(|_| args.wants(Part::Quotas));
+    manifest.acls.retain(|_| args.wants(Part::Acls));
+    manifest.not_saved.retain(|_| !selection.names_topics() && !args.groups_only);
     Ok(())
 }
 
@@ -129,22 +182,60 @@ fn targets<'a>(
     })
 }
 
-/// Checks what can be checked without a change. Returns the topics that need no restore.
-async fn check(
+/// Checks what can be checked without a change, and drops from the manifest what needs no restore.
+/// Returns the topics that are complete already.
+async fn prepare(
+    args: &RestoreArgs,
     cluster: &ClusterClient,
     archive: &Archive,
-    manifest: &Manifest,
+    manifest: &mut Manifest,
 ) -> Result<BTreeSet<String>, Failure> {
     let listed = cluster.list_topics().await?.into_iter();
     let existing = BTreeSet::from_iter(listed.filter(|(_, internal)| !internal).map(|it| it.0));
+    if args.groups_only {
+        positions::fit_to_logs(cluster, manifest, &existing).await?;
+        positions::check_idle(cluster, &manifest.groups).await?;
+        manifest.topics.clear();
+        return Ok(BTreeSet::new());
+    }
     leader::check_brokers(cluster).await.map_err(cannot("restore"))?;
-    let present = archive.data_keys().await?;
+    check_files(archive, manifest, args.dry_run).await?;
+    let complete = Box::pin(check_cluster(cluster, archive, manifest, &existing)).await?;
+    manifest.topics.retain(|name, _| !complete.contains(name));
+    let lacking = positions::drop_present(cluster, &mut manifest.groups, &complete).await;
+    lacking.map_err(or_skip("groups"))?;
+    positions::check_idle(cluster, &manifest.groups).await.map_err(or_skip("groups"))?;
+    Ok(complete)
+}
+
+/// Refuses a damaged file. A real restore checks the content of each file when it reads it.
+async fn check_files(
+    archive: &Archive,
+    manifest: &mut Manifest,
+    is_dry_run: bool,
+) -> Result<(), Failure> {
+    let inventory = Inventory::of(archive).await?;
+    let faults = if is_dry_run {
+        inventory.examine(archive, manifest, manifest.began_ms).await?
+    } else {
+        inventory.faults(manifest)
+    };
     for (topic, index, saved) in manifest.partitions() {
-        if let Some(file) = saved.files.iter().find(|file| !present.contains(&file.key)) {
-            let why = format!("of {topic}-{index} is missing; use --exclude or --snapshot");
-            return Err(archive.fault(&file.key, &why));
+        if let Some((key, why)) = saved.files.iter().find_map(|it| faults.get_key_value(&it.key)) {
+            let why = format!("of {topic}-{index} {why}; use --exclude or --snapshot");
+            return Err(archive.fault(key, &why));
         }
     }
+    Ok(())
+}
+
+/// Checks that the cluster can take the snapshot. Returns the topics that need no restore.
+async fn check_cluster(
+    cluster: &ClusterClient,
+    archive: &Archive,
+    manifest: &Manifest,
+    existing: &BTreeSet<String>,
+) -> Result<BTreeSet<String>, Failure> {
     if !manifest.acls.is_empty() && access::acls(cluster).await?.is_none() {
         return Err(Failure::new(
             "the backup has ACLs, but the cluster has no authorizer; set authorizer.class.name, \

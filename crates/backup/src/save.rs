@@ -1,12 +1,14 @@
 //! `millrace backup`: adds a snapshot to an archive.
 //!
 //! The positions of groups are read before the ends of the logs. So a restored group may read
-//! records again, but skips none.
+//! records again, but skips none. `stages` does the same for positions that lie in topics.
 
 mod partition;
+mod stages;
 mod topics;
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
@@ -19,13 +21,28 @@ use millrace_tools::progress::Progress;
 use serde_json::json;
 
 use crate::archive::Archive;
-use crate::manifest::Manifest;
+use crate::inventory::Inventory;
+use crate::limits::KEEP_LOST_DAYS;
+use crate::manifest::{Loss, Manifest};
 use crate::selection::{Part, Selection, or_skip};
-use crate::{access, groups, inspect, settings};
+use crate::{access, groups, inspect, loss, settings};
 use partition::Run;
+use stages::Stages;
+use topics::Previous;
 
 /// The options that mean nothing when an archive is only read.
-const OF_SAVING: [&str; 6] = ["topic", "exclude", "skip", "full", "keep", "transaction_wait_ms"];
+const OF_SAVING: [&str; 10] = [
+    "topic",
+    "exclude",
+    "skip",
+    "full",
+    "keep",
+    "keep_lost_days",
+    "accept_loss",
+    "positions_topic",
+    "schemas_topic",
+    "transaction_wait_ms",
+];
 
 /// The arguments of `millrace backup`.
 #[derive(Args, Debug)]
@@ -39,9 +56,17 @@ pub struct BackupArgs {
     /// Save all records anew, not only those since the last snapshot
     #[arg(long)]
     full: bool,
-    /// Afterwards delete all but this many snapshots
+    /// Afterwards delete all but this many snapshots, and as many before each loss
     #[arg(long, value_name = "COUNT")]
     keep: Option<NonZeroUsize>,
+    /// For how long the snapshots from before the deletion of a topic are kept
+    #[arg(long, value_name = "DAYS", default_value_t = KEEP_LOST_DAYS)]
+    keep_lost_days: u32,
+    /// What older snapshots have and this one lacks was removed on purpose; do not keep them for it
+    #[arg(long)]
+    accept_loss: bool,
+    #[command(flatten)]
+    stages: Stages,
     /// How long to wait for the end of transactions that are open at the start
     #[arg(long, value_name = "MS", default_value_t = 5000)]
     transaction_wait_ms: u32,
@@ -80,10 +105,16 @@ async fn save(args: &BackupArgs, archive: &Archive) -> Result<(), Failure> {
     let cluster_id = cluster.refresh(Some(&[]), false).await?.cluster_id.unwrap_or_default();
     let _lock = archive.store.lock()?;
     let snapshots = archive.snapshots().await?;
-    let previous = previous(args, archive, &snapshots, &cluster_id).await?;
+    let (built_on, mut previous) = previous(args, archive, &snapshots, &cluster_id).await?;
+    let mut losses = loss::standing(archive, &snapshots, built_on, &previous.manifest).await?;
+    let names = topics::names(cluster).await?;
+    args.selection.check(&Vec::from_iter(names.iter().map(String::as_str)), "the cluster")?;
+    if !args.full {
+        let inventory = Inventory::of(archive).await?;
+        previous.faults = Some(inventory.examine(archive, &mut previous.manifest, began_ms).await?);
+    }
     let snapshot = snapshots.last().map_or(1, |last| last.saturating_add(1));
     let mut manifest = Manifest { cluster_id, began_ms, ..Manifest::default() };
-    let chosen = topics::choose(cluster, &args.selection).await?;
     save_parts(cluster, &args.selection, &mut manifest).await?;
     let run = Run {
         archive,
@@ -93,15 +124,85 @@ async fn save(args: &BackupArgs, archive: &Archive) -> Result<(), Failure> {
         bytes: Cell::new(0),
         transaction_wait: Duration::from_millis(args.transaction_wait_ms.into()),
         progress: Progress::bytes("saving", None),
+        truncated: RefCell::default(),
     };
-    manifest.topics = topics::save(cluster, &run, &chosen, &previous).await?;
-    let new_bytes = run.bytes.get();
+    let topics = topics::save(cluster, &run, &args.selection, &args.stages, &previous);
+    manifest.topics = Box::pin(topics).await?;
+    let (new_bytes, truncated) = (run.bytes.get(), run.truncated.take());
     drop(run);
     groups::retain(&mut manifest.groups, &|topic, index| {
         manifest.topics.get(topic).is_some_and(|it| (index as usize) < it.partitions.len())
     });
+    let mut latest = Loss::between(built_on, &previous.manifest, &manifest, &truncated);
+    latest.is_lasting |= latest.is_caused_by(&args.selection);
+    losses.push(latest);
+    loss::settle(&mut losses, &manifest, &snapshots, args.keep_lost_days);
+    if args.accept_loss {
+        losses.drain(..).for_each(|loss| eprintln!("Note: the loss of {loss} is accepted."));
+    }
+    manifest.losses = Some(losses.clone());
+    check_files(archive, &mut manifest, &previous.manifest).await?;
     archive.commit(snapshot, &manifest).await?;
+    report(args, snapshot, &manifest, new_bytes, &losses);
+    if let Some(keep) = args.keep {
+        let kept = loss::kept(&[snapshots, vec![snapshot]].concat(), keep.get(), &losses);
+        let deleted = archive.prune(snapshot, &kept).await?;
+        args.output.line(format!("Deleted {deleted} old snapshot(s)."));
+    }
+    Ok(())
+}
+
+/// The newest snapshot that can be read, and its number; 0 if there is none.
+async fn previous(
+    args: &BackupArgs,
+    archive: &Archive,
+    snapshots: &[u32],
+    cluster_id: &str,
+) -> Result<(u32, Previous), Failure> {
+    for snapshot in snapshots.iter().rev() {
+        match archive.manifest_or_damage(*snapshot).await? {
+            Ok(other) if other.cluster_id != cluster_id => {
+                return Err(Failure::new(format!(
+                    "{} holds backups of cluster {}, not of {cluster_id}; choose another place",
+                    args.place, other.cluster_id
+                )));
+            }
+            Ok(manifest) => return Ok((*snapshot, Previous { manifest, faults: None })),
+            Err(why) if args.full => eprintln!("Note: {why}."),
+            Err(why) => return Err(Failure::new(format!("{why}; --full does not need this file"))),
+        }
+    }
+    Ok((0, Previous::default()))
+}
+
+/// Refuses a snapshot whose files are not all listed with their sizes, and stamps the new files.
+async fn check_files(
+    archive: &Archive,
+    manifest: &mut Manifest,
+    previous: &Manifest,
+) -> Result<(), Failure> {
+    let inventory = Inventory::of(archive).await?;
+    if let Some((key, why)) = inventory.faults(manifest).pop_first() {
+        let advice = "check the store, and that no other backup runs";
+        return Err(archive.fault(&key, &format!("{why} at the end of the backup; {advice}")));
+    }
+    let (earlier, now_ms) =
+        (BTreeSet::from_iter(previous.files().map(|it| &it.key)), manifest.began_ms);
+    let new = manifest.files_mut().filter(|file| !earlier.contains(&file.key));
+    new.for_each(|file| inventory.note_intact(file, now_ms));
+    Ok(())
+}
+
+fn report(args: &BackupArgs, snapshot: u32, manifest: &Manifest, new_bytes: u64, losses: &[Loss]) {
     manifest.not_saved.iter().for_each(|what| eprintln!("Not saved: {what}."));
+    for loss in losses {
+        let until = if loss.is_lasting {
+            "until a backup with --accept-loss".to_owned()
+        } else {
+            format!("for {} day(s) after the loss", args.keep_lost_days)
+        };
+        eprintln!("WARN: snapshot {snapshot} lacks {loss}; --keep spares that one {until}.");
+    }
     let (topics, groups) = (manifest.topics.len(), manifest.groups.len());
     let (acls, bytes) = (manifest.acls.len(), manifest.bytes());
     args.output.print(
@@ -112,37 +213,9 @@ async fn save(args: &BackupArgs, archive: &Archive) -> Result<(), Failure> {
         &json!({
             "snapshot": snapshot, "topics": topics, "groups": groups, "acls": acls,
             "bytes": bytes, "new_bytes": new_bytes, "not_saved": manifest.not_saved,
+            "lacks": Vec::from_iter(losses.iter().map(Loss::to_string)),
         }),
     );
-    if let Some(keep) = args.keep {
-        let deleted = archive.prune(keep.get()).await?;
-        args.output.line(format!("Deleted {deleted} old snapshot(s)."));
-    }
-    Ok(())
-}
-
-/// The snapshot to build on; an empty one if all is saved anew.
-async fn previous(
-    args: &BackupArgs,
-    archive: &Archive,
-    snapshots: &[u32],
-    cluster_id: &str,
-) -> Result<Manifest, Failure> {
-    for snapshot in snapshots.iter().rev() {
-        match archive.manifest(*snapshot).await {
-            Ok(other) if other.cluster_id != cluster_id => {
-                return Err(Failure::new(format!(
-                    "{} holds backups of cluster {}, not of {cluster_id}; choose another place",
-                    args.place, other.cluster_id
-                )));
-            }
-            Ok(_) if args.full => break,
-            Ok(manifest) => return Ok(manifest),
-            Err(why) if args.full => eprintln!("Note: {why}."),
-            Err(why) => return Err(Failure::new(format!("{why}; --full does not need this file"))),
-        }
-    }
-    Ok(Manifest::default())
 }
 
 async fn save_parts(

@@ -1,8 +1,11 @@
 //! The options that choose what is saved or restored.
 
+use std::fmt;
+
 use clap::{Args, ValueEnum};
 use millrace_tools::failure::Failure;
 use regex::Regex;
+use serde::{Deserialize, Serialize};
 
 /// The chosen topics and kinds of state.
 #[derive(Args, Debug)]
@@ -19,7 +22,8 @@ pub struct Selection {
 }
 
 /// A kind of state beside topics.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
 pub enum Part {
     /// The positions of groups
     Groups,
@@ -31,15 +35,43 @@ pub enum Part {
     Acls,
 }
 
+impl Part {
+    /// All kinds.
+    pub const ALL: [Part; 4] = [Part::Groups, Part::Settings, Part::Quotas, Part::Acls];
+
+    /// Its name in a sentence.
+    pub fn name(self) -> &'static str {
+        match self {
+            Part::Groups => "groups",
+            Part::Settings => "settings",
+            Part::Quotas => "quotas",
+            Part::Acls => "ACLs",
+        }
+    }
+}
+
+/// A regular expression over whole names.
 #[derive(Clone, Debug)]
-struct Pattern {
+pub struct Pattern {
     text: String,
     whole: Regex,
 }
 
 impl Pattern {
-    fn parse(text: &str) -> Result<Pattern, regex::Error> {
+    /// Reads the value of an option.
+    pub fn parse(text: &str) -> Result<Pattern, regex::Error> {
         Ok(Pattern { text: text.to_owned(), whole: Regex::new(&format!("^(?:{text})$"))? })
+    }
+
+    /// Whether the whole name matches.
+    pub fn matches(&self, name: &str) -> bool {
+        self.whole.is_match(name)
+    }
+}
+
+impl fmt::Display for Pattern {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text)
     }
 }
 
@@ -51,7 +83,7 @@ impl Selection {
 
     /// Whether this topic is chosen.
     pub fn has_topic(&self, name: &str) -> bool {
-        let matches = |patterns: &[Pattern]| patterns.iter().any(|it| it.whole.is_match(name));
+        let matches = |patterns: &[Pattern]| patterns.iter().any(|it| it.matches(name));
         (self.topic.is_empty() || matches(&self.topic)) && !matches(&self.exclude)
     }
 
@@ -62,10 +94,8 @@ impl Selection {
 
     /// Refuses a `--topic` that matches none of the names in `place`.
     pub fn check(&self, names: &[&str], place: &str) -> Result<(), Failure> {
-        match self.topic.iter().find(|it| !names.iter().any(|name| it.whole.is_match(name))) {
-            Some(it) => {
-                Err(Failure::new(format!("--topic {} matches no topic of {place}", it.text)))
-            }
+        match self.topic.iter().find(|it| !names.iter().any(|name| it.matches(name))) {
+            Some(it) => Err(Failure::new(format!("--topic {it} matches no topic of {place}"))),
             None => Ok(()),
         }
     }

@@ -3,6 +3,8 @@
 mod folder;
 mod s3;
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use millrace_host::Host;
 use millrace_tools::failure::Failure;
@@ -17,6 +19,17 @@ pub struct Store {
     place: String,
     kind: Kind,
 }
+
+/// What a listing says about an object. Not every store says both.
+#[derive(Debug)]
+pub struct Listed {
+    pub bytes: Option<u64>,
+    /// Changes when the object is written again: its ETag, or the time of a file's last change.
+    pub stamp: Option<String>,
+}
+
+/// Objects by key.
+pub type Listing = BTreeMap<String, Listed>;
 
 enum Kind {
     Folder(Folder),
@@ -72,8 +85,8 @@ impl Store {
         created.map_err(cannot(format!("write {}", self.name(key))))
     }
 
-    /// The keys below a prefix that ends with `/`.
-    pub async fn list(&self, prefix: &'static str) -> Result<Vec<String>, Failure> {
+    /// The objects below a prefix that ends with `/`.
+    pub async fn list(&self, prefix: &'static str) -> Result<Listing, Failure> {
         let keys = match &self.kind {
             Kind::Folder(folder) => {
                 folder.run(prefix, |disk, path| folder::list(disk, path, prefix)).await

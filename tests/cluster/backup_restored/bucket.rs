@@ -54,6 +54,11 @@ impl Bucket {
         self.state.lock().objects.keys().filter(|key| key.contains(part)).cloned().collect()
     }
 
+    /// Changes the content of an object.
+    pub fn change(&self, key: &str, change: impl FnOnce(&mut Vec<u8>)) {
+        change(self.state.lock().objects.get_mut(key).expect("the object exists"));
+    }
+
     /// Makes requests wait whose path has this part.
     pub fn hold(&self, part: Option<&'static str>) {
         let mut state = self.state.lock();
@@ -118,9 +123,10 @@ impl State {
         let mut keys = self.objects.keys().filter(|key| key.starts_with(prefix) && ***key >= *from);
         let mut page =
             r#"<ListBucketResult xmlns="http://s3.amazonaws.com/doc/2006-03-01/">"#.to_owned();
-        page.extend(
-            keys.by_ref().take(PAGE).map(|key| format!("<Contents><Key>{key}</Key></Contents>")),
-        );
+        page.extend(keys.by_ref().take(PAGE).map(|key| {
+            let size = self.objects[key].len();
+            format!("<Contents><Key>{key}</Key><Size>{size}</Size></Contents>")
+        }));
         page.extend(
             keys.next().map(|key| format!("<NextContinuationToken>{key}</NextContinuationToken>")),
         );

@@ -43,7 +43,7 @@ fn backups_follow_what_happens() {
     fails(millrace(&cluster, "restore saved"), "needs Alter on the cluster");
 }
 
-fn delete(cluster: &Cluster, topic: &str) {
+pub fn delete(cluster: &Cluster, topic: &str) {
     cluster.admin().delete_topic(topic).expect("it exists");
     wait::until("the topic to go", MINUTE, || {
         let topics = succeeds(millrace(cluster, "topics --list"), "");
@@ -79,7 +79,10 @@ fn lost_records_are_noticed(cluster: &mut Cluster) {
     send(&writer(cluster, None), "events", 0, 50..70);
     backup(cluster, "its log was truncated below offset 20");
     clients::commit(cluster, &[("events", 0, 12)]);
-    succeeds(millrace(cluster, "backup saved --keep 1"), "0 are new.\nDeleted 5 old");
+    let pruned = succeeds(millrace(cluster, "backup saved --keep 1"), "0 are new.\nDeleted 3 old");
+    assert!(pruned.contains("lacks topic other of snapshot 1"), "{pruned}");
+    assert!(pruned.contains("lacks records of topic events of snapshot 4"), "{pruned}");
+    succeeds(millrace(cluster, "backup saved --keep 1 --accept-loss"), "Deleted 3 old");
 }
 
 fn only_file(cluster: &Cluster) -> PathBuf {
@@ -120,15 +123,15 @@ fn damaged_files_are_named(cluster: &Cluster) {
         " retention.ms=-1 sensitive=false synonyms={STATIC",
     );
 
-    fs::write(cluster.folder().join("saved/snapshots/00000006.json"), "").expect("it is ours");
-    fails(run("backup saved"), "00000006.json is damaged");
-    succeeds(run("backup saved --full --keep 1"), "Saved snapshot 7");
+    fs::write(cluster.folder().join("saved/snapshots/00000007.json"), "").expect("it is ours");
+    fails(run("backup saved"), "00000007.json is damaged");
+    succeeds(run("backup saved --full --keep 1"), "Saved snapshot 8");
     fs::remove_file(only_file(cluster)).expect("it is ours");
     fails(run("restore saved"), "of events-0 is missing");
     succeeds(run("backup saved --keep 1"), ".log is missing");
     succeeds(run("backup saved --verify"), "Intact: 1 snapshot(s), 1 file(s)");
     succeeds(run("backup saved --list"), cluster.cluster_id());
-    succeeds(run("backup saved --list --snapshot 8 -o json"), r#""end":30"#);
+    succeeds(run("backup saved --list --snapshot 9 -o json"), r#""end":30"#);
 }
 
 fn one_of_two_backups_wins(cluster: &Cluster) {

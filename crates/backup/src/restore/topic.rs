@@ -182,8 +182,8 @@ impl Target<'_> {
 
     fn exists(&self) -> Failure {
         Failure::new(format!(
-            "topic {} exists and differs from the backup; stop its clients and delete it, or leave \
-             it out with --exclude",
+            "topic {} exists and differs from the backup; stop its clients and delete it, leave \
+             it out with --exclude, or choose another name with --rename",
             self.name
         ))
     }

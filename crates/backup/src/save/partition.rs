@@ -1,6 +1,7 @@
 //! Copies the new batches of one partition into files.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -26,6 +27,8 @@ pub struct Run<'a> {
     pub bytes: Cell<u64>,
     pub transaction_wait: Duration,
     pub progress: Progress,
+    /// The topics with a log that has lost records of the previous snapshot.
+    pub truncated: RefCell<BTreeSet<String>>,
 }
 
 impl Run<'_> {
@@ -38,7 +41,7 @@ impl Run<'_> {
 /// Where a snapshot of a partition ends.
 #[derive(Clone, Copy)]
 pub struct Cut {
-    /// The high watermark at the start of the backup.
+    /// The high watermark at the start of the topic's stage.
     pub end: i64,
     /// Until then, the copy goes beyond `end` for the markers of earlier transactions. A producer
     /// learns of its commit before the markers are written.
@@ -71,7 +74,8 @@ pub async fn save(
         saved.start = saved.start.max(start);
         saved.files.retain(|file| file.end > start);
         let mut copier = Copier { run, leader, cut, saved, buffer: Vec::new(), oldest_ms: None };
-        if copier.log_continues(topic).await? && copier.copy_all(topic).await? {
+        let continues = log_continues(leader, topic, &copier.saved).await?;
+        if continues && copier.copy_all(topic).await? {
             copier.close_file().await?;
             return Ok(copier.saved);
         }
@@ -79,6 +83,7 @@ pub async fn save(
         let why = if start > end {
             format!("offsets {end} to {} were deleted before a backup had them", start - 1)
         } else {
+            run.truncated.borrow_mut().insert(leader.topic.to_owned());
             format!("its log was truncated below offset {end}")
         };
         run.note_anew(leader, &why);
@@ -87,18 +92,31 @@ pub async fn save(
     Err(Failure::new("its records are deleted faster than they are saved; raise its retention"))
 }
 
-impl Copier<'_> {
-    /// Whether the log still has what was saved last. Leader epochs show a truncation. Only the
-    /// checksum shows that a whole cluster was put back to an earlier state.
-    async fn log_continues(&self, topic: &Topic) -> Result<bool, Failure> {
-        let Partition { start, end, last_batch, .. } = self.saved;
-        if start > end || self.fetch(1).await?.is_none() {
-            return Ok(false);
-        }
-        let Some((_, crc)) = last_batch.filter(|_| !topic.is_compacted()) else { return Ok(true) };
-        Ok(self.leader.batch_before(end).await?.is_none_or(|last| last.crc == crc))
-    }
+/// Whether the log has lost records of `saved`, other than by a deletion at its start.
+pub async fn is_truncated(
+    leader: Leader<'_>,
+    topic: &Topic,
+    saved: &Partition,
+) -> Result<bool, Failure> {
+    Ok(!log_continues(leader, topic, saved).await? && leader.start().await? <= saved.end)
+}
 
+/// Whether the log still has what was saved last. Leader epochs show a truncation. Only the
+/// checksum shows that a whole cluster was put back to an earlier state.
+async fn log_continues(
+    leader: Leader<'_>,
+    topic: &Topic,
+    saved: &Partition,
+) -> Result<bool, Failure> {
+    let Partition { start, end, last_batch, .. } = *saved;
+    if start > end || leader.fetch(end, last_batch.map(|(epoch, _)| epoch), 1).await?.is_none() {
+        return Ok(false);
+    }
+    let Some((_, crc)) = last_batch.filter(|_| !topic.is_compacted()) else { return Ok(true) };
+    Ok(leader.batch_before(end).await?.is_none_or(|last| last.crc == crc))
+}
+
+impl Copier<'_> {
     /// Copies up to the cut, and a compacted log up to its present end: compaction may have removed
     /// a key's record before the cut because of a newer one behind it.
     async fn copy_all(&mut self, topic: &Topic) -> Result<bool, Failure> {
@@ -132,7 +150,7 @@ impl Copier<'_> {
                 goal = self.leader.end().await?;
                 continue;
             }
-            let Some(batches) = self.fetch(REQUEST_BYTES).await? else { return Ok(false) };
+            let Some(batches) = self.fetch().await? else { return Ok(false) };
             self.take(&batches).map_err(cannot(format!("read behind offset {from}")))?;
             if self.saved.end > from {
                 retries = Retries::default();
@@ -151,9 +169,9 @@ impl Copier<'_> {
         self.saved.end >= self.cut.end && open.all(|(_, first)| *first >= self.cut.end)
     }
 
-    async fn fetch(&self, max_bytes: usize) -> Result<Option<Bytes>, Failure> {
+    async fn fetch(&self) -> Result<Option<Bytes>, Failure> {
         let last_epoch = self.saved.last_batch.map(|(epoch, _)| epoch);
-        Ok(self.leader.fetch(self.saved.end, last_epoch, max_bytes).await?)
+        Ok(self.leader.fetch(self.saved.end, last_epoch, REQUEST_BYTES).await?)
     }
 
     /// Buffers the whole batches of an answer that belong to the snapshot.
@@ -195,6 +213,7 @@ impl Copier<'_> {
             oldest_ms: self.oldest_ms.take(),
             bytes: content.len().try_into().expect("a file exceeds its size by one answer at most"),
             crc32c: crc32c::crc32c(&content),
+            seen: None,
         };
         if !run.archive.store.create(&file.key, content).await? {
             return Err(run.archive.fault(&file.key, "exists already"));

@@ -1,52 +1,83 @@
 //! Decides what the previous snapshot of each topic is still good for, and saves the rest.
 
 use std::cell::Cell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use millrace_client::{ClusterClient, TopicMetadata};
-use millrace_model::ErrorCode;
+use millrace_model::{ErrorCode, TopicId};
 use millrace_tools::failure::Failure;
 
 use super::partition::{self, Cut, Run};
+use super::stages::{Stage, Stages};
+use crate::inventory::Faults;
 use crate::leader::Leader;
 use crate::manifest::{Manifest, Partition, Topic};
 use crate::retry::{cannot, concurrently};
 use crate::selection::Selection;
 use crate::settings;
 
+/// The previous snapshot; an empty one if there is none.
+#[derive(Default)]
+pub struct Previous {
+    pub manifest: Manifest,
+    /// Its damaged files; `None` if no file of it is to be used.
+    pub faults: Option<Faults>,
+}
+
 /// A topic to be saved.
-pub struct Source {
+struct Source {
     metadata: Arc<TopicMetadata>,
     is_deleted: Cell<bool>,
 }
 
-/// The chosen topics. Internal topics are never among them.
-pub async fn choose(
-    cluster: &ClusterClient,
-    selection: &Selection,
-) -> Result<Vec<Source>, Failure> {
-    let all = cluster.list_topics().await?;
-    let names = Vec::from_iter(all.iter().filter(|(_, internal)| !internal).map(|(it, _)| &**it));
-    selection.check(&names, "the cluster")?;
-    let mut chosen = Vec::new();
-    for name in names.into_iter().filter(|name| selection.has_topic(name)) {
-        let metadata = cluster.topic(name).await.map_err(cannot(format!("find topic {name}")))?;
-        chosen.push(Source { metadata, is_deleted: Cell::new(false) });
-    }
-    Ok(chosen)
+/// The names of all topics but the internal ones.
+pub async fn names(cluster: &ClusterClient) -> Result<Vec<String>, Failure> {
+    let all = cluster.list_topics().await?.into_iter();
+    Ok(all.filter(|(_, is_internal)| !is_internal).map(|(name, _)| name).collect())
 }
 
-/// Saves topics up to the ends that their logs have now.
+/// Saves the chosen topics, stage by stage. Each stage lists the topics anew, because a saved
+/// position may count records of a topic or a partition that is newer than the backup's start.
 pub async fn save(
     cluster: &ClusterClient,
     run: &Run<'_>,
-    sources: &[Source],
-    previous: &Manifest,
+    selection: &Selection,
+    stages: &Stages,
+    previous: &Previous,
 ) -> Result<BTreeMap<String, Topic>, Failure> {
-    let present = run.archive.data_keys().await?;
-    let described = sources.iter().map(|it| it.unless_deleted(cluster, it.describe(cluster)));
-    let mut topics = concurrently(described).await?;
+    let mut saved = BTreeMap::new();
+    let mut waiting: BTreeMap<TopicId, Topic> = BTreeMap::new();
+    for stage in Stage::ALL {
+        let mut sources = Vec::new();
+        for name in names(cluster).await? {
+            if selection.has_topic(&name) && !saved.contains_key(&name) {
+                let metadata = cluster.topic(&name).await;
+                let metadata = metadata.map_err(cannot(format!("find topic {name}")))?;
+                sources.push(Source { metadata, is_deleted: Cell::new(false) });
+            }
+        }
+        let new =
+            Vec::from_iter(sources.iter().filter(|it| !waiting.contains_key(&it.metadata.id)));
+        let described = new.iter().map(|it| it.unless_deleted(cluster, it.describe(cluster)));
+        waiting.extend(new.iter().map(|it| it.metadata.id).zip(concurrently(described).await?));
+        sources.retain(|Source { metadata, is_deleted }| {
+            !is_deleted.get() && stage.takes(stages.of(&metadata.name, &waiting[&metadata.id]))
+        });
+        let topics = sources.iter().filter_map(|it| waiting.remove(&it.metadata.id)).collect();
+        saved.extend(Box::pin(save_stage(cluster, run, &sources, topics, previous)).await?);
+    }
+    Ok(saved)
+}
+
+/// Saves topics up to the ends that their logs have now. `topics` describe the `sources`.
+async fn save_stage(
+    cluster: &ClusterClient,
+    run: &Run<'_>,
+    sources: &[Source],
+    mut topics: Vec<Topic>,
+    previous: &Previous,
+) -> Result<BTreeMap<String, Topic>, Failure> {
     let mut leaders = Vec::new();
     for (place, Source { metadata, .. }) in sources.iter().enumerate() {
         let (topic, id) = (&*metadata.name, metadata.id);
@@ -60,12 +91,12 @@ pub async fn save(
     let ends = concurrently(ends).await?;
     let deadline = cluster.machine().clock.now() + run.transaction_wait;
     let copies = leaders.iter().zip(ends).map(|(&(place, leader), end)| {
-        let (topic, present) = (&topics[place], &present);
+        let topic = &topics[place];
         sources[place].unless_deleted(cluster, async move {
-            let base = base(leader, topic, previous, present);
-            let base = base.inspect_err(|why| run.note_anew(leader, why)).unwrap_or_default();
+            let failed = || cannot(format!("save {leader}"));
+            let base = Box::pin(base(run, leader, topic, previous)).await.map_err(failed())?;
             let copy = partition::save(run, leader, topic, base, Cut { end, deadline });
-            Box::pin(copy).await.map_err(cannot(format!("save {leader}")))
+            Box::pin(copy).await.map_err(failed())
         })
     });
     let copies = concurrently(copies).await?;
@@ -76,30 +107,50 @@ pub async fn save(
     Ok(kept.map(|(source, topic)| (source.metadata.name.clone(), topic)).collect())
 }
 
-/// What the previous snapshot has of a partition. The error says why that cannot be continued.
-fn base(
+/// What the previous snapshot has of a partition, if the copy may continue that.
+async fn base(
+    run: &Run<'_>,
     leader: Leader<'_>,
     topic: &Topic,
-    previous: &Manifest,
-    present: &BTreeSet<String>,
-) -> Result<Option<Partition>, String> {
-    let Some(before) = previous.topics.get(leader.topic) else { return Ok(None) };
+    previous: &Previous,
+) -> Result<Option<Partition>, Failure> {
+    let Some(before) = previous.manifest.topics.get(leader.topic) else { return Ok(None) };
     let Some(saved) = before.partitions.get(leader.index as usize) else { return Ok(None) };
-    if before.id != topic.id {
-        return Err("its topic was deleted and made anew".to_owned());
+    if let Some(faults) = &previous.faults {
+        let now_ms = leader.cluster.machine().clock.wall().get();
+        let age_ms = now_ms.saturating_sub(previous.manifest.began_ms);
+        match obstacle(topic, before, saved, faults, age_ms) {
+            None => return Ok(Some(saved.clone())),
+            Some(why) => run.note_anew(leader, &why),
+        }
     }
-    if let Some(file) = saved.files.iter().find(|file| !present.contains(&file.key)) {
-        return Err(format!("{} is missing", file.key));
+    // A copy from the start would not notice that the previous snapshot has more.
+    if before.id == topic.id && partition::is_truncated(leader, topic, saved).await? {
+        run.truncated.borrow_mut().insert(leader.topic.to_owned());
+    }
+    Ok(None)
+}
+
+/// Why `saved`, a partition of `before` in a snapshot that is `age_ms` old, cannot be continued.
+fn obstacle(
+    topic: &Topic,
+    before: &Topic,
+    saved: &Partition,
+    faults: &Faults,
+    age_ms: i64,
+) -> Option<String> {
+    if before.id != topic.id {
+        return Some("its topic was deleted and made anew".to_owned());
+    }
+    if let Some((key, why)) = saved.files.iter().find_map(|file| faults.get_key_value(&file.key)) {
+        return Some(format!("{key} {why}"));
     }
     // If compaction removed a tombstone that no snapshot has, a restore would revive its key.
-    let age_ms = leader.cluster.machine().clock.wall().get().saturating_sub(previous.began_ms);
     let may_lack_tombstones = |topic: &Topic| {
         topic.is_compacted() && age_ms >= topic.value("delete.retention.ms").parse().unwrap_or(0)
     };
-    if may_lack_tombstones(topic) || may_lack_tombstones(before) {
-        return Err("the last snapshot is older than its delete.retention.ms".to_owned());
-    }
-    Ok(Some(saved.clone()))
+    (may_lack_tombstones(topic) || may_lack_tombstones(before))
+        .then(|| "the last snapshot is older than its delete.retention.ms".to_owned())
 }
 
 impl Source {

@@ -1,6 +1,7 @@
 //! Objects as files below a folder.
 
 use std::io::{self, ErrorKind};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
@@ -8,6 +9,7 @@ use millrace_host::disk::{read_file, replace_file};
 use millrace_host::{Disk, Host};
 use millrace_tools::failure::Failure;
 
+use super::{Listed, Listing};
 use crate::limits::MAX_OBJECT_BYTES;
 
 /// A folder, which need not exist yet.
@@ -62,21 +64,27 @@ pub fn create(disk: &dyn Disk, path: &Path, content: Bytes) -> io::Result<bool> 
 }
 
 /// The files below a directory whose own key is `prefix`.
-pub fn list(disk: &dyn Disk, path: &Path, prefix: &str) -> io::Result<Vec<String>> {
+pub fn list(disk: &dyn Disk, path: &Path, prefix: &str) -> io::Result<Listing> {
     let entries = match disk.list(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
         entries => entries?,
     };
-    let mut keys = Vec::new();
+    let mut listing = Listing::new();
     for entry in entries {
         let key = format!("{prefix}{}", entry.name);
         if entry.is_directory {
-            keys.extend(list(disk, &path.join(entry.name), &format!("{key}/"))?);
-        } else {
-            keys.push(key);
+            listing.extend(list(disk, &path.join(entry.name), &format!("{key}/"))?);
+            continue;
         }
+        let found = match std::fs::metadata(path.join(entry.name)) {
+            // A restore holds no lock, so a backup may prune or rename meanwhile.
+            Err(error) if error.kind() == ErrorKind::NotFound => continue,
+            found => found?,
+        };
+        let stamp = format!("{}.{:09}", found.mtime(), found.mtime_nsec());
+        listing.insert(key, Listed { bytes: Some(found.len()), stamp: Some(stamp) });
     }
-    Ok(keys)
+    Ok(listing)
 }
 
 /// Deletes a file durably, and its directory if that is empty then.

@@ -13,6 +13,7 @@ use millrace_tools::failure::Failure;
 use rusty_s3::actions::ListObjectsV2;
 use rusty_s3::{Bucket, Credentials, S3Action, UrlStyle};
 
+use super::{Listed, Listing};
 use crate::limits::{MAX_OBJECT_BYTES, MAX_OBJECTS, RETRY_BACKOFF, S3_RETRIES, S3_TIMEOUT};
 use crate::retry::cannot;
 
@@ -76,19 +77,21 @@ impl S3 {
         }
     }
 
-    /// The keys that begin with `prefix`.
-    pub async fn list(&self, prefix: &str) -> Result<Vec<String>, Failure> {
+    /// The objects whose keys begin with `prefix`.
+    pub async fn list(&self, prefix: &str) -> Result<Listing, Failure> {
         let mut action = self.bucket.list_objects_v2(Some(&self.credentials));
         action.with_prefix(format!("{}{prefix}", self.prefix));
-        let (mut keys, mut next, mut count) = (Vec::new(), action.clone(), 0);
+        let (mut listing, mut next, mut count) = (Listing::new(), action.clone(), 0);
         while count < MAX_OBJECTS {
             let page = accepted(self.send(next, &[], Bytes::new()).await?)?;
             let page = ListObjectsV2::parse_response(&String::from_utf8_lossy(&page))
                 .map_err(|_| Failure::new("the answer is no listing; check AWS_ENDPOINT_URL"))?;
             count += page.contents.len().max(1);
-            let found = page.contents.iter().filter_map(|it| it.key.strip_prefix(&self.prefix));
-            keys.extend(found.map(str::to_owned));
-            let Some(token) = page.next_continuation_token else { return Ok(keys) };
+            listing.extend(page.contents.into_iter().filter_map(|object| {
+                let key = object.key.strip_prefix(&self.prefix)?.to_owned();
+                Some((key, Listed { bytes: object.size, stamp: object.etag }))
+            }));
+            let Some(token) = page.next_continuation_token else { return Ok(listing) };
             next = action.clone();
             next.with_continuation_token(token);
         }

@@ -1,0 +1,109 @@
+//! Finds the damaged files of a snapshot without reading all of them.
+//!
+//! The listing shows a missing file and a wrong size. It also shows a file that was written again,
+//! by its stamp; such a file is read. Bytes that rot leave no trace there, so each check also reads
+//! the files that were not read for the longest time, up to [`REREAD_BYTES`].
+
+use std::collections::BTreeMap;
+
+use millrace_tools::failure::Failure;
+
+use crate::archive::Archive;
+use crate::limits::REREAD_BYTES;
+use crate::manifest::{DataFile, Manifest, Seen};
+use crate::retry::concurrently;
+use crate::store::Listed;
+
+/// The files of batches that a store lists, by key.
+pub struct Inventory(BTreeMap<String, Listed>);
+
+/// What is wrong with files, by key. Each text continues a sentence that begins with the file's name.
+pub type Faults = BTreeMap<String, String>;
+
+impl Inventory {
+    /// Lists the files.
+    pub async fn of(archive: &Archive) -> Result<Inventory, Failure> {
+        Ok(Inventory(archive.store.list("data/").await?))
+    }
+
+    /// The files of a snapshot that are missing or have a wrong size.
+    pub fn faults(&self, manifest: &Manifest) -> Faults {
+        let fault = |file: &DataFile| match self.0.get(&file.key) {
+            None => Some("is missing".to_owned()),
+            Some(listed) => listed.bytes.and_then(|bytes| file.check_size(bytes).err()),
+        };
+        manifest.files().filter_map(|file| Some((file.key.clone(), fault(file)?))).collect()
+    }
+
+    /// The same, and the files that are read and found wrong. Notes which files were intact at `now_ms`.
+    pub async fn examine(
+        &self,
+        archive: &Archive,
+        manifest: &mut Manifest,
+        now_ms: i64,
+    ) -> Result<Faults, Failure> {
+        let mut faults = self.faults(manifest);
+        let listed = manifest.files_mut().filter(|file| !faults.contains_key(&file.key));
+        let due = self.due(listed.collect(), REREAD_BYTES);
+        let reads = due.into_iter().map(async |file| {
+            let why = match archive.batches_or_damage(file).await {
+                Ok(Ok(_)) => {
+                    self.note_intact(file, now_ms);
+                    return Ok(None);
+                }
+                Ok(Err(why)) => why,
+                // A restore could not read it either.
+                Err(failure) => format!("is unreadable ({failure})"),
+            };
+            Ok(Some((file.key.clone(), why)))
+        });
+        faults.extend(concurrently(reads).await?.into_iter().flatten());
+        Ok(faults)
+    }
+
+    /// Notes that a file, as it is listed, had the right content at `now_ms`.
+    pub fn note_intact(&self, file: &mut DataFile, now_ms: i64) {
+        file.seen = Some(Seen { at_ms: now_ms, stamp: self.stamp(file).cloned() });
+    }
+
+    /// The files with a new stamp, and about `budget` bytes of the others.
+    fn due<'a>(&self, mut files: Vec<&'a mut DataFile>, mut budget: u64) -> Vec<&'a mut DataFile> {
+        files.sort_by_key(|file| file.seen.as_ref().map(|seen| seen.at_ms));
+        files.retain(|file| {
+            if file.seen.as_ref().is_some_and(|seen| seen.stamp.as_ref() != self.stamp(file)) {
+                return true;
+            }
+            let has_room = budget > 0;
+            budget = budget.saturating_sub(file.bytes.into());
+            has_room
+        });
+        files
+    }
+
+    fn stamp(&self, file: &DataFile) -> Option<&String> {
+        self.0.get(&file.key)?.stamp.as_ref()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rewritten_files_are_always_read_and_the_others_in_turn() {
+        let listed = |stamp: &str| Listed { bytes: Some(10), stamp: Some(stamp.to_owned()) };
+        let keys = ["a", "b", "c", "d"].map(str::to_owned);
+        let mut inventory = Inventory(keys.clone().map(|key| (key, listed("first"))).into());
+        let mut files = keys.map(|key| DataFile { key, bytes: 10, ..DataFile::default() });
+        let mut check = |inventory: &Inventory, now_ms, expected: &str| {
+            let mut due = inventory.due(files.iter_mut().collect(), 20);
+            due.iter_mut().for_each(|file| inventory.note_intact(file, now_ms));
+            assert_eq!(String::from_iter(due.iter().map(|file| &*file.key)), expected);
+        };
+        check(&inventory, 1, "ab");
+        check(&inventory, 2, "cd");
+        inventory.0.insert("d".to_owned(), listed("second"));
+        check(&inventory, 3, "abd");
+        check(&inventory, 4, "ca");
+    }
+}

@@ -1,0 +1,94 @@
+//! Decides which positions of groups a restore commits.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use millrace_client::{ClusterClient, LATEST};
+use millrace_tools::failure::Failure;
+
+use crate::groups::{self, Groups};
+use crate::manifest::Manifest;
+use crate::retry::{cannot, concurrently, retry};
+
+/// The states of a group without members.
+const IDLE_STATES: [&str; 2] = ["Empty", "Dead"];
+
+/// For `--groups-only`: drops the positions in topics that do not exist, and refuses a position
+/// behind the end of its log.
+pub async fn fit_to_logs(
+    cluster: &ClusterClient,
+    manifest: &mut Manifest,
+    existing: &BTreeSet<String>,
+) -> Result<(), Failure> {
+    let mut needed = BTreeMap::new();
+    for position in manifest.groups.values().flatten() {
+        let partitions = manifest.topics.get(&position.topic).map(|topic| &topic.partitions);
+        let saved = partitions.and_then(|all| all.get(position.partition as usize));
+        // A client may have committed an offset that the log never had.
+        let offset = position.offset.min(saved.map_or(0, |saved| saved.end));
+        let largest = needed.entry((&position.topic, position.partition)).or_insert(offset);
+        *largest = offset.max(*largest);
+    }
+    let mut absent = BTreeSet::from_iter(needed.keys().map(|(topic, _)| *topic));
+    absent.retain(|topic| !existing.contains(*topic));
+    for topic in &absent {
+        eprintln!("Note: topic {topic} does not exist, so the positions in it are left out.");
+    }
+    needed.retain(|(topic, _), _| !absent.contains(topic));
+    if needed.is_empty() {
+        return Err(Failure::new(
+            "the snapshot has no position in the chosen topics of this cluster; restore the topics \
+             first, or choose other ones",
+        ));
+    }
+    let checks = needed.into_iter().map(async |((topic, index), offset)| {
+        let end = cluster.list_offset(topic, index, LATEST).await;
+        match end.map_err(cannot(format!("find the end of {topic}-{index}")))?.get() {
+            end if end >= offset => Ok(()),
+            end => Err(Failure::new(format!(
+                "{topic}-{index} ends at offset {end}, before the saved position {offset}; restore \
+                 the topic first, or leave it out with --exclude"
+            ))),
+        }
+    });
+    concurrently(checks).await?;
+    groups::retain(&mut manifest.groups, &|topic, _| existing.contains(topic));
+    Ok(())
+}
+
+/// In the topics that need no restore, keeps only the positions that the cluster lacks. A group may
+/// have gone on since an earlier restore.
+pub async fn drop_present(
+    cluster: &ClusterClient,
+    saved: &mut Groups,
+    complete: &BTreeSet<String>,
+) -> Result<(), Failure> {
+    let concerned =
+        saved.iter_mut().filter(|(_, all)| all.iter().any(|it| complete.contains(&it.topic)));
+    let looks = concerned.map(async |(id, positions)| {
+        let present = groups::positions(cluster, id).await?;
+        let present = present.iter().filter(|it| it.offset >= 0 && complete.contains(&it.topic));
+        let present = BTreeSet::from_iter(present.map(|it| (&it.topic, it.partition)));
+        positions.retain(|it| !present.contains(&(&it.topic, it.partition)));
+        Ok(())
+    });
+    concurrently(looks).await?;
+    saved.retain(|_, positions| !positions.is_empty());
+    Ok(())
+}
+
+/// Refuses a group with members, since its coordinator takes no commit from another client.
+pub async fn check_idle(cluster: &ClusterClient, saved: &Groups) -> Result<(), Failure> {
+    if saved.is_empty() {
+        return Ok(());
+    }
+    let listed = retry(cluster, || cluster.list_groups(&[], &[])).await;
+    let listed = listed.map_err(cannot("list the groups"))?;
+    let mut busy = listed.iter().filter(|group| !IDLE_STATES.contains(&group.state.as_str()));
+    match busy.find(|group| saved.contains_key(&group.id)) {
+        None => Ok(()),
+        Some(group) => Err(Failure::new(format!(
+            "group {} has members; stop its members first, or choose other groups with --group",
+            group.id
+        ))),
+    }
+}

@@ -1,0 +1,114 @@
+//! `--rename`: gives topics of a snapshot other names. Their settings and the positions in them go
+//! along. ACLs stay as they are, because one rule may cover many topics.
+
+use std::collections::BTreeMap;
+
+use millrace_model::ResourceKind;
+use millrace_tools::failure::Failure;
+
+use crate::manifest::Manifest;
+
+/// The code of an ACL's pattern that covers all names with a prefix.
+const PREFIXED: i8 = 4;
+
+/// Brokers create these topics, and read their records as their own state.
+const INTERNAL: [&str; 3] = ["__consumer_offsets", "__transaction_state", "__share_group_state"];
+
+/// The name of a topic in the snapshot, and its name in the cluster.
+#[derive(Clone, Debug)]
+pub struct Rename {
+    old: String,
+    new: String,
+}
+
+impl Rename {
+    /// Reads `OLD=NEW`.
+    pub fn parse(text: &str) -> Result<Rename, &'static str> {
+        match text.split_once('=') {
+            Some((_, new)) if INTERNAL.contains(&new) => Err("that name is of an internal topic"),
+            Some((old, new)) if !old.is_empty() && !new.is_empty() => {
+                Ok(Rename { old: old.to_owned(), new: new.to_owned() })
+            }
+            _ => Err("write OLD=NEW"),
+        }
+    }
+
+    /// Tells the operator if a rule of the snapshot covers the old name and not the new one.
+    pub fn warn(&self, manifest: &Manifest) {
+        let Rename { old, new } = self;
+        let mut rules =
+            manifest.acls.iter().filter(|acl| acl.resource_type == ResourceKind::Topic.code());
+        let is_left_behind = rules.any(|acl| {
+            let covers = |name: &str| match acl.pattern_type {
+                PREFIXED => name.starts_with(&acl.resource_name),
+                _ => name == acl.resource_name,
+            };
+            covers(old) && !covers(new)
+        });
+        if is_left_behind {
+            eprintln!("Note: ACLs of topic {old} do not cover {new}; add rules for that name.");
+        }
+    }
+}
+
+/// Renames all topics at once, so two of them can swap their names.
+pub fn apply(manifest: &mut Manifest, renames: &[Rename]) -> Result<(), Failure> {
+    let mut taken = Vec::new();
+    for Rename { old, new } in renames {
+        let topic = manifest.topics.remove(old).ok_or_else(|| {
+            Failure::new(format!(
+                "--rename {old}={new} names no chosen topic, or one a second time"
+            ))
+        })?;
+        taken.push((new, topic));
+    }
+    for (new, topic) in taken {
+        if manifest.topics.insert(new.clone(), topic).is_some() {
+            return Err(Failure::new(format!(
+                "two topics would be restored as {new}; choose another name with --rename"
+            )));
+        }
+    }
+    let names = BTreeMap::from_iter(renames.iter().map(|it| (&it.old, &it.new)));
+    for position in manifest.groups.values_mut().flatten() {
+        if let Some(new) = names.get(&position.topic) {
+            position.topic.clone_from(new);
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::manifest::{Position, Topic};
+
+    /// The ids of the topics `a` and `b` by their new names, and the topic of a position in `a`.
+    fn renamed(renames: &[&str]) -> Result<String, String> {
+        let topic = |id: &str| (id.to_owned(), Topic { id: id.to_owned(), ..Topic::default() });
+        let position = Position { topic: "a".to_owned(), partition: 0, offset: 1, metadata: None };
+        let groups = [("g".to_owned(), vec![position])].into();
+        let mut manifest =
+            Manifest { topics: ["a", "b"].map(topic).into(), groups, ..Manifest::default() };
+        let renames: Result<Vec<_>, _> = renames.iter().map(|text| Rename::parse(text)).collect();
+        apply(&mut manifest, &renames?).map_err(|failure| failure.message)?;
+        let topics = manifest.topics.iter().map(|(name, topic)| format!("{name}:{} ", topic.id));
+        Ok(String::from_iter(topics) + &manifest.groups["g"][0].topic)
+    }
+
+    #[test]
+    fn topics_and_positions_get_their_new_names() {
+        assert_eq!(renamed(&["a=c"]).unwrap(), "b:b c:a c");
+        assert_eq!(renamed(&["a=b", "b=a"]).unwrap(), "a:b b:a b");
+        for (renames, expected) in [
+            (&["a=b"][..], "two topics"),
+            (&["a=c", "b=c"], "two topics"),
+            (&["a=c", "a=d"], "a second time"),
+            (&["x=c"], "no chosen topic"),
+            (&["a=__consumer_offsets"], "internal"),
+            (&["a="], "OLD=NEW"),
+        ] {
+            assert!(renamed(renames).unwrap_err().contains(expected), "{renames:?}");
+        }
+    }
+}
