@@ -75,6 +75,8 @@ mod partitions_reassigned;
 mod producers_quicker_than_their_topic;
 #[path = "cluster/quorum_lost_and_regained.rs"]
 mod quorum_lost_and_regained;
+#[path = "cluster/replica_lacks_records.rs"]
+mod replica_lacks_records;
 #[path = "cluster/replicas_moved_between_directories.rs"]
 mod replicas_moved_between_directories;
 #[path = "cluster/rolling_restart.rs"]

@@ -41,6 +41,7 @@ mod quorum;
 mod reassign_partitions;
 mod records;
 mod replica_verification;
+mod replicas;
 pub mod stop;
 mod streams_reset;
 pub mod table;
@@ -113,6 +114,8 @@ verbs! {
     VerifiableConsumer(verifiable::consumer::VerifiableConsumerArgs) => verifiable::consumer::run,
     /// Check that all replicas of topics have the same records
     ReplicaVerification(replica_verification::ReplicaVerificationArgs) => replica_verification::run,
+    /// Find replicas that lack acknowledged records, and have them copied again
+    Replicas(replicas::ReplicasArgs) => replicas::run,
     /// Describe or alter settings, quotas and SCRAM credentials
     Configs(configs::ConfigsArgs) => configs::run,
     /// List, add or remove ACLs

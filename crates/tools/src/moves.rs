@@ -6,7 +6,7 @@
 
 pub mod drain;
 mod job;
-mod journal;
+pub mod journal;
 mod layout;
 mod mover;
 mod planner;

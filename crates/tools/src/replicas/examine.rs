@@ -1,0 +1,138 @@
+//! Compares those replicas of a partition that can be read.
+
+use std::collections::BTreeMap;
+
+use millrace_client::admin::configs::ConfigKind;
+use millrace_client::{ClientError, ClusterClient, PartitionMetadata, TopicPartition};
+use millrace_model::{BrokerId, ErrorCode, TopicId};
+
+use super::compare::{Rules, compare};
+use super::findings::Findings;
+use super::limits::{CLOCK_MARGIN_MS, MAX_REPLICAS, MAX_SUSPECTS};
+use super::merge::Unreadable;
+use super::remote::Remote;
+use crate::progress::Progress;
+use crate::topic_filter::TopicFilter;
+
+/// What all comparisons of one run share.
+pub struct Examiner {
+    pub cluster: ClusterClient,
+    /// The topics that are taken for compacted, whatever their settings say now.
+    pub once_compacted: Option<TopicFilter>,
+    pub progress: Progress,
+}
+
+/// The outcome for one partition.
+pub struct Examined {
+    pub name: TopicPartition,
+    /// The replicas that were compared, at their places in `findings`.
+    pub compared: Vec<BrokerId>,
+    /// The other replicas, each with the reason.
+    pub unread: BTreeMap<BrokerId, String>,
+    /// `None` if no replica was read.
+    pub findings: Option<Findings>,
+}
+
+impl Examined {
+    /// Whether a difference was found.
+    pub fn is_damaged(&self) -> bool {
+        self.findings.as_ref().is_some_and(|findings| !findings.is_empty())
+    }
+}
+
+impl Examiner {
+    /// The topic's id and the state of a partition now; `None` if it does not exist any more.
+    pub async fn state(
+        &self,
+        (topic, index): &TopicPartition,
+    ) -> Result<Option<(TopicId, PartitionMetadata)>, ClientError> {
+        let look = || async {
+            match self.cluster.fetch_topic(topic, false).await {
+                Err(error) if is_gone(&error) => Ok(None),
+                found => found.map(|it| it.partition(*index).map(|state| (it.id, state.clone()))),
+            }
+        };
+        Box::pin(self.cluster.retry(topic, look)).await
+    }
+
+    /// Compares the replicas of a partition; `None` if its topic is deleted meanwhile.
+    pub async fn examine(&self, name: &TopicPartition) -> Result<Option<Examined>, ClientError> {
+        let Some((id, state)) = self.state(name).await? else { return Ok(None) };
+        let Some(rules) = Box::pin(self.rules(&name.0)).await? else { return Ok(None) };
+        let (mut compared, mut unread) = (Vec::new(), BTreeMap::new());
+        for broker in state.replicas {
+            let why = match state.leader {
+                None => "the partition has no leader",
+                Some(_) if !state.isr.contains(&broker) => "it is not in sync",
+                Some(_) if compared.len() == MAX_REPLICAS => "the partition has too many replicas",
+                Some(_) => {
+                    compared.push(broker);
+                    continue;
+                }
+            };
+            unread.insert(broker, why.to_owned());
+        }
+        let mut findings = None;
+        while findings.is_none() && !compared.is_empty() {
+            let (cluster, progress) = (&self.cluster, &self.progress);
+            let logs =
+                Remote { cluster, topic: &name.0, id, index: name.1, brokers: &compared, progress };
+            let outcome = Box::pin(compare(&logs, rules)).await;
+            let is_clean = outcome.as_ref().is_ok_and(Findings::is_empty);
+            if !is_clean && self.state(name).await?.is_none_or(|(now, _)| now != id) {
+                return Ok(None);
+            }
+            match outcome {
+                Ok(found) => findings = Some(found),
+                Err(Unreadable { place: Some(place), why }) => {
+                    unread.insert(compared.remove(place), why);
+                }
+                Err(Unreadable { place: None, why }) => {
+                    unread.extend(compared.drain(..).map(|broker| (broker, why.clone())));
+                }
+            }
+        }
+        Ok(Some(Examined { name: name.clone(), compared, unread, findings }))
+    }
+
+    /// The values of a topic's settings; `None` if it does not exist any more.
+    pub async fn settings(
+        &self,
+        topic: &str,
+    ) -> Result<Option<BTreeMap<String, String>>, ClientError> {
+        let look = || async {
+            match self.cluster.describe_configs(ConfigKind::Topic, topic).await {
+                Err(error) if is_gone(&error) => Ok(None),
+                entries => entries.map(Some),
+            }
+        };
+        let entries = Box::pin(self.cluster.retry(topic, look)).await?;
+        Ok(entries.map(|all| all.into_iter().filter_map(|it| Some((it.name, it.value?))).collect()))
+    }
+
+    async fn rules(&self, topic: &str) -> Result<Option<Rules>, ClientError> {
+        let Some(settings) = self.settings(topic).await? else { return Ok(None) };
+        let number =
+            |name: &str| settings.get(name).and_then(|it| it.parse().ok()).unwrap_or(0_i64);
+        let policy = settings.get("cleanup.policy").map_or("", String::as_str);
+        let now_ms = self.cluster.machine().clock.wall().get();
+        let expired_before_ms = match number("retention.ms") {
+            _ if !policy.contains("delete") => i64::MIN,
+            _ if number("retention.bytes") >= 0 => i64::MAX,
+            retention_ms @ 0.. => (now_ms + CLOCK_MARGIN_MS).saturating_sub(retention_ms),
+            _ => i64::MIN,
+        };
+        let was_compacted = self.once_compacted.as_ref().is_some_and(|it| it.matches(topic));
+        Ok(Some(Rules {
+            is_compacted: policy.contains("compact") || was_compacted,
+            expired_before_ms,
+            forgotten_before_ms: (now_ms + CLOCK_MARGIN_MS)
+                .saturating_sub(number("delete.retention.ms")),
+            max_suspects: MAX_SUSPECTS,
+        }))
+    }
+}
+
+fn is_gone(error: &ClientError) -> bool {
+    error.code() == Some(ErrorCode::UnknownTopicOrPartition)
+}
