@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 
 use millrace_testkit::admin::{NewTopic, NodeId};
 use millrace_testkit::process::output_within;
-use millrace_testkit::{Cluster, Options, wait};
+use millrace_testkit::{Cluster, Options, replicas, wait};
 use millrace_tests::load::client;
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
@@ -220,6 +220,41 @@ fn interrupted_repair_goes_on(cluster: &Cluster) {
     verify(cluster, "--topic killed --repair", 0, &expected);
 }
 
+/// The damaged replica leads, and a producer with `acks=all` writes all the time.
+#[test]
+fn a_partition_takes_records_during_its_repair() {
+    if !Options::three().system.is_millrace() {
+        return;
+    }
+    let options = options().with("log.cleaner.enable", "false").with("min.insync.replicas", "2");
+    let mut cluster = Cluster::start(&options);
+    write(&cluster, "one", "a b c d");
+    remove(&mut cluster, 1, &[("one", 1)]);
+    lead(&cluster, "one", [1, 2, 3]);
+    cluster.admin().set_topic_config("one", "segment.ms", "600000").expect("it is valid");
+    let mut settings = client(&cluster.bootstrap());
+    let producer: BaseProducer =
+        settings.set("enable.idempotence", "true").create().expect("it is valid");
+    let (mut run, mut written) = (cluster.start_tool("replicas verify --repair"), 4);
+    wait::until("the repair to end", 3 * MINUTE, || {
+        let key = written.to_string();
+        producer.send(BaseRecord::to("one").key(&key).payload("value")).expect("there is room");
+        flush(&producer);
+        written += 1;
+        if run.is_running() { Err(run.output()) } else { Ok(()) }
+    });
+    assert!(run.wait(MINUTE).is_some_and(|status| status.success()), "{}", run.output());
+    assert!(run.output().contains("broker 1 again, from broker 2"), "{}", run.output());
+    cluster.wait_in_sync("one", MINUTE);
+    let line = format!("consume --topic one --from-beginning --max-messages {written}");
+    let read = cluster.tool_output(&line).expect("all records are there");
+    assert_eq!(read, "a\nb\nc\nd\n".to_owned() + &"value\n".repeat(written - 4));
+    wait::until("equal logs", MINUTE, || match replicas::differences(&cluster, "one").pop() {
+        Some(difference) => Err(difference),
+        None => Ok(()),
+    });
+}
+
 #[test]
 fn sound_replicas_raise_no_alarm_under_load() {
     if !Options::three().system.is_millrace() {
@@ -251,7 +286,7 @@ fn sound_replicas_raise_no_alarm_under_load() {
         });
         let mut runs_after_compaction = 0;
         while runs_after_compaction < 10 && !load.is_finished() {
-            let text = cluster.tool_output("replicas verify --topic state,events");
+            let text = cluster.tool_output("replicas verify");
             is_over.store(text.is_err(), Ordering::Relaxed);
             text.unwrap_or_else(|text| panic!("{text}"));
             let compactions = cluster.node(2).output().matches("compacted a log").count();

@@ -42,16 +42,18 @@ fn poorer_snapshots_displace_no_fuller_one() {
     nightly(&cluster, " --topic orders", "lacks topic payments of snapshot 2");
     assert_eq!(snapshots(&cluster), [1, 2, 3]);
     fails(millrace(&cluster, "restore saved --dry-run"), "3, lacks topic scratch of snapshot 1");
-    succeeds(millrace(&cluster, "restore saved --dry-run --topic orders"), "Snapshot 3");
+    let beside = "restore saved --dry-run --rename orders=copy --exclude payments";
+    succeeds(millrace(&cluster, &format!("{beside} --exclude scratch")), "Snapshot 3");
     assert!(!nightly(&cluster, "", "Deleted 3 old").contains("lacks"));
 
     delete(&cluster, "scratch");
     nightly(&cluster, "", "lacks topic scratch of snapshot 4; --keep spares that one for 30 day");
     nightly(&cluster, "", "Deleted 1 old");
     assert_eq!(snapshots(&cluster), [4, 6]);
-    succeeds(millrace(&cluster, "restore saved --dry-run --accept-loss"), "Snapshot 6");
+    fails(millrace(&cluster, beside), "6, lacks topic scratch of snapshot 4");
+    succeeds(millrace(&cluster, &format!("{beside} --accept-loss")), "Snapshot 6");
     nightly(&cluster, " --keep-lost-days 0", "Deleted 2 old");
-    succeeds(millrace(&cluster, "restore saved --dry-run"), "Snapshot 7");
+    succeeds(millrace(&cluster, beside), "Snapshot 7");
 
     let expected = read(&cluster, &ORDERS, "read_committed");
     cluster.kill(1);

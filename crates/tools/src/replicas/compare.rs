@@ -142,11 +142,12 @@ async fn compare_share(
 fn judge(offset: i64, suspect: &Suspect, lacking: Set, may_be_deleted: bool, found: &mut Findings) {
     let holders = suspect.holders & suspect.confirmed;
     match suspect.kind {
+        // What explains the record may have been removed before the first reading came there.
+        Kind::Value | Kind::Tombstone if holders == 0 || lacking == 0 => {}
         Kind::Tombstone => places(lacking & suspect.with_older)
             .for_each(|place| found.replicas[place].tombstones.add(offset)),
-        Kind::Marker => places(lacking & suspect.with_older)
+        Kind::Marker { .. } => places(lacking & suspect.with_older)
             .for_each(|place| found.replicas[place].markers.add(offset)),
-        Kind::Value if holders == 0 || lacking == 0 => {}
         Kind::Value if may_be_deleted && holders.count_ones() <= lacking.count_ones() => {
             found.note_disputed(offset, holders);
         }

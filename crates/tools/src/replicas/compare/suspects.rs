@@ -9,7 +9,7 @@ use std::hash::RandomState;
 use millrace_model::ProducerId;
 use millrace_protocol::batch::{BatchHeader, ControlType};
 
-use crate::replicas::merge::{Entry, Group, Set, Unreadable, wide_hash};
+use crate::replicas::merge::{Entry, Group, Set, Unreadable, places, wide_hash};
 
 /// The keys whose hashes lie from `first` to `last`.
 #[derive(Clone, Copy, Debug)]
@@ -23,8 +23,11 @@ pub struct Share {
 pub enum Kind {
     Value,
     Tombstone,
-    /// The end of a transaction. Its key is made of its producer and its offset.
-    Marker,
+    /// The end of the transaction that began at `first`. Its key is made of its producer and its
+    /// offset.
+    Marker {
+        first: i64,
+    },
 }
 
 /// A record that some replica lacked in the first reading.
@@ -52,12 +55,28 @@ pub struct Suspects<'a> {
     found: BTreeMap<(u128, i64), Suspect>,
     /// For each open transaction and each key with a suspect, the offset of its newest record.
     undecided: BTreeMap<(ProducerId, u128), i64>,
-    /// The replicas that have a record of each open transaction.
-    open: BTreeMap<ProducerId, Set>,
+    open: BTreeMap<ProducerId, Open>,
     /// The offset behind the last batch.
     next: i64,
     /// No offset behind this one and before `next` is missing on all replicas.
     last_gap: i64,
+}
+
+/// The batches of a producer since its last marker that was read.
+#[derive(Default)]
+struct Open {
+    /// The offset of the first one.
+    first: i64,
+    /// The offset of the last one that has a record, by the place of each replica.
+    last: BTreeMap<usize, i64>,
+}
+
+impl Open {
+    /// The replicas with a record from an offset on.
+    fn holders_from(&self, from: i64) -> Set {
+        let holders = self.last.iter().filter(|(_, last)| **last >= from);
+        holders.fold(0, |set, (place, _)| set | (1 << place))
+    }
 }
 
 impl Share {
@@ -118,10 +137,13 @@ impl<'a> Suspects<'a> {
         self.note_transaction(group);
         for entry in group.entries(self.hasher)? {
             if entry.marker.is_some() {
-                let with_records = self.open.remove(&header.producer_id).unwrap_or(0);
+                let open = self.open.remove(&header.producer_id).unwrap_or_default();
                 let key = self.marker_key(header);
-                if let Some(suspect) = self.found.get_mut(&(key, entry.offset)) {
-                    (suspect.confirmed, suspect.with_older) = (entry.holders, with_records);
+                if let Some(suspect) = self.found.get_mut(&(key, entry.offset))
+                    && let Kind::Marker { first } = suspect.kind
+                {
+                    suspect.confirmed = entry.holders;
+                    suspect.with_older = open.holders_from(first);
                 }
             } else if let Some(key) = entry.key {
                 let later = self.found.range_mut((key, entry.offset)..=(key, i64::MAX));
@@ -172,7 +194,10 @@ impl<'a> Suspects<'a> {
     fn note_transaction(&mut self, group: &Group) {
         let header = group.header();
         if header.is_transactional() && !header.is_control() && group.filled() != 0 {
-            *self.open.entry(header.producer_id).or_default() |= group.filled();
+            let base = header.base_offset.get();
+            let begin = || Open { first: base, last: BTreeMap::new() };
+            let open = self.open.entry(header.producer_id).or_insert_with(begin);
+            open.last.extend(places(group.filled()).map(|place| (place, base)));
         }
     }
 
@@ -208,10 +233,11 @@ impl<'a> Suspects<'a> {
                 self.found.remove(&(key, offset));
             }
         }
-        let (with_records, key) =
-            (self.open.remove(&producer).unwrap_or(0), self.marker_key(header));
-        if is_suspect && with_records & !entry.holders != 0 && self.share.has(key) {
-            self.add(key, entry, Kind::Marker);
+        let open = self.open.remove(&producer).unwrap_or_default();
+        let key = self.marker_key(header);
+        if is_suspect && open.holders_from(open.first) & !entry.holders != 0 && self.share.has(key)
+        {
+            self.add(key, entry, Kind::Marker { first: open.first });
         }
     }
 

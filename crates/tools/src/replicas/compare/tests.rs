@@ -250,6 +250,18 @@ fn only_committed_records_replace_others() {
 }
 
 #[test]
+fn an_abort_that_is_removed_during_the_reading_raises_no_alarm() {
+    for reads_before in 0..12 {
+        let model = model("a a-1 b A1 c", &["x.x.x", "xxxxx"]);
+        let compactions = [Event::Compact(1, 100, true), Event::Compact(1, 100, true)];
+        let mut events = Vec::from(compactions);
+        events.resize(2 + reads_before, Event::Append);
+        model.events.replace(events);
+        assert!(compared(&model, OLD).is_empty(), "after {reads_before} reads");
+    }
+}
+
+#[test]
 fn an_old_value_of_a_minority_is_disputed_if_a_tombstone_may_have_followed() {
     let disputed = check(OLD, "a a- b", &["..x", "x.x", "..x"], "1 disputed 0");
     assert_eq!(disputed.cure(None), Cure::Undecided);
@@ -320,7 +332,7 @@ proptest! {
         before.iter().for_each(|event| model.apply(event));
         let committed = whole.iter().filter(|(offset, _)| outcome(&whole, **offset) == Some('C'));
         let mut live = BTreeMap::from_iter(committed.map(|(offset, item)| (item.key, *offset)));
-        live.retain(|key, at| key.is_lowercase() && whole[at].value.is_some() && lost >> *at & 1 == 1);
+        live.retain(|key, at| key.is_lowercase() && whole[at].value.is_some() && (lost >> *at) & 1 == 1);
         let mut expected = Offsets::default();
         for offset in live.values() {
             model.logs.get_mut()[1].remove(offset);
