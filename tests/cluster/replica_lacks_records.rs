@@ -1,4 +1,4 @@
-//! Segments vanish from replicas of compacted topics, which no broker can notice.
+//! Records vanish from replicas in a way that no broker can notice.
 //! `millrace replicas verify` names the replicas and heals them, and raises no alarm while sound
 //! replicas are written, compacted and cut at their start.
 
@@ -54,12 +54,14 @@ fn write(cluster: &Cluster, topic: &str, words: &str) {
     }
 }
 
-/// Removes segments, each named by its topic and its offset, while their broker is stopped.
+/// Removes segments, each named by its topic and its offset, while their broker is stopped. The gaps
+/// are accepted, so the broker finds them as little as those that a compaction has merged.
 fn remove(cluster: &mut Cluster, broker: NodeId, segments: &[(&str, i64)]) {
     cluster.stop(broker);
     for (topic, offset) in segments {
         let folder = cluster.node(broker).partition(&format!("{topic}-0"));
         fs::remove_file(folder.join(format!("{offset:020}.log"))).expect("the segment exists");
+        fs::write(folder.join(format!("{offset:020}.gap")), "").expect("the folder exists");
     }
     cluster.restart(broker);
     segments.iter().for_each(|(topic, _)| cluster.wait_in_sync(topic, MINUTE));
@@ -139,7 +141,6 @@ fn replicas_that_lack_records_are_named_and_healed() {
     remove(&mut cluster, 2, &[("two", 4), ("each", 2), ("deleted", 2), ("forgotten", 2)]);
     remove(&mut cluster, 3, &[forgotten[0], forgotten[1], ("each", 3)]);
     ["one", "two", OFFSETS].iter().for_each(|topic| lead(&cluster, topic, [1, 2, 3]));
-    // A broker notices a missing segment by itself if the topic was never compacted.
     cluster.admin().set_topic_config("plain", "cleanup.policy", "delete").expect("it is valid");
 
     damage_is_named(&cluster);
