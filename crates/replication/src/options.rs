@@ -75,7 +75,9 @@ pub trait ControllerLink: Send + Sync + 'static {
     /// Requests changes, and returns for each, in their order, whether it was granted. A change
     /// without an answer counts as refused, although it may still be granted.
     fn alter_partitions(&self, changes: Vec<IsrChange>) -> BoxFuture<'static, Vec<bool>>;
-    /// The last time at which this broker had all metadata that the controller had.
+    /// The last time at which this broker had all metadata that the controller had. A replica
+    /// calls this under its lock, so it must take no lock that is held around
+    /// [`crate::Replicas::update`].
     fn metadata_fresh_at(&self) -> Instant;
     /// Whether the controller answers this broker. While it does, brokers send each other no
     /// keep-alives.

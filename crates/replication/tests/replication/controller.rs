@@ -28,12 +28,17 @@ pub struct Partition {
     pub settings: LogSettings,
 }
 
-pub struct Controller(Mutex<Image>);
+pub struct Controller {
+    /// Held while an image is published, which takes the locks of the replicas.
+    image: Mutex<Image>,
+    reachable: watch::Sender<bool>,
+    /// Since when it gives no answers. A replica reads this under its own lock, so it has to be
+    /// outside of `image`.
+    silent_since: Mutex<Option<Instant>>,
+}
 
+#[derive(Default)]
 struct Image {
-    controller_reachable: watch::Sender<bool>,
-    /// Since when it gives no answers.
-    silent_since: Option<Instant>,
     brokers: BTreeMap<BrokerId, PeerView>,
     partitions: BTreeMap<PartitionId, Partition>,
     listeners: BTreeMap<BrokerId, Replicas>,
@@ -43,15 +48,8 @@ struct Image {
 
 impl Default for Controller {
     fn default() -> Controller {
-        Controller(Mutex::new(Image {
-            controller_reachable: watch::Sender::new(true),
-            silent_since: None,
-            brokers: BTreeMap::new(),
-            partitions: BTreeMap::new(),
-            listeners: BTreeMap::new(),
-            deaf: BTreeSet::new(),
-            granted: Vec::new(),
-        }))
+        let reachable = watch::Sender::new(true);
+        Controller { image: Mutex::default(), reachable, silent_since: Mutex::default() }
     }
 }
 
@@ -138,7 +136,7 @@ impl Image {
 
 impl Controller {
     fn lock(&self) -> MutexGuard<'_, Image> {
-        self.0.lock().unwrap()
+        self.image.lock().unwrap()
     }
 
     fn change(&self, change: impl FnOnce(&mut Image)) {
@@ -184,9 +182,8 @@ impl Controller {
 
     /// Whether the brokers get answers; they are heard all the same.
     pub fn answers(&self, answers: bool) {
-        let mut image = self.lock();
-        image.controller_reachable.send_replace(answers);
-        image.silent_since = (!answers).then(Instant::now);
+        self.reachable.send_replace(answers);
+        *self.silent_since.lock().unwrap() = (!answers).then(Instant::now);
     }
 
     /// The broker gets no further image until [`Controller::tell`].
@@ -254,11 +251,11 @@ impl ControllerLink for Link {
     }
 
     fn metadata_fresh_at(&self) -> Instant {
-        self.0.lock().silent_since.unwrap_or_else(Instant::now)
+        self.0.silent_since.lock().unwrap().unwrap_or_else(Instant::now)
     }
 
     fn controller_reachable(&self) -> watch::Receiver<bool> {
-        self.0.lock().controller_reachable.subscribe()
+        self.0.reachable.subscribe()
     }
 
     fn opened(&self, _: PartitionId, _: DirectoryId) {}
