@@ -61,9 +61,9 @@ fn noise(seed: u64, length: usize) -> Vec<u8> {
 #[test]
 fn random_bytes_end_only_their_connection() {
     let mut broker = Broker::start();
-    for seed in 0..200 {
+    for seed in millrace_testkit::cases::seeds(200) {
         let mut wire = broker.connect();
-        let mut bytes = noise(seed, 1 + seed as usize * 7);
+        let mut bytes = noise(seed, 1 + (seed % 200) as usize * 7);
         if seed % 2 == 0 && bytes.len() > 8 {
             // A plausible length, so that the noise is taken for a request.
             let length = (bytes.len() - 4) as u32;

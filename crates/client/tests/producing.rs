@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use millrace_client::{Acks, Compression, Producer, ProducerOptions, ProducerRecord, SendResult};
 use millrace_model::ErrorCode;
+use millrace_testkit::cases;
 use tokio::sync::oneshot;
 
 use crate::support::{FakeCluster, Fault, TOPIC, values};
@@ -79,7 +80,7 @@ fn check(cluster: &FakeCluster, outcomes: &[Vec<SendResult>], seed: u64) {
 
 #[tokio::test(start_paused = true)]
 async fn faults_neither_lose_nor_double_nor_reorder_while_there_is_time() {
-    for seed in 0..60 {
+    for seed in cases::seeds(60) {
         let cluster = FakeCluster::new(3);
         cluster.fail_at_random(seed, 4);
         let outcomes = send_all(&cluster, small_batches(), 3, 100).await;
@@ -93,7 +94,7 @@ async fn faults_neither_lose_nor_double_nor_reorder_while_there_is_time() {
 #[tokio::test(start_paused = true)]
 async fn what_is_given_up_leaves_the_rest_sound() {
     let mut given_up = 0;
-    for seed in 0..60 {
+    for seed in cases::seeds(60) {
         let cluster = FakeCluster::new(2);
         cluster.fail_at_random(seed, 2);
         let options = ProducerOptions {

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use millrace_coordinator::assignor::{Assignor, MemberSpec, Partitions, TopicDescriber};
 use millrace_model::{TopicId, Uuid};
+use millrace_testkit::cases;
 use proptest::prelude::*;
 use serde_json::Value;
 
@@ -248,7 +249,11 @@ prop_compose! {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        cases: cases::count(256),
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    })]
 
     #[test]
     fn a_second_assignment_moves_nothing((topics, mut members) in group(), range in any::<bool>()) {

@@ -16,6 +16,7 @@ use millrace_protocol::batch::{BatchBuilder, Origin, Rules, TimestampType, Unval
 use millrace_protocol::compression::Compression;
 use millrace_protocol::messages::{NAMES, reencode};
 use millrace_protocol::{DecodeError, Writer};
+use millrace_testkit::cases;
 use serde_json::Value;
 
 /// Bytes that decoding and encoding may hold at once, for each byte of input.
@@ -66,7 +67,7 @@ fn check_bound(name: &str, version: i16, body: &[u8]) {
     assert!(peak <= allowed, "{name} version {version}: {peak} bytes for {}", body.len());
 }
 
-/// A small generator of numbers (xorshift), so that every run is the same.
+/// A small generator of numbers (xorshift), so that a seed repeats.
 struct Dice(u64);
 
 impl Dice {
@@ -128,11 +129,11 @@ fn unhex(text: &str) -> Vec<u8> {
 }
 
 /// Bends every vector of `file` so often, and hands the result to `entry`.
-fn bend_all(file: &str, times: usize, entry: impl Fn(&str, i16, &[u8])) {
-    let mut dice = Dice(0x9e37_79b9_7f4a_7c15);
+fn bend_all(file: &str, times: u32, entry: impl Fn(&str, i16, &[u8])) {
+    let mut dice = Dice(0x9e37_79b9_7f4a_7c15 ^ cases::seed());
     for (name, version, sound) in vectors(file) {
         entry(&name, version, &sound);
-        for _ in 0..times {
+        for _ in 0..cases::count(times) {
             let mut bytes = sound.clone();
             dice.bend(&mut bytes);
             entry(&name, version, &bytes);
@@ -173,10 +174,10 @@ fn bent_batches() {
 
 #[test]
 fn bent_compression() {
-    let mut dice = Dice(0x2545_f491_4f6c_dd1d);
+    let mut dice = Dice(0x2545_f491_4f6c_dd1d ^ cases::seed());
     for (_, _, batch) in vectors("batches-valid").iter().filter(|(name, ..)| name.contains('_')) {
         for codec in 1..5u8 {
-            for _ in 0..20 {
+            for _ in 0..cases::count(20) {
                 let mut bytes = batch.get(61..).unwrap_or_default().to_vec();
                 dice.bend(&mut bytes);
                 entry::packed(&[&[codec], &bytes[..]].concat());

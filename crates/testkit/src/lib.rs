@@ -8,6 +8,7 @@
 #[cfg(feature = "clusters")]
 pub mod admin;
 pub mod batch;
+pub mod cases;
 pub mod certificates;
 #[cfg(feature = "clusters")]
 pub mod cluster;

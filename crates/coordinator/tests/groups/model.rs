@@ -14,6 +14,7 @@ use millrace_coordinator::ReplyTo;
 use millrace_coordinator::group::{Call, FetchOffsets, Record, Response};
 use millrace_model::{ErrorCode, Timestamp};
 use millrace_protocol::messages as wire;
+use millrace_testkit::cases;
 use proptest::prelude::*;
 
 use wire::group_metadata_value::GroupMetadataValue;
@@ -542,7 +543,7 @@ fn commit(client: &Client) -> Call {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 192, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig::with_cases(cases::count(192)))]
 
     #[test]
     fn whatever_happens_nothing_is_owned_twice_and_no_acknowledged_offset_is_lost(

@@ -1,6 +1,7 @@
 //! The bytes of `__consumer_offsets` are Kafka's, whatever version wrote them.
 
 use millrace_coordinator::group::{Record, RecordError};
+use millrace_testkit::cases;
 use proptest::prelude::*;
 
 const GOLDEN: &str = include_str!("../data/records.tsv");
@@ -96,6 +97,8 @@ fn types_that_are_not_known_are_told_from_broken_ones() {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(cases::count(256)))]
+
     #[test]
     fn no_bytes_make_it_panic(
         which in 0usize..18,

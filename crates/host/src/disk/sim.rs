@@ -528,7 +528,7 @@ mod tests {
     #[test]
     fn what_was_synced_survives_a_crash() {
         let (mut kept, mut lost) = (0, 0);
-        for seed in 0..50 {
+        for seed in millrace_testkit::cases::seeds(50) {
             let sim = SimDisk::new(seed);
             let disk = sim.mount();
             let (dir, path) = (Path::new("/a/b"), Path::new("/a/b/file"));

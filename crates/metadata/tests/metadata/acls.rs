@@ -6,6 +6,7 @@ use std::sync::Arc;
 use millrace_metadata::decide::{create_acls, delete_acls};
 use millrace_metadata::{Acl, AclFilter, Acls, Image, PatternFilter, Rights, Verdict};
 use millrace_model::{ErrorCode, Operation, PatternKind, Principal, ResourceKind, limits};
+use millrace_testkit::cases;
 use proptest::prelude::*;
 
 use crate::common::*;
@@ -52,7 +53,7 @@ fn verdicts_are_those_of_kafka() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(16))]
+    #![proptest_config(ProptestConfig::with_cases(cases::count(16)))]
 
     /// In Kafka, removing one rule of a resource hid its other rules.
     #[test]

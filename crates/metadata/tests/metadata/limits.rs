@@ -6,6 +6,7 @@ use millrace_metadata::{
 };
 use millrace_model::limits::{MAX_METADATA_BATCH_BYTES, MAX_METADATA_RECORD_BYTES};
 use millrace_model::*;
+use millrace_testkit::cases;
 use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
@@ -174,7 +175,11 @@ fn read_snapshot(image: &Image) -> Image {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        cases: cases::count(256),
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    })]
 
     #[test]
     fn every_batch_that_is_written_can_be_read(

@@ -9,6 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use millrace_testkit::cases;
 use proptest::prelude::*;
 
 use crate::common::*;
@@ -690,7 +691,7 @@ fn is_everyday(step: Step) -> bool {
 
 proptest! {
     #![proptest_config(ProptestConfig {
-        cases: from_environment("PROPTEST_CASES", 100) as u32, max_shrink_iters: 4000, failure_persistence: None,
+        cases: cases::count(100), max_shrink_iters: 4000, failure_persistence: None,
         ..ProptestConfig::default()
     })]
 

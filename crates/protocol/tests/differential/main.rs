@@ -14,6 +14,7 @@ use std::collections::BTreeSet;
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::{ApiKey, RequestKind, ResponseKind};
 use millrace_protocol::messages::reencode;
+use millrace_testkit::cases;
 use proptest::prelude::*;
 use schema::Message;
 
@@ -68,8 +69,11 @@ fn check(file: &str) {
     let judged = RefCell::new(BTreeSet::new());
     for message in messages(file) {
         for version in message.versions.low..=message.versions.high {
-            let config =
-                ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(CASES) };
+            let config = ProptestConfig {
+                cases: cases::count(CASES),
+                failure_persistence: None,
+                ..ProptestConfig::default()
+            };
             proptest!(config, |(seed in any::<u64>())| {
                 let bytes = writer::random(&message, version, seed);
                 let ours = reencode(&message.name, version, &bytes).expect("we know it");

@@ -21,6 +21,7 @@ mod world;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use millrace_model::Planted;
+use millrace_testkit::cases;
 
 use controller::Lapse;
 use setup::Setup;
@@ -55,8 +56,8 @@ fn retrace(setup: &Setup, seed: u64, steps: usize) -> String {
     world.trace.join("\n")
 }
 
-fn check_safe(setup: Setup, seeds: u64) {
-    if let Some((seed, found)) = walk(&setup, 0..seeds, 400) {
+fn check_safe(setup: Setup, seeds: u32) {
+    if let Some((seed, found)) = walk(&setup, cases::seeds(seeds), 400) {
         panic!("seed {seed} of {setup:?}: {found}");
     }
 }

@@ -229,11 +229,6 @@ impl Bench {
     }
 }
 
-/// A number that the environment may set, for longer runs.
-pub(super) fn from_environment(name: &str, default: u32) -> u32 {
-    std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default)
-}
-
 fn origin(offset: usize) -> RecordOrigin {
     RecordOrigin { offset: Offset(offset as i64), producer: None }
 }

@@ -12,6 +12,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_model::TopicId;
+use millrace_testkit::cases;
 use proptest::prelude::*;
 
 use super::bench::{Bench, GROUP};
@@ -280,7 +281,7 @@ impl World {
 
 proptest! {
     #![proptest_config(ProptestConfig {
-        cases: super::bench::from_environment("PROPTEST_CASES", 60),
+        cases: cases::count(60),
         max_shrink_iters: 3000,
         failure_persistence: None,
         ..ProptestConfig::default()

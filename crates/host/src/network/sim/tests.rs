@@ -3,6 +3,7 @@
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 
+use millrace_testkit::cases;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::*;
@@ -75,7 +76,7 @@ impl TwoMachines {
 
 #[test]
 fn bytes_arrive_in_order_also_when_segments_are_lost() {
-    for seed in 0..20 {
+    for seed in cases::seeds(20) {
         let mut machines = TwoMachines::new(seed);
         let (mut from, mut to, _) = machines.connected();
         machines.set_link("one", "two", |link| link.loss = 0.2);

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use millrace_model::BrokerId;
+use millrace_testkit::cases;
 use proptest::prelude::*;
 use proptest::sample::subsequence;
 use proptest::test_runner::RngSeed;
@@ -61,7 +62,11 @@ fn check_valid(moves: &[Move], open: &[BrokerId]) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..Default::default() })]
+    #![proptest_config(ProptestConfig {
+        cases: cases::count(256),
+        rng_seed: RngSeed::Fixed(1),
+        ..ProptestConfig::default()
+    })]
 
     #[test]
     fn a_rebalance_is_valid_and_leaves_nothing_to_do(before in clusters("[a-dA]{4,9}", [1, 4], 999)) {
