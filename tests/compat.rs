@@ -193,6 +193,8 @@ fn run(mut bench: Bench, cases: &[&Case]) -> Vec<String> {
     let mut failures = Vec::new();
     for (name, case) in cases {
         let name = format!("{}{name}", if bench.uses_own_tools() { "own::" } else { "" });
+        // `tests/runner` counts the time limit of the case from this line.
+        println!("test {name} ... started");
         let began = Instant::now();
         let sound = catch_unwind(AssertUnwindSafe(|| case(&mut bench))).is_ok();
         if !sound {
