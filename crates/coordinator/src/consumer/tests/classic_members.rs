@@ -58,6 +58,21 @@ fn they_wait_for_what_others_have_to_give_up() {
     );
 }
 
+/// As in Kafka, the id of a removed member joins like a new one.
+#[test]
+fn a_removed_member_that_joins_again_keeps_none_of_the_partitions_it_reports() {
+    check_mixed(
+        "a classic-join t owned=t:0,1 => 2
+         a classic-sync => t:0,1
+         b beat => 2 t:2,3
+         +10000
+         b beat => 3 t:0,1,2,3
+         a classic-join t owned=t:0,1 => 3
+         a classic-sync => -
+         b beat => 3 .",
+    );
+}
+
 #[test]
 fn one_that_does_not_join_again_is_out() {
     check(

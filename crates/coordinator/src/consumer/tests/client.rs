@@ -50,6 +50,9 @@ pub(super) struct Client {
     pub subscription: Subscription,
     /// What it consumes.
     pub owned: BTreeSet<(TopicId, i32)>,
+    /// Whether it still consumes partitions that it had when the group removed it. Only a classic
+    /// member can be in the group again meanwhile.
+    pub is_fenced_unaware: bool,
     /// What it was last told to consume.
     told: BTreeSet<(TopicId, i32)>,
     epoch: i32,
@@ -68,6 +71,7 @@ impl Client {
             is_classic: false,
             subscription,
             owned: BTreeSet::new(),
+            is_fenced_unaware: false,
             told: BTreeSet::new(),
             epoch: 0,
             is_member: false,
@@ -115,6 +119,7 @@ impl Client {
     fn lose_everything(&mut self) {
         self.owned.clear();
         self.told.clear();
+        self.is_fenced_unaware = false;
         self.epoch = 0;
         self.is_member = false;
         self.says_all = true;
@@ -316,6 +321,7 @@ impl Client {
             self.told.extend(each.partitions.into_iter().map(|partition| (topic, partition)));
         }
         self.is_member = true;
+        self.is_fenced_unaware = false;
         self.says_all = false;
         self.owned.extend(self.told.iter().copied());
         // The cooperative protocol: who has to give up joins again to say so.

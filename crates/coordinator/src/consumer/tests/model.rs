@@ -7,7 +7,9 @@
 //!   moves.
 //!
 //! Clients do as the protocol says: they give up before they say so, and own what they are told. A
-//! member that the group has fenced does not count: it hears of it in its next heartbeat.
+//! member that the group has fenced does not count: it hears of it in its next heartbeat. A
+//! classic member may send JoinGroup first, which makes its id a new member, as in Kafka. It then
+//! hears of it in SyncGroup, and counts again from there.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -166,10 +168,12 @@ impl World {
     }
 
     fn beat(&mut self, who: usize, gives_up: bool, heard: Heard) {
-        let is_there = self.bench.state().is_some_and(|state| !state.is_empty());
+        let state = self.bench.state().filter(|state| !state.is_empty());
         let client = &mut self.clients[who];
-        if client.is_classic && !is_there {
-            return;
+        if client.is_classic {
+            let Some(state) = state else { return };
+            let is_member = state.members.contains_key(client.id.as_str());
+            client.is_fenced_unaware |= !is_member && !client.owned.is_empty();
         }
         client.beat(&mut self.bench, gives_up, heard);
     }
@@ -185,7 +189,7 @@ impl World {
         };
         let mut owners: BTreeMap<(TopicId, i32), &str> = BTreeMap::new();
         for client in &self.clients {
-            if !state.members.contains_key(client.id.as_str()) {
+            if client.is_fenced_unaware || !state.members.contains_key(client.id.as_str()) {
                 continue;
             }
             for partition in &client.owned {
@@ -279,6 +283,35 @@ impl World {
     }
 }
 
+fn check(subscriptions: Vec<Subscription>, steps: Vec<Step>) {
+    let mut world = World::new(subscriptions);
+    for topic in 0..2 {
+        world.step(Step::Make(topic, 3));
+    }
+    for step in steps {
+        world.step(step);
+    }
+    world.settle();
+    world.check_settled();
+    world.check_log();
+}
+
+#[test]
+fn a_fenced_classic_member_joins_again_and_misses_the_answer() {
+    let mut subscriptions = vec![Subscription::default(); CLIENTS];
+    subscriptions[0].names.push("a-two".to_owned());
+    let steps = vec![
+        Step::Switch(0),
+        Step::Beat(1),
+        Step::Beat(0),
+        Step::Subscribe(0, Subscription::default()),
+        Step::Pass(20_000),
+        Step::Beat(1),
+        Step::BeatUnheard(0),
+    ];
+    check(subscriptions, steps);
+}
+
 proptest! {
     #![proptest_config(ProptestConfig {
         cases: cases::count(60),
@@ -292,15 +325,6 @@ proptest! {
         subscriptions in prop::collection::vec(subscription(), CLIENTS..=CLIENTS),
         steps in prop::collection::vec(step(), 1..120),
     ) {
-        let mut world = World::new(subscriptions);
-        for topic in 0..2 {
-            world.step(Step::Make(topic, 3));
-        }
-        for step in steps {
-            world.step(step);
-        }
-        world.settle();
-        world.check_settled();
-        world.check_log();
+        check(subscriptions, steps);
     }
 }
