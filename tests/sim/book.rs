@@ -10,6 +10,7 @@ use millrace_host::Mutex;
 use millrace_model::ErrorCode;
 use millrace_testkit::history::{History, Mark, Placed};
 
+use crate::churn::Ledger;
 use crate::trace;
 
 /// How a topic is written to, and so what is promised of it.
@@ -83,6 +84,10 @@ pub struct Book {
     pub moves: bool,
     /// The number of successful requests of the administrator.
     pub administered: u64,
+    /// What the clients of churn know.
+    pub ledger: Arc<Mutex<Ledger>>,
+    /// Whether clients of churn are at work.
+    pub churns: bool,
 }
 
 /// The book of one run; clones are the same one.

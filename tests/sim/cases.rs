@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use crate::speed::Speed;
+use crate::workload::churn::{FIRST_CHURN_SEED, FIRST_MIXED_CHURN_SEED};
 use crate::workload::transactions::{FIRST_LEAN_SEED, FIRST_MIXED_SEED, scenarios};
 use crate::{child, planted, seal, soak};
 
@@ -21,6 +22,7 @@ const CASES: &[Case] = &[
     ("planted_bugs", planted_bugs),
     ("transaction_seeds", transaction_seeds),
     ("transaction_scenarios", transaction_scenarios),
+    ("churn_seeds", churn_seeds),
 ];
 
 /// Seeds that found a bug in Millrace, and what it was.
@@ -112,6 +114,9 @@ const SLOW: std::ops::RangeInclusive<u64> = 1..=if OPTIMIZED { 3 } else { 1 };
 const FRESH: u64 = 5;
 /// The number of lean seeds that are the same every time, and of new ones.
 const LEAN: usize = 20;
+
+/// The same for lean seeds with churn.
+const CHURN: usize = 50;
 
 /// Runs the cases whose names contain `filter`.
 pub fn run(filter: Option<&str>) -> ExitCode {
@@ -234,6 +239,17 @@ fn transaction_seeds() -> Result<String, String> {
     }
     let lean = [0, soak::fresh_seed()].map(|first| (FIRST_LEAN_SEED + first..).take(LEAN));
     sound([FIRST_MIXED_SEED, FIRST_MIXED_SEED + 2].into_iter().chain(lean.into_iter().flatten()))
+}
+
+/// Two ordinary seeds with churn, and lean ones. A lean seed gives the same run twice.
+fn churn_seeds() -> Result<String, String> {
+    let [first, again] = [FIRST_CHURN_SEED; 2].map(|seed| child::run(seed, &[]).report);
+    if first.lines().next() != again.lines().next() {
+        return Err(format!("one seed, two runs:\n{first}\n{again}"));
+    }
+    let lean = [0, soak::fresh_seed()].map(|first| (FIRST_CHURN_SEED + first..).take(CHURN));
+    let mixed = [FIRST_MIXED_CHURN_SEED, FIRST_MIXED_CHURN_SEED + 3];
+    sound(mixed.into_iter().chain(lean.into_iter().flatten()))
 }
 
 /// Each scenario is sound, and fails with each of its planted bugs.

@@ -1,5 +1,6 @@
 //! The simulated cluster: brokers and clients on machines of their own, one network, one clock.
 
+mod logs;
 mod settings;
 
 use std::collections::BTreeMap;
@@ -8,13 +9,14 @@ use std::time::Duration;
 
 use millrace_host::network::sim::{LinkProperties, SimNetwork};
 use millrace_host::{Host, Mutex};
-use millrace_metadata::{Image, Partition, Topic};
+use millrace_metadata::Image;
 use millrace_server::node::Node;
 use millrace_server::{Broker, Config};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tokio::sync::oneshot;
 
+use crate::churn::{self, Ledger};
 use crate::invariants::durable_survives;
 use crate::machine::{Machine, SharedClock, TICK};
 use crate::rot::{Batch, Rot};
@@ -22,6 +24,8 @@ use crate::stalls::Stalls;
 use crate::trace::event;
 use crate::workload::transactions;
 use crate::{faults, seal, trace, workload};
+
+pub use logs::folder_of;
 
 /// The internal topic in which groups keep their offsets.
 pub const GROUP_OFFSETS: &str = "__consumer_offsets";
@@ -34,6 +38,12 @@ const FAR_DELAY: Duration = Duration::from_millis(5);
 
 /// How often the simulation checks whether a changed batch is repaired.
 const LOOK_FOR_ROT: Duration = Duration::from_millis(100);
+
+/// The number of brokers.
+pub const BROKERS: usize = 3;
+
+/// `log.dirs` in runs with churn. Other runs have only the first one.
+pub const CHURN_DIRECTORIES: [&str; 2] = ["/data", "/more"];
 
 /// The port for clients on every broker.
 pub const CLIENT_PORT: u16 = 9092;
@@ -93,6 +103,12 @@ pub struct Cluster {
     pub topics: Vec<&'static workload::Topic>,
     /// Whether the workload has transactions.
     pub has_transactions: bool,
+    /// The plan of churn, if the workload has it.
+    pub churn: Option<Arc<churn::Plan>>,
+    /// What the clients of churn know, and which disks got a fault.
+    pub ledger: Arc<Mutex<Ledger>>,
+    /// Whether brokers that end stay down.
+    is_over: bool,
     /// Whether all faults and their effects are over.
     pub is_calm: bool,
     /// Random numbers for faults.
@@ -156,6 +172,9 @@ impl Cluster {
             stalls: Stalls::default(),
             topics: workload::topics(seed),
             has_transactions: transactions::are_in(seed),
+            churn: None,
+            ledger: Arc::default(),
+            is_over: false,
             is_calm: false,
             rng,
             now: Duration::ZERO,
@@ -242,7 +261,9 @@ impl Cluster {
             // Failures that have not come yet would hit a second disk.
             self.broker(before).machine.disk.heal();
         }
-        Some(self.brokers[rng.random_range(0..self.brokers.len())].id)
+        let id = self.brokers[rng.random_range(0..self.brokers.len())].id;
+        self.ledger.lock().faulty_disks.insert(id);
+        Some(id)
     }
 
     /// The disk of this broker may not have everything any more.
@@ -343,7 +364,7 @@ impl Cluster {
     /// Whether another broker has everything that is committed, according to the metadata.
     fn others_have_everything(&self, id: i32) -> bool {
         self.newest_image().is_some_and(|image| {
-            every_partition(&image, &self.topics, |partition| {
+            self.every_partition(&image, |partition| {
                 let mut holders = partition.isr.iter().chain(&partition.elr);
                 holders.any(|holder| holder.get() != id)
             })
@@ -364,7 +385,7 @@ impl Cluster {
         nodes.len() == self.brokers.len()
             && nodes.iter().all(registered)
             && nodes.iter().all(|(_, node)| node.quorum.is_complete())
-            && every_partition(&image, &self.topics, |partition| {
+            && self.every_partition(&image, |partition| {
                 partition.leader.is_some()
                     && partition.isr.len() == partition.replicas.len()
                     && !partition.is_reassigning()
@@ -467,6 +488,9 @@ impl Cluster {
     }
 
     fn restart_due(&mut self) {
+        if self.is_over {
+            return;
+        }
         let now = self.now;
         let due =
             self.brokers.iter().filter(|broker| broker.restart_at.is_some_and(|at| at <= now));
@@ -487,22 +511,6 @@ impl Cluster {
         let images = self.nodes().into_iter().map(|(_, node)| node.image());
         images.max_by_key(|image| image.version())
     }
-}
-
-/// Whether the topics of the workload are there and this holds for each of their partitions, and
-/// for those of the internal topics, once they exist.
-fn every_partition(
-    image: &Image,
-    topics: &[&workload::Topic],
-    holds: impl Fn(&Partition) -> bool,
-) -> bool {
-    let hold = |topic: &Arc<Topic>| {
-        let mut partitions = image.partitions_of(topic.id);
-        partitions.all(|(_, partition)| holds(partition))
-    };
-    topics.iter().all(|topic| image.topic_named(topic.name).is_some_and(hold))
-        && image.topic_named(GROUP_OFFSETS).is_none_or(hold)
-        && image.topic_named(transactions::STATE).is_none_or(hold)
 }
 
 impl Drop for Cluster {

@@ -27,7 +27,7 @@ use rand::{Rng, SeedableRng};
 
 use crate::cluster::Cluster;
 use crate::trace::event;
-use crate::workload::transactions;
+use crate::workload::{churn, transactions};
 
 /// Undoes a fault.
 pub type Heal = Box<dyn FnOnce(&mut Cluster)>;
@@ -149,6 +149,8 @@ impl Weather {
         kinds.sort_unstable();
         let mut kinds: Vec<&Kind> = kinds.into_iter().map(|place| &KINDS[place]).collect();
         kinds.extend(transactions::are_in(seed).then_some(&STALLS));
+        // Starts read the checkpoints, and leave followers behind.
+        kinds.extend(churn::is_in(seed).then_some(&KINDS[0]));
         let haste = if transactions::is_lean(seed) { LEAN_HASTE } else { 1 };
         let slowest = rng.random_range(800..5000);
         let names: Vec<&str> = kinds.iter().map(|kind| kind.name).collect();
@@ -169,6 +171,11 @@ impl Weather {
     /// Whether a broker may lose its disk in this run.
     pub fn loses_disks(&self) -> bool {
         self.kinds.iter().any(|kind| kind.loses_disks) || !self.rot.is_empty()
+    }
+
+    /// Whether blocking jobs stall in this run. They do not if all faults are left out.
+    pub fn has_stalls(&self) -> bool {
+        self.most > 0
     }
 
     /// Faults that have struck so far.
@@ -215,7 +222,9 @@ impl Weather {
             if cluster.now < rot.next || self.struck >= self.most {
                 continue;
             }
-            rot.next = cluster.now + Duration::from_millis(rot.rng.random_range(FLIP_PAUSE));
+            let pause = Duration::from_millis(rot.rng.random_range(FLIP_PAUSE));
+            rot.next =
+                cluster.now + if cluster.churn.is_some() { pause / self.haste } else { pause };
             if let Some(struck) = (rot.strike)(cluster, &mut rot.rng) {
                 event!("fault {}: {}", self.struck, struck.what);
                 self.struck += 1;

@@ -3,19 +3,21 @@
 //!
 //! A process ends at once, in the middle of whatever it does, by dropping the runtime; before that
 //! its disk is made dead, and where the machine itself fails also its network, so that no
-//! destructor can do what a dead process cannot. A machine that is not stepped is a stopped process
+//! destructor and no suspended job can do what a dead process cannot. A machine that is not stepped is a stopped process
 //! whose kernel goes on.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
+use millrace_host::disk::paced::PacedDisk;
 use millrace_host::disk::sim::SimDisk;
 use millrace_host::network::sim::SimNetwork;
 use millrace_host::{Clock, Host, Network, Random, Tasks};
 use millrace_model::Timestamp;
 use tokio::runtime::{Builder, Runtime};
 
+use crate::jobs::Jobs;
 use crate::{seal, trace};
 
 /// Time moves by this much at once: it is the precision of tokio's timers too.
@@ -56,6 +58,8 @@ pub struct Machine {
     wall_offset: Arc<AtomicI64>,
     /// Microseconds that its disk takes for a round of work, and how much more it may take.
     disk_micros: Arc<(AtomicU64, AtomicU64)>,
+    /// The blocking jobs of its process.
+    pub jobs: Jobs,
     process: Option<Process>,
     /// Whether the process is stopped.
     pub paused: bool,
@@ -83,6 +87,7 @@ impl Machine {
             clock: clock.clone(),
             wall_offset: Arc::default(),
             disk_micros: Arc::default(),
+            jobs: Jobs::new(name),
             process: None,
             paused: false,
             drift_ppm: 0,
@@ -145,14 +150,16 @@ impl Machine {
             Timestamp(now + offset.load(Ordering::Relaxed))
         };
         let (disk, random) = (self.disk_micros.clone(), self.random.clone());
-        let tasks = Tasks::simulated_with_latency(move || {
+        let latency = move || {
             let least = disk.0.load(Ordering::Relaxed);
             let more = disk.1.load(Ordering::Relaxed);
             Duration::from_micros(least + random.range(0..more + 1))
-        });
+        };
+        let tasks = Tasks::simulated_with(latency, self.jobs.runner());
+        let pace = self.jobs.pace(self.random.u64(), self.disk.clone());
         let name = self.name.clone();
         Host {
-            disk: self.disk.mount(),
+            disk: Arc::new(PacedDisk::new(self.disk.mount(), pace)),
             network: self.network.clone(),
             clock: Clock::with_wall_clock(wall),
             random: self.random.clone(),
@@ -179,6 +186,7 @@ impl Machine {
             return;
         }
         trace::set_speaker(&self.name);
+        let _stepping = self.jobs.stepping();
         process.runtime.block_on(async {
             if ticks > 2 {
                 // It was stopped: its timers are late, all at once.
@@ -216,6 +224,9 @@ impl Machine {
 
     fn end(&mut self) {
         self.paused = false;
-        drop(self.process.take());
+        trace::muted(|| {
+            self.jobs.finish();
+            drop(self.process.take());
+        });
     }
 }

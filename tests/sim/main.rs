@@ -3,9 +3,12 @@
 mod book;
 mod cases;
 mod child;
+#[path = "../churn.rs"]
+mod churn;
 mod cluster;
 mod faults;
 mod invariants;
+mod jobs;
 mod machine;
 mod options;
 mod planted;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::run::Alone;
 use crate::soak::fresh_seed;
+use crate::workload::churn::{self, FIRST_CHURN_SEED};
 use crate::workload::transactions::{FIRST_LEAN_SEED, is_lean};
 
 /// What is to be done.
@@ -59,7 +60,7 @@ sim --seed N [--aloud]          one seed; --faults K leaves out all faults after
                                 --deaf-controller all but that the controller receives nothing,
                                 --slow-disk all but that a disk is slow
 sim --seed N --shrink           looks for the fewest faults with which it fails
-sim --soak MINUTES [--seeds N] [--from N] [--jobs N] [--lean]
+sim --soak MINUTES [--seeds N] [--from N] [--jobs N] [--lean | --churn]
 sim --scenario NAME [--seed N]  one scenario of transactions
 sim --planted [NAME] [--seeds N] all planted bugs, or one; with --seed N: that seed with that bug";
 
@@ -73,7 +74,7 @@ impl Options {
         let (mut seed, mut soak, mut from, mut jobs) = (None, None, None, 1);
         let (mut planted, mut seeds, mut filter) = (None, None, None);
         let (mut aloud, mut most_faults, mut alone) = (false, None, None);
-        let (mut shrink, mut lean, mut scenario) = (false, false, None);
+        let (mut shrink, mut lean, mut only_churn, mut scenario) = (false, false, false, None);
         while let Some(word) = words.next() {
             let mut number = |what: &str| -> Result<u64, String> {
                 let value = words.next().and_then(|word| word.parse().ok());
@@ -88,6 +89,7 @@ impl Options {
                 "--faults" => most_faults = usize::try_from(number("--faults")?).ok(),
                 "--test-threads" => _ = number("--test-threads")?,
                 "--aloud" => aloud = true,
+                "--churn" => only_churn = true,
                 "--lean" => lean = true,
                 "--scenario" => scenario = words.next(),
                 "--shrink" => shrink = true,
@@ -107,6 +109,12 @@ impl Options {
             let to_lean = |seed| if is_lean(seed) { seed } else { FIRST_LEAN_SEED + seed };
             seed = seed.or_else(|| scenario.is_some().then_some(0)).map(to_lean);
             from = Some(to_lean(from.unwrap_or_else(fresh_seed)));
+        }
+        if only_churn {
+            let to_churn =
+                |seed| if churn::is_alone(seed) { seed } else { FIRST_CHURN_SEED + seed };
+            seed = seed.map(to_churn);
+            from = Some(to_churn(from.unwrap_or_else(fresh_seed)));
         }
         let task = match (seed, soak, &planted) {
             (Some(seed), _, _) if shrink => Task::Shrink(seed),

@@ -12,10 +12,12 @@ use millrace_host::disk::read_file;
 use millrace_host::disk::sim::SimDisk;
 use millrace_protocol::batch;
 
+use crate::cluster::folder_of;
+
 /// More than a file of the simulation ever has.
 const FILE_LIMIT: u64 = 1 << 30;
 
-/// Where all brokers keep their logs.
+/// The log directory that has the metadata log.
 const DATA: &str = "/data";
 
 /// A batch as it lies in a file.
@@ -40,7 +42,7 @@ pub struct Rot {
 /// The segments of the log with the changed batch, with their lengths, for the report.
 pub fn files(disk: &SimDisk, rot: &Rot) -> String {
     let disk = disk.mount();
-    let folder = rot.was.path.parent().expect("a segment lies in a folder");
+    let folder = &rot.folder(&*disk);
     let entries = disk.list(folder).unwrap_or_default().into_iter();
     let names = entries.map(|entry| entry.name);
     let lengths = names.filter(|name| name.ends_with(".log")).map(|name| {
@@ -56,10 +58,16 @@ impl Rot {
         Rot { broker, was }
     }
 
+    /// Where the log is now; it may have moved to the other log directory.
+    fn folder(&self, disk: &dyn Disk) -> PathBuf {
+        let partition = self.was.path.parent().and_then(Path::file_name);
+        folder_of(disk, &partition.expect("a segment lies in a folder").to_string_lossy())
+    }
+
     /// Whether the log has the original batch again, in any segment.
     pub fn is_mended(&self, disk: &SimDisk) -> bool {
-        let folder = self.was.path.parent().expect("a segment lies in a folder");
-        let batches = batches(&*disk.mount(), folder);
+        let disk = disk.mount();
+        let batches = batches(&*disk, &self.folder(&*disk));
         batches.iter().any(|batch| batch.base == self.was.base && batch.bytes == self.was.bytes)
     }
 }
@@ -73,9 +81,10 @@ impl fmt::Display for Rot {
 
 /// The batches of one partition of the workload that are below the checkpointed high watermark.
 pub fn committed(disk: &SimDisk, topic: &str, partition: i32) -> Vec<Batch> {
-    let folder = Path::new(DATA).join(format!("{topic}-{partition}"));
+    let folder = folder_of(&*disk.mount(), &format!("{topic}-{partition}"));
+    let directory = folder.parent().expect("a folder lies in a log directory");
     let remembered = disk.synced_copy();
-    let limit = high_watermark(&*remembered.mount(), topic, partition);
+    let limit = high_watermark(&*remembered.mount(), directory, topic, partition);
     let mut batches = batches(&*disk.mount(), &folder);
     batches.retain(|batch| {
         let header = batch::BatchHeader::parse(&batch.bytes);
@@ -85,8 +94,8 @@ pub fn committed(disk: &SimDisk, topic: &str, partition: i32) -> Vec<Batch> {
 }
 
 /// The high watermark in the directory's checkpoint.
-fn high_watermark(disk: &dyn Disk, topic: &str, partition: i32) -> i64 {
-    let path = Path::new(DATA).join("replication-offset-checkpoint");
+fn high_watermark(disk: &dyn Disk, directory: &Path, topic: &str, partition: i32) -> i64 {
+    let path = directory.join("replication-offset-checkpoint");
     let bytes = read_file(disk, &path, FILE_LIMIT).unwrap_or_default();
     let text = String::from_utf8_lossy(&bytes);
     let mark = format!("{topic} {partition} ");

@@ -4,11 +4,14 @@
 //! time everything must be whole again; then the load ends, everything is read back, and what was
 //! seen is judged.
 
+#[path = "run_files.rs"]
+mod files;
 #[path = "run_transactions.rs"] // The script `run` has the name of this module's folder.
 mod transactions;
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_metadata::Image;
@@ -17,13 +20,13 @@ use millrace_replication::ReplicaState;
 use tokio::sync::watch;
 
 use crate::book::{Book, SharedBook};
-use crate::cluster::{Cluster, Size, broker_name};
+use crate::cluster::{BROKERS, Cluster, Size, broker_name};
 use crate::faults::{Weather, bits_flip};
 use crate::invariants::{self, Invariant, View};
 use crate::trace::event;
 use crate::workload::transactions::is_lean;
 use crate::workload::{self, Client, GROUPS, Stage, TOPICS};
-use crate::{cases, planted, rot, seal, trace};
+use crate::{cases, churn, planted, rot, seal, trace};
 
 /// What a run is made from.
 #[derive(Clone, Debug)]
@@ -66,6 +69,8 @@ pub struct Figures {
     pub faults: usize,
     /// Segments that arrived.
     pub segments: u64,
+    /// What the clients of churn got done, and how many replicas were read from files.
+    pub files: String,
 }
 
 impl Figures {
@@ -88,7 +93,7 @@ impl fmt::Display for Figures {
             self.segments
         )?;
         let (begun, committed) = self.transactions;
-        write!(out, ", {committed} of {begun} transactions committed")
+        write!(out, ", {committed} of {begun} transactions committed, {}", self.files)
     }
 }
 
@@ -128,6 +133,7 @@ struct Run {
     stage: watch::Sender<Stage>,
     invariants: Vec<(&'static str, Box<dyn Invariant>)>,
     looked: Duration,
+    looked_at_files: Duration,
 }
 
 /// Whether this broker leads no partition that another one could lead, and is in no ISR with two
@@ -160,13 +166,14 @@ pub fn run(plan: &Plan) -> Result<Figures, String> {
     if let Some(name) = &plan.planted {
         planted::plant(name)?;
     }
-    let size = Size { brokers: 3, clients: if is_lean(plan.seed) { 1 } else { 2 } };
+    let size = Size { brokers: BROKERS, clients: if is_lean(plan.seed) { 1 } else { 2 } };
     let mut run = Run {
         cluster: Cluster::new(plan.seed, size),
         book: SharedBook::default(),
         stage: watch::Sender::new(Stage::Load),
         invariants: invariants::all(plan.seed),
         looked: Duration::ZERO,
+        looked_at_files: Duration::ZERO,
     };
     let most_faults = match plan.alone {
         Some(_) => 0,
@@ -174,6 +181,12 @@ pub fn run(plan: &Plan) -> Result<Figures, String> {
     };
     let mut weather = Weather::new(plan.seed, most_faults);
     note_draws(&mut run.book.open(), plan.seed, &weather);
+    run.book.open().ledger = run.cluster.ledger.clone();
+    if workload::churn::is_in(plan.seed) {
+        let churn = churn::Plan::new(plan.seed, weather.loses_disks());
+        event!("{churn:?}");
+        run.cluster.churn = Some(Arc::new(churn));
+    }
     run.form(plan.seed)?;
     match &plan.scenario {
         Some(name) => run.play(name)?,
@@ -186,6 +199,8 @@ pub fn run(plan: &Plan) -> Result<Figures, String> {
         run.conclude_transactions()?;
     }
     run.judge()?;
+    run.conclude_churn(plan.seed)?;
+    run.read_files()?;
     trace::fold(run.cluster.network.digest());
     let book = run.book.open();
     Ok(Figures {
@@ -195,6 +210,7 @@ pub fn run(plan: &Plan) -> Result<Figures, String> {
         transactions: (book.transactions.all.len(), book.transactions.committed().len()),
         faults: weather.struck(),
         segments: run.cluster.network.delivered_segments(),
+        files: book.ledger.lock().to_string(),
     })
 }
 
@@ -205,10 +221,20 @@ impl Run {
             let id = self.cluster.brokers[place].id;
             self.cluster.start(id);
         }
-        let client = self.client();
-        self.cluster.clients[0].start(|host| async move { client(host).prepare(seed).await });
+        let (client, book, churn) = (self.client(), self.book.clone(), self.cluster.churn.clone());
+        book.open().churns = churn.is_some();
+        self.cluster.clients[0].start(|host| async move {
+            let client = client(host);
+            client.clone().prepare(seed).await;
+            if let Some(plan) = churn {
+                workload::churn::clients(&client, seed, plan).prepare().await;
+                book.open().churns = false;
+            }
+        });
         self.until("the cluster to form", FORMATION, |run| {
-            run.cluster.is_whole() && (!run.cluster.has_transactions || run.knows_leaders())
+            run.cluster.is_whole()
+                && !run.book.open().churns
+                && (!run.cluster.has_transactions || run.knows_leaders())
         })?;
         event!("the cluster is there");
         self.cluster.clients[0].kill();
@@ -222,11 +248,14 @@ impl Run {
             self.suffer(alone, plan.seed)?;
         }
         let end = self.cluster.now + if is_lean(plan.seed) { LEAN_TROUBLE } else { TROUBLE };
+        self.cluster.allow_stalls(weather.has_stalls());
         while self.cluster.now < end {
             weather.blow(&mut self.cluster);
             self.step()?;
         }
+        self.cluster.allow_stalls(false);
         weather.clear(&mut self.cluster);
+        self.end_churn()?;
         self.until("everything to be whole", HEALING, |run| {
             run.cluster.is_whole() && run.cluster.is_mended()
         })?;
@@ -264,8 +293,19 @@ impl Run {
     fn load(&mut self, seed: u64) {
         for number in 0..self.cluster.clients.len() {
             let client = self.client();
-            let machine = &mut self.cluster.clients[number];
-            machine.start(|host| async move { client(host).work(seed, number == 0).await });
+            let churn = self.cluster.churn.clone().filter(|_| number == 0);
+            let book = self.book.clone();
+            book.open().churns |= churn.is_some();
+            self.cluster.clients[number].start(|host| async move {
+                let client = client(host);
+                let churn = churn.map(|plan| workload::churn::clients(&client, seed, plan));
+                let churning = async {
+                    let Some(churn) = churn else { return };
+                    churn.load().await;
+                    book.open().churns = false;
+                };
+                futures::join!(churning, client.work(seed, number == 0));
+            });
         }
     }
 
@@ -287,6 +327,8 @@ impl Run {
         self.looked = self.cluster.now;
         let mut findings = std::mem::take(&mut self.cluster.findings);
         findings.append(&mut self.book.open().findings);
+        findings.append(&mut self.findings_about_files());
+        self.cluster.restart_for_failed_directories();
         let view = View::of(&self.cluster);
         transactions::note_leaders(&view, &mut self.book.open().transactions);
         for (name, invariant) in &mut self.invariants {

@@ -19,6 +19,9 @@ struct Trace {
     aloud: bool,
     panics: Vec<String>,
     speaker: String,
+    muted: bool,
+    /// What brokers logged that only a faulty disk explains, each with its speaker.
+    alarms: Vec<(String, String)>,
 }
 
 thread_local! {
@@ -53,8 +56,26 @@ pub fn set_speaker(name: &str) {
 
 /// A word of a broker, which is not part of the digest: whether it is said depends on the level.
 fn word(what: &str) {
-    let speaker = TRACE.with_borrow(|trace| trace.speaker.clone());
+    let (speaker, muted) = TRACE.with_borrow(|trace| (trace.speaker.clone(), trace.muted));
+    if muted {
+        return;
+    }
     note(format!("{speaker}: {what}"), false);
+    if crate::churn::is_alarm(what) {
+        TRACE.with_borrow_mut(|trace| trace.alarms.push((speaker, what.to_owned())));
+    }
+}
+
+/// Does something during which no broker is heard: a dead process logs nothing.
+pub fn muted(action: impl FnOnce()) {
+    TRACE.with_borrow_mut(|trace| trace.muted = true);
+    action();
+    TRACE.with_borrow_mut(|trace| trace.muted = false);
+}
+
+/// The reports of damage since they were last asked for, each with the name of its machine.
+pub fn take_alarms() -> Vec<(String, String)> {
+    TRACE.with_borrow_mut(|trace| std::mem::take(&mut trace.alarms))
 }
 
 /// Takes what brokers log from the level that `SIM_LOG` names on, in the syntax of `RUST_LOG`;

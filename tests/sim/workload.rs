@@ -1,6 +1,7 @@
 //! What clients do, under a good sky and under a bad one.
 
 mod admin;
+pub mod churn;
 mod consumers;
 mod groups;
 mod moves;

@@ -5,6 +5,7 @@
 //! power cut: a write nothing until [`DiskFile::sync_data`]; a create, rename or remove nothing
 //! until [`DiskDirectory::sync`] of the directory that holds the name.
 
+pub mod paced;
 pub mod sim;
 
 use std::fs::{self, File, OpenOptions};

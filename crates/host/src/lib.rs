@@ -28,7 +28,7 @@ use std::sync::Arc;
 pub use active_clock::ActiveClock;
 pub use disk::{Disk, DiskDirectory, DiskFile};
 pub use histogram::Histogram;
-pub use lock::{Mutex, RwLock};
+pub use lock::{Mutex, RwLock, on_held_lock};
 pub use network::{BoxListener, BoxStream, Network};
 pub use random::Random;
 pub use task::{Tasks, Worker};
@@ -62,8 +62,11 @@ pub fn abort_process(why: &str) {
 impl Host {
     /// The machine this process runs on. `tasks` and `control` name the runtimes to spawn on.
     pub fn real(tasks: Tasks, control: Tasks) -> Host {
+        let disk: Arc<dyn Disk> = Arc::new(disk::RealDisk);
+        #[cfg(feature = "delayed-disk")]
+        let disk = disk::paced::delayed_if_asked(disk);
         Host {
-            disk: Arc::new(disk::RealDisk),
+            disk,
             network: Arc::new(network::RealNetwork),
             clock: Clock::real(),
             random: Random::from_entropy(),

@@ -4,8 +4,54 @@
 //! what that means. State behind these locks is changed in one step that cannot be half done, so a
 //! later caller can use it as it is. A lock whose state a panic may leave broken must be
 //! [`std::sync::Mutex`], and its callers must handle the poison.
+//!
+//! The simulation suspends jobs at calls of the disk, all on one thread. So a lock that is held
+//! across such a call must be one of these: they can let the holder go on instead of waiting for it.
 
-use std::sync::{self, MutexGuard, PoisonError, RwLockReadGuard, RwLockWriteGuard};
+use std::cell::Cell;
+use std::sync::{
+    self, MutexGuard, PoisonError, RwLockReadGuard, RwLockWriteGuard, TryLockError, TryLockResult,
+};
+
+thread_local! {
+    static HAND_OVER: Cell<Option<fn()>> = const { Cell::new(None) };
+}
+
+/// For a simulation: when this thread meets a held lock, it calls `hand_over` until the lock is free.
+pub fn on_held_lock(hand_over: fn()) {
+    HAND_OVER.set(Some(hand_over));
+}
+
+/// Takes a lock. A free one costs the same single atomic operation as in the standard library.
+#[inline]
+fn acquire<G>(
+    attempt: impl Fn() -> TryLockResult<G>,
+    wait: impl FnOnce() -> sync::LockResult<G>,
+) -> G {
+    match attempt() {
+        Ok(guard) => guard,
+        Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
+        Err(TryLockError::WouldBlock) => acquire_held(attempt, wait),
+    }
+}
+
+#[cold]
+fn acquire_held<G>(
+    attempt: impl Fn() -> TryLockResult<G>,
+    wait: impl FnOnce() -> sync::LockResult<G>,
+) -> G {
+    let Some(hand_over) = HAND_OVER.get() else {
+        return wait().unwrap_or_else(PoisonError::into_inner);
+    };
+    loop {
+        hand_over();
+        match attempt() {
+            Ok(guard) => return guard,
+            Err(TryLockError::Poisoned(poisoned)) => return poisoned.into_inner(),
+            Err(TryLockError::WouldBlock) => {}
+        }
+    }
+}
 
 /// A [`sync::Mutex`] without poison.
 #[derive(Debug, Default)]
@@ -19,7 +65,7 @@ impl<T> Mutex<T> {
 
     /// Waits for the lock.
     pub fn lock(&self) -> MutexGuard<'_, T> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        acquire(|| self.0.try_lock(), || self.0.lock())
     }
 
     /// The value, without a lock: the caller holds the only reference.
@@ -40,18 +86,29 @@ impl<T> RwLock<T> {
 
     /// Waits until no thread writes.
     pub fn read(&self) -> RwLockReadGuard<'_, T> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner)
+        acquire(|| self.0.try_read(), || self.0.read())
     }
 
     /// Waits until no other thread reads or writes.
     pub fn write(&self) -> RwLockWriteGuard<'_, T> {
-        self.0.write().unwrap_or_else(PoisonError::into_inner)
+        acquire(|| self.0.try_write(), || self.0.write())
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_held_lock_is_handed_over() {
+        static LOCK: Mutex<u8> = Mutex::new(1);
+        thread_local! {
+            static HELD: Cell<Option<MutexGuard<'static, u8>>> = const { Cell::new(None) };
+        }
+        HELD.set(Some(LOCK.lock()));
+        on_held_lock(|| *HELD.take().unwrap() = 2);
+        assert_eq!(*LOCK.lock(), 2);
+    }
 
     #[test]
     fn locks_stay_usable_after_a_panic() {

@@ -1,11 +1,13 @@
 //! Tasks and worker threads.
 
 use std::future::Future;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::{Arc, mpsc};
 use std::thread;
 
+use futures::future::BoxFuture;
 use tokio::runtime::Handle;
-use tokio::sync::mpsc as async_mpsc;
+use tokio::sync::{mpsc as async_mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::Duration;
 
@@ -19,11 +21,15 @@ enum Executor {
     Runtime(Handle),
     /// Everything on the current thread's runtime, in the order of one seed. A disk worker's
     /// round takes as long as this says.
-    Simulated { disk_latency: Latency },
+    Simulated { disk_latency: Latency, runner: Option<JobRunner> },
 }
 
 /// Returns the latency of the next disk access.
 type Latency = Arc<dyn Fn() -> Duration + Send + Sync>;
+
+/// Runs a blocking job, or a round of a worker, in a simulation. It may suspend the job; the future
+/// is ready when the job has ended. The job does not panic.
+pub type JobRunner = Arc<dyn Fn(Box<dyn FnOnce() + Send>) -> BoxFuture<'static, ()> + Send + Sync>;
 
 impl Tasks {
     /// Tasks of this runtime.
@@ -31,17 +37,18 @@ impl Tasks {
         Tasks(Executor::Runtime(runtime))
     }
 
-    /// Tasks of a simulation: nothing leaves the current thread.
+    /// Tasks of a simulation: nothing leaves the current thread, and each job runs in one piece.
     pub fn simulated(disk_latency: Duration) -> Tasks {
-        Tasks::simulated_with_latency(move || disk_latency)
+        Tasks(Executor::Simulated { disk_latency: Arc::new(move || disk_latency), runner: None })
     }
 
-    /// As [`Tasks::simulated`], with a new disk latency each time.
-    pub fn simulated_with_latency(
+    /// As [`Tasks::simulated`], with a new disk latency each time, and with jobs that `runner` may
+    /// suspend.
+    pub fn simulated_with(
         disk_latency: impl Fn() -> Duration + Send + Sync + 'static,
+        runner: JobRunner,
     ) -> Tasks {
-        let disk_latency = Arc::new(disk_latency);
-        Tasks(Executor::Simulated { disk_latency })
+        Tasks(Executor::Simulated { disk_latency: Arc::new(disk_latency), runner: Some(runner) })
     }
 
     /// Runs `task` beside the caller until it ends or its handle aborts it; dropping the handle
@@ -68,9 +75,18 @@ impl Tasks {
             Executor::Runtime(runtime) => {
                 runtime.spawn_blocking(work).await.expect("blocking work does not panic")
             }
-            Executor::Simulated { disk_latency } => {
+            Executor::Simulated { disk_latency, runner: None } => {
                 tokio::time::sleep(disk_latency()).await;
                 work()
+            }
+            Executor::Simulated { disk_latency, runner: Some(runner) } => {
+                let (latency, runner) = (disk_latency(), runner.clone());
+                // A task of its own: as on a thread, the job runs on if its caller is dropped.
+                let job = tokio::spawn(async move {
+                    tokio::time::sleep(latency).await;
+                    run_job(&runner, work).await
+                });
+                job.await.expect("blocking work does not panic")
             }
         }
     }
@@ -122,8 +138,8 @@ impl Tasks {
                     .expect("the system grants a thread at start");
                 Worker(JobSender::Thread(sender))
             }
-            Executor::Simulated { disk_latency } => {
-                let disk_latency = disk_latency.clone();
+            Executor::Simulated { disk_latency, runner } => {
+                let (disk_latency, runner) = (disk_latency.clone(), runner.clone());
                 let (sender, mut receiver) = async_mpsc::unbounded_channel::<J>();
                 tokio::spawn(async move {
                     while let Some(first) = receiver.recv().await {
@@ -132,13 +148,31 @@ impl Tasks {
                         while let Ok(job) = receiver.try_recv() {
                             jobs.push(job);
                         }
-                        handle(jobs);
+                        let round = move || {
+                            handle(jobs);
+                            handle
+                        };
+                        handle = match &runner {
+                            Some(runner) => run_job(runner, round).await,
+                            None => round(),
+                        };
                     }
                 });
                 Worker(JobSender::Task(sender))
             }
         }
     }
+}
+
+/// Has `runner` do the work. A panic reaches the caller, whichever task resumed the job last.
+async fn run_job<T: Send + 'static>(
+    runner: &JobRunner,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> T {
+    let (sender, mut result) = oneshot::channel();
+    runner(Box::new(move || _ = sender.send(catch_unwind(AssertUnwindSafe(work))))).await;
+    let result = result.try_recv().expect("a runner ends its job");
+    result.unwrap_or_else(|panic| resume_unwind(panic))
 }
 
 /// Takes jobs for one worker. The queue has no limit; the submitter must bound its jobs.
@@ -204,5 +238,19 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_simulated_worker_does_every_job_in_order() {
         every_job_is_done_in_order(Tasks::simulated(Duration::from_millis(3))).await;
+        every_job_is_done_in_order(with_runner()).await;
+    }
+
+    fn with_runner() -> Tasks {
+        let runner: JobRunner = Arc::new(|job| Box::pin(async move { job() }));
+        Tasks::simulated_with(|| Duration::from_millis(3), runner)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_job_of_a_runner_runs_on_without_its_caller() {
+        let (tasks, (done, is_done)) = (with_runner(), oneshot::channel());
+        let job = tasks.blocking(move || done.send(()));
+        assert!(tokio::time::timeout(Duration::from_millis(1), job).await.is_err());
+        is_done.await.unwrap();
     }
 }

@@ -41,12 +41,16 @@ impl Cluster {
         } else {
             ""
         };
+        // These come later, so they replace the lines above.
+        let churn = self.churn.iter().flat_map(|plan| &plan.properties);
+        let churn: String = churn.map(|(name, value)| format!("{name}={value}\n")).collect();
+        let directories = self.directories().join(",");
         let text = format!(
-            "{scrub}{snapshots}{transactions}\
+            "{scrub}{snapshots}{transactions}{churn}\
              transaction.state.log.num.partitions={STATE_PARTITIONS}\n\
              process.roles={roles}\nnode.id={id}\nlisteners={listeners}\n\
              controller.listener.names=CONTROLLER\ncontroller.quorum.voters={voters}\n\
-             log.dirs=/data\ndefault.replication.factor={replication}\n\
+             log.dirs={directories}\ndefault.replication.factor={replication}\n\
              min.insync.replicas={in_sync}\nauto.create.topics.enable=false\n\
              leader.imbalance.check.interval.seconds=5\n\
              offsets.topic.num.partitions={OFFSETS_PARTITIONS}\noffsets.topic.segment.bytes=1048576\n\

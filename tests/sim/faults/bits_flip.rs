@@ -7,6 +7,7 @@ use rand::Rng;
 use rand::rngs::StdRng;
 
 use super::{Struck, seconds};
+use crate::churn::Plan;
 use crate::cluster::Cluster;
 use crate::rot;
 
@@ -23,9 +24,11 @@ fn batch(cluster: &mut Cluster, rng: &mut StdRng, id: i32) -> Option<Struck> {
     // A compacted log may be repaired without the batch.
     let mut topics = cluster.topics.clone();
     topics.retain(|topic| !topic.configs.contains(&("cleanup.policy", "compact")));
-    let topic = topics[rng.random_range(0..topics.len())];
-    let partition = rng.random_range(0..topic.partitions);
-    let mut batches = rot::committed(&cluster.broker(id).machine.disk, topic.name, partition);
+    let mut topics = Vec::from_iter(topics.iter().map(|topic| (topic.name, topic.partitions)));
+    topics.extend(cluster.churn.is_some().then_some((Plan::PLAIN, 1)));
+    let (topic, partitions) = topics[rng.random_range(0..topics.len())];
+    let partition = rng.random_range(0..partitions);
+    let mut batches = rot::committed(&cluster.broker(id).machine.disk, topic, partition);
     if batches.is_empty() {
         return None;
     }

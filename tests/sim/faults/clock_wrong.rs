@@ -11,6 +11,7 @@ pub fn strike(cluster: &mut Cluster, rng: &mut StdRng) -> Option<Struck> {
     let ahead = rng.random_range(-3_600_000..3_600_000);
     let drift = rng.random_range(-50_000..50_000);
     let lasts = seconds(rng, 1.0..10.0);
+    cluster.ledger.lock().clocks_jump = true;
     let machine = &mut cluster.broker(id).machine;
     machine.set_wall_offset(ahead);
     machine.drift_ppm = drift;

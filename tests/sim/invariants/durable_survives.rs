@@ -1,11 +1,10 @@
 //! What a broker calls durable is on its disk after the power failed.
 
-use std::path::Path;
-
 use millrace_host::Disk;
 use millrace_server::node::Node;
 
 use super::replicas_are_identical::segments;
+use crate::cluster::folder_of;
 use crate::workload::TOPICS;
 
 /// Partitions and the offset below which everything is durable.
@@ -51,7 +50,7 @@ pub fn lost(disk: &dyn Disk, expected: &Expected) -> Vec<String> {
 
 /// The offset that the first segment is named after.
 fn first_offset(disk: &dyn Disk, partition: &str) -> i64 {
-    let entries = disk.list(&Path::new("/data").join(partition));
+    let entries = disk.list(&folder_of(disk, partition));
     let entries = entries.unwrap_or_default();
     let names = entries.iter().filter_map(|e| e.name.strip_suffix(".log"));
     names.filter_map(|name| name.parse().ok()).min().unwrap_or(0)

@@ -1,7 +1,6 @@
 //! When nothing is written any more, all replicas of a partition hold the same bytes.
 
 use std::io::ErrorKind;
-use std::path::Path;
 
 use millrace_host::Disk;
 use millrace_host::disk::read_file;
@@ -11,7 +10,7 @@ use millrace_testkit::replicas::differences_between;
 
 use super::Invariant;
 use crate::book::Book;
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, folder_of};
 use crate::workload::{TOPICS, Topic};
 
 /// More than a segment ever has.
@@ -62,7 +61,7 @@ fn hosts(image: &Image, topic: &Topic, index: i32) -> Option<Vec<BrokerId>> {
 
 /// The bytes of a partition's segments, in their order.
 pub fn segments(disk: &dyn Disk, partition: &str) -> std::io::Result<Vec<Vec<u8>>> {
-    let folder = Path::new("/data").join(partition);
+    let folder = folder_of(disk, partition);
     let entries = disk.list(&folder)?.into_iter();
     let logs = entries.filter(|entry| entry.name.ends_with(".log"));
     logs.map(|entry| read_file(disk, &folder.join(entry.name), SEGMENT_LIMIT)).collect()

@@ -29,7 +29,7 @@ pub use producer::{is_replaceable, label_of};
 pub use readers::marker_of;
 use wire::{Answer, Delivery};
 
-/// Seeds from here on are lean: short, with transactions alone, and with faults in quick succession.
+/// Seeds from here on are lean: short, with one workload alone, and with faults in quick succession.
 pub const FIRST_LEAN_SEED: u64 = 1_000_000_000_000_000;
 /// From here on, every second ordinary seed has transactions.
 pub const FIRST_MIXED_SEED: u64 = 100_000_000;
@@ -75,7 +75,8 @@ pub fn is_lean(seed: u64) -> bool {
 
 /// Whether the run of this seed has transactions.
 pub fn are_in(seed: u64) -> bool {
-    is_lean(seed) || (seed >= FIRST_MIXED_SEED && seed.is_multiple_of(2))
+    let is_mixed = seed >= FIRST_MIXED_SEED && seed.is_multiple_of(2);
+    !super::churn::is_alone(seed) && (is_lean(seed) || is_mixed)
 }
 
 /// The names of all topics that transactions write to.

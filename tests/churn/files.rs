@@ -1,0 +1,257 @@
+//! Reads the files of every replica after all brokers have stopped cleanly, with a parser of its own.
+//!
+//! A broker's answers come from its memory and its open files, and most come from leaders. Only the
+//! files show what the next start and the next leader will have.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use millrace_host::Disk;
+use millrace_host::disk::read_file;
+use millrace_model::TopicId;
+
+use super::batches::{self, Batch};
+use super::{Ledger, Plan};
+
+/// More than a file of these tests ever has.
+const MAX_FILE_BYTES: u64 = 1 << 30;
+
+/// The disk of a broker.
+pub struct BrokerDisk {
+    /// `node.id`.
+    pub broker: i32,
+    /// Its files.
+    pub disk: Arc<dyn Disk>,
+    /// `log.dirs`.
+    pub directories: Vec<PathBuf>,
+}
+
+/// A partition whose replicas were all in sync before the brokers stopped.
+pub struct Partition {
+    /// The name of its topic.
+    pub topic: String,
+    /// The id of its topic.
+    pub id: TopicId,
+    /// Its number.
+    pub index: i32,
+    /// Whether its topic is compacted.
+    pub compacts: bool,
+    /// The brokers that must have it.
+    pub replicas: Vec<i32>,
+}
+
+/// What the files of one replica say.
+struct Replica {
+    broker: i32,
+    log_start: i64,
+    high_watermark: i64,
+    batches: Vec<Batch>,
+}
+
+/// A sentence for each thing that is wrong with the files of these partitions. Those that the ledger
+/// knows are compared with it, and the replicas of the others with each other.
+pub fn check(
+    disks: &[BrokerDisk],
+    partitions: &[Partition],
+    ledger: &mut Ledger,
+    now_ms: i64,
+) -> Vec<String> {
+    let now_ms = (!ledger.clocks_jump).then_some(now_ms);
+    let mut findings = Vec::new();
+    for partition in partitions {
+        let mut report = |broker: i32, what: String| {
+            let Partition { topic, index, .. } = partition;
+            findings.push(format!("{what}; {topic}-{index} on broker {broker}"));
+        };
+        let mut replicas = Vec::new();
+        for disk in disks {
+            match read_replica(disk, partition) {
+                Ok(replica) => replicas.extend(replica),
+                Err(what) => report(disk.broker, what),
+            }
+        }
+        for replica in &replicas {
+            let checked = match ledger.logs.get_mut(&partition.id) {
+                Some(log) => log
+                    .check_start(replica.log_start, now_ms)
+                    .and_then(|()| log.check_stored(replica.log_start, &replica.batches)),
+                None => replica.check_against(&replicas, partition.compacts),
+            };
+            checked.unwrap_or_else(|what| report(replica.broker, what));
+            ledger.count("replicas read from files");
+        }
+    }
+    findings
+}
+
+/// The same for the recovery points of the plan's topics, at any moment: a start must find the batches
+/// and the leader epochs before them. Nothing may write to the disk meanwhile.
+pub fn check_recovery_points(broker: &BrokerDisk, plan: &Plan) -> Vec<String> {
+    let mut findings = Vec::new();
+    for directory in &broker.directories {
+        let points =
+            read_entries(&*broker.disk, &directory.join("recovery-point-offset-checkpoint"));
+        for entry in points {
+            if let [topic, index, point] = entry.as_slice()
+                && plan.topics.iter().any(|known| known.name == topic)
+                && let Ok(point) = point.parse()
+                && let folder = directory.join(format!("{topic}-{index}"))
+                && let Err(what) = check_recovery_point(&*broker.disk, &folder, point)
+            {
+                findings.push(format!("{what}; {} on broker {}", folder.display(), broker.broker));
+            }
+        }
+    }
+    findings
+}
+
+/// Reads only the last segment: the others may be in the middle of a swap or a removal.
+fn check_recovery_point(disk: &dyn Disk, folder: &Path, point: i64) -> Result<(), String> {
+    let entries = disk.list(folder).unwrap_or_default();
+    let bases = entries.iter().filter_map(|entry| entry.name.strip_suffix(".log")?.parse().ok());
+    let Some(base): Option<i64> = bases.max() else { return Ok(()) };
+    let bytes = read_file(disk, &folder.join(format!("{base:020}.log")), MAX_FILE_BYTES);
+    let batches = batches::parse_valid(&bytes.unwrap_or_default()).0;
+    let end = batches.last().map_or(base, |batch| batch.end);
+    if end < point {
+        return Err(format!("a recovery point lies behind its log: {point}, not up to {end}"));
+    }
+    // Epochs before the log start are dropped.
+    let epochs = read_epochs(disk, folder);
+    let first = epochs.keys().next().copied().unwrap_or(0);
+    check_epochs(&epochs, batches.iter().filter(|batch| (first..point).contains(&batch.base)))
+}
+
+/// The leader epochs in the file of a partition, by their first offsets.
+fn read_epochs(disk: &dyn Disk, folder: &Path) -> BTreeMap<i64, i32> {
+    let parse = |entry: &Vec<String>| Some((entry.get(1)?.parse().ok()?, entry[0].parse().ok()?));
+    read_entries(disk, &folder.join("leader-epoch-checkpoint")).iter().filter_map(parse).collect()
+}
+
+fn check_epochs<'a>(
+    epochs: &BTreeMap<i64, i32>,
+    batches: impl Iterator<Item = &'a Batch>,
+) -> Result<(), String> {
+    for Batch { base, leader_epoch, .. } in batches {
+        let in_file = epochs.range(..=base).next_back().map(|(_, epoch)| epoch);
+        if in_file != Some(leader_epoch) {
+            return Err(format!(
+                "the file of leader epochs is wrong: {in_file:?} at {base}, not {leader_epoch}"
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// `None` if the broker rightly does not have the partition.
+fn read_replica(broker: &BrokerDisk, partition: &Partition) -> Result<Option<Replica>, String> {
+    let (disk, name) = (&*broker.disk, format!("{}-{}", partition.topic, partition.index));
+    let holders = broker.directories.iter().filter(|directory| disk.exists(&directory.join(&name)));
+    let is_replica = partition.replicas.contains(&broker.broker);
+    let directory = match (Vec::from_iter(holders).as_slice(), is_replica) {
+        ([], false) => return Ok(None),
+        ([directory], true) => *directory,
+        ([], true) => return Err("a replica has no directory".to_owned()),
+        (all, _) => return Err(format!("there is a stray directory: in {all:?}")),
+    };
+    let checkpointed = |file: &str| {
+        let key = [partition.topic.clone(), partition.index.to_string()];
+        let entries = read_entries(disk, &directory.join(file));
+        let entry = entries.into_iter().find(|entry| entry.starts_with(&key));
+        entry.and_then(|entry| entry.get(2)?.parse().ok()).unwrap_or(0)
+    };
+    let folder = directory.join(name);
+    let (first_base, batches) = read_segments(disk, &folder)?;
+    let replica = Replica {
+        broker: broker.broker,
+        log_start: checkpointed("log-start-offset-checkpoint").max(first_base),
+        high_watermark: checkpointed("replication-offset-checkpoint"),
+        batches,
+    };
+    let kept = replica.batches.iter().filter(|batch| batch.base >= replica.log_start);
+    check_epochs(&read_epochs(disk, &folder), kept)?;
+    if !partition.compacts {
+        replica.check_no_gap()?;
+    }
+    Ok(Some(replica))
+}
+
+/// The words of each line of a checkpoint file, without its version and its count.
+fn read_entries(disk: &dyn Disk, path: &Path) -> Vec<Vec<String>> {
+    let bytes = read_file(disk, path, MAX_FILE_BYTES).unwrap_or_default();
+    let words = |line: &str| line.split_whitespace().map(str::to_owned).collect();
+    String::from_utf8_lossy(&bytes).lines().skip(2).map(words).collect()
+}
+
+/// The base of the first segment, and the batches of all segments.
+fn read_segments(disk: &dyn Disk, folder: &Path) -> Result<(i64, Vec<Batch>), String> {
+    let entries =
+        disk.list(folder).map_err(|error| format!("a directory is unreadable: {error}"))?;
+    let bases = |suffix: &str| -> BTreeSet<i64> {
+        entries.iter().filter_map(|entry| entry.name.strip_suffix(suffix)?.parse().ok()).collect()
+    };
+    let segments = bases(".log");
+    if let Some(base) = bases(".log.swap").first() {
+        return Err(format!("a swap is half done: at {base}"));
+    }
+    let first_base = segments.first().copied().unwrap_or(0);
+    if let Some(base) = bases(".index").range(first_base..).find(|base| !segments.contains(base)) {
+        return Err(format!("a segment has an index and no batches: {base}"));
+    }
+    let (mut all, mut end) = (Vec::new(), 0);
+    for base in segments {
+        if base < end {
+            return Err(format!("there is a stray segment: {base}, within one that ends at {end}"));
+        }
+        end = base;
+        let bytes = read_file(disk, &folder.join(format!("{base:020}.log")), MAX_FILE_BYTES);
+        let batches = bytes.map_err(|error| error.to_string()).and_then(|it| batches::parse(&it));
+        for batch in batches.map_err(|why| format!("a segment is damaged: {base}, {why}"))? {
+            if batch.base < end {
+                return Err(format!("offsets go back in a file: from {end} to {}", batch.base));
+            }
+            end = batch.end;
+            all.push(batch);
+        }
+    }
+    Ok((first_base, all))
+}
+
+impl Replica {
+    fn check_no_gap(&self) -> Result<(), String> {
+        let mut next = self.log_start;
+        for batch in self.batches.iter().filter(|batch| batch.end > self.log_start) {
+            if batch.base > next {
+                return Err(format!("the files have a gap: {next}..{}", batch.base));
+            }
+            next = batch.end;
+        }
+        Ok(())
+    }
+
+    /// It must have each committed record of the other replicas, or a newer one of that key.
+    fn check_against(&self, all: &[Replica], compacts: bool) -> Result<(), String> {
+        let own = BTreeMap::from_iter(
+            self.batches.iter().flat_map(|it| &it.records).map(|(at, it)| (at, it)),
+        );
+        let newest = BTreeMap::from_iter(own.iter().map(|(offset, record)| (&record.key, *offset)));
+        for other in all.iter().filter(|other| other.broker != self.broker) {
+            let shared =
+                self.log_start.max(other.log_start)..self.high_watermark.min(other.high_watermark);
+            // Compaction removes aborted records and old markers; the checks of transactions know which.
+            let batches =
+                other.batches.iter().filter(|batch| !(compacts && batch.is_transactional));
+            for (offset, record) in batches.flat_map(|batch| &batch.records) {
+                let is_replaced = compacts && newest.get(&record.key) > Some(&offset);
+                if shared.contains(offset) && !is_replaced && own.get(offset) != Some(&record) {
+                    let broker = other.broker;
+                    return Err(format!(
+                        "the files lack a record of a peer: {offset} of broker {broker}"
+                    ));
+                }
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,46 @@
+//! Which seeds have the workload that keeps the files of logs changing (`tests/churn.rs`), and its
+//! clients in the simulation.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::Client;
+use super::transactions::is_lean;
+use crate::churn::{Churn, Plan};
+use crate::cluster::{BROKERS, CHURN_DIRECTORIES};
+use crate::trace;
+
+/// Lean seeds from here on have churn in the place of transactions.
+pub const FIRST_CHURN_SEED: u64 = 2_000_000_000_000_000;
+/// From here on, every third ordinary seed has churn.
+pub const FIRST_MIXED_CHURN_SEED: u64 = 1_000_000_002;
+
+/// How long a client waits for one answer.
+const TIMEOUT: Duration = Duration::from_millis(700);
+/// An ordinary run lasts five times as long as a lean one, and has other work too.
+const ORDINARY_SLOWNESS: u32 = 4;
+
+/// Whether the run of this seed has churn and nothing else.
+pub fn is_alone(seed: u64) -> bool {
+    seed >= FIRST_CHURN_SEED
+}
+
+/// Whether the run of this seed has churn.
+pub fn is_in(seed: u64) -> bool {
+    is_alone(seed) || (!is_lean(seed) && seed >= FIRST_MIXED_CHURN_SEED && seed.is_multiple_of(3))
+}
+
+/// The clients of churn on the machine of `client`.
+pub fn clients(client: &Client, seed: u64, plan: Arc<Plan>) -> Churn {
+    let directories = Vec::from(CHURN_DIRECTORIES.map(Into::into));
+    Churn {
+        host: client.host.clone(),
+        bootstrap: client.bootstrap.clone(),
+        plan,
+        ledger: client.book.open().ledger.clone(),
+        directories: (1..=BROKERS as i32).map(|id| (id, directories.clone())).collect(),
+        timeout: TIMEOUT,
+        slowness: if is_alone(seed) { 1 } else { ORDINARY_SLOWNESS },
+        note: trace::record,
+    }
+}
