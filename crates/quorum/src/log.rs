@@ -3,8 +3,12 @@
 //!
 //! Appends return at once. A dedicated thread writes them, with one sync for all that are queued.
 //! A log that lacks entries which it had reported as durable refuses to open.
+//!
+//! A read returns the entries that the log had when the read began. A truncation waits for such
+//! reads; a purge only removes names of files, which a read holds open.
 
 mod index;
+mod recovery;
 pub(crate) mod segment;
 mod state;
 mod writer;
@@ -47,11 +51,20 @@ const RETRY: Duration = Duration::from_millis(200);
 impl LogStore {
     /// Opens the log in `directory`, or begins one there.
     pub(crate) async fn open(host: &Host, directory: &Path, owner: Owner) -> io::Result<LogStore> {
+        LogStore::open_with(host, directory, owner, segment::SEGMENT_BYTES).await
+    }
+
+    async fn open_with(
+        host: &Host,
+        directory: &Path,
+        owner: Owner,
+        segment_bytes: u64,
+    ) -> io::Result<LogStore> {
         let (disk, directory) = (host.disk.clone(), directory.to_owned());
         let stalled = Arc::new(Notify::new());
         let on_stall = stalled.clone();
-        let opening = host.control.blocking(move || Writer::open(disk, directory, owner, on_stall));
-        let mut writer = opening.await?;
+        let open = move || Writer::open(disk, directory, owner, segment_bytes, on_stall);
+        let mut writer = host.control.blocking(open).await?;
         let index = writer.index.clone();
         let worker =
             host.essential_worker(&host.control, "quorum-log", move |jobs| writer.handle(jobs));
@@ -79,6 +92,17 @@ impl LogStore {
     /// The last entry that may be gone from the log.
     pub(crate) fn purged(&self) -> Option<LogId> {
         self.index.lock().purged
+    }
+
+    /// Purges a log that ends before the last entry of the checkpoint, as after a crash between a
+    /// checkpoint from the leader and its purge. openraft does so only if the log's last term is no
+    /// larger than the checkpoint's.
+    pub(crate) async fn skip_to_checkpoint(&mut self, last: Option<LogId>) -> io::Result<()> {
+        let end = self.index.lock().end();
+        match last {
+            Some(last) if last.index >= end => self.purge(last).await,
+            _ => Ok(()),
+        }
     }
 
     fn submit(&self, write: Write) -> io::Result<()> {
@@ -126,11 +150,18 @@ impl RaftLogReader<TypeConfig> for LogStore {
             Bound::Excluded(end) => *end,
             Bound::Unbounded => u64::MAX,
         };
-        let found = self.index.lock().find(start..end);
+        let (found, guard) = self.index.lock().find(start..end);
         if found.iter().all(|found| matches!(found, EntryLookup::Entry(_))) {
             return found.into_iter().map(load).collect();
         }
-        self.tasks.blocking(move || found.into_iter().map(load).collect()).await
+        let read = move || {
+            let entries = found.into_iter().map(load).collect();
+            drop(guard);
+            entries
+        };
+        // In a task of its own, so that a caller that stops polling cannot hold up a truncation.
+        let tasks = self.tasks.clone();
+        self.tasks.spawn(async move { tasks.blocking(read).await }).await?
     }
 
     /// The first entries of the range, up to the size of one catch-up message.
@@ -189,7 +220,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
         let from = last.map_or(0, |last| last.index + 1);
-        self.index.lock().truncate(from);
+        let reads = self.index.lock().truncate(from);
+        reads.ended().await;
         self.update(Update::Truncate(from)).await
     }
 

@@ -81,9 +81,11 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
     let cluster_id = &options.channels.identity().cluster_id;
     let directory = options.metadata_dir.join(METADATA_FOLDER);
     let owner = Owner { cluster_id: cluster_id.to_string(), id: peers.me };
-    let log = LogStore::open(&host, &directory, owner).await?;
+    let mut log = LogStore::open(&host, &directory, owner).await?;
     let published = Published::new();
     let machine = Machine::open(&host, directory, log.purged(), published.clone()).await?;
+    let checkpoint_end = published.applied.borrow().last;
+    log.skip_to_checkpoint(checkpoint_end).await?;
     let config = Arc::new(config(&options.timing, cluster_id)?);
     let network = Network::new(peers.clone());
     let raft = Raft::new(peers.me, config, network, log.clone(), machine).await;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use millrace_host::DiskFile;
+use tokio::sync::watch;
 
 use super::segment::HEADER_BYTES;
 use crate::types::{LogId, Vote, log_id};
@@ -57,6 +58,24 @@ pub(super) struct Index {
     cached_bytes: usize,
     /// No slot before this index has its entry in memory.
     cached_from: u64,
+    /// The reads from disk that began since the last truncation.
+    reads: Reads,
+}
+
+/// Reads from disk that are under way. Each holds a [`ReadGuard`].
+#[derive(Default)]
+pub(super) struct Reads(watch::Sender<()>);
+
+/// While it is held, no file loses an entry that the index has now.
+pub(super) struct ReadGuard {
+    _held: watch::Receiver<()>,
+}
+
+impl Reads {
+    /// Waits until all of them have ended.
+    pub(super) async fn ended(self) {
+        self.0.closed().await;
+    }
 }
 
 impl Index {
@@ -131,12 +150,15 @@ impl Index {
         })
     }
 
-    pub(super) fn truncate(&mut self, from: u64) {
+    /// Removes the entries from `from` on. The files must keep them until the returned reads have
+    /// ended.
+    pub(super) fn truncate(&mut self, from: u64) -> Reads {
         while self.end() > from.max(self.first) {
             let cut = self.slots.pop_back().and_then(|slot| slot.entry);
             self.cached_bytes -= cut.map_or(0, |entry| entry.len());
         }
         self.cached_from = self.cached_from.min(self.end());
+        std::mem::take(&mut self.reads)
     }
 
     pub(super) fn purge(&mut self, upto: LogId) {
@@ -165,7 +187,7 @@ impl Index {
     }
 
     /// The entries of a range, as far as the log has them.
-    pub(super) fn find(&self, range: Range<u64>) -> Vec<EntryLookup> {
+    pub(super) fn find(&self, range: Range<u64>) -> (Vec<EntryLookup>, ReadGuard) {
         let range = range.start.max(self.first)..range.end.min(self.end());
         let found = range.map(|index| {
             let slot = &self.slots[usize::try_from(index - self.first).expect("it is in memory")];
@@ -175,6 +197,6 @@ impl Index {
                 (None, None) => unreachable!("an entry is in memory until it is durable"),
             }
         });
-        found.collect()
+        (found.collect(), ReadGuard { _held: self.reads.0.subscribe() })
     }
 }

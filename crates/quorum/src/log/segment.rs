@@ -10,6 +10,7 @@
 //! the last entry is detected. If a power cut loses the mark, only that detection is lost.
 
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -30,6 +31,48 @@ const SUFFIX: &str = ".entries";
 
 /// Largest segment file that is read; far above what is written before a new one begins.
 pub(crate) const MAX_SEGMENT_BYTES: u64 = 512 * 1024 * 1024;
+
+/// A new segment begins beyond this size.
+pub(super) const SEGMENT_BYTES: u64 = 8 * 1024 * 1024;
+
+/// Space reserved for future entries. It holds changes of a few thousand partitions, such as the
+/// elections that move leaders away from this disk when it is full.
+const AHEAD_BYTES: u64 = 1024 * 1024;
+
+/// A segment as the writer knows it.
+pub(super) struct Segment {
+    /// The indexes of its synced entries.
+    pub(super) indexes: Range<u64>,
+    pub(super) file: Arc<dyn DiskFile>,
+    /// Where the last synced entry ends.
+    pub(super) end: u64,
+    /// Where the reserved space ends.
+    reserved: u64,
+}
+
+impl Segment {
+    pub(super) fn new(indexes: Range<u64>, file: Arc<dyn DiskFile>, end: u64) -> Segment {
+        Segment { indexes, file, end, reserved: 0 }
+    }
+
+    /// Reserves space beyond `end`. If that fails, each write allocates its own.
+    pub(super) fn reserve(&mut self, end: u64) {
+        if end >= self.reserved {
+            self.reserved = end + AHEAD_BYTES;
+            let _ = self.file.reserve(self.reserved);
+        }
+    }
+
+    /// Durably removes the entry `from`, which begins at `position`, and all that follows it.
+    pub(super) fn cut(&mut self, from: u64, position: u64) -> io::Result<()> {
+        self.reserved = 0;
+        self.file.set_len(position)?;
+        self.file.sync_data()?;
+        self.indexes.end = from;
+        self.end = position;
+        Ok(())
+    }
+}
 
 /// A frame found in a file.
 pub(crate) struct Frame {
@@ -101,8 +144,7 @@ pub(super) fn read(file: &dyn DiskFile, position: u64, length: usize) -> io::Res
     }
 }
 
-/// Reads a whole segment and cuts off a torn tail. Only the last segment may have one; any other
-/// unreadable bytes are damage, and an error.
+/// Reads a whole segment and cuts off a torn tail. Other unreadable bytes are damage, and an error.
 pub(super) fn scan(disk: &dyn Disk, path: &Path, is_last: bool) -> io::Result<Scanned> {
     let file = disk.open(path, OpenMode::ReadWrite)?;
     // The entries count as durable from now on, but a killed process may not have synced them. After
@@ -136,10 +178,12 @@ pub(crate) fn split(content: &Bytes) -> (Vec<Frame>, u64, usize) {
     (frames, position as u64, content.len() - position - mark_bytes)
 }
 
-/// Fails if the unreadable bytes from `end` on are damage, and not a torn tail.
+/// Fails if the unreadable bytes from `end` on are damage, and not a torn tail. Only the last segment
+/// may end with a torn entry; the others may end with a torn mark.
 pub(crate) fn check_torn(content: &Bytes, end: u64, path: &Path, is_last: bool) -> io::Result<()> {
     let mut later_frames = (end as usize + 1..content.len()).filter_map(|at| decode(content, at));
-    if !is_last || later_frames.any(|frame| frame.durable > end) {
+    let may_be_torn = is_last || content.len() as u64 <= end + HEADER_BYTES as u64;
+    if !may_be_torn || later_frames.any(|frame| frame.durable > end) {
         return Err(invalid_data(format!("{} is damaged at byte {end}", path.display())));
     }
     Ok(())

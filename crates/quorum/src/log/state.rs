@@ -9,7 +9,6 @@ use millrace_host::{Disk, disk};
 use millrace_rpc::proto::raft;
 use prost::Message;
 
-use crate::error::is_full;
 use crate::types::{LogId, RaftId, Vote};
 use crate::wire::{self, invalid_data};
 
@@ -24,10 +23,11 @@ pub(crate) struct Owner {
 
 pub(super) struct QuorumState {
     owner: Owner,
-    pub(super) vote: Option<Vote>,
-    pub(super) purged: Option<LogId>,
-    /// An index that was durable. A log that ends before it is damaged.
-    pub(super) log_reached: Option<u64>,
+    vote: Option<Vote>,
+    purged: Option<LogId>,
+    log_reached: Option<u64>,
+    /// Whether the file is known to hold these values durably.
+    is_saved: bool,
 }
 
 impl QuorumState {
@@ -35,7 +35,8 @@ impl QuorumState {
     pub(super) fn load(disk: &dyn Disk, directory: &Path, owner: Owner) -> io::Result<QuorumState> {
         let path = directory.join(NAME);
         if !disk.exists(&path) {
-            return Ok(QuorumState { owner, vote: None, purged: None, log_reached: None });
+            let (vote, purged, log_reached) = (None, None, None);
+            return Ok(QuorumState { owner, vote, purged, log_reached, is_saved: true });
         }
         let damaged = |why: &str| invalid_data(format!("{} is damaged: {why}", path.display()));
         let content = disk::read_file(disk, &path, u64::MAX)?;
@@ -60,16 +61,51 @@ impl QuorumState {
         }
         let vote = stored.vote.as_ref().map(wire::decode_vote).transpose()?;
         let purged = stored.purged.as_ref().map(wire::decode_log_id);
-        let state = QuorumState { owner, vote, purged, log_reached: stored.log_reached };
         // If the directory sync after the last rename failed, the disk may still hold the previous
-        // vote, and only writing the file again repairs that. A full disk must not stop the start.
-        match state.save(disk, directory) {
-            Err(error) if !is_full(&error) => Err(error),
-            _ => Ok(state),
-        }
+        // vote, and only writing the file again repairs that.
+        Ok(QuorumState { owner, vote, purged, log_reached: stored.log_reached, is_saved: false })
     }
 
-    pub(super) fn save(&self, disk: &dyn Disk, directory: &Path) -> io::Result<()> {
+    pub(super) fn vote(&self) -> Option<Vote> {
+        self.vote
+    }
+
+    /// The last entry that may be gone from the log.
+    pub(super) fn purged(&self) -> Option<LogId> {
+        self.purged
+    }
+
+    /// The index after the purged entries.
+    pub(super) fn log_start(&self) -> u64 {
+        self.purged.map_or(0, |purged| purged.index + 1)
+    }
+
+    /// An index that was durable. A log that ends before it is damaged.
+    pub(super) fn log_reached(&self) -> Option<u64> {
+        self.log_reached
+    }
+
+    pub(super) fn set_vote(&mut self, vote: Vote) {
+        self.vote = Some(vote);
+        self.is_saved = false;
+    }
+
+    pub(super) fn set_purged(&mut self, purged: LogId) {
+        self.purged = Some(purged);
+        self.is_saved = false;
+    }
+
+    pub(super) fn set_log_reached(&mut self, index: Option<u64>) {
+        self.is_saved &= self.log_reached == index;
+        self.log_reached = index;
+    }
+
+    /// Makes the values durable, unless they are. After an error the file holds the old or the new
+    /// ones.
+    pub(super) fn save(&mut self, disk: &dyn Disk, directory: &Path) -> io::Result<()> {
+        if self.is_saved {
+            return Ok(());
+        }
         let state = raft::State {
             version: VERSION,
             cluster_id: self.owner.cluster_id.clone(),
@@ -80,6 +116,8 @@ impl QuorumState {
         };
         let encoded = state.encode_to_vec();
         let content = [&crc32c::crc32c(&encoded).to_be_bytes()[..], &encoded].concat();
-        disk::replace_file(disk, &directory.join(NAME), content.into())
+        disk::replace_file(disk, &directory.join(NAME), content.into())?;
+        self.is_saved = true;
+        Ok(())
     }
 }

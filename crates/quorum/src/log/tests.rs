@@ -1,5 +1,7 @@
 //! openraft's conformance suite, and what happens to the log when the power goes.
 
+mod interruptions;
+
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;

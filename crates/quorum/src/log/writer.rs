@@ -1,34 +1,33 @@
-//! Recovery of the log, and the thread that writes it in group commits.
+//! The thread that writes the log in group commits.
 //!
 //! A full disk is not a failure, because the entries that did not fit were never reported as
 //! durable. The writer reserves space ahead. When that is used up, writes wait in order.
+//!
+//! A write may stop at any call of the disk, for a crash or to begin again when there is space. These
+//! rules keep the log free of holes:
+//!
+//! - An entry is written only behind its predecessor, or behind a purge that is durable.
+//! - Entries leave the files only while `quorum-state` is saved.
+//! - A truncation goes from the end, and each of its steps is durable before the next one.
+//! - After a write has failed, every later write fails.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use millrace_host::disk::OpenMode;
-use millrace_host::{Disk, DiskFile, Mutex, log_limited};
+use millrace_host::{Disk, Mutex, log_limited};
 use millrace_model::Planted;
-use millrace_rpc::proto::raft;
 use openraft::storage::IOFlushed;
-use prost::Message;
 use tokio::sync::{Notify, oneshot};
 
 use super::index::{Index, Location, Queued};
-use super::segment::{self, HEADER_BYTES};
+use super::recovery::recover;
+use super::segment::{self, HEADER_BYTES, Segment};
 use super::state::{Owner, QuorumState};
 use crate::error::is_full;
 use crate::types::{LogId, TypeConfig, Vote};
-use crate::wire::{self, invalid_data};
-
-/// A new segment begins beyond this size.
-const SEGMENT_BYTES: u64 = 8 * 1024 * 1024;
-
-/// Space reserved for future entries. It holds changes of a few thousand partitions, such as the
-/// elections that move leaders away from this disk when it is full.
-const AHEAD_BYTES: u64 = 1024 * 1024;
 
 pub(super) enum Job {
     Write(Write),
@@ -52,41 +51,15 @@ pub(super) enum Update {
     Vote(Vote),
 }
 
-/// The segment that takes new entries.
-struct Active {
-    first: u64,
-    file: Arc<dyn DiskFile>,
-    /// Where the last synced entry ends.
-    end: u64,
-    /// Where the reserved space ends.
-    reserved: u64,
-}
-
-impl Active {
-    fn new(first: u64, file: Arc<dyn DiskFile>, end: u64) -> Active {
-        let mut active = Active { first, file, end, reserved: 0 };
-        active.reserve(end);
-        active
-    }
-
-    /// Reserves space beyond `end`. If that fails, each write allocates its own.
-    fn reserve(&mut self, end: u64) {
-        if end >= self.reserved {
-            self.reserved = end + AHEAD_BYTES;
-            let _ = self.file.reserve(self.reserved);
-        }
-    }
-}
-
 pub(super) struct Writer {
     disk: Arc<dyn Disk>,
     directory: PathBuf,
+    /// A new segment begins beyond this size.
+    segment_bytes: u64,
     pub(super) index: Arc<Mutex<Index>>,
     state: QuorumState,
-    /// Every segment before the active one: first index to file and where it ends.
-    older: BTreeMap<u64, (Arc<dyn DiskFile>, u64)>,
-    active: Option<Active>,
-    last: Option<u64>,
+    /// The oldest first. The last one takes new entries.
+    segments: VecDeque<Segment>,
     failed: Option<String>,
     /// Writes that wait for space, in order.
     stalled: VecDeque<Write>,
@@ -102,72 +75,37 @@ impl Writer {
         disk: Arc<dyn Disk>,
         directory: PathBuf,
         owner: Owner,
+        segment_bytes: u64,
         on_stall: Arc<Notify>,
     ) -> io::Result<Writer> {
         disk.create_directories(&directory)?;
-        let state = QuorumState::load(&*disk, &directory, owner)?;
+        if let Some(parent) = directory.parent() {
+            ignore_full(disk.open_directory(parent)?.sync())?;
+        }
+        let mut state = QuorumState::load(&*disk, &directory, owner)?;
+        let (index, segments) = recover(&*disk, &directory, &mut state)?;
         let mut writer = Writer {
             disk,
             directory,
-            index: Arc::new(Mutex::new(Index::new(state.purged, state.vote))),
+            segment_bytes,
+            index: Arc::new(Mutex::new(index)),
             state,
-            older: BTreeMap::new(),
-            active: None,
-            last: None,
+            segments: segments.into(),
             failed: None,
             stalled: VecDeque::new(),
             stopping: false,
             on_stall,
         };
-        writer.recover()?;
+        // This also saves the state. A full disk must not stop the start.
+        ignore_full(writer.remove_purged())?;
+        writer.reserve_ahead();
         Ok(writer)
     }
 
-    fn recover(&mut self) -> io::Result<()> {
-        let files = self.disk.list(&self.directory)?;
-        let mut firsts: Vec<_> =
-            files.iter().filter_map(|f| segment::first_index(&f.name)).collect();
-        firsts.sort_unstable();
-        let directory = self.directory.display();
-        let mut index = self.index.lock();
-        let mut expected = None;
-        for &first in &firsts {
-            let path = segment::path(&self.directory, first);
-            let scanned = segment::scan(&*self.disk, &path, firsts.last() == Some(&first))?;
-            let begins = expected.unwrap_or_else(|| index.end().min(first));
-            if first != begins {
-                let what = format!("entries {begins} to {first} are missing in {directory}");
-                return Err(invalid_data(what));
-            }
-            add_to_index(&mut index, first, &scanned)?;
-            expected = Some(first + scanned.frames.len() as u64);
-            if scanned.frames.is_empty() {
-                // The sync of its directory entry may have failed. The next append creates it again.
-                self.disk.remove_file(&path)?;
-            } else {
-                self.older.insert(first, (scanned.file, scanned.end));
-            }
+    fn reserve_ahead(&mut self) {
+        if let Some(newest) = self.segments.back_mut() {
+            newest.reserve(newest.end);
         }
-        let end = index.end();
-        self.last = index.last().map(|last| last.index);
-        drop(index);
-        if let Some(reached) = self.state.log_reached.filter(|reached| *reached >= end) {
-            return Err(invalid_data(format!(
-                "the metadata log in {directory} ends before entry {reached}, though it held more"
-            )));
-        }
-        if expected.is_some_and(|expected| expected < end) {
-            // A snapshot replaced all these entries, and the purge was interrupted.
-            self.remove_all_segments()?;
-            self.sync_directory()?;
-        }
-        self.activate_newest();
-        Ok(())
-    }
-
-    fn activate_newest(&mut self) {
-        let newest = self.older.pop_last();
-        self.active = newest.map(|(first, (file, end))| Active::new(first, file, end));
     }
 
     /// Runs the queued jobs. Consecutive appends share one sync.
@@ -220,6 +158,7 @@ impl Writer {
 
     fn fail_stalled(&mut self) {
         let error = || io::Error::new(io::ErrorKind::StorageFull, "the node stops on a full disk");
+        self.failed = Some(error().to_string());
         for write in self.stalled.drain(..) {
             match write {
                 Write::Append(_, done) => done.io_completed(Err(error())),
@@ -239,7 +178,8 @@ impl Writer {
             Update::Vote(vote) => writer.save_vote(vote),
         });
         match outcome {
-            // A purge does not wait: it only frees space, and the next purge covers its entries.
+            // A purge does not wait, since the checkpoint holds its entries. A write that depends
+            // on the purge completes it first.
             Err(error) if is_full(&error) => matches!(update, Update::Purge(_)).then_some(Ok(())),
             outcome => Some(outcome),
         }
@@ -292,19 +232,20 @@ impl Writer {
 
     /// Writes entries; those that are durable leave `rest`.
     fn write(&mut self, rest: &mut &[Queued]) -> io::Result<()> {
+        let segment_bytes = self.segment_bytes;
         while let Some(first) = rest.first() {
-            let active = self.active_for(first.index)?;
+            let active = self.segment_for(first.index)?;
             let mut buffers = Vec::with_capacity(2 * rest.len());
             let mut locations = Vec::with_capacity(rest.len());
             let mut end = active.end;
-            for queued in *rest {
-                if !locations.is_empty() && end >= SEGMENT_BYTES {
+            for (queued, next) in rest.iter().zip(first.index..) {
+                if queued.index != next || end >= segment_bytes {
                     break;
                 }
                 buffers.push(segment::encode(queued.index, active.end, &queued.entry));
                 buffers.push(queued.entry.clone());
                 let file = active.file.clone();
-                locations.push(Location { segment: active.first, file, position: end });
+                locations.push(Location { segment: active.indexes.start, file, position: end });
                 end += (HEADER_BYTES + queued.entry.len()) as u64;
             }
             active.reserve(end);
@@ -312,103 +253,103 @@ impl Writer {
             if !Planted::MetadataNotSynced.is_here() {
                 active.file.sync_data()?;
             }
+            let taken = locations.len();
             active.end = end;
+            active.indexes.end += taken as u64;
             // The mark only helps recovery to detect damage. The entries are durable without it.
             let _ = active.file.write_at(&[segment::mark(end)], end);
-            let taken = locations.len();
-            self.last = Some(rest[taken - 1].index);
             self.index.lock().written(rest, locations);
             *rest = &rest[taken..];
         }
         Ok(())
     }
 
-    /// The segment that takes the entry of this index: a new one when there is none or it is full.
-    fn active_for(&mut self, index: u64) -> io::Result<&mut Active> {
-        if self.active.as_ref().is_some_and(|active| active.end >= SEGMENT_BYTES) {
-            // From here on a log that ends before this point was damaged.
-            self.state.log_reached = self.last;
-            self.state.save(&*self.disk, &self.directory)?;
-            if let Some(full) = self.active.take() {
-                // Frees the unused reserved space.
-                let _ = full.file.set_len(full.end);
-                self.older.insert(full.first, (full.file, full.end));
-            }
+    /// The index that the next entry must have.
+    fn next_index(&self) -> u64 {
+        let after_segments = self.segments.back().map_or(0, |newest| newest.indexes.end);
+        after_segments.max(self.state.log_start())
+    }
+
+    /// The segment that takes the entry of this index. Every entry passes here, so this is where a
+    /// hole is refused.
+    fn segment_for(&mut self, index: u64) -> io::Result<&mut Segment> {
+        let next = self.next_index();
+        // openraft's storage contract lets a log that was never used begin at any index.
+        if index != next && next > 0 {
+            return Err(io::Error::other(format!("entry {index} cannot take the place of {next}")));
         }
-        if self.active.is_none() {
-            let path = segment::path(&self.directory, index);
-            let file = self.disk.open(&path, OpenMode::CreateNew)?;
-            self.sync_directory()?;
-            self.active = Some(Active::new(index, file, 0));
+        let fits =
+            |newest: &Segment| newest.indexes.end == index && newest.end < self.segment_bytes;
+        if !self.segments.back().is_some_and(fits) {
+            self.begin_segment(index)?;
         }
-        Ok(self.active.as_mut().expect("it was just made"))
+        Ok(self.segments.back_mut().expect("a segment fits or was just made"))
+    }
+
+    fn begin_segment(&mut self, first: u64) -> io::Result<()> {
+        // From here on a log that ends before this point was damaged.
+        self.state.set_log_reached(first.checked_sub(1));
+        self.remove_purged()?;
+        if let Some(full) = self.segments.back_mut() {
+            // Removes the mark and frees the unused reserved space.
+            full.cut(full.indexes.end, full.end)?;
+        }
+        let path = segment::path(&self.directory, first);
+        if self.disk.exists(&path) {
+            // An earlier attempt found no space. Its name may never become durable.
+            self.disk.remove_file(&path)?;
+        }
+        let file = self.disk.open(&path, OpenMode::CreateNew)?;
+        self.sync_directory()?;
+        self.segments.push_back(Segment::new(first..first, file, 0));
+        Ok(())
     }
 
     fn truncate(&mut self, from: u64) -> io::Result<()> {
-        if self.state.log_reached.is_some_and(|reached| reached >= from) {
-            self.state.log_reached = from.checked_sub(1);
-            self.state.save(&*self.disk, &self.directory)?;
-        }
-        // Segments are removed newest first, so a crash leaves no hole.
-        while let Some(active) = self.active.as_ref().filter(|active| active.first >= from) {
-            self.remove_segment(active.first)?;
-            self.activate_newest();
-        }
-        if let Some(active) = &mut self.active {
-            let cut = self.index.lock().end_of_segment(active.first);
-            match cut {
-                // All remaining entries were purged already. The next entry begins a new segment.
-                None => self.remove_all_segments()?,
-                Some(cut) if cut < active.end => {
-                    active.file.set_len(cut)?;
-                    active.file.sync_data()?;
-                    *active = Active::new(active.first, active.file.clone(), cut);
-                }
-                Some(_) => {}
+        self.state.set_log_reached(self.state.log_reached().min(from.checked_sub(1)));
+        self.state.save(&*self.disk, &self.directory)?;
+        while let Some(newest) = self.segments.back_mut().filter(|last| last.indexes.end > from) {
+            let first = newest.indexes.start;
+            let kept_bytes = self.index.lock().end_of_segment(first);
+            if let Some(kept_bytes) = kept_bytes {
+                newest.cut(from, kept_bytes)?;
+            } else {
+                // No entry of the log stays here. The file is emptied first, so it does no harm if
+                // its name returns after a crash.
+                newest.cut(first, 0)?;
+                self.disk.remove_file(&segment::path(&self.directory, first))?;
+                self.segments.pop_back();
             }
         }
-        self.last = from.checked_sub(1);
-        self.sync_directory()
+        self.reserve_ahead();
+        Ok(())
     }
 
     fn purge(&mut self, upto: LogId) -> io::Result<()> {
-        self.state.purged = Some(upto);
-        self.state.log_reached = self.last.max(Some(upto.index));
+        self.state.set_purged(upto);
+        self.state.set_log_reached(self.next_index().checked_sub(1));
+        self.remove_purged()
+    }
+
+    /// Saves the state, and removes the segments that hold only purged entries. A segment that
+    /// returns after a crash is removed again at the start.
+    fn remove_purged(&mut self) -> io::Result<()> {
         self.state.save(&*self.disk, &self.directory)?;
-        while let Some((&first, _)) = self.older.first_key_value() {
-            let next = self.older.keys().nth(1).copied();
-            let next = next.or_else(|| self.active.as_ref().map(|active| active.first));
-            if next.is_none_or(|next| next > upto.index + 1) {
-                break;
-            }
-            self.remove_segment(first)?;
-            self.older.remove(&first);
+        let log_start = self.state.log_start();
+        while let Some(oldest) = self.segments.front().filter(|old| old.indexes.end <= log_start) {
+            self.disk.remove_file(&segment::path(&self.directory, oldest.indexes.start))?;
+            self.segments.pop_front();
         }
-        if self.last.is_none_or(|last| last <= upto.index) {
-            self.remove_all_segments()?;
-            self.last = Some(upto.index);
-        }
-        self.sync_directory()
+        Ok(())
     }
 
     fn save_vote(&mut self, vote: Vote) -> io::Result<()> {
-        self.state.vote = Some(vote);
-        self.state.log_reached = self.last;
         if Planted::VoteNotKept.is_here() {
             return Ok(());
         }
+        self.state.set_vote(vote);
+        self.state.set_log_reached(self.next_index().checked_sub(1));
         self.state.save(&*self.disk, &self.directory)
-    }
-
-    fn remove_segment(&self, first: u64) -> io::Result<()> {
-        self.disk.remove_file(&segment::path(&self.directory, first))
-    }
-
-    fn remove_all_segments(&mut self) -> io::Result<()> {
-        while let Some((first, _)) = self.older.pop_first() {
-            self.remove_segment(first)?;
-        }
-        self.active.take().map_or(Ok(()), |active| self.remove_segment(active.first))
     }
 
     fn sync_directory(&self) -> io::Result<()> {
@@ -416,18 +357,6 @@ impl Writer {
     }
 }
 
-/// Checks that a segment's entries are numbered from `first`, and indexes those not yet purged.
-fn add_to_index(index: &mut Index, first: u64, scanned: &segment::Scanned) -> io::Result<()> {
-    for (next, frame) in (first..).zip(&scanned.frames) {
-        let entry = raft::Entry::decode(frame.entry.clone()).ok();
-        let id = entry.and_then(|entry| entry.log_id).map(|id| wire::decode_log_id(&id));
-        let Some(id) = id.filter(|id| id.index == next && frame.index == next) else {
-            return Err(invalid_data(format!("entry {next} of the metadata log is damaged")));
-        };
-        if next >= index.end() {
-            let (file, position) = (scanned.file.clone(), frame.position);
-            index.push_stored(id, frame.entry.len(), Location { segment: first, file, position });
-        }
-    }
-    Ok(())
+fn ignore_full(outcome: io::Result<()>) -> io::Result<()> {
+    outcome.or_else(|error| if is_full(&error) { Ok(()) } else { Err(error) })
 }
