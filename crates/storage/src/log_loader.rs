@@ -256,7 +256,10 @@ impl LogLoader<'_> {
 
     fn rebuild_loaded(&mut self, base: Offset, size: u64) -> Result<(), StorageError> {
         log_grouped!(warn, self.folder.path.display(), "an index is missing or damaged; making it anew from the batches", %base);
+        // The epoch file covers this segment. Claims of its batches would remove the later epochs.
+        let epochs = std::mem::take(&mut self.found.epochs);
         let rebuilt = self.rebuild(base, size, Offset(i64::MAX))?;
+        self.found.epochs = epochs;
         if let Some((bytes, why)) = rebuilt.torn {
             let why = format!("{why}, {bytes} bytes before the end of segment {base}");
             return Err(StorageError::corrupt(&self.folder.path, why));

@@ -170,6 +170,17 @@ fn damaged_offset_indexes_are_made_anew_or_ignored() {
 }
 
 #[test]
+fn one_missing_index_costs_no_later_leader_epoch() {
+    for clean in [true, false] {
+        simulate(async move {
+            let sim = disk(clean).await;
+            harm(&sim, &files(&sim, ".index")[0], Harm::Missing);
+            check(&sim, &format!("clean: {clean}")).await;
+        });
+    }
+}
+
+#[test]
 fn damaged_time_indexes_are_made_anew_or_ignored() {
     check_harm(".timeindex");
 }
