@@ -199,7 +199,7 @@ async fn pass(millis: u64) {
 /// With little memory for keys, compaction needs several rounds and has the same result.
 #[test]
 fn the_newest_of_each_key_stays() {
-    for seed in 0..40 {
+    for seed in millrace_testkit::cases::seeds(40) {
         simulate(async {
             let (random, sim) = (Random::from_seed(seed), SimDisk::new(seed));
             let tune = |options: &mut StoreOptions| {

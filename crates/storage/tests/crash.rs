@@ -575,9 +575,7 @@ async fn run(seed: u64) {
 
 #[test]
 fn what_was_durable_survives_any_crash() {
-    let runs = std::env::var("MILLRACE_CRASH_RUNS").map_or(60, |runs| runs.parse().unwrap());
-    let first = std::env::var("MILLRACE_CRASH_SEED").map_or(0, |seed| seed.parse().unwrap());
-    for seed in first..first + runs {
+    for seed in millrace_testkit::cases::seeds(60) {
         eprintln!("seed {seed}");
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_time()

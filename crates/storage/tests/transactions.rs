@@ -316,7 +316,7 @@ async fn walk(seed: u64) {
 
 #[test]
 fn consumers_get_what_is_committed_after_cuts_crashes_moves_compaction_and_lost_indexes() {
-    (0..16).for_each(|seed| simulate(walk(seed)));
+    millrace_testkit::cases::seeds(16).for_each(|seed| simulate(walk(seed)));
 }
 
 #[test]

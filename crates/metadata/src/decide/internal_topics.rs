@@ -145,7 +145,7 @@ pub(crate) fn check_settings(
     for setting in GUARDED_SETTINGS.iter().filter(|setting| is_changed(setting.name)) {
         let GuardedSetting { name, minimum, harm } = *setting;
         // A broker of an older version would inherit `log.cleanup.policy`, so the policy stays set.
-        if after.get(name).map_or(minimum.is_some(), |value| setting.allows(value)) {
+        if after.get(name).map_or_else(|| minimum.is_some(), |value| setting.allows(value)) {
             continue;
         }
         let relation = if minimum.is_some() { " of at least " } else { "=" };

@@ -188,7 +188,7 @@ impl Log {
         let LargestTime { found, is_certain } = read_largest_time(view)?;
         let mut state = self.state();
         let segment = state.segment_of(&view.files)?;
-        segment.max_timestamp = Some(found.unwrap_or((Timestamp::NONE, view.base())));
+        segment.max_timestamp = Some(found.unwrap_or((Timestamp::NONE, segment.base)));
         segment.hides_timestamps = !is_certain;
         Ok(found)
     }

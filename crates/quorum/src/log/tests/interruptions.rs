@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use millrace_host::disk::replace_file;
+use millrace_host::task::JobRunner;
 use millrace_testkit::cases;
 
 use super::*;
@@ -276,7 +277,8 @@ async fn check_read_beside(steps: &[Step]) {
     let latency_ms = Arc::new(AtomicU64::new(1));
     let latency = latency_ms.clone();
     let latency = move || Duration::from_millis(latency.load(Ordering::Relaxed));
-    let mut log = start_with(&sim, Tasks::simulated_with_latency(latency)).await.unwrap();
+    let in_one_piece: JobRunner = Arc::new(|job| Box::pin(async move { job() }));
+    let mut log = start_with(&sim, Tasks::simulated_with(latency, in_one_piece)).await.unwrap();
     let mut reader = log.clone();
     let mut reading = std::pin::pin!(reader.try_get_log_entries(0..8));
     latency_ms.store(60_000, Ordering::Relaxed);
