@@ -132,6 +132,10 @@ const KINDS_OF_A_RUN: std::ops::Range<usize> = 1..6;
 const FLIP_PAUSE: std::ops::Range<u64> = 500..3000;
 /// See [`Weather::haste`].
 const LEAN_HASTE: u32 = 4;
+/// When the first fault of a lean seed with churn strikes, in milliseconds.
+const CHURN_FIRST_FAULT: std::ops::Range<u64> = 500..2_500;
+/// Milliseconds between its faults, before the haste.
+const CHURN_PAUSE: std::ops::Range<u64> = 200..8_000;
 /// How many faults may last at the same time.
 const MOST_ACTIVE: usize = 4;
 
@@ -155,12 +159,18 @@ impl Weather {
         let slowest = rng.random_range(800..5000);
         let names: Vec<&str> = kinds.iter().map(|kind| kind.name).collect();
         event!("faults of this run, in 1/{haste} of the times named: {}", names.join(", "));
+        // Files change only while the cluster works, so churn needs time between faults.
+        let (next, pause) = if churn::is_alone(seed) {
+            (Duration::from_millis(rng.random_range(CHURN_FIRST_FAULT)), CHURN_PAUSE)
+        } else {
+            (Duration::ZERO, 200..slowest)
+        };
         Weather {
             rng,
             kinds,
             haste,
-            next: Duration::ZERO,
-            pause: 200..slowest,
+            next,
+            pause,
             active: Vec::new(),
             rot: rot(seed),
             struck: 0,
