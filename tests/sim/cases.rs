@@ -99,6 +99,8 @@ const TWICE: &str = "batches in flight behind one that was given up were written
 const PLANTED: &[&str] = &["AckBeforeSync", "NamesNotSynced", "AckFromMemory", "NoSequenceCheck"];
 /// Within so many seeds.
 const PLANTED_SEEDS: u64 = 10;
+/// The same for a bug in a scenario. Its steps are fixed, but the pauses of jobs are not.
+const SCENARIO_SEEDS: u64 = 8;
 
 /// Seeds that every run of the tests has; planted bugs are looked for among them.
 const FIXED: std::ops::RangeInclusive<u64> = 1..=20;
@@ -259,7 +261,7 @@ fn transaction_scenarios() -> Result<String, String> {
         let run = child::run(FIRST_LEAN_SEED, &["--scenario", name]);
         failures.extend((!run.sound).then_some(run.report));
         for bug in *bugs {
-            match planted::look_for(&format!("{bug:?}"), 1).how {
+            match planted::look_for(&format!("{bug:?}"), SCENARIO_SEEDS).how {
                 Some(_) => found += 1,
                 None => failures.push(format!("{bug:?} was not found in {name}")),
             }

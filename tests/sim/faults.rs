@@ -172,7 +172,7 @@ impl Weather {
             next,
             pause,
             active: Vec::new(),
-            rot: rot(seed),
+            rot: rot(seed, next),
             struck: 0,
             most,
         }
@@ -263,10 +263,10 @@ pub fn small_files_rot(seed: u64) -> bool {
     matches!(seed % 19, 2 | 3 | 4 | 9 | 10)
 }
 
-fn rot(seed: u64) -> Vec<Rot> {
+fn rot(seed: u64, next: Duration) -> Vec<Rot> {
     let kind = |strike, salt| {
         let rng = StdRng::seed_from_u64(seed ^ salt);
-        Rot { strike, rng, next: Duration::ZERO }
+        Rot { strike, rng, next }
     };
     let mut kinds = Vec::new();
     if bits_flip(seed) {
