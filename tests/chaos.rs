@@ -1,12 +1,16 @@
 //! Minutes of faults drawn by a seed, under plain and transactional load from stock clients; at the
 //! end everything is healed, read back and judged. Beside them, coordinators of groups that die all
-//! the time.
+//! the time, and logs whose files change all the time on disks that delay their calls.
 //!
 //! `CHAOS_MINUTES` says how long, `CHAOS_SEED` which faults; the seed is printed. Real processes do
 //! not repeat exactly, but the same seed draws the same faults at the same times.
 
+#[path = "churn.rs"]
+mod churn;
 #[path = "chaos/coordinators.rs"]
 mod coordinators;
+#[path = "chaos/delayed_disks.rs"]
+mod delayed_disks;
 #[path = "chaos/fault.rs"]
 mod fault;
 #[path = "chaos/transactions.rs"]
@@ -28,8 +32,7 @@ fn number(name: &str) -> Option<u64> {
 
 #[test]
 fn faults_drawn_by_a_seed() {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("it is after 1970");
-    let seed = number("CHAOS_SEED").unwrap_or(now.as_secs());
+    let seed = seed();
     let minutes = minutes();
     say(&format!("CHAOS_SEED={seed} CHAOS_MINUTES={minutes}"));
     let mut chance = Chance::of(seed);
@@ -54,6 +57,12 @@ fn faults_drawn_by_a_seed() {
     transactions.finish(&run.cluster);
     report::line(format!("chaos: {faults} faults drawn by seed {seed}"));
     run.finish().expect_sound();
+}
+
+/// What draws the faults.
+fn seed() -> u64 {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("it is after 1970");
+    number("CHAOS_SEED").unwrap_or(now.as_secs())
 }
 
 /// How long faults go on.

@@ -24,7 +24,8 @@ impl Chance {
         ((mixed ^ mixed >> 31) % bound as u64) as usize
     }
 
-    fn millis(&mut self, from: usize, to: usize) -> Duration {
+    /// A time in this range of milliseconds.
+    pub fn millis(&mut self, from: usize, to: usize) -> Duration {
         Duration::from_millis((from + self.below(to - from)) as u64)
     }
 }

@@ -30,7 +30,7 @@ pub struct Options {
     pub properties: Properties,
     /// Where a node's data lie, when not below the cluster's directory.
     pub data: BTreeMap<NodeId, PathBuf>,
-    /// Log directories that a node has beside that.
+    /// Log directories that a node has beside that. A relative path lies below the node's folder.
     pub more_data: BTreeMap<NodeId, Vec<PathBuf>>,
     /// The security protocol of each listener, by its name.
     pub listeners: BTreeMap<String, String>,

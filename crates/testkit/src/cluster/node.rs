@@ -178,7 +178,7 @@ impl Node {
         let given = layout.options.data.get(&id);
         let data = given.cloned().unwrap_or_else(|| folder.join("data"));
         let more = layout.options.more_data.get(&id);
-        let more_data = more.cloned().unwrap_or_default();
+        let more_data = Vec::from_iter(more.into_iter().flatten().map(|path| folder.join(path)));
         let all = std::iter::once(&data).chain(&more_data);
         let all: Vec<String> = all.map(|path| path.display().to_string()).collect();
         let properties = layout.properties(id, &all.join(","));
@@ -272,6 +272,11 @@ impl Node {
     /// The first of `log.dirs`, where the metadata is.
     pub fn data(&self) -> &Path {
         &self.data
+    }
+
+    /// All of `log.dirs`.
+    pub fn directories(&self) -> Vec<PathBuf> {
+        std::iter::once(&self.data).chain(&self.more_data).cloned().collect()
     }
 
     /// Where this node has a partition of this name, `topic-0` for instance; where it would be in
