@@ -26,7 +26,7 @@ use crate::invariants::{self, Invariant, View};
 use crate::trace::event;
 use crate::workload::transactions::is_lean;
 use crate::workload::{self, Client, GROUPS, Stage, TOPICS};
-use crate::{cases, churn, planted, rot, seal, trace};
+use crate::{cases, planted, rot, seal, trace};
 
 /// What a run is made from.
 #[derive(Clone, Debug)]
@@ -183,7 +183,7 @@ pub fn run(plan: &Plan) -> Result<Figures, String> {
     note_draws(&mut run.book.open(), plan.seed, &weather);
     run.book.open().ledger = run.cluster.ledger.clone();
     if workload::churn::is_in(plan.seed) {
-        let churn = churn::Plan::new(plan.seed, weather.loses_disks());
+        let churn = workload::churn::plan(plan.seed, weather.loses_disks());
         event!("{churn:?}");
         run.cluster.churn = Some(Arc::new(churn));
     }

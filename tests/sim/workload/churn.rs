@@ -19,6 +19,9 @@ pub const FIRST_MIXED_CHURN_SEED: u64 = 1_000_000_002;
 const TIMEOUT: Duration = Duration::from_millis(700);
 /// An ordinary run lasts five times as long as a lean one, and has other work too.
 const ORDINARY_SLOWNESS: u32 = 4;
+/// A segment of the internal topics in an ordinary run. Its groups have members, and the batch with
+/// their assignments must fit.
+const ORDINARY_INTERNAL_SEGMENT_BYTES: u64 = 8 << 10;
 
 /// Whether the run of this seed has churn and nothing else.
 pub fn is_alone(seed: u64) -> bool {
@@ -28,6 +31,15 @@ pub fn is_alone(seed: u64) -> bool {
 /// Whether the run of this seed has churn.
 pub fn is_in(seed: u64) -> bool {
     is_alone(seed) || (!is_lean(seed) && seed >= FIRST_MIXED_CHURN_SEED && seed.is_multiple_of(3))
+}
+
+/// The plan of this seed.
+pub fn plan(seed: u64, loses_disks: bool) -> Plan {
+    let plan = Plan::new(seed, loses_disks);
+    if is_alone(seed) {
+        return plan;
+    }
+    Plan { internal_segment_bytes: ORDINARY_INTERNAL_SEGMENT_BYTES, ..plan }
 }
 
 /// The clients of churn on the machine of `client`.
