@@ -47,3 +47,6 @@ pub const KEEP_LOST_DAYS: u32 = 30;
 
 /// The topics that a message about a loss names.
 pub const MAX_NAMED_TOPICS: usize = 5;
+
+/// The gaps of one partition that a manifest notes. A topic that was compacted once has millions.
+pub const MAX_NOTED_GAPS: usize = 64;

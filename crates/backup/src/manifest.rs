@@ -7,7 +7,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::limits::MAX_OFFSET;
+use crate::limits::{MAX_NOTED_GAPS, MAX_OFFSET};
 use crate::selection::Part;
 
 /// Rises with each change that an older version would restore wrongly.
@@ -84,6 +84,20 @@ pub struct Partition {
     /// The producer epoch and the first offset of each transaction without a marker, by producer id.
     pub open_transactions: BTreeMap<i64, (i16, i64)>,
     pub files: Vec<DataFile>,
+    /// In a topic without compaction, the first offsets of the first gaps between its batches.
+    /// Earlier versions did not write this field.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub gaps: Vec<i64>,
+}
+
+impl Partition {
+    /// Whether `newer` has a gap where this copy of the same log has records.
+    pub fn fills_a_gap_of(&self, newer: &Partition) -> bool {
+        let known_end = self.gaps.get(MAX_NOTED_GAPS - 1).copied().unwrap_or(self.end);
+        let is_filled =
+            |gap: &i64| (self.start..known_end).contains(gap) && !self.gaps.contains(gap);
+        newer.gaps.iter().any(is_filled)
+    }
 }
 
 /// Whole batches of one partition, as its leader sent them.

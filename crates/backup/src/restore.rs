@@ -40,7 +40,7 @@ pub struct RestoreArgs {
     #[arg(long, value_name = "NUMBER")]
     snapshot: Option<u32>,
     /// Take the newest snapshot, even if an older one has more
-    #[arg(long, conflicts_with = "snapshot")]
+    #[arg(long)]
     accept_loss: bool,
     #[command(flatten)]
     selection: Selection,

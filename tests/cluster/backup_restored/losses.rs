@@ -73,6 +73,30 @@ fn poorer_snapshots_displace_no_fuller_one() {
 }
 
 #[test]
+fn a_gap_in_a_log_displaces_no_snapshot_that_has_its_records() {
+    if !Options::three().system.is_millrace() {
+        return;
+    }
+    let mut cluster = Cluster::start(&options(1).with("log.retention.ms", "-1"));
+    create(&cluster, "orders", 1, &[("internal.segment.bytes", "1024")]);
+    let producer = writer(&cluster, None);
+    (0..40).for_each(|number| send(&producer, "orders", 0, number..number + 1));
+    let full = "backup saved --full --keep 1";
+    succeeds(millrace(&cluster, full), "Saved snapshot 1");
+    cluster.stop(1);
+    let files = std::fs::read_dir(cluster.node(1).partition("orders-0")).expect("it exists");
+    let mut segments = Vec::from_iter(files.flatten().map(|file| file.path()));
+    segments.retain(|path| path.extension().is_some_and(|extension| extension == "log"));
+    segments.sort();
+    std::fs::remove_file(&segments[1]).expect("it exists");
+    std::fs::write(segments[1].with_extension("gap"), "").expect("the folder exists");
+    cluster.restart(1);
+    succeeds(millrace(&cluster, full), "lacks records of topic orders of snapshot 1");
+    succeeds(millrace(&cluster, full), "Deleted 1 old");
+    assert_eq!(snapshots(&cluster), [1, 3]);
+}
+
+#[test]
 fn no_snapshot_builds_on_a_damaged_file() {
     if !Options::three().system.is_millrace() {
         return;

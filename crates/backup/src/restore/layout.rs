@@ -127,7 +127,7 @@ mod tests {
             end: 2 * FAR + 2,
             open_transactions: [(7, (0, 2 * FAR))].into(),
             files: vec![DataFile { end: 2 * FAR + 2, ..DataFile::default() }],
-            last_batch: None,
+            ..Partition::default()
         };
         let layout = Layout { saved: &saved, time: Timestamp(9) };
         let pieces = [layout.piece(0, &content.concat()).unwrap(), layout.last_piece()];

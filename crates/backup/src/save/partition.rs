@@ -12,7 +12,9 @@ use tokio::time::Instant;
 
 use crate::archive::{Archive, data_key};
 use crate::leader::Leader;
-use crate::limits::{FILE_BYTES, MAX_CATCH_UPS, MAX_RESTARTS, REQUEST_BYTES, RETRY_BACKOFF};
+use crate::limits::{
+    FILE_BYTES, MAX_CATCH_UPS, MAX_NOTED_GAPS, MAX_RESTARTS, REQUEST_BYTES, RETRY_BACKOFF,
+};
 use crate::manifest::{DataFile, Partition, Topic};
 use crate::retry::{Retries, cannot};
 
@@ -56,6 +58,8 @@ struct Copier<'a> {
     saved: Partition,
     buffer: Vec<u8>,
     oldest_ms: Option<i64>,
+    /// Gaps are expected.
+    is_compacted: bool,
 }
 
 /// Continues `base` up to the cut, or saves the whole log if that does not continue it.
@@ -73,7 +77,10 @@ pub async fn save(
         // The files before the previous log start are dropped, so it cannot go back.
         saved.start = saved.start.max(start);
         saved.files.retain(|file| file.end > start);
-        let mut copier = Copier { run, leader, cut, saved, buffer: Vec::new(), oldest_ms: None };
+        saved.gaps.retain(|gap| *gap >= start);
+        let is_compacted = topic.is_compacted();
+        let mut copier =
+            Copier { run, leader, cut, saved, buffer: Vec::new(), oldest_ms: None, is_compacted };
         let continues = log_continues(leader, topic, &copier.saved).await?;
         if continues && copier.copy_all(topic).await? {
             copier.close_file().await?;
@@ -188,6 +195,10 @@ impl Copier<'_> {
     }
 
     fn note(&mut self, header: &BatchHeader) {
+        let is_behind_gap = header.base_offset.get() > self.saved.end && !self.is_compacted;
+        if is_behind_gap && self.saved.gaps.len() < MAX_NOTED_GAPS {
+            self.saved.gaps.push(self.saved.end);
+        }
         self.saved.end = header.next_offset().get();
         self.saved.last_batch = Some((header.leader_epoch.get(), header.crc));
         if let time @ 0.. = header.max_timestamp.get() {

@@ -25,6 +25,16 @@ pub struct Previous {
     pub faults: Option<Faults>,
 }
 
+impl Previous {
+    /// Whether it has records that are missing in the middle of the new copy of a partition.
+    fn has_more_than(&self, saved: &Partition, leader: Leader<'_>, topic: &Topic) -> bool {
+        let before = self.manifest.topics.get(leader.topic);
+        let before = before.filter(|before| before.id == topic.id && !before.is_compacted());
+        let before = before.and_then(|before| before.partitions.get(leader.index as usize));
+        before.is_some_and(|before| before.fills_a_gap_of(saved))
+    }
+}
+
 /// A topic to be saved.
 struct Source {
     metadata: Arc<TopicMetadata>,
@@ -96,7 +106,11 @@ async fn save_stage(
             let failed = || cannot(format!("save {leader}"));
             let base = Box::pin(base(run, leader, topic, previous)).await.map_err(failed())?;
             let copy = partition::save(run, leader, topic, base, Cut { end, deadline });
-            Box::pin(copy).await.map_err(failed())
+            let saved = Box::pin(copy).await.map_err(failed())?;
+            if previous.has_more_than(&saved, leader, topic) {
+                run.truncated.borrow_mut().insert(leader.topic.to_owned());
+            }
+            Ok(saved)
         })
     });
     let copies = concurrently(copies).await?;
