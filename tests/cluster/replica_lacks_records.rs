@@ -221,6 +221,31 @@ fn interrupted_repair_goes_on(cluster: &Cluster) {
     verify(cluster, "--topic killed --repair", 0, &expected);
 }
 
+#[test]
+fn a_replica_that_lacks_its_first_records_is_no_source() {
+    if !Options::three().system.is_millrace() {
+        return;
+    }
+    let mut cluster = Cluster::start(&options().with("log.cleaner.enable", "false"));
+    write(&cluster, "one", "a b c d e");
+    for (name, value) in [("retention.bytes", "1000000"), ("cleanup.policy", "delete")] {
+        cluster.admin().set_topic_config("one", name, value).expect("it is valid");
+    }
+    let whole = segments(&cluster, 3, "one");
+    remove(&mut cluster, 1, &[("one", 3)]);
+    // After a crash, a broker takes a missing first segment for deleted.
+    cluster.kill(2);
+    let first = cluster.node(2).partition("one-0").join(format!("{:020}.log", 0));
+    fs::remove_file(first).expect("the segment exists");
+    cluster.restart(2);
+    cluster.wait_in_sync("one", MINUTE);
+    lead(&cluster, "one", [1, 2, 3]);
+    verify(&cluster, "--repair --once-compacted one", 1, &["name the right broker with --trust"]);
+    let expected = ["broker 2 lacks 1 acknowledged record(s) within offsets 0", "from broker 3"];
+    verify(&cluster, "--repair", 0, &expected);
+    expect_healed(&cluster, "one", &whole);
+}
+
 /// The damaged replica leads, and a producer with `acks=all` writes all the time.
 #[test]
 fn a_partition_takes_records_during_its_repair() {

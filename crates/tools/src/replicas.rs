@@ -75,6 +75,9 @@ struct VerifyArgs {
     /// The broker that is right where the records do not show it
     #[arg(long, value_name = "ID", requires_all = ["repair", "topic"])]
     trust: Option<i32>,
+    /// All brokers run a version after 569e5c4, so they can copy a log that begins within a batch
+    #[arg(long, requires = "repair")]
+    upgraded: bool,
     /// Where a repair notes the replicas that it must bring back
     #[arg(long, value_name = "FILE", default_value = "millrace-repair.json")]
     state_file: PathBuf,
@@ -96,6 +99,11 @@ struct Tally {
 /// With exit code 1 if a partition stays damaged, else with 2 if a replica was not compared.
 pub async fn run(args: ReplicasArgs) -> Result<(), Failure> {
     let (Verb::Verify(verify), output) = (args.verb, args.output);
+    refuse_if(
+        verify.repair && verify.once_compacted.is_some() && verify.trust.is_none(),
+        "With --once-compacted, a lost record looks like a compacted one, so a repair could drop its \
+         only copy. Compare the replicas without that option, and name the right broker with --trust.",
+    )?;
     let cluster = verify.bootstrap.cluster("replicas")?;
     let cluster_id = cluster.refresh(Some(&[]), false).await?.cluster_id.unwrap_or_default();
     let mut journal = Journal::open(verify.state_file.clone(), cluster_id)?;
@@ -195,7 +203,8 @@ impl Repairer<'_> {
         let was_begun = tally.incomplete.contains(name) && !tally.damaged.contains(name);
         // `--trust` holds for the chosen partitions, not for those of an earlier run.
         let trusted = self.args.trust.filter(|_| !was_begun).map(BrokerId);
-        let repair = Repair { examiner, name, trusted, stop, output };
+        let repair =
+            Repair { examiner, name, trusted, is_upgraded: self.args.upgraded, stop, output };
         match Box::pin(repair.run(journal)).await {
             Ok(examined) if examined.is_damaged() => {
                 let why = "no replica has the records that are still missing";
@@ -241,8 +250,11 @@ impl Tally {
     fn conclude(&self, has_repaired: bool, output: Output) -> Result<(), Failure> {
         let Tally { examined, repaired, .. } = *self;
         let (damaged, incomplete) = (self.damaged.len(), self.incomplete.len());
-        let advice =
-            if damaged > 0 && !has_repaired { " --repair copies replicas again." } else { "" };
+        let advice = if damaged > 0 && !has_repaired {
+            " --repair copies a replica again where another one is whole."
+        } else {
+            ""
+        };
         output.print(
             format!(
                 "Verified {examined} partition(s): {damaged} damaged, {repaired} repaired, \

@@ -9,7 +9,7 @@ use millrace_model::{BrokerId, ErrorCode, TopicId};
 use super::compare::{Rules, compare};
 use super::findings::Findings;
 use super::limits::{CLOCK_MARGIN_MS, MAX_REPLICAS, MAX_SUSPECTS};
-use super::merge::Unreadable;
+use super::merge::{Logs, Unreadable};
 use super::remote::Remote;
 use crate::progress::Progress;
 use crate::topic_filter::TopicFilter;
@@ -58,7 +58,9 @@ impl Examiner {
     /// Compares the replicas of a partition; `None` if its topic is deleted meanwhile.
     pub async fn examine(&self, name: &TopicPartition) -> Result<Option<Examined>, ClientError> {
         let Some((id, state)) = self.state(name).await? else { return Ok(None) };
-        let Some(rules) = Box::pin(self.rules(&name.0)).await? else { return Ok(None) };
+        let Some((mut rules, mut size_limit)) = Box::pin(self.rules(&name.0)).await? else {
+            return Ok(None);
+        };
         let (mut compared, mut unread) = (Vec::new(), BTreeMap::new());
         for broker in state.replicas {
             let why = match state.leader {
@@ -82,6 +84,15 @@ impl Examiner {
             if !is_clean && self.state(name).await?.is_none_or(|(now, _)| now != id) {
                 return Ok(None);
             }
+            // Retention by size leaves a log at its limit or above. Only then can it explain that
+            // a replica begins later than the leader.
+            if !is_clean
+                && let Some(limit) = size_limit.take()
+                && Box::pin(self.all_reach(name, &compared, limit)).await
+            {
+                rules.expired_before_ms = i64::MAX;
+                continue;
+            }
             match outcome {
                 Ok(found) => findings = Some(found),
                 Err(Unreadable { place: Some(place), why }) => {
@@ -93,6 +104,22 @@ impl Examiner {
             }
         }
         Ok(Some(Examined { name: name.clone(), compared, unread, findings }))
+    }
+
+    /// Whether the log of a partition begins within a batch, as `broker` has it.
+    pub async fn begins_within_batch(
+        &self,
+        name: &TopicPartition,
+        id: TopicId,
+        broker: BrokerId,
+    ) -> Result<bool, Unreadable> {
+        let Examiner { cluster, progress, .. } = self;
+        let logs =
+            Remote { cluster, topic: &name.0, id, index: name.1, brokers: &[broker], progress };
+        let start = logs.start().await?;
+        let goal = logs.end().await?.min(start + 1);
+        let batches = Box::pin(logs.read(0, start, goal)).await?;
+        Ok(batches.first().is_some_and(|first| first.header.base_offset.get() < start))
     }
 
     /// The values of a topic's settings; `None` if it does not exist any more.
@@ -110,7 +137,28 @@ impl Examiner {
         Ok(entries.map(|all| all.into_iter().filter_map(|it| Some((it.name, it.value?))).collect()))
     }
 
-    async fn rules(&self, topic: &str) -> Result<Option<Rules>, ClientError> {
+    /// The bytes of a partition's log on a broker, if it has one.
+    pub async fn size_on(
+        &self,
+        name: &TopicPartition,
+        broker: BrokerId,
+    ) -> Result<Option<i64>, ClientError> {
+        let directories = Box::pin(self.cluster.describe_log_dirs(broker)).await?;
+        Ok(directories.iter().find_map(|it| it.replicas.get(name)).map(|log| log.size_bytes))
+    }
+
+    /// Whether the logs of all these brokers are known to have `bytes` or more.
+    async fn all_reach(&self, name: &TopicPartition, brokers: &[BrokerId], bytes: i64) -> bool {
+        for broker in brokers {
+            if !self.size_on(name, *broker).await.is_ok_and(|size| size >= Some(bytes)) {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// The rules of a topic without regard to sizes, and its `retention.bytes` if that applies.
+    async fn rules(&self, topic: &str) -> Result<Option<(Rules, Option<i64>)>, ClientError> {
         let Some(settings) = self.settings(topic).await? else { return Ok(None) };
         let number =
             |name: &str| settings.get(name).and_then(|it| it.parse().ok()).unwrap_or(0_i64);
@@ -118,18 +166,19 @@ impl Examiner {
         let now_ms = self.cluster.machine().clock.wall().get();
         let expired_before_ms = match number("retention.ms") {
             _ if !policy.contains("delete") => i64::MIN,
-            _ if number("retention.bytes") >= 0 => i64::MAX,
             retention_ms @ 0.. => (now_ms + CLOCK_MARGIN_MS).saturating_sub(retention_ms),
             _ => i64::MIN,
         };
         let was_compacted = self.once_compacted.as_ref().is_some_and(|it| it.matches(topic));
-        Ok(Some(Rules {
+        let rules = Rules {
             is_compacted: policy.contains("compact") || was_compacted,
             expired_before_ms,
             forgotten_before_ms: (now_ms + CLOCK_MARGIN_MS)
                 .saturating_sub(number("delete.retention.ms")),
             max_suspects: MAX_SUSPECTS,
-        }))
+        };
+        let size_limit = Some(number("retention.bytes")).filter(|limit| *limit >= 0);
+        Ok(Some((rules, size_limit.filter(|_| policy.contains("delete")))))
     }
 }
 

@@ -35,6 +35,8 @@ pub struct Repair<'a> {
     pub name: &'a TopicPartition,
     /// See `--trust`.
     pub trusted: Option<BrokerId>,
+    /// See `--upgraded`.
+    pub is_upgraded: bool,
     pub stop: &'a Stop,
     pub output: Output,
 }
@@ -118,6 +120,7 @@ impl Repair<'_> {
         whole: &[BrokerId],
     ) -> Result<(), Failure> {
         self.check_ready(replicas, damaged).await?;
+        Box::pin(self.check_can_copy(damaged, whole[0])).await?;
         if self.origin(journal).is_none() {
             let (topic, partition) = self.name.clone();
             journal.notes.partitions.push(Origin { topic, partition, replicas: numbers(replicas) });
@@ -162,6 +165,22 @@ impl Repair<'_> {
         Ok(())
     }
 
+    /// Refuses a copy that an old broker would never finish. No API tells the versions apart.
+    async fn check_can_copy(&self, damaged: BrokerId, whole: BrokerId) -> Result<(), Failure> {
+        if self.is_upgraded {
+            return Ok(());
+        }
+        let (id, _) = self.examiner.state(self.name).await?.ok_or_else(deleted)?;
+        let begins_within = self.examiner.begins_within_batch(self.name, id, whole).await;
+        refuse_if(
+            begins_within.map_err(|unreadable| Failure::new(unreadable.why))?,
+            format!(
+                "its log begins within a batch, which versions up to 569e5c4 cannot copy; when \
+                 broker {damaged} runs a later one, add --upgraded"
+            ),
+        )
+    }
+
     /// Step 5.
     async fn bring_back(
         &self,
@@ -172,7 +191,7 @@ impl Repair<'_> {
         // A broker that learns of both changes at once keeps its log. If the wait fails, the
         // replica comes back as it is, and the next comparison shows that.
         let began = Instant::now();
-        while !matches!(self.size_on(absent).await, Ok(None))
+        while !matches!(self.examiner.size_on(self.name, absent).await, Ok(None))
             && began.elapsed() < self.cluster().request_timeout()
         {
             tokio::time::sleep(PAUSE).await;
@@ -192,7 +211,7 @@ impl Repair<'_> {
             if !state.leader.is_some_and(|leader| whole.contains(&leader) || leader == broker) {
                 self.lead_by(whole).await?;
             }
-            let now = self.size_on(broker).await.unwrap_or(size);
+            let now = self.examiner.size_on(self.name, broker).await.unwrap_or(size);
             if std::mem::replace(&mut size, now) != now {
                 grown_at = Instant::now();
             }
@@ -202,12 +221,6 @@ impl Repair<'_> {
             )?;
             tokio::time::sleep(COPY_PAUSE).await;
         }
-    }
-
-    /// The bytes of the partition's log on a broker, if it has one.
-    async fn size_on(&self, broker: BrokerId) -> Result<Option<i64>, Failure> {
-        let directories = Box::pin(self.cluster().describe_log_dirs(broker)).await?;
-        Ok(directories.iter().find_map(|it| it.replicas.get(self.name)).map(|log| log.size_bytes))
     }
 
     /// Waits until one of `wanted` leads, and returns it. The first replica is one of them.
