@@ -72,7 +72,6 @@ const PROPERTIES: &[(&str, &[&str])] = &[
     ("replica.high.watermark.checkpoint.interval.ms", &["100", "500"]),
     ("offsets.load.buffer.size", &["512", "5242880"]),
     ("millrace.open.files", &["64", "4096"]),
-    ("millrace.tail.bytes", &["1048576"]),
     ("millrace.scrub.interval.ms", &["1000"]),
 ];
 
