@@ -367,9 +367,11 @@ impl Sender {
         self.refresh_all();
     }
 
-    /// Asks for the metadata of every topic that was written to. Without acknowledgements, a topic may need
-    /// that though none of its batches waits.
+    /// Asks another broker for the metadata of every topic that was written to. Without acknowledgements,
+    /// a topic may need that though none of its batches waits. A broker that is cut off from the cluster
+    /// would name itself as the leader again.
     fn refresh_all(&mut self) {
+        self.state.cluster.note_stale_metadata();
         let topics: BTreeSet<Arc<str>> = {
             let accumulator = self.state.accumulator();
             let used = accumulator.waiting().iter().chain(self.in_flight.keys());
