@@ -157,7 +157,8 @@ impl Administrator {
         let answer = connection.call(&request, self.churn.timeout).await?;
         ClientError::check(answer.topics[0].partitions[0].error_code, None)?;
         let broker = partition.leader.expect("the leader has answered").get();
-        self.churn.ledger.lock().log(id, &topic).delete_acked = Some(Deletion { before, broker });
+        let deletion = Deletion { before, broker, leader_epoch: partition.leader_epoch };
+        self.churn.ledger.lock().log(id, &topic).delete_acked = Some(deletion);
         Ok(())
     }
 

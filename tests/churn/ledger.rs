@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::Range;
 
-use millrace_model::TopicId;
+use millrace_model::{LeaderEpoch, TopicId};
 
 use super::Topic;
 use super::batches::{Batch, Record};
@@ -49,8 +49,9 @@ pub(super) struct Log {
     pub(super) delete_asked: i64,
     /// The last DeleteRecords that was acknowledged.
     pub(super) delete_acked: Option<Deletion>,
-    /// The last one after which a batch was sent and acknowledged, and the offset of that batch. The
-    /// whole ISR has heard of it then, and no replica outside the ISR is eligible to lead.
+    /// The last one after which the same leader acknowledged a new batch, and the offset of that batch.
+    /// The whole ISR has heard of it then, and no replica outside the ISR is eligible to lead. Until then
+    /// an eligible replica that was down may be elected with the records, as in Kafka.
     pub(super) delete_firm: Option<(Deletion, i64)>,
     /// The highest log start that a broker has named.
     pub(super) start: i64,
@@ -62,6 +63,7 @@ pub(super) struct Deletion {
     pub(super) before: i64,
     /// The leader that acknowledged it.
     pub(super) broker: i32,
+    pub(super) leader_epoch: LeaderEpoch,
 }
 
 struct Sent {

@@ -79,6 +79,7 @@ impl Producer {
         let connection = self.cluster.broker(route.partition.leader.ok_or(no_leader)?).await?;
         let id = route.id;
         let deletion = self.churn.ledger.lock().log(id, &self.topic).delete_acked;
+        let deletion = deletion.filter(|it| it.leader_epoch == route.partition.leader_epoch);
         let batches = Vec::from_iter((0..batches).map(|_| self.next_batch(id)));
         let (churn, topic) = (&self.churn, &self.topic);
         let connection = &connection;
