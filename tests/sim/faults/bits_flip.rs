@@ -29,6 +29,11 @@ fn batch(cluster: &mut Cluster, rng: &mut StdRng, id: i32) -> Option<Struck> {
     let (topic, partitions) = topics[rng.random_range(0..topics.len())];
     let partition = rng.random_range(0..partitions);
     let mut batches = rot::committed(&cluster.broker(id).machine.disk, topic, partition);
+    if topic == Plan::PLAIN {
+        // The scrub reads closed segments only, and this log may end the run without closing another.
+        let newest = batches.last()?.path.clone();
+        batches.retain(|batch| batch.path != newest);
+    }
     if batches.is_empty() {
         return None;
     }
