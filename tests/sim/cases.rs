@@ -112,6 +112,8 @@ pub const OPTIMIZED: bool = cfg!(feature = "planted");
 const DEAF: std::ops::RangeInclusive<u64> = 1..=if OPTIMIZED { 8 } else { 2 };
 /// Seeds in which a disk is slow, one for each broker.
 const SLOW: std::ops::RangeInclusive<u64> = 1..=if OPTIMIZED { 3 } else { 1 };
+/// The first new seed for `MILLRACE_TEST_SEED=0`.
+const FIRST_DRAWN_SEED: u64 = 1_800_000_000_000;
 /// The number of new seeds.
 const FRESH: u64 = 5;
 /// The number of lean seeds that are the same every time, and of new ones.
@@ -239,7 +241,7 @@ fn transaction_seeds() -> Result<String, String> {
     if first.lines().next() != again.lines().next() {
         return Err(format!("one seed, two runs:\n{first}\n{again}"));
     }
-    let lean = [0, soak::fresh_seed()].map(|first| (FIRST_LEAN_SEED + first..).take(LEAN));
+    let lean = [0, first_drawn_seed()].map(|first| (FIRST_LEAN_SEED + first..).take(LEAN));
     sound([FIRST_MIXED_SEED, FIRST_MIXED_SEED + 2].into_iter().chain(lean.into_iter().flatten()))
 }
 
@@ -249,7 +251,7 @@ fn churn_seeds() -> Result<String, String> {
     if first.lines().next() != again.lines().next() {
         return Err(format!("one seed, two runs:\n{first}\n{again}"));
     }
-    let lean = [0, soak::fresh_seed()].map(|first| (FIRST_CHURN_SEED + first..).take(CHURN));
+    let lean = [0, first_drawn_seed()].map(|first| (FIRST_CHURN_SEED + first..).take(CHURN));
     let mixed = [FIRST_MIXED_CHURN_SEED, FIRST_MIXED_CHURN_SEED + 3];
     sound(mixed.into_iter().chain(lean.into_iter().flatten()))
 }
@@ -275,8 +277,14 @@ fn transaction_scenarios() -> Result<String, String> {
 
 /// New seeds.
 fn fresh_seeds() -> Result<String, String> {
-    let first = soak::fresh_seed();
+    let first = first_drawn_seed();
     sound(first..=first + FRESH - 1)
+}
+
+/// The first of the new seeds. It follows from `MILLRACE_TEST_SEED`, or else from the time.
+fn first_drawn_seed() -> u64 {
+    let given = std::env::var("MILLRACE_TEST_SEED").ok().and_then(|seed| seed.parse::<u32>().ok());
+    given.map_or_else(soak::fresh_seed, |seed| FIRST_DRAWN_SEED + u64::from(seed) * CHURN as u64)
 }
 
 fn sound(seeds: impl Iterator<Item = u64>) -> Result<String, String> {
