@@ -2,7 +2,8 @@
 //! `tests/upgrade` builds the older version and runs this; `MILLRACE_OLD_BIN` names its binary.
 //!
 //! Until a new feature is used, each broker can go back to the older version. So all of them do,
-//! after the new version has written to their disks and its features were finalized once.
+//! after the new version has written to their disks and its features were finalized once. An older
+//! version that has every feature has nothing to refuse.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -10,7 +11,9 @@ use std::process::Command;
 use std::time::Duration;
 
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::{ApiKey, ApiVersionsRequest, FindCoordinatorRequest};
+use kafka_protocol::messages::{
+    ApiKey, ApiVersionsRequest, ApiVersionsResponse, FindCoordinatorRequest,
+};
 use millrace_testkit::admin::{Admin, NewTopic, NodeId};
 use millrace_testkit::process::output_within;
 use millrace_testkit::{Cluster, Options, System, wait};
@@ -42,15 +45,41 @@ fn brokers_upgraded_one_at_a_time_under_load() {
     let group = GroupRun::of_three(&run.cluster, "shared", Protocol::Consumer);
     let mut upgrade = Upgrade { run, group, old, new: System::from_environment(), restarts: 0 };
     let first_levels = upgrade.levels_at(1);
-    upgrade.mix_versions(&first_levels);
-    upgrade.finalize_and_go_back(&first_levels);
-    upgrade.replace_all(&upgrade.new.clone());
-    upgrade.finalize_and_use();
+    if upgrade.supports_newest_levels(1) {
+        upgrade.go_forth_and_back();
+    } else {
+        upgrade.mix_versions(&first_levels);
+        upgrade.finalize_and_go_back(&first_levels);
+        upgrade.replace_all(&upgrade.new.clone());
+        upgrade.finalize_and_use();
+    }
     upgrade.group.finish().expect_sound();
     upgrade.run.finish().expect_sound().expect_gap_below(Duration::from_secs(2));
 }
 
+fn newest_levels() -> Levels {
+    let newest = [
+        ("eligible.leader.replicas.version", 1),
+        ("group.version", 1),
+        ("kraft.version", 1),
+        ("metadata.version", 33),
+        ("transaction.version", 2),
+    ];
+    newest.map(|(name, level)| (name.to_owned(), level)).into()
+}
+
 impl Upgrade {
+    /// Each version starts on the files of the other one, and leads and follows it.
+    fn go_forth_and_back(&mut self) {
+        for system in [self.new.clone(), self.old.clone(), self.new.clone()] {
+            for broker in self.run.cluster.ids() {
+                self.replace(broker, &system);
+                check_transactions(&self.run.cluster);
+            }
+        }
+        self.finalize();
+    }
+
     /// The versions lead and follow each other in both directions. Nothing new can be used
     /// meanwhile, and no level rises by itself.
     fn mix_versions(&mut self, first_levels: &Levels) {
@@ -112,14 +141,7 @@ impl Upgrade {
 
     fn finalize(&self) -> Levels {
         self.expect_success(FINALIZE);
-        let newest = [
-            ("eligible.leader.replicas.version", 1),
-            ("group.version", 1),
-            ("kraft.version", 1),
-            ("metadata.version", 33),
-            ("transaction.version", 2),
-        ];
-        let newest = newest.map(|(name, level)| (name.to_owned(), level)).into();
+        let newest = newest_levels();
         self.wait_levels(&newest);
         newest
     }
@@ -149,12 +171,24 @@ impl Upgrade {
         change_metadata(cluster, &format!("restart-{}", self.restarts));
     }
 
-    fn levels_at(&self, broker: NodeId) -> Levels {
+    fn versions_at(&self, broker: NodeId) -> ApiVersionsResponse {
         let request = ApiVersionsRequest::default()
             .with_client_software_name("upgrade".into())
             .with_client_software_version("1".into());
         let broker = Admin::new(vec![self.run.cluster.node(broker).client_port()]);
-        let features = broker.ask(&request, 3).expect("the broker answers").finalized_features;
+        // Before version 4 the answer leaves out features whose lowest level is 0.
+        broker.ask(&request, 4).expect("the broker answers")
+    }
+
+    fn supports_newest_levels(&self, broker: NodeId) -> bool {
+        let supported = self.versions_at(broker).supported_features;
+        newest_levels().iter().all(|(name, level)| {
+            supported.iter().any(|key| key.name.as_str() == name && key.max_version >= *level)
+        })
+    }
+
+    fn levels_at(&self, broker: NodeId) -> Levels {
+        let features = self.versions_at(broker).finalized_features;
         features.iter().map(|key| (key.name.to_string(), key.max_version_level)).collect()
     }
 
