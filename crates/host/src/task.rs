@@ -8,7 +8,7 @@ use std::thread;
 use futures::future::BoxFuture;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc as async_mpsc, oneshot};
-use tokio::task::JoinHandle;
+use tokio::task::{JoinError, JoinHandle};
 use tokio::time::Duration;
 
 /// Where tasks run; cheap to clone.
@@ -63,7 +63,8 @@ impl Tasks {
         }
     }
 
-    /// Runs work that may wait for a disk, off the threads that serve sockets.
+    /// Runs work that may wait for a disk, off the threads that serve sockets. If the runtime shuts
+    /// down before the work begins, this never returns; see [`joined`].
     ///
     /// # Panics
     /// If `work` does.
@@ -72,9 +73,7 @@ impl Tasks {
         work: impl FnOnce() -> T + Send + 'static,
     ) -> T {
         match &self.0 {
-            Executor::Runtime(runtime) => {
-                runtime.spawn_blocking(work).await.expect("blocking work does not panic")
-            }
+            Executor::Runtime(runtime) => joined(runtime.spawn_blocking(work)).await,
             Executor::Simulated { disk_latency, runner: None } => {
                 tokio::time::sleep(disk_latency()).await;
                 work()
@@ -86,7 +85,7 @@ impl Tasks {
                     tokio::time::sleep(latency).await;
                     run_job(&runner, work).await
                 });
-                job.await.expect("blocking work does not panic")
+                joined(job).await
             }
         }
     }
@@ -164,6 +163,21 @@ impl Tasks {
     }
 }
 
+/// The result of a task that nobody aborts.
+///
+/// A runtime that shuts down cancels its tasks one by one, so the caller may outlive the task for a
+/// moment. That is no fault: the caller then waits until it is dropped too.
+///
+/// # Panics
+/// If the task does, with the task's own message.
+pub async fn joined<T>(task: JoinHandle<T>) -> T {
+    match task.await.map_err(JoinError::try_into_panic) {
+        Ok(result) => result,
+        Err(Ok(panic)) => resume_unwind(panic),
+        Err(Err(_cancelled)) => std::future::pending().await,
+    }
+}
+
 /// Has `runner` do the work. A panic reaches the caller, whichever task resumed the job last.
 async fn run_job<T: Send + 'static>(
     runner: &JobRunner,
@@ -205,6 +219,7 @@ impl<J> Worker<J> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use futures::FutureExt;
     use std::sync::Mutex;
 
     async fn every_job_is_done_in_order(tasks: Tasks) {
@@ -239,6 +254,20 @@ mod tests {
     async fn a_simulated_worker_does_every_job_in_order() {
         every_job_is_done_in_order(Tasks::simulated(Duration::from_millis(3))).await;
         every_job_is_done_in_order(with_runner()).await;
+    }
+
+    #[test]
+    fn work_for_a_runtime_that_has_shut_down_does_not_panic() {
+        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+        let tasks = Tasks::on(runtime.handle().clone());
+        drop(runtime);
+        assert_eq!(tasks.blocking(|| 7).now_or_never(), None);
+    }
+
+    #[tokio::test]
+    #[should_panic(expected = "the disk is on fire")]
+    async fn a_panic_in_blocking_work_reaches_the_caller() {
+        Tasks::on(Handle::current()).blocking(|| panic!("the disk is on fire")).await
     }
 
     fn with_runner() -> Tasks {

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::sync::{Arc, OnceLock};
 
+use millrace_host::task::joined;
 use millrace_host::{Mutex, RwLock};
 use millrace_model::{BrokerEpoch, DirectoryId, PartitionId};
 use tokio::sync::Notify;
@@ -62,7 +63,7 @@ pub(super) async fn store(options: StoreOptions) -> Result<(Store, RecoveryRepor
         }
     }
     for recovered in recovering {
-        let (directory, recovered) = recovered.await.expect("recovery does not panic");
+        let (directory, recovered) = joined(recovered).await;
         opening.add(directory, recovered).await;
     }
     for (path, why) in &options.unusable {

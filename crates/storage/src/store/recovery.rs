@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 
 use millrace_host::Mutex;
 use millrace_host::disk::OpenMode;
+use millrace_host::task::joined;
 use millrace_model::{Offset, PartitionId, TopicName};
 
 use super::awaiting_space::{AwaitingLog, LogsAwaitingSpace};
@@ -51,7 +52,7 @@ pub(super) async fn all(found: LockedDirectory) -> (Arc<Directory>, RecoveredLog
         threads.push(tasks.spawn(thread));
     }
     for thread in threads {
-        thread.await.expect("recovery does not panic");
+        joined(thread).await;
     }
     let mut recovered = std::mem::take(&mut *work.recovered.lock());
     recovered.logs.sort_by_key(|(id, ..)| *id);
