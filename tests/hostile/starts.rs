@@ -41,12 +41,15 @@ fn a_broker_is_ready_within_a_second_and_small_when_idle() {
     let ready = cluster.node(1).ready_after().expect("it was started");
     std::thread::sleep(Duration::from_secs(2));
     let resident = resources::resident_bytes(cluster.node(1).pid()) >> 20;
+    let own = resources::anonymous_bytes(cluster.node(1).pid()) >> 20;
     millrace_tests::report::line(format!(
-        "one broker: ready after {ready:?}, {resident} MiB when idle"
+        "one broker: ready after {ready:?}, {resident} MiB when idle, {own} MiB of them its own"
     ));
     if cluster.system().is_millrace() {
         assert!(ready < Duration::from_secs(1), "ready after {ready:?}");
-        assert!(resident < 40, "{resident} MiB when idle");
+        // The rest is code. A build for tests has twice as much as a release, and how much of it is
+        // mapped depends on the page cache.
+        assert!(own < 8, "{own} MiB of its own when idle");
     }
 }
 

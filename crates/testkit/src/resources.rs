@@ -5,8 +5,18 @@ use std::time::Duration;
 
 /// Resident memory in bytes; zero when the process is gone.
 pub fn resident_bytes(pid: u32) -> u64 {
+    bytes_in_status(pid, "VmRSS:")
+}
+
+/// The part of [`resident_bytes`] that is the process's own: heap, stacks and relocated data. The
+/// rest is pages of its program files, which the kernel can drop and other processes share.
+pub fn anonymous_bytes(pid: u32) -> u64 {
+    bytes_in_status(pid, "RssAnon:")
+}
+
+fn bytes_in_status(pid: u32, label: &str) -> u64 {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
+    let line = status.lines().find_map(|line| line.strip_prefix(label));
     let kib = line.and_then(|line| line.split_whitespace().next()?.parse::<u64>().ok());
     kib.unwrap_or(0) * 1024
 }
