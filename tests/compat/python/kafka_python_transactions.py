@@ -18,7 +18,7 @@ def new_producer() -> KafkaProducer:
 
 def new_consumer(isolation: str) -> KafkaConsumer:
     return KafkaConsumer(bootstrap_servers=BROKERS, group_id=NAME, enable_auto_commit=False,
-                         isolation_level=isolation, fetch_max_wait_ms=20)
+                         auto_offset_reset="earliest", isolation_level=isolation, fetch_max_wait_ms=20)
 
 
 def begin(producer: KafkaProducer, member: KafkaConsumer, value: str, offset: int) -> None:
@@ -35,10 +35,9 @@ def print_offset(member: KafkaConsumer) -> None:
 def write() -> None:
     first, member = new_producer(), new_consumer("read_committed")
     member.subscribe([INPUT.topic])
-    while not member.assignment():
-        member.poll(200)
-    # If a poll ends during its OffsetFetch, the client gives that old answer to the next call.
-    member.position(INPUT)
+    # One long poll, which ends with the first records. If a poll ends while the client joins again,
+    # it drops its assignment for good. If one ends during OffsetFetch, the next call gets that old answer.
+    assert member.poll(60_000)
     assert member.committed(INPUT) is None
     begin(first, member, "committed", 1)
     first.commit_transaction()
