@@ -90,6 +90,7 @@ const REGRESSIONS: &[(u64, &str)] = &[
         FIRST_LEAN_SEED + 468,
         "recovery took a gap of compaction at the checkpointed high watermark for a torn end",
     ),
+    (2_002_612_261_000_170, "a broker that stopped in order reported its closed store as damage"),
 ];
 const OUT_OF_ORDER: &str =
     "a batch that was sent again to a broker that had come back was an error";

@@ -147,7 +147,10 @@ impl Replica {
     }
 
     fn job_failed(self: &Arc<Self>, error: &StorageError) {
-        log_grouped!(error, self.id, "cannot use the log; the replica is offline until the broker restarts", %error);
+        // A broker that stops closes its store under the jobs that still run. That is no damage.
+        if !self.shared.stopping.is_cancelled() {
+            log_grouped!(error, self.id, "cannot use the log; the replica is offline until the broker restarts", %error);
+        }
         self.fail();
     }
 
