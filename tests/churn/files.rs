@@ -16,6 +16,8 @@ use super::{Ledger, Plan};
 
 /// More than a file of these tests ever has.
 const MAX_FILE_BYTES: u64 = 1 << 30;
+/// The checkpoint of log starts.
+const LOG_STARTS: &str = "log-start-offset-checkpoint";
 
 /// The disk of a broker.
 pub struct BrokerDisk {
@@ -97,7 +99,9 @@ pub fn check_recovery_points(broker: &BrokerDisk, plan: &Plan) -> Vec<String> {
                 && plan.topics.iter().any(|known| known.name == topic)
                 && let Ok(point) = point.parse()
                 && let folder = directory.join(format!("{topic}-{index}"))
-                && let Err(what) = check_recovery_point(&*broker.disk, &folder, point)
+                && let start =
+                    checkpointed(&*broker.disk, &directory.join(LOG_STARTS), topic, index)
+                && let Err(what) = check_recovery_point(&*broker.disk, &folder, start, point)
             {
                 findings.push(format!("{what}; {} on broker {}", folder.display(), broker.broker));
             }
@@ -107,7 +111,12 @@ pub fn check_recovery_points(broker: &BrokerDisk, plan: &Plan) -> Vec<String> {
 }
 
 /// Reads only the last segment: the others may be in the middle of a swap or a removal.
-fn check_recovery_point(disk: &dyn Disk, folder: &Path, point: i64) -> Result<(), String> {
+fn check_recovery_point(
+    disk: &dyn Disk,
+    folder: &Path,
+    log_start: i64,
+    point: i64,
+) -> Result<(), String> {
     let entries = disk.list(folder).unwrap_or_default();
     let bases = entries.iter().filter_map(|entry| entry.name.strip_suffix(".log")?.parse().ok());
     let Some(base): Option<i64> = bases.max() else { return Ok(()) };
@@ -117,10 +126,17 @@ fn check_recovery_point(disk: &dyn Disk, folder: &Path, point: i64) -> Result<()
     if end < point {
         return Err(format!("a recovery point lies behind its log: {point}, not up to {end}"));
     }
-    // Epochs before the log start are dropped.
+    // Epochs before the log start are dropped. A log that starts at its end may have none.
     let epochs = read_epochs(disk, folder);
-    let first = epochs.keys().next().copied().unwrap_or(0);
+    let first = epochs.keys().next().copied().unwrap_or(log_start);
     check_epochs(&epochs, batches.iter().filter(|batch| (first..point).contains(&batch.base)))
+}
+
+/// The offset of a partition in a checkpoint file; 0 if it has none.
+fn checkpointed(disk: &dyn Disk, file: &Path, topic: &str, index: &str) -> i64 {
+    let key = [topic.to_owned(), index.to_owned()];
+    let entry = read_entries(disk, file).into_iter().find(|entry| entry.starts_with(&key));
+    entry.and_then(|entry| entry.get(2)?.parse().ok()).unwrap_or(0)
 }
 
 /// The leader epochs in the file of a partition, by their first offsets.
@@ -155,18 +171,15 @@ fn read_replica(broker: &BrokerDisk, partition: &Partition) -> Result<Option<Rep
         ([], true) => return Err("a replica has no directory".to_owned()),
         (all, _) => return Err(format!("there is a stray directory: in {all:?}")),
     };
-    let checkpointed = |file: &str| {
-        let key = [partition.topic.clone(), partition.index.to_string()];
-        let entries = read_entries(disk, &directory.join(file));
-        let entry = entries.into_iter().find(|entry| entry.starts_with(&key));
-        entry.and_then(|entry| entry.get(2)?.parse().ok()).unwrap_or(0)
+    let offset_in = |file: &str| {
+        checkpointed(disk, &directory.join(file), &partition.topic, &partition.index.to_string())
     };
     let folder = directory.join(name);
     let (first_base, batches) = read_segments(disk, &folder)?;
     let replica = Replica {
         broker: broker.broker,
-        log_start: checkpointed("log-start-offset-checkpoint").max(first_base),
-        high_watermark: checkpointed("replication-offset-checkpoint"),
+        log_start: offset_in(LOG_STARTS).max(first_base),
+        high_watermark: offset_in("replication-offset-checkpoint"),
         batches,
     };
     let kept = replica.batches.iter().filter(|batch| batch.base >= replica.log_start);
