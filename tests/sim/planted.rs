@@ -3,15 +3,28 @@
 //! Each is looked for by the same workload, faults and invariants as everything else, seed after
 //! seed from 1 on. Seeds that a sound build does not survive would prove nothing, so the seeds used
 //! here are among those that `tests/run sim` runs without a bug. A bug in transactions is looked for
-//! in the scenario that names it.
+//! in the scenario that names it, and a bug in the files of logs in the lean seeds with churn.
 #![allow(clippy::print_stdout, reason = "this is the report")]
 
 use std::process::ExitCode;
 
 use millrace_model::Planted;
 
+use crate::workload::churn::FIRST_CHURN_SEED;
 use crate::workload::transactions::{FIRST_LEAN_SEED, FIRST_MIXED_SEED, scenarios};
 use crate::{child, invariants};
+
+/// The bugs that show only while the files of a log change.
+const IN_CHURN: [Planted; 8] = [
+    Planted::CleansUnwritten,
+    Planted::OldPositionInNewFile,
+    Planted::NamedBeforeRename,
+    Planted::ReadSkipsDeleted,
+    Planted::MoveForgetsEpoch,
+    Planted::CheckpointDuringChange,
+    Planted::CheckpointOfOldList,
+    Planted::FirstBatchRefused,
+];
 
 /// Plants the bug of this name on this thread.
 ///
@@ -39,13 +52,17 @@ pub struct Found {
     pub how: Option<String>,
 }
 
-/// Looks for a bug in the seeds from 1 on, or in its scenario.
+/// Looks for a bug in the seeds from 1 on, in its scenario, or in the lean seeds with churn.
 pub fn look_for(name: &str, most_seeds: u64) -> Found {
     let is_named = |bug: &Planted| format!("{bug:?}") == name;
     let scenario = scenarios::ALL.iter().find(|(_, bugs, _)| bugs.iter().any(is_named));
     let mut arguments = vec!["--planted", name];
     arguments.extend(scenario.into_iter().flat_map(|(scenario, ..)| ["--scenario", scenario]));
-    let first = if scenario.is_some() { FIRST_LEAN_SEED } else { 1 };
+    let first = match scenario {
+        Some(_) => FIRST_LEAN_SEED,
+        None if IN_CHURN.iter().any(is_named) => FIRST_CHURN_SEED,
+        None => 1,
+    };
     for (seeds, seed) in (1..=most_seeds).zip(first..) {
         let outcome = child::run(seed, &arguments);
         if !outcome.sound {
