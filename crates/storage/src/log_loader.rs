@@ -14,6 +14,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use millrace_host::disk::{self, OpenMode};
 use millrace_host::{DiskFile, log_grouped, log_limited};
@@ -404,6 +405,12 @@ impl LogLoader<'_> {
         state.missing_records_end = (self.high_watermark > end).then_some(self.high_watermark);
         state.epochs = epochs;
         state.damages = damages;
+        if !self.params.clean && scanned.is_empty() {
+            // Recovery syncs only the logs that it has scanned. This one had no segment, and its
+            // directory may be as new as that of a log that was just made.
+            state.directory_unsynced.store(true, Ordering::Relaxed);
+            state.unsynced_dir_entries = true;
+        }
         let closed =
             scanned.iter().filter(|base| (extents[0].0.base..state.active().base).contains(base));
         state.unsynced_closed_segments = closed.copied().collect();

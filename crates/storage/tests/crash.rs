@@ -228,7 +228,7 @@ impl Run {
             if let Some(flaw) = store.unusable(&topic("t"), index as i32)
                 && self.sim.crashes() == crashes
             {
-                self.check_lost_identity(index, flaw);
+                self.check_lost_identity(index, flaw, &report);
                 // After a power cut no log can be made.
                 let _ = store.rename_failed_to_stray(&topic("t"), index as i32).await;
             }
@@ -250,13 +250,13 @@ impl Run {
     }
 
     /// A log without a topic id. None of its batches was acknowledged.
-    fn check_lost_identity(&self, index: usize, flaw: OpenFailure) {
+    fn check_lost_identity(&self, index: usize, flaw: OpenFailure, report: &RecoveryReport) {
         let promised = self.models[index].promised;
         let expected = match self.durability {
             Durability::Fsync => flaw == OpenFailure::NeverSynced,
             Durability::PageCache => flaw != OpenFailure::Damaged,
         };
-        let context = format!("log {index}, promised {promised}, {flaw:?}");
+        let context = format!("log {index}, promised {promised}, {flaw:?}, {report:?}");
         assert!(promised == 0 && expected, "{context}: {}", self.explain());
     }
 
@@ -314,6 +314,10 @@ impl Run {
 
     fn note_promises(&mut self, life: &Life) {
         for (model, log) in self.models.iter_mut().zip(&life.logs) {
+            if model.maybe_restarted {
+                // A restart before the log start lowers that start first, whether it ends or not.
+                continue;
+            }
             let start = log.durable_log_start().0.min(model.start);
             model.promised_start = model.promised_start.max(start);
         }
@@ -573,9 +577,12 @@ async fn run(seed: u64) {
     run.open().await;
 }
 
+/// Seeds that found a bug: after a kill, a log without a segment never synced its topic id.
+const REGRESSIONS: [u64; 1] = [11_219_575_563_619_156];
+
 #[test]
 fn what_was_durable_survives_any_crash() {
-    for seed in millrace_testkit::cases::seeds(60) {
+    for seed in REGRESSIONS.into_iter().chain(millrace_testkit::cases::seeds(60)) {
         eprintln!("seed {seed}");
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_time()

@@ -237,3 +237,22 @@ fn segments_before_the_recovery_point_are_not_scanned() {
         assert_eq!(open(&sim).await.1.scanned_segments, 0);
     });
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_log_that_was_killed_before_its_first_segment_syncs_its_directory() {
+    let sim = SimDisk::new(1);
+    let (first, _) = open(&sim).await;
+    first.create(partition(1, 0), &topic("t"), settings()).await.unwrap();
+    sim.mount().remove_file(Path::new("/data/t-0/00000000000000000000.log")).unwrap();
+    sim.kill();
+    drop(first);
+
+    let (second, _) = open(&sim).await;
+    let recovered = second.log(partition(1, 0)).unwrap();
+    append(&recovered, Batch::default());
+    recovered.make_durable().await.unwrap();
+
+    let (third, report) = open(&sim.synced_copy()).await;
+    let end = third.log(partition(1, 0)).map(|log| log.bounds().log_end);
+    assert_eq!(end, Some(Offset(3)), "{report:?}");
+}
