@@ -104,11 +104,13 @@ pub(crate) fn note_cleaned(log: &Log, end: Offset, generation: u64) -> Result<()
     result
 }
 
-/// Lowers the recovery point of a log to `to`, before it is truncated.
+/// Lowers the recovery point of a log to `to`, before it is truncated. So it does with the high
+/// watermark, or a start would take what was cut off for lost records.
 pub(crate) fn lower_recovery_point(log: &Log, to: Offset) -> Result<(), StorageError> {
     change(&log.directory(), log.name(), |entry| {
         entry.recovery_point = entry.recovery_point.map(|point| point.min(to));
         entry.cleaned = entry.cleaned.map(|cleaned| cleaned.min(to));
+        entry.high_watermark = entry.high_watermark.map(|committed| committed.min(to));
     })
 }
 
@@ -119,6 +121,8 @@ pub(crate) fn restart_at(log: &Log, at: Offset, base: Offset) -> Result<(), Stor
         let lowered = entry.log_start.map(|start| start.min(at));
         entry.log_start = if base < at { Some(at) } else { lowered };
         (entry.recovery_point, entry.cleaned) = (None, None);
+        // A crash may leave a part of the old segments. The rest is not lost then.
+        entry.high_watermark = None;
     })
 }
 
