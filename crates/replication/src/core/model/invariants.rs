@@ -71,6 +71,9 @@ fn note_commits(world: &mut World) -> Result<(), String> {
                     // Its disk may have been wiped since it acknowledged; the image will tell.
                     continue;
                 }
+                if may_have_repaired(world, member, leader.image.epoch) {
+                    continue;
+                }
                 if disk.durable < hw || disk.entries[..hw] != entries[..] {
                     return Err(format!(
                         "node {id} counts {hw} as committed in epoch {}, {member} lacks it",
@@ -95,6 +98,14 @@ fn note_commits(world: &mut World) -> Result<(), String> {
         }
     }
     Ok(())
+}
+
+/// Whether a later leadership has freed a damaged replica to cut what it acknowledged in `epoch`. The
+/// leader of `epoch` may not know that yet; `isr_is_honest` checks those that stay.
+fn may_have_repaired(world: &World, member: BrokerId, epoch: LeaderEpoch) -> bool {
+    let mut later = world.images.iter().filter(|image| image.epoch > epoch);
+    world.setup.damages
+        && later.any(|image| !image.isr.contains(&member) && !image.elr.contains(&member))
 }
 
 fn committed_is_for_ever(world: &World) -> Result<(), String> {

@@ -52,7 +52,7 @@ const LONGEST_LOG: usize = 8;
 
 #[derive(Clone)]
 pub(super) struct World {
-    setup: Setup,
+    pub(super) setup: Setup,
     pub(super) chance: Chance,
     pub(super) images: Vec<Image>,
     pub(super) nodes: Vec<Node>,
@@ -206,6 +206,11 @@ impl World {
     fn show_image(&mut self, id: usize) {
         let me = BrokerId(id as i32);
         let image = self.images[self.nodes[id].seen].clone();
+        // A broker skips the images before its registration, and repair relies on that. The rest of
+        // the core does not, so it is shown them.
+        if self.setup.damages && image.brokers[id].epoch != self.nodes[id].epoch {
+            return;
+        }
         let mut view = View { own_epoch: Some(self.nodes[id].epoch), ..View::default() };
         for (at, broker) in image.brokers.iter().enumerate() {
             let peer = PeerView {
