@@ -465,6 +465,33 @@ async fn missing_committed_records_are_remembered_until_accepted() {
     assert_eq!(machine.log().missing_records_end(), None);
 }
 
+#[tokio::test(start_paused = true)]
+async fn records_that_a_replica_drops_on_purpose_are_not_missing_after_a_crash() {
+    for restarts in [false, true] {
+        for steps in 0.. {
+            let sim = SimDisk::new(steps);
+            let machine = Machine::start(sim.clone(), |_| {}).await;
+            let log = machine.make_log().await;
+            log.note_high_watermark(Offset(END));
+            tokio::time::sleep(Duration::from_secs(10)).await;
+            sim.crash_after(steps);
+            let done = if restarts {
+                log.restart_at(Offset(END + 100)).await
+            } else {
+                log.truncate_to(Offset(RECORDS)).await
+            };
+            sim.crash();
+            drop((log, machine));
+            let machine = Machine::start(sim.synced_copy(), |_| {}).await;
+            let missing = machine.log().missing_records_end();
+            assert_eq!(missing, None, "restarts: {restarts}, after {steps} steps");
+            if done.is_ok() {
+                break;
+            }
+        }
+    }
+}
+
 /// Checksums do not cover leader epochs. If a batch names another one, a start keeps the right
 /// epoch, so that reads find the damage.
 #[tokio::test(start_paused = true)]
