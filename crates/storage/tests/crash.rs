@@ -571,14 +571,24 @@ async fn try_read(log: &Log, host: &Host, from: i64, end: i64) -> Option<Vec<u8>
 
 async fn run(seed: u64) {
     let mut run = Run::new(seed);
-    for _ in 0..5 {
-        run.live().await;
-    }
-    run.open().await;
+    let lives = async {
+        for _ in 0..5 {
+            run.live().await;
+        }
+        run.open().await;
+    };
+    // The clock is simulated, so this takes no time unless a call hangs.
+    let ended = tokio::time::timeout(Duration::from_secs(3600), lives).await;
+    assert!(ended.is_ok(), "the next step hangs: {}", run.explain());
 }
 
-/// Seeds that found a bug: after a kill, a log without a segment never synced its topic id.
-const REGRESSIONS: [u64; 1] = [11_219_575_563_619_156];
+/// Seeds that found a bug.
+const REGRESSIONS: [u64; 2] = [
+    // A full directory that went offline never answered those who waited for its logs.
+    11_219_575_563_618_809,
+    // After a kill, a log without a segment never synced its topic id.
+    11_219_575_563_619_156,
+];
 
 #[test]
 fn what_was_durable_survives_any_crash() {

@@ -110,6 +110,12 @@ async fn tick(inner: &Arc<StoreInner>, work: DueTasks, now: Instant) {
             open.writer.submit(Job::Age);
         }
     }
+    for open in &inner.directories {
+        if open.directory.is_offline() && open.directory.full.load(Ordering::Relaxed) {
+            // Its writer still holds logs that wait for space. Their callers must get the error.
+            open.writer.submit(Job::Retry);
+        }
+    }
     if work.retention {
         inner.blocking(move |store| store.retain(work.now, |_| true)).await;
     }
