@@ -98,8 +98,16 @@ const OUT_OF_ORDER: &str =
 const TWICE: &str = "batches in flight behind one that was given up were written twice";
 
 /// Planted bugs that every run of the tests looks for; `--planted` looks for all.
-const PLANTED: &[&str] = &["AckBeforeSync", "NamesNotSynced", "AckFromMemory", "NoSequenceCheck"];
-/// Within so many seeds.
+const PLANTED: &[&str] = &[
+    "AckBeforeSync",
+    "NamesNotSynced",
+    "AckFromMemory",
+    "NoSequenceCheck",
+    "OldPositionInNewFile",
+    "NamedBeforeRename",
+    "ReadSkipsDeleted",
+];
+/// Within so many ordinary seeds, or within the fixed lean seeds with churn.
 const PLANTED_SEEDS: u64 = 10;
 /// The same for a bug in a scenario. Its steps are fixed, but the pauses of jobs are not.
 const SCENARIO_SEEDS: u64 = 8;
@@ -229,9 +237,10 @@ fn fixed_seeds() -> Result<String, String> {
 /// Planted bugs are found by the seeds that are sound without them.
 fn planted_bugs() -> Result<String, String> {
     for name in PLANTED {
-        let found = planted::look_for(name, PLANTED_SEEDS);
+        let seeds = if planted::is_in_churn(name) { CHURN as u64 } else { PLANTED_SEEDS };
+        let found = planted::look_for(name, seeds);
         if found.how.is_none() {
-            return Err(format!("{name} was not found in {PLANTED_SEEDS} seeds"));
+            return Err(format!("{name} was not found in {seeds} seeds"));
         }
     }
     Ok(format!("{} of them found", PLANTED.len()))

@@ -15,7 +15,8 @@ use crate::workload::transactions::{FIRST_LEAN_SEED, FIRST_MIXED_SEED, scenarios
 use crate::{child, invariants};
 
 /// The bugs that show only while the files of a log change.
-const IN_CHURN: [Planted; 8] = [
+const IN_CHURN: [Planted; 9] = [
+    Planted::NamesNotSynced,
     Planted::CleansUnwritten,
     Planted::OldPositionInNewFile,
     Planted::NamedBeforeRename,
@@ -44,6 +45,11 @@ pub fn plant(name: &str) -> Result<(), String> {
     }
 }
 
+/// Whether the bug of this name is looked for in the lean seeds with churn.
+pub fn is_in_churn(name: &str) -> bool {
+    IN_CHURN.iter().any(|bug| format!("{bug:?}") == name)
+}
+
 /// What looking for a bug came to.
 pub struct Found {
     /// How many seeds were run.
@@ -60,7 +66,7 @@ pub fn look_for(name: &str, most_seeds: u64) -> Found {
     arguments.extend(scenario.into_iter().flat_map(|(scenario, ..)| ["--scenario", scenario]));
     let first = match scenario {
         Some(_) => FIRST_LEAN_SEED,
-        None if IN_CHURN.iter().any(is_named) => FIRST_CHURN_SEED,
+        None if is_in_churn(name) => FIRST_CHURN_SEED,
         None => 1,
     };
     for (seeds, seed) in (1..=most_seeds).zip(first..) {
