@@ -68,6 +68,7 @@ impl Writer {
         // A removed segment that was never synced may come back torn, and end the log there.
         state.unsynced_dir_entries = true;
         drop(state);
+        log.note_change();
         removed.iter().try_for_each(|files| self.discard(log, files, &FileKind::ALL))
     }
 
