@@ -215,7 +215,9 @@ async fn replicas_move_between_directories() {
         assert_eq!(on.alter(path, topic, index).await, error, "{path:?} {topic}-{index}");
     }
     while on.partitions_in("a").await.len() < 3 {
-        assert_eq!(on.produce(partition).await, ErrorCode::None);
+        // The last step of a move refuses appends, with a code at which clients send again.
+        let answer = on.produce(partition).await;
+        assert!(matches!(answer, ErrorCode::None | ErrorCode::NotLeaderOrFollower), "{answer:?}");
         pause().await;
     }
     while on.partitions_in("b").await.contains(&partition) {
