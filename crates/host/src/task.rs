@@ -163,7 +163,7 @@ impl Tasks {
     }
 }
 
-/// The result of a task that nobody aborts.
+/// The result of a task that is never aborted by its handle.
 ///
 /// A runtime that shuts down cancels its tasks one by one, so the caller may outlive the task for a
 /// moment. That is no fault: the caller then waits until it is dropped too.
