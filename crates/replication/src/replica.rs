@@ -304,6 +304,8 @@ impl Replica {
                         tokio::time::sleep(jobs::RETRY).await;
                     }
                     Err(StorageError::Deleted) => return,
+                    // A broker that stops closes its store under this task.
+                    Err(_) if replica.shared.stopping.is_cancelled() => return,
                     Err(error) => {
                         tracing::warn!(partition = %replica.id, %error, "cannot sync the log after a change to fsync; check the disk");
                         return;

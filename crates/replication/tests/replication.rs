@@ -18,6 +18,8 @@ mod deleting;
 mod disk;
 #[path = "replication/leaders.rs"]
 mod leaders;
+#[path = "replication/missing_records.rs"]
+mod missing_records;
 #[path = "replication/network.rs"]
 mod network;
 #[path = "replication/records.rs"]

@@ -102,7 +102,8 @@ impl Replica {
     /// The log ends before its stored high watermark, so committed records are missing: the end of
     /// the log was damaged before it was ever checked, and then the power failed. Waits until
     /// another replica leads, or until no other replica can have the records. As a leader, this one
-    /// would make the others delete them.
+    /// would make the others delete them. If the wait ends for another reason, such as a stop of the
+    /// broker, the log keeps its note of the missing records for the next start.
     pub(super) async fn wait_for_missing_records(self: &Arc<Self>, log: &Log) {
         let (Some(committed), end) = (log.missing_records_end(), log.bounds().log_end) else {
             return;
@@ -121,12 +122,12 @@ impl Replica {
                 continue;
             };
             if !assignment.others_may_have_more(self.shared.node) {
-                break;
+                log.accept_missing_records();
+                return;
             }
             self.report_damage(assignment.epoch()).await;
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(LONGEST_IDLE_PAUSE);
         }
-        log.accept_missing_records();
     }
 }

@@ -103,6 +103,11 @@ impl Cluster {
     }
 
     pub async fn start(&mut self, id: i32) {
+        self.start_in(id, tempfile::tempdir().unwrap()).await;
+    }
+
+    /// Starts a broker whose log directory has content.
+    pub async fn start_in(&mut self, id: i32, folder: TempDir) {
         let (wires, syncs) = (Arc::<Wires>::default(), Arc::<Syncs>::default());
         let host = Host {
             network: Arc::new(GatedNetwork(wires.clone())),
@@ -110,7 +115,6 @@ impl Cluster {
             fatal: Arc::new(|why| panic!("a broken invariant: {why}")),
             ..host()
         };
-        let folder = tempfile::tempdir().unwrap();
         let directory =
             LogDirectory { path: folder.path().to_owned(), id: DirectoryId(Uuid([id as u8; 16])) };
         let identity = NodeIdentity {
@@ -152,6 +156,12 @@ impl Cluster {
 
     /// A partition whose first replica leads it; waits until that serves.
     pub async fn create(&self, index: i32, replicas: &[i32], isr: &[i32], min_isr: usize) {
+        self.assign(index, replicas, isr, min_isr);
+        self.wait_to_lead(replicas[0], index).await;
+    }
+
+    /// Tells the brokers of a partition whose first replica leads it.
+    pub fn assign(&self, index: i32, replicas: &[i32], isr: &[i32], min_isr: usize) {
         let ids = |ids: &[i32]| ids.iter().copied().map(BrokerId).collect();
         let partition_state = Partition {
             replicas: ids(replicas),
@@ -164,7 +174,6 @@ impl Cluster {
             settings: self.setup.log.clone(),
         };
         self.controller.create(partition(index), partition_state);
-        self.wait_to_lead(replicas[0], index).await;
     }
 
     pub fn broker(&self, id: i32) -> &Broker {

@@ -44,6 +44,7 @@ struct Image {
     listeners: BTreeMap<BrokerId, Replicas>,
     deaf: BTreeSet<BrokerId>,
     granted: Vec<IsrChange>,
+    damage_reports: usize,
 }
 
 impl Default for Controller {
@@ -180,6 +181,11 @@ impl Controller {
         self.lock().granted.clone()
     }
 
+    /// How often brokers have reported a damaged replica.
+    pub fn damage_reports(&self) -> usize {
+        self.lock().damage_reports
+    }
+
     /// Whether the brokers get answers; they are heard all the same.
     pub fn answers(&self, answers: bool) {
         self.reachable.send_replace(answers);
@@ -263,6 +269,7 @@ impl ControllerLink for Link {
     fn condition_changed(&self) {}
 
     fn replica_damaged(&self, _: PartitionId, _: LeaderEpoch) -> BoxFuture<'static, bool> {
+        self.0.lock().damage_reports += 1;
         Box::pin(std::future::ready(false))
     }
 
