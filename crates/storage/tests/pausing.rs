@@ -26,8 +26,10 @@ enum State {
 
 impl Pause {
     /// Holds the call that follows `passing` others of this thread, or with this text in the path.
+    /// A call that is held goes on.
     pub fn hold_after(&self, thread_or_path: &str, passing: u32) {
         *self.state.lock().unwrap() = State::Counting(thread_or_path.to_owned(), passing);
+        self.released.notify_all();
     }
 
     pub fn is_holding(&self) -> bool {

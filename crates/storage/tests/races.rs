@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use millrace_host::disk::sim::SimDisk;
 use millrace_host::{Clock, Host, Tasks};
-use millrace_model::{BrokerEpoch, DirectoryId, LeaderEpoch, Offset, Timestamp, Uuid};
+use millrace_model::{BrokerEpoch, DirectoryId, Durability, LeaderEpoch, Offset, Timestamp, Uuid};
 use millrace_protocol::batch::{BatchBuilder, BatchOptions, batches};
 use millrace_storage::{Log, LogDirectory, LogSettings, ReadError, Store, StoreOptions};
 use tokio::runtime::Runtime;
@@ -409,4 +409,35 @@ async fn a_checkpoint_that_is_held_during_a_change_writes_nothing_stale() {
         let again = Machine::start(machine.sim.clone(), |_| {}).await;
         assert_eq!(again.log().bounds().log_end, Offset(2));
     }
+}
+
+#[tokio::test]
+async fn a_new_log_that_changes_to_fsync_during_a_round_syncs_its_topic_id() {
+    let machine = Machine::start(SimDisk::new(1), |_| {}).await;
+    let place = Some(machine.store.directories()[0].id);
+    let mut logs = Vec::new();
+    for (id, name) in [(1, "opening"), (2, "earlier"), (3, "t")] {
+        let settings = LogSettings { durability: Durability::PageCache, ..settings() };
+        let log = machine.store.create_in(partition(id, 0), &topic(name), settings, place).await;
+        logs.push(log.unwrap());
+    }
+    let append = |log: &Log| log.append_as_follower(Offset(0), stored(0, 0)).unwrap();
+    // While the writer is held in one round, two logs queue their batches for the next.
+    machine.pause.hold_after("opening-0", 0);
+    append(&logs[0]);
+    until("the first round", || machine.pause.is_holding()).await;
+    append(&logs[1]);
+    append(&logs[2]);
+    machine.pause.hold_after("earlier-0", 0);
+    until("the second round", || machine.pause.is_holding()).await;
+
+    logs[2].reconfigure(settings());
+    let release = async { machine.pause.release() };
+    let (durable, ()) = tokio::join!(biased; logs[2].make_durable(), release);
+    durable.unwrap();
+
+    let host = Host { disk: machine.sim.synced_copy().mount(), ..real_host() };
+    let (after_power_cut, report) = reopen(&options(Path::new("/a"), host, Arc::default())).await;
+    let end = after_power_cut.log(partition(3, 0)).map(|log| log.bounds().log_end);
+    assert_eq!(end, Some(Offset(1)), "{report:?}");
 }

@@ -44,6 +44,8 @@ struct WrittenLog {
     since: Option<Instant>,
     /// New names in the log's directory must be synced too.
     unsynced_dir_entries: bool,
+    /// The log's directory and its topic id have never been synced.
+    directory_unsynced: bool,
     /// The newest batch came from the partition's leader.
     followed: bool,
 }
@@ -241,6 +243,7 @@ impl Writer {
             state.durable_end = end;
         }
         let unsynced_dir_entries = state.unsynced_dir_entries;
+        let directory_unsynced = state.directory_unsynced.load(Ordering::Relaxed);
         let crowded = state.active().index.offsets.len() >= MAX_UNWRITTEN_ENTRIES;
         let active = state.active().base;
         state.validate();
@@ -254,7 +257,16 @@ impl Writer {
         }
         let (waiters, since) = (work.waiters, work.since);
         let followed = work.chunks.last().is_some_and(|chunk| chunk.followed);
-        WrittenLog { log, end, durability, waiters, since, unsynced_dir_entries, followed }
+        WrittenLog {
+            log,
+            end,
+            durability,
+            waiters,
+            since,
+            unsynced_dir_entries,
+            directory_unsynced,
+            followed,
+        }
     }
 
     /// Syncs the round and reports the progress.
@@ -313,6 +325,10 @@ impl Writer {
         let mut files = Vec::new();
         let mut directories = Vec::new();
         for done in written.iter().filter(|done| done.must_sync()) {
+            // The log may have got its waiter or its durability after the round began.
+            if done.directory_unsynced {
+                checkpoints::sync_dir_entries(&done.log)?;
+            }
             let own = self.dirty.range(dirty_keys(&done.log));
             files.extend(own.map(|(key, file)| (*key, file.clone())));
             if done.unsynced_dir_entries && !Planted::NamesNotSynced.is_here() {
