@@ -129,7 +129,7 @@ fn check_recovery_point(
     // Epochs before the log start are dropped. A log that starts at its end may have none.
     let epochs = read_epochs(disk, folder);
     let first = epochs.keys().next().copied().unwrap_or(log_start);
-    check_epochs(&epochs, batches.iter().filter(|batch| (first..point).contains(&batch.base)))
+    check_epochs(&epochs, first, batches.iter().filter(|batch| batch.base < point))
 }
 
 /// The offset of a partition in a checkpoint file; 0 if it has none.
@@ -147,9 +147,11 @@ fn read_epochs(disk: &dyn Disk, folder: &Path) -> BTreeMap<i64, i32> {
 
 fn check_epochs<'a>(
     epochs: &BTreeMap<i64, i32>,
+    log_start: i64,
     batches: impl Iterator<Item = &'a Batch>,
 ) -> Result<(), String> {
-    for Batch { base, leader_epoch, .. } in batches {
+    for Batch { base, leader_epoch, .. } in batches.filter(|batch| batch.end > log_start) {
+        let base = log_start.max(*base);
         let in_file = epochs.range(..=base).next_back().map(|(_, epoch)| epoch);
         if in_file != Some(leader_epoch) {
             return Err(format!(
@@ -182,8 +184,7 @@ fn read_replica(broker: &BrokerDisk, partition: &Partition) -> Result<Option<Rep
         high_watermark: offset_in("replication-offset-checkpoint"),
         batches,
     };
-    let kept = replica.batches.iter().filter(|batch| batch.base >= replica.log_start);
-    check_epochs(&read_epochs(disk, &folder), kept)?;
+    check_epochs(&read_epochs(disk, &folder), replica.log_start, replica.batches.iter())?;
     if !partition.compacts {
         replica.check_no_gap()?;
     }
