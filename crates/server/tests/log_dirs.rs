@@ -68,6 +68,12 @@ impl TwoDirectories {
         partitions.map(|partition| partition.partition_index).collect()
     }
 
+    /// Whether a replica is on its way to a directory.
+    async fn has_future_replica(&mut self, name: &str) -> bool {
+        let topics = self.describe(name).await.topics;
+        topics.iter().flat_map(|topic| &topic.partitions).any(|partition| partition.is_future_key)
+    }
+
     async fn produce(&mut self, partition: i32) -> ErrorCode {
         let mut batch = BatchBuilder::compressed(Compression::None);
         batch.push(Timestamp(1_000), None, Some(b"value"), &[]);
@@ -220,7 +226,9 @@ async fn replicas_move_between_directories() {
         assert!(matches!(answer, ErrorCode::None | ErrorCode::NotLeaderOrFollower), "{answer:?}");
         pause().await;
     }
-    while on.partitions_in("b").await.contains(&partition) {
+    // The log shows in its new directory before it takes appends there. The move is over when it has no
+    // future replica any more.
+    while on.partitions_in("b").await.contains(&partition) || on.has_future_replica("a").await {
         pause().await;
     }
     assert_eq!(on.produce(partition).await, ErrorCode::None);
