@@ -12,6 +12,7 @@ mod throttles;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use millrace_host::log_limited;
 use millrace_metadata::{Delta, Image, Partition, Resource, ResourceKind, UNASSIGNED_DIRECTORY};
 use millrace_model::{BrokerEpoch, BrokerId, Durability, PartitionId, TopicId};
 use millrace_quorum::BrokerStatus;
@@ -44,6 +45,7 @@ impl Reconciler {
                 let delta = Delta::between(applied_image, &image);
                 if !delta.is_empty() || *applied_epoch != own_epoch {
                     self.apply(&delta, &image, own_epoch);
+                    self.rename_unusable_strays(&image).await;
                     applied = Some((image, own_epoch));
                 }
             } else if image.broker(self.node.id).is_some_and(|own| Some(own.epoch) == own_epoch) {
@@ -193,7 +195,13 @@ impl Reconciler {
                 tracing::error!(partition = %id, %error, "cannot rename a stray log");
             }
         }
-        // A log that failed to open is kept if this broker still has a replica of its partition.
+        self.rename_unusable_strays(image).await;
+    }
+
+    /// Renames the directories that failed to open, unless this broker still has a replica of their
+    /// partition. Such a directory has no log that could be deleted when the partition leaves.
+    async fn rename_unusable_strays(&self, image: &Image) {
+        let store = &self.node.broker().store;
         for (topic, index) in store.failed_partitions() {
             let named = image.topic_named(topic.as_str()).map(|topic| topic.id);
             let partition = named.and_then(|topic| image.partition(PartitionId { topic, index }));
@@ -201,7 +209,8 @@ impl Reconciler {
                 continue;
             }
             if let Err(error) = store.rename_failed_to_stray(&topic, index).await {
-                tracing::error!(%topic, index, %error, "cannot rename a stray log");
+                log_limited!(error, format!("{topic}-{index}"), %topic, index, %error,
+                    "cannot rename a stray log");
             }
         }
     }
