@@ -417,12 +417,6 @@ impl Log {
         self.change(LogMode::Changing, |reply| Job::Truncate(self.arc(), to, reply)).await
     }
 
-    /// Whether a truncation or a restart is under way. [`Log::bounds`] shows the old log until it ends,
-    /// although the files may be shorter already.
-    pub fn is_changing(&self) -> bool {
-        matches!(self.state().mode, LogMode::Changing)
-    }
-
     /// Deletes all records. The empty log then begins at `at`. Durable when this returns.
     pub async fn restart_at(&self, at: Offset) -> Result<(), StorageError> {
         let wanted = Restart { at, batches: None };

@@ -10,8 +10,7 @@ use crate::workload::TOPICS;
 /// Partitions and the offset below which everything is durable.
 pub type Expected = Vec<(String, i64)>;
 
-/// What a running broker calls durable at this moment. A log that its leader has ordered to be cut
-/// acknowledges nothing meanwhile, and must keep only what is committed.
+/// What a running broker calls durable at this moment.
 pub fn expect(node: &Node) -> Expected {
     let logs = node.broker().store.logs();
     let of_workload = logs.iter().filter(|log| {
@@ -21,10 +20,7 @@ pub fn expect(node: &Node) -> Expected {
     of_workload
         .map(|log| {
             let name = format!("{}-{}", log.topic(), log.id().index);
-            let durable_end = log.bounds().durable_end;
-            let kept =
-                if log.is_changing() { log.high_watermark_checkpoint() } else { durable_end };
-            (name, kept.min(durable_end).get())
+            (name, log.bounds().durable_end.get())
         })
         .collect()
 }
