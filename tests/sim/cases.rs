@@ -90,6 +90,7 @@ const REGRESSIONS: &[(u64, &str)] = &[
         FIRST_LEAN_SEED + 468,
         "recovery took a gap of compaction at the checkpointed high watermark for a torn end",
     ),
+    (3_612_266_066, "a log called records durable while it cut them off"),
     (2_002_612_261_000_170, "a broker that stopped in order reported its closed store as damage"),
     (2_002_612_262_000_827, "a crash while a log began anew made its old records count as lost"),
     (2_002_612_266_000_661, "a damaged directory stayed after its partition had left the broker"),

@@ -15,8 +15,9 @@
 //! **Invariants**
 //! - The tail holds all batches that are not in a file yet. A batch in the tail is never read from
 //!   a file.
-//! - `log_start <= durable_end <= written_end <= log_end`, and `synced_end <= durable_end`. The
-//!   last two differ under page-cache durability only.
+//! - `durable_end <= written_end <= log_end`, and `synced_end <= durable_end`. The last two differ
+//!   under page-cache durability only. Both are lowered before a truncation or a restart changes a
+//!   file.
 //! - A recovery point on disk is never above the synced end. It is lowered, durably, before a
 //!   truncation changes a file.
 //! - After a failed write or sync nothing in that directory is acknowledged any more. A full disk

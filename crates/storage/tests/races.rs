@@ -63,6 +63,8 @@ enum Change {
     Deletion,
     /// The log is truncated and gets batches of another epoch at the same offsets.
     Truncation,
+    /// The log begins anew behind its end.
+    Restart,
     Move,
     /// The topic is deleted and made anew with batches of another epoch.
     Recreation,
@@ -143,6 +145,7 @@ impl Machine {
                 log.truncate_to(Offset(CUT)).await.unwrap();
                 fill(&log, CUT, END, 1).await;
             }
+            Change::Restart => log.restart_at(Offset(2 * END)).await.unwrap(),
             Change::Move => {
                 self.store.move_log(log.id(), Path::new("/b")).unwrap();
                 until("the move", || self.store.futures().is_empty()).await;
@@ -273,6 +276,20 @@ async fn readers_during_a_truncation_or_a_deletion_do_no_harm() {
             for from in 0..END {
                 check_read(read(log, &machine.host.tasks, from).await, change, context);
             }
+        };
+        at_each_call_of_the_writer(change, meanwhile, |_, _| {}).await;
+    }
+}
+
+#[tokio::test]
+async fn what_a_log_calls_durable_during_a_truncation_or_a_restart_survives_a_crash() {
+    for change in [Change::Truncation, Change::Restart] {
+        let meanwhile = async |machine: &Machine, log: &Log, context: &str| {
+            let durable_end = log.bounds().durable_end;
+            let host = Host { disk: machine.sim.synced_copy().mount(), ..real_host() };
+            let (after_crash, _) = reopen(&options(Path::new("/a"), host, Arc::default())).await;
+            let end = after_crash.log(log.id()).unwrap().bounds().log_end;
+            assert!(end >= durable_end, "durable up to {durable_end}, ends at {end}: {context}");
         };
         at_each_call_of_the_writer(change, meanwhile, |_, _| {}).await;
     }

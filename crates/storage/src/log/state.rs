@@ -256,6 +256,12 @@ impl LogState {
         retired
     }
 
+    /// Stops calling the records from `end` on durable, before the writer cuts them off.
+    pub(crate) fn lower_durable_end(&mut self, end: Offset) {
+        self.durable_end = self.durable_end.min(end);
+        self.synced_end = self.synced_end.min(end);
+    }
+
     /// Places a batch in the active segment, or in a new one if necessary. Returns its position.
     pub(crate) fn place(&mut self, batch: &Header, now: Timestamp, host: &Host) -> u64 {
         if self.active().should_roll(batch, &self.settings, now) {

@@ -92,6 +92,7 @@ impl Writer {
         let place = state.floor(cut.segment);
         let mut extents = cut.extents(&state);
         let retired = state.retire_from(place);
+        state.lower_durable_end(cut.end);
         let log_start = state.log_start;
         let committed = state.high_watermark.min(cut.end);
         drop(state);
@@ -221,6 +222,8 @@ impl Writer {
         self.unremoved.remove(&log.number);
         let mut state = log.state();
         let retired = state.retire_from(0);
+        // A crash may leave the folder without any segment.
+        state.lower_durable_end(Offset::ZERO);
         let mut pending = std::mem::take(&mut state.pending);
         self.context.tail_bytes.fetch_sub(state.tail.clear(), Ordering::Relaxed);
         drop(state);
