@@ -6,7 +6,7 @@
 //! back into the ISR. So the replica truncates its log where the damage begins, before it joins,
 //! and fetches the rest again. The last member of an ISR keeps its log and serves what is intact.
 
-use millrace_model::{BrokerId, LeaderEpoch, Planted};
+use millrace_model::{BrokerId, Durability, LeaderEpoch, Planted};
 
 use super::{Assignment, Core, Effects, Following, Job, LogView, Role, RoleState};
 
@@ -47,12 +47,22 @@ impl Assignment {
     }
 
     /// Whether other replicas may hold committed records that this one lacks but is expected to
-    /// have.
-    pub fn others_may_have_more(&self, me: BrokerId) -> bool {
+    /// have. A replica outside ISR and ELR may have them too. It counts only under fsync: without
+    /// it every power cut loses records, and the last leader leads again (rule 11).
+    pub fn others_may_have_more(&self, me: BrokerId, durability: Durability) -> bool {
         match self {
-            Assignment::Lead(lead) => lead.has_possible_successor(me),
+            Assignment::Lead(lead) => {
+                let has_other_replica = lead.replicas.iter().any(|id| *id != me);
+                lead.has_possible_successor(me)
+                    || (has_other_replica && durability == Durability::Fsync)
+            }
             Assignment::Follow(follow) => follow.in_isr_or_elr,
         }
+    }
+
+    /// Whether the replica leads, and only an unclean election can replace it.
+    pub fn is_only_eligible_leader(&self, me: BrokerId) -> bool {
+        matches!(self, Assignment::Lead(lead) if !lead.has_possible_successor(me))
     }
 
     /// Its leader epoch.
@@ -150,15 +160,20 @@ mod tests {
     }
 
     #[test]
-    fn only_a_replica_alone_in_isr_and_elr_leads_without_committed_records() {
-        let lead = |isr: &[i32], elr: &[i32]| {
-            let ids = |ids: &[i32]| ids.iter().copied().map(BrokerId).collect();
-            let lead = Leadership { isr: ids(isr), elr: ids(elr), ..Leadership::default() };
-            Assignment::Lead(lead).others_may_have_more(BrokerId(1))
+    fn only_the_last_copy_leads_without_committed_records() {
+        let lead = |replicas: &[i32], isr: &[i32], elr: &[i32], durability| {
+            let [replicas, isr, elr] =
+                [replicas, isr, elr].map(|ids| ids.iter().copied().map(BrokerId).collect());
+            let lead = Leadership { replicas, isr, elr, ..Leadership::default() };
+            Assignment::Lead(lead).others_may_have_more(BrokerId(1), durability)
         };
-        assert!(lead(&[1, 2], &[]));
-        assert!(lead(&[1], &[2]));
-        assert!(!lead(&[1], &[]));
+        for durability in [Durability::Fsync, Durability::PageCache] {
+            assert!(lead(&[1, 2], &[1, 2], &[], durability));
+            assert!(lead(&[1, 2], &[1], &[2], durability));
+            assert!(!lead(&[1], &[1], &[], durability));
+        }
+        assert!(lead(&[1, 2], &[1], &[], Durability::Fsync));
+        assert!(!lead(&[1, 2], &[1], &[], Durability::PageCache));
         let follow = |in_isr_or_elr| {
             let follow = Following {
                 leader: None,
@@ -166,7 +181,7 @@ mod tests {
                 partition_epoch: PartitionEpoch(1),
                 in_isr_or_elr,
             };
-            Assignment::Follow(follow).others_may_have_more(BrokerId(1))
+            Assignment::Follow(follow).others_may_have_more(BrokerId(1), Durability::Fsync)
         };
         assert!(follow(true) && !follow(false));
     }

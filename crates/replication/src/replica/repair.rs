@@ -64,7 +64,7 @@ impl Replica {
         } else {
             log_limited!(
                 warn, partition, %partition, %epoch,
-                "this replica is damaged, and no other replica can take its place yet; start the other brokers of the partition"
+                "this replica is damaged, and no other replica can take its place yet; start the other brokers of the partition if they are down"
             )
         }
     }
@@ -111,9 +111,8 @@ impl Replica {
         let (partition, mut pause) = (self.id, FIRST_PAUSE);
         tracing::error!(
             %partition, %end, %committed,
-            "records that were committed are missing at the end of this log; waiting until another \
-             replica leads, or is known not to have them. To go on with what is here, stop the broker \
-             and remove replication-offset-checkpoint from the log directory"
+            "records that were committed are missing at the end of this log; it stays out of \
+             replication until another replica leads"
         );
         while self.is_current() && !log.is_offline() {
             let assigned = self.lock().core.assignment_before_open().cloned();
@@ -121,9 +120,21 @@ impl Replica {
                 tokio::time::sleep(FIRST_PAUSE).await;
                 continue;
             };
-            if !assignment.others_may_have_more(self.shared.node) {
+            let durability = self.lock().settings.durability;
+            if !assignment.others_may_have_more(self.shared.node, durability) {
+                if matches!(assignment, Assignment::Lead(_)) {
+                    tracing::error!(%partition, %end, %committed, "this replica leads without the missing records; they are lost");
+                }
                 log.accept_missing_records();
                 return;
+            }
+            if assignment.is_only_eligible_leader(self.shared.node) {
+                log_limited!(
+                    error, partition, %partition,
+                    "the partition takes no requests: its last in-sync replica lacks committed records \
+                     that another replica may have; stop this broker, order an unclean election for \
+                     the partition, and start the broker again"
+                );
             }
             self.report_damage(assignment.epoch()).await;
             tokio::time::sleep(pause).await;

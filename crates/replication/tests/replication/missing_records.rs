@@ -4,10 +4,12 @@ use std::fs;
 use std::sync::Arc;
 
 use millrace_model::Offset;
+use millrace_replication::Acks;
 use tempfile::TempDir;
 
 use crate::cluster::{Cluster, Setup, partition, run, until};
 use crate::controller::topic;
+use crate::records::{batch, values};
 
 /// A log directory after a crash. Its one log is empty, although five records were committed.
 fn directory_that_lost_records() -> TempDir {
@@ -37,5 +39,28 @@ fn a_broker_that_stops_does_not_forget_its_missing_records() {
         cluster.broker(1).replicas.stop();
         until("the end of the replica's tasks", || replica.upgrade().is_none().then_some(())).await;
         assert_eq!(log.missing_records_end(), Some(Offset(5)));
+    });
+}
+
+#[test]
+fn the_last_in_sync_replica_does_not_make_another_one_delete_what_it_lacks() {
+    run(async {
+        let mut cluster = Cluster::prepared(Setup::default(), 2).await;
+        cluster.start(2).await;
+        cluster.create(0, &[2, 1], &[2], 1).await;
+        for _ in 0..5 {
+            cluster.produce(2, 0, batch(b"kept"), Acks::All).await.unwrap();
+        }
+        cluster.controller.elect(partition(0), 1, &[1]);
+        cluster.start_in(1, directory_that_lost_records()).await;
+        let log = cluster.broker(1).store.log(partition(0)).unwrap();
+        let has_decided =
+            || cluster.controller.damage_reports() > 0 || log.missing_records_end().is_none();
+        until("the decision of the replica", || has_decided().then_some(())).await;
+        assert!(!cluster.replica(1, 0).serves());
+
+        cluster.controller.elect(partition(0), 2, &[2]);
+        cluster.wait_for_isr(0, &[1, 2]).await;
+        assert_eq!(values(&cluster.wait_to_agree(0, &[2, 1]).await), ["kept"; 5]);
     });
 }
