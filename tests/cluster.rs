@@ -71,6 +71,8 @@ mod node_secret_brought_in;
 mod nodes_log_in;
 #[path = "cluster/partitions_reassigned.rs"]
 mod partitions_reassigned;
+#[path = "cluster/planned_changes_without_idempotence.rs"]
+mod planned_changes_without_idempotence;
 #[path = "cluster/producers_quicker_than_their_topic.rs"]
 mod producers_quicker_than_their_topic;
 #[path = "cluster/quorum_lost_and_regained.rs"]

@@ -82,6 +82,8 @@ pub trait ControllerLink: Send + Sync + 'static {
     /// Whether the controller answers this broker. While it does, brokers send each other no
     /// keep-alives.
     fn controller_reachable(&self) -> watch::Receiver<bool>;
+    /// The leader of a partition in the newest image, also if this broker has no replica of it.
+    fn leader_of(&self, id: PartitionId) -> Option<BrokerId>;
     /// The log of a replica is open in this directory. Reports it if the image shows another one.
     fn opened(&self, id: PartitionId, directory: DirectoryId);
     /// A log directory is short of space or slow, or no longer. Reports it, since other brokers

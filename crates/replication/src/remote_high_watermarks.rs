@@ -6,7 +6,7 @@ use millrace_model::{BrokerId, Offset, PartitionId};
 use millrace_rpc::proto::replication as proto;
 use millrace_rpc::proto::replication::replication_server::SERVICE_NAME;
 use millrace_rpc::tonic::Status;
-use millrace_rpc::{ChannelPurpose, IncomingMessages, OutgoingMessages, encode_message};
+use millrace_rpc::{ChannelPurpose, IncomingMessages, OutgoingMessages};
 
 use crate::shared::ReplicationContext;
 use crate::wire;
@@ -36,7 +36,7 @@ async fn ask(
     let request = proto::EndsRequest { partitions: ids.iter().map(|id| wire::name(*id)).collect() };
     let channel = shared.channels.channel(leader, ChannelPurpose::CatchUp);
     let limit = MAX_PEER_MESSAGE_BYTES;
-    let mut answers = channel.open(SERVICE_NAME, METHOD, once(&request), limit).await?;
+    let mut answers = channel.open(SERVICE_NAME, METHOD, wire::once(&request), limit).await?;
     let answer = answers.next::<proto::EndsReply>().await?;
     Ok(answer.ok_or_else(|| Status::internal("the call ended without an answer"))?.high_watermarks)
 }
@@ -56,9 +56,5 @@ pub(crate) async fn answer(
         Some(replica.offsets(None, false).ok()?.high_watermark.get())
     };
     let high_watermarks = partitions.iter().map(|name| end(name).unwrap_or(-1)).collect();
-    Ok(once(&proto::EndsReply { high_watermarks }))
-}
-
-fn once(message: &impl prost::Message) -> OutgoingMessages {
-    Box::pin(futures::stream::iter([encode_message(message)]))
+    Ok(wire::once(&proto::EndsReply { high_watermarks }))
 }

@@ -12,6 +12,8 @@ mod read;
 mod readiness;
 mod receive;
 mod repair;
+pub(crate) mod succession;
+mod tenure;
 mod transactions;
 
 use std::sync::{Arc, MutexGuard, OnceLock, Weak};
@@ -79,6 +81,7 @@ pub(crate) struct LockedReplica {
     repairing: bool,
     /// The newest leader epoch that was assigned to it, and when.
     assigned_leadership: Option<(LeaderEpoch, Instant)>,
+    tenures: tenure::Tenures,
 }
 
 /// The log as the core sees it: empty before it is open.
@@ -142,6 +145,7 @@ impl Replica {
             in_tick_list: false,
             repairing: false,
             assigned_leadership: None,
+            tenures: tenure::Tenures::default(),
         };
         let traffic = shared.traffic.lock().add_replica(assigned.id.topic, &assigned.topic);
         Arc::new(Replica {

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use crate::core::{Assignment, IsrChange, Leadership, Role, View};
 use crate::metrics::ReplicationMetrics;
 use crate::options::{AssignedReplica, ReplicaOptions, ThrottleRates};
-use crate::replica::{Actions, Replica};
+use crate::replica::{Actions, Replica, succession};
 use crate::shared::ReplicationContext;
 use crate::traffic::TrafficTotals;
 use crate::{remote_high_watermarks, service};
@@ -107,7 +107,8 @@ impl Replicas {
         let clock = ActiveClock::new(options.host.clock.clone(), 3 * beat);
         let (isr_changes, requested) = mpsc::unbounded_channel();
         let (tick_list, added) = mpsc::unbounded_channel();
-        let shared = ReplicationContext::new(options, clock, tick_list, isr_changes);
+        let (inquiries, inquired) = mpsc::unbounded_channel();
+        let shared = ReplicationContext::new(options, clock, tick_list, isr_changes, inquiries);
         if events.0.set(Arc::downgrade(&shared)).is_err() {
             tracing::error!("the events of the store belong to other replicas already");
         }
@@ -116,6 +117,9 @@ impl Replicas {
         host.spawn_essential(&host.tasks, "ISR requests", asking);
         let ticking = stopping().run_until_cancelled_owned(tick(shared.clone(), beat, added));
         host.spawn_essential(&host.tasks, "replication clock", ticking);
+        let inquiring = succession::inquire(shared.clone(), inquired);
+        let inquiring = stopping().run_until_cancelled_owned(inquiring);
+        host.spawn_essential(&host.tasks, "questions to successors", inquiring);
         Replicas(shared)
     }
 

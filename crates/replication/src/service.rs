@@ -12,10 +12,9 @@ use millrace_rpc::{IncomingCall, IncomingMessages, OutgoingMessages, Routes, Str
 
 use crate::core::message::{MessageToFollower, Refusal, RefusalReason, StreamId};
 use crate::follower_stream::FollowerStream;
-use crate::remote_high_watermarks;
-use crate::replica::Actions;
+use crate::replica::{Actions, succession};
 use crate::shared::ReplicationContext;
-use crate::wire;
+use crate::{remote_high_watermarks, wire};
 
 /// How long a follower may take to send its first message on a call.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
@@ -38,6 +37,14 @@ async fn read_hello(call: &mut IncomingCall) -> Result<(BrokerEpoch, StreamId), 
     Ok((BrokerEpoch(hello.broker_epoch), StreamId(hello.stream)))
 }
 
+/// Limits the time that a call with one question may take to ask it.
+async fn in_time(
+    answer: impl Future<Output = Result<OutgoingMessages, Status>>,
+) -> Result<OutgoingMessages, Status> {
+    let answer = tokio::time::timeout(HELLO_TIMEOUT, answer).await;
+    answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no question in time")))
+}
+
 impl StreamingService for Service {
     const SERVICE: &'static str = SERVICE_NAME;
     const MAX_MESSAGE_BYTES: usize = limits::MAX_PEER_MESSAGE_BYTES;
@@ -47,10 +54,9 @@ impl StreamingService for Service {
             "Follow" => self.follow(call).await,
             "CatchUp" => self.catch_up(call).await,
             remote_high_watermarks::METHOD => {
-                let answer = remote_high_watermarks::answer(&self.0, call.messages);
-                let answer = tokio::time::timeout(HELLO_TIMEOUT, answer).await;
-                answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no question in time")))
+                in_time(remote_high_watermarks::answer(&self.0, call.messages)).await
             }
+            succession::METHOD => in_time(succession::answer(&self.0, call.messages)).await,
             other => Err(Status::unimplemented(format!("there is no call {other}"))),
         }
     }

@@ -18,6 +18,7 @@ use crate::leader_connection::LeaderConnection;
 use crate::metrics::ReplicationMetrics;
 use crate::options::{ControllerLink, ReplicaOptions, ReplicaSettings};
 use crate::replica::Replica;
+use crate::replica::succession::Inquiry;
 use crate::throttle::Throttle;
 use crate::traffic::Traffic;
 
@@ -55,6 +56,8 @@ pub(crate) struct ReplicationContext {
     pub(crate) next_stream: AtomicU64,
     /// Takes requests to the controller. A leadership has one at a time.
     pub(crate) isr_changes: mpsc::UnboundedSender<(Arc<Replica>, IsrChange)>,
+    /// Takes questions to successors. A tenure has at most one.
+    pub(crate) inquiries: mpsc::UnboundedSender<Inquiry>,
     deleting: watch::Sender<BTreeSet<PartitionId>>,
 }
 
@@ -70,6 +73,7 @@ impl ReplicationContext {
         clock: ActiveClock,
         tick_list: mpsc::UnboundedSender<Arc<Replica>>,
         isr_changes: mpsc::UnboundedSender<(Arc<Replica>, IsrChange)>,
+        inquiries: mpsc::UnboundedSender<Inquiry>,
     ) -> Arc<ReplicationContext> {
         let ReplicaSettings { lag_max, session_timeout: session, .. } = options.settings;
         Arc::new(ReplicationContext {
@@ -94,6 +98,7 @@ impl ReplicationContext {
             leader_connections: Mutex::default(),
             next_stream: AtomicU64::new(1),
             isr_changes,
+            inquiries,
             deleting: watch::Sender::new(BTreeSet::new()),
         })
     }

@@ -144,3 +144,8 @@ pub(crate) fn end_of(parts: &[Bytes]) -> Option<Offset> {
         rest = &rest[header.size..];
     }
 }
+
+/// The only message of one side of a call.
+pub(crate) fn once(message: &impl prost::Message) -> millrace_rpc::OutgoingMessages {
+    Box::pin(futures::stream::iter([millrace_rpc::encode_message(message)]))
+}

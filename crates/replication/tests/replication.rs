@@ -24,5 +24,7 @@ mod missing_records;
 mod network;
 #[path = "replication/records.rs"]
 mod records;
+#[path = "replication/succession.rs"]
+mod succession;
 #[path = "replication/transactions.rs"]
 mod transactions;

@@ -343,6 +343,12 @@ impl Core {
         LeaderOffsets { high_watermark: self.high_watermark, log_start: self.bounds.log_start }
     }
 
+    /// Where the leadership began, once the replica serves and everything before that is committed.
+    pub fn committed_epoch_start(&self) -> Option<Offset> {
+        self.serving()?;
+        Some(self.state.leader()?.epoch_start).filter(|start| *start <= self.high_watermark)
+    }
+
     /// The leader epoch in which the replica takes requests (rule 1).
     pub fn serving(&self) -> Option<LeaderEpoch> {
         let leader = self.state.leader()?;

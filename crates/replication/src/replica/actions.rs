@@ -5,6 +5,7 @@ use std::sync::{Arc, Weak};
 use millrace_model::{BrokerId, PartitionId};
 use tokio::sync::oneshot;
 
+use super::succession::Inquiry;
 use super::{LockedReplica, Replica, StreamKind};
 use crate::core::message::{MessageToFollower, MessageToLeader};
 use crate::core::{Effects, IsrChange, Job, Role};
@@ -24,6 +25,7 @@ pub(crate) struct Actions {
     retries: Vec<(Arc<Replica>, u32)>,
     jobs: Vec<(Arc<Replica>, Job)>,
     isr: Vec<(Arc<Replica>, IsrChange)>,
+    inquiries: Vec<Inquiry>,
     update_leader_connection: Vec<Arc<Replica>>,
     fatal: Option<String>,
 }
@@ -58,6 +60,10 @@ impl Actions {
             // The receiver is gone only when replication has stopped.
             let _ = shared.isr_changes.send(request);
         }
+        for inquiry in self.inquiries {
+            // If replication has stopped, the inquiry is dropped, which ends the callers' wait.
+            let _ = shared.inquiries.send(inquiry);
+        }
         for replica in self.update_leader_connection {
             replica.update_leader_connection();
         }
@@ -87,6 +93,7 @@ impl Replica {
             inner.durables.take_to(reached, &mut actions.woken);
         }
         if fx.role_changed {
+            actions.inquiries.extend(self.note_tenure(inner));
             inner.commits.take_all(&mut actions.woken);
             inner.durables.take_all(&mut actions.woken);
             if !matches!(inner.core.role(), Role::Leader { .. }) {

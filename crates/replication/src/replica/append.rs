@@ -171,10 +171,11 @@ impl Replica {
 
     /// Waits until everything up to `last`, appended in the leader epoch `epoch`, is acknowledged
     /// as `acks` demands. A leader that is cut off meanwhile returns an error, so that its callers
-    /// look for another one.
+    /// look for another one. If another broker has taken over, the batches are acknowledged if it
+    /// has committed them (rule 4).
     ///
     /// # Errors
-    /// The batches stay appended, and may still be committed.
+    /// The batches may still be committed.
     pub async fn wait_committed(
         &self,
         last: Offset,
@@ -183,6 +184,23 @@ impl Replica {
         deadline: Instant,
     ) -> Result<(), AppendFailure> {
         let needed = last.next();
+        let waited = self.wait_as_leader(needed, epoch, acks, deadline).await;
+        if matches!(waited, Err(AppendFailure::NotLeader)) {
+            let inherited = tokio::time::timeout_at(deadline, self.is_inherited(needed, epoch));
+            if Box::pin(inherited).await == Ok(true) {
+                return Ok(());
+            }
+        }
+        waited
+    }
+
+    async fn wait_as_leader(
+        &self,
+        needed: Offset,
+        epoch: LeaderEpoch,
+        acks: Acks,
+        deadline: Instant,
+    ) -> Result<(), AppendFailure> {
         // Nearly every wait ends before the first check.
         let mut next_check = self.shared.host.clock.now() + self.shared.settings.session_timeout;
         loop {
@@ -237,11 +255,14 @@ impl LockedReplica {
         epoch: LeaderEpoch,
         acks: Acks,
     ) -> Result<bool, AppendFailure> {
-        let mut still_leads = self.core.serving() == Some(epoch);
-        still_leads |= Planted::NoEpochCheck.is_here();
+        let still_leads = self.tenures.leads_since(epoch);
+        let serves =
+            (still_leads && self.core.serving().is_some()) || Planted::NoEpochCheck.is_here();
         match acks {
             Acks::None => Ok(true),
-            _ if !still_leads => Err(self.not_leading()),
+            // The leader prepares its next epoch.
+            _ if !serves && still_leads && self.core.epoch() > epoch => Ok(false),
+            _ if !serves => Err(self.not_leading()),
             _ if acks.waits_for_isr() => Ok(self.core.high_watermark() >= needed),
             _ => Ok(self.core.bounds().durable_end >= needed),
         }

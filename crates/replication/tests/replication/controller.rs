@@ -264,6 +264,10 @@ impl ControllerLink for Link {
         self.0.reachable.subscribe()
     }
 
+    fn leader_of(&self, id: PartitionId) -> Option<BrokerId> {
+        Some(self.0.partition(id).leader)
+    }
+
     fn opened(&self, _: PartitionId, _: DirectoryId) {}
 
     fn condition_changed(&self) {}

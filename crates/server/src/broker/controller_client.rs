@@ -70,6 +70,10 @@ impl ControllerLink for ControllerClient {
         }
     }
 
+    fn leader_of(&self, id: PartitionId) -> Option<BrokerId> {
+        self.quorum.image().partition(id)?.leader
+    }
+
     fn opened(&self, id: PartitionId, directory: DirectoryId) {
         let image = self.quorum.image();
         let known = image.partition(id).and_then(|known| known.directory(self.id));
