@@ -79,6 +79,12 @@ impl Progress {
         Progress { epoch, next: first, base: first, expected: None, deferred: Vec::new() }
     }
 
+    /// Whether a batch begins within the last one, which was appended. No producer resends such a
+    /// batch: its sequences are wrong.
+    fn overlaps_last(&self, first: Sequence) -> bool {
+        first.is_after(self.base) && self.expected.is_some_and(|end| end.is_after(first))
+    }
+
     fn previous(&self, first: Sequence) -> PreviousBatch {
         let skips = first.is_after(self.next) && self.expected.is_some();
         let is_sent = first.is_after(self.base) && !skips && !self.deferred.contains(&first);
@@ -126,7 +132,12 @@ impl SentBatches {
         if progress.epoch != epoch {
             *progress = Progress::new(epoch, first);
         }
-        let (outcome, value) = append(progress.previous(first));
+        let is_wrong = progress.overlaps_last(first);
+        let previous = if is_wrong { PreviousBatch::Unknown } else { progress.previous(first) };
+        let (outcome, value) = append(previous);
+        if is_wrong && outcome != SendOutcome::Appended {
+            return value;
+        }
         progress.note(first, behind, outcome);
         if behind.is_after(progress.next) {
             progress.next = behind;
@@ -224,6 +235,18 @@ mod tests {
             &[refused, [(0, Unknown, Appended), (2, Sent, PreviousMissing), (1, Sent, Appended)]]
                 .concat(),
         );
+    }
+
+    #[test]
+    fn the_log_judges_a_batch_that_begins_within_the_last_one_and_a_gap_behind_it() {
+        let sent = SentBatches::default();
+        let send = |first, outcome| {
+            let header = BatchHeader { last_offset_delta: 2, ..header(0, first) };
+            let to = SentTo::of("t", TopicId::default(), 0, &header).unwrap();
+            sent.append(to, &header, |previous| (outcome, previous))
+        };
+        let told = [send(0, Appended), send(1, Refused), send(5, Refused)];
+        assert_eq!(told, [Unknown; 3]);
     }
 
     #[test]
