@@ -9,6 +9,8 @@ use millrace_model::ErrorCode::{
     ProducerFenced, TransactionAbortable, UnknownTopicOrPartition, UnstableOffsetCommit,
 };
 use millrace_protocol::messages::{
+    api_versions_request::ApiVersionsRequest,
+    api_versions_response::ApiVersionsResponse,
     consumer_group_heartbeat_request::ConsumerGroupHeartbeatRequest,
     consumer_group_heartbeat_response::ConsumerGroupHeartbeatResponse,
     create_partitions_request::{CreatePartitionsRequest, CreatePartitionsTopic},
@@ -102,6 +104,14 @@ async fn late_requests_on_older_connections_are_not_decided() {
     find(&mut late_end, NAME).await;
     find(&mut late_offset, NAME).await;
     producer.wire = node.connect().await;
+    let java = ApiVersionsRequest {
+        client_software_name: "apache-kafka-java".into(),
+        client_software_version: "3.9.0".into(),
+        ..Default::default()
+    };
+    for wire in [&mut late_end, &mut late_offset, &mut producer.wire] {
+        let _: ApiVersionsResponse = wire.ask(3, &java).await;
+    }
     assert_eq!(producer.add_group(3).await, OK);
     assert_eq!(producer.send_offset(3, 9).await, OK);
     late_offset.send(3, &producer.offset_request(1)).await;

@@ -16,7 +16,8 @@ pub async fn authorize_writer(context: &Context, id: &str) -> Result<(), ErrorCo
 
 /// The caller's connection, for a request of an old client (`TRANSACTIONS.md` rule 8).
 pub fn connection_of(context: &Context, id: &str, producer: Producer) -> ProducerConnection {
-    ProducerConnection::new(id, producer, context.caller.connection.clone())
+    let library = context.caller.software.get().map(|software| &*software.name);
+    ProducerConnection::new(id, producer, context.caller.connection.clone(), library)
 }
 
 /// Sends a request to the shard of a transactional id, if this broker coordinates it in `image`.

@@ -3,6 +3,9 @@
 //!
 //! Such a client has one epoch for many transactions. If a request is late, the client sends it
 //! again on a new connection and goes on. The first copy must not count in the next transaction.
+//!
+//! A client with a pool of connections looks the same, and fails if one of them is closed. So the
+//! order is kept only for libraries that are known to use one connection at a time.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -17,17 +20,31 @@ use crate::connection::ConnectionHandle;
 /// client's producer id from closing that client's connection.
 type Instance = (Producer, u64);
 
+/// How the names begin, in ApiVersions, of the libraries that send a producer's requests to a
+/// coordinator on one connection: Java, librdkafka and its bindings, franz-go and sarama.
+const LIBRARIES_WITHOUT_POOL: [&str; 6] =
+    ["apache-kafka-java", "librdkafka", "confluent-kafka-", "rust-rdkafka", "kgo", "sarama"];
+
 /// The connection on which an old client has sent a request.
 pub struct ProducerConnection {
     instance: Instance,
     connection: ConnectionHandle,
+    may_be_pooled: bool,
 }
 
 impl ProducerConnection {
-    /// The client must have the right to write with `transactional_id`.
-    pub fn new(transactional_id: &str, producer: Producer, connection: ConnectionHandle) -> Self {
+    /// The client must have the right to write with `transactional_id`. `library` is the name that
+    /// it gave in ApiVersions.
+    pub fn new(
+        transactional_id: &str,
+        producer: Producer,
+        connection: ConnectionHandle,
+        library: Option<&str>,
+    ) -> Self {
         let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(transactional_id);
-        ProducerConnection { instance: (producer, hash), connection }
+        let is_known = |name: &str| LIBRARIES_WITHOUT_POOL.iter().any(|it| name.starts_with(it));
+        let may_be_pooled = !library.is_some_and(is_known);
+        ProducerConnection { instance: (producer, hash), connection, may_be_pooled }
     }
 }
 
@@ -42,7 +59,12 @@ pub(super) struct NewestConnections {
 impl NewestConnections {
     /// Whether a request may be decided. Of two connections of a client, the older one is closed.
     pub(super) fn admit(&mut self, sender: Option<ProducerConnection>) -> bool {
-        let Some(ProducerConnection { instance, connection }) = sender else { return true };
+        let Some(ProducerConnection { instance, connection, may_be_pooled }) = sender else {
+            return true;
+        };
+        if may_be_pooled {
+            return !connection.is_closed();
+        }
         if let Some((known, _)) = self.newest.get(&instance)
             && known.number() != connection.number()
         {
@@ -76,7 +98,30 @@ mod tests {
     use super::*;
 
     fn sent(id: &str, producer: i64, on: &ConnectionHandle) -> Option<ProducerConnection> {
-        Some(ProducerConnection::new(id, Producer::new(producer, 0), on.clone()))
+        Some(ProducerConnection::new(
+            id,
+            Producer::new(producer, 0),
+            on.clone(),
+            Some("librdkafka"),
+        ))
+    }
+
+    #[test]
+    fn connections_that_may_be_pooled_stay_open() {
+        let mut connections = NewestConnections::default();
+        let [older, newer] = [1, 2].map(ConnectionHandle::new);
+        let sent = |on: &ConnectionHandle, library| {
+            Some(ProducerConnection::new("t", Producer::new(7, 0), on.clone(), library))
+        };
+        for library in [None, Some("another-library")] {
+            for connection in [&older, &newer, &older] {
+                assert!(connections.admit(sent(connection, library)));
+            }
+        }
+        connections.close_all();
+        assert!(!older.is_closed() && !newer.is_closed());
+        older.close();
+        assert!(!connections.admit(sent(&older, None)), "its client has left");
     }
 
     #[test]

@@ -10,6 +10,7 @@ use millrace_host::network::BoxStream;
 use millrace_model::ErrorCode;
 use millrace_protocol::api::ApiKey;
 use millrace_protocol::header::{decode_response_header, start_request};
+use millrace_protocol::messages::api_versions_request::ApiVersionsRequest;
 use millrace_protocol::{Decode, Message, Reader};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, sleep, timeout};
@@ -127,14 +128,33 @@ impl Wire {
     async fn exchange(&mut self, place: Place, broker: i32, frame: Bytes) -> io::Result<Bytes> {
         let mut stream = match self.streams.remove(&place) {
             Some(stream) => stream,
-            None => self.client.host.network.connect(&broker_name(broker), CLIENT_PORT).await?,
+            None => self.connect(broker).await?,
         };
-        stream.write_all(&frame).await?;
-        let mut answer = vec![0; stream.read_u32().await? as usize];
-        stream.read_exact(&mut answer).await?;
+        let answer = round_trip(&mut stream, &frame).await?;
         self.streams.insert(place, stream);
-        Ok(answer.into())
+        Ok(answer)
     }
+
+    /// Opens a connection as Java's client, which this one imitates.
+    async fn connect(&mut self, broker: i32) -> io::Result<BoxStream> {
+        let hello = ApiVersionsRequest {
+            client_software_name: "apache-kafka-java".into(),
+            client_software_version: "3.9".into(),
+            ..Default::default()
+        };
+        let hello = self.frame(3, &hello);
+        let mut stream =
+            self.client.host.network.connect(&broker_name(broker), CLIENT_PORT).await?;
+        round_trip(&mut stream, &hello).await?;
+        Ok(stream)
+    }
+}
+
+async fn round_trip(stream: &mut BoxStream, frame: &[u8]) -> io::Result<Bytes> {
+    stream.write_all(frame).await?;
+    let mut answer = vec![0; stream.read_u32().await? as usize];
+    stream.read_exact(&mut answer).await?;
+    Ok(answer.into())
 }
 
 /// Whether clients send a request again after this error.

@@ -34,7 +34,8 @@ async fn markers_wait_for_a_late_commit_and_connections_end_with_the_shard() {
         Change::End(End { producer, outcome: Outcome::Commit, new_client: false, fresh_id: None }),
     ] {
         let (request, (reply, answer)) = (Request::Change("t".into(), change), oneshot::channel());
-        let connection = Some(ProducerConnection::new("t", producer, client.clone()));
+        let connection =
+            Some(ProducerConnection::new("t", producer, client.clone(), Some("librdkafka")));
         assert!(handle.requests.try_send(QueuedRequest { request, connection, reply }).is_ok());
         assert_eq!(answer.await.unwrap(), Err(ErrorCode::RequestTimedOut));
     }
