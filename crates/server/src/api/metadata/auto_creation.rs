@@ -1,13 +1,15 @@
 //! Topics that are created because a client asked about them (Kafka class
 //! `DefaultAutoTopicCreationManager`).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 use std::sync::Arc;
+use std::time::Duration;
 
 use millrace_host::log_limited;
 use millrace_metadata::Refusal;
-use millrace_model::{ErrorCode, Operation, Principal, TopicName};
+use millrace_model::limits::{LEADERSHIP_WAIT, MAX_ENDS_ASKED};
+use millrace_model::{BrokerId, ErrorCode, Operation, PartitionId, Principal, TopicName};
 use millrace_protocol::api::ApiKey;
 use millrace_protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
 use millrace_protocol::messages::create_topics_response::CreateTopicsResponse;
@@ -19,6 +21,9 @@ use crate::authorize::{Grants, NODE_PRINCIPAL_KIND};
 
 /// How long an answer waits for its topics; clients ask again soon.
 const TIMEOUT_MS: i32 = 2_000;
+
+/// The pause between two questions to the leader of a new partition.
+const LEADER_POLL: Duration = Duration::from_millis(5);
 
 /// Creates the missing topics among `names` that are `describable`, if the broker creates topics.
 /// The caller finds the result in the image. Returns the names that the client may not create.
@@ -47,8 +52,30 @@ pub async fn create_missing<'a>(
         .collect();
     if !topics.is_empty() {
         request_creation(context, topics).await;
+        let _ = tokio::time::timeout(LEADERSHIP_WAIT, wait_for_leaders(context, &missing)).await;
     }
     missing.into_iter().filter(|name| !grants.allows(name)).collect()
+}
+
+/// Waits until the leaders of these topics serve. A leader whose image lacks the topic would refuse
+/// the client's first Produce.
+async fn wait_for_leaders(context: &Context, names: &[&str]) {
+    let Some(broker) = context.node.broker.get() else { return };
+    let image = context.node.image();
+    let topics = names.iter().filter_map(|name| image.topic_named(name));
+    let mut led = BTreeMap::<BrokerId, Vec<PartitionId>>::new();
+    for (id, partition) in topics.flat_map(|topic| image.partitions_of(topic.id)) {
+        // This broker has the image, so its own Produce requests wait for the log.
+        if let Some(leader) = partition.leader.filter(|leader| *leader != context.node.id) {
+            led.entry(leader).or_default().push(id);
+        }
+    }
+    for (leader, mut ids) in led {
+        ids.truncate(MAX_ENDS_ASKED);
+        while broker.replicas.fetch_high_watermarks(leader, &ids).await.contains(&None) {
+            tokio::time::sleep(LEADER_POLL).await;
+        }
+    }
 }
 
 /// Creates internal topics in the name of this node, so the client needs no right to create them.
