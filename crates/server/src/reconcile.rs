@@ -151,6 +151,7 @@ impl Reconciler {
         let own = crate::config::topic::overrides(&config.settings, topic.as_str(), own);
         let mut settings = log_settings(&config.settings, &own);
         settings.keeps_markers = partition.isr.len() < partition.replicas.len();
+        settings.uses_reserve = millrace_metadata::internal_topics::is_internal(topic.as_str());
         if image.configured_durability(topic) == Durability::Fsync {
             // The controller assumes that this topic is synced, so no broker setting may weaken that.
             settings.durability = Durability::Fsync;

@@ -114,6 +114,8 @@ pub(crate) struct Directory {
     pub(crate) full: AtomicBool,
     /// Less space is free than the reserve.
     pub(crate) low: AtomicBool,
+    /// Less than half of the reserve is free.
+    pub(crate) very_low: AtomicBool,
     /// The condition that was reported last.
     pub(crate) reported: Mutex<DirectoryHealth>,
     /// How long group commits take.
@@ -151,7 +153,13 @@ impl Directory {
     }
 
     pub(crate) fn is_full(&self) -> bool {
-        let flags = [&self.full, &self.low, &self.has_logs_awaiting_space];
+        self.refuses_appends(false)
+    }
+
+    /// Whether space is too short for the appends of a log; see [`crate::LogSettings::uses_reserve`].
+    pub(crate) fn refuses_appends(&self, uses_reserve: bool) -> bool {
+        let low = if uses_reserve { &self.very_low } else { &self.low };
+        let flags = [&self.full, low, &self.has_logs_awaiting_space];
         flags.iter().any(|flag| flag.load(Ordering::Relaxed))
     }
 

@@ -63,6 +63,9 @@ pub struct LogSettings {
     /// Compaction removes no transaction marker. Set while a replica is out of sync: it may hold
     /// records of a transaction, and would never learn the outcome.
     pub keeps_markers: bool,
+    /// Appends may use half of the directory's reserve of free space. Set for the topics of
+    /// coordinators: consumers must be able to commit what they have read.
+    pub uses_reserve: bool,
     /// `file.delete.delay.ms`: how long renamed files of deleted segments and logs stay.
     pub file_delete_delay_ms: i64,
 }
@@ -155,6 +158,7 @@ impl Default for LogSettings {
             min_compaction_lag_ms: 0,
             max_compaction_lag_ms: i64::MAX,
             keeps_markers: false,
+            uses_reserve: false,
             delete_retention_ms: 86_400_000,
             file_delete_delay_ms: 60_000,
         }

@@ -1,7 +1,7 @@
 //! The free space of a log directory, and the reserve that appends leave.
 //!
 //! Retention, compaction and the metadata log need space to work. So appends are refused while some
-//! is left, and accepted again once there is enough.
+//! is left, and accepted again once there is enough. Coordinators may use half of the reserve.
 
 use std::io::ErrorKind;
 use std::sync::atomic::Ordering;
@@ -36,6 +36,9 @@ pub(crate) fn measure(directory: &Directory) {
     let queued = directory.queued_bytes.load(Ordering::Relaxed) as u64;
     let was_low = directory.low.load(Ordering::Relaxed);
     let is_low = is_short(&space, reserve, queued, was_low);
+    let was_very_low = directory.very_low.load(Ordering::Relaxed);
+    let is_very_low = is_short(&space, reserve / 2, queued, was_very_low);
+    directory.very_low.store(is_very_low, Ordering::Relaxed);
     directory.free_bytes.store(space.free_bytes, Ordering::Relaxed);
     directory.total_bytes.store(space.total_bytes, Ordering::Release);
     if is_low == was_low {

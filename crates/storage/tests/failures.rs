@@ -288,6 +288,30 @@ async fn appends_leave_a_reserve_for_retention() {
     assert!(told.offline.lock().unwrap().is_empty());
 }
 
+#[tokio::test(start_paused = true)]
+async fn the_logs_of_coordinators_use_half_of_the_reserve() {
+    let sim = SimDisk::new(1);
+    sim.set_capacity(20_000);
+    let mut options = options(Path::new("/data"), sim_host(&sim, 1), Arc::default());
+    options.reserve_bytes = Some(10_000);
+    let (store, _) = Store::open(options).await.unwrap();
+    let mut logs = Vec::new();
+    for (id, name, uses_reserve) in [(1, "t", false), (2, "offsets", true)] {
+        let settings = LogSettings { uses_reserve, ..settings() };
+        logs.push(store.create(partition(id, 0), &topic(name), settings).await.unwrap());
+    }
+    for (log, left) in logs.iter().zip([9_000..10_000, 4_000..5_000]) {
+        while append_as_leader(log, batch(1).bytes(), log.last_epoch(), Timestamp(2_000)).is_ok() {
+            tokio::time::sleep(Duration::from_millis(200)).await;
+        }
+        let directory = store.directories().remove(0);
+        assert!(
+            directory.health == LowSpace && left.contains(&directory.free_bytes),
+            "{directory:?}"
+        );
+    }
+}
+
 /// Two directories, `/a` and `/b`.
 fn two_directories(sim: &SimDisk) -> (StoreOptions, Host, Arc<Told>) {
     let (host, told) = (sim_host(sim, 1), Arc::new(Told::default()));

@@ -22,6 +22,7 @@ pub fn log_settings(broker: &Settings, own: &TopicOverrides) -> LogSettings {
     let internal = own.get("internal.segment.bytes").and_then(|text| text.parse().ok());
     LogSettings {
         keeps_markers: false,
+        uses_reserve: false,
         segment_bytes: internal.unwrap_or_else(|| size("segment.bytes")),
         segment_ms: long("segment.ms"),
         segment_jitter_ms: long("segment.jitter.ms"),

@@ -155,7 +155,7 @@ impl Log {
         if self.is_offline() {
             return Err(AppendError::Offline);
         }
-        if self.directory().is_full() {
+        if self.directory().refuses_appends(state.settings.uses_reserve) {
             return Err(AppendError::NoSpace);
         }
         match state.mode {

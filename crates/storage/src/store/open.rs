@@ -241,6 +241,7 @@ fn lock_directory(
         offline: OnceLock::new(),
         full: AtomicBool::new(false),
         low: AtomicBool::new(false),
+        very_low: AtomicBool::new(false),
         reported: Mutex::default(),
         sync_health: Mutex::default(),
         sync_waits: Arc::default(),
