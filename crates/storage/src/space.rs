@@ -1,7 +1,8 @@
 //! The free space of a log directory, and the reserve that appends leave.
 //!
 //! Retention, compaction and the metadata log need space to work. So appends are refused while some
-//! is left, and accepted again once there is enough. Coordinators may use half of the reserve.
+//! is left, and accepted again once there is enough. Coordinators and their markers may use
+//! half of the reserve.
 
 use std::io::ErrorKind;
 use std::sync::atomic::Ordering;

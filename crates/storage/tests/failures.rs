@@ -312,6 +312,35 @@ async fn the_logs_of_coordinators_use_half_of_the_reserve() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_transaction_ends_on_leader_and_follower_below_the_reserve() {
+    use millrace_model::{LeaderEpoch, ProducerEpoch, ProducerId};
+    use millrace_storage::{Marker, MarkerSource};
+
+    let sim = SimDisk::new(1);
+    sim.set_capacity(20_000);
+    let host = sim_host(&sim, 1);
+    let mut options = options(Path::new("/data"), host.clone(), Arc::default());
+    options.reserve_bytes = Some(25_000);
+    let (store, _) = Store::open(options).await.unwrap();
+    let leader = store.create(partition(1, 0), &topic("a"), settings()).await.unwrap();
+    let follower = store.create(partition(2, 0), &topic("b"), settings()).await.unwrap();
+    pause().await;
+    assert!(append_as_leader(&leader, batch(1).bytes(), LeaderEpoch(0), Timestamp(2_000)).is_err());
+
+    let marker = Marker {
+        producer: ProducerId(7),
+        epoch: ProducerEpoch(0),
+        coordinator_epoch: 0,
+        commit: true,
+        source: MarkerSource::Tool,
+    };
+    leader.append_marker(marker, LeaderEpoch(0)).unwrap();
+    let plan = leader.read(Offset(0), 1_000, Offset(1), true).unwrap();
+    let copy = plan.load(&host.tasks).await.unwrap().concat();
+    follower.append_as_follower(Offset(0), copy.into()).unwrap();
+}
+
 /// Two directories, `/a` and `/b`.
 fn two_directories(sim: &SimDisk) -> (StoreOptions, Host, Arc<Told>) {
     let (host, told) = (sim_host(sim, 1), Arc::new(Told::default()));

@@ -185,7 +185,7 @@ impl Ending {
                 partition = *partition,
                 error = why.name(),
                 "a transaction cannot end before this partition takes its marker; check that the \
-                 partition has a leader and enough replicas in sync"
+                 partition has a leader, enough replicas in sync, and free disk space"
             );
         }
     }

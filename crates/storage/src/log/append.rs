@@ -16,6 +16,15 @@ use crate::producers::{PreviousBatch, RememberedBatch, SequenceCheck};
 use crate::segment_files::SegmentFiles;
 use crate::settings::TimestampType;
 
+/// What is appended.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Content {
+    Records,
+    /// Only ends of transactions. They may use the reserve of free space as their coordinator does,
+    /// or a committed transaction would hold back its readers.
+    Markers,
+}
+
 impl Log {
     /// Checks a batch by the topic's settings and compresses it as they demand, before
     /// [`Log::append_as_leader`]. `now` is the wall clock. Runs without a lock, since checksums and
@@ -63,7 +72,7 @@ impl Log {
             TimestampType::LogAppendTime => time,
         };
         let mut state = self.state();
-        self.check_leader(&state, epoch)?;
+        self.check_leader(&state, epoch, Content::Records)?;
         if header.has_producer_id()
             && !Planted::NoSequenceCheck.is_here()
             && let SequenceCheck::Duplicate { first, last, timestamp } =
@@ -105,7 +114,7 @@ impl Log {
         let (first, now) = (batches.first_offset(), self.context.host.clock.wall());
         let bytes = batches.stamped(epoch).freeze();
         let mut state = self.state();
-        self.check_leader(&state, epoch)?;
+        self.check_leader(&state, epoch, Content::Records)?;
         if first != state.log_end {
             let message = format!("the log ends at offset {}, not at {first}", state.log_end);
             return Err(Refusal::new(ErrorCode::OffsetOutOfRange, message).into());
@@ -120,8 +129,12 @@ impl Log {
     pub fn append_as_follower(&self, base: Offset, batches: Bytes) -> Result<Bounds, AppendError> {
         batch::verify(&batches, BatchPlace::at(base), |_| true).map_err(AppendError::Corrupt)?;
         let now = self.context.host.clock.wall();
+        let are_markers = batch::whole_batches(&batches).all(|(_, header)| header.is_control());
         let mut state = self.state();
-        self.check_appendable(&state)?;
+        self.check_appendable(
+            &state,
+            if are_markers { Content::Markers } else { Content::Records },
+        )?;
         if base != state.log_end {
             return Err(AppendError::NotContiguous { base, log_end: state.log_end });
         }
@@ -145,17 +158,19 @@ impl Log {
         &self,
         state: &LogState,
         epoch: LeaderEpoch,
+        content: Content,
     ) -> Result<(), AppendError> {
-        self.check_appendable(state)?;
+        self.check_appendable(state, content)?;
         let newest = state.epochs.last();
         if epoch < newest { Err(AppendError::FencedEpoch { epoch, newest }) } else { Ok(()) }
     }
 
-    fn check_appendable(&self, state: &LogState) -> Result<(), AppendError> {
+    fn check_appendable(&self, state: &LogState, content: Content) -> Result<(), AppendError> {
         if self.is_offline() {
             return Err(AppendError::Offline);
         }
-        if self.directory().refuses_appends(state.settings.uses_reserve) {
+        let uses_reserve = state.settings.uses_reserve || content == Content::Markers;
+        if self.directory().refuses_appends(uses_reserve) {
             return Err(AppendError::NoSpace);
         }
         match state.mode {

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use millrace_model::{LeaderEpoch, Offset, Planted, ProducerEpoch, ProducerId, Timestamp};
 use millrace_protocol::batch::{BatchBuilder, BatchOptions, ControlType};
 
+use super::append::Content;
 use super::{Appended, Log, LogState};
 use crate::error::AppendError;
 use crate::producers::{Joined, Marker, ProducerInfo};
@@ -37,7 +38,7 @@ impl Log {
     ) -> Result<Appended, AppendError> {
         let now = self.context.host.clock.wall();
         let state = &mut *self.state();
-        self.check_leader(state, epoch)?;
+        self.check_leader(state, epoch, Content::Markers)?;
         let is_new = state.admissions.end(&marker, &state.producers)?;
         if is_new {
             let mut batch = BatchBuilder::new(BatchOptions {
