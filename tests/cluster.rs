@@ -3,6 +3,8 @@
 
 #[path = "cluster/all_brokers_killed_at_once.rs"]
 mod all_brokers_killed_at_once;
+#[path = "cluster/all_brokers_stopped_at_once.rs"]
+mod all_brokers_stopped_at_once;
 #[path = "cluster/backup_restored.rs"]
 mod backup_restored;
 #[path = "cluster/bit_flipped_in_a_sealed_segment.rs"]

@@ -1,4 +1,5 @@
-//! One kill -9 takes the leader and the active controller, which are one broker.
+//! One kill -9 takes the leader and the active controller, which are one broker. The gap is shorter
+//! than the default session and election timeouts, since neither is waited for.
 
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ const MINUTE: Duration = Duration::from_secs(60);
 #[test]
 fn leader_that_is_controller_killed() {
     let name = "leader and controller in one killed";
-    let mut run = Run::start(name, &Options::three(), &Workload::default());
+    let mut run = Run::start(name, &Options::three().default_times(), &Workload::default());
     let (_, controller) = run.leader_and_controller();
     run.strike(controller, Cluster::kill);
     run.wait_progress(MINUTE);

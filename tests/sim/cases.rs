@@ -16,6 +16,10 @@ const CASES: &[Case] = &[
     ("one_seed_gives_one_run", one_seed_gives_one_run),
     ("controller_receives_nothing", controller_receives_nothing),
     ("disk_is_slow", disk_is_slow),
+    ("all_disks_are_slow", || alone(STEADY, "--all-disks-slow")),
+    ("brokers_are_far_apart", || alone(STEADY, "--distant")),
+    ("one_broker_is_paused", || alone(STEADY, "--one-paused")),
+    ("all_brokers_are_paused", || alone(STEADY, "--all-paused")),
     ("regressions", regressions),
     ("fixed_seeds", fixed_seeds),
     ("fresh_seeds", fresh_seeds),
@@ -124,6 +128,8 @@ pub const OPTIMIZED: bool = cfg!(feature = "planted");
 const DEAF: std::ops::RangeInclusive<u64> = 1..=if OPTIMIZED { 8 } else { 2 };
 /// Seeds in which a disk is slow, one for each broker.
 const SLOW: std::ops::RangeInclusive<u64> = 1..=if OPTIMIZED { 3 } else { 1 };
+/// Seeds in which no replica moves, so that leaders and ISRs change only for a fault.
+const STEADY: std::ops::RangeInclusive<u64> = 4..=5;
 /// The first new seed for `MILLRACE_TEST_SEED=0`.
 const FIRST_DRAWN_SEED: u64 = 1_800_000_000_000;
 /// The number of new seeds.
@@ -202,24 +208,23 @@ fn one_seed_gives_one_run() -> Result<String, String> {
 
 /// A controller that can send but receives nothing is replaced within the time of a failover.
 fn controller_receives_nothing() -> Result<String, String> {
-    for seed in DEAF {
-        let run = child::run(seed, &["--deaf-controller"]);
-        if !run.sound {
-            return Err(run.report);
-        }
-    }
-    Ok(format!("{} seeds", DEAF.count()))
+    alone(DEAF, "--deaf-controller")
 }
 
 /// Producers do not wait for a slow disk as long as enough other replicas are healthy.
 fn disk_is_slow() -> Result<String, String> {
-    for seed in SLOW {
-        let run = child::run(seed, &["--slow-disk"]);
+    alone(SLOW, "--slow-disk")
+}
+
+/// These seeds are sound with the one fault that `flag` names.
+fn alone(seeds: std::ops::RangeInclusive<u64>, flag: &str) -> Result<String, String> {
+    for seed in seeds.clone() {
+        let run = child::run(seed, &[flag]);
         if !run.sound {
             return Err(run.report);
         }
     }
-    Ok(format!("{} seeds", SLOW.count()))
+    Ok(format!("{} seeds", seeds.count()))
 }
 
 /// Seeds that found a bug stay sound.

@@ -1,13 +1,14 @@
 //! The simulated cluster: brokers and clients on machines of their own, one network, one clock.
 
 mod logs;
+mod paths;
 mod settings;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use millrace_host::network::sim::{LinkProperties, SimNetwork};
+use millrace_host::network::sim::SimNetwork;
 use millrace_host::{Host, Mutex};
 use millrace_metadata::Image;
 use millrace_server::node::Node;
@@ -31,10 +32,6 @@ pub use logs::folder_of;
 pub const GROUP_OFFSETS: &str = "__consumer_offsets";
 /// Its partitions.
 pub const OFFSETS_PARTITIONS: i32 = 3;
-
-/// The machine of clients with a long network delay in some runs, and the delay.
-const FAR: &str = "client-2";
-const FAR_DELAY: Duration = Duration::from_millis(5);
 
 /// How often the simulation checks whether a changed batch is repaired.
 const LOOK_FOR_ROT: Duration = Duration::from_millis(100);
@@ -137,6 +134,10 @@ pub struct Cluster {
     must_start: Option<i32>,
     /// Whether a machine of clients has a long network delay, so that many requests are in flight.
     far: bool,
+    /// What the way from one broker to another takes on top.
+    broker_delay: Duration,
+    /// Whether brokers have the default times, and not the shortest ones.
+    pub has_default_times: bool,
     /// Broken promises that were found so far.
     pub findings: Vec<String>,
 }
@@ -190,30 +191,12 @@ impl Cluster {
             must_start: None,
             looked_for_rot: Duration::ZERO,
             far: workload::pipelines(seed),
+            broker_delay: Duration::ZERO,
+            has_default_times: settings::has_default_times(seed),
             findings: Vec::new(),
         };
         cluster.mend_paths();
         cluster
-    }
-
-    /// The way from one machine to another while nothing is wrong with it.
-    pub fn usual_path(&self, from: &str, to: &str) -> LinkProperties {
-        let usual = LinkProperties::default();
-        if self.far && [from, to].contains(&FAR) {
-            LinkProperties { delay: FAR_DELAY, jitter: FAR_DELAY, ..usual }
-        } else {
-            usual
-        }
-    }
-
-    fn mend_paths(&mut self) {
-        self.cuts.clear();
-        let names = self.names();
-        for from in &names {
-            for to in names.iter().filter(|to| *to != from) {
-                self.network.set_link(from, to, self.usual_path(from, to));
-            }
-        }
     }
 
     /// The names of all machines, brokers first.

@@ -58,7 +58,8 @@ pub const USAGE: &str = "\
 sim [NAME]                      the cases of which the names contain NAME
 sim --seed N [--aloud]          one seed; --faults K leaves out all faults after the first K,
                                 --deaf-controller all but that the controller receives nothing,
-                                --slow-disk all but that a disk is slow
+                                --slow-disk all but that a disk is slow; likewise
+                                --all-disks-slow, --distant, --one-paused and --all-paused
 sim --seed N --shrink           looks for the fewest faults with which it fails
 sim --soak MINUTES [--seeds N] [--from N] [--jobs N] [--lean | --churn]
 sim --scenario NAME [--seed N]  one scenario of transactions
@@ -95,6 +96,10 @@ impl Options {
                 "--shrink" => shrink = true,
                 "--deaf-controller" => alone = Some(Alone::DeafController),
                 "--slow-disk" => alone = Some(Alone::SlowDisk),
+                "--all-disks-slow" => alone = Some(Alone::AllDisksSlow),
+                "--distant" => alone = Some(Alone::Distant),
+                "--one-paused" => alone = Some(Alone::OnePaused),
+                "--all-paused" => alone = Some(Alone::AllPaused),
                 "--planted" => {
                     let name = words.next_if(|word| !word.starts_with('-'));
                     planted = Some(name.unwrap_or_default());

@@ -4,6 +4,8 @@
 //! time everything must be whole again; then the load ends, everything is read back, and what was
 //! seen is judged.
 
+#[path = "run_alone.rs"]
+mod alone;
 #[path = "run_files.rs"]
 mod files;
 #[path = "run_transactions.rs"] // The script `run` has the name of this module's folder.
@@ -15,12 +17,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_metadata::Image;
-use millrace_model::{BrokerId, Offset, PartitionId};
+use millrace_model::{Offset, PartitionId};
 use millrace_replication::ReplicaState;
 use tokio::sync::watch;
 
+pub use self::alone::Alone;
 use crate::book::{Book, SharedBook};
-use crate::cluster::{BROKERS, Cluster, Size, broker_name};
+use crate::cluster::{BROKERS, Cluster, Size};
 use crate::faults::{Weather, bits_flip};
 use crate::invariants::{self, Invariant, View};
 use crate::trace::event;
@@ -43,15 +46,6 @@ pub struct Plan {
     pub alone: Option<Alone>,
     /// The name of a scenario, which takes the place of load and faults.
     pub scenario: Option<String>,
-}
-
-/// What goes wrong for a while where nothing else does.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Alone {
-    /// The controller receives nothing.
-    DeafController,
-    /// One disk takes 0.7 s or more for everything.
-    SlowDisk,
 }
 
 /// What a sound run tells.
@@ -105,14 +99,6 @@ const TROUBLE: Duration = Duration::from_secs(if cases::OPTIMIZED { 20 } else { 
 const LEAN_TROUBLE: Duration = Duration::from_secs(4);
 /// How long everything may take to be whole again when the faults are over, load going on.
 const HEALING: Duration = Duration::from_secs(40);
-/// How long the others may take to replace a broker that receives nothing.
-const FAILOVER: Duration = Duration::from_secs(2);
-/// By then a new controller suspects a broker whose session has not moved to it.
-const SESSION_MOVE: Duration = Duration::from_millis(300);
-/// What a slow disk takes at least.
-const SLOW_DISK: Duration = Duration::from_millis(700);
-/// How long others may wait for a slow disk.
-const DISK_FAILOVER: Duration = Duration::from_secs(6);
 /// How long acknowledgements that are under way may take when nothing is wrong.
 const DRAIN: Duration = Duration::from_millis(1500);
 /// How long what was sent before that may take to arrive: a producer gives up, a kernel does not.
@@ -134,18 +120,6 @@ struct Run {
     invariants: Vec<(&'static str, Box<dyn Invariant>)>,
     looked: Duration,
     looked_at_files: Duration,
-}
-
-/// Whether this broker leads no partition that another one could lead, and is in no ISR with two
-/// others.
-fn is_not_waited_for(image: &Image, id: BrokerId) -> bool {
-    let mut hosted = image.hosted_by(id);
-    hosted.all(|(_, partition)| {
-        let others = partition.isr.iter().filter(|member| **member != id).count();
-        let leads = partition.leader == Some(id);
-        let is_in_sync = partition.isr.contains(&id);
-        (others == 0 || !leads) && (others < 2 || !is_in_sync)
-    })
 }
 
 /// Tells clients what the seed has drawn.
@@ -186,6 +160,9 @@ pub fn run(plan: &Plan) -> Result<Figures, String> {
         let churn = workload::churn::plan(plan.seed, weather.loses_disks());
         event!("{churn:?}");
         run.cluster.churn = Some(Arc::new(churn));
+    }
+    if let Some(alone) = plan.alone {
+        alone.prepare(&mut run.cluster);
     }
     run.form(plan.seed)?;
     match &plan.scenario {
@@ -382,85 +359,6 @@ impl Run {
             }
         }
         unread
-    }
-
-    /// No message of the other brokers reaches the controller, but its own messages arrive. The
-    /// other brokers must replace it while that lasts, and clients, which reach all brokers, must
-    /// go on.
-    fn deafen(&mut self) -> Result<(), String> {
-        self.progress(HEALING)?;
-        let leader = |run: &Run| run.cluster.nodes().first()?.1.quorum.leader();
-        let deaf = leader(self).ok_or("a sound cluster has no controller")?;
-        let own = broker_name(deaf.get());
-        let names = self.cluster.names().into_iter();
-        let others = names.filter(|name| name.starts_with("broker") && *name != own);
-        let others: Vec<String> = others.map(str::to_owned).collect();
-        for other in &others {
-            self.cluster.cut(other, &own, false, true);
-        }
-        event!("{own} hears no other broker");
-        self.until("a broker that receives nothing to be fenced", FAILOVER, |run| {
-            let image = run.cluster.newest_image();
-            image.is_some_and(|image| image.broker(deaf).is_some_and(|broker| broker.fenced))
-        })?;
-        let fenced_at = self.cluster.now;
-        while self.cluster.now < fenced_at + SESSION_MOVE {
-            self.step()?;
-            let nodes = self.cluster.nodes();
-            let mut hidden = nodes.iter().flat_map(|(_, node)| node.unreachable_brokers());
-            if let Some(id) = hidden.find(|id| *id != deaf) {
-                return Err(format!("broker {id} is healthy, and hidden from clients"));
-            }
-        }
-        self.progress(FAILOVER - SESSION_MOVE)?;
-        // The deaf broker must not tell clients that it is the only one.
-        self.until("the deaf one to doubt its own word", FAILOVER, |run| {
-            let mut nodes = run.cluster.nodes().into_iter();
-            let node = nodes.find(|(id, _)| *id == deaf.get());
-            node.is_some_and(|(_, node)| node.unreachable_brokers().is_empty())
-        })?;
-        for other in &others {
-            self.cluster.cut(other, &own, false, false);
-        }
-        self.progress(HEALING)
-    }
-
-    fn suffer(&mut self, alone: Alone, seed: u64) -> Result<(), String> {
-        match alone {
-            Alone::DeafController => self.deafen(),
-            Alone::SlowDisk => self.slow_down(seed),
-        }
-    }
-
-    /// A disk becomes slow. Other brokers take over its broker's partitions and acknowledge as fast
-    /// as before. When it is over, all replicas are in sync again.
-    fn slow_down(&mut self, seed: u64) -> Result<(), String> {
-        self.progress(HEALING)?;
-        let id = i32::try_from(seed % 3).map_or(1, |place| place + 1);
-        let machine = &self.cluster.broker(id).machine;
-        machine.set_disk_latency(SLOW_DISK, SLOW_DISK / 2);
-        event!("the disk of broker {id} takes {SLOW_DISK:?} and more");
-        self.until(
-            "other brokers to lead instead of the one with the slow disk",
-            DISK_FAILOVER,
-            |run| {
-                let image = run.cluster.newest_image();
-                image.is_some_and(|image| is_not_waited_for(&image, BrokerId(id)))
-            },
-        )?;
-        // Clients find the new leaders, and send again what they had sent to the old ones.
-        let settled = self.cluster.now + DISK_FAILOVER;
-        while self.cluster.now < settled {
-            self.step()?;
-        }
-        // A commit that waits for the slow disk takes longer than this.
-        let appended = self.highest(|replica| replica.log_end);
-        self.until("what is appended to be committed", SLOW_DISK, |run| {
-            let committed = run.committed();
-            appended.iter().all(|(id, end)| committed.get(id) >= Some(end))
-        })?;
-        self.cluster.broker(id).machine.reset_disk_latency();
-        self.until("all replicas to be in sync again", HEALING, |run| run.cluster.is_whole())
     }
 
     /// Every partition takes records again, and commits them.

@@ -7,8 +7,9 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use millrace_model::liveness::{Contact, PeerState, QUORUM_TIMEOUT, RECONNECT_GRACE, Timeouts};
-use millrace_model::{BrokerEpoch, BrokerId, ImageVersion};
+use millrace_model::limits::SLOW_REPORT_DELAY;
+use millrace_model::liveness::{Contact, QuorumTimes, session_timeout};
+use millrace_model::{BrokerEpoch, BrokerId, DirectoryId, ImageVersion};
 
 use crate::image::Image;
 
@@ -25,18 +26,31 @@ pub(crate) struct BrokerSession {
     streams: usize,
     /// The version of the image that the broker has applied.
     image_version: ImageVersion,
-    /// The broker's heartbeat interval, known from its first heartbeat.
-    pub(crate) interval: Option<Duration>,
+    /// The broker's heartbeat interval; zero until its first heartbeat.
+    pub(crate) interval: Duration,
+    /// The directories that the broker last reported as slow, and since when it reports these.
+    slow_report: Option<(Vec<DirectoryId>, Duration)>,
     /// In controlled shutdown: the first version of the image in which the broker leads nothing.
     pub(crate) handed_over: Option<ImageVersion>,
     /// When a degraded directory became healthy, until the broker has its leaderships back.
     pub(crate) healthy_since: Option<Duration>,
 }
 
+impl BrokerSession {
+    /// A heartbeat names these directories as slow.
+    pub(crate) fn note_slow(&mut self, directories: &[DirectoryId], now: Duration) {
+        if self.slow_report.as_ref().is_none_or(|(known, _)| known != directories) {
+            self.slow_report = Some((directories.to_vec(), now));
+        }
+    }
+}
+
 /// The sessions of all brokers.
 #[derive(Clone, Debug)]
 pub struct Sessions {
+    /// The controller's `broker.session.timeout.ms`.
     timeout: Duration,
+    times: QuorumTimes,
     brokers: BTreeMap<BrokerId, BrokerSession>,
     /// The controller's contact with a majority of the voters.
     majority: Contact<Duration>,
@@ -45,10 +59,21 @@ pub struct Sessions {
 }
 
 impl Sessions {
-    /// No sessions yet. A session expires after `timeout` without a heartbeat.
+    /// No sessions yet. A session expires after `timeout` without a heartbeat, or after four of the
+    /// broker's heartbeat intervals if that is longer.
     pub fn new(timeout: Duration) -> Sessions {
-        let majority = Contact::new(Duration::ZERO);
-        Sessions { timeout, brokers: BTreeMap::new(), majority, grace_until: Duration::ZERO }
+        Sessions {
+            timeout,
+            times: QuorumTimes::default(),
+            brokers: BTreeMap::new(),
+            majority: Contact::new(Duration::ZERO),
+            grace_until: Duration::ZERO,
+        }
+    }
+
+    /// The same in a quorum with other times than the default ones.
+    pub fn with_times(self, times: QuorumTimes) -> Sessions {
+        Sessions { times, ..self }
     }
 
     /// This node has become the active controller: every unfenced broker gets a whole session from now.
@@ -61,7 +86,7 @@ impl Sessions {
 
     /// A majority of the voters has answered what the controller sent at `sent_at`.
     pub fn majority_answered(&mut self, sent_at: Duration, now: Duration) {
-        if self.majority.is_dead(QUORUM_TIMEOUT, sent_at) {
+        if self.majority.is_dead(self.times.lease(), sent_at) {
             self.grant_grace(now);
         }
         self.majority.confirm(sent_at);
@@ -69,7 +94,7 @@ impl Sessions {
 
     /// The controller was cut off or paused until now. Heartbeats may need a moment to arrive again.
     pub fn grant_grace(&mut self, now: Duration) {
-        self.grace_until = now + RECONNECT_GRACE;
+        self.grace_until = now + self.times.reconnect_grace();
     }
 
     /// A heartbeat has arrived from a broker that has applied the image `at`.
@@ -94,7 +119,8 @@ impl Sessions {
         };
         session.streams = session.streams.saturating_sub(1);
         if session.streams == 0 {
-            session.contact.ends_at.get_or_insert(now + RECONNECT_GRACE);
+            let ends_at = now + self.times.reconnect_grace();
+            session.contact.ends_at.get_or_insert(ends_at);
         }
         session.streams == 0
     }
@@ -106,8 +132,13 @@ impl Sessions {
             && self.brokers.remove(&id).is_some()
     }
 
+    fn timeout_of(&self, session: &BrokerSession) -> Duration {
+        session_timeout(self.timeout, session.interval)
+    }
+
     fn is_live(&self, id: BrokerId, now: Duration) -> bool {
-        self.brokers.get(&id).is_some_and(|session| !session.contact.is_dead(self.timeout, now))
+        let session = self.brokers.get(&id);
+        session.is_some_and(|session| !session.contact.is_dead(self.timeout_of(session), now))
     }
 
     /// Whether a process may still use this broker id, so that a second one must not register.
@@ -118,33 +149,43 @@ impl Sessions {
     /// The brokers to fence.
     pub fn expired(&self, image: &Image, now: Duration) -> Vec<BrokerId> {
         let unfenced = image.brokers().filter(|broker| !broker.fenced).map(|broker| broker.id);
-        unfenced.filter(|id| self.state(*id, now) == PeerState::Dead).collect()
-    }
-
-    /// The active brokers that clients should not be sent to.
-    pub fn suspects(&self, image: &Image, now: Duration) -> Vec<BrokerId> {
-        let active = self.brokers.keys().copied().filter(|id| image.is_active(*id));
-        active.filter(|id| self.state(*id, now) != PeerState::Alive).collect()
+        unfenced.filter(|id| self.has_expired(*id, now)).collect()
     }
 
     /// The controller may itself be cut off. So missing heartbeats count against a broker only if its
     /// stream closed, or if a majority of the voters still answered well after the last of them.
-    fn state(&self, id: BrokerId, now: Duration) -> PeerState {
-        let Some(BrokerSession { contact, interval, .. }) = self.brokers.get(&id) else {
-            return PeerState::Dead;
+    fn has_expired(&self, id: BrokerId, now: Duration) -> bool {
+        let Some(session) = self.brokers.get(&id) else {
+            return true;
         };
-        let timeouts = match interval {
-            Some(interval) => Timeouts::of_session(*interval, self.timeout),
-            None => Timeouts { suspect_after: RECONNECT_GRACE, dead_after: self.timeout },
-        };
+        let (contact, timeout) = (session.contact, self.timeout_of(session));
         let answered_for = self.majority.confirmed_at.saturating_sub(contact.confirmed_at);
-        let counts = |least| contact.ends_at.is_some() || answered_for >= least;
-        match contact.state(timeouts, now) {
-            state if state == PeerState::Alive || now < self.grace_until => PeerState::Alive,
-            PeerState::Dead if counts(timeouts.dead_after / 2) => PeerState::Dead,
-            _ if counts(timeouts.suspect_after * 3 / 4) => PeerState::Suspect,
-            _ => PeerState::Alive,
+        let counts = contact.ends_at.is_some() || answered_for >= timeout / 2;
+        counts && now >= self.grace_until && contact.is_dead(timeout, now)
+    }
+
+    /// The reports of slow directories that `image` lacks. There are none until one of them is
+    /// [`SLOW_REPORT_DELAY`] old; then all are due together.
+    pub(crate) fn due_slow_reports(
+        &self,
+        image: &Image,
+        now: Duration,
+    ) -> Vec<(BrokerId, Vec<DirectoryId>)> {
+        let (mut reports, mut is_due) = (Vec::new(), false);
+        for (id, session) in &self.brokers {
+            let broker = image.broker(*id).filter(|broker| broker.epoch == session.epoch);
+            let Some((broker, (reported, since))) = broker.zip(session.slow_report.as_ref()) else {
+                continue;
+            };
+            let differs = |directory| {
+                reported.contains(directory) != broker.degraded.slow_sync.contains(directory)
+            };
+            if broker.directories.iter().any(differs) {
+                reports.push((*id, reported.clone()));
+                is_due |= now >= *since + SLOW_REPORT_DELAY;
+            }
         }
+        if is_due { reports } else { Vec::new() }
     }
 
     /// The brokers that are due to get their leaderships back.
@@ -161,7 +202,8 @@ impl Sessions {
 
     /// When the next session expires, of those that last beyond `after`.
     pub fn next_deadline(&self, after: Duration) -> Option<Duration> {
-        let ends = self.brokers.values().map(|session| session.contact.expires_at(self.timeout));
+        let sessions = self.brokers.values();
+        let ends = sessions.map(|session| session.contact.expires_at(self.timeout_of(session)));
         ends.filter(|end| *end > after).min()
     }
 
@@ -187,7 +229,8 @@ impl Sessions {
             contact: Contact::new(now),
             streams: 0,
             image_version: ImageVersion::default(),
-            interval: None,
+            interval: Duration::ZERO,
+            slow_report: None,
             handed_over: None,
             healthy_since: None,
         })
@@ -206,7 +249,7 @@ mod tests {
     }
 
     fn sessions() -> Sessions {
-        let mut sessions = Sessions::new(ms(1000));
+        let mut sessions = Sessions::new(ms(1000)).with_times(QuorumTimes::SHORTEST);
         sessions.confirm(ID, EPOCH, ImageVersion(3), ms(0));
         sessions
     }

@@ -187,6 +187,13 @@ pub const SLOW_SYNC: std::time::Duration = std::time::Duration::from_millis(500)
 /// A log directory counts as slow after this long with slow group commits only.
 pub const SLOW_AFTER: std::time::Duration = std::time::Duration::from_secs(2);
 
+/// Of one wait, at most this much counts towards [`SLOW_AFTER`]: the process may have been paused.
+pub const LONGEST_COUNTED_WAIT: std::time::Duration = std::time::Duration::from_secs(1);
+
+/// The controller acts on a broker's report of slow directories after this long. Disks that become
+/// slow or healthy together are reported within this time, and no leader moves between them.
+pub const SLOW_REPORT_DELAY: std::time::Duration = std::time::Duration::from_millis(1500);
+
 /// A slow directory is healthy again after this long without a slow group commit.
 pub const HEALTHY_AFTER: std::time::Duration = std::time::Duration::from_secs(5);
 

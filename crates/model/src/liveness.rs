@@ -15,53 +15,146 @@
 //! |---|---|---|---|---|
 //! | voter | quorum leader | Raft heartbeat | runs the election timer | asks for a new leader |
 //! | controller | majority of voters | Raft reply | fences no broker | steps aside |
-//! | controller | broker | session heartbeat | hides it from clients | fences it |
-//! | broker | controller | heartbeat reply | hides it from clients | opens a new stream |
+//! | controller | broker | session heartbeat | | fences it |
+//! | broker | controller | heartbeat reply | asks its peers for signs of life | opens a new stream |
 //! | partition leader | controller or ISR | fresh metadata, follower's reply | | stops acknowledging |
 //!
-//! The controller judges brokers by the time in which its own process ran, so that its pause fences
-//! none of them. A leader judges its right to lead by real time, since it may be replaced during a pause.
+//! A node does not hold its own pause against a peer, so a stall of all nodes fences no broker and
+//! elects no controller. Only a leader judges its right to lead by real time, since it may be
+//! replaced during a pause.
 
 use std::ops::Add;
 use std::time::Duration;
 
-/// The quorum's leader, or its majority, counts as lost after this long: four Raft heartbeats.
-pub const QUORUM_TIMEOUT: Duration = Duration::from_millis(400);
-
-/// How long a broker has to reach the controller again: after its stream closed, after an election, or
-/// after the controller itself was cut off or paused. It is also how long the controller probes a broker.
-pub const RECONNECT_GRACE: Duration = Duration::from_millis(250);
-
-/// How long a voter probes a leader whose connection broke.
-pub const LEADER_PROBE_TIMEOUT: Duration = Duration::from_millis(150);
+/// The interval of the quorum leader's heartbeats. It is no setting: voters of older releases expect it.
+pub const RAFT_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How long a voter probes its leader before it answers another voter's pre-vote.
 pub const PRE_VOTE_PROBE_TIMEOUT: Duration = Duration::from_millis(60);
 
-/// How long a new controller probes the previous one, which has missed an election timeout already.
-pub const PREVIOUS_LEADER_PROBE_TIMEOUT: Duration = Duration::from_millis(200);
-
-/// How long a node waits for a peer's answer where no failover depends on it.
-pub const SLOW_PROBE_TIMEOUT: Duration = Duration::from_millis(500);
-
 /// The active controller checks the sessions at least this often.
 pub const SWEEP_INTERVAL: Duration = Duration::from_millis(125);
 
-/// A longer gap between two of these checks means that the controller's process was paused.
+/// Of a gap between two of these checks, at most this much counts against a broker.
 pub const LONGEST_SWEEP_GAP: Duration = Duration::from_millis(200);
 
-/// How long a leader without a majority sends nothing: longer than an election timeout.
-pub const STEP_ASIDE_TIME: Duration = Duration::from_millis(1500);
+/// A longer gap means that the controller's process was paused.
+pub const PAUSE_GAP: Duration = Duration::from_millis(400);
 
-/// How often such a leader steps aside. In between it tries to reach the voters again.
-pub const STEP_ASIDE_INTERVAL: Duration = Duration::from_millis(2500);
-
-/// How long a member remembers that its leader reported the loss of its majority.
-pub const ISOLATION_MEMORY: Duration = Duration::from_secs(3);
+/// A session lasts at least this many heartbeat intervals.
+const HEARTBEATS_IN_SESSION: u32 = 4;
 
 const _: () = assert!(SWEEP_INTERVAL.as_millis() < LONGEST_SWEEP_GAP.as_millis());
-const _: () = assert!(STEP_ASIDE_TIME.as_millis() < STEP_ASIDE_INTERVAL.as_millis());
-const _: () = assert!(STEP_ASIDE_INTERVAL.as_millis() < ISOLATION_MEMORY.as_millis());
+
+/// The session timeout of a broker with this heartbeat interval, if `broker.session.timeout.ms` is
+/// `configured`.
+pub fn session_timeout(configured: Duration, heartbeat_interval: Duration) -> Duration {
+    configured.max(heartbeat_interval * HEARTBEATS_IN_SESSION)
+}
+
+/// The times of the quorum. All follow from three settings. The quorum holds at round trips of up to
+/// about a sixth of the fetch timeout.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct QuorumTimes {
+    fetch: Duration,
+    election: Duration,
+    request: Duration,
+}
+
+impl Default for QuorumTimes {
+    /// Kafka's defaults.
+    fn default() -> QuorumTimes {
+        QuorumTimes::new(Duration::from_secs(2), Duration::from_secs(1), Duration::from_secs(2))
+    }
+}
+
+impl QuorumTimes {
+    /// The shortest times that work with [`RAFT_HEARTBEAT_INTERVAL`].
+    pub const SHORTEST: QuorumTimes = QuorumTimes {
+        fetch: Duration::from_millis(800),
+        election: Duration::from_millis(960),
+        request: Duration::from_secs(1),
+    };
+
+    /// From `controller.quorum.fetch.timeout.ms`, `.election.timeout.ms` and `.request.timeout.ms`.
+    /// A value below that of [`QuorumTimes::SHORTEST`] is raised to it.
+    pub fn new(fetch: Duration, election: Duration, request: Duration) -> QuorumTimes {
+        QuorumTimes {
+            fetch: fetch.max(Self::SHORTEST.fetch),
+            election: election.max(Self::SHORTEST.election),
+            request: request.max(Self::SHORTEST.request),
+        }
+    }
+
+    /// A voter whose leader is silent stands for election after this at the earliest.
+    pub fn earliest_election(self) -> Duration {
+        self.fetch * 13 / 16
+    }
+
+    /// A voter whose leader is silent stands for election after this at the latest.
+    pub fn latest_election(self) -> Duration {
+        self.fetch
+    }
+
+    /// The longest time that a candidate has until the next one stands.
+    pub fn longest_round(self) -> Duration {
+        self.election
+    }
+
+    /// How long a voter refuses other candidates after a message of its leader. After as long, the
+    /// leader or its majority counts as lost.
+    pub fn lease(self) -> Duration {
+        self.fetch / 2
+    }
+
+    /// How long the leader waits for the answer to a Raft heartbeat.
+    pub fn heartbeat_timeout(self) -> Duration {
+        self.fetch / 4
+    }
+
+    /// How long an append with entries may take, beside the time for its bytes. The receiver syncs its
+    /// disk before it answers.
+    pub fn append_timeout(self) -> Duration {
+        self.request
+    }
+
+    /// How long a broker has to reach the controller again: after its stream closed, or after the
+    /// controller itself was cut off or paused. It is also how long the controller probes a broker.
+    pub fn reconnect_grace(self) -> Duration {
+        self.fetch * 5 / 16
+    }
+
+    /// How long a voter probes a leader whose connection broke, or asks the other voters for one.
+    pub fn leader_probe_timeout(self) -> Duration {
+        self.fetch * 3 / 16
+    }
+
+    /// How long a node waits for a peer's answer where no failover depends on it.
+    pub fn slow_probe_timeout(self) -> Duration {
+        self.heartbeat_timeout().max(Duration::from_millis(500))
+    }
+
+    /// How long a leader waits for the successor that it named. No voter stands against the successor
+    /// meanwhile, since slow disks may delay its votes.
+    pub fn handover_timeout(self) -> Duration {
+        self.lease().max(Duration::from_millis(500))
+    }
+
+    /// How long a leader without a majority sends nothing: longer than an election timeout.
+    pub fn step_aside_time(self) -> Duration {
+        self.fetch + Duration::from_millis(700)
+    }
+
+    /// How often such a leader steps aside. In between it tries to reach the voters again.
+    pub fn step_aside_interval(self) -> Duration {
+        self.step_aside_time() + self.lease().max(Duration::from_secs(1))
+    }
+
+    /// How long a member remembers that its leader reported the loss of its majority.
+    pub fn isolation_memory(self) -> Duration {
+        self.step_aside_interval() + Duration::from_millis(500)
+    }
+}
 
 /// What an observer concludes about a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -84,9 +177,11 @@ pub struct Timeouts {
 }
 
 impl Timeouts {
-    /// For both ends of a broker's session: the peer is suspect when two heartbeats are missing.
+    /// For a broker's session: the controller is suspect when two replies are missing, and a quarter of
+    /// the session has passed. So a distant controller is not suspect between two replies.
     pub fn of_session(heartbeat_interval: Duration, session_timeout: Duration) -> Timeouts {
-        Timeouts { suspect_after: heartbeat_interval * 5 / 2, dead_after: session_timeout }
+        let suspect_after = (heartbeat_interval * 5 / 2).max(session_timeout / 4);
+        Timeouts { suspect_after, dead_after: session_timeout }
     }
 }
 
@@ -150,6 +245,19 @@ mod tests {
     fn a_silent_peer_is_suspect_and_then_dead() {
         let contact = Contact::new(ms(0));
         assert_eq!(states(contact, [250, 251, 999, 1000]), [Alive, Suspect, Suspect, Dead]);
+    }
+
+    #[test]
+    fn a_session_has_at_least_four_heartbeats() {
+        assert_eq!(session_timeout(ms(1000), ms(100)), ms(1000));
+        assert_eq!(session_timeout(ms(3000), ms(2000)), ms(8000));
+        assert_eq!(session_timeout(ms(9000), ms(2000)), ms(9000));
+    }
+
+    #[test]
+    fn times_that_are_too_short_for_the_heartbeats_are_raised() {
+        assert_eq!(QuorumTimes::new(ms(0), ms(0), ms(0)), QuorumTimes::SHORTEST);
+        assert!(QuorumTimes::SHORTEST.heartbeat_timeout() > RAFT_HEARTBEAT_INTERVAL);
     }
 
     #[test]

@@ -122,14 +122,9 @@ pub(crate) fn decode_directories(directories: &[Bytes]) -> Result<Vec<DirectoryI
     directories.iter().map(|id| decode_uuid(id).map(DirectoryId)).collect()
 }
 
-pub(crate) fn encode_state(
-    reply: HeartbeatReply,
-    silent: &[BrokerId],
-    version: ImageVersion,
-) -> wire::BrokerState {
+pub(crate) fn encode_state(reply: HeartbeatReply, version: ImageVersion) -> wire::BrokerState {
     let HeartbeatReply { fenced, should_stop, shutting_down, caught_up } = reply;
-    let silent = silent.iter().map(|id| id.get()).collect();
-    wire::BrokerState { version: version.0, silent, fenced, should_stop, shutting_down, caught_up }
+    wire::BrokerState { version: version.0, fenced, should_stop, shutting_down, caught_up }
 }
 
 pub(crate) fn encode_isr_request(request: &IsrRequest) -> wire::AlterPartitionsRequest {

@@ -4,7 +4,6 @@
 //! when the image has changed. If the stream ends or the controller changes, the task opens a new stream.
 //! The broker keeps its epoch.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,7 +11,7 @@ use futures::stream::{StreamExt, poll_fn};
 use millrace_metadata::decide::Registration;
 use millrace_metadata::{DegradedDirectories, Image, Refusal};
 use millrace_model::liveness::Timeouts;
-use millrace_model::{BrokerEpoch, BrokerId, DirectoryId, ImageVersion};
+use millrace_model::{BrokerEpoch, DirectoryId, ImageVersion};
 use millrace_rpc::ChannelPurpose;
 use millrace_rpc::proto::control::control_client::ControlClient;
 use millrace_rpc::proto::control::session_down::Message as Down;
@@ -102,15 +101,9 @@ impl ControllerSession {
         self.member.peers.liveness.metadata_fresh_at()
     }
 
-    /// Whether the controller has answered within the last two or three heartbeats.
+    /// Whether the controller answers, and is not suspect.
     pub fn controller_reachable(&self) -> watch::Receiver<bool> {
         self.member.peers.liveness.controller_reachable.subscribe()
-    }
-
-    /// The brokers that are suspect and not fenced yet. Metadata answers leave them out, so that clients
-    /// do not wait for a broker that hangs.
-    pub fn unresponsive_brokers(&self) -> BTreeSet<BrokerId> {
-        self.member.peers.liveness.suspects(self.member.other_leader())
     }
 
     /// Asks the controller to move this broker's leaderships; resolves when the broker may stop. The
@@ -147,6 +140,7 @@ struct HeartbeatTimer {
     interval: Duration,
     timeouts: Timeouts,
     last_reply_at: Instant,
+    last_sent_at: Instant,
     /// When the next heartbeat is due; `None` while a request is in flight.
     next: Option<Instant>,
     /// Set if there is news for the controller: the delay between the reply and the next heartbeat.
@@ -157,7 +151,14 @@ impl HeartbeatTimer {
     /// The registration is in flight. The first heartbeat follows its reply at once.
     fn new(interval: Duration, timeouts: Timeouts, now: Instant) -> HeartbeatTimer {
         let early = Some(Duration::ZERO);
-        HeartbeatTimer { interval, timeouts, last_reply_at: now, next: None, early }
+        HeartbeatTimer {
+            interval,
+            timeouts,
+            last_reply_at: now,
+            last_sent_at: now,
+            next: None,
+            early,
+        }
     }
 
     /// The next heartbeat waits a little longer than the interval, for a Raft heartbeat to go with.
@@ -166,7 +167,8 @@ impl HeartbeatTimer {
         self.next = Some(now + self.early.unwrap_or(self.interval * 5 / 4));
     }
 
-    fn note_sent(&mut self) {
+    fn note_sent(&mut self, now: Instant) {
+        self.last_sent_at = now;
         (self.next, self.early) = (None, None);
     }
 
@@ -180,9 +182,10 @@ impl HeartbeatTimer {
         self.next.is_some() && now >= self.last_reply_at + self.interval * 3 / 4
     }
 
-    /// When to send, or to give the stream up.
+    /// When to send, or to give the stream up. That counts from the request, so a broker that was paused
+    /// between two requests keeps its stream.
     fn deadline(&self) -> Instant {
-        self.next.unwrap_or(self.last_reply_at + self.timeouts.dead_after)
+        self.next.unwrap_or(self.last_sent_at + self.timeouts.dead_after)
     }
 
     fn suspect_at(&self) -> Instant {
@@ -221,9 +224,6 @@ impl SessionTask {
             biased;
             ended = self.run_stream(member, leader) => return ended,
             _ = status.wait_for(|status| status.leader != Some(leader)) => {}
-        }
-        if leader.node != member.peers.me.node {
-            member.peers.liveness.note_controller_replaced(leader.node);
         }
         Err(Status::aborted("the controller has changed"))
     }
@@ -289,7 +289,7 @@ impl SessionTask {
                 let version = self.images.borrow_and_update().version().get();
                 let heartbeat = Heartbeat { version, ..self.heartbeat.borrow_and_update().clone() };
                 sent_at = clock.now();
-                timer.note_sent();
+                timer.note_sent(sent_at);
                 if heartbeat.wants_shutdown {
                     timer.send_early(MIN_HEARTBEAT_INTERVAL);
                 }
@@ -308,8 +308,6 @@ impl SessionTask {
                 Ok(ImageVersion(registered.version))
             }
             Down::State(state) => {
-                let suspects = state.silent.iter().copied().map(BrokerId);
-                self.inner.member.peers.liveness.note_suspects(suspects.collect());
                 self.status.send_if_modified(|status| {
                     let before = status.clone();
                     status.fenced = state.fenced;
@@ -338,7 +336,7 @@ mod tests {
             HeartbeatTimer::new(interval, Timeouts::of_session(interval, 10 * interval), now);
         timer.note_reply(now);
         assert_eq!(timer.deadline(), now, "the first heartbeat follows the registration at once");
-        timer.note_sent();
+        timer.note_sent(now);
         timer.note_reply(now);
         timer
     }
@@ -351,9 +349,9 @@ mod tests {
         assert!(!timer.can_piggyback(after(20)), "the last one has just left");
         assert!(timer.can_piggyback(after(90)));
         assert_eq!(timer.deadline(), after(125));
-        timer.note_sent();
+        timer.note_sent(after(125));
         assert!(!timer.can_piggyback(after(200)), "one at a time");
-        assert_eq!(timer.deadline(), after(1000), "the controller is given up");
+        assert_eq!(timer.deadline(), after(1125), "the controller is given up");
         assert_eq!(timer.suspect_at(), after(250));
     }
 

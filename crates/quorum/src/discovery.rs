@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use millrace_host::log_limited;
-use millrace_model::liveness::SLOW_PROBE_TIMEOUT;
 use millrace_rpc::{ChannelPurpose, PeerChannel};
 
 use crate::hello::{self, Hello};
@@ -71,7 +70,8 @@ fn observers(member: &Member, membership: &StoredMembership) -> Vec<PeerChannel>
 }
 
 async fn ask(member: &Member, channels: Vec<PeerChannel>, own: &StoredMembership) -> Vec<Hello> {
-    let asking = channels.into_iter().map(|to| hello::announce(to, &member.options.place));
+    let Member { peers, options, .. } = member;
+    let asking = channels.into_iter().map(|to| hello::announce(peers, to, &options.place));
     let mut hellos = Vec::from_iter(join_all(asking).await.into_iter().flatten());
     let me = member.peers.me;
     hellos.retain(|hello| hello.id != me && !is_of_another_quorum(hello, me, own));
@@ -129,7 +129,8 @@ async fn switch_if_silent(peers: &Peers, id: RaftId, place: &NodeAddress) {
         None => peers.learn_address(id.node, place),
         Some(used) if used == *place || id.node == peers.me.node => {}
         Some(_) => {
-            let answers = hello::ask_all(peers, [id.node].into_iter(), SLOW_PROBE_TIMEOUT).await;
+            let limit = peers.times.slow_probe_timeout();
+            let answers = hello::ask_all(peers, [id.node].into_iter(), limit).await;
             if answers.is_empty() {
                 switch(peers, id, place).await;
             }

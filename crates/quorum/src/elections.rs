@@ -14,9 +14,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use millrace_host::log_limited;
-use millrace_model::liveness::{
-    LEADER_PROBE_TIMEOUT, PRE_VOTE_PROBE_TIMEOUT, PeerState, QUORUM_TIMEOUT, SLOW_PROBE_TIMEOUT,
-};
+use millrace_model::liveness::{PRE_VOTE_PROBE_TIMEOUT, PeerState};
 use millrace_rpc::proto::raft;
 use millrace_rpc::proto::raft::raft_client::RaftClient;
 use millrace_rpc::{ChannelPurpose, ConnectionFailure, PeerChannel};
@@ -31,22 +29,17 @@ use crate::quorum_status::QuorumStatus;
 use crate::types::RaftId;
 use crate::wire;
 
-/// A voter stands this much later than the one before it.
-const STAGGER_MS: u64 = 30;
+/// A voter stands at least this much later than the one before it.
+const STAGGER: Duration = Duration::from_millis(30);
 const JITTER_MS: u64 = 12;
 
 /// How long the first candidate, this voter or another, has until the next one stands. Each later
-/// candidate has twice as long as the one before, up to `MAX_ROUND_TIMEOUT`: a vote waits for a disk,
+/// candidate has twice as long as the one before, up to the election timeout: a vote waits for a disk,
 /// and a candidacy that the next one cuts short wins nothing.
 const FIRST_ROUND_TIMEOUT: Duration = Duration::from_millis(120);
-const MAX_ROUND_TIMEOUT: Duration = Duration::from_millis(960);
 
 /// How often a voter that knows no leader asks the others at a start.
 const ASK_INTERVAL: Duration = Duration::from_millis(25);
-
-/// How long a successor is waited for. No voter stands against it meanwhile, since slow disks may
-/// delay its votes.
-const HANDOVER_LIMIT: Duration = Duration::from_millis(500);
 
 pub(crate) struct Elections {
     member: Member,
@@ -95,11 +88,12 @@ impl Elections {
     async fn watch_leader(&mut self, leader: RaftId, status: &QuorumStatus) -> Option<()> {
         let channel = self.member.peers.channels.channel(leader.node, ChannelPurpose::Raft);
         let mut leader_isolated = self.member.peers.liveness.leader_isolated.subscribe();
+        let probe_timeout = self.member.peers.times.leader_probe_timeout();
         let leader_loss = async move {
             tokio::select! {
                 biased;
                 _ = leader_isolated.changed() => LeaderLoss::LeaderIsolated,
-                leader_loss = leader_loss(&channel) => leader_loss,
+                leader_loss = leader_loss(&channel, probe_timeout) => leader_loss,
             }
         };
         match self.unless_changed(leader_loss).await? {
@@ -110,12 +104,12 @@ impl Elections {
             }
             Some(LeaderLoss::Unreachable) => {
                 tracing::debug!(%leader, "the leader cannot be reached from here");
-                self.unless_changed(tokio::time::sleep(LEADER_PROBE_TIMEOUT)).await?;
+                self.unless_changed(tokio::time::sleep(probe_timeout)).await?;
                 return Some(());
             }
             Some(LeaderLoss::ConnectionBroke) => {}
         }
-        if probe_leader(&self.member, leader, LEADER_PROBE_TIMEOUT).await == PeerState::Alive {
+        if probe_leader(&self.member, leader, probe_timeout).await == PeerState::Alive {
             return Some(());
         }
         give_up_leader(&self.member, status, leader).await;
@@ -125,7 +119,7 @@ impl Elections {
     /// Stands for election in turn, until there is a new leader or a new candidate.
     async fn stand_for_election(&mut self, seen: &QuorumStatus, gone: RaftId) -> Option<()> {
         loop {
-            let waiting = tokio::time::sleep(self.candidacy_delay(seen, Some(gone)));
+            let waiting = tokio::time::sleep(self.candidacy_delay(seen, Some(gone), STAGGER));
             // A leader that sends again was not gone, only unreachable from here.
             if self.unless_changed(waiting).await?.is_none()
                 || self.member.peers.liveness.live_leader().is_some()
@@ -145,7 +139,8 @@ impl Elections {
             self.last_candidacy = None;
         } else if self.term.is_some_and(|term| term < status.term) {
             if self.last_candidacy.is_some() {
-                self.round_timeout = (2 * self.round_timeout).min(MAX_ROUND_TIMEOUT);
+                let longest = self.member.peers.times.longest_round();
+                self.round_timeout = (2 * self.round_timeout).min(longest);
             }
             self.last_candidacy = Some(self.member.host.clock.now());
         }
@@ -158,11 +153,16 @@ impl Elections {
         self.unless_changed(tokio::time::sleep(self.round_timeout)).await
     }
 
-    /// How long this voter leaves to the voters before it.
-    fn candidacy_delay(&self, status: &QuorumStatus, gone: Option<RaftId>) -> Duration {
+    /// How long this voter leaves to the voters before it: `stagger` to each.
+    fn candidacy_delay(
+        &self,
+        status: &QuorumStatus,
+        gone: Option<RaftId>,
+        stagger: Duration,
+    ) -> Duration {
         let others = status.membership.voter_ids().filter(|id| Some(*id) != gone);
-        let before = others.filter(|id| *id < status.me).count() as u64;
-        Duration::from_millis(before * STAGGER_MS + self.member.host.random.range(0..JITTER_MS))
+        let turns: Duration = others.filter(|id| *id < status.me).map(|_| stagger).sum();
+        turns + Duration::from_millis(self.member.host.random.range(0..JITTER_MS))
     }
 
     /// This voter knows no leader. It asks the other voters, and stands for election if none of them
@@ -170,7 +170,9 @@ impl Elections {
     async fn find_leader(&mut self, status: &QuorumStatus) -> Option<()> {
         let voters: Vec<RaftId> = status.membership.voter_ids().collect();
         let others = voters.iter().filter(|id| **id != status.me).map(|id| id.node);
-        let answers = hello::ask_all(&self.member.peers, others, LEADER_PROBE_TIMEOUT).await;
+        let (times, asked_at) = (self.member.peers.times, self.member.host.clock.now());
+        let answers =
+            hello::ask_all(&self.member.peers, others, times.leader_probe_timeout()).await;
         // A voter that names this node as the leader means its process before a restart.
         let mut leaders = answers.iter().filter_map(|answer| answer.leader.as_ref());
         let led = leaders.any(|(leader, _)| *leader != status.me)
@@ -179,8 +181,12 @@ impl Elections {
             let now = self.member.host.clock.now();
             let round_end = self.last_candidacy.map_or(now, |at| now.max(at + self.round_timeout));
             let handover = self.member.peers.liveness.last_handover();
-            let round_end = handover.map_or(round_end, |at| round_end.max(at + HANDOVER_LIMIT));
-            let waiting = tokio::time::sleep_until(round_end + self.candidacy_delay(status, None));
+            let round_end =
+                handover.map_or(round_end, |at| round_end.max(at + times.handover_timeout()));
+            // Distant voters would split the vote if they stood less than a round trip apart.
+            let stagger = (now - asked_at).clamp(STAGGER, times.leader_probe_timeout());
+            let delay = self.candidacy_delay(status, None, stagger);
+            let waiting = tokio::time::sleep_until(round_end + delay);
             if self.unless_changed(waiting).await?.is_some() {
                 let term = status.term;
                 log_limited!(info, term, term, "no controller is active: standing for election");
@@ -204,8 +210,8 @@ enum LeaderLoss {
 }
 
 /// Connects to the leader and waits until that breaks.
-async fn leader_loss(channel: &PeerChannel) -> LeaderLoss {
-    match tokio::time::timeout(LEADER_PROBE_TIMEOUT, channel.connect()).await {
+async fn leader_loss(channel: &PeerChannel, connect_timeout: Duration) -> LeaderLoss {
+    match tokio::time::timeout(connect_timeout, channel.connect()).await {
         Ok(Ok(())) => {}
         Ok(Err(ConnectionFailure::Refused(_))) => return LeaderLoss::ConnectionBroke,
         Ok(Err(_)) | Err(_) => return LeaderLoss::Unreachable,
@@ -258,7 +264,8 @@ pub(crate) fn step_aside(member: &Member) {
         let request = request.clone();
         let report = async move { RaftClient::new(channel).transfer_leader(request).await };
         // The answer may never arrive.
-        member.host.control.spawn(tokio::time::timeout(SLOW_PROBE_TIMEOUT, report));
+        let limit = member.peers.times.slow_probe_timeout();
+        member.host.control.spawn(tokio::time::timeout(limit, report));
     }
 }
 
@@ -269,11 +276,12 @@ pub(crate) async fn hand_over(member: &Member, voters: &BTreeSet<RaftId>) {
     if status.borrow().leads().is_none() {
         return;
     }
+    let times = member.peers.times;
     let successor = {
         let metrics = member.raft.metrics();
         let metrics = metrics.borrow_watched();
         let silence = |id: &RaftId| Some(metrics.heartbeat.as_ref()?.get(id)?.as_ref()?.elapsed());
-        let answers = |id: &RaftId| silence(id).is_some_and(|since| since < QUORUM_TIMEOUT);
+        let answers = |id: &RaftId| silence(id).is_some_and(|since| since < times.lease());
         let matched = metrics.replication.iter().flatten();
         let others = matched.filter(|(id, _)| **id != me && voters.contains(*id));
         others.max_by_key(|(id, matched)| (answers(id), **matched)).map(|(id, _)| *id)
@@ -282,6 +290,6 @@ pub(crate) async fn hand_over(member: &Member, voters: &BTreeSet<RaftId>) {
     member.peers.liveness.note_handover();
     if member.raft.trigger().transfer_leader(successor).await.is_ok() {
         let handed_over = status.wait_for(|now| now.leader.is_some_and(|leader| leader != me));
-        let _ = tokio::time::timeout(HANDOVER_LIMIT, handed_over).await;
+        let _ = tokio::time::timeout(times.handover_timeout(), handed_over).await;
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use millrace_host::log_limited;
-use millrace_model::liveness::{PeerState, SLOW_PROBE_TIMEOUT};
+use millrace_model::liveness::PeerState;
 use millrace_model::{BrokerId, Incarnation};
 use millrace_rpc::proto::control::control_client::ControlClient;
 use millrace_rpc::proto::control::{HelloReply, HelloRequest};
@@ -66,15 +66,19 @@ fn decode(reply: &HelloReply) -> Result<Hello, Malformed> {
 }
 
 /// Asks in search of the quorum, and tells this node's address.
-pub(crate) async fn announce(channel: PeerChannel, own: &NodeAddress) -> Option<Hello> {
+pub(crate) async fn announce(
+    peers: &Peers,
+    channel: PeerChannel,
+    own: &NodeAddress,
+) -> Option<Hello> {
     let request = HelloRequest { place: Some(wire::encode_place(own)) };
-    send(channel, request, SLOW_PROBE_TIMEOUT).await.ok()
+    send(channel, request, peers.times.slow_probe_timeout()).await.ok()
 }
 
 /// The answer of `id`, if that is the node at `place`.
 pub(crate) async fn ask_at(peers: &Peers, id: RaftId, place: &NodeAddress) -> Option<Hello> {
     let channel = peers.channels.channel_to_address(&place.host, place.port);
-    ask(channel, SLOW_PROBE_TIMEOUT).await.ok().filter(|hello| hello.id == id)
+    ask(channel, peers.times.slow_probe_timeout()).await.ok().filter(|hello| hello.id == id)
 }
 
 async fn ask(channel: PeerChannel, limit: Duration) -> Result<Hello, ConnectionFailure> {
@@ -143,7 +147,7 @@ pub(crate) async fn unreachable(
     mut nodes: BTreeSet<BrokerId>,
 ) -> BTreeSet<BrokerId> {
     nodes.remove(&peers.me.node);
-    for hello in ask_all(peers, nodes.iter().copied(), SLOW_PROBE_TIMEOUT).await {
+    for hello in ask_all(peers, nodes.iter().copied(), peers.times.slow_probe_timeout()).await {
         nodes.remove(&hello.id.node);
     }
     nodes

@@ -216,7 +216,7 @@ impl Quorum {
         self.time_since_controller() < limits::CONTROLLER_LOST_AFTER
     }
 
-    /// Probes `nodes`, and returns those that do not answer within half a second.
+    /// Probes `nodes`, and returns those that do not answer in time: by default half a second.
     pub async fn unreachable(&self, nodes: BTreeSet<BrokerId>) -> BTreeSet<BrokerId> {
         hello::unreachable(&self.0.member.peers, nodes).await
     }

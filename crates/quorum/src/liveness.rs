@@ -1,19 +1,15 @@
 //! This node's failure detector: all that it knows about the quorum's leader and the active controller.
 //!
 //! The Raft service, the broker's session and the controller report evidence here. Elections,
-//! replication, Metadata answers and `/ready` read the conclusions. The rule and its times are in
+//! replication and `/ready` read the conclusions. The rule and its times are in
 //! [`millrace_model::liveness`]. The controller's contacts with brokers follow the same rule; they are in
 //! [`millrace_metadata::Sessions`], because pure decisions read them.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use millrace_host::{Clock, Mutex};
-use millrace_model::liveness::{
-    Contact, ISOLATION_MEMORY, PeerState, QUORUM_TIMEOUT, STEP_ASIDE_INTERVAL, STEP_ASIDE_TIME,
-    Timeouts,
-};
-use millrace_model::{BrokerId, ImageVersion};
+use millrace_model::ImageVersion;
+use millrace_model::liveness::{Contact, QuorumTimes, Timeouts};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -21,6 +17,7 @@ use crate::types::RaftId;
 
 pub(crate) struct Liveness {
     clock: Clock,
+    times: QuorumTimes,
     /// The timeouts of a broker's session with the controller.
     pub(crate) session_timeouts: Timeouts,
     /// Changes with each Raft heartbeat that this node sends or receives. Other periodic work runs then,
@@ -54,22 +51,18 @@ struct SessionEvidence {
     metadata: Contact<Instant>,
     /// The send time of an answered heartbeat, which confirms `metadata` once the image has this version.
     awaited: Option<(Instant, ImageVersion)>,
-    /// The brokers that the controller suspects.
-    suspects: BTreeSet<BrokerId>,
-    /// A controller that was suspect when it was replaced, and until when its successor may not know.
-    replaced: Option<(BrokerId, Instant)>,
 }
 
 impl SessionEvidence {
     fn new(now: Instant) -> SessionEvidence {
         let (controller, metadata) = (Contact::new(now), Contact::new(now));
-        SessionEvidence { controller, metadata, awaited: None, suspects: [].into(), replaced: None }
+        SessionEvidence { controller, metadata, awaited: None }
     }
 }
 
 // The quorum's leader and its majority.
 impl Liveness {
-    pub(crate) fn new(clock: Clock, session_timeouts: Timeouts) -> Liveness {
+    pub(crate) fn new(clock: Clock, times: QuorumTimes, session_timeouts: Timeouts) -> Liveness {
         let majority = Contact::new(clock.now());
         let quorum = QuorumEvidence {
             leader: None,
@@ -82,6 +75,7 @@ impl Liveness {
             quorum: Mutex::new(quorum),
             session: Mutex::new(SessionEvidence::new(clock.now())),
             clock,
+            times,
             session_timeouts,
             heartbeats: watch::Sender::default(),
             leader_isolated: watch::Sender::default(),
@@ -109,7 +103,8 @@ impl Liveness {
 
     /// The leader has reported the loss of its majority.
     pub(crate) fn note_leader_isolated(&self, leader: RaftId) {
-        self.quorum.lock().isolated = Some((leader, self.clock.now() + ISOLATION_MEMORY));
+        let until = self.clock.now() + self.times.isolation_memory();
+        self.quorum.lock().isolated = Some((leader, until));
         self.note_leader_gone();
         self.leader_isolated.send_replace(());
     }
@@ -122,7 +117,7 @@ impl Liveness {
     /// That node, unless it is dead.
     pub(crate) fn live_leader(&self) -> Option<RaftId> {
         let (leader, contact) = self.last_leader()?;
-        (!contact.is_dead(QUORUM_TIMEOUT, self.clock.now())).then_some(leader)
+        (!contact.is_dead(self.times.lease(), self.clock.now())).then_some(leader)
     }
 
     /// A controller had a majority at `at`.
@@ -140,7 +135,8 @@ impl Liveness {
     pub(crate) fn step_aside(&self) -> bool {
         let now = self.clock.now();
         let mut quorum = self.quorum.lock();
-        let is_due = quorum.stepped_aside_at.is_none_or(|at| now >= at + STEP_ASIDE_INTERVAL);
+        let interval = self.times.step_aside_interval();
+        let is_due = quorum.stepped_aside_at.is_none_or(|at| now >= at + interval);
         if is_due {
             quorum.stepped_aside_at = Some(now);
         }
@@ -157,7 +153,7 @@ impl Liveness {
 
     pub(crate) fn is_stepping_aside(&self) -> bool {
         let since = self.quorum.lock().stepped_aside_at;
-        since.is_some_and(|at| self.clock.now() < at + STEP_ASIDE_TIME)
+        since.is_some_and(|at| self.clock.now() < at + self.times.step_aside_time())
     }
 }
 
@@ -190,18 +186,6 @@ impl Liveness {
         self.controller_reachable.send_if_modified(|was| std::mem::replace(was, now) != now);
     }
 
-    pub(crate) fn note_suspects(&self, suspects: BTreeSet<BrokerId>) {
-        self.session.lock().suspects = suspects;
-    }
-
-    /// The other node `controller` is no longer the controller.
-    pub(crate) fn note_controller_replaced(&self, controller: BrokerId) {
-        let (mut session, now) = (self.session.lock(), self.clock.now());
-        if session.controller.state(self.session_timeouts, now) == PeerState::Suspect {
-            session.replaced = Some((controller, now + 2 * self.session_timeouts.suspect_after));
-        }
-    }
-
     pub(crate) fn controller_confirmed_at(&self) -> Instant {
         self.session.lock().controller.confirmed_at
     }
@@ -209,25 +193,11 @@ impl Liveness {
     pub(crate) fn metadata_fresh_at(&self) -> Instant {
         self.session.lock().metadata.confirmed_at
     }
-
-    /// The suspect brokers. `controller` is the controller, if that is another node.
-    ///
-    /// If the controller seems dead, it is more likely that this broker is cut off. It then suspects no
-    /// broker: librdkafka forgets the brokers that Metadata leaves out, and would stay here.
-    pub(crate) fn suspects(&self, controller: Option<BrokerId>) -> BTreeSet<BrokerId> {
-        let is_reachable = *self.controller_reachable.borrow();
-        let (session, now) = (self.session.lock(), self.clock.now());
-        let state = session.controller.state(self.session_timeouts, now);
-        let mut suspects = if is_reachable { session.suspects.clone() } else { BTreeSet::new() };
-        suspects.extend(controller.filter(|_| state == PeerState::Suspect));
-        suspects.extend(session.replaced.filter(|(_, until)| now < *until).map(|(id, _)| id));
-        suspects
-    }
 }
 
 #[cfg(test)]
 mod tests {
-    use millrace_model::{DirectoryId, Uuid};
+    use millrace_model::{BrokerId, DirectoryId, Uuid};
     use tokio::time::advance;
 
     use super::*;
@@ -239,7 +209,7 @@ mod tests {
     }
 
     fn liveness() -> Liveness {
-        Liveness::new(Clock::real(), Timeouts::of_session(ms(100), ms(1000)))
+        Liveness::new(Clock::real(), QuorumTimes::SHORTEST, Timeouts::of_session(ms(100), ms(1000)))
     }
 
     #[tokio::test(start_paused = true)]
@@ -275,28 +245,5 @@ mod tests {
         assert_eq!(liveness.live_leader(), None);
         liveness.confirm_leader(LEADER);
         assert_eq!(liveness.time_since_majority(), ms(0));
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_broker_that_is_cut_off_suspects_no_other() {
-        let liveness = liveness();
-        liveness.set_controller_reachable(true);
-        liveness.note_suspects([BrokerId(3)].into());
-        assert_eq!(liveness.suspects(Some(LEADER.node)), [BrokerId(3)].into());
-        advance(ms(300)).await;
-        liveness.set_controller_reachable(false);
-        assert_eq!(liveness.suspects(Some(LEADER.node)), [LEADER.node].into());
-        advance(ms(700)).await;
-        assert_eq!(liveness.suspects(Some(LEADER.node)), [].into());
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_replaced_controller_stays_suspect_until_its_successor_can_know() {
-        let liveness = liveness();
-        advance(ms(700)).await;
-        liveness.note_controller_replaced(LEADER.node);
-        assert_eq!(liveness.suspects(None), [LEADER.node].into());
-        advance(ms(500)).await;
-        assert_eq!(liveness.suspects(None), [].into());
     }
 }

@@ -27,10 +27,6 @@ use crate::wire;
 /// Bytes of a snapshot in one message.
 const CHUNK_BYTES: usize = 1024 * 1024;
 
-/// How long an append with entries may take, beside the time for its bytes: the receiver syncs its disk
-/// before it answers.
-const APPEND_TIMEOUT: Duration = Duration::from_secs(1);
-
 /// An append above this size does not take the connection that carries the heartbeats.
 const LARGE_APPEND_BYTES: usize = 2 * limits::METADATA_CATCH_UP_BYTES;
 
@@ -159,7 +155,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         let limit = if rpc.entries.is_empty() {
             option.hard_ttl()
         } else {
-            APPEND_TIMEOUT + transfer_time(bytes)
+            self.peers.times.append_timeout() + transfer_time(bytes)
         };
         // Heartbeats must not wait behind a large entry.
         let channel = if bytes > LARGE_APPEND_BYTES { &self.snapshots } else { &self.calls };

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use millrace_host::Host;
 use millrace_metadata::{ControllerRegistration, ScramUser};
+use millrace_model::liveness::QuorumTimes;
 use millrace_model::{BrokerId, DirectoryId, ImageVersion};
 use millrace_rpc::PeerChannels;
 
@@ -45,9 +46,11 @@ pub struct QuorumOptions {
     pub host: Host,
     /// Channels to the peers.
     pub channels: PeerChannels,
-    /// Election and heartbeat times of the quorum.
+    /// The timeouts of elections and of calls between the members.
+    pub times: QuorumTimes,
+    /// When the quorum tidies up.
     pub timing: Timing,
-    /// `broker.session.timeout.ms`.
+    /// `broker.session.timeout.ms`, and at least four heartbeat intervals.
     pub session_timeout: Duration,
     /// `broker.heartbeat.interval.ms`.
     pub heartbeat_interval: Duration,
@@ -72,17 +75,9 @@ pub struct Bootstrap {
     pub users: Vec<ScramUser>,
 }
 
-/// Times of the quorum.
+/// When the quorum tidies up.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Timing {
-    /// The interval of the leader's heartbeats.
-    pub heartbeat: Duration,
-    /// A silent leader is replaced after this at the earliest,
-    pub election_min: Duration,
-    /// and after this at the latest.
-    pub election_max: Duration,
-    /// How long a proposal may take.
-    pub proposal: Duration,
     /// A checkpoint is made after this many entries.
     pub entries_per_checkpoint: u64,
     /// An observer that is silent for this long is no longer listed.
@@ -91,21 +86,7 @@ pub struct Timing {
 
 impl Default for Timing {
     fn default() -> Timing {
-        Timing {
-            heartbeat: Duration::from_millis(100),
-            election_min: Duration::from_millis(650),
-            election_max: Duration::from_millis(800),
-            proposal: Duration::from_secs(2),
-            entries_per_checkpoint: 5_000,
-            observer_timeout: Duration::from_secs(300),
-        }
-    }
-}
-
-impl Timing {
-    /// How long a voter refuses other candidates after a message of its leader.
-    pub(crate) fn lease(&self) -> Duration {
-        self.election_max / 2
+        Timing { entries_per_checkpoint: 5_000, observer_timeout: Duration::from_secs(300) }
     }
 }
 

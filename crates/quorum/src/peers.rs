@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use millrace_host::Mutex;
 use millrace_model::BrokerId;
-use millrace_model::liveness::Timeouts;
+use millrace_model::liveness::{QuorumTimes, Timeouts};
 use millrace_rpc::{PeerChannels, PeerListener};
 use tokio::sync::watch;
 
@@ -21,6 +21,7 @@ use crate::types::{NodeAddress, RaftId, StoredMembership};
 pub(crate) struct Peers {
     pub(crate) me: RaftId,
     pub(crate) channels: PeerChannels,
+    pub(crate) times: QuorumTimes,
     pub(crate) liveness: Arc<Liveness>,
     /// The address of each node that votes, as far as this node knows.
     pub(crate) voters: watch::Sender<BTreeMap<BrokerId, NodeAddress>>,
@@ -50,7 +51,8 @@ impl Peers {
         let peers = Peers {
             me: RaftId { node: identity.node, directory: identity.directory },
             channels,
-            liveness: Arc::new(Liveness::new(options.host.clock.clone(), timeouts)),
+            times: options.times,
+            liveness: Arc::new(Liveness::new(options.host.clock.clone(), options.times, timeouts)),
             voters: watch::Sender::default(),
             announced: watch::Sender::default(),
             configured: Arc::new(voters.clone()),

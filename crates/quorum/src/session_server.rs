@@ -114,12 +114,11 @@ impl SessionStream {
             let arrived = beat.clone();
             let deadline = self.member.host.clock.now() + ANSWER_TIMEOUT;
             let (pending, answer) = new_decision(deadline, move |image, sessions, now| {
-                let decision = decide::heartbeat(image, sessions, &beat, now);
-                decision.map(|reply| (reply, sessions.suspects(image, now)))
+                decide::heartbeat(image, sessions, &beat, now)
             });
             let event = ControllerEvent::Heartbeat(arrived, pending);
-            let ((reply, suspects), version) = self.controller.ask(event, answer).await?;
-            match reply.map(|reply| control_wire::encode_state(reply, &suspects, version)) {
+            let (reply, version) = self.controller.ask(event, answer).await?;
+            match reply.map(|reply| control_wire::encode_state(reply, version)) {
                 Ok(state) => self.reply(Down::State(state)).await,
                 Err(refusal) => return self.refuse(&refusal).await,
             }

@@ -13,7 +13,7 @@ use crate::formation::Formation;
 use crate::log::{LogStore, Owner};
 use crate::member::Member;
 use crate::network::Network;
-use crate::options::{QuorumOptions, Timing};
+use crate::options::QuorumOptions;
 use crate::peers::Peers;
 use crate::state_machine::{Machine, Published};
 use crate::{
@@ -47,16 +47,17 @@ impl Quorum {
 /// openraft starts a follower's election timeout when the leader's lease ends, and the lease lasts its
 /// longest election timeout. So each is half of the configured time. The shortest timeout also limits the
 /// wait for a vote, which the voter must sync first.
-fn config(timing: &Timing, cluster_id: &str) -> Result<Config, QuorumError> {
+///
+/// openraft waits for a heartbeat's answer as long as its heartbeat interval. So it gets the timeout as
+/// its interval, and `tick_control` sends the heartbeats more often.
+fn config(options: &QuorumOptions, cluster_id: &str) -> Result<Config, QuorumError> {
+    let QuorumOptions { times, timing, .. } = options;
     let ms = |span: Duration| u64::try_from(span.as_millis()).unwrap_or(u64::MAX);
-    let lease = ms(timing.lease());
     let config = Config {
         cluster_name: cluster_id.to_owned(),
-        heartbeat_interval: ms(timing.heartbeat),
-        election_timeout_min: ms(timing.election_min)
-            .saturating_sub(lease)
-            .max(ms(timing.heartbeat) + 1),
-        election_timeout_max: lease,
+        heartbeat_interval: ms(times.heartbeat_timeout()),
+        election_timeout_min: ms(times.earliest_election() - times.lease()),
+        election_timeout_max: ms(times.lease()),
         // On a busy machine this would stop the heartbeats of a leader whose followers answer late.
         quorum_loss_probe_interval: None,
         enable_pre_vote: Some(true),
@@ -86,7 +87,7 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
     let machine = Machine::open(&host, directory, log.purged(), published.clone()).await?;
     let checkpoint_end = published.applied.borrow().last;
     log.skip_to_checkpoint(checkpoint_end).await?;
-    let config = Arc::new(config(&options.timing, cluster_id)?);
+    let config = Arc::new(config(&options, cluster_id)?);
     let network = Network::new(peers.clone());
     let raft = Raft::new(peers.me, config, network, log.clone(), machine).await;
     let raft = raft.map_err(|error| QuorumError::Stopped(error.to_string()))?;

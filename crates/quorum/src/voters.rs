@@ -9,7 +9,6 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use millrace_metadata::{Image, Refusal, decide};
 use millrace_model::ErrorCode;
-use millrace_model::liveness::SLOW_PROBE_TIMEOUT;
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::{Instant, timeout_at};
 
@@ -189,7 +188,7 @@ async fn prepare(
 ) -> Result<BTreeSet<RaftId>, Refusal> {
     let (peers, nodes) = (&inner.member.peers, Vec::from_iter(voters.iter().map(|id| id.node)));
     let others = Vec::from_iter(nodes.iter().copied().filter(|node| *node != peers.me.node));
-    let answers = hello::ask_all(peers, others.into_iter(), SLOW_PROBE_TIMEOUT).await;
+    let answers = hello::ask_all(peers, others.into_iter(), peers.times.slow_probe_timeout()).await;
     let live = voters & &answers.iter().map(|hello| hello.id).chain([peers.me]).collect();
     if 2 * live.len() <= voters.len() {
         let silent = Vec::from_iter(voters.difference(&live).map(|id| id.node.to_string()));

@@ -35,7 +35,8 @@ pub struct StartError(pub String);
 /// much less to move the leaderships.
 const CONTROLLED_SHUTDOWN_LIMIT: Duration = Duration::from_secs(10);
 
-/// How long a stopping broker waits for a controller. An election takes much less.
+/// How long a stopping broker waits for a controller, beyond its heartbeat interval. The election after
+/// a crash takes much less.
 const CONTROLLER_LOSS_LIMIT: Duration = Duration::from_secs(2);
 
 /// How long a stopping broker waits for the answers to open requests.
@@ -91,8 +92,10 @@ impl Broker {
     /// controller, as when all brokers stop together.
     async fn transfer_leadership(&self, session: &ControllerSession) {
         let clock = &self.node.host.clock;
+        let interval = self.node.config().settings.millis("broker.heartbeat.interval.ms");
+        let limit = CONTROLLER_LOSS_LIMIT + interval;
         let no_controller = async {
-            while clock.now() - session.last_controller_contact() < CONTROLLER_LOSS_LIMIT {
+            while clock.now() - session.last_controller_contact() < limit {
                 tokio::time::sleep(CONTROLLER_LOSS_LIMIT / 10).await;
             }
         };

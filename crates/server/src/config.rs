@@ -34,6 +34,7 @@ use std::time::Duration;
 
 use millrace_metadata::Image;
 use millrace_model::BrokerId;
+use millrace_model::liveness;
 use millrace_quorum::{NodeAddress, Voter};
 
 pub use groups::{OffsetsTopic, check_group, group_settings};
@@ -119,7 +120,7 @@ pub struct Config {
     /// Whether the node starts without that listener if it cannot bind it. It does where only the
     /// image asks for it, since containers may share a network.
     pub is_http_optional: bool,
-    /// `broker.session.timeout.ms`.
+    /// `broker.session.timeout.ms`, and at least four heartbeat intervals.
     pub session_timeout: Duration,
     /// `request.timeout.ms`: how long a request to the controller may take.
     pub request_timeout: Duration,
@@ -230,7 +231,10 @@ impl Config {
             rack: settings.optional("broker.rack"),
             http_listener: http_listener(&settings)?,
             is_http_optional: false,
-            session_timeout: settings.millis("broker.session.timeout.ms"),
+            session_timeout: liveness::session_timeout(
+                settings.millis("broker.session.timeout.ms"),
+                settings.millis("broker.heartbeat.interval.ms"),
+            ),
             request_timeout: settings.millis("request.timeout.ms"),
             auto_create_topics: settings.get("auto.create.topics.enable"),
             delete_topics: settings.get("delete.topic.enable"),

@@ -1,6 +1,5 @@
 //! The state that the request handlers and tasks of one node share.
 
-use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 
 use millrace_host::Host;
@@ -104,12 +103,6 @@ impl Node {
     /// The current settings: those it was started with, and dynamic changes.
     pub fn config(&self) -> Arc<Config> {
         self.config.borrow().clone()
-    }
-
-    /// Brokers that miss heartbeats but are not fenced yet. Clients are not sent to them
-    /// ([`ControllerSession::unresponsive_brokers`]).
-    pub fn unreachable_brokers(&self) -> BTreeSet<BrokerId> {
-        self.session().map(|session| session.unresponsive_brokers()).unwrap_or_default()
     }
 
     /// The session with the controller; `None` until a broker begins to register.

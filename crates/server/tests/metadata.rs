@@ -1,8 +1,15 @@
 //! Metadata in all its versions, and the topics it makes.
 
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use millrace_host::disk::RealDisk;
+use millrace_host::disk::paced::PacedDisk;
+use millrace_metadata::decide;
 use millrace_model::{ErrorCode, Uuid};
 use millrace_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
 use millrace_protocol::messages::metadata_response::{MetadataResponse, MetadataResponseTopic};
+use millrace_quorum::Quorum;
 
 use crate::support::node::{CLUSTER_ID, TestNode};
 use crate::support::wire::Wire;
@@ -118,4 +125,31 @@ async fn a_missing_topic_is_made_when_all_agree() {
     assert_eq!(response.topics[0].partitions.len(), 3);
     let internal = ask(&mut wire, 13, &about(vec![named("__consumer_offsets")])).await;
     assert!(internal.topics[0].is_internal);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_last_broker_is_listed_while_it_is_fenced() {
+    // While this is set and the broker is fenced, the disk holds back the record that unfences it.
+    let watched = Arc::new(Mutex::new(None::<Quorum>));
+    let seen = watched.clone();
+    let is_held = move || {
+        let image = seen.lock().unwrap().as_ref().map(Quorum::image);
+        image.is_some_and(|image| image.brokers().all(|broker| broker.fenced))
+    };
+    let pace = move |_| {
+        while std::thread::current().name() == Some("quorum-log") && is_held() {
+            std::thread::sleep(Duration::from_millis(1));
+        }
+    };
+    let node = TestNode::start_on(PacedDisk::new(Arc::new(RealDisk), Arc::new(pace)), "").await;
+    let mut wire = node.connect().await;
+    let (id, quorum) = (node.broker.node().id, &node.broker.node().quorum);
+    *watched.lock().unwrap() = Some(quorum.clone());
+    let deadline = tokio::time::Instant::now() + Duration::from_secs(30);
+    quorum.decide(deadline, move |image, _, _| decide::fence(image, &[id])).await.unwrap();
+    let response = ask(&mut wire, 12, &about(Vec::new())).await;
+    let was_fenced = !quorum.image().is_active(id);
+    watched.lock().unwrap().take();
+    assert!(was_fenced);
+    assert_eq!(Vec::from_iter(response.brokers.iter().map(|broker| broker.node_id)), [1]);
 }

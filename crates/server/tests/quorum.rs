@@ -1,5 +1,12 @@
-//! The metadata quorum is described, and leaders are elected.
+//! The metadata quorum is described, leaders are elected, and a slow write is waited for.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use millrace_host::disk::RealDisk;
+use millrace_host::disk::paced::{DiskCall, PacedDisk};
+use millrace_metadata::decide;
 use millrace_protocol::messages::describe_quorum_request::{
     DescribeQuorumRequest, PartitionData, TopicData,
 };
@@ -75,4 +82,28 @@ async fn elections_are_held_where_they_are_needed() {
         let response: ElectLeadersResponse = wire.ask(version, &request).await;
         assert_eq!(response, ElectLeadersResponse::default());
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_slow_write_fails_no_request_that_has_time_left() {
+    const STALL: Duration = Duration::from_millis(2500);
+    let stalls = Arc::new(AtomicBool::new(false));
+    let stalls_next = stalls.clone();
+    let pace = move |call| {
+        let is_quorum = std::thread::current().name() == Some("quorum-log");
+        if is_quorum && call == DiskCall::Sync && stalls_next.swap(false, Ordering::Relaxed) {
+            std::thread::sleep(STALL);
+        }
+    };
+    let node = TestNode::start_on(PacedDisk::new(Arc::new(RealDisk), Arc::new(pace)), "").await;
+    let shared = node.broker.node();
+    let (id, epoch) = (shared.id, shared.image().broker(shared.id).unwrap().epoch);
+    let began = Instant::now();
+    stalls.store(true, Ordering::Relaxed);
+    let deadline = (began + 10 * STALL).into();
+    let writing = shared
+        .quorum
+        .decide(deadline, move |image, _, _| decide::allocate_producer_ids(image, id, epoch));
+    assert!(writing.await.unwrap().0.is_ok());
+    assert!(began.elapsed() >= STALL);
 }

@@ -256,7 +256,7 @@ impl Directory {
             }
             DirectoryHealth::SlowSync => {
                 let limit_ms = SLOW_SYNC.as_millis();
-                tracing::warn!(%directory, limit_ms, "log directory is slow: group commits take longer than the limit; moving leadership to other brokers");
+                tracing::warn!(%directory, limit_ms, "log directory is slow: batches wait longer than the limit for their sync; brokers with faster disks take over, if there are any");
             }
             DirectoryHealth::Offline(_) => return,
         }

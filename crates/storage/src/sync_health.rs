@@ -4,27 +4,45 @@
 //! For each group commit with waiters we record the longest wait, including time queued behind the
 //! previous commit. A directory is slow when all waits were long for a while, or when nothing was
 //! written for as long.
+//!
+//! A pause of the whole process looks like one very long wait. So each observation counts for
+//! [`LONGEST_COUNTED_WAIT`] at most, and the disk must still be slow when the process runs again.
 
 use std::time::Duration;
 
-use millrace_model::limits::{HEALTHY_AFTER, RECENT_SYNC_AGE, RECENT_SYNCS, SLOW_AFTER, SLOW_SYNC};
+use millrace_model::limits::{
+    HEALTHY_AFTER, LONGEST_COUNTED_WAIT, RECENT_SYNC_AGE, RECENT_SYNCS, SLOW_AFTER, SLOW_SYNC,
+};
 use tokio::time::Instant;
 
 /// The recent group commits of a directory.
 #[derive(Debug, Default)]
 pub(crate) struct SyncHealth {
-    /// Start of the first wait in an unbroken row of long waits.
-    row: Option<Instant>,
+    /// The counted time of an unbroken row of long waits.
+    row: Duration,
     /// End of the last long wait.
     last: Option<Instant>,
     /// Number of completed group commits.
     ended: u64,
-    /// Since when batches have waited without a completed group commit, and the number of commits
-    /// then.
-    stuck: Option<(Instant, u64)>,
+    /// Set if batches waited at the last check.
+    stuck: Option<Stuck>,
     /// A ring of the latest waits, each with its end.
     recent: [Option<(Duration, Instant)>; RECENT_SYNCS],
     pub(crate) slow: bool,
+}
+
+/// Batches wait, and no group commit ends.
+#[derive(Clone, Copy, Debug)]
+struct Stuck {
+    checked_at: Instant,
+    /// The number of completed group commits.
+    ended: u64,
+    /// The counted time since the first check with that number.
+    lasted: Duration,
+}
+
+fn counted(since: Instant, now: Instant) -> Duration {
+    now.saturating_duration_since(since).min(LONGEST_COUNTED_WAIT)
 }
 
 impl SyncHealth {
@@ -33,7 +51,14 @@ impl SyncHealth {
         self.ended += 1;
         let wait = now.saturating_duration_since(since);
         self.recent[self.ended as usize % RECENT_SYNCS] = Some((wait, now));
-        if wait >= SLOW_SYNC { self.long(since, now) } else { self.row = None }
+        if wait < SLOW_SYNC {
+            self.row = Duration::ZERO;
+            return;
+        }
+        // Waits overlap, since batches queue behind the previous commit.
+        self.row += counted(self.last.map_or(since, |last| last.max(since)), now);
+        self.last = Some(now);
+        self.slow |= self.row >= SLOW_AFTER;
     }
 
     /// The median of the latest waits. Old and missing ones count as short, so that a few long
@@ -44,23 +69,24 @@ impl SyncHealth {
         waits[RECENT_SYNCS / 2].map(|(wait, _)| wait)
     }
 
-    fn long(&mut self, since: Instant, now: Instant) {
-        let first = *self.row.get_or_insert(since);
-        self.last = Some(now);
-        self.slow |= now.saturating_duration_since(first) >= SLOW_AFTER;
-    }
-
     /// Checks by the clock. `waits` tells whether batches wait to be written.
     pub(crate) fn check(&mut self, waits: bool, now: Instant) {
-        self.stuck = match self.stuck {
-            Some((at, ended)) if waits && ended == self.ended => Some((at, ended)),
-            _ => waits.then_some((now, self.ended)),
-        };
-        let passed = |at: Instant| now.saturating_duration_since(at);
-        if let Some((at, _)) = self.stuck.filter(|(at, _)| passed(*at) >= SLOW_AFTER) {
-            self.long(at, now);
+        let before = self.stuck.filter(|stuck| waits && stuck.ended == self.ended);
+        let lasted = before.map(|stuck| stuck.lasted + counted(stuck.checked_at, now));
+        let lasted = lasted.unwrap_or_default();
+        self.stuck = waits.then_some(Stuck { checked_at: now, ended: self.ended, lasted });
+        if lasted >= SLOW_AFTER {
+            self.last = Some(now);
+            self.slow = true;
         }
-        self.slow &= self.last.is_some_and(|last| passed(last) < HEALTHY_AFTER);
+        let is_recent = |last| now.saturating_duration_since(last) < HEALTHY_AFTER;
+        self.slow &= self.last.is_some_and(is_recent);
+    }
+
+    /// Whether no group commit ended between the last two checks although batches waited. The next
+    /// check should come soon.
+    pub(crate) fn seems_stuck(&self) -> bool {
+        self.stuck.is_some_and(|stuck| !stuck.lasted.is_zero())
     }
 }
 
@@ -89,9 +115,21 @@ mod tests {
         assert!(!after(&[1, 1, 1_900, 1, 1]));
         assert!(!after(&[600; 3]));
         assert!(after(&[600; 4]));
-        assert!(after(&[5_000]));
+        assert!(after(&[5_000, 5_000]));
         assert!(!after(&[600, 600, 600, 1, 600, 600, 600]), "a quick one between");
         assert!(!after(&[400; 20]));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_pause_of_the_process_is_no_slow_disk() {
+        let (mut sync_health, before) = (SyncHealth::default(), Instant::now());
+        let resumed = before + Duration::from_secs(60);
+        sync_health.check(true, before);
+        sync_health.check(true, resumed);
+        // One commit was under way, and the batches of the next one were queued.
+        sync_health.synced(before, resumed + GAP);
+        sync_health.synced(before + GAP, resumed + 2 * GAP);
+        assert!(!sync_health.slow);
     }
 
     #[tokio::test(start_paused = true)]
@@ -119,6 +157,9 @@ mod tests {
         sync_health.check(true, now);
         sync_health.synced(now, now + GAP);
         sync_health.check(true, now + GAP);
+        assert!(!sync_health.seems_stuck());
+        sync_health.check(true, now + SLOW_AFTER / 2 + GAP);
+        assert!(sync_health.seems_stuck());
         sync_health.check(true, now + SLOW_AFTER);
         assert!(!sync_health.slow, "one has ended meanwhile");
         sync_health.check(true, now + SLOW_AFTER + GAP);

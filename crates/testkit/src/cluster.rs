@@ -26,6 +26,9 @@ pub struct Options {
     pub controllers: Option<usize>,
     /// The last so many nodes are no part of the cluster until [`Cluster::join`].
     pub spare: usize,
+    /// Whether Millrace runs with a session of one second and the shortest times of the quorum, so that
+    /// tests wait less for a node that hangs.
+    pub short_times: bool,
     /// Properties of every node, over those that the harness sets.
     pub properties: Properties,
     /// Where a node's data lie, when not below the cluster's directory.
@@ -49,6 +52,7 @@ impl Options {
             proxied: false,
             controllers: None,
             spare: 0,
+            short_times: true,
             properties: Properties::new(),
             data: BTreeMap::new(),
             more_data: BTreeMap::new(),
@@ -61,6 +65,12 @@ impl Options {
     /// The same with proxies between the brokers.
     pub fn proxied(mut self) -> Options {
         self.proxied = true;
+        self
+    }
+
+    /// The same with the default session timeout and the default times of the quorum.
+    pub fn default_times(mut self) -> Options {
+        self.short_times = false;
         self
     }
 

@@ -3,10 +3,27 @@
 use millrace_server::Config;
 
 use super::{CLIENT_PORT, Cluster, OFFSETS_PARTITIONS, broker_name};
-use crate::workload::transactions::STATE_PARTITIONS;
+use crate::workload::churn::{FIRST_CHURN_SEED, FIRST_MIXED_CHURN_SEED};
+use crate::workload::transactions::{FIRST_LEAN_SEED, STATE_PARTITIONS};
 
 /// The cluster's identity; Kafka's form of it is 22 characters of base64.
 const CLUSTER_ID: &str = "c2ltdWxhdGVkLWNsdXN0cg";
+
+/// With these times more happens in a run, and planted bugs are found sooner.
+const SHORT_TIMES: &str = "broker.session.timeout.ms=1000\ncontroller.quorum.fetch.timeout.ms=800\n\
+                           controller.quorum.election.timeout.ms=960\n\
+                           controller.quorum.request.timeout.ms=1000\n";
+
+/// So many seeds from the first of each kind on have the short times. Fixed cases and planted bugs use them.
+const FIXED_SEEDS: u64 = 1_000;
+
+/// Whether the brokers of this seed have the default times. Eleven shares no factor with the numbers by
+/// which seeds choose other things.
+pub(super) fn has_default_times(seed: u64) -> bool {
+    let firsts = [FIRST_MIXED_CHURN_SEED, FIRST_LEAN_SEED, FIRST_CHURN_SEED];
+    let is_fixed = firsts.iter().any(|first| (*first..first + FIXED_SEEDS).contains(&seed));
+    seed >= FIRST_MIXED_CHURN_SEED && !is_fixed && seed % 11 < 2
+}
 
 impl Cluster {
     pub(super) fn config(&self, id: i32) -> Config {
@@ -41,12 +58,13 @@ impl Cluster {
         } else {
             ""
         };
+        let times = if self.has_default_times { "" } else { SHORT_TIMES };
         // These come later, so they replace the lines above.
         let churn = self.churn.iter().flat_map(|plan| &plan.properties);
         let churn: String = churn.map(|(name, value)| format!("{name}={value}\n")).collect();
         let directories = self.directories().join(",");
         let text = format!(
-            "{scrub}{snapshots}{transactions}{churn}\
+            "{times}{scrub}{snapshots}{transactions}{churn}\
              transaction.state.log.num.partitions={STATE_PARTITIONS}\n\
              process.roles={roles}\nnode.id={id}\nlisteners={listeners}\n\
              controller.listener.names=CONTROLLER\ncontroller.quorum.voters={voters}\n\

@@ -1,11 +1,17 @@
 //! Log directories (KIP-858): which one holds a replica, and which are degraded or offline.
 
+use std::collections::BTreeMap;
+use std::time::Duration;
+
 use millrace_model::{BrokerEpoch, BrokerId, DirectoryId, ErrorCode, PartitionId};
 
-use super::{Decision, Draft, Refusal, all_or_nothing, check_broker_epoch, find_partition};
+use super::{
+    Decision, Draft, Heartbeat, Refusal, all_or_nothing, check_broker_epoch, find_partition,
+};
 use crate::broker::{Broker, Degradation, DegradedDirectories};
 use crate::image::Image;
 use crate::record::Record;
+use crate::sessions::Sessions;
 
 /// Records in which directories a broker put its replicas; each partition has its own answer.
 /// A replica in an offline directory leaves the ISR.
@@ -42,15 +48,34 @@ impl Draft {
         });
     }
 
-    /// Records which directories of a broker are degraded, and elects again wherever its replica or
-    /// the leader is degraded. A replica with slow syncs also leaves an ISR that is large enough.
+    /// Records low space at once, and the reports of slow directories once they are due. All changes are
+    /// recorded before the first election, so no leader moves to a disk that is reported as slow too.
+    pub(super) fn update_degraded(
+        &mut self,
+        sessions: &mut Sessions,
+        beat: &Heartbeat,
+        now: Duration,
+    ) {
+        let known = |id| self.broker(id).degraded.clone();
+        let mut reports = BTreeMap::from([(beat.id, known(beat.id))]);
+        for (id, slow_sync) in sessions.due_slow_reports(&self.image, now) {
+            reports.insert(id, DegradedDirectories { slow_sync, ..known(id) });
+        }
+        reports.entry(beat.id).or_default().low_space.clone_from(&beat.degraded.low_space);
+        let mut changed = Vec::new();
+        for (id, reported) in reports {
+            if let Some(improved) = self.set_degraded(id, &reported) {
+                sessions.of(id, self.broker(id).epoch, now).healthy_since = improved.then_some(now);
+                changed.push(id);
+            }
+        }
+        changed.into_iter().for_each(|id| self.avoid_degraded(id));
+    }
+
+    /// Records which directories of a broker are degraded.
     ///
     /// Returns `None` if nothing changed, and otherwise whether the directories only improved.
-    pub(super) fn set_degraded(
-        &mut self,
-        id: BrokerId,
-        reported: &DegradedDirectories,
-    ) -> Option<bool> {
+    fn set_degraded(&mut self, id: BrokerId, reported: &DegradedDirectories) -> Option<bool> {
         let broker = self.broker(id);
         let degraded = reported.among(&broker.directories);
         if degraded == broker.degraded {
@@ -58,12 +83,17 @@ impl Draft {
         }
         let improved = degraded.is_subset(&broker.degraded);
         self.push(Record::RegisterBroker(Broker { degraded, ..broker.clone() }));
+        Some(improved)
+    }
+
+    /// Elects again wherever the broker's replica or the leader is degraded. A replica with slow syncs
+    /// also leaves an ISR that is large enough.
+    fn avoid_degraded(&mut self, id: BrokerId) {
         let affected = self.hosted(id, |p| {
             let is_degraded = |member| self.image.degradation(member, p) != Degradation::NONE;
             p.isr.contains(&id) && (is_degraded(id) || p.leader.is_some_and(is_degraded))
         });
         self.change_each(affected, |change| change.without_slow(id));
-        Some(improved)
     }
 
     /// Marks directories as offline. Their replicas leave the ISRs as if the broker were fenced.

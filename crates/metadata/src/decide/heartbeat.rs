@@ -58,12 +58,12 @@ pub fn heartbeat(
         return Decision::unchanged(Err(refusal));
     }
     sessions.confirm(beat.id, beat.epoch, beat.image_version, now);
-    sessions.of(beat.id, beat.epoch, now).interval = Some(beat.interval);
+    let session = sessions.of(beat.id, beat.epoch, now);
+    session.interval = beat.interval;
+    session.note_slow(&beat.degraded.slow_sync, now);
     let mut draft = Draft::of(image);
     draft.fail_directories(beat.id, &beat.offline_directories);
-    if let Some(improved) = draft.set_degraded(beat.id, &beat.degraded) {
-        sessions.of(beat.id, beat.epoch, now).healthy_since = improved.then_some(now);
-    }
+    draft.update_degraded(sessions, beat, now);
     let should_stop = draft.next_state(sessions, beat, now);
     let Broker { fenced, shutting_down, registered_at, .. } = *draft.broker(beat.id);
     let caught_up = beat.image_version >= registered_at;

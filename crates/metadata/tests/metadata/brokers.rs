@@ -10,7 +10,7 @@ use millrace_model::*;
 const NOW: Duration = Duration::from_secs(100);
 
 fn sessions() -> Sessions {
-    Sessions::new(Duration::from_secs(1))
+    Sessions::new(Duration::from_secs(1)).with_times(liveness::QuorumTimes::SHORTEST)
 }
 
 pub fn registration(id: i32, incarnation: u128) -> Registration {
@@ -144,28 +144,23 @@ fn a_broker_is_unfenced_when_its_image_holds_its_registration() {
 }
 
 #[test]
-fn a_broker_that_missed_two_heartbeats_is_silent_until_the_next() {
+fn a_broker_with_rare_heartbeats_has_a_session_of_four_of_them() {
     let image = cluster(&[1, 2]);
     let mut sessions = sessions();
-    sessions.activate(&image, NOW);
-    let ms = Duration::from_millis;
-    let beats = |sessions: &mut Sessions, id, now| {
+    let rare = Heartbeat { interval: Duration::from_secs(2), ..beat(&image, 1) };
+    for beat in [rare, beat(&image, 2)] {
+        assert!(heartbeat(&image, &mut sessions, &beat, NOW).reply.is_ok());
+    }
+    for tenths in 0..=80 {
+        let now = NOW + Duration::from_millis(100 * tenths);
         sessions.majority_answered(now, now);
-        assert!(heartbeat(&image, sessions, &beat(&image, id), now).reply.is_ok());
-    };
-    sessions.majority_answered(NOW + ms(240), NOW + ms(260));
-    assert_eq!(sessions.suspects(&image, NOW + ms(260)), [b(1), b(2)]);
-    for id in [1, 2] {
-        beats(&mut sessions, id, NOW);
+        let expected = match tenths {
+            0..10 => vec![],
+            10..80 => vec![b(2)],
+            _ => vec![b(1), b(2)],
+        };
+        assert_eq!(sessions.expired(&image, now), expected, "after {tenths} tenths of a second");
     }
-    for step in 1..=3 {
-        beats(&mut sessions, 2, NOW + ms(100 * step));
-        let silent = sessions.suspects(&image, NOW + ms(100 * step));
-        assert_eq!(silent, if step < 3 { vec![] } else { vec![b(1)] });
-        assert!(sessions.expired(&image, NOW + ms(100 * step)).is_empty());
-    }
-    beats(&mut sessions, 1, NOW + ms(310));
-    assert!(sessions.suspects(&image, NOW + ms(310)).is_empty());
 }
 
 /// At what millisecond, and what.
@@ -173,12 +168,12 @@ type At<T> = (u64, T);
 
 /// A controller and brokers that beat every hundred milliseconds, all of them heard until zero and
 /// from `hears_again` on, though what a broker says arrives thirty milliseconds after the quorum's
-/// answer. Returns when who was first named silent, and first to be fenced.
-fn deaf_until(hears_again: u64, dead: Option<i32>) -> (Option<At<Vec<i32>>>, Vec<At<i32>>) {
+/// answer. Returns when each broker was first to be fenced.
+fn deaf_until(hears_again: u64, dead: Option<i32>) -> Vec<At<i32>> {
     let image = cluster(&[1, 2, 3]);
     let mut sessions = sessions();
     sessions.activate(&image, NOW);
-    let (mut silent, mut expired) = (None, Vec::new());
+    let mut expired = Vec::new();
     for step in 0..300 {
         let (at, now) = (step * 10, NOW + Duration::from_millis(step * 10));
         let hears = at == 0 || at >= hears_again;
@@ -191,30 +186,26 @@ fn deaf_until(hears_again: u64, dead: Option<i32>) -> (Option<At<Vec<i32>>>, Vec
             assert!(heartbeat(&image, &mut sessions, &beat, now).reply.is_ok());
         }
         let numbers = |ids: Vec<BrokerId>| ids.into_iter().map(BrokerId::get);
-        let named: Vec<i32> = numbers(sessions.suspects(&image, now)).collect();
-        if !named.is_empty() {
-            silent.get_or_insert((at, named));
-        }
         for id in numbers(sessions.expired(&image, now)) {
             if expired.iter().all(|(_, known)| *known != id) {
                 expired.push((at, id));
             }
         }
     }
-    (silent, expired)
+    expired
 }
 
 #[test]
-fn a_controller_that_is_cut_off_takes_no_broker_for_silent_or_dead() {
+fn a_controller_that_is_cut_off_takes_no_broker_for_dead() {
     // Never again; and again before and after every session is over.
     for hears_again in [100_000, 700, 1_800] {
-        assert_eq!(deaf_until(hears_again, None), (None, vec![]), "{hears_again}");
+        assert_eq!(deaf_until(hears_again, None), [], "{hears_again}");
     }
     // One that is dead is found out by a controller that hears, and by one that hears again, which
     // gives every broker a moment.
-    assert_eq!(deaf_until(0, Some(2)), (Some((260, vec![2])), vec![(1000, 2)]));
+    assert_eq!(deaf_until(0, Some(2)), [(1000, 2)]);
     let late = deaf_until(1_800, Some(2));
-    assert_eq!(late, (Some((2050, vec![2])), vec![(2050, 2)]));
+    assert_eq!(late, [(2050, 2)]);
 }
 
 #[test]

@@ -149,7 +149,9 @@ fn beat(image: &Image, id: BrokerId, verb: &str) -> Vec<Record> {
         },
     };
     let mut sessions = Sessions::new(Duration::from_secs(1));
-    heartbeat(image, &mut sessions, &beat, Duration::ZERO).records
+    // A report of slow directories counts once it has lasted.
+    let _ = heartbeat(image, &mut sessions, &beat, Duration::ZERO);
+    heartbeat(image, &mut sessions, &beat, limits::SLOW_REPORT_DELAY).records
 }
 
 fn restart(image: &Image, id: BrokerId, how: &str) -> Vec<Record> {
@@ -261,6 +263,44 @@ fn slow_replicas_lead_nothing_and_leave_the_isr_while_others_are_healthy() {
     check("1,2,3 isr 1,3 leader 1 slow 2", "join 2", "1,2,3 isr 1,3 leader 1 epoch 0");
     check("1,2,3 isr 1,3 leader 1 slow 2", "fast 2; join 2", "1,2,3 isr 1,3,2 leader 1 epoch 0");
     check("1,2,3 isr 1 leader 1 slow 2", "join 2", "1,2,3 isr 1,2 leader 1 epoch 0");
+}
+
+/// Three brokers send heartbeats for ten seconds. Each reports its disk as slow during its span of
+/// milliseconds. Returns each state of the partition, with the time at which it began.
+fn with_slow_disks(spans: [std::ops::Range<u64>; 3]) -> Vec<(u64, String)> {
+    let mut image = world("1,2,3 isr 1,2,3 leader 1");
+    let mut sessions = Sessions::new(Duration::from_secs(1));
+    let mut states = Vec::new();
+    for at in (0..10_000).step_by(100) {
+        for (id, span) in (1..).zip(&spans) {
+            let slow_sync = Vec::from_iter(span.contains(&at).then_some(dir(id)));
+            let beat = Heartbeat {
+                id: BrokerId(id),
+                epoch: image.broker(BrokerId(id)).unwrap().epoch,
+                image_version: image.version(),
+                interval: Duration::from_millis(100),
+                wants_fence: false,
+                wants_shutdown: false,
+                offline_directories: vec![],
+                degraded: DegradedDirectories { low_space: vec![], slow_sync },
+            };
+            let now = Duration::from_millis(at);
+            image = after(&image, heartbeat(&image, &mut sessions, &beat, now).records);
+            states.push((at, told(&image)));
+        }
+    }
+    states.dedup_by(|later, earlier| later.1 == earlier.1);
+    states
+}
+
+#[test]
+fn no_leader_moves_between_disks_that_become_slow_and_healthy_one_after_the_other() {
+    let first = (0, "1,2,3 isr 1,2,3 leader 1 epoch 0".to_owned());
+    assert_eq!(with_slow_disks([1000..7200, 1700..6000, 2300..6600]), std::slice::from_ref(&first));
+    let moved = (2500, "1,2,3 isr 2,3 leader 2 epoch 1".to_owned());
+    assert_eq!(with_slow_disks([1000..10_000, 0..0, 0..0]), [first.clone(), moved]);
+    let to_the_fast_one = (2500, "1,2,3 isr 1,2,3 leader 3 epoch 1".to_owned());
+    assert_eq!(with_slow_disks([1000..10_000, 1700..10_000, 0..0]), [first, to_the_fast_one]);
 }
 
 #[test]

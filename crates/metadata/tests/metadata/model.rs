@@ -276,7 +276,9 @@ impl World {
             },
         };
         let mut sessions = Sessions::new(Duration::from_secs(1));
-        let decision = heartbeat(&self.image, &mut sessions, &beat, Duration::ZERO);
+        // A report of slow directories counts once it has lasted.
+        let _ = heartbeat(&self.image, &mut sessions, &beat, Duration::ZERO);
+        let decision = heartbeat(&self.image, &mut sessions, &beat, limits::SLOW_REPORT_DELAY);
         self.apply(decision.records);
     }
 

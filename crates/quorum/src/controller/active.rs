@@ -8,8 +8,7 @@ use futures::future::{BoxFuture, OptionFuture};
 use millrace_host::{ActiveClock, log_limited};
 use millrace_metadata::{BatchWriter, Decision, Image, Sessions, decide};
 use millrace_model::liveness::{
-    LONGEST_SWEEP_GAP, PREVIOUS_LEADER_PROBE_TIMEOUT, PeerState, QUORUM_TIMEOUT, RECONNECT_GRACE,
-    SWEEP_INTERVAL, Timeouts,
+    LONGEST_SWEEP_GAP, PAUSE_GAP, PeerState, RAFT_HEARTBEAT_INTERVAL, SWEEP_INTERVAL, Timeouts,
 };
 use millrace_model::{BrokerEpoch, BrokerId};
 use openraft::errors::{ClientWriteError, RaftError};
@@ -36,7 +35,11 @@ const LEADER_RETURN_INTERVAL: Duration = Duration::from_secs(1);
 /// Longest wait of a decision of the controller's own.
 const OWN_DECISION_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// Longest wait for a batch, beside the time for its bytes. Each caller has a timeout of its own.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
+
 struct InFlightBatch {
+    proposed_at: Instant,
     outcome: BoxFuture<'static, Result<Applied, DecideError>>,
     decisions: Vec<Box<dyn PendingDecision>>,
 }
@@ -46,8 +49,9 @@ struct InFlightBatch {
 enum Probe {
     /// The broker has no stream. If it does not answer, its session decides.
     NoStream { delay: Duration },
-    /// The broker was the controller and has missed an election timeout. If it does not answer, it is dead.
-    PreviousLeader,
+    /// The broker was the controller, and its silence has lasted a session at `session_end`. If it does not
+    /// answer by then, it is dead.
+    PreviousLeader { session_end: Instant },
 }
 
 pub(super) struct ActiveController<'a> {
@@ -63,6 +67,8 @@ pub(super) struct ActiveController<'a> {
     fencing: Option<oneshot::Receiver<DecisionResult<()>>>,
     last_sweep: Instant,
     next_sweep: Instant,
+    /// After a pause of this process: until when the voters have to answer again.
+    majority_due_at: Instant,
     /// When leaderships were last offered to brokers that are healthy again.
     leaders_returned_at: Instant,
 }
@@ -73,7 +79,8 @@ impl<'a> ActiveController<'a> {
         let now = member.host.clock.now();
         ActiveController {
             clock: ActiveClock::new(member.host.clock.clone(), LONGEST_SWEEP_GAP),
-            sessions: Sessions::new(member.options.session_timeout),
+            sessions: Sessions::new(member.options.session_timeout)
+                .with_times(member.options.times),
             controller,
             member,
             term,
@@ -82,6 +89,7 @@ impl<'a> ActiveController<'a> {
             fencing: None,
             last_sweep: now,
             next_sweep: now + SWEEP_INTERVAL,
+            majority_due_at: now,
             leaders_returned_at: now,
         }
     }
@@ -92,7 +100,7 @@ impl<'a> ActiveController<'a> {
         let every = self.member.options.balance.map(|balance| balance.interval);
         let mut rebalance = every.map(|every| interval_at(self.last_sweep + every, every));
         while self.member.status.borrow_and_update().leads() == Some(self.term) {
-            if self.in_flight.is_none() {
+            if self.in_flight.is_none() && !self.waits_for_majority() {
                 self.propose();
             }
             let outcome =
@@ -114,7 +122,11 @@ impl<'a> ActiveController<'a> {
             }
         }
         self.finish_batch(Err(DecideError::Unconfirmed));
-        for decision in self.queue {
+        self.refuse_queued();
+    }
+
+    fn refuse_queued(&mut self) {
+        for decision in self.queue.drain(..) {
             decision.resolve(Err(self.member.not_controller()));
         }
     }
@@ -123,18 +135,40 @@ impl<'a> ActiveController<'a> {
     /// dead, another node may be the controller, so this one must not confirm any broker's session.
     fn majority(&self) -> PeerState {
         let Member { options, host, .. } = &self.member;
-        let (suspect_after, dead_after) = (options.timing.lease(), options.session_timeout);
+        let (suspect_after, dead_after) = (options.times.lease(), options.session_timeout);
         self.member.majority().state(Timeouts { suspect_after, dead_after }, host.clock.now())
+    }
+
+    /// Whether the majority may be dead only because this process was paused. Requests wait until that
+    /// is known.
+    fn waits_for_majority(&self) -> bool {
+        self.member.host.clock.now() < self.majority_due_at && self.majority() == PeerState::Dead
+    }
+
+    /// The majority is dead. The controller refuses requests, and steps aside once the voters would have
+    /// held an election.
+    fn give_way(&mut self, answered_at: Instant, now: Duration) {
+        // The refusals close the streams of brokers.
+        self.sessions.grant_grace(now);
+        self.refuse_queued();
+        if self.last_sweep >= answered_at + self.member.options.times.latest_election() {
+            elections::step_aside(&self.member);
+        }
     }
 
     /// Acts on the liveness of the majority and of the brokers.
     fn sweep(&mut self) {
         self.clock.beat();
-        let was_paused = self.member.host.clock.now() > self.last_sweep + QUORUM_TIMEOUT;
+        let was_paused = self.member.host.clock.now() > self.last_sweep + PAUSE_GAP;
         let (now, answered_at) = (self.clock.now(), self.member.majority().confirmed_at);
+        let lease = self.member.options.times.lease();
+        let had_majority = self.last_sweep < answered_at + lease;
         self.last_sweep = self.member.host.clock.now();
         if was_paused {
             self.sessions.grant_grace(now);
+            if had_majority {
+                self.majority_due_at = self.last_sweep + lease;
+            }
         }
         self.member.peers.liveness.confirm_majority(answered_at);
         self.sessions.majority_answered(now.saturating_sub(self.last_sweep - answered_at), now);
@@ -146,27 +180,30 @@ impl<'a> ActiveController<'a> {
                 self.return_leaders(now);
             }
             PeerState::Suspect => {}
-            PeerState::Dead => elections::step_aside(&self.member),
+            PeerState::Dead if self.waits_for_majority() => {}
+            PeerState::Dead => self.give_way(answered_at, now),
         }
     }
 
     fn start_sessions(&mut self) {
         let image = self.controller.image();
         self.sessions.activate(&image, self.clock.now());
-        let previous_leader = self.member.peers.liveness.last_leader().map(|(id, _)| id.node);
+        let previous_leader = self.member.peers.liveness.last_leader();
         let me = self.member.peers.channels.identity();
         for broker in image.brokers().filter(|broker| !broker.fenced) {
             if broker.id == me.node {
                 if broker.incarnation != me.incarnation {
                     self.sessions.end(broker.id, broker.epoch);
                 }
-            } else if Some(broker.id) == previous_leader {
-                self.probe(broker.id, broker.epoch, Probe::PreviousLeader);
-            } else {
-                // Twice, since the broker may die after the first probe and before it opens a stream.
-                for delay in [Duration::ZERO, RECONNECT_GRACE] {
-                    self.probe(broker.id, broker.epoch, Probe::NoStream { delay });
-                }
+                continue;
+            }
+            // Twice, since the broker may die after the first probe and before it opens a stream.
+            for delay in [Duration::ZERO, self.member.options.times.reconnect_grace()] {
+                self.probe(broker.id, broker.epoch, Probe::NoStream { delay });
+            }
+            if let Some((_, contact)) = previous_leader.filter(|(id, _)| id.node == broker.id) {
+                let session_end = contact.expires_at(self.member.options.session_timeout);
+                self.probe(broker.id, broker.epoch, Probe::PreviousLeader { session_end });
             }
         }
     }
@@ -175,7 +212,7 @@ impl<'a> ActiveController<'a> {
         let now = self.clock.now();
         match event {
             ControllerEvent::Decide(_) | ControllerEvent::Heartbeat(..)
-                if self.majority() == PeerState::Dead =>
+                if self.majority() == PeerState::Dead && !self.waits_for_majority() =>
             {
                 self.controller.refuse(event);
             }
@@ -213,14 +250,18 @@ impl<'a> ActiveController<'a> {
         let registered = image.broker(id).filter(|broker| broker.epoch == epoch);
         let Some((broker, inbox)) = registered.zip(self.controller.inbox.upgrade()) else { return };
         let (incarnation, peers) = (broker.incarnation, self.member.peers.clone());
+        let (clock, times) = (&self.member.host.clock, self.member.options.times);
         let (delay, limit) = match why {
-            Probe::NoStream { delay } => (delay, RECONNECT_GRACE),
-            Probe::PreviousLeader => (Duration::ZERO, PREVIOUS_LEADER_PROBE_TIMEOUT),
+            Probe::NoStream { delay } => (delay, times.reconnect_grace()),
+            Probe::PreviousLeader { session_end } => {
+                let limit = times.heartbeat_timeout();
+                (session_end.saturating_duration_since(clock.now() + limit), limit)
+            }
         };
         self.member.host.control.spawn(async move {
             tokio::time::sleep(delay).await;
             let probing = hello::probe(&peers, id, limit, |hello| hello.incarnation == incarnation);
-            if let (PeerState::Dead, _) | (PeerState::Suspect, Probe::PreviousLeader) =
+            if let (PeerState::Dead, _) | (PeerState::Suspect, Probe::PreviousLeader { .. }) =
                 (probing.await, why)
             {
                 // The controller task may have ended.
@@ -336,17 +377,24 @@ impl<'a> ActiveController<'a> {
             return;
         }
         let batch = batch.finish();
-        let limit = self.member.options.timing.proposal + transfer_time(batch.len());
+        let limit = WRITE_TIMEOUT + transfer_time(batch.len());
         let member = self.member.clone();
         let outcome = async move {
             renew_lease_if_slow(&member, instant).await;
             write(member, Proposal(batch), limit).await
         };
-        self.in_flight = Some(InFlightBatch { outcome: Box::pin(outcome), decisions });
+        self.in_flight =
+            Some(InFlightBatch { proposed_at: instant, outcome: Box::pin(outcome), decisions });
     }
 
     fn finish_batch(&mut self, outcome: Result<Applied, DecideError>) {
-        let Some(InFlightBatch { decisions, .. }) = self.in_flight.take() else { return };
+        let Some(InFlightBatch { proposed_at, decisions, .. }) = self.in_flight.take() else {
+            return;
+        };
+        if self.member.host.clock.now() > proposed_at + self.member.options.session_timeout / 2 {
+            // A broker sends no heartbeat while its last one waits behind the batch.
+            self.sessions.grant_grace(self.clock.now());
+        }
         if let Ok(Applied { accepted: false, .. }) = outcome {
             // The image had changed. These requests are decided again, before those that came later.
             decisions.into_iter().rev().for_each(|decision| self.queue.push_front(decision));
@@ -360,11 +408,11 @@ impl<'a> ActiveController<'a> {
 /// No heartbeat leaves while the controller decides. If the lease ran out meanwhile, openraft would refuse
 /// the batch, and again after each retry. So a slow batch waits for the majority's next answer.
 async fn renew_lease_if_slow(member: &Member, began: Instant) {
-    let (clock, timing) = (&member.host.clock, &member.options.timing);
+    let (clock, times) = (&member.host.clock, member.options.times);
     let ended = clock.now();
-    while ended > began + timing.heartbeat
+    while ended > began + RAFT_HEARTBEAT_INTERVAL
         && member.majority().confirmed_at < ended
-        && clock.now() < ended + timing.lease()
+        && clock.now() < ended + times.lease()
     {
         tokio::time::sleep(MIN_SWEEP_INTERVAL).await;
     }

@@ -11,6 +11,7 @@ use futures::future::BoxFuture;
 use millrace_host::{Host, Tasks};
 use millrace_metadata::decide::{self, Registration};
 use millrace_metadata::{Decision, Image, Record, Resource};
+use millrace_model::liveness::QuorumTimes;
 use millrace_model::{BrokerId, DirectoryId, ImageVersion, Incarnation, PartitionId, Uuid};
 use millrace_quorum::{
     Bootstrap, ControllerSession, DecideError, ForwardError, ForwardHandler, Forwarded,
@@ -90,6 +91,7 @@ pub struct Cluster {
     pub ports: Vec<u16>,
     voters: usize,
     pub nodes: Vec<Option<Node>>,
+    pub times: QuorumTimes,
     pub timing: Timing,
     /// The number and the cluster id of nodes that are not who they should be.
     pub impostors: BTreeMap<i32, (i32, &'static str)>,
@@ -110,6 +112,7 @@ impl Cluster {
             ports: (0..all).map(|_| millrace_testkit::ports::free()).collect(),
             voters,
             nodes: (0..all).map(|_| None).collect(),
+            times: QuorumTimes::SHORTEST,
             timing: Timing::default(),
             impostors: BTreeMap::new(),
             adjust: Box::new(|_| {}),
@@ -220,6 +223,7 @@ impl Cluster {
             metadata_dir: self.folder(id),
             host: host.clone(),
             channels: PeerChannels::new(identity.clone(), host.clone()),
+            times: self.times,
             timing: self.timing.clone(),
             session_timeout: Duration::from_millis(1000),
             heartbeat_interval: Duration::from_millis(100),

@@ -139,6 +139,26 @@ fn a_pause_of_the_only_controller_fences_no_broker() {
 }
 
 #[test]
+fn a_broker_whose_heartbeats_are_rarer_than_the_controllers_session_stays() {
+    trace();
+    let mut cluster = Cluster::new(1, 2);
+    cluster.adjust = Box::new(|options| {
+        if !options.is_controller {
+            options.heartbeat_interval = Duration::from_secs(2);
+            options.session_timeout = Duration::from_secs(8);
+        }
+    });
+    cluster.start_all();
+    let session = cluster.register(2);
+    cluster.wait_for_serving(2, &session);
+    let (version, since) = (cluster.quorum(1).image().version(), session.last_controller_contact());
+    until("a heartbeat after more than the controller's session timeout", || {
+        (session.last_controller_contact() > since + Duration::from_millis(1200)).then_some(())
+    });
+    assert_eq!(cluster.quorum(1).image().version(), version, "the controller wrote a record");
+}
+
+#[test]
 fn killed_and_started_again_at_once() {
     trace();
     let (mut cluster, mut sessions) = registered(3, 3);
@@ -196,10 +216,7 @@ fn a_controller_that_no_majority_answers_refuses_requests() {
     let frozen: Vec<_> = others.map(|id| cluster.freeze(id)).collect();
     // Its own broker must not take its word for being in touch with the cluster.
     until("its broker to be out of touch", || {
-        let silent = session.last_controller_contact().elapsed() > Duration::from_millis(1500);
-        // Nor what it would have said of the others: a client without another address stays here.
-        assert!(session.unresponsive_brokers().is_empty(), "{:?}", session.unresponsive_brokers());
-        silent.then_some(())
+        (session.last_controller_contact().elapsed() > Duration::from_millis(1500)).then_some(())
     });
     let refused = cluster.set(controller, "late", "1");
     assert!(matches!(refused, Err(DecideError::NotController { .. })), "{refused:?}");

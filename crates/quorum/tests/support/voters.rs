@@ -4,6 +4,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use millrace_metadata::{ControllerRegistration, FeatureRange, Refusal};
+use millrace_model::liveness::QuorumTimes;
 use millrace_model::{BrokerId, ErrorCode};
 use millrace_quorum::{QuorumOptions, RaftId, VoterChange};
 use tokio::task::JoinHandle;
@@ -144,8 +145,7 @@ fn all_voters_are_replaced_and_no_node_needs_a_new_configuration() {
 fn the_active_controller_hands_over_and_observes() {
     let mut cluster = dynamic(Knowing::BootstrapServers, 1, 2, 2);
     // No election timeout ends within the test.
-    cluster.timing.election_min = Duration::from_secs(650);
-    cluster.timing.election_max = Duration::from_secs(800);
+    cluster.times = QuorumTimes::new(Duration::from_secs(800), Duration::ZERO, Duration::ZERO);
     cluster.start_all();
     for (old, new) in [(1, 2), (2, 1)] {
         cluster.change(&cluster.adding(new));
@@ -171,7 +171,7 @@ fn a_voter_that_missed_its_removal_causes_no_election() {
     cluster.kill(1);
     cluster.restart(2..=2);
     cluster.start(3).unwrap();
-    std::thread::sleep(cluster.timing.election_max);
+    std::thread::sleep(cluster.times.latest_election());
     assert!(cluster.running().all(|node| !node.quorum.is_active() && node.quorum.epoch() <= epoch));
     cluster.start(1).unwrap();
     cluster.expect_members(&[1], &[2, 3]);

@@ -91,15 +91,8 @@ fn coordinator(context: &Context, image: &Image, topic: &str, key: &str) -> Opti
     let index = partition_for_group(key, topic.partitions);
     let leader = image.partition(PartitionId { topic: topic.id, index })?.leader?;
     let (_, listener) = endpoint(image, leader, context.listener())?;
-    let is_reachable = !context.node.unreachable_brokers().contains(&leader);
     let (key, host, port) = (key.to_owned(), listener.host.clone(), i32::from(listener.port));
-    is_reachable.then(|| Coordinator {
-        key,
-        node_id: leader.get(),
-        host,
-        port,
-        ..Default::default()
-    })
+    Some(Coordinator { key, node_id: leader.get(), host, port, ..Default::default() })
 }
 
 fn refused(key: &str, error: ErrorCode, message: Option<&str>) -> Coordinator {

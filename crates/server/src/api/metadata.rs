@@ -9,7 +9,8 @@
 //!
 //! Brokers are listed with their address on the request's listener. The controller id is always
 //! that of a live broker. If the active controller is a broker, it is named, which saves
-//! forwarding; otherwise the responding broker is.
+//! forwarding; otherwise the responding broker is. If all brokers are fenced, as while the last one
+//! stops, all are listed: librdkafka takes an empty list for final, and never connects again.
 //!
 //! With `auto.create.topics.enable`, a missing topic is created before the response, with
 //! `num.partitions` and `default.replication.factor`. Kafka answers UNKNOWN_TOPIC_OR_PARTITION and
@@ -57,7 +58,6 @@ pub async fn handle(context: &Context, request: MetadataRequest) -> MetadataResp
         image: &image,
         grants,
         not_creatable,
-        unreachable: context.node.unreachable_brokers(),
         listener: context.listener(),
         api_version: context.api_version,
     };
@@ -167,18 +167,19 @@ struct View<'a> {
     grants: Grants,
     /// Missing topics that the client may not create.
     not_creatable: BTreeSet<&'a str>,
-    /// Brokers that miss heartbeats. They are left out.
-    unreachable: BTreeSet<BrokerId>,
     listener: &'a str,
     api_version: i16,
 }
 
 impl View<'_> {
     fn brokers(&self) -> Vec<MetadataResponseBroker> {
-        let ids = self.image.brokers().map(|broker| broker.id);
-        let ids = ids.filter(|id| !self.unreachable.contains(id));
-        let alive = ids.filter_map(|id| endpoint(self.image, id, self.listener));
-        let listed = alive.map(|(broker, listener)| MetadataResponseBroker {
+        let brokers = self.image.brokers();
+        let mut known: Vec<_> =
+            brokers.filter_map(|broker| Some((broker, broker.listener(self.listener)?))).collect();
+        if known.iter().any(|(broker, _)| !broker.fenced) {
+            known.retain(|(broker, _)| !broker.fenced);
+        }
+        let listed = known.into_iter().map(|(broker, listener)| MetadataResponseBroker {
             node_id: broker.id.get(),
             host: listener.host.clone(),
             port: i32::from(listener.port),
@@ -269,9 +270,9 @@ impl View<'_> {
     fn leader(&self, partition: &Partition) -> Result<BrokerId, ErrorCode> {
         let is_registered = || partition.leader.is_some_and(|id| self.image.broker(id).is_some());
         match reachable_leader(self.image, partition, self.listener) {
-            Some(leader) if !self.unreachable.contains(&leader) => Ok(leader),
+            Some(leader) => Ok(leader),
             None if self.api_version >= 6 && is_registered() => Err(ErrorCode::ListenerNotFound),
-            _ => Err(ErrorCode::LeaderNotAvailable),
+            None => Err(ErrorCode::LeaderNotAvailable),
         }
     }
 }

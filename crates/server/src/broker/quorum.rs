@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_metadata::{ControllerRegistration, FeatureRange, Listener, config_names};
+use millrace_model::liveness::QuorumTimes;
 use millrace_quorum::{
     Balance, Bootstrap, ForwardHandler, NodeAddress, QuorumOptions, Timing, Voter,
 };
@@ -49,6 +50,11 @@ pub(super) fn options(
         metadata_dir: config.metadata_log_dir.clone(),
         host: resources.host.clone(),
         channels: resources.channels.clone(),
+        times: QuorumTimes::new(
+            settings.millis("controller.quorum.fetch.timeout.ms"),
+            settings.millis("controller.quorum.election.timeout.ms"),
+            settings.millis("controller.quorum.request.timeout.ms"),
+        ),
         timing: Timing { entries_per_checkpoint, ..Timing::default() },
         session_timeout: config.session_timeout,
         heartbeat_interval: settings.millis("broker.heartbeat.interval.ms"),

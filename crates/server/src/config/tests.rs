@@ -60,8 +60,15 @@ fn what_is_not_said_is_derived() {
     assert_eq!(names, ["PLAINTEXT", "CONTROLLER"]);
     assert_eq!(config.quorum_voters.len(), 1);
     assert!(config.is_broker && config.is_controller);
-    assert_eq!(config.session_timeout, Duration::from_secs(1));
+    assert_eq!(config.session_timeout, Duration::from_secs(3));
     assert_eq!(config.limits.request_bytes, 104_857_600);
+}
+
+#[test]
+fn a_session_lasts_at_least_four_heartbeats() {
+    let session = |line: &str| load(&format!("{BASE}{LISTENERS}{line}\n")).0.session_timeout;
+    assert_eq!(session("broker.heartbeat.interval.ms=2000"), Duration::from_secs(8));
+    assert_eq!(session("broker.session.timeout.ms=1000"), Duration::from_secs(1));
 }
 
 #[test]

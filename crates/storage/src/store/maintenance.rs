@@ -18,7 +18,7 @@ use crate::space;
 use crate::trash;
 use crate::writer::Job;
 
-/// Time between two checks while a disk is full.
+/// Time between two checks while a disk is full, or seems stuck.
 const TICK: Duration = Duration::from_millis(200);
 
 /// Longest time between two checks, so that a jump of the clock is noticed.
@@ -87,6 +87,9 @@ pub(super) async fn run(store: Weak<StoreInner>) {
             } else {
                 next.min(open.directory.trash.lock().next_due().unwrap_or(next))
             };
+            if open.directory.sync_health.lock().seems_stuck() {
+                next = next.min(now + TICK);
+            }
         }
     }
 }

@@ -19,6 +19,13 @@ const FORMAT_LIMIT: Duration = Duration::from_secs(120);
 /// The listeners of every cluster: for clients, between brokers, and of the controllers.
 pub const LISTENERS: [&str; 3] = ["PLAINTEXT", "INTERNAL", "CONTROLLER"];
 
+/// See [`Options::short_times`].
+const SHORT_TIMES: [(&str, u32); 3] = [
+    ("broker.session.timeout.ms", 1_000),
+    ("controller.quorum.fetch.timeout.ms", 800),
+    ("controller.quorum.request.timeout.ms", 1_000),
+];
+
 /// What all nodes share, worked out before the first is made.
 pub struct Layout<'a> {
     options: &'a Options,
@@ -143,6 +150,9 @@ impl<'a> Layout<'a> {
                 let advertised = format!("{advertised},CONTROLLER://127.0.0.1:{seen}");
                 properties.set("advertised.listeners", advertised);
             }
+        }
+        if self.options.system.is_millrace() && self.options.short_times {
+            SHORT_TIMES.into_iter().for_each(|(name, ms)| properties.set(name, ms));
         }
         properties.merge(&self.options.properties);
         properties
