@@ -34,7 +34,12 @@ pub const MAX_DECOMPRESSED_BATCH_BYTES: usize = 256 * 1024 * 1024;
 /// on the wire may take dozens in memory.
 pub const MAX_ARRAY_ELEMENTS: u32 = 1_000_000;
 
-/// Most tagged fields of one struct in such a message, as in Kafka.
+/// Most elements and tagged fields of a whole request. The largest requests that the other limits admit
+/// fit: [`MAX_GROUP_OFFSETS`] in a topic each, and moves of 300,000 partitions with three replicas.
+/// Answers have no such limit, since they grow with the cluster.
+pub const MAX_REQUEST_ELEMENTS: u32 = 1_500_000;
+
+/// Most tagged fields of one struct in a message, as in Kafka.
 pub const MAX_TAGGED_FIELDS: u32 = 10_000;
 
 /// Largest HTTP/2 frame between brokers. A batch takes few frames, and streams still interleave.

@@ -65,7 +65,7 @@ fn read_tags(message: &Message, structure: &Struct) -> String {
         let read = if is_nullable_struct(field) { "read_tagged_struct" } else { "ReadWire::read" };
         text += &format!("{tag}{guard} => m.{name} = {read}(&mut field, v, true)?,\n");
     }
-    text + "_ => m.unknown_tagged_fields.push(tag, field.rest()),\n}\nfield.finish()?;\n}\n"
+    text + "_ => m.unknown_tagged_fields.push(tag, field.rest()),\n}\nr.end_tagged_field(field)?;\n}\n"
 }
 
 /// The writing half of a struct's codec.

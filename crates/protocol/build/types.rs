@@ -40,10 +40,12 @@ fn module(message: &Message) -> String {
     }
     let generics = generics(message, &message.structs[0]);
     let flexible_from = if message.is_flexible() { message.flexible.low } else { i16::MAX };
+    let is_request = message.kind == "request";
     text += &format!(
         "    impl Message for {name}{generics} {{\n\
          const NAME: &'static str = \"{name}\";\n\
          const API_KEY: i16 = {};\n\
+         const IS_REQUEST: bool = {is_request};\n\
          const VERSIONS: (i16, i16) = ({}, {});\n\
          const FLEXIBLE_FROM: i16 = {flexible_from};\n}}\n}}\n\n",
         message.api_key, message.versions.low, message.versions.high,

@@ -1,5 +1,7 @@
 //! Errors of encoding and decoding.
 
+use millrace_model::limits::MAX_REQUEST_ELEMENTS;
+
 /// Why bytes are not a valid message.
 ///
 /// The errors carry no position, because the broker only closes the connection.
@@ -19,9 +21,9 @@ pub enum DecodeError {
     /// Null, where this version does not allow it.
     #[error("null where a value must be")]
     UnexpectedNull,
-    /// A length below zero that does not mean null, or one beyond what its kind may have.
-    #[error("a length of {0}")]
-    InvalidLength(i64),
+    /// A text that is longer than Kafka's protocol allows.
+    #[error("a text of {0} bytes, where {limit} are allowed", limit = i16::MAX)]
+    TextTooLong(u32),
     /// More elements than the bytes that are left could hold.
     #[error("{0} elements in too few bytes")]
     CountTooLarge(u32),
@@ -33,6 +35,9 @@ pub enum DecodeError {
         /// The largest number allowed.
         limit: u32,
     },
+    /// More elements and tagged fields than a whole request may have.
+    #[error("more than {MAX_REQUEST_ELEMENTS} elements in all arrays together")]
+    TooManyElements,
     /// A text that is not UTF-8.
     #[error("a text that is not UTF-8")]
     InvalidUtf8,

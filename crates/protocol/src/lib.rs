@@ -17,6 +17,7 @@
 //! - **No allocation is sized by an unchecked number of the input.** As many elements as a count
 //!   announces must fit the remaining bytes. Memory is reserved as elements arrive. Decompression has
 //!   a limit. A decoded message takes a small multiple of its frame.
+//! - **One budget of elements bounds a whole request**, however its arrays are nested.
 //! - **What is decoded is encoded to the same bytes**, unknown tagged fields included.
 //! - **Nothing is dropped silently**: a field that is set in a version without it is an error,
 //!   unless the schema calls it ignorable.

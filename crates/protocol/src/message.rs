@@ -11,6 +11,8 @@ pub trait Message: WriteWire + Sized {
     const NAME: &'static str;
     /// The API key of a request or response, the type number of a record; -1 where there is none.
     const API_KEY: i16;
+    /// Whether it is a request. The elements of a whole request are limited.
+    const IS_REQUEST: bool;
     /// Lowest and highest version.
     const VERSIONS: (i16, i16);
     /// The first flexible version (KIP-482); `i16::MAX` if there is none.
@@ -44,7 +46,7 @@ pub trait Decode<'a>: Message {
     /// Reads the message in this version, and leaves the bytes behind it in `input`.
     ///
     /// # Errors
-    /// If there is no such version, or the bytes are not such a message.
+    /// If there is no such version, if the bytes are not such a message, or if it passes a limit.
     fn decode(input: &mut Reader<'a>, version: i16) -> Result<Self, DecodeError>;
 }
 
@@ -53,6 +55,7 @@ impl<'a, T: Message + ReadWire<'a>> Decode<'a> for T {
         if !has_version::<Self>(version) {
             return Err(DecodeError::UnsupportedVersion { message: Self::NAME, version });
         }
+        input.begin_message(Self::IS_REQUEST);
         Self::read(input, version, version >= Self::FLEXIBLE_FROM)
     }
 }

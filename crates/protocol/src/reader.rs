@@ -1,7 +1,7 @@
 //! Reading Kafka's primitive types from a frame.
 
 use bytes::Bytes;
-use millrace_model::limits::{MAX_ARRAY_ELEMENTS, MAX_TAGGED_FIELDS};
+use millrace_model::limits::{MAX_ARRAY_ELEMENTS, MAX_REQUEST_ELEMENTS, MAX_TAGGED_FIELDS};
 
 use crate::DecodeError;
 
@@ -14,6 +14,8 @@ pub struct Reader<'a> {
     rest: &'a [u8],
     /// The frame the bytes lie in, so that records can share it instead of being copied.
     frame: Option<&'a Bytes>,
+    /// In a request: how many more elements and tagged fields it may have.
+    elements_left: Option<u32>,
 }
 
 /// Maximum length of a varint of 32 bits.
@@ -26,12 +28,17 @@ type Result<T> = std::result::Result<T, DecodeError>;
 impl<'a> Reader<'a> {
     /// Reads `input` from its beginning.
     pub fn new(input: &'a [u8]) -> Reader<'a> {
-        Reader { rest: input, frame: None }
+        Reader { rest: input, frame: None, elements_left: None }
     }
 
     /// Reads `frame` from its beginning; [`crate::Records`] in it will share its memory.
     pub fn of_frame(frame: &'a Bytes) -> Reader<'a> {
-        Reader { rest: frame, frame: Some(frame) }
+        Reader { rest: frame, frame: Some(frame), elements_left: None }
+    }
+
+    /// Begins a message. All arrays and tagged fields of a request share one budget.
+    pub(crate) fn begin_message(&mut self, is_request: bool) {
+        self.elements_left = is_request.then_some(MAX_REQUEST_ELEMENTS);
     }
 
     /// How many bytes are left.
@@ -130,7 +137,7 @@ impl<'a> Reader<'a> {
         let bytes = match length {
             None => return Ok(None),
             Some(length @ ..=0x7fff) => self.take(length as usize)?,
-            Some(length) => return Err(DecodeError::InvalidLength(length.into())),
+            Some(length) => return Err(DecodeError::TextTooLong(length)),
         };
         std::str::from_utf8(bytes).map(Some).map_err(|_| DecodeError::InvalidUtf8)
     }
@@ -147,12 +154,15 @@ impl<'a> Reader<'a> {
         count.map(|count| self.check_count(count, min_bytes, MAX_ARRAY_ELEMENTS)).transpose()
     }
 
-    fn check_count(&self, count: u32, min_bytes: usize, limit: u32) -> Result<usize> {
+    fn check_count(&mut self, count: u32, min_bytes: usize, limit: u32) -> Result<usize> {
         if (count as usize).saturating_mul(min_bytes) > self.rest.len() {
             return Err(DecodeError::CountTooLarge(count));
         }
         if count > limit {
             return Err(DecodeError::CountAboveLimit { count, limit });
+        }
+        if let Some(left) = &mut self.elements_left {
+            *left = left.checked_sub(count).ok_or(DecodeError::TooManyElements)?;
         }
         Ok(count as usize)
     }
@@ -173,11 +183,19 @@ impl<'a> Reader<'a> {
         self.check_count(count, 2, MAX_TAGGED_FIELDS)
     }
 
-    /// The next tag, and a reader of exactly that field.
+    /// The next tag, and a reader of exactly that field. If the field is decoded,
+    /// [`Reader::end_tagged_field`] must follow.
     pub(crate) fn tagged_field(&mut self) -> Result<(u32, Reader<'a>)> {
         let tag = self.unsigned_varint()?;
         let size = self.unsigned_varint()?;
-        Ok((tag, Reader { rest: self.take(size as usize)?, frame: self.frame }))
+        let rest = self.take(size as usize)?;
+        Ok((tag, Reader { rest, ..*self }))
+    }
+
+    /// Refuses bytes that are left in `field`, and takes its elements from this reader's budget.
+    pub(crate) fn end_tagged_field(&mut self, field: Reader<'a>) -> Result<()> {
+        self.elements_left = field.elements_left;
+        field.finish()
     }
 }
 

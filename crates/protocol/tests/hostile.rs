@@ -12,10 +12,14 @@ use std::cell::Cell;
 use std::io::Read;
 
 use millrace_model::Timestamp;
+use millrace_model::limits::MAX_REQUEST_ELEMENTS;
 use millrace_protocol::batch::{BatchBuilder, Origin, Rules, TimestampType, UnvalidatedBatch};
 use millrace_protocol::compression::Compression;
+use millrace_protocol::messages::offset_fetch_request::{
+    OffsetFetchRequest, OffsetFetchRequestTopic,
+};
 use millrace_protocol::messages::{NAMES, reencode};
-use millrace_protocol::{DecodeError, Writer};
+use millrace_protocol::{Decode, DecodeError, Message, Reader, Writer};
 use millrace_testkit::cases;
 use serde_json::Value;
 
@@ -263,4 +267,54 @@ fn arrays_and_tagged_fields_have_kafkas_limits() {
     assert_eq!(error_of(1_000_000, 10_000), None);
     assert_eq!(error_of(1_000_001, 0), above(1_000_000));
     assert_eq!(error_of(0, 10_001), above(10_000));
+}
+
+#[test]
+fn all_arrays_and_tagged_fields_of_a_request_share_one_budget() {
+    let error_of = |partitions: u32, tags: u32| {
+        let topic = |count| OffsetFetchRequestTopic {
+            partition_indexes: vec![0; count as usize],
+            ..Default::default()
+        };
+        let topics = Some(vec![topic(1_000_000), topic(partitions - 1_000_000)]);
+        let mut request = OffsetFetchRequest { topics, ..Default::default() };
+        (0..tags).for_each(|tag| request.unknown_tagged_fields.push(tag, &[]));
+        let bytes = request.to_bytes(6).expect("it is valid");
+        OffsetFetchRequest::decode(&mut Reader::new(&bytes), 6).err()
+    };
+    assert_eq!(error_of(MAX_REQUEST_ELEMENTS - 3, 1), None);
+    assert_eq!(error_of(MAX_REQUEST_ELEMENTS - 3, 2), Some(DecodeError::TooManyElements));
+    assert_eq!(error_of(MAX_REQUEST_ELEMENTS - 1, 0), Some(DecodeError::TooManyElements));
+}
+
+#[test]
+fn arrays_within_tagged_fields_count_for_the_budget() {
+    use millrace_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
+    let directories = vec![millrace_model::Uuid::default(); 750_000];
+    let request = BrokerHeartbeatRequest {
+        offline_log_dirs: directories.clone(),
+        cordoned_log_dirs: directories.into(),
+        ..Default::default()
+    };
+    let bytes = request.to_bytes(2).expect("it is valid");
+    let decoded = BrokerHeartbeatRequest::decode(&mut Reader::new(&bytes), 2);
+    assert_eq!(decoded.err(), Some(DecodeError::TooManyElements));
+}
+
+#[test]
+fn an_answer_may_have_more_elements_than_a_request() {
+    use millrace_protocol::messages::metadata_response::{
+        MetadataResponse, MetadataResponsePartition, MetadataResponseTopic,
+    };
+    let nodes = vec![1; MAX_REQUEST_ELEMENTS as usize / 2];
+    let partition = MetadataResponsePartition {
+        replica_nodes: nodes.clone(),
+        isr_nodes: nodes,
+        ..Default::default()
+    };
+    let name = Some("topic".to_owned());
+    let topic = MetadataResponseTopic { name, partitions: vec![partition], ..Default::default() };
+    let response = MetadataResponse { topics: vec![topic], ..Default::default() };
+    let bytes = response.to_bytes(12).expect("it is valid");
+    assert!(MetadataResponse::decode(&mut Reader::new(&bytes), 12) == Ok(response));
 }
