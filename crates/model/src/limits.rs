@@ -137,6 +137,26 @@ pub const MIN_SEGMENT_BYTES: usize = 512;
 /// Default of `max.connections`: below the usual limit of file descriptors for a service.
 pub const MAX_CONNECTIONS: usize = 50_000;
 
+/// How long the broker waits for a refused client to take its earlier answers, and then to close its
+/// side. A client can finish sending the largest frame in that time.
+pub const CLOSE_WAIT: std::time::Duration = std::time::Duration::from_secs(5);
+
+/// Refused connections of one listener that wait so. They do not count for `max.connections`. Further
+/// ones are dropped at once.
+pub const MAX_CLOSING_CONNECTIONS: usize = 128;
+
+/// Bytes of a refused frame in which the broker looks for the API and the client id.
+pub const REFUSED_HEADER_BYTES: usize = 512;
+
+/// How long it waits for those bytes. Clients send a header together with its length.
+pub const REFUSED_HEADER_WAIT: std::time::Duration = std::time::Duration::from_millis(100);
+
+/// Log lines a minute about refused clients, for each reason.
+pub const REFUSAL_LINES_PER_REASON: u8 = 16;
+
+/// Characters of a client id in such a line.
+pub const MAX_LOGGED_CLIENT_ID_CHARS: usize = 256;
+
 /// Connections to the HTTP listener: a metrics scraper and some probes need few.
 pub const MAX_HTTP_CONNECTIONS: usize = 64;
 

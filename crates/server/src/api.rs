@@ -25,9 +25,10 @@ use millrace_protocol::{Decode, Message, Reader, Segment, Writer};
 pub use crate::config::SecurityProtocol;
 pub use crate::connection::RequestError;
 use crate::connection::records::ResponseRecords;
-use crate::connection::{Reply, ResponseSegment};
+use crate::connection::{Reply, RequestName, ResponseSegment};
 use crate::node::Node;
 use crate::quota::Meter;
+use crate::refusal::ClientRefusal;
 pub use crate::session::{Caller, ListenerKind, Session};
 
 mod acls;
@@ -240,6 +241,18 @@ impl Context {
     /// The name of the listener that received the request.
     pub fn listener(&self) -> &str {
         &self.caller.listener
+    }
+
+    /// Names the request in the log.
+    fn request_name(&self) -> RequestName {
+        let api = Some((self.api_key, self.api_version));
+        RequestName { client_id: self.caller.client_id.clone(), api }
+    }
+
+    /// Reports a refusal of which the answer tells the client.
+    fn report_refusal(&self, refusal: &ClientRefusal) {
+        let (metrics, address) = (&self.node.metrics, self.caller.address);
+        refusal.report(metrics, self.listener(), address, &self.request_name());
     }
 
     /// Writes the body of the answer, and counts its errors.

@@ -10,6 +10,7 @@ mod handle;
 pub mod memory;
 mod output;
 pub mod records;
+mod request_name;
 
 use std::collections::VecDeque;
 use std::io;
@@ -20,7 +21,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use millrace_host::{BoxStream, Clock, Tasks};
-use millrace_model::limits::{MAX_REQUESTS_IN_FLIGHT, MEMORY_WAIT};
+use millrace_model::limits::{CLOSE_WAIT, MAX_REQUESTS_IN_FLIGHT, MEMORY_WAIT};
 use millrace_protocol::{DecodeError, EncodeError};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -29,6 +30,7 @@ use frames::{Frame, FrameError, FrameReader};
 pub use handle::ConnectionHandle;
 use memory::{MemoryBudget, MemoryReservation};
 pub use output::ResponseSegment;
+pub use request_name::RequestName;
 
 /// Answers the requests of a connection.
 pub trait RequestService: Send + 'static {
@@ -44,6 +46,11 @@ pub trait RequestService: Send + 'static {
     /// If that answer was the last one, as after a failed login.
     fn after_barrier(&mut self) -> Result<(), CloseReason> {
         Ok(())
+    }
+
+    /// The latest request whose header was read.
+    fn latest_request(&self) -> RequestName {
+        RequestName::default()
     }
 }
 
@@ -111,6 +118,9 @@ pub enum CloseReason {
     /// Its address opens more connections than `connection_creation_rate` allows.
     #[error("its address connects too often")]
     Throttled,
+    /// It began with a TLS handshake, on a listener without TLS.
+    #[error("it speaks TLS to a listener without TLS")]
+    UnexpectedTls,
     /// A frame has an invalid length, or the socket failed.
     #[error(transparent)]
     Frames(#[from] FrameError),
@@ -129,6 +139,19 @@ impl CloseReason {
             io::ErrorKind::UnexpectedEof => CloseReason::ByClient,
             _ => FrameError::Io(error).into(),
         }
+    }
+
+    /// Whether a request was refused before it began.
+    fn is_unreadable_request(&self) -> bool {
+        matches!(
+            self,
+            CloseReason::Frames(FrameError::Length { .. })
+                | CloseReason::Request(
+                    RequestError::Header(_)
+                        | RequestError::Decode(_)
+                        | RequestError::NotServed { .. }
+                )
+        )
     }
 }
 
@@ -163,6 +186,16 @@ pub enum RequestError {
     Encode(#[from] EncodeError),
 }
 
+/// A connection that is served no more, and not closed yet.
+pub struct Ended {
+    /// Why it ended.
+    pub reason: CloseReason,
+    /// Dropping it closes the connection.
+    pub stream: BoxStream,
+    /// The latest request whose header was read.
+    pub latest_request: RequestName,
+}
+
 struct PendingResponse {
     reply: BoxFuture<'static, Result<Reply, RequestError>>,
     _reservation: MemoryReservation,
@@ -187,11 +220,8 @@ pub async fn serve(
     handle: ConnectionHandle,
     limits: ConnectionLimits,
     stopping: CancellationToken,
-) -> CloseReason {
-    let mut reader = FrameReader::new(limits.max_frame_bytes, limits.memory.clone());
-    if let Err(error) = reader.feed(first) {
-        return error.into();
-    }
+) -> Ended {
+    let reader = FrameReader::new(limits.max_frame_bytes, limits.memory.clone());
     let mut connection = Connection {
         stream,
         service,
@@ -201,13 +231,18 @@ pub async fn serve(
         handle,
         muted_until: None,
     };
-    let ended = connection.run(stopping).await;
+    let reason = connection.run(first, stopping).await.err().unwrap_or(CloseReason::ByClient);
+    if reason.is_unreadable_request() {
+        // The earlier requests have had their effect. A client without their answers would repeat them.
+        let _ = Box::pin(tokio::time::timeout(CLOSE_WAIT, connection.drain())).await;
+    }
     connection.handle.note_end();
-    ended.err().unwrap_or(CloseReason::ByClient)
+    Ended { reason, latest_request: connection.service.latest_request(), stream: connection.stream }
 }
 
 impl<S: RequestService> Connection<S> {
-    async fn run(&mut self, stopping: CancellationToken) -> Result<(), CloseReason> {
+    async fn run(&mut self, first: &[u8], stopping: CancellationToken) -> Result<(), CloseReason> {
+        self.reader.feed(first)?;
         // To register these two anew for each request would take locks that all connections share.
         let mut stopped = pin!(stopping.cancelled());
         let mut idle = pin!(tokio::time::sleep(Duration::MAX));

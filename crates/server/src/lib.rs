@@ -37,6 +37,7 @@ pub mod node;
 mod producer_ids;
 pub mod quota;
 pub mod reconcile;
+mod refusal;
 mod scram;
 mod scrape;
 mod session;

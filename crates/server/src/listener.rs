@@ -1,9 +1,10 @@
 //! Accepts the connections of one listener, up to `max.connections` and `max.connections.per.ip`.
 //!
 //! A connection completes TLS and its login first ([`admission`]). Its next four bytes tell a node
-//! ([`nodes`]) from a client.
+//! ([`nodes`]) from a client. A client that is refused leaves a trace ([`closing`]).
 
 mod admission;
+mod closing;
 mod nodes;
 
 use std::collections::BTreeMap;
@@ -12,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_host::{BoxListener, BoxStream, Host, Mutex, Tasks, log_limited};
+use millrace_model::limits::MAX_CLOSING_CONNECTIONS;
 use millrace_rpc::PeerServer;
 use tokio::sync::Semaphore;
 
@@ -20,9 +22,14 @@ use crate::auth::node_secret::proven_node;
 use crate::auth::renewal::ExpiringService;
 use crate::auth::{Authenticator, Security};
 use crate::config::Limits;
-use crate::connection::{self, CloseReason, ConnectionHandle, ConnectionLimits, RequestError};
+use crate::connection::{
+    self, CloseReason, ConnectionHandle, ConnectionLimits, Ended, RequestError,
+};
+use crate::metrics::RefusalReason;
 use crate::node::Node;
+use crate::refusal::ClientRefusal;
 use admission::Admitted;
+use closing::RefusedRequest;
 
 /// Pause after a failed accept, for instance when the process has too many open files.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
@@ -41,21 +48,37 @@ struct OpenConnections {
     by_address: BTreeMap<IpAddr, usize>,
 }
 
+/// The name and the value of a setting that admits no further connection.
+type ReachedLimit = (&'static str, usize);
+
 impl ConnectionQuotas {
-    /// Counts a new connection of `address`; `None` if there are too many.
-    fn try_acquire(self: &Arc<Self>, address: IpAddr, limits: &Limits) -> Option<ConnectionPermit> {
+    /// Counts a new connection of `address`.
+    ///
+    /// # Errors
+    /// The limit that is reached.
+    fn try_acquire(
+        self: &Arc<Self>,
+        address: IpAddr,
+        limits: &Limits,
+    ) -> Result<ConnectionPermit, ReachedLimit> {
         let address = address.to_canonical();
         let overridden = limits.connections_per_ip_overrides.get(&address).copied();
         let max_of_address = overridden.unwrap_or(limits.connections_per_ip);
         let mut open = self.open.lock();
         let of_address = open.by_address.get(&address).copied().unwrap_or(0);
-        if of_address >= max_of_address || open.total >= limits.connections {
-            return None;
+        if of_address >= max_of_address {
+            return Err(match overridden {
+                Some(limit) => ("max.connections.per.ip.overrides", limit),
+                None => ("max.connections.per.ip", max_of_address),
+            });
+        }
+        if open.total >= limits.connections {
+            return Err(("max.connections", limits.connections));
         }
         open.total += 1;
         open.accepted += 1;
         open.by_address.insert(address, of_address + 1);
-        Some(ConnectionPermit { quotas: self.clone(), address, number: open.accepted })
+        Ok(ConnectionPermit { quotas: self.clone(), address, number: open.accepted })
     }
 }
 
@@ -123,6 +146,7 @@ impl BoundListener {
         node.metrics.listener_started(&self.name);
         let own_limit = config.settings.of_listener(&self.name).prefixed("max.connections");
         let own_limit = own_limit.and_then(|text| text.parse().ok());
+        let max_connections = own_limit.unwrap_or(Semaphore::MAX_PERMITS);
         let acceptor = Arc::new(Acceptor {
             node: node.clone(),
             security: security.clone(),
@@ -138,7 +162,9 @@ impl BoundListener {
                 tasks: self.tasks.clone(),
             },
             quotas: quotas.clone(),
-            slots: Arc::new(Semaphore::new(own_limit.unwrap_or(Semaphore::MAX_PERMITS))),
+            max_connections,
+            slots: Arc::new(Semaphore::new(max_connections)),
+            closing_slots: Arc::new(Semaphore::new(MAX_CLOSING_CONNECTIONS)),
         });
         node.host.spawn_essential(&self.tasks, "listener", acceptor.run(self.socket));
     }
@@ -155,7 +181,11 @@ struct Acceptor {
     limits: ConnectionLimits,
     quotas: Arc<ConnectionQuotas>,
     /// `max.connections` with this listener's prefix.
+    max_connections: usize,
+    /// One for each of those connections.
     slots: Arc<Semaphore>,
+    /// One for each refused connection that waits for its client to close.
+    closing_slots: Arc<Semaphore>,
 }
 
 impl Acceptor {
@@ -183,11 +213,16 @@ impl Acceptor {
     fn accept(self: &Arc<Self>, stream: BoxStream) {
         let Ok(address) = stream.peer_address() else { return };
         let permit = self.quotas.try_acquire(address.ip(), &self.node.config().limits);
-        let (Some(permit), Ok(slot)) = (permit, self.slots.clone().try_acquire_owned()) else {
-            self.node.metrics.connection_refused(&self.name);
-            tracing::debug!(listener = %self.name, %address,
-                "refused a connection: max.connections or max.connections.per.ip is reached");
-            return;
+        let slot = self.slots.clone().try_acquire_owned();
+        let slot = slot.map_err(|_| ("this listener's max.connections", self.max_connections));
+        let (permit, slot) = match (permit, slot) {
+            (Ok(permit), Ok(slot)) => (permit, slot),
+            (Err((setting, limit)), _) | (_, Err((setting, limit))) => {
+                self.node.metrics.connection_refused(&self.name);
+                let why = format!("{setting}={limit} is reached; close connections, or raise it");
+                let refusal = ClientRefusal::new(RefusalReason::Connections, why);
+                return self.refuse(stream, address, refusal, RefusedRequest::unread());
+            }
         };
         let acceptor = self.clone();
         self.limits.tasks.spawn(self.node.lifecycle.connections.track_future(async move {
@@ -210,7 +245,7 @@ impl Acceptor {
     async fn serve(&self, stream: BoxStream, address: SocketAddr, number: u64) -> CloseReason {
         if !self.node.quotas.admit(&self.name, address.ip()).await {
             self.node.metrics.connection_refused(&self.name);
-            return CloseReason::Throttled;
+            return self.end(stream, address, CloseReason::Throttled, RefusedRequest::unread());
         }
         match self.node.lifecycle.closing.run_until_cancelled(self.admit(stream, address)).await {
             None => CloseReason::Stopping,
@@ -237,11 +272,15 @@ impl Acceptor {
         }
         let service = ClientService::new(self.node.clone(), Caller { client_id: None, session });
         let Admitted { stream, address, login, first, .. } = client;
-        let Some(login) = login.filter(|login| login.ends_at.is_some()) else {
-            return connection::serve(stream, &first, service, handle, limits, closing).await;
+        let ended = if let Some(login) = login.filter(|login| login.ends_at.is_some()) {
+            let service = ExpiringService::new(service, self.authenticator.clone(), address, login);
+            Box::pin(connection::serve(stream, &first, service, handle, limits, closing)).await
+        } else {
+            connection::serve(stream, &first, service, handle, limits, closing).await
         };
-        let service = ExpiringService::new(service, self.authenticator.clone(), address, login);
-        Box::pin(connection::serve(stream, &first, service, handle, limits, closing)).await
+        let Ended { reason, stream, latest_request } = ended;
+        let request = RefusedRequest::of(&reason, latest_request);
+        self.end(stream, address, reason, request)
     }
 
     /// Clients of a broker wait until it is unfenced. A controller answers at once.
@@ -276,15 +315,16 @@ mod tests {
         let (one, other): (IpAddr, IpAddr) = ([10, 0, 0, 1].into(), [10, 0, 0, 2].into());
         let first = quotas.try_acquire(one, &limits).unwrap();
         let _second = quotas.try_acquire(one, &limits).unwrap();
-        assert!(quotas.try_acquire(one, &limits).is_none());
+        assert_eq!(quotas.try_acquire(one, &limits).err(), Some(("max.connections.per.ip", 2)));
         let _third = quotas.try_acquire(other, &limits).unwrap();
-        assert!(quotas.try_acquire(other, &limits).is_none());
+        assert_eq!(quotas.try_acquire(other, &limits).err(), Some(("max.connections", 3)));
         drop(first);
         let fourth = quotas.try_acquire(other, &limits);
-        assert!(fourth.is_some());
+        assert!(fourth.is_ok());
         let text = "max.connections.per.ip=2\nmax.connections.per.ip.overrides=10.0.0.2:3\n";
         let limits = parse(text);
         let _fifth = quotas.try_acquire(other, &limits).unwrap();
-        assert!(quotas.try_acquire(other, &limits).is_none());
+        let reached = quotas.try_acquire(other, &limits).err();
+        assert_eq!(reached, Some(("max.connections.per.ip.overrides", 3)));
     }
 }

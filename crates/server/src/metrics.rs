@@ -6,6 +6,7 @@
 mod census;
 mod groups;
 mod page;
+mod refusals;
 mod requests;
 
 use std::collections::BTreeMap;
@@ -23,6 +24,7 @@ use millrace_replication::TopicTraffic;
 pub(crate) use census::Census;
 use groups::GroupTotals;
 pub(crate) use page::Page;
+pub use refusals::RefusalReason;
 use requests::RequestMetrics;
 
 /// The metrics of one node.
@@ -58,6 +60,9 @@ impl Metrics {
         for kind in ["in_sync", "eligible", "unclean"] {
             metrics.add("leader_elections", kind, 0.0);
         }
+        for reason in RefusalReason::ALL {
+            metrics.add("client_refusals", reason.label(), 0.0);
+        }
         metrics
     }
 
@@ -86,6 +91,11 @@ impl Metrics {
     /// A connection was refused because a limit was reached.
     pub fn connection_refused(&self, listener: &str) {
         self.add("connections_refused", listener, 1.0);
+    }
+
+    /// A client was refused for its version or its protocol, or at a limit.
+    pub fn client_refused(&self, reason: RefusalReason) {
+        self.add("client_refusals", reason.label(), 1.0);
     }
 
     /// The TLS stores of a listener were read again. Without a key store it has no `seconds_left`.

@@ -21,6 +21,7 @@ mod quorum;
 mod quotas;
 mod record_validation;
 mod records;
+mod refusals;
 mod resent_batches;
 mod support;
 mod topics;

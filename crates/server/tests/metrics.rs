@@ -27,14 +27,14 @@ const PAGE: &str = include_str!("../../../docs/metrics.md");
 const BEANS: &str = include_str!("../../../docs/jmx.md");
 const CATALOG: &str = include_str!("../src/metrics/catalog.tsv");
 
-const HTTP: &str = "millrace.http.listener=127.0.0.1:0\n";
+pub const HTTP: &str = "millrace.http.listener=127.0.0.1:0\n";
 
 /// A broker alone has no follower. `tests/monitoring` sees this metric.
 const OF_FOLLOWERS: &str = "partition_follower_lag_records";
 
 /// Scrapes until the page has a line for each of `lines`, which lack `millrace_` and have `'` for
 /// `"`. A line without a value stands for any.
-async fn expect(node: &TestNode, lines: &str) -> String {
+pub async fn expect(node: &TestNode, lines: &str) -> String {
     let deadline = Instant::now() + Duration::from_secs(30);
     loop {
         let text = http_get(node.broker.http_port().unwrap(), "/metrics").await;

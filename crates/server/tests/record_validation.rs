@@ -97,7 +97,22 @@ async fn a_search_by_time_finds_records_whose_header_had_no_max_timestamp() {
 
 /// Keeps what is logged.
 #[derive(Clone, Default)]
-struct CapturedLog(Arc<Mutex<Vec<u8>>>);
+pub struct CapturedLog(Arc<Mutex<Vec<u8>>>);
+
+impl CapturedLog {
+    /// Captures what this thread logs until the guard is dropped.
+    pub fn of_this_thread() -> (CapturedLog, tracing::subscriber::DefaultGuard) {
+        let log = CapturedLog::default();
+        let writer = log.clone();
+        let subscriber =
+            tracing_subscriber::fmt().with_ansi(false).with_writer(move || writer.clone());
+        (log, tracing::subscriber::set_default(subscriber.finish()))
+    }
+
+    pub fn text(&self) -> String {
+        String::from_utf8(self.0.lock().unwrap().clone()).unwrap()
+    }
+}
 
 impl Write for CapturedLog {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
@@ -113,10 +128,7 @@ impl Write for CapturedLog {
 /// is captured.
 #[tokio::test]
 async fn a_broker_whose_clock_is_days_off_says_so_once() {
-    let log = CapturedLog::default();
-    let writer = log.clone();
-    let subscriber = tracing_subscriber::fmt().with_ansi(false).with_writer(move || writer.clone());
-    let _logging = tracing::subscriber::set_default(subscriber.finish());
+    let (log, _logging) = CapturedLog::of_this_thread();
     let node = TestNode::start("log.message.timestamp.before.max.ms=3600000").await;
     let mut wire = node.connect().await;
     create(&mut wire, "orders", 1).await;
@@ -126,7 +138,7 @@ async fn a_broker_whose_clock_is_days_off_says_so_once() {
         let (code, _) = produce(&mut wire, "orders", &batch(Compression::None, first)).await;
         assert_eq!(code, ErrorCode::InvalidTimestamp.code());
     }
-    let log = String::from_utf8(log.0.lock().unwrap().clone()).unwrap();
+    let log = log.text();
     let told: Vec<&str> = log.lines().filter(|line| line.contains("message.timestamp")).collect();
     let [line] = told[..] else {
         panic!("one line was expected: {told:#?}");

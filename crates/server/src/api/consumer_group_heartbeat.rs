@@ -11,6 +11,8 @@ use millrace_protocol::messages::consumer_group_heartbeat_response::ConsumerGrou
 
 use super::Context;
 use super::groups::ask;
+use crate::metrics::RefusalReason;
+use crate::refusal::ClientRefusal;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 1);
@@ -20,10 +22,17 @@ pub async fn handle(
     context: &Context,
     request: ConsumerGroupHeartbeatRequest,
 ) -> ConsumerGroupHeartbeatResponse {
-    match authorize(context, &request).await {
-        Ok(()) => ask(context, request).await,
-        Err(error) => request.refuse(error),
+    if let Err(error) = authorize(context, &request).await {
+        return request.refuse(error);
     }
+    let group = request.group_id.clone();
+    let response = ask(context, request).await;
+    if response.error_code == ErrorCode::GroupMaxSizeReached.code() {
+        let limit = response.error_message.as_deref().unwrap_or_default();
+        let why = format!("group {group:?} has no room for the member. {limit}");
+        context.report_refusal(&ClientRefusal::new(RefusalReason::GroupSize, why));
+    }
+    response
 }
 
 async fn authorize(

@@ -20,7 +20,7 @@ use super::{
     RequestError, RequestFrame, ResponseBodyFuture, ResponseFuture, api_versions, loggers,
     own_stores, response_segments,
 };
-use crate::connection::{DispatchedRequest, Reply, RequestService, ResponseSegment};
+use crate::connection::{DispatchedRequest, Reply, RequestName, RequestService, ResponseSegment};
 use crate::node::Node;
 
 /// Answers the requests of one client's connection.
@@ -103,6 +103,10 @@ impl RequestService for ClientService {
         let request = dispatched.inspect_err(|_| self.context.node.metrics.request_malformed())?;
         Ok(self.context.meter.timed(began, request))
     }
+
+    fn latest_request(&self) -> RequestName {
+        self.context.request_name()
+    }
 }
 
 fn find_api(key: i16, version: i16) -> Option<&'static Api> {
@@ -177,14 +181,16 @@ async fn forward_or_refuse(
     }
     let forwarded = forward(&context, key, context.api_version, body.clone(), FORWARD_LIMIT).await;
     forwarded.or_else(|error| {
-        log_limited!(warn, key.name(), api = key.name(), %error,
-            "cannot forward a request to the controller; check that a majority of voters is up");
         let code = match error {
             ForwardError::TooLarge(_) => ErrorCode::PolicyViolation,
             ForwardError::Unsupported(_) => ErrorCode::UnsupportedVersion,
             _ => ErrorCode::RequestTimedOut,
         };
-        refuse(&context, &body, Refusal::new(code, error.to_string()))
+        // If the request cannot be decoded, the fault is the client's, and the listener reports it.
+        let refused = refuse(&context, &body, Refusal::new(code, error.to_string()))?;
+        log_limited!(warn, key.name(), api = key.name(), %error,
+            "cannot forward a request to the controller; check that a majority of voters is up");
+        Ok(refused)
     })
 }
 

@@ -15,7 +15,9 @@ use tokio::time::Instant;
 use super::Authenticator;
 use super::login::{LoggedIn, Login, Outcome};
 use crate::api::ClientService;
-use crate::connection::{CloseReason, DispatchedRequest, Reply, RequestError, RequestService};
+use crate::connection::{
+    CloseReason, DispatchedRequest, Reply, RequestError, RequestName, RequestService,
+};
 
 const MIN_RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -88,6 +90,10 @@ impl RequestService for ExpiringService {
             return Err(RequestError::SessionExpired);
         }
         self.requests.begin(frame)
+    }
+
+    fn latest_request(&self) -> RequestName {
+        self.requests.latest_request()
     }
 
     fn after_barrier(&mut self) -> Result<(), CloseReason> {

@@ -14,7 +14,7 @@ use std::task::{Poll, ready};
 
 use bytes::{BufMut, BytesMut};
 use millrace_host::BoxStream;
-use millrace_model::limits::FRAME_RESERVE_BYTES;
+use millrace_model::limits::{FRAME_RESERVE_BYTES, REFUSED_HEADER_BYTES};
 use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 
 use super::memory::{MemoryBudget, MemoryReservation};
@@ -43,6 +43,8 @@ pub enum FrameError {
         length: i32,
         /// `socket.request.max.bytes`.
         limit: usize,
+        /// The beginning of the frame, from its length on, as far as it was received.
+        start: Vec<u8>,
     },
     /// The socket failed.
     #[error(transparent)]
@@ -141,7 +143,7 @@ impl FrameReader {
                     self.length_received += take;
                     received = &received[take..];
                     if self.length_received == 4 {
-                        self.begin_body()?;
+                        self.begin_body(received)?;
                     }
                 }
                 Some(body) => {
@@ -157,13 +159,15 @@ impl FrameReader {
         Ok(())
     }
 
-    fn begin_body(&mut self) -> Result<(), FrameError> {
+    /// `following` are the bytes that were received behind the length.
+    fn begin_body(&mut self, following: &[u8]) -> Result<(), FrameError> {
         let length = i32::from_be_bytes(self.length);
         let limit = self.max_frame_bytes;
-        let expected = usize::try_from(length)
-            .ok()
-            .filter(|expected| *expected <= limit)
-            .ok_or(FrameError::Length { length, limit })?;
+        let Some(expected) = usize::try_from(length).ok().filter(|expected| *expected <= limit)
+        else {
+            let start = self.length.iter().chain(following).take(REFUSED_HEADER_BYTES);
+            return Err(FrameError::Length { length, limit, start: start.copied().collect() });
+        };
         let reservation = MemoryReservation::empty(&self.memory);
         let frame = Frame { bytes: BytesMut::new(), reservation };
         self.body = Some(PartialFrame { frame, expected });

@@ -77,8 +77,8 @@ impl Client {
         };
         let stopping = CancellationToken::new();
         let handle = ConnectionHandle::new(1);
-        let server =
-            tokio::spawn(serve(accepted, b"", service, handle.clone(), limits, stopping.clone()));
+        let serving = serve(accepted, b"", service, handle.clone(), limits, stopping.clone());
+        let server = tokio::spawn(async { serving.await.reason });
         Client { stream, begun, server, stopping, handle }
     }
 
@@ -160,6 +160,20 @@ async fn what_is_no_request_ends_the_connection() {
 
     let mut client = Client::connect(Vec::new(), LONG).await;
     client.stream.write_all(&i32::MAX.to_be_bytes()).await.unwrap();
+    assert!(matches!(client.server.await.unwrap(), CloseReason::Frames(_)));
+}
+
+#[tokio::test]
+async fn requests_before_a_refused_one_are_answered() {
+    let (first, first_gate) = oneshot::channel();
+    let mut client = Client::connect(vec![first_gate], LONG).await;
+    client.send("p").await;
+    client.until_begun("p").await;
+    client.stream.write_all(&i32::MAX.to_be_bytes()).await.unwrap();
+    // Gives the server time to refuse the frame. The test also passes if that takes longer.
+    tokio::time::sleep(Duration::from_millis(20)).await;
+    first.send(()).unwrap();
+    client.expect("<p").await;
     assert!(matches!(client.server.await.unwrap(), CloseReason::Frames(_)));
 }
 

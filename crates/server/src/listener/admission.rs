@@ -11,6 +11,7 @@ use millrace_rpc::PrefixedStream;
 use tokio::io::AsyncReadExt;
 
 use super::Acceptor;
+use super::closing::RefusedRequest;
 use crate::auth::first_login::{self, read_exactly};
 use crate::auth::login::LoggedIn;
 use crate::auth::node_login::SECRET_HANDSHAKE;
@@ -42,6 +43,10 @@ impl Acceptor {
             client = self.in_time(Box::pin(self.authenticate(client))).await?;
         }
         self.read_first(&mut client).await?;
+        if !client.protocol.has_tls() && is_tls_handshake(client.first) {
+            let ended = CloseReason::UnexpectedTls;
+            return Err(self.end(client.stream, address, ended, RefusedRequest::default()));
+        }
         let may_be_node = client.login.is_none() && self.authenticator.takes_node_secret();
         if may_be_node && SECRET_HANDSHAKE.starts_with(&client.first) {
             client = self.in_time(Box::pin(self.authenticate_node(client))).await?;
@@ -79,7 +84,7 @@ impl Acceptor {
         if client.protocol.has_sasl() {
             // Until then the users may be out of date, and clients do not retry a refused login.
             self.until_serving().await;
-            self.log_in(&mut client).await?;
+            client = self.log_in(client).await?;
         }
         Ok(client)
     }
@@ -112,12 +117,17 @@ impl Acceptor {
         Ok(client)
     }
 
-    async fn log_in(&self, client: &mut Admitted) -> Result<(), CloseReason> {
-        let login =
-            first_login::run(&self.authenticator, &mut client.stream, client.address).await?;
-        client.principal = login.principal.clone();
-        client.login = Some(login);
-        Ok(())
+    async fn log_in(&self, mut client: Admitted) -> Result<Admitted, CloseReason> {
+        match first_login::run(&self.authenticator, &mut client.stream, client.address).await {
+            Ok(login) => {
+                Ok(Admitted { principal: login.principal.clone(), login: Some(login), ..client })
+            }
+            Err(reason @ (CloseReason::Unauthenticated | CloseReason::NoMemory)) => {
+                self.close(client.stream);
+                Err(reason)
+            }
+            Err(reason) => Err(reason),
+        }
     }
 
     /// On a listener without SASL: logs a node in, if the first frame announces the node secret.
@@ -128,9 +138,14 @@ impl Acceptor {
         let unread = if is_node { Bytes::clone(&SECRET_HANDSHAKE) } else { rest };
         client.stream = Box::new(PrefixedStream::new(unread, client.stream));
         if is_node {
-            self.log_in(&mut client).await?;
+            client = self.log_in(client).await?;
             self.read_first(&mut client).await?;
         }
         Ok(client)
     }
+}
+
+/// Whether a connection begins with a handshake record of TLS. As a length it would be 369 MB.
+fn is_tls_handshake(first: [u8; 4]) -> bool {
+    matches!(first, [TLS_FIRST_BYTE, 3, 0..=4, _])
 }

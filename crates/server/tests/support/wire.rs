@@ -18,7 +18,10 @@ pub struct Wire {
 
 impl Wire {
     pub async fn connect(port: u16) -> Wire {
-        let stream = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
+        Wire::over(TcpStream::connect(("127.0.0.1", port)).await.unwrap())
+    }
+
+    pub fn over(stream: TcpStream) -> Wire {
         stream.set_nodelay(true).unwrap();
         Wire { stream, next: 1, client_id: "wire" }
     }

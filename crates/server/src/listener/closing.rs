@@ -1,0 +1,120 @@
+//! Closes the connection of a client that was refused.
+//!
+//! A socket that is dropped with unread bytes sends a reset, which can destroy answers that the client
+//! has not read yet. So the broker shuts its side down, and discards what arrives until the client
+//! closes too.
+
+use std::net::SocketAddr;
+
+use millrace_host::BoxStream;
+use millrace_model::limits::{CLOSE_WAIT, REFUSED_HEADER_BYTES, REFUSED_HEADER_WAIT};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::time::timeout;
+
+use super::Acceptor;
+use crate::connection::frames::FrameError;
+use crate::connection::{CloseReason, RequestError, RequestName};
+use crate::refusal::ClientRefusal;
+
+/// What is known about the request that was refused.
+#[derive(Default)]
+pub(super) struct RefusedRequest {
+    name: RequestName,
+    /// If its header was not read: the bytes of its frame that were, from the length on.
+    start: Option<Vec<u8>>,
+}
+
+impl RefusedRequest {
+    /// The first request of a connection from which nothing was read.
+    pub fn unread() -> RefusedRequest {
+        RefusedRequest { name: RequestName::default(), start: Some(Vec::new()) }
+    }
+
+    /// The request that ended a connection. `latest` is the last one whose header was read.
+    pub fn of(ended: &CloseReason, latest: RequestName) -> RefusedRequest {
+        let (api, start) = match ended {
+            CloseReason::Request(RequestError::Decode(_) | RequestError::NotServed { .. }) => {
+                (latest.api, None)
+            }
+            CloseReason::Frames(FrameError::Length { start, .. }) => (None, Some(start.clone())),
+            _ => (None, None),
+        };
+        RefusedRequest { name: RequestName { api, ..latest }, start }
+    }
+
+    /// Names the request, by its header if that arrives soon.
+    async fn identify(&mut self, stream: &mut BoxStream) {
+        let Some(start) = &mut self.start else { return };
+        let reading = async {
+            while RequestName::of_frame(start).is_none() && start.len() < REFUSED_HEADER_BYTES {
+                start.reserve(REFUSED_HEADER_BYTES);
+                if !matches!(stream.read_buf(start).await, Ok(1..)) {
+                    break;
+                }
+            }
+        };
+        let _ = timeout(REFUSED_HEADER_WAIT, reading).await;
+        if let Some(name) = RequestName::of_frame(start) {
+            self.name = name;
+        }
+    }
+}
+
+impl Acceptor {
+    /// Closes a connection that has ended, as a refusal if it is one. Returns `ended`.
+    pub(super) fn end(
+        &self,
+        stream: BoxStream,
+        address: SocketAddr,
+        ended: CloseReason,
+        request: RefusedRequest,
+    ) -> CloseReason {
+        if let Some(refusal) = ClientRefusal::of_close(&ended) {
+            self.refuse(stream, address, refusal, request);
+        }
+        ended
+    }
+
+    /// Reports the refusal, and closes the connection in a task of its own.
+    pub(super) fn refuse(
+        &self,
+        stream: BoxStream,
+        address: SocketAddr,
+        refusal: ClientRefusal,
+        request: RefusedRequest,
+    ) {
+        let (node, listener) = (self.node.clone(), self.name.clone());
+        self.close_after(stream, request, move |name| {
+            refusal.report(&node.metrics, &listener, address, name);
+        });
+    }
+
+    /// Closes a connection whose refusal has been reported.
+    pub(super) fn close(&self, stream: BoxStream) {
+        self.close_after(stream, RefusedRequest::default(), |_| {});
+    }
+
+    fn close_after(
+        &self,
+        mut stream: BoxStream,
+        mut request: RefusedRequest,
+        report: impl FnOnce(&RequestName) + Send + 'static,
+    ) {
+        let Ok(slot) = self.closing_slots.clone().try_acquire_owned() else {
+            return report(&request.name);
+        };
+        let closing = async move {
+            request.identify(&mut stream).await;
+            report(&request.name);
+            let discarding = async {
+                stream.shutdown().await?;
+                tokio::io::copy(&mut stream, &mut tokio::io::sink()).await
+            };
+            let _ = timeout(CLOSE_WAIT, discarding).await;
+            drop(slot);
+        };
+        let lifecycle = &self.node.lifecycle;
+        let closing = lifecycle.closing.clone().run_until_cancelled_owned(closing);
+        self.limits.tasks.spawn(lifecycle.connections.track_future(closing));
+    }
+}
