@@ -49,7 +49,7 @@ pub async fn find(wire: &mut Wire, group: &str) {
     let request = FindCoordinatorRequest { key: group.to_owned(), ..Default::default() };
     let found: FindCoordinatorResponse = wire.ask(3, &request).await;
     assert_eq!(code(found.error_code), ErrorCode::None);
-    assert_eq!(found.node_id, 1);
+    assert_eq!((found.node_id, found.error_message.as_deref()), (1, Some("NONE")));
     loop {
         let answer = fetch_one(wire, 8, group, "any", Uuid::ZERO, 0).await;
         match answer.2 {

@@ -55,6 +55,8 @@ pub async fn handle(context: &Context, request: FindCoordinatorRequest) -> FindC
         return FindCoordinatorResponse { coordinators, ..Default::default() };
     }
     let Coordinator { error_code, error_message, node_id, host, port, .. } = coordinators.remove(0);
+    // Kafka sends the text of the error code here, also for success.
+    let error_message = if error_code == 0 { Some("NONE".to_owned()) } else { error_message };
     FindCoordinatorResponse { error_code, error_message, node_id, host, port, ..Default::default() }
 }
 
