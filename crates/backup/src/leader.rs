@@ -19,6 +19,12 @@ use crate::retry::{Retries, is_temporary, retry};
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 
+/// The replica id with which a client gets the log as it is stored, empty batches included.
+const DEBUGGING_CONSUMER_ID: i32 = -2;
+
+/// The newest version of Fetch that has the replica id in its own field.
+const FETCH_VERSION: i16 = 14;
+
 /// The broker that leads a partition at the time of each request.
 #[derive(Clone, Copy)]
 pub struct Leader<'a> {
@@ -86,9 +92,11 @@ impl Leader<'_> {
         wanted.current_leader_epoch = view.leader_epoch.get();
         let (topic, topic_id, partitions) = (self.topic, self.id.0, vec![wanted]);
         let topics = vec![FetchTopic { topic, topic_id, partitions, ..Default::default() }];
-        let request = FetchRequest { topics, ..Default::default() };
+        let request =
+            FetchRequest { replica_id: DEBUGGING_CONSUMER_ID, topics, ..Default::default() };
+        let limit = self.cluster.request_timeout();
         loop {
-            let answer = connection.call(&request, self.cluster.request_timeout()).await?;
+            let answer = connection.call_up_to_version(&request, FETCH_VERSION, limit).await?;
             ClientError::check(answer.error_code, None)?;
             obey_quota(answer.throttle_time_ms).await;
             let found = answer.responses.first().and_then(|topic| topic.partitions.first());

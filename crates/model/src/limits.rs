@@ -126,6 +126,13 @@ pub const RECORDS_HOLD_LIMIT: std::time::Duration = std::time::Duration::from_mi
 /// hundreds of slow clients have room beside each other.
 pub const RECORDS_PIECE_BYTES: usize = 256 * 1024;
 
+/// Bytes of empty batches that one Fetch request reads to find the next records: a million batches.
+pub const MAX_SKIPPED_BYTES: usize = 64 * 1024 * 1024;
+
+/// Each such read asks for this many bytes at least, and counts as many. So one request passes at most
+/// 4,096 segments without records.
+pub const MIN_SKIPPED_BYTES: usize = 16 * 1024;
+
 /// Bytes that an answer keeps for a client that takes nothing. The client is back once the socket
 /// takes them.
 pub const STALLED_ANSWER_BYTES: usize = 4 * 1024;

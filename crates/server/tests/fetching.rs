@@ -166,7 +166,7 @@ async fn readers_that_stop_hold_bounded_memory_while_others_are_served() {
     }
 }
 
-async fn until(holds: impl Fn() -> bool) {
+pub async fn until(holds: impl Fn() -> bool) {
     let began = tokio::time::Instant::now();
     while !holds() {
         assert!(began.elapsed() < Duration::from_secs(60), "waited for a minute");

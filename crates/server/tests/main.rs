@@ -9,6 +9,7 @@ mod configs;
 mod consumer_groups;
 mod credentials;
 mod describe_cluster;
+mod empty_batches;
 mod fetching;
 mod groups;
 mod internal_topics;

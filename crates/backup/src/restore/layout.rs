@@ -1,6 +1,10 @@
-//! The batches of a restored log, from offset 0 and without gaps. They depend only on the snapshot.
+//! The batches of a restored log, from offset 0 and without gaps.
 //!
-//! They come in pieces: one for each file, and a last one that aborts the open transactions.
+//! The saved batches come in pieces: one for each file, and a last one that aborts the open
+//! transactions. One filler takes all offsets between two batches with records, also across pieces:
+//! some clients fail at two empty batches in a row.
+
+use std::collections::BTreeMap;
 
 use bytes::{Bytes, BytesMut};
 use millrace_model::{Offset, ProducerEpoch, ProducerId, Timestamp};
@@ -15,6 +19,36 @@ pub struct Layout<'a> {
     pub saved: &'a Partition,
     /// The timestamp of the added markers.
     pub time: Timestamp,
+}
+
+/// The end of a log that is being restored.
+pub struct LogEnd {
+    offset: Offset,
+    /// Whether the log had batches already. Any producer may have an open transaction in them.
+    is_resumed: bool,
+    /// Whether the producers of later batches have an open transaction.
+    is_open: BTreeMap<ProducerId, bool>,
+}
+
+impl LogEnd {
+    /// A log that ends at `offset`.
+    pub fn at(offset: i64) -> LogEnd {
+        LogEnd { offset: Offset(offset), is_resumed: offset > 0, is_open: BTreeMap::new() }
+    }
+
+    /// Whether the log needs the next saved batch. Of the empty ones it needs only a marker that ends a
+    /// transaction with records. An earlier snapshot may have saved those before compaction.
+    fn takes(&mut self, header: &BatchHeader) -> bool {
+        let has_records = header.record_count > 0;
+        if header.is_control() {
+            let was_open = self.is_open.insert(header.producer_id, false);
+            return has_records || was_open.unwrap_or(self.is_resumed);
+        }
+        if has_records && header.is_transactional() {
+            self.is_open.insert(header.producer_id, true);
+        }
+        has_records
+    }
 }
 
 impl Layout<'_> {
@@ -41,7 +75,6 @@ impl Layout<'_> {
             if ![next, header.base_offset, header.last_offset(), end].is_sorted() {
                 return None;
             }
-            piece.extend_from_slice(&filler(next, header.base_offset));
             piece.extend_from_slice(&detached(&header, bytes));
             next = header.next_offset();
         }
@@ -51,7 +84,7 @@ impl Layout<'_> {
     /// The piece behind the files. No coordinator knows the open transactions, so without a marker
     /// they would hold `read_committed` consumers back for ever.
     pub fn last_piece(&self) -> Bytes {
-        let mut piece = filler(self.start_of(self.saved.files.len()), Offset(self.saved.end));
+        let mut piece = BytesMut::new();
         for ((id, (epoch, _)), offset) in self.saved.open_transactions.iter().zip(self.saved.end..)
         {
             let mut marker = BatchBuilder::new(BatchOptions {
@@ -71,6 +104,26 @@ impl Layout<'_> {
         piece.freeze()
     }
 
+    /// The batches by which the piece of this number continues `log`, fillers included. Moves `log`
+    /// behind them.
+    pub fn continuation(&self, log: &mut LogEnd, number: usize, piece: &[u8]) -> Bytes {
+        let mut batches = BytesMut::with_capacity(piece.len());
+        let mut position = 0;
+        for header in headers(piece) {
+            if header.base_offset >= log.offset && log.takes(&header) {
+                batches.extend_from_slice(&filler(log.offset, header.base_offset));
+                batches.extend_from_slice(&piece[position..][..header.size]);
+                log.offset = header.next_offset();
+            }
+            position += header.size;
+        }
+        if number >= self.saved.files.len() {
+            batches.extend_from_slice(&filler(log.offset, Offset(self.end())));
+            log.offset = Offset(self.end());
+        }
+        batches.freeze()
+    }
+
     fn start_of(&self, number: usize) -> Offset {
         Offset(self.saved.files[..number].last().map_or(0, |file| file.end))
     }
@@ -81,7 +134,13 @@ pub fn headers(piece: &[u8]) -> impl Iterator<Item = BatchHeader> {
     batch::batches(piece).map_while(|batch| batch.ok()?.header().ok())
 }
 
-/// The batches of a piece from an offset on that fit one request, and the offset behind them.
+/// Whether a restore made this batch to span a gap.
+pub fn is_filler(header: &BatchHeader) -> bool {
+    let own = filler(header.base_offset, header.next_offset());
+    BatchHeader::parse(&own).is_ok_and(|own| own.crc == header.crc)
+}
+
+/// The batches of a continuation from an offset on that fit one request, and the offset behind them.
 pub fn next_request(piece: &[u8], from: i64) -> Option<(&[u8], i64)> {
     let (mut skipped, mut size, mut end) = (0, 0, from);
     for header in headers(piece) {
@@ -118,6 +177,66 @@ mod tests {
         batch.build().unwrap().to_vec()
     }
 
+    /// What is appended to a log that ends at `end`, piece by piece.
+    fn continuations(layout: &Layout<'_>, files: &[Vec<u8>], end: i64) -> Vec<Bytes> {
+        let mut log = LogEnd::at(end);
+        let piece = |number| match files.get(number) {
+            Some(content) => layout.piece(number, content).unwrap(),
+            None => layout.last_piece(),
+        };
+        let numbers = layout.piece_of(end)..=files.len();
+        numbers.map(|number| layout.continuation(&mut log, number, &piece(number))).collect()
+    }
+
+    /// Each letter of `files` takes two offsets: `r` records, `t` those of a transaction, `e` an empty
+    /// batch, `m` an emptied marker, `.` a gap. `expected` has `-` for a filler.
+    fn check(files: &str, end: i64, expected: &str) {
+        let (mut saved, mut contents) = (Partition::default(), Vec::new());
+        for file in files.split(' ') {
+            let mut content = Vec::new();
+            for letter in file.chars() {
+                let whole = pair(saved.end, "tm".contains(letter), 1);
+                let mut header = BatchHeader::parse(&whole).unwrap();
+                header.attributes |= if letter == 'm' { 0x20 } else { 0 };
+                match letter {
+                    'r' | 't' => content.extend(whole),
+                    'e' | 'm' => content.extend(batch::emptied(&header)),
+                    _ => {}
+                }
+                saved.end += 2;
+            }
+            saved.files.push(DataFile { end: saved.end, ..DataFile::default() });
+            contents.push(content);
+        }
+        let layout = Layout { saved: &saved, time: Timestamp(9) };
+        let log = continuations(&layout, &contents, end).concat();
+        assert_eq!(RestoredBatches::validate(log[..].into()).unwrap().first_offset().get(), end);
+        assert_eq!(headers(&log).last().unwrap().next_offset().get(), saved.end);
+        let letters = headers(&log).map(|header| match header {
+            _ if is_filler(&header) => '-',
+            _ if header.is_control() => 'm',
+            _ if header.record_count == 0 => 'e',
+            _ if header.is_transactional() => 't',
+            _ => 'r',
+        });
+        assert_eq!(String::from_iter(letters), expected, "{files} from {end}");
+    }
+
+    #[test]
+    fn one_filler_spans_gaps_and_empty_batches() {
+        check("r.e.rr", 0, "r-rr");
+        check(".er.e .e .m.r", 0, "-r-r");
+        check("r.e ee", 0, "r-");
+        check("r.e .e.r", 2, "-r");
+        check("r.e .e.r", 6, "-r");
+    }
+
+    #[test]
+    fn an_emptied_marker_stays_if_its_transaction_may_have_records() {
+        check("t m.mr", 0, "tm-r");
+        check("t m.mr", 2, "m-r");
+    }
+
     #[test]
     fn a_leader_takes_every_request_of_a_log_with_gaps() {
         let content =
@@ -130,7 +249,7 @@ mod tests {
             ..Partition::default()
         };
         let layout = Layout { saved: &saved, time: Timestamp(9) };
-        let pieces = [layout.piece(0, &content.concat()).unwrap(), layout.last_piece()];
+        let pieces = continuations(&layout, &[content.concat()], 0);
         let (mut end, mut seen) = (0, Vec::new());
         while let Some((batches, next)) = next_request(&pieces[layout.piece_of(end)], end) {
             let valid = RestoredBatches::validate(batches.into()).unwrap();

@@ -7,10 +7,11 @@
 use bytes::Bytes;
 use millrace_client::ClientError;
 use millrace_model::{ErrorCode, Offset};
+use millrace_protocol::batch::BatchHeader;
 use millrace_tools::failure::Failure;
 use millrace_tools::progress::Progress;
 
-use super::layout::{self, Layout};
+use super::layout::{self, Layout, LogEnd};
 use crate::archive::Archive;
 use crate::leader::Leader;
 use crate::retry::{Retries, cannot, is_temporary};
@@ -32,10 +33,30 @@ impl TargetLog<'_> {
         let fits = match self.leader.batch_before(end).await? {
             // Records are deleted only from a complete log.
             None => end == self.layout.end(),
+            Some(last) if layout::is_filler(&last) => self.is_gap(&last).await?,
             Some(last) => layout::headers(&self.piece(self.layout.piece_of(end - 1)).await?)
                 .any(|own| (own.base_offset, own.crc) == (last.base_offset, last.crc)),
         };
         Ok(fits.then_some(end))
+    }
+
+    /// Whether the backup has no record at the offsets of `filler`, and a restore would end it there.
+    async fn is_gap(&self, filler: &BatchHeader) -> Result<bool, Failure> {
+        let (from, to) = (filler.base_offset, filler.next_offset());
+        let has_records = |own: BatchHeader| {
+            own.record_count > 0 && own.base_offset < to && from < own.next_offset()
+        };
+        for number in self.layout.piece_of(from.get())..=self.layout.piece_of(to.get() - 1) {
+            if layout::headers(&self.piece(number).await?).any(has_records) {
+                return Ok(false);
+            }
+        }
+        // A wider gap than one batch can span has several fillers.
+        if filler.last_offset_delta == i32::MAX - 1 || to.get() >= self.layout.saved.end {
+            return Ok(to.get() <= self.layout.saved.end);
+        }
+        let following = self.piece(self.layout.piece_of(to.get())).await?;
+        Ok(layout::headers(&following).any(|own| own.base_offset == to))
     }
 
     /// Appends what the log lacks, and moves its start.
@@ -55,6 +76,7 @@ impl TargetLog<'_> {
         let mut end = self.position().await?.ok_or_else(mixed)?;
         let mut uncounted = self.layout.saved.files.iter().peekable();
         let mut retries = Retries::default();
+        let (mut log, mut number) = (LogEnd::at(end), self.layout.piece_of(end));
         loop {
             while let Some(file) = uncounted.next_if(|file| file.end <= end) {
                 progress.advance(file.bytes.into());
@@ -62,8 +84,10 @@ impl TargetLog<'_> {
             if end == self.layout.end() {
                 return Ok(());
             }
-            let (before, piece) = (end, self.piece(self.layout.piece_of(end)).await?);
-            let appended = self.append(&piece, &mut end).await;
+            let batches = self.layout.continuation(&mut log, number, &self.piece(number).await?);
+            number += 1;
+            let before = end;
+            let appended = self.append(&batches, &mut end).await;
             if end > before {
                 retries = Retries::default();
             }
@@ -76,11 +100,12 @@ impl TargetLog<'_> {
                 }
                 self.leader.cluster.refresh_after_error(self.leader.topic).await;
                 end = self.position().await?.ok_or_else(mixed)?;
+                (log, number) = (LogEnd::at(end), self.layout.piece_of(end));
             }
         }
     }
 
-    /// Appends the batches of a piece from `end` on, and moves `end` behind the committed ones.
+    /// Appends the batches of a continuation from `end` on, and moves `end` behind the committed ones.
     async fn append(&self, piece: &[u8], end: &mut i64) -> Result<(), ClientError> {
         while let Some((batches, next)) = layout::next_request(piece, *end) {
             self.leader.append(batches).await?;

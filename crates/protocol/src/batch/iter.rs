@@ -2,7 +2,7 @@
 
 use millrace_model::{Offset, Timestamp};
 
-use super::header::{LOG_OVERHEAD, MAGIC_AT};
+use super::header::{HEADER_BYTES, LOG_OVERHEAD, MAGIC_AT};
 use super::{BatchError, BatchHeader, RecordSet, check_crc, legacy};
 
 /// Fewest bytes a size field may count: a message of magic 0 without key and value.
@@ -70,6 +70,13 @@ impl<'a> RawBatch<'a> {
     /// If the magic is not 2, or the size is below the header's.
     pub fn header(&self) -> Result<BatchHeader, BatchError> {
         BatchHeader::parse(self.bytes)
+    }
+
+    /// Whether it has no record, like a batch that compaction has emptied.
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        // The number of records ends the header.
+        self.magic == 2 && self.bytes.get(HEADER_BYTES - 4..HEADER_BYTES) == Some(&[0; 4])
     }
 
     /// Checks the batch's checksum and size (Kafka method `ensureValid`).

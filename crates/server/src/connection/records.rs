@@ -7,6 +7,7 @@
 
 use std::collections::VecDeque;
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes, BytesMut};
@@ -32,8 +33,9 @@ pub struct ResponseRecords {
 }
 
 enum Source {
-    /// `len` bytes of batches, of which the first begins at `from`.
-    Log { log: Arc<Log>, from: Offset, len: usize },
+    /// `len` bytes of batches, of which the first begins at `from`. The `omitted` ones of these bytes
+    /// are not part of the answer.
+    Log { log: Arc<Log>, from: Offset, len: usize, omitted: Vec<Range<usize>> },
     /// A piece of a segment file.
     File(FileRange),
 }
@@ -46,20 +48,23 @@ struct StoredPiece {
 }
 
 impl ResponseRecords {
-    /// Whole batches that were read from `log`.
+    /// Whole batches that were read from `log`. `omitted` are the bytes that lie between them there,
+    /// counted from the first batch.
     pub fn new(
         log: Arc<Log>,
         parts: Vec<Bytes>,
+        omitted: Vec<Range<usize>>,
         reservation: MemoryReservation,
     ) -> ResponseRecords {
         // A batch begins with its base offset.
         let base_offset = parts.first().and_then(|part| part.first_chunk());
         let from = Offset(base_offset.map_or(0, |bytes| i64::from_be_bytes(*bytes)));
         let len = parts.iter().map(Bytes::len).sum();
+        let len_in_log = len + omitted.iter().map(Range::len).sum::<usize>();
         ResponseRecords {
             held: join_small(parts, len).into(),
             held_bytes: len,
-            source: Source::Log { log, from, len },
+            source: Source::Log { log, from, len: len_in_log, omitted },
             reservation,
             stored: VecDeque::new(),
             stored_bytes: 0,
@@ -142,7 +147,9 @@ impl ResponseRecords {
     async fn locate(&self) -> Option<Vec<FileRange>> {
         let mut ranges = match &self.source {
             Source::File(range) => vec![range.clone()],
-            Source::Log { log, from, len } => log.locate(*from, *len).await.ok()??,
+            Source::Log { log, from, len, omitted } => {
+                without(log.locate(*from, *len).await.ok()??, omitted)
+            }
         };
         let mut sent = ranges.iter().map(FileRange::len).sum::<usize>() - self.held_bytes;
         for range in &mut ranges {
@@ -178,6 +185,26 @@ impl ResponseRecords {
         self.held.extend(Some(bytes).filter(|bytes| !bytes.is_empty()));
         self.source = Source::File(range);
     }
+}
+
+/// Cuts the `omitted` bytes, which are counted over all `ranges`, out of them.
+fn without(ranges: Vec<FileRange>, omitted: &[Range<usize>]) -> Vec<FileRange> {
+    let (mut kept, mut position) = (Vec::new(), 0);
+    let mut omitted = omitted.iter().peekable();
+    for mut range in ranges {
+        while !range.is_empty() {
+            omitted.next_if(|gap| gap.end <= position);
+            let (is_kept, len) = match omitted.peek() {
+                Some(gap) if gap.start <= position => (false, gap.end - position),
+                Some(gap) => (true, gap.start - position),
+                None => (true, range.len()),
+            };
+            let piece = range.split_to(len);
+            position += piece.len();
+            kept.extend(is_kept.then_some(piece));
+        }
+    }
+    kept
 }
 
 /// Copies parts into one where they are so small that each would cost the socket more than the copy.

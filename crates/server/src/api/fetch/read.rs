@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use millrace_host::log_limited;
 use millrace_metadata::Image;
-use millrace_model::limits::{MIN_SEGMENT_BYTES, RECORDS_PIECE_BYTES};
+use millrace_model::limits::{MIN_SEGMENT_BYTES, MIN_SKIPPED_BYTES, RECORDS_PIECE_BYTES};
 use millrace_model::{BrokerId, ErrorCode, Offset, PartitionId};
 use millrace_protocol::batch::batches;
 use millrace_protocol::messages::fetch_response::{
@@ -18,6 +18,7 @@ use millrace_replication::{FetchIsolation, ReadRequest, ReadResult, Replica, Wai
 use millrace_storage::{ReadError, ReadPlan};
 use tokio::time::Instant;
 
+use super::empty_batches::{Bounds, Selection, SkipBudget};
 use super::request::FetchParams;
 use super::session::FetchPartition;
 use super::{preferred, rights};
@@ -55,11 +56,35 @@ struct FetchTarget {
 /// The result of reading a partition once.
 struct PartitionRead {
     data: PartitionData,
-    parts: Vec<Bytes>,
+    batches: Selection,
+    /// The size of those batches.
     bytes: usize,
     reservation: MemoryReservation,
     /// Whether the client must be answered at once.
     must_answer: bool,
+}
+
+impl PartitionRead {
+    /// Takes `batches`, which lie in a read of `loaded` bytes. Without records it holds no memory,
+    /// since the request may wait for memory for its next partition.
+    fn hold(&mut self, mut batches: Selection, loaded: usize) {
+        let held = if batches.has_records {
+            loaded
+        } else {
+            batches.detach();
+            0
+        };
+        self.reservation.grow_to(held);
+        self.reservation.shrink_to(held);
+        self.bytes = batches.parts.iter().map(Bytes::len).sum();
+        self.batches = batches;
+    }
+
+    /// The bytes that count for `min_bytes`. An empty batch alone is sent only when the wait is over,
+    /// so that a client that cannot pass it does not spin.
+    fn record_bytes(&self) -> usize {
+        if self.batches.has_records { self.bytes } else { 0 }
+    }
 }
 
 struct Reader<'a> {
@@ -89,14 +114,14 @@ pub async fn read_when_ready(
     let mut seen_before = 0;
     loop {
         let reads = reader.read_all(&targets, seen_before).await;
-        let bytes = seen_before + reads.iter().map(|read| read.bytes).sum::<usize>();
+        let bytes = seen_before + reads.iter().map(PartitionRead::record_bytes).sum::<usize>();
         let is_late = context.node.host.clock.now() >= deadline;
         let must_answer = !can_wait || is_late || reads.iter().any(|read| read.must_answer);
         if must_answer || bytes >= min_bytes {
             if is_late && params.max_wait_ms > 0 && bytes < min_bytes {
                 context.node.metrics.fetch_expired();
             }
-            if seen_before == 0 {
+            if targets.iter().all(FetchTarget::is_rewound) {
                 return answer(context, targets, reads);
             }
             targets.iter_mut().for_each(FetchTarget::rewind);
@@ -127,13 +152,15 @@ fn answer(context: &Context, targets: Vec<FetchTarget>, reads: Vec<PartitionRead
     context.node.metrics.batches_fetched(reads.len(), bytes);
     let mut records = Vec::new();
     let partitions = targets.into_iter().zip(reads).map(|(target, read)| {
-        let PartitionRead { mut data, parts, bytes, reservation, .. } = read;
+        let PartitionRead { mut data, batches, bytes, reservation, .. } = read;
+        let Selection { parts, omitted, .. } = batches;
         if let (Ok(replica), 1..) = (&target.replica, bytes) {
             replica.traffic().fetched(bytes as u64);
         }
         data.records = Some(match target.replica {
             Ok(replica) if bytes >= MIN_SEGMENT_BYTES => {
-                records.push(ResponseRecords::new(replica.log().clone(), parts, reservation));
+                let log = replica.log().clone();
+                records.push(ResponseRecords::new(log, parts, omitted, reservation));
                 Records::of_parts(vec![Segment::Hole(bytes)])
             }
             _ => Records::from(parts),
@@ -159,8 +186,13 @@ impl FetchTarget {
 
     /// Counts the bytes of `read` and skips them for as long as the request waits.
     fn advance(&mut self, read: &PartitionRead) {
-        self.seen_bytes += read.bytes;
-        self.next = end_of(&read.parts).unwrap_or(self.next);
+        self.seen_bytes += read.record_bytes();
+        self.next = end_of(&read.batches.parts).unwrap_or(self.next);
+    }
+
+    /// Whether the next read begins at the requested offset.
+    fn is_rewound(&self) -> bool {
+        self.next.get() == self.requested.offset
     }
 
     /// Begins again at the requested offset.
@@ -181,22 +213,55 @@ impl Reader<'_> {
     async fn read_all(&self, targets: &[FetchTarget], seen_before: usize) -> Vec<PartitionRead> {
         let mut reads = Vec::with_capacity(targets.len());
         let mut seen = seen_before;
+        let mut budget = SkipBudget::default();
         for target in targets {
             let read = match &target.replica {
-                Ok(replica) => self.read(target, replica, seen).await,
+                Ok(replica) => self.read(target, replica, seen, &mut budget).await,
                 Err(error) => self.failed(target, *error),
             };
-            seen += read.bytes;
+            seen += read.record_bytes();
             reads.push(read);
         }
         reads
     }
 
-    async fn read(&self, target: &FetchTarget, replica: &Replica, seen: usize) -> PartitionRead {
+    /// Reads a partition, and reads on for as long as it finds only empty batches.
+    async fn read(
+        &self,
+        target: &FetchTarget,
+        replica: &Replica,
+        seen: usize,
+        budget: &mut SkipBudget,
+    ) -> PartitionRead {
+        budget.begin_partition();
+        let mut from = target.next;
+        loop {
+            let mut read = self.read_from(target, from, replica, seen).await;
+            let Some(skipped) = read.batches.skipped.take() else { return read };
+            if budget.spend(skipped.read_bytes) {
+                from = skipped.next;
+                continue;
+            }
+            if budget.is_spent_on_partition() {
+                // Most clients go on behind this batch. Without it, none would.
+                read.bytes = skipped.batch.len();
+                read.batches.parts.push(skipped.batch);
+            }
+            return PartitionRead { must_answer: true, ..read };
+        }
+    }
+
+    async fn read_from(
+        &self,
+        target: &FetchTarget,
+        from: Offset,
+        replica: &Replica,
+        seen: usize,
+    ) -> PartitionRead {
         let mut attempts_left = READ_ATTEMPTS;
         loop {
             attempts_left -= 1;
-            match self.try_read(target, replica, seen).await {
+            match self.try_read(target, from, replica, seen).await {
                 Err(_) if attempts_left > 0 => {}
                 // A follower is being truncated. The client's next request reads again.
                 Ok(read) | Err(read) => return read,
@@ -212,6 +277,7 @@ impl Reader<'_> {
     async fn try_read(
         &self,
         target: &FetchTarget,
+        from: Offset,
         replica: &Replica,
         seen: usize,
     ) -> Result<PartitionRead, PartitionRead> {
@@ -223,10 +289,15 @@ impl Reader<'_> {
         let partition_bytes = usize::try_from(target.requested.max_bytes).unwrap_or(0);
         let room = partition_bytes.saturating_sub(target.seen_bytes);
         let room = room.min(self.max_bytes.saturating_sub(seen));
-        let request = self.read_request(target, room.min(share), seen == 0);
+        let (max_bytes, at_least_one) = (room.min(share), seen == 0);
+        let request = self.read_request(target, from, max_bytes, at_least_one);
         // A client that is redirected to another replica gets offsets but no records.
         let request = match preferred {
             Some(_) => ReadRequest { max_bytes: 0, at_least_one: false, ..request },
+            // Small limits must not make a run of empty batches take one read for each.
+            None if from > target.next => {
+                ReadRequest { max_bytes: max_bytes.max(MIN_SKIPPED_BYTES), ..request }
+            }
             None => request,
         };
         let read = match replica.read(&request) {
@@ -247,17 +318,22 @@ impl Reader<'_> {
             memory.wait_for_room().await;
         }
         found.reservation.grow_to(read.plan.len());
-        match self.load(replica, read.plan, &mut found.data).await {
-            Ok(parts) => found.parts = parts,
+        let parts = match self.load(replica, read.plan, &mut found.data).await {
+            Ok(parts) => parts,
             Err(ReadError::Changed | ReadError::OutOfRange { .. } | ReadError::Deleted) => {
                 found.reservation.shrink_to(0);
                 return Err(found);
             }
             Err(error) => return Ok(self.unreadable(target, &error)),
-        }
-        found.bytes = found.parts.iter().map(Bytes::len).sum();
-        found.reservation.grow_to(found.bytes);
-        found.reservation.shrink_to(found.bytes);
+        };
+        let loaded = parts.iter().map(Bytes::len).sum();
+        let end = if self.params.read_committed { read.last_stable } else { read.high_watermark };
+        let batches = if self.params.is_debugging() {
+            Selection::of_all(parts)
+        } else {
+            Selection::for_consumer(parts, Bounds { end, max_bytes, at_least_one })
+        };
+        found.hold(batches, loaded);
         Ok(found)
     }
 
@@ -281,11 +357,17 @@ impl Reader<'_> {
         Ok(parts)
     }
 
-    fn read_request(&self, target: &FetchTarget, max_bytes: usize, is_first: bool) -> ReadRequest {
+    fn read_request(
+        &self,
+        target: &FetchTarget,
+        from: Offset,
+        max_bytes: usize,
+        is_first: bool,
+    ) -> ReadRequest {
         let params = self.params;
         let last_fetched_epoch = known_epoch(target.requested.last_fetched_epoch);
         ReadRequest {
-            from: target.next,
+            from,
             max_bytes,
             at_least_one: is_first,
             upper: if params.read_committed {
@@ -294,9 +376,10 @@ impl Reader<'_> {
                 FetchIsolation::HighWatermark
             },
             current_leader_epoch: known_epoch(target.requested.current_leader_epoch),
-            // This epoch applies to the requested offset only, not to a later `next`.
-            last_fetched_epoch: last_fetched_epoch.filter(|_| target.seen_bytes == 0),
-            allow_follower: params.rack.is_some() || params.replica_id == -2,
+            // This epoch applies to the requested offset only, not to a later one.
+            last_fetched_epoch: last_fetched_epoch
+                .filter(|_| from.get() == target.requested.offset),
+            allow_follower: params.rack.is_some() || params.is_debugging(),
         }
     }
 
@@ -348,6 +431,6 @@ impl Reader<'_> {
 
     fn without_records(&self, data: PartitionData, must_answer: bool) -> PartitionRead {
         let reservation = MemoryReservation::empty(&self.context.node.records_memory);
-        PartitionRead { data, parts: Vec::new(), bytes: 0, reservation, must_answer }
+        PartitionRead { data, batches: Selection::default(), bytes: 0, reservation, must_answer }
     }
 }

@@ -31,7 +31,15 @@ pub struct FetchParams {
 /// Since this version consumers may read from followers.
 const FIRST_VERSION_WITH_RACK: i16 = 11;
 
+/// The replica id of tools that compare or copy logs.
+const DEBUGGING_CONSUMER_ID: i32 = -2;
+
 impl FetchParams {
+    /// Whether the client may ask followers, and gets empty batches too.
+    pub fn is_debugging(&self) -> bool {
+        self.replica_id == DEBUGGING_CONSUMER_ID
+    }
+
     /// What `fetch` asks for.
     pub fn of(fetch: &FetchRequest<'_>, version: i16) -> FetchParams {
         let topic_ref = |name: &str, id| match version {
