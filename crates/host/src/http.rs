@@ -1,21 +1,28 @@
 //! A small HTTP/1.1 client for one server: of a key set, a decision service or backups.
 //!
-//! Time and size of an answer are bounded. The client follows no redirect and uses no proxy.
+//! Time and size of an answer are bounded. Only [`HttpClient::get`] follows redirects, and only a
+//! client that asks for it uses a proxy.
 
+mod proxy;
+mod redirect;
 #[cfg(test)]
 mod tests;
 
 use std::error::Error;
+use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::header::HOST;
+use http::header::{HOST, USER_AGENT};
 use http::{Request, Response, StatusCode, Uri};
 use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
 use hyper::body::Incoming;
 use hyper::client::conn::http1;
+use hyper_util::client::proxy::matcher::Matcher;
 use hyper_util::rt::TokioIo;
 use millrace_model::limits::MAX_IDLE_HTTP_CONNECTIONS;
+use serde_json::Value;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
@@ -25,19 +32,48 @@ use crate::{Host, Mutex};
 /// A connection is not used again after this long: a firewall may have dropped it without a word.
 const MAX_IDLE: Duration = Duration::from_secs(30);
 
+/// How much of a server's own words an error repeats.
+const MAX_REASON_CHARS: usize = 300;
+
+/// Firewalls of web services refuse requests without one.
+const OWN_USER_AGENT: &str = concat!("millrace/", env!("CARGO_PKG_VERSION"));
+
 type Failure = Box<dyn Error + Send + Sync>;
 
 /// Why there is no answer, in one sentence. It leaves out the URL's query, which may be secret.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct HttpError(pub String);
+pub struct HttpError(pub String, Cause);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Cause {
+    /// The server refused with this status.
+    Status(StatusCode),
+    /// The connection failed, or the time ran out.
+    NoAnswer,
+    /// A URL, a certificate or an answer cannot be used.
+    Unusable,
+}
+
+impl HttpError {
+    /// The status with which the server refused the request.
+    pub fn status(&self) -> Option<u16> {
+        if let Cause::Status(status) = self.1 { Some(status.as_u16()) } else { None }
+    }
+
+    /// Whether the same request may succeed a moment later.
+    pub fn is_retriable(&self) -> bool {
+        self.1 == Cause::NoAnswer || matches!(self.status(), Some(408 | 429 | 500..))
+    }
+}
 
 /// Sends requests to one URL, and keeps its connections. The caller bounds how many run at once.
 pub struct HttpClient {
     host: Host,
     url: Uri,
-    /// `None` for `http:`.
+    /// Always there for `https:`. For `http:` only a redirect uses it.
     tls: Option<Tls>,
+    proxies: Option<Arc<Matcher>>,
     timeout: Duration,
     max_body_bytes: usize,
     /// Each with the end of its last request.
@@ -69,17 +105,40 @@ impl HttpClient {
         max_body_bytes: usize,
     ) -> Result<HttpClient, HttpError> {
         let url = url.parse().ok().filter(is_plain).ok_or_else(|| {
-            HttpError("the URL must be http(s)://HOST[:PORT][/PATH], without a user".to_owned())
+            HttpError(
+                "the URL must be http(s)://HOST[:PORT][/PATH], without a user".to_owned(),
+                Cause::Unusable,
+            )
         })?;
-        let tls = (url.scheme_str() == Some("https"))
-            .then(|| tls.map_or_else(|| Tls::load(&|_| None, &*host.disk), Ok))
-            .transpose()
-            .map_err(|error| HttpError(error.0))?;
+        let tls = match tls {
+            None if is_https(&url) => Some(
+                Tls::load(&|_| None, &*host.disk)
+                    .map_err(|error| HttpError(error.0, Cause::Unusable))?,
+            ),
+            given => given,
+        };
         let idle = Mutex::default();
-        Ok(HttpClient { host: host.clone(), url, tls, timeout, max_body_bytes, idle })
+        Ok(HttpClient {
+            host: host.clone(),
+            url,
+            tls,
+            proxies: None,
+            timeout,
+            max_body_bytes,
+            idle,
+        })
     }
 
-    /// The body of the answer to a GET.
+    /// The same client for a server that may lie outside the own network. It reaches `https:` URLs
+    /// through the proxy in `HTTPS_PROXY`, unless `NO_PROXY` names the host or it is this machine.
+    #[must_use]
+    pub fn with_proxy_of_environment(self) -> HttpClient {
+        let proxies = proxy::read(&|name| std::env::var(name).ok());
+        HttpClient { proxies: Some(Arc::new(proxies)), ..self }
+    }
+
+    /// The body of the answer to a GET. It follows a few redirects, but none from `https:` to
+    /// `http:`. The timeout covers them all.
     ///
     /// # Errors
     /// If the answer is late, too large, or has a status other than 2xx.
@@ -87,9 +146,11 @@ impl HttpClient {
         self.get_with(&[]).await
     }
 
-    /// As [`HttpClient::get`], with these headers.
+    /// As [`HttpClient::get`], with these headers. A redirect to another origin drops them.
     pub async fn get_with(&self, headers: &[(&str, &str)]) -> Result<Bytes, HttpError> {
-        self.request("GET", headers, Bytes::new()).await
+        let following = Box::pin(redirect::get(self, headers));
+        let answer = tokio::time::timeout(self.timeout, following).await;
+        answer.unwrap_or_else(|_| Err(self.late(self.target())))
     }
 
     /// The body of the answer to a POST, with the errors of [`HttpClient::get`]. The request must be
@@ -100,22 +161,7 @@ impl HttpClient {
 
     /// As [`HttpClient::post_json`], with these headers.
     pub async fn post(&self, headers: &[(&str, &str)], body: Bytes) -> Result<Bytes, HttpError> {
-        self.request("POST", headers, body).await
-    }
-
-    async fn request(
-        &self,
-        method: &str,
-        headers: &[(&str, &str)],
-        body: Bytes,
-    ) -> Result<Bytes, HttpError> {
-        let target = self.url.path_and_query().map(ToString::to_string).unwrap_or_default();
-        let (status, body) = self.call(method, &target, headers, body).await?;
-        let status = StatusCode::from_u16(status).expect("the answer had this status");
-        if !status.is_success() {
-            return Err(self.failed(&target, &format!("the answer has the status {status}")));
-        }
-        Ok(body)
+        self.body_of(self.request("POST", self.target(), headers, body).await?)
     }
 
     /// Status and body of the answer to a request for `target`, a path with its query on the URL's
@@ -130,45 +176,80 @@ impl HttpClient {
         headers: &[(&str, &str)],
         body: Bytes,
     ) -> Result<(u16, Bytes), HttpError> {
+        let answer = self.request(method, target, headers, body).await?;
+        Ok((answer.status().as_u16(), answer.into_body()))
+    }
+
+    async fn request(
+        &self,
+        method: &str,
+        target: &str,
+        headers: &[(&str, &str)],
+        body: Bytes,
+    ) -> Result<Response<Bytes>, HttpError> {
         let authority = self.authority();
         let mut request = Request::builder().method(method).uri(target).header(HOST, authority);
+        request = request.header(USER_AGENT, OWN_USER_AGENT);
         for (name, value) in headers {
             request = request.header(*name, *value);
         }
         let exchange = Box::pin(async { self.exchange(request.body(Full::new(body))?).await });
-        let why = match tokio::time::timeout(self.timeout, exchange).await {
-            Ok(Ok(answer)) => return Ok(answer),
+        match tokio::time::timeout(self.timeout, exchange).await {
+            Ok(Ok(answer)) => Ok(answer),
             Ok(Err(error)) if error.is::<LengthLimitError>() => {
-                format!("the answer has more than {} bytes", self.max_body_bytes)
+                let why = format!("the answer has more than {} bytes", self.max_body_bytes);
+                Err(self.failed(target, &why, Cause::Unusable))
             }
-            Ok(Err(error)) => error.source().unwrap_or(&*error).to_string(),
-            Err(_) => format!("no answer within {} ms", self.timeout.as_millis()),
-        };
-        Err(self.failed(target, &why))
+            Ok(Err(error)) => {
+                let why = error.source().unwrap_or(&*error).to_string();
+                Err(self.failed(target, &why, cause_of(&error)))
+            }
+            Err(_) => Err(self.late(target)),
+        }
+    }
+
+    fn body_of(&self, answer: Response<Bytes>) -> Result<Bytes, HttpError> {
+        let status = answer.status();
+        if status.is_success() {
+            return Ok(answer.into_body());
+        }
+        let why = format!("the answer has the status {status}{}", reason_in(answer.body()));
+        Err(self.failed(self.target(), &why, Cause::Status(status)))
+    }
+
+    fn target(&self) -> &str {
+        self.url.path_and_query().map_or("/", |target| target.as_str())
     }
 
     fn authority(&self) -> &str {
         self.url.authority().map_or("", |authority| authority.as_str())
     }
 
-    fn failed(&self, target: &str, why: &str) -> HttpError {
-        let path = target.split_once('?').map_or(target, |(path, _)| path);
-        HttpError(format!("the request to {}{path} failed: {why}", self.authority()))
+    fn late(&self, target: &str) -> HttpError {
+        let why = format!("no answer within {} ms", self.timeout.as_millis());
+        self.failed(target, &why, Cause::NoAnswer)
     }
 
-    async fn exchange(&self, request: Request<Full<Bytes>>) -> Result<(u16, Bytes), Failure> {
+    fn failed(&self, target: &str, why: &str, cause: Cause) -> HttpError {
+        let path = target.split_once('?').map_or(target, |(path, _)| path);
+        HttpError(format!("the request to {}{path} failed: {why}", self.authority()), cause)
+    }
+
+    async fn exchange(&self, request: Request<Full<Bytes>>) -> Result<Response<Bytes>, Failure> {
         let (connection, response) = self.send(request).await?;
-        let status = response.status();
-        let body = match Limited::new(response.into_body(), self.max_body_bytes).collect().await {
+        let (head, body) = response.into_parts();
+        let body = match Limited::new(body, self.max_body_bytes).collect().await {
             // The status says more than the fault of an error page.
-            Err(_) if !status.is_success() => return Ok((status.as_u16(), Bytes::new())),
+            Err(_) if !head.status.is_success() => {
+                return Ok(Response::from_parts(head, Bytes::new()));
+            }
             body => body?,
         };
         let mut idle = self.idle.lock();
         if idle.len() < MAX_IDLE_HTTP_CONNECTIONS {
             idle.push((connection, self.host.clock.now()));
         }
-        Ok((status.as_u16(), body.to_bytes()))
+        Ok(Response::from_parts(head, body.to_bytes()))
     }
 
     async fn send(
@@ -193,16 +274,43 @@ impl HttpClient {
     }
 
     async fn connect(&self) -> Result<Connection, Failure> {
-        let name = self.url.host().unwrap_or_default().trim_matches(['[', ']']);
-        let default_port = if self.tls.is_some() { 443 } else { 80 };
-        let port = self.url.port_u16().unwrap_or(default_port);
-        let mut stream = self.host.network.connect(name, port).await?;
-        if let Some(tls) = &self.tls {
+        let (name, port) = address_of(&self.url);
+        let mut stream = match self.proxies.as_ref().and_then(|all| all.intercept(&self.url)) {
+            Some(proxy) => proxy::tunnel(&self.host, &proxy, &self.url).await?,
+            None => self.host.network.connect(name, port).await?,
+        };
+        if let Some(tls) = self.tls.as_ref().filter(|_| is_https(&self.url)) {
             stream = tls.connect(stream, name).await?;
         }
         let (sender, driver) = http1::handshake(TokioIo::new(stream)).await?;
         Ok(Connection { sender, driver: self.host.tasks.spawn(driver) })
     }
+}
+
+/// `InvalidData` is how TLS and a proxy refuse for good.
+fn cause_of(error: &Failure) -> Cause {
+    let inner = error.downcast_ref().or_else(|| error.source()?.downcast_ref::<io::Error>());
+    let is_refused = inner.is_some_and(|inner| inner.kind() == io::ErrorKind::InvalidData);
+    if is_refused || error.is::<http::Error>() { Cause::Unusable } else { Cause::NoAnswer }
+}
+
+/// The reason in the JSON of an identity provider (RFC 6749, 5.2), a schema registry, OPA or
+/// Kubernetes. Other bodies are left out, since an error page may repeat the request.
+fn reason_in(body: &[u8]) -> String {
+    let body: Value = serde_json::from_slice(body).unwrap_or_default();
+    let parts = ["error", "error_description", "message"].map(|name| body[name].as_str());
+    let reason = parts.into_iter().flatten().flat_map(|part| ": ".chars().chain(part.chars()));
+    reason.take(MAX_REASON_CHARS).map(|it| if it.is_control() { ' ' } else { it }).collect()
+}
+
+fn is_https(url: &Uri) -> bool {
+    url.scheme_str() == Some("https")
+}
+
+fn address_of(url: &Uri) -> (&str, u16) {
+    let default_port = if is_https(url) { 443 } else { 80 };
+    let name = url.host().unwrap_or_default().trim_matches(['[', ']']);
+    (name, url.port_u16().unwrap_or(default_port))
 }
 
 fn is_plain(url: &Uri) -> bool {

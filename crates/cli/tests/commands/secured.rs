@@ -277,3 +277,38 @@ fn doctor_names_what_it_may_not_check(node: &Node) {
     let text = node.check(doctor, 1, &expected);
     assert!(!text.contains("some topics"), "only the node's report counts hidden topics: {text}");
 }
+
+#[test]
+fn a_token_is_asked_for_again_after_an_outage_but_not_after_a_refusal() {
+    let node = start();
+    let provider = TcpListener::bind("127.0.0.1:0").unwrap();
+    let settings = format!(
+        "sasl.oauthbearer.token.endpoint.url=http://{}/token\nsasl.login.retry.backoff.ms=1
+         sasl.oauthbearer.client.credentials.client.id=app
+         sasl.oauthbearer.client.credentials.client.secret=pencil\n",
+        provider.local_addr().unwrap()
+    );
+    let answers = [
+        (401, r#"{"error":"invalid_client","error_description":"it has expired"}"#.to_owned()),
+        (503, String::new()),
+        (429, String::new()),
+        (200, format!(r#"{{"access_token":"{}"}}"#, token())),
+    ];
+    std::thread::spawn(move || {
+        for (status, body) in answers {
+            let mut stream = provider.accept().unwrap().0;
+            let mut request = Vec::new();
+            while !request.ends_with(b"client_credentials") {
+                let mut byte = [0];
+                stream.read_exact(&mut byte).unwrap();
+                request.extend(byte);
+            }
+            stream.write_all(format!("HTTP/1.0 {status} -\r\n\r\n{body}").as_bytes()).unwrap();
+        }
+    });
+    let file = node.folder.path().join("oauth");
+    fs::write(&file, fs::read_to_string(&file).unwrap() + &settings).unwrap();
+    let line = "millrace cluster cluster-id --command-config oauth";
+    node.check(line, 1, &["401 Unauthorized: invalid_client: it has expired"]);
+    node.check(line, 0, &["Cluster ID"]);
+}

@@ -3,9 +3,10 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use millrace_host::http::HttpClient;
+use bytes::Bytes;
+use millrace_host::http::{HttpClient, HttpError};
 use millrace_host::tls::{Lookup, Tls};
-use millrace_host::{Host, disk};
+use millrace_host::{Clock, Host, disk};
 use millrace_model::{Secret, Timestamp};
 use millrace_security::{
     ClientCredential, ClientGrant, JaasEntry, SettingError, bearer_extensions, unverified_identity,
@@ -34,6 +35,10 @@ enum Origin {
 struct Provider {
     client: HttpClient,
     grant: ClientGrant,
+    /// The pause after the first failed request; it doubles.
+    first_backoff: Duration,
+    /// No request begins later than this after the first.
+    retry_limit: Duration,
     /// The last token, and when to replace it. Locked during a request, which all logins share.
     last: tokio::sync::Mutex<Option<(Secret, Timestamp)>>,
 }
@@ -61,7 +66,7 @@ impl TokenSource {
     /// If the file cannot be read, or the provider gives no token.
     pub async fn token(&self) -> Result<Secret, SettingError> {
         let token = match &self.origin {
-            Origin::Provider(provider) => provider.token(self.machine.clock.wall()).await,
+            Origin::Provider(provider) => provider.token(&self.machine.clock).await,
             Origin::File(path) => {
                 let (disk, path) = (self.machine.disk.clone(), path.clone());
                 let read = move || -> Result<Secret, Problem> {
@@ -107,26 +112,51 @@ impl Provider {
         let tls = has_stores.then(|| Tls::load(&|name| entry.option(name), &*machine.disk));
         let client =
             HttpClient::new(machine, url, tls.transpose()?, ANSWER_LIMIT, MAX_ANSWER_BYTES)?;
-        Ok(Provider { client, grant, last: None.into() })
+        let millis = |property: &str, default| {
+            let value = lookup(property).map_or(Ok(default), |value| value.trim().parse::<u32>());
+            let value = value.map_err(|_| format!("{property} must be a number of milliseconds"));
+            value.map(|value| Duration::from_millis(value.max(1).into()))
+        };
+        Ok(Provider {
+            client: client.with_proxy_of_environment(),
+            grant,
+            first_backoff: millis("sasl.login.retry.backoff.ms", 100)?,
+            retry_limit: millis("sasl.login.retry.backoff.max.ms", 10_000)?,
+            last: None.into(),
+        })
     }
 
-    async fn token(&self, now: Timestamp) -> Result<Secret, Problem> {
+    async fn token(&self, clock: &Clock) -> Result<Secret, Problem> {
         let mut last = self.last.lock().await;
+        let now = clock.wall();
         if let Some((token, _)) = last.as_ref().filter(|(_, replace_at)| now < *replace_at) {
             return Ok(token.clone());
         }
-        let authorization = self.grant.authorization();
-        let headers = [
-            ("authorization", authorization.expose()),
-            ("content-type", "application/x-www-form-urlencoded"),
-        ];
-        let token =
-            ClientGrant::token_of(&self.client.post(&headers, self.grant.form().into()).await?)?;
+        let token = ClientGrant::token_of(&self.ask(clock).await?)?;
         // After four fifths of its life, which is before a session with it is renewed.
         let end = unverified_identity(token.expose(), "sub").ok().and_then(|claims| claims.expires);
         *last =
             end.map(|end| (token.clone(), Timestamp(now.get() + (end.get() - now.get()) / 5 * 4)));
         Ok(token)
+    }
+
+    /// Asks again while the provider is away or overloaded (Kafka class `Retry`).
+    async fn ask(&self, clock: &Clock) -> Result<Bytes, HttpError> {
+        let authorization = self.grant.authorization();
+        let headers = [
+            ("authorization", authorization.expose()),
+            ("accept", "application/json"),
+            ("content-type", "application/x-www-form-urlencoded"),
+        ];
+        let (deadline, mut pause) = (clock.now() + self.retry_limit, self.first_backoff);
+        loop {
+            match self.client.post(&headers, self.grant.form().into()).await {
+                Err(error) if error.is_retriable() && clock.now() + pause < deadline => {}
+                answer => return answer,
+            }
+            tokio::time::sleep(pause).await;
+            pause *= 2;
+        }
     }
 }
 

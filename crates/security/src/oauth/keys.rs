@@ -37,19 +37,25 @@ impl KeySet {
     /// Reads `{"keys": [...]}`. Keys for encryption, shared secrets and unknown kinds are left out.
     ///
     /// # Errors
-    /// If this is no key set, or no key is left.
+    /// If this is no key set, or it has keys and none is left.
     pub fn parse(json: &[u8]) -> Result<KeySet, SettingError> {
-        let json = json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(json);
-        let set: Value = serde_json::from_slice(json)
-            .map_err(|error| SettingError(format!("the key set is not JSON: {error}")))?;
-        let keys: Vec<Key> =
-            set["keys"].as_array().into_iter().flatten().filter_map(Key::parse).collect();
-        if keys.is_empty() {
+        let listed = listed_keys(json)?;
+        let keys = Vec::from_iter(listed.iter().filter_map(Key::parse));
+        if keys.is_empty() && !listed.is_empty() {
             let problem = "the key set has no key for signatures under \"keys\"; it needs RSA of \
                            2048 to 8192 bits, P-256, P-384, P-521 or Ed25519";
             return Err(SettingError(problem.to_owned()));
         }
         Ok(KeySet(keys))
+    }
+
+    /// Reads a set that replaces another. It counts also without a usable key, since the provider
+    /// has then withdrawn the old ones.
+    ///
+    /// # Errors
+    /// If it is no key set.
+    pub fn parse_renewed(json: &[u8]) -> Result<KeySet, SettingError> {
+        Ok(KeySet(listed_keys(json)?.iter().filter_map(Key::parse).collect()))
     }
 
     /// The number of keys.
@@ -81,6 +87,14 @@ impl KeySet {
             }
         }))
     }
+}
+
+fn listed_keys(json: &[u8]) -> Result<Vec<Value>, SettingError> {
+    let json = json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(json);
+    let set: Value = serde_json::from_slice(json)
+        .map_err(|error| SettingError(format!("the key set is not JSON: {error}")))?;
+    let listed = set["keys"].as_array().cloned();
+    listed.ok_or_else(|| SettingError("the key set has no list under \"keys\"".to_owned()))
 }
 
 impl Key {

@@ -1,5 +1,6 @@
 //! Keeps the identity provider's public keys: from the start, at intervals, and when a token names
-//! a key that is not known. If a later fetch fails, the old keys stay.
+//! a key that is not known. If a later fetch fails, the old keys stay. A set without keys is no
+//! failure: the provider has withdrawn them.
 
 use std::error::Error;
 use std::path::PathBuf;
@@ -60,7 +61,8 @@ impl KeySource {
                 let tls = provider_tls(settings, listener, host)?;
                 let client =
                     HttpClient::new(host, url, tls, JWKS_ANSWER_TIMEOUT, MAX_JWKS_ANSWER_BYTES);
-                Place::Server(Box::new(client.map_err(|why| own.invalid(KEY_SET_URL, why))?))
+                let client = client.map_err(|why| own.invalid(KEY_SET_URL, why))?;
+                Place::Server(Box::new(client.with_proxy_of_environment()))
             }
             _ => {
                 let why = "it must begin with https: or file:, or with http: if \
@@ -147,7 +149,17 @@ impl KeySource {
                 self.host.tasks.blocking(read).await?.into()
             }
         };
-        *self.keys.write() = Arc::new(KeySet::parse(&json)?);
+        let parse = if self.keys().is_empty() { KeySet::parse } else { KeySet::parse_renewed };
+        let keys = parse(&json)?;
+        if keys.is_empty() {
+            let property = &self.property;
+            log_limited!(
+                warn,
+                property,
+                "{property} has no key for signatures, so every token is refused; check the identity provider"
+            );
+        }
+        *self.keys.write() = Arc::new(keys);
         Ok(())
     }
 }

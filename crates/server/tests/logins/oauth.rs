@@ -11,6 +11,8 @@ use axum::routing::get;
 use super::*;
 
 const OLD_KEYS: &str = include_str!("tokens/old.json");
+const OLD_KEYS_URL: &str =
+    concat!("file://", env!("CARGO_MANIFEST_DIR"), "/tests/logins/tokens/old.json");
 const NEW_KEYS: &str = include_str!("tokens/new.json");
 
 fn token(name: &str) -> &'static str {
@@ -63,6 +65,12 @@ async fn cve_2026_33557_only_tokens_of_the_current_keys_are_taken() {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     assert!(takes(&node, "", "new").await);
+    std::fs::write(&file, r#"{"keys": []}"#).unwrap();
+    while takes(&node, "", "new").await {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    let without_keys = start(&url, "").await.unwrap();
+    assert!(!takes(&without_keys, "", "new").await);
 }
 
 #[tokio::test]
@@ -90,6 +98,8 @@ async fn cve_2025_27817_fetches_of_keys_are_bounded() {
     let provider = Router::new()
         .route("/keys", get(keys))
         .route("/moved", get(async || Redirect::temporary("/keys")))
+        .route("/circle", get(async || Redirect::temporary("/circle")))
+        .route("/file", get(async || Redirect::temporary(OLD_KEYS_URL)))
         .route("/large", get(async || format!("{OLD_KEYS}{}", " ".repeat(1 << 20))));
     let socket = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", socket.local_addr().unwrap());
@@ -99,11 +109,11 @@ async fn cve_2025_27817_fetches_of_keys_are_bounded() {
     assert!(why.contains("must begin with https:"), "{why}");
     let more = "millrace.oauth.allow.http=true\n\
                 sasl.oauthbearer.jwks.endpoint.retry.backoff.ms=600000";
-    for path in ["moved", "large"] {
+    for path in ["circle", "file", "large"] {
         let why = start(&format!("{url}/{path}"), more).await.err().unwrap();
         assert!(why.starts_with("Cannot get the keys"), "{why}");
     }
-    let node = start(&format!("{url}/keys"), more).await.unwrap();
+    let node = start(&format!("{url}/moved"), more).await.unwrap();
     assert!(takes(&node, "", "old").await);
     assert!(takes(&node, "", "new").await, "an unknown key is fetched");
     for _ in 0..5 {
@@ -114,7 +124,7 @@ async fn cve_2025_27817_fetches_of_keys_are_bounded() {
 
 #[tokio::test]
 async fn a_claim_goes_unverified_only_if_that_is_allowed_and_no_value_is_expected() {
-    let url = concat!("file://", env!("CARGO_MANIFEST_DIR"), "/tests/logins/tokens/old.json");
+    let url = OLD_KEYS_URL;
     let allowed = "sasl.oauthbearer.allow.unverified.issuer=true\n\
                    sasl.oauthbearer.allow.unverified.audience=true";
     for (claim, other) in [("issuer", "audience"), ("audience", "issuer")] {
