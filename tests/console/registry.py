@@ -17,7 +17,7 @@ ANSWERS = {
 
 class Handler(BaseHTTPRequestHandler):
     def do_GET(self) -> None:
-        answer = ANSWERS.get(self.path)
+        answer = ANSWERS.get(self.path.partition("?")[0])
         body = json.dumps(answer or {"error_code": 40403, "message": "Schema not found"}).encode()
         self.send_response(200 if answer else 404)
         self.send_header("Content-Length", str(len(body)))

@@ -3,11 +3,12 @@
 use std::collections::VecDeque;
 use std::error::Error;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
 use millrace_decode::limits::MAX_ANSWER_BYTES;
-use millrace_decode::{Schema, Sources};
+use millrace_decode::{Schema, SchemaId, Sources};
 use millrace_host::http::{HttpClient, HttpError};
 use millrace_host::{Host, Mutex};
 use millrace_model::Secret;
@@ -20,75 +21,126 @@ use crate::stores::Stores;
 /// A schema, or why the registry did not give it.
 pub type Fetched = Result<Arc<Schema>, String>;
 
+/// A schema as a record names it.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Lookup {
+    pub id: SchemaId,
+    /// `TOPIC-key` or `TOPIC-value`. The registry finds the context of a number by it.
+    pub subject: String,
+}
+
 /// The registry of the settings. No request can name another one.
 pub struct Registry {
     host: Host,
-    url: String,
+    /// Servers of the same registry; at least one.
+    urls: Vec<String>,
+    /// The place in `urls` of the server that is asked first.
+    preferred: AtomicUsize,
     authorization: Option<Secret>,
     trust: Option<Arc<Stores>>,
-    /// With their ids and the times of their fetches, the oldest first.
-    cache: Mutex<VecDeque<(u32, Instant, Fetched)>>,
+    /// With their names and the times of their fetches, the oldest first.
+    cache: Mutex<VecDeque<(Lookup, Instant, Fetched)>>,
 }
 
 impl Registry {
     /// The registry, if the settings name one. Blocks. The error is a sentence for the operator.
     pub fn open(host: &Host, settings: &Settings) -> Result<Option<Registry>, String> {
-        let Some(url) = &settings.registry_url else { return Ok(None) };
-        HttpClient::new(host, url, None, REGISTRY_TIMEOUT, MAX_ANSWER_BYTES)
-            .map_err(|why| format!("Check millrace.console.schema.registry.url: {why}."))?;
+        let urls = settings.registry_url.iter().flat_map(|list| list.split_terminator(','));
+        let urls = Vec::from_iter(urls.map(|url| url.trim().trim_end_matches('/').to_owned()));
+        if urls.is_empty() {
+            return Ok(None);
+        }
+        for url in &urls {
+            HttpClient::new(host, url, None, REGISTRY_TIMEOUT, MAX_ANSWER_BYTES)
+                .map_err(|why| format!("Check millrace.console.schema.registry.url: {why}."))?;
+        }
         let basic = |login: &Secret| format!("Basic {}", BASE64_STANDARD.encode(login.expose()));
-        let trust = url.starts_with("https:").then(|| Stores::open(host, settings.trust.clone()));
+        let has_tls = urls.iter().any(|url| url.starts_with("https:"));
+        let trust = has_tls.then(|| Stores::open(host, settings.trust.clone()));
         Ok(Some(Registry {
             host: host.clone(),
-            url: url.trim_end_matches('/').to_owned(),
+            urls,
+            preferred: AtomicUsize::new(0),
             authorization: settings.registry_login.as_ref().map(basic).map(Secret::new),
             trust: trust.transpose()?,
             cache: Mutex::default(),
         }))
     }
 
-    /// The outcome of [`Registry::load`] for an id, while it is kept.
-    pub fn cached(&self, id: u32) -> Option<Fetched> {
+    /// The outcome of [`Registry::load`] for a schema, while it is kept.
+    pub fn cached(&self, lookup: &Lookup) -> Option<Fetched> {
         let cache = self.cache.lock();
-        let (_, at, fetched) = cache.iter().rfind(|(known, ..)| *known == id)?;
+        let (_, at, fetched) = cache.iter().rfind(|(known, ..)| known == lookup)?;
         (fetched.is_ok() || self.host.clock.now() - *at < SCHEMA_RETRY).then(|| fetched.clone())
     }
 
     /// Fetches a schema into the cache.
-    pub async fn load(&self, id: u32) {
-        let fetched = match tokio::time::timeout(REGISTRY_TIMEOUT, self.fetch(id)).await {
+    pub async fn load(&self, lookup: Lookup) {
+        let fetched = match tokio::time::timeout(REGISTRY_TIMEOUT, self.fetch(&lookup)).await {
             Ok(fetched) => fetched.map(Arc::new).map_err(|why| why.to_string()),
             Err(_) => Err("the schema registry did not answer in time".to_owned()),
         };
         let size = |fetched: &Fetched| fetched.as_ref().map_or(0, |schema| schema.source_bytes());
         let mut cache = self.cache.lock();
-        cache.retain(|(known, ..)| *known != id);
+        cache.retain(|(known, ..)| *known != lookup);
         while cache.len() >= MAX_SCHEMAS
             || cache.iter().map(|(.., kept)| size(kept)).sum::<usize>() > MAX_SCHEMA_BYTES
         {
             cache.pop_front();
         }
-        cache.push_back((id, self.host.clock.now(), fetched));
+        cache.push_back((lookup, self.host.clock.now(), fetched));
     }
 
-    async fn fetch(&self, id: u32) -> Result<Schema, Box<dyn Error + Send + Sync>> {
-        let mut sources = Sources::new(&self.get(&format!("schemas/ids/{id}")).await?)?;
+    async fn fetch(&self, lookup: &Lookup) -> Result<Schema, Box<dyn Error + Send + Sync>> {
+        let mut sources = Sources::new(&self.get_schema(lookup).await?)?;
         while let Some(reference) = sources.missing() {
             let subject = percent_encode(&reference.subject);
-            let answer =
-                self.get(&format!("subjects/{subject}/versions/{}", reference.version)).await?;
-            sources.add(reference, &answer)?;
+            // Old records still need a version that was deleted since.
+            let path = format!("subjects/{subject}/versions/{}?deleted=true", reference.version);
+            sources.add(reference, &self.get(&path).await?)?;
         }
         Ok(self.host.tasks.blocking(move || sources.compile()).await?)
     }
 
+    async fn get_schema(&self, Lookup { id, subject }: &Lookup) -> Result<Bytes, HttpError> {
+        if let SchemaId::Guid(_) = id {
+            return self.get(&format!("schemas/guids/{id}")).await;
+        }
+        match self.get(&format!("schemas/ids/{id}?subject={}", percent_encode(subject))).await {
+            // The subject is a guess: a producer may name subjects after its types.
+            Err(error) if matches!(error.status(), Some(403 | 404)) => {
+                self.get(&format!("schemas/ids/{id}")).await
+            }
+            answer => answer,
+        }
+    }
+
+    /// Asks one server after the other until one answers.
     async fn get(&self, path: &str) -> Result<Bytes, HttpError> {
+        let first = self.preferred.load(Ordering::Relaxed);
+        let mut place = first;
+        loop {
+            let error = match self.get_from(&self.urls[place], path).await {
+                Err(error) if error.is_retriable() || error.status().is_none() => error,
+                answer => return answer,
+            };
+            place = (place + 1) % self.urls.len();
+            self.preferred.store(place, Ordering::Relaxed);
+            if place == first {
+                return Err(error);
+            }
+        }
+    }
+
+    async fn get_from(&self, server: &str, path: &str) -> Result<Bytes, HttpError> {
         let tls = match &self.trust {
             Some(trust) => Some(trust.current().await),
             None => None,
         };
-        let url = format!("{}/{path}", self.url);
-        let client = HttpClient::new(&self.host, &url, tls, REGISTRY_TIMEOUT, MAX_ANSWER_BYTES)?;
+        // A silent server leaves time for the others.
+        let timeout = REGISTRY_TIMEOUT.div_f64(self.urls.len() as f64);
+        let url = format!("{server}/{path}");
+        let client = HttpClient::new(&self.host, &url, tls, timeout, MAX_ANSWER_BYTES)?;
         let login = self.authorization.as_ref().map(|value| ("authorization", value.expose()));
         client.get_with(login.as_slice()).await
     }

@@ -158,7 +158,7 @@ impl Search<'_> {
             let (clock, turn) = (host.clock.clone(), self.turn.clone());
             let (scanned, _) = host.tasks.blocking(move || (scan.run(&filter, &clock), turn)).await;
             let allowed = MAX_SCHEMA_LOOKUPS - self.found.schema_lookups;
-            let ids = Vec::from_iter(scanned.notes.missing_schemas.iter().copied().take(allowed));
+            let ids = Vec::from_iter(scanned.notes.missing_schemas.iter().take(allowed).cloned());
             let Some(registry) = self.filter.registry.as_ref().filter(|_| !ids.is_empty()) else {
                 return scanned;
             };

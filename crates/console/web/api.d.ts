@@ -91,7 +91,7 @@ declare namespace Api {
     text: string;
     size: number;
     truncated: boolean;
-    schema_id: number | null;
+    schema_id: number | string | null;
     problem: string | null;
   }
   interface Position {

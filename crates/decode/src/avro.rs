@@ -28,9 +28,10 @@ struct Decoder<'a> {
 
 impl Decoder<'_> {
     fn whole(&mut self) -> Step {
-        // The registry's serializers write a value that is only bytes without its length.
-        if let Type::Bytes(None, BytesMeaning::Plain) = self.schema.types[self.schema.root] {
-            return self.output.base64(self.input.0);
+        // The registry's serializers write a value that is only bytes without its length, whatever
+        // its logical type.
+        if let Type::Bytes(None, meaning) = self.schema.types[self.schema.root] {
+            return write_bytes(&mut self.output, self.input.0, meaning);
         }
         self.value(self.schema.root, 0)?;
         if self.input.0.is_empty() { Ok(()) } else { Err(Stop::Invalid("more follows the value")) }
@@ -54,10 +55,7 @@ impl Decoder<'_> {
             }
             Type::Bytes(size, meaning) => {
                 let bytes = if let Some(size) = size { input.take(*size)? } else { sized(input)? };
-                match bytes_notation(bytes, *meaning) {
-                    Some(text) => output.quoted(&text),
-                    None => output.base64(bytes),
-                }
+                write_bytes(output, bytes, *meaning)
             }
             Type::Named(definition) => self.value(*definition, depth),
             Type::Union(branches) => {
@@ -120,16 +118,20 @@ fn integer_notation(number: i64, meaning: IntegerMeaning) -> Option<String> {
     }
 }
 
+fn write_bytes(output: &mut Output, bytes: &[u8], meaning: BytesMeaning) -> Step {
+    match bytes_notation(bytes, meaning) {
+        Some(text) => output.quoted(&text),
+        None => output.base64(bytes),
+    }
+}
+
 fn bytes_notation(bytes: &[u8], meaning: BytesMeaning) -> Option<String> {
     let input = &mut Input(bytes);
     match meaning {
         BytesMeaning::Plain => None,
         BytesMeaning::Decimal { scale } => notation::decimal(bytes, scale),
         BytesMeaning::BigDecimal => notation::decimal(sized(input).ok()?, input.signed().ok()?),
-        BytesMeaning::Uuid => {
-            let hex = format!("{:032x}", u128::from_be_bytes(input.array().ok()?));
-            Some([&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-"))
-        }
+        BytesMeaning::Uuid => Some(notation::uuid(u128::from_be_bytes(input.array().ok()?))),
         BytesMeaning::Duration => {
             let mut next = || input.array().ok().map(u32::from_le_bytes);
             let (months, days, millis) = (next()?, next()?, next()?);

@@ -1,6 +1,6 @@
 //! Turns keys and values of records into text: JSON, Avro, Protobuf.
 //!
-//! [`guess`] needs only the bytes. If they name a schema ([`schema_id`]), the caller fetches it from
+//! [`guess`] needs only the bytes. If they name a schema ([`SchemaId`]), the caller fetches it from
 //! the registry into [`Sources`], and decodes with the compiled [`Schema`].
 //!
 //! This code runs in the broker, on bytes and schemas that clients chose. **No decoder builds a tree
@@ -23,7 +23,7 @@ mod tests;
 pub use error::DecodeError;
 pub use output::{Decoded, Format};
 pub use plain::{binary, json, text};
-pub use registry::{Reference, Schema, Sources, raw_protobuf, schema_id};
+pub use registry::{Reference, Schema, SchemaId, Sources, raw_protobuf, schema_id};
 
 /// Shows bytes as the first that fits: a JSON object or array, text, Protobuf without a schema,
 /// binary. The text has at most `max_bytes`.

@@ -77,3 +77,9 @@ fn multiply_add(digits: &mut Vec<u32>, factor: u32, mut carry: u32) {
         carry /= 10;
     }
 }
+
+/// Five groups of hexadecimal digits.
+pub fn uuid(number: u128) -> String {
+    let hex = format!("{number:032x}");
+    [&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-")
+}

@@ -21,6 +21,19 @@ pub fn decode(schema: &Schema, body: &[u8], max_bytes: usize) -> Result<Decoded,
     decoder.output.finish(Format::Protobuf, outcome)
 }
 
+/// Decodes a message whose indexes stand in a header of its record. None stand for the first message.
+pub fn decode_apart(
+    schema: &Schema,
+    indexes: &[u8],
+    body: &[u8],
+    max_bytes: usize,
+) -> Result<Decoded, DecodeError> {
+    let mut indexes = Input(if indexes.is_empty() { &[0] } else { indexes });
+    let mut decoder = Decoder::new(schema, max_bytes);
+    let outcome = select(schema, &mut indexes).and_then(|message| decoder.whole(message, body));
+    decoder.output.finish(Format::Protobuf, outcome)
+}
+
 /// Decodes a message of an unknown type.
 pub fn decode_raw(bytes: &[u8], max_bytes: usize) -> Result<Decoded, DecodeError> {
     let schema = Schema::default();

@@ -1,16 +1,45 @@
 //! The answers and the wire format of Confluent's schema registry.
 //!
 //! A record begins with a zero and the schema's id in four bytes. In Protobuf, the indexes of the
-//! message within its file follow.
+//! message within its file follow. Or a header of the record has all this, with a one and the
+//! schema's GUID in place of zero and id.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use serde::Deserialize;
 
 use crate::error::DecodeError;
 use crate::limits::{MAX_ANSWER_BYTES, MAX_REFERENCES};
 use crate::output::Decoded;
-use crate::{avro, plain, protobuf};
+use crate::{avro, notation, plain, protobuf};
+
+/// How a record names its schema.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum SchemaId {
+    /// Unique within one context of the registry.
+    Number(u32),
+    /// Unique everywhere.
+    Guid(u128),
+}
+
+impl SchemaId {
+    /// The schema of a key or value. `header` is the value of the record's last `__key_schema_id` or
+    /// `__value_schema_id`, which wins over the beginning of the bytes.
+    pub fn of(header: Option<&[u8]>, bytes: &[u8]) -> Option<SchemaId> {
+        let named = header.and_then(split_record_header).map(|(id, _)| id);
+        named.or_else(|| schema_id(bytes).map(SchemaId::Number))
+    }
+}
+
+impl fmt::Display for SchemaId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            SchemaId::Number(number) => write!(f, "{number}"),
+            SchemaId::Guid(guid) => f.write_str(&notation::uuid(*guid)),
+        }
+    }
+}
 
 /// Another schema whose types a schema uses.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
@@ -49,6 +78,7 @@ enum Types {
 #[serde(rename_all = "camelCase")]
 struct Answer {
     schema: String,
+    subject: Option<String>,
     schema_type: Option<String>,
     references: Option<Vec<Reference>>,
 }
@@ -74,13 +104,20 @@ fn split_header(bytes: &[u8]) -> Option<(u32, &[u8])> {
     (id > 0).then_some((id.cast_unsigned(), rest))
 }
 
+fn split_record_header(header: &[u8]) -> Option<(SchemaId, &[u8])> {
+    match header.strip_prefix(&[1]).and_then(<[u8]>::split_first_chunk) {
+        Some((guid, rest)) => Some((SchemaId::Guid(u128::from_be_bytes(*guid)), rest)),
+        None => split_header(header).map(|(id, rest)| (SchemaId::Number(id), rest)),
+    }
+}
+
 impl Sources {
     /// Begins with the body of `GET /schemas/ids/{id}`.
     ///
     /// # Errors
     /// If that is no schema, or exceeds a limit.
     pub fn new(answer: &[u8]) -> Result<Sources, DecodeError> {
-        let Answer { schema, schema_type, references } = parse_answer(answer, 0)?;
+        let Answer { schema, subject, schema_type, references } = parse_answer(answer, 0)?;
         let mut sources = Sources {
             kind: schema_type.unwrap_or_else(|| "AVRO".to_owned()),
             text: schema,
@@ -89,7 +126,7 @@ impl Sources {
         };
         // JSON is shown without its schema.
         if sources.kind != "JSON" {
-            sources.require(references)?;
+            sources.require(subject.as_deref(), references)?;
         }
         Ok(sources)
     }
@@ -107,8 +144,9 @@ impl Sources {
     pub fn add(&mut self, reference: Reference, answer: &[u8]) -> Result<(), DecodeError> {
         let Answer { schema, references, .. } = parse_answer(answer, self.answer_bytes)?;
         self.answer_bytes += answer.len();
+        let subject = reference.subject.clone();
         self.references.insert(reference, Some(schema));
-        self.require(references)
+        self.require(Some(&subject), references)
     }
 
     /// Parses the schema and its references.
@@ -126,8 +164,17 @@ impl Sources {
         Ok(Schema { types, source_bytes: self.answer_bytes })
     }
 
-    fn require(&mut self, references: Option<Vec<Reference>>) -> Result<(), DecodeError> {
-        for reference in references.into_iter().flatten() {
+    /// A subject in a context is `:.CONTEXT:NAME`. A reference that names none is in its parent's.
+    fn require(
+        &mut self,
+        parent: Option<&str>,
+        references: Option<Vec<Reference>>,
+    ) -> Result<(), DecodeError> {
+        let context = parent.and_then(|parent| parent.strip_prefix(":.")?.split_once(':'));
+        for mut reference in references.into_iter().flatten() {
+            if let Some((context, _)) = context.filter(|_| !reference.subject.starts_with(":.")) {
+                reference.subject = format!(":.{context}:{}", reference.subject);
+            }
             self.references.entry(reference).or_default();
             if self.references.len() > MAX_REFERENCES {
                 return Err(DecodeError::schema(format!(
@@ -159,6 +206,26 @@ impl Schema {
             Types::Avro(schema) => avro::decode(schema, body, max_bytes),
             Types::Protobuf(schema) => protobuf::decode(schema, body, max_bytes),
             Types::Json => plain::json(body, max_bytes),
+        }
+    }
+
+    /// The same for a record that may name its schema in `header`, see [`SchemaId::of`].
+    ///
+    /// # Errors
+    /// As [`Schema::decode`].
+    pub fn decode_with_header(
+        &self,
+        header: Option<&[u8]>,
+        bytes: &[u8],
+        max_bytes: usize,
+    ) -> Result<Decoded, DecodeError> {
+        let Some((_, indexes)) = header.and_then(split_record_header) else {
+            return self.decode(bytes, max_bytes);
+        };
+        match &self.types {
+            Types::Avro(schema) => avro::decode(schema, bytes, max_bytes),
+            Types::Protobuf(schema) => protobuf::decode_apart(schema, indexes, bytes, max_bytes),
+            Types::Json => plain::json(bytes, max_bytes),
         }
     }
 

@@ -108,7 +108,9 @@ fn rare_encodings_and_values_without_a_notation_are_shown() {
     };
     logical("long", "timestamp-nanos", &[1], r#""1969-12-31T23:59:59.999999999Z""#);
     logical("int", "time-millis", &[1], "-1");
-    logical("bytes", "big-decimal", &[6, 2, 0x80, 5], r#""-128E+3""#);
+    logical("bytes", "big-decimal", &[2, 0x80, 5], r#""-128E+3""#);
+    logical("bytes", "decimal", &[2, 5], r#""517""#);
+    logical("bytes", "decimal", &[1, 0x86, 0xa0], r#""100000""#);
     logical("fixed", "duration", &[1, 0, 0, 0, 2, 0, 0, 0, 3, 0, 0, 0], r#""P1M2DT0.003S""#);
     logical("fixed", "uuid", &[10; 16], r#""0a0a0a0a-0a0a-0a0a-0a0a-0a0a0a0a0a0a""#);
     check("AVRO", r#"{"type":"array","items":"int"}"#, &[3, 4, 2, 4, 2, 6, 0], "[1,2,3]");
@@ -132,4 +134,34 @@ fn rare_encodings_and_values_without_a_notation_are_shown() {
     );
     check("PROTOBUF", file, b"\0\x2a\0", r#"{"long":{"":false}}"#);
     check("PROTOBUF", file, b"\x04\0\x02\x08\x01", r#"{"flag":true}"#);
+}
+
+#[test]
+fn a_header_of_the_record_names_schema_and_message() {
+    let file = r#"syntax = "proto3"; message First { int32 a = 1; }
+        message Second { google.type.DateTime at = 1; google.type.DayOfWeek day = 2; }"#;
+    let schema = compile("PROTOBUF", file).unwrap();
+    let shown = |header: &[u8], body: &[u8]| {
+        schema.decode_with_header(Some(header), body, ALL).unwrap().text
+    };
+    let first = [&[1][..], &[10; 16]].concat();
+    let second = [&first[..], &[2, 2]].concat();
+    assert_eq!(shown(&first, b"\x08\x07"), r#"{"a":7}"#);
+    assert_eq!(shown(&second, b"\x0a\x02\x20\x09\x10\x05"), r#"{"at":{"hours":9},"day":"FRIDAY"}"#);
+    assert_eq!(shown(b"\x01short", &framed(b"\0\x08\x07")), r#"{"a":7}"#);
+    let id = |header: &[u8]| SchemaId::of(Some(header), &framed(b"")).unwrap().to_string();
+    assert_eq!(id(&second), "0a0a0a0a-0a0a-0a0a-0a0a-0a0a0a0a0a0a");
+    assert_eq!([id(&[0, 0, 0, 0, 9]), id(b"\x01short")], ["9", "1"]);
+}
+
+#[test]
+fn a_reference_is_in_the_context_of_its_parent() {
+    for (parent, named, expected) in
+        [("t", "a", "a"), (":.x:t", "a", ":.x:a"), (":.x:t", ":.y:a", ":.y:a")]
+    {
+        let references = json!([{"name": "A", "subject": named, "version": 1}]);
+        let answer = json!({"schema": "", "subject": parent, "references": references});
+        let sources = Sources::new(answer.to_string().as_bytes()).unwrap();
+        assert_eq!(sources.missing().unwrap().subject, expected);
+    }
 }

@@ -35,6 +35,7 @@ pub async fn search(Call { state, client, params }: Call) -> Result<Value> {
         key_view: params.choice("key_format", &VIEWS)?,
         value_view: params.choice("value_format", &VIEWS)?,
         shown_bytes: if params.flag("full")? { FULL_BYTES } else { PREVIEW_BYTES },
+        topic: params.text("topic")?.to_owned(),
         registry: state.registry.clone(),
     });
     let turn = Arc::new(state.searches.take().await?);

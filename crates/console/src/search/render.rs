@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use millrace_decode::limits::MAX_OUTPUT_BYTES;
-use millrace_decode::{self as decode, DecodeError, Decoded, Format};
+use millrace_decode::{self as decode, DecodeError, Decoded, Format, SchemaId};
 use millrace_protocol::batch::Record;
 use serde_json::{Value, json};
 
 use crate::limits::{MAX_SCHEMA_LOOKUPS, MAX_SHOWN_HEADERS, MAX_WARNINGS};
-use crate::registry::Registry;
+use crate::registry::{Lookup, Registry};
 
 /// What a shown key, value or header counts besides its text.
 const PART_OVERHEAD_BYTES: usize = 128;
@@ -36,14 +36,26 @@ pub struct Filter {
     pub value_view: View,
     /// The most text of a key, of a value, and of all headers.
     pub shown_bytes: usize,
+    pub topic: String,
     pub registry: Option<Arc<Registry>>,
+}
+
+/// The key or the value of a record.
+#[derive(Clone, Copy)]
+struct Part<'a> {
+    bytes: &'a [u8],
+    view: View,
+    /// The end of its subject in the registry.
+    role: &'static str,
+    /// The value of the header that names its schema.
+    schema_header: Option<&'a [u8]>,
 }
 
 /// What came up while records were read.
 #[derive(Default)]
 pub struct Notes {
-    /// Ids that the registry's cache lacks.
-    pub missing_schemas: BTreeSet<u32>,
+    /// Schemas that the registry's cache lacks.
+    pub missing_schemas: BTreeSet<Lookup>,
     pub warnings: BTreeSet<String>,
     pub shown_bytes: usize,
 }
@@ -61,31 +73,40 @@ impl Filter {
     /// Whether the search wants a record.
     pub(super) fn passes(&self, record: &Record<'_>, notes: &mut Notes) -> bool {
         if let Some(key) = &self.key
-            && !self.any_text(record.key, self.key_view, notes, &|text| text == key)
+            && !self.any_text(self.key_of(record), notes, &|text| text == key)
         {
             return false;
         }
         let Some(part) = &self.text else { return true };
         let contains = |text: &str| text.to_lowercase().contains(part);
         let headers = record.headers().flat_map(|header| [Some(header.key), header.value]);
-        self.any_text(record.key, self.key_view, notes, &contains)
-            || self.any_text(record.value, self.value_view, notes, &contains)
+        self.any_text(self.key_of(record), notes, &contains)
+            || self.any_text(self.value_of(record), notes, &contains)
             || headers.flatten().any(|bytes| contains(&String::from_utf8_lossy(bytes)))
+    }
+
+    fn key_of<'a>(&self, record: &Record<'a>) -> Option<Part<'a>> {
+        let schema_header = last_header(record, b"__key_schema_id");
+        Some(Part { bytes: record.key?, view: self.key_view, role: "key", schema_header })
+    }
+
+    fn value_of<'a>(&self, record: &Record<'a>) -> Option<Part<'a>> {
+        let schema_header = last_header(record, b"__value_schema_id");
+        Some(Part { bytes: record.value?, view: self.value_view, role: "value", schema_header })
     }
 
     /// Whether `test` holds for the bytes as they are, or as they are shown.
     fn any_text(
         &self,
-        bytes: Option<&[u8]>,
-        view: View,
+        part: Option<Part<'_>>,
         notes: &mut Notes,
         test: &dyn Fn(&str) -> bool,
     ) -> bool {
-        let Some(bytes) = bytes else { return false };
+        let Some(part @ Part { bytes, view, .. }) = part else { return false };
         if test(&String::from_utf8_lossy(bytes)) {
             return true;
         }
-        let (decoded, problem) = self.decode(bytes, view, MAX_OUTPUT_BYTES, notes);
+        let (decoded, problem) = self.decode(part, MAX_OUTPUT_BYTES, notes);
         if let Some(problem) = problem.filter(|_| view == View::Auto && notes.warnings.is_empty()) {
             notes.warn(format!("Some records were searched without their schema: {problem}."));
         }
@@ -108,10 +129,13 @@ impl Filter {
                 header.value.map(|bytes| show_part(bytes, decode::guess(bytes, share), notes));
             json!({"key": key, "value": value})
         }));
-        let mut part = |bytes: &[u8], view| {
-            let (decoded, problem) = self.decode(bytes, view, self.shown_bytes, notes);
-            let mut shown = show_part(bytes, decoded, notes);
-            shown["schema_id"] = decode::schema_id(bytes).into();
+        let mut show = |part: Part<'_>| {
+            let (decoded, problem) = self.decode(part, self.shown_bytes, notes);
+            let mut shown = show_part(part.bytes, decoded, notes);
+            shown["schema_id"] = match SchemaId::of(part.schema_header, part.bytes) {
+                Some(SchemaId::Number(number)) => number.into(),
+                guid => guid.map(|guid| guid.to_string()).into(),
+            };
             shown["problem"] = problem.into();
             shown
         };
@@ -119,8 +143,8 @@ impl Filter {
             "partition": partition,
             "offset": offset.to_string(),
             "timestamp": record.timestamp.get().to_string(),
-            "key": record.key.map(|bytes| part(bytes, self.key_view)),
-            "value": record.value.map(|bytes| part(bytes, self.value_view)),
+            "key": self.key_of(record).map(&mut show),
+            "value": self.value_of(record).map(&mut show),
             "headers": headers,
         })
     }
@@ -128,25 +152,26 @@ impl Filter {
     /// The text of some bytes. If the view does not fit them, a guess and the reason.
     fn decode(
         &self,
-        bytes: &[u8],
-        view: View,
+        Part { bytes, view, role, schema_header }: Part<'_>,
         max_bytes: usize,
         notes: &mut Notes,
     ) -> (Decoded, Option<String>) {
         let reason = |error: DecodeError| error.to_string();
-        let decoded = match (view, self.registry.as_ref().zip(decode::schema_id(bytes))) {
+        let lookup = |id| Lookup { id, subject: format!("{}-{role}", self.topic) };
+        let lookup = SchemaId::of(schema_header, bytes).map(lookup);
+        let decoded = match (view, self.registry.as_ref().zip(lookup)) {
             (View::Text, _) => Ok(decode::text(bytes, max_bytes)),
             (View::Hex, _) => Ok(decode::binary(bytes, max_bytes)),
             (View::Json, _) => decode::json(bytes, max_bytes).map_err(reason),
             (View::Protobuf, _) => decode::raw_protobuf(bytes, max_bytes).map_err(reason),
             (View::Auto, None) => Ok(decode::guess(bytes, max_bytes)),
-            (View::Auto, Some((registry, id))) => match registry.cached(id) {
-                Some(schema) => {
-                    schema.and_then(|schema| schema.decode(bytes, max_bytes).map_err(reason))
-                }
+            (View::Auto, Some((registry, lookup))) => match registry.cached(&lookup) {
+                Some(schema) => schema.and_then(|schema| {
+                    schema.decode_with_header(schema_header, bytes, max_bytes).map_err(reason)
+                }),
                 None => {
                     if notes.missing_schemas.len() < MAX_SCHEMA_LOOKUPS {
-                        notes.missing_schemas.insert(id);
+                        notes.missing_schemas.insert(lookup);
                     }
                     Err(format!("one request fetches at most {MAX_SCHEMA_LOOKUPS} schemas"))
                 }
@@ -157,6 +182,10 @@ impl Filter {
             Err(problem) => (decode::guess(bytes, max_bytes), Some(problem)),
         }
     }
+}
+
+fn last_header<'a>(record: &Record<'a>, name: &[u8]) -> Option<&'a [u8]> {
+    record.headers().filter(|header| header.key == name).last()?.value
 }
 
 fn show_part(bytes: &[u8], decoded: Decoded, notes: &mut Notes) -> Value {

@@ -46,7 +46,7 @@ fn avro_that_needs_no_input_ends_at_the_depth_or_the_size() {
     assert!(avro(&json!("string"), huge).is_err());
     assert!(avro(&json!({"type": "fixed", "name": "f", "size": u64::MAX}), &[]).is_err());
     let tiny = json!({"type": "bytes", "logicalType": "decimal", "scale": i64::MAX});
-    assert_eq!(avro(&tiny, &[2, 1]).unwrap().text, r#""1E-9223372036854775807""#);
+    assert_eq!(avro(&tiny, &[1]).unwrap().text, r#""1E-9223372036854775807""#);
 }
 
 #[test]

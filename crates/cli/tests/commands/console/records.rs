@@ -92,12 +92,13 @@ async fn pages_have_each_committed_record_once() {
     browser.fails("messages?topic=t&cursor=old", Value::Null, "conflict").await;
 }
 
-/// A schema registry that answers three requests. Schema 1 refers to another one.
+/// A schema registry that answers seven requests. Schema 1 refers to a deleted one, and schema 3 is
+/// of a subject that is not named after the topic.
 fn serve_schemas() -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();
     std::thread::spawn(move || {
-        for mut stream in listener.incoming().take(3).map(Result::unwrap) {
+        for mut stream in listener.incoming().take(7).map(Result::unwrap) {
             let lines = BufReader::new(&stream).lines().map(Result::unwrap);
             let head = Vec::from_iter(lines.take_while(|line| !line.is_empty()));
             assert!(head.iter().any(|line| line.ends_with("Basic YXBwOnBlbmNpbA==")));
@@ -106,8 +107,14 @@ fn serve_schemas() -> u16 {
             let state = r#"{"type":"enum","name":"State","symbols":["OPEN","PAID"]}"#;
             let reference = json!({"name": "State", "subject": "a/b", "version": 2});
             let (status, body) = match head[0].split(' ').nth(1).unwrap() {
-                "/schemas/ids/1" => (200, json!({"schema": order, "references": [reference]})),
-                "/subjects/a%2Fb/versions/2" => (200, json!({"schema": state})),
+                "/schemas/ids/1?subject=t-value" => {
+                    (200, json!({"schema": order, "references": [reference]}))
+                }
+                "/subjects/a%2Fb/versions/2?deleted=true"
+                | "/schemas/ids/3"
+                | "/schemas/guids/61616161-6161-6161-6161-616161616161" => {
+                    (200, json!({"schema": state}))
+                }
                 _ => (404, json!({})),
             };
             stream.write_all(format!("HTTP/1.0 {status} -\r\n\r\n{body}").as_bytes()).unwrap();
@@ -119,8 +126,9 @@ fn serve_schemas() -> u16 {
 #[tokio::test]
 async fn records_are_decoded_by_their_schema() {
     let (_node, browser) = start(&format!(
-        "{CHANGES}\nmillrace.console.schema.registry.url=http://127.0.0.1:{}/
+        "{CHANGES}\nmillrace.console.schema.registry.url=http://127.0.0.1:{}, http://127.0.0.1:{}/
          millrace.console.schema.registry.user.info=app:pencil",
+        millrace_testkit::ports::free(),
         serve_schemas()
     ));
     browser.post("topics/create", json!({"topic": "t"})).await;
@@ -130,15 +138,23 @@ async fn records_are_decoded_by_their_schema() {
         ("base64", Some("AAAAAAIC")),
         ("text", Some(big)),
         ("text", None),
+        ("base64", Some("AAAAAAMA")),
     ] {
         browser
             .post("messages/produce", json!({"topic": "t", "encoding": encoding, "value": value}))
             .await;
     }
+    let headers =
+        json!([{"key": "__value_schema_id", "value": format!("\u{1}{}", "a".repeat(16))}]);
+    browser
+        .post("messages/produce", json!({"topic": "t", "value": "\0", "headers": headers}))
+        .await;
     assert_eq!(browser.column("messages?topic=t&text=paid", "offset").await, json!(["0"]));
     let values = browser.column("messages?topic=t&order=oldest", "value").await;
     assert_eq!([&values[0]["format"], &values[0]["text"]], ["avro", r#"{"state":"PAID"}"#]);
     assert!(values[1]["problem"].as_str().unwrap().contains("404"), "{values}");
     assert_eq!([&values[2]["format"], &values[2]["text"]], ["json", big]);
     assert_eq!(values.get(3), Some(&Value::Null));
+    assert_eq!([&values[4]["text"], &values[5]["text"]], [r#""OPEN""#; 2]);
+    assert_eq!(values[5]["schema_id"], "61616161-6161-6161-6161-616161616161");
 }
