@@ -6,6 +6,7 @@ mod commands {
     mod console;
     mod explain;
     mod files;
+    mod old_broker;
     mod secured;
     mod stock_names;
     mod transactions;

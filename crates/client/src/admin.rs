@@ -93,6 +93,16 @@ impl ClusterClient {
 
     /// Creates a topic; returns once the cluster says that it exists.
     pub async fn create_topic(&self, new: &NewTopic) -> Result<(), ClientError> {
+        let lacks_number = new.partitions.is_none() || new.replication_factor.is_none();
+        // KIP-464.
+        if lacks_number
+            && new.assignment.is_empty()
+            && self.version_of::<CreateTopicsRequest>().await? < 4
+        {
+            return Err(ClientError::too_old(
+                "a topic with its defaults; give the partitions and the replication factor",
+            ));
+        }
         let assignments = new.assignment.iter().enumerate().map(|(index, replicas)| {
             let partition_index = i32::try_from(index).unwrap_or(i32::MAX);
             let broker_ids = broker_ids(replicas);

@@ -8,6 +8,7 @@ use std::time::Duration;
 use millrace_host::{Host, Mutex};
 use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, TopicId};
 use millrace_protocol::Message;
+use millrace_protocol::api::ApiKey;
 use millrace_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
 use millrace_protocol::messages::metadata_response::{MetadataResponse, MetadataResponseTopic};
 
@@ -310,11 +311,27 @@ impl ClusterClient {
         Err(last.expect("the bootstrap list is not empty"))
     }
 
+    /// Any broker, or the controller if the brokers do not forward requests of this API.
+    async fn broker_for(&self, api_key: i16) -> Result<Connection, ClientError> {
+        let connection = self.any_broker().await?;
+        if !ApiKey::try_from(api_key).is_ok_and(|api| connection.leaves_to_controller(api)) {
+            return Ok(connection);
+        }
+        let request = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
+        let answer = Box::pin(connection.call(&request, self.0.limit)).await;
+        if answer.is_err() {
+            Box::pin(connection.check_missing_login()).await?;
+        }
+        self.update_cache(&answer?);
+        let id = self.controller().ok_or_else(|| ClientError::of(ErrorCode::NotController))?;
+        self.broker(id).await
+    }
+
     /// Asks any broker, and another one if the first does not answer.
     pub async fn call<R: KafkaRequest>(&self, request: &R) -> Result<R::Response, ClientError> {
         let mut tries = self.nodes().len() + self.0.bootstrap.len();
         loop {
-            let error = match self.any_broker().await {
+            let error = match self.broker_for(R::API_KEY).await {
                 Ok(connection) => {
                     let lost = match connection.call(request, self.0.limit).await {
                         Err(lost @ ClientError::Network { .. }) => lost,

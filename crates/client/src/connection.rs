@@ -3,6 +3,7 @@
 mod dial;
 mod frames;
 mod login;
+mod old_versions;
 mod requests;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -151,9 +152,8 @@ impl Connection {
             let version = high.min(*theirs_high).min(max_version);
             (version >= low.max(*theirs_low)).then_some(version)
         });
-        let serves = |api: ApiKey| self.versions().contains_key(&api.code());
         common.ok_or_else(|| {
-            if serves(ApiKey::DescribeQuorum) && !serves(ApiKey::Metadata) {
+            if self.serves(ApiKey::DescribeQuorum) && !self.serves(ApiKey::Metadata) {
                 return ClientError::ControllerPort { address: self.address().to_owned() };
             }
             ClientError::NoCommonVersion { api: R::NAME }
@@ -176,7 +176,26 @@ impl Connection {
         max_version: i16,
         limit: Duration,
     ) -> Result<R::Response, ClientError> {
-        self.send(request, max_version)?.receive(limit).await
+        if !self.serves(api_of::<R>())
+            && let Some(substitute) = request.as_metadata()
+        {
+            let answer = self.call_own_api(&substitute.request, i16::MAX, limit).await?;
+            return Ok((substitute.translate)(answer));
+        }
+        self.call_own_api(request, max_version, limit).await
+    }
+
+    async fn call_own_api<R: KafkaRequest>(
+        &self,
+        request: &R,
+        max_version: i16,
+        limit: Duration,
+    ) -> Result<R::Response, ClientError> {
+        let pending = self.send(request, max_version)?;
+        let version = pending.version;
+        let mut answer = pending.receive(limit).await?;
+        request.modernize(&mut answer, version);
+        Ok(answer)
     }
 
     /// Puts a request, in no version above `max_version`, behind those already on their way; nothing
@@ -187,6 +206,8 @@ impl Connection {
         max_version: i16,
     ) -> Result<PendingResponse<R::Response>, ClientError> {
         let version = self.version_of::<R>(max_version)?;
+        let older = request.in_older_form(version);
+        let request = older.as_ref().unwrap_or(request);
         let (sender, receiver) = oneshot::channel();
         let mut in_flight = self.state().in_flight();
         let correlation_id = in_flight.next_correlation_id;

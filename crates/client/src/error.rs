@@ -49,10 +49,16 @@ pub enum ClientError {
         address: String,
     },
     /// The other side does not speak a version this client knows.
-    #[error("the broker knows no common version of {api}")]
+    #[error("the broker does not support {api}, which this needs; it may be too old")]
     NoCommonVersion {
         /// The name of the API.
         api: &'static str,
+    },
+    /// The broker has the API, but in no version that can do this.
+    #[error("the broker is too old for {what}")]
+    TooOld {
+        /// What was asked for.
+        what: String,
     },
     /// The other side sent what cannot be read, or this client was asked to send what cannot be written.
     #[error("{0}")]
@@ -117,6 +123,10 @@ impl ClientError {
     /// A broker's error without words of its own.
     pub(crate) fn of(code: ErrorCode) -> ClientError {
         ClientError::Broker { code, message: None }
+    }
+
+    pub(crate) fn too_old(what: impl Into<String>) -> ClientError {
+        ClientError::TooOld { what: what.into() }
     }
 
     /// The broker's code, if a broker answered.

@@ -173,6 +173,17 @@ async fn list_offset_once(
     read_committed: bool,
 ) -> Result<Offset, ClientError> {
     let (view, connection) = cluster.partition_leader(topic, partition).await?;
+    // An older broker would take the name for a time, and answer with the first offset.
+    let needed = match timestamp {
+        MAX_TIMESTAMP => 7,
+        -4 => 8,
+        -5 => 9,
+        -6 => 11,
+        _ => 0,
+    };
+    if connection.version_of::<ListOffsetsRequest>(i16::MAX)? < needed {
+        return Err(ClientError::too_old(format!("offsets at the special time {timestamp}")));
+    }
     let request = ListOffsetsRequest {
         replica_id: -1,
         isolation_level: i8::from(read_committed),

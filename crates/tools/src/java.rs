@@ -33,7 +33,9 @@ pub fn exception(error: &ClientError) -> String {
         ClientError::Login { .. } => {
             return format!("{}: {error}", class(ErrorCode::SaslAuthenticationFailed));
         }
-        ClientError::NoCommonVersion { .. } => ErrorCode::UnsupportedVersion,
+        ClientError::NoCommonVersion { .. } | ClientError::TooOld { .. } => {
+            ErrorCode::UnsupportedVersion
+        }
         other => return other.to_string(),
     };
     format!("{}: {}", class(code), message(error))

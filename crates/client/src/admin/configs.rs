@@ -1,6 +1,10 @@
 //! Settings of topics, brokers, loggers, groups and client metrics (KIP-226, KIP-339).
 
+use std::collections::BTreeMap;
+
 use millrace_model::BrokerId;
+use millrace_protocol::api::ApiKey;
+use millrace_protocol::messages::alter_configs_request as whole;
 use millrace_protocol::messages::describe_configs_request::{
     DescribeConfigsRequest, DescribeConfigsResource,
 };
@@ -61,6 +65,10 @@ impl ClusterClient {
         name: &str,
         changes: &[(&str, Option<&str>)],
     ) -> Result<(), ClientError> {
+        let is_incremental = self.any_broker().await?.serves(ApiKey::IncrementalAlterConfigs);
+        if let Some(source) = own_source(kind, name).filter(|_| !is_incremental) {
+            return Box::pin(self.replace_configs(kind, name, source, changes)).await;
+        }
         let configs = changes.iter().map(|&(key, value)| {
             let operation = if value.is_some() { SET } else { DELETE };
             AlterableConfig::new(key.to_owned(), operation, value.map(str::to_owned))
@@ -79,6 +87,41 @@ impl ClusterClient {
             .responses
             .into_iter()
             .try_for_each(|result| ClientError::check(result.error_code, result.error_message))
+    }
+
+    /// Kafka before 2.3 only replaces all settings of a resource, so this writes the others back. A
+    /// change by another client in between is lost, as with Kafka's tools of that time.
+    async fn replace_configs(
+        &self,
+        kind: ConfigKind,
+        name: &str,
+        own_source: i8,
+        changes: &[(&str, Option<&str>)],
+    ) -> Result<(), ClientError> {
+        let mut values = BTreeMap::new();
+        for entry in self.describe_configs(kind, name).await? {
+            if entry.config_source != own_source
+                || changes.iter().any(|(key, _)| *key == entry.name)
+            {
+                continue;
+            }
+            let hidden = || {
+                let name = &entry.name;
+                ClientError::too_old(format!(
+                    "a change that keeps the secret {name}; set it again too"
+                ))
+            };
+            values.insert(entry.name.clone(), entry.value.clone().ok_or_else(hidden)?);
+        }
+        let set = changes.iter().filter_map(|&(key, value)| Some((key.into(), value?.into())));
+        values.extend(set);
+        let configs =
+            values.into_iter().map(|(key, value)| whole::AlterableConfig::new(key, Some(value)));
+        let resource = whole::AlterConfigsResource::new(kind as i8, name.into(), configs.collect());
+        let request =
+            whole::AlterConfigsRequest { resources: vec![resource], ..Default::default() };
+        let mut results = self.call_owner(kind, name, &request).await?.responses.into_iter();
+        results.try_for_each(|result| ClientError::check(result.error_code, result.error_message))
     }
 
     /// The sorted names of the resources of a kind that have settings (KIP-1142).
@@ -115,5 +158,15 @@ impl ClusterClient {
             }
             _ => self.call_controller(request).await,
         }
+    }
+}
+
+/// The `ConfigSource` of what is set on a topic or broker itself.
+fn own_source(kind: ConfigKind, name: &str) -> Option<i8> {
+    match kind {
+        ConfigKind::Topic => Some(1),
+        ConfigKind::Broker if name.is_empty() => Some(3),
+        ConfigKind::Broker => Some(2),
+        _ => None,
     }
 }

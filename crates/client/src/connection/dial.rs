@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::io;
 
+use bytes::Bytes;
 use millrace_host::{BoxStream, Host};
+use millrace_model::ErrorCode;
 use millrace_protocol::api::ApiKey;
 use millrace_protocol::messages::api_versions_request::ApiVersionsRequest;
 use millrace_protocol::messages::api_versions_response::ApiVersionsResponse;
@@ -37,21 +39,35 @@ impl Dialer {
             stream =
                 tls.connect(stream, &self.host).await.map_err(explain_handshake).map_err(broken)?;
         }
+        // Version 3 is the first with a name. Kafka before 2.4 refuses it in the form of version 0,
+        // and keeps the connection.
+        let mut version = 3;
+        let mut answer = self.ask_versions(&mut stream, version).await?;
+        if answer.get(4..6) == Some(&ErrorCode::UnsupportedVersion.code().to_be_bytes()) {
+            version = 0;
+            answer = self.ask_versions(&mut stream, version).await?;
+        }
+        let answer: ApiVersionsResponse = decode(&answer, ApiKey::ApiVersions, version)?;
+        ClientError::check(answer.error_code, None)?;
+        let versions = answer.api_keys.iter().map(|a| (a.api_key, (a.min_version, a.max_version)));
+        Ok((stream, versions.collect()))
+    }
+
+    async fn ask_versions(
+        &self,
+        stream: &mut BoxStream,
+        version: i16,
+    ) -> Result<Bytes, ClientError> {
         let asked = ApiVersionsRequest {
             client_software_name: "millrace".to_owned(),
             client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
             ..ApiVersionsRequest::default()
         };
-        // Version 3 is the first with a name; every broker that matters answers it or says 35.
-        let written = write_frame(&mut stream, &encode(&asked, 3, 0, &self.client_id)?).await;
+        let written = write_frame(stream, &encode(&asked, version, 0, &self.client_id)?).await;
         // In TLS 1.3 a refusal of the client's certificate arrives only now. It is the better
         // error, so the read goes first also if the write has failed.
-        let answer = read_frame(&mut stream).await.map_err(broken)?;
-        written.map_err(broken)?;
-        let answer: ApiVersionsResponse = decode(&answer, ApiKey::ApiVersions, 3)?;
-        ClientError::check(answer.error_code, None)?;
-        let versions = answer.api_keys.iter().map(|a| (a.api_key, (a.min_version, a.max_version)));
-        Ok((stream, versions.collect()))
+        let answer = read_frame(stream).await.and_then(|answer| written.map(|()| answer));
+        answer.map_err(|error| self.broken(error))
     }
 
     pub(super) fn broken(&self, error: io::Error) -> ClientError {

@@ -5,7 +5,7 @@ use std::io;
 use bytes::{Bytes, BytesMut};
 use millrace_protocol::api::ApiKey;
 use millrace_protocol::header::{decode_response_header, start_request};
-use millrace_protocol::{Decode, Message, Reader};
+use millrace_protocol::{Decode, EncodeError, Message, Reader};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::ClientError;
@@ -22,7 +22,12 @@ pub(super) fn encode<R: Message>(
     let codec = |error| ClientError::Codec(format!("{} version {version}: {error}", R::NAME));
     let mut writer =
         start_request(api_of::<R>(), version, correlation_id, Some(client_id)).map_err(codec)?;
-    request.encode(&mut writer, version).map_err(codec)?;
+    request.encode(&mut writer, version).map_err(|error| match error {
+        EncodeError::FieldNotInVersion { field, .. } => {
+            ClientError::too_old(format!("{field} in a {}", R::NAME))
+        }
+        error => codec(error),
+    })?;
     Ok(writer.into_bytes())
 }
 

@@ -22,7 +22,8 @@ use crate::{ClientError, Sasl};
 /// Marks the frames of a login. Those of other requests are never negative.
 pub(super) const LOGIN_CORRELATION_ID: i32 = -2;
 
-/// Of both requests. It is the first that tells the lifetime of a session.
+/// Of both requests. It is the first that tells the lifetime of a session. Kafka 2.1 has only
+/// version 0 of SaslAuthenticate.
 const VERSION: i16 = 1;
 
 /// Brokers close a connection that logs in more often.
@@ -56,6 +57,7 @@ pub(super) struct Session {
 
 struct Login<'a> {
     dialer: &'a Dialer,
+    versions: &'a Versions,
     wire: &'a mut dyn Exchange,
     session: Session,
 }
@@ -71,7 +73,7 @@ impl Session {
         if !versions.contains_key(&ApiKey::SaslAuthenticate.code()) {
             return Err(dialer.login_failed(NO_SASL));
         }
-        let mut login = Login { dialer, wire, session: Session::default() };
+        let mut login = Login { dialer, versions, wire, session: Session::default() };
         login.choose(sasl.mechanism()).await?;
         match sasl {
             Sasl::Fixed(credential) => login.prove(credential).await?,
@@ -98,7 +100,8 @@ pub(super) async fn check_not_required(dialer: &Dialer) -> Result<(), ClientErro
     let asking = async {
         let (mut stream, versions) = dialer.connect().await.ok()?;
         versions.get(&ApiKey::SaslHandshake.code())?;
-        let mut login = Login { dialer, wire: &mut stream, session: Session::default() };
+        let mut login =
+            Login { dialer, versions: &versions, wire: &mut stream, session: Session::default() };
         login.call(&handshake(Mechanism::Plain)).await.ok()
     };
     match tokio::time::timeout(PROBE_LIMIT, asking).await {
@@ -171,9 +174,11 @@ impl Login<'_> {
     }
 
     async fn call<R: KafkaRequest>(&mut self, request: &R) -> Result<R::Response, ClientError> {
-        let frame = encode(request, VERSION, LOGIN_CORRELATION_ID, &self.dialer.client_id)?;
+        let version =
+            self.versions.get(&R::API_KEY).map_or(VERSION, |(_, high)| VERSION.min(*high));
+        let frame = encode(request, version, LOGIN_CORRELATION_ID, &self.dialer.client_id)?;
         let answer = self.wire.exchange(&frame).await.map_err(|error| self.dialer.broken(error))?;
-        decode(&answer, api_of::<R>(), VERSION)
+        decode(&answer, api_of::<R>(), version)
     }
 }
 

@@ -1,5 +1,8 @@
-//! The requests that this client can send, each with the type of its answer.
+//! The requests that this client can send, each with the type of its answer. Those whose form
+//! depends on the version are in `old_versions`.
 
+use millrace_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
+use millrace_protocol::messages::metadata_response::MetadataResponse;
 use millrace_protocol::{Decode, Message};
 
 /// A request and the answer that belongs to it.
@@ -10,6 +13,36 @@ pub trait KafkaRequest: Message {
     /// Whether the broker may wait for the controller to create a missing topic.
     fn may_create_topics(&self) -> bool {
         false
+    }
+
+    /// The same request in the fields of an older version, if that has other fields for it.
+    fn in_older_form(&self, _version: i16) -> Option<Self> {
+        None
+    }
+
+    /// Moves what an older version has answered to the fields of the newest one.
+    fn modernize(&self, _answer: &mut Self::Response, _version: i16) {}
+
+    /// How to ask a broker that lacks this API.
+    fn as_metadata(&self) -> Option<Substitute<Self::Response>> {
+        None
+    }
+}
+
+/// A Metadata request in the place of another one, whose answer is an `A`.
+pub struct Substitute<A> {
+    pub(super) request: MetadataRequest,
+    pub(super) translate: fn(MetadataResponse) -> A,
+}
+
+impl<A> Substitute<A> {
+    pub(super) fn new(
+        topics: Option<Vec<MetadataRequestTopic>>,
+        translate: fn(MetadataResponse) -> A,
+    ) -> Substitute<A> {
+        let request =
+            MetadataRequest { topics, allow_auto_topic_creation: false, ..Default::default() };
+        Substitute { request, translate }
     }
 }
 
@@ -29,8 +62,7 @@ kafka_requests! {
     delete_topics_request::DeleteTopicsRequest => delete_topics_response::DeleteTopicsResponse;
     create_partitions_request::CreatePartitionsRequest
         => create_partitions_response::CreatePartitionsResponse;
-    describe_configs_request::DescribeConfigsRequest
-        => describe_configs_response::DescribeConfigsResponse;
+    alter_configs_request::AlterConfigsRequest => alter_configs_response::AlterConfigsResponse;
     incremental_alter_configs_request::IncrementalAlterConfigsRequest
         => incremental_alter_configs_response::IncrementalAlterConfigsResponse;
     elect_leaders_request::ElectLeadersRequest => elect_leaders_response::ElectLeadersResponse;
@@ -38,12 +70,8 @@ kafka_requests! {
         => alter_partition_reassignments_response::AlterPartitionReassignmentsResponse;
     delete_records_request::DeleteRecordsRequest
         => delete_records_response::DeleteRecordsResponse;
-    describe_cluster_request::DescribeClusterRequest
-        => describe_cluster_response::DescribeClusterResponse;
     describe_quorum_request::DescribeQuorumRequest
         => describe_quorum_response::DescribeQuorumResponse;
-    describe_topic_partitions_request::DescribeTopicPartitionsRequest
-        => describe_topic_partitions_response::DescribeTopicPartitionsResponse;
     init_producer_id_request::InitProducerIdRequest
         => init_producer_id_response::InitProducerIdResponse;
     api_versions_request::ApiVersionsRequest => api_versions_response::ApiVersionsResponse;
@@ -59,10 +87,8 @@ kafka_requests! {
     join_group_request::JoinGroupRequest => join_group_response::JoinGroupResponse;
     sync_group_request::SyncGroupRequest => sync_group_response::SyncGroupResponse;
     heartbeat_request::HeartbeatRequest => heartbeat_response::HeartbeatResponse;
-    leave_group_request::LeaveGroupRequest => leave_group_response::LeaveGroupResponse;
     delete_groups_request::DeleteGroupsRequest => delete_groups_response::DeleteGroupsResponse;
     offset_commit_request::OffsetCommitRequest => offset_commit_response::OffsetCommitResponse;
-    offset_fetch_request::OffsetFetchRequest => offset_fetch_response::OffsetFetchResponse;
     offset_delete_request::OffsetDeleteRequest => offset_delete_response::OffsetDeleteResponse;
     sasl_handshake_request::SaslHandshakeRequest
         => sasl_handshake_response::SaslHandshakeResponse;
@@ -96,12 +122,4 @@ impl KafkaRequest for millrace_protocol::messages::produce_request::ProduceReque
 
 impl KafkaRequest for millrace_protocol::messages::fetch_request::FetchRequest<'_> {
     type Response = millrace_protocol::messages::fetch_response::FetchResponse;
-}
-
-impl KafkaRequest for millrace_protocol::messages::metadata_request::MetadataRequest {
-    type Response = millrace_protocol::messages::metadata_response::MetadataResponse;
-
-    fn may_create_topics(&self) -> bool {
-        self.allow_auto_topic_creation
-    }
 }

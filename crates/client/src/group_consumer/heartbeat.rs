@@ -3,13 +3,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use millrace_model::{TopicId, Uuid};
+use millrace_model::{ErrorCode, TopicId, Uuid};
 use millrace_protocol::messages::consumer_group_heartbeat_request::{
     ConsumerGroupHeartbeatRequest, TopicPartitions,
 };
 use millrace_protocol::messages::consumer_group_heartbeat_response::ConsumerGroupHeartbeatResponse;
 
-use super::{GroupConsumer, JOIN_EPOCH, is_membership_error, wire_ms};
+use super::{
+    ClassicOptions, GroupConsumer, GroupProtocol, JOIN_EPOCH, is_membership_error, wire_ms,
+};
 use crate::{ClientError, TopicPartition};
 
 /// The epoch with which a member leaves.
@@ -24,6 +26,15 @@ impl GroupConsumer {
             Err(error) if is_membership_error(&error) => {
                 // Its session expired: it joins again without partitions.
                 self.lose_membership();
+                return Ok(());
+            }
+            Err(error)
+                if self.options.may_fall_back
+                    && self.epoch == JOIN_EPOCH
+                    && is_unsupported(&error) =>
+            {
+                self.options.protocol = GroupProtocol::Classic(ClassicOptions::default());
+                self.id.clear();
                 return Ok(());
             }
             Err(error) => return Err(error),
@@ -106,6 +117,12 @@ impl GroupConsumer {
         self.topic_ids.extend(name.clone().map(|name| (name, id)));
         Ok(name)
     }
+}
+
+/// Kafka 3.7 to 3.9 announce the API also where it is turned off.
+fn is_unsupported(error: &ClientError) -> bool {
+    matches!(error, ClientError::NoCommonVersion { .. })
+        || error.code() == Some(ErrorCode::UnsupportedVersion)
 }
 
 /// Whether an assignment, which this sorts, differs from what is owned.

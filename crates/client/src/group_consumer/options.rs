@@ -28,6 +28,17 @@ pub struct ClassicOptions {
     pub heartbeat_interval: Duration,
 }
 
+/// The defaults of Kafka's consumer.
+impl Default for ClassicOptions {
+    fn default() -> ClassicOptions {
+        ClassicOptions {
+            assignors: vec![Assignor::Range, Assignor::CooperativeSticky],
+            session_timeout: Duration::from_secs(45),
+            heartbeat_interval: Duration::from_secs(3),
+        }
+    }
+}
+
 /// The membership of a [`super::GroupConsumer`].
 #[derive(Clone, Debug)]
 pub struct GroupOptions {
@@ -39,6 +50,8 @@ pub struct GroupOptions {
     pub initial_position: Option<StartPosition>,
     /// The protocol.
     pub protocol: GroupProtocol,
+    /// Whether the member joins by the classic protocol if the brokers lack the consumer protocol.
+    pub may_fall_back: bool,
     /// Makes the member static: it keeps its partitions across a restart (KIP-345).
     pub instance_id: Option<String>,
     /// How long the group waits for this member in a rebalance.
@@ -62,6 +75,7 @@ impl GroupOptions {
             topics,
             initial_position,
             protocol: GroupProtocol::Consumer { assignor: None },
+            may_fall_back: false,
             instance_id: None,
             rebalance_timeout: Duration::from_secs(60),
             commit_interval: Some(Duration::from_secs(5)),

@@ -80,6 +80,7 @@ impl Settings {
             }
             _ => place(args)?,
         };
+        let may_fall_back = given.peek("group.protocol").is_none();
         if CLASSIC_ONLY.iter().all(|name| given.peek(name).is_none()) {
             given.set_default("group.protocol", "consumer");
         }
@@ -88,7 +89,7 @@ impl Settings {
         Ok(Settings {
             topics,
             partition: args.partition,
-            group: group.map(|group| GroupOptions { group, ..member }),
+            group: group.map(|group| GroupOptions { group, may_fall_back, ..member }),
             start,
             creates_topics: boolean(given, "allow.auto.create.topics")?.unwrap_or(true),
             metadata_max_age: span(given, "metadata.max.age.ms", 300_000)?,

@@ -119,12 +119,17 @@ async fn look_up(
 /// while there is no controller, and without the right to describe the cluster.
 async fn moves(cluster: &ClusterClient) -> BTreeMap<String, Vec<OngoingPartitionReassignment>> {
     let request = ListPartitionReassignmentsRequest { topics: None, ..Default::default() };
-    let Ok(Ok(answer)) = tokio::time::timeout(CONTROLLER_LIMIT, cluster.call(&request)).await
-    else {
-        eprintln!("WARN: the controller does not answer, so reassignments are not shown");
-        return BTreeMap::new();
-    };
-    answer.topics.into_iter().map(|topic| (topic.name, topic.partitions)).collect()
+    match tokio::time::timeout(CONTROLLER_LIMIT, cluster.call(&request)).await {
+        Ok(Ok(answer)) => {
+            answer.topics.into_iter().map(|topic| (topic.name, topic.partitions)).collect()
+        }
+        // Kafka before 2.4.
+        Ok(Err(ClientError::NoCommonVersion { .. })) => BTreeMap::new(),
+        _ => {
+            eprintln!("WARN: the controller does not answer, so reassignments are not shown");
+            BTreeMap::new()
+        }
+    }
 }
 
 impl Shown {
@@ -161,8 +166,10 @@ impl Shown {
             java::string_hash(name)
         });
         let TopicDescription { name, id, partitions, .. } = &self.topic;
+        // Kafka before 2.8 has no ids.
+        let id = if id.0.is_zero() { String::new() } else { format!("\tTopicId: {id}") };
         format!(
-            "Topic: {name}\tTopicId: {id}\tPartitionCount: {}\tReplicationFactor: {}\tConfigs: {}",
+            "Topic: {name}{id}\tPartitionCount: {}\tReplicationFactor: {}\tConfigs: {}",
             partitions.len(),
             partitions.first().map_or(0, |first| self.replication_factor(first)),
             joined(configs.iter().map(|(name, value)| format!("{name}={value}"))),

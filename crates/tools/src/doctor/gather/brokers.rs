@@ -82,8 +82,9 @@ async fn visit(client: &ClusterClient, node: &BrokerNode) -> Result<Visit, Clien
     let (connection, limit) = (client.connect(node).await?, client.request_timeout());
     // This names the mistake if the address is a controller's.
     connection.version_of::<MetadataRequest>(i16::MAX)?;
+    let version = connection.version_of::<DescribeClusterRequest>(i16::MAX);
     let request = DescribeClusterRequest {
-        include_fenced_brokers: connection.version_of::<DescribeClusterRequest>(i16::MAX)? >= 2,
+        include_fenced_brokers: version.is_ok_and(|version| version >= 2),
         unknown_tagged_fields: report::question(),
         ..Default::default()
     };

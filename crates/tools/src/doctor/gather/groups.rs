@@ -21,6 +21,9 @@ const SUBJECT: Subject = Subject { name: "groups", right: "Describe on some grou
 /// The newest version of OffsetFetch that names topics.
 const WITH_TOPIC_NAMES: i16 = 9;
 
+/// The first version of OffsetFetch that takes several groups.
+const WITH_SEVERAL_GROUPS: i16 = 8;
+
 /// All groups. Lag ends at the last stable offset, so a hanging transaction is not blamed on them.
 pub async fn gather(survey: &Survey, facts: &Facts, offsets: &Offsets) -> BTreeMap<String, Group> {
     let unfenced = facts.brokers.iter().filter(|(_, broker)| !broker.is_fenced);
@@ -48,7 +51,12 @@ async fn coordinated_by(survey: &Survey, id: BrokerId, ends: &Offsets) -> BTreeM
         let state = group.group_state.clone();
         (group.group_id.clone(), Group { state, rebalances, lags: BTreeMap::new() })
     }));
-    for batch in listed.chunks(BATCH) {
+    let version = survey
+        .connect(id, SUBJECT)
+        .await
+        .and_then(|connection| connection.version_of::<OffsetFetchRequest>(WITH_TOPIC_NAMES).ok());
+    let batch_size = if version >= Some(WITH_SEVERAL_GROUPS) { BATCH } else { 1 };
+    for batch in listed.chunks(batch_size) {
         let asked = batch.iter().map(|group| OffsetFetchRequestGroup {
             group_id: group.group_id.clone(),
             topics: None,
