@@ -21,6 +21,7 @@ mod start;
 mod stock;
 mod stop;
 mod storage;
+mod systemd;
 
 use std::ffi::OsString;
 use std::process::ExitCode;

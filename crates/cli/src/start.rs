@@ -10,7 +10,7 @@ use millrace_server::{Broker, Config, Host, Tasks, logging};
 use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::{memory, node_config};
+use crate::{memory, node_config, systemd};
 use millrace_tools::failure::Failure;
 
 /// Start a node: a broker, a controller, or both.
@@ -61,8 +61,15 @@ async fn serve(config: Config, host: Host) -> Result<(), Failure> {
         }
     };
     let ends = async {
+        systemd::notify("STATUS=waiting for a majority of the controllers");
         if broker.ready().await.is_ok() {
             announce(node, is_broker);
+            systemd::notify("STATUS=serving clients; replicas are catching up");
+            tokio::select! {
+                biased;
+                _ = broker.wait() => {}
+                () = broker.caught_up() => systemd::notify("READY=1\nSTATUS=serving clients"),
+            }
         }
         broker.wait().await
     };
@@ -76,6 +83,7 @@ async fn serve(config: Config, host: Host) -> Result<(), Failure> {
         return Err(Failure::new(error.to_string()));
     }
     tracing::info!("stopping");
+    systemd::notify("STOPPING=1\nSTATUS=stopping");
     tokio::select! {
         biased;
         () = broker.stop() => tracing::info!("stopped"),

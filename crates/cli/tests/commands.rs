@@ -7,6 +7,7 @@ mod commands {
     mod explain;
     mod files;
     mod old_broker;
+    mod restarts;
     mod secured;
     mod stock_names;
     mod transactions;

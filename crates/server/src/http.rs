@@ -10,8 +10,8 @@ pub mod console;
 use std::sync::Arc;
 
 use axum::Router;
-use axum::extract::{Request, State};
-use axum::http::{StatusCode, header};
+use axum::extract::{RawQuery, Request, State};
+use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
@@ -27,8 +27,49 @@ use connections::LimitedListener;
 pub trait Health: Send + Sync + 'static {
     /// `Ok` with warnings if clients are served, else the reason why they are not.
     fn ready(&self) -> Result<Vec<String>, String>;
-    /// All metrics in Prometheus' text format; `with_names` adds those of single groups and clients.
-    fn metrics(&self, with_names: bool) -> BoxFuture<'_, String>;
+    /// `Ok` once each replica has been in sync since the start, else what the node waits for.
+    fn caught_up(&self) -> Result<(), String>;
+    /// All metrics; `with_names` adds those of single groups and clients.
+    fn metrics(&self, format: MetricsFormat, with_names: bool) -> BoxFuture<'_, String>;
+}
+
+/// The formats of `/metrics`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MetricsFormat {
+    /// Prometheus' text format 0.0.4, which every collector reads.
+    Text,
+    /// OpenMetrics 1.0.0.
+    OpenMetrics,
+}
+
+impl MetricsFormat {
+    /// OpenMetrics if `Accept` names it, and gives no higher weight to the text format.
+    fn accepted(accept: &str) -> MetricsFormat {
+        let accept = accept.to_ascii_lowercase();
+        let weight = |wanted: &str| {
+            let weights = accept.split(',').filter_map(|range| {
+                let mut parts = range.split(';').map(str::trim);
+                parts.next().filter(|name| *name == wanted)?;
+                parts.find_map(|part| part.strip_prefix("q=")).map_or(Some(1.0), |q| q.parse().ok())
+            });
+            weights.fold(0.0, f32::max)
+        };
+        let open = weight("application/openmetrics-text");
+        if open > 0.0 && open >= weight("text/plain") {
+            MetricsFormat::OpenMetrics
+        } else {
+            MetricsFormat::Text
+        }
+    }
+
+    fn content_type(self) -> &'static str {
+        match self {
+            MetricsFormat::Text => "text/plain; version=0.0.4; charset=utf-8",
+            MetricsFormat::OpenMetrics => {
+                "application/openmetrics-text; version=1.0.0; charset=utf-8"
+            }
+        }
+    }
 }
 
 /// What the listener shows to which request.
@@ -73,7 +114,7 @@ pub async fn serve(
     let routes = Router::new()
         .route("/live", get(async || "live\n"))
         .route("/ready", get(ready))
-        .route("/metrics", get(move |health| metrics(health, with_names)))
+        .route("/metrics", get(move |health, headers| metrics(health, headers, with_names)))
         .layer(middleware::from_fn_with_state(access, guard))
         .with_state(health);
     LimitedListener::new(listener).serve(routes, stopping).await;
@@ -90,8 +131,15 @@ async fn guard(State(access): State<Access>, request: Request, next: Next) -> Re
     }
 }
 
-async fn ready(State(health): State<Arc<dyn Health>>) -> (StatusCode, String) {
-    match health.ready() {
+/// With `?in-sync` the replicas must have caught up too, so that a rolling restart can wait for it.
+async fn ready(
+    State(health): State<Arc<dyn Health>>,
+    RawQuery(query): RawQuery,
+) -> (StatusCode, String) {
+    let query = query.unwrap_or_default();
+    let wants_in_sync = query.split('&').any(|pair| pair.split('=').next() == Some("in-sync"));
+    let caught_up = if wants_in_sync { health.caught_up() } else { Ok(()) };
+    match health.ready().and_then(|warnings| caught_up.map(|()| warnings)) {
         Ok(warnings) => {
             let lines = warnings.iter().map(|what| format!("but {what}\n"));
             (StatusCode::OK, format!("ready\n{}", lines.collect::<String>()))
@@ -100,7 +148,32 @@ async fn ready(State(health): State<Arc<dyn Health>>) -> (StatusCode, String) {
     }
 }
 
-async fn metrics(State(health): State<Arc<dyn Health>>, with_names: bool) -> impl IntoResponse {
-    const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
-    ([(header::CONTENT_TYPE, OPEN_METRICS)], health.metrics(with_names).await)
+async fn metrics(
+    State(health): State<Arc<dyn Health>>,
+    headers: HeaderMap,
+    with_names: bool,
+) -> impl IntoResponse {
+    let accept = headers.get_all(header::ACCEPT).iter().filter_map(|value| value.to_str().ok());
+    let format = MetricsFormat::accepted(&Vec::from_iter(accept).join(","));
+    let headers = [(header::CONTENT_TYPE, format.content_type()), (header::VARY, "accept")];
+    (headers, health.metrics(format, with_names).await)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::MetricsFormat::{self, OpenMetrics, Text};
+
+    #[test]
+    fn the_format_with_the_higher_weight_is_served() {
+        for (accept, expected) in [
+            ("", Text),
+            ("*/*", Text),
+            ("Application/OpenMetrics-Text", OpenMetrics),
+            ("application/openmetrics-text;q=0", Text),
+            ("application/openmetrics-text; q=0.5, text/plain", Text),
+            ("application/openmetrics-text;version=1.0.0;q=0.5,text/plain;q=0.3,*/*", OpenMetrics),
+        ] {
+            assert_eq!(MetricsFormat::accepted(accept), expected, "{accept}");
+        }
+    }
 }

@@ -23,7 +23,7 @@ use millrace_replication::TopicTraffic;
 
 pub(crate) use census::Census;
 use groups::GroupTotals;
-pub(crate) use page::Page;
+pub(crate) use page::{Page, to_text_format};
 pub use refusals::RefusalReason;
 use requests::RequestMetrics;
 

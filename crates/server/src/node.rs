@@ -64,6 +64,8 @@ pub struct Node {
 pub(crate) struct Lifecycle {
     /// Whether clients are served.
     pub serving: watch::Sender<bool>,
+    /// How many replicas have not been in sync since the start; `None` until clients are served.
+    pub replicas_behind: watch::Sender<Option<usize>>,
     /// Why the node must stop, once it has failed.
     pub failed: watch::Sender<Option<String>>,
     /// Ends listeners and connections.

@@ -75,10 +75,8 @@ fn table(text: &str) -> String {
         let labels = labels.into_iter().flat_map(|(labels, _)| labels.split("\","));
         let labels = labels.filter_map(|label| label.split_once('=').map(|(name, _)| name));
         let labels: Vec<&str> = labels.filter(|name| *name != "le").collect();
-        let (total, meaning) =
-            (if kind == "counter" { "_total" } else { "" }, &meaning[..meaning.len() - 1]);
-        writeln!(table, "| `{name}{total}` | {kind} | {} | {meaning} |", labels.join(", "))
-            .unwrap();
+        let meaning = &meaning[..meaning.len() - 1];
+        writeln!(table, "| `{name}` | {kind} | {} | {meaning} |", labels.join(", ")).unwrap();
     }
     table
 }

@@ -6,6 +6,9 @@ image:
   pullPolicy: IfNotPresent
   pullSecrets: []
 
+# The name of the objects, and so of the hosts. The default is the release's name. It cannot change after the installation.
+fullnameOverride: ""
+
 # Brokers. Before you lower this number, move the partitions away from the last pods.
 replicas: 3
 # The first pods are controllers too. This number cannot change after the installation.
@@ -19,6 +22,7 @@ clusterDomain: cluster.local
 config: {}
 
 storage:
+  # Kubernetes refuses another size in an upgrade. Enlarge the claim of each pod instead.
   size: 20Gi
   # The default is the cluster's default class.
   className: ""
@@ -36,7 +40,8 @@ tls:
 # Name your own if you deploy the output of `helm template`, which would make a new one each time.
 nodeSecretName: ""
 
-# An update waits this long after each pod is ready, so that its replicas can catch up.
+# A pod is ready when its replicas have caught up. An update then waits this long, if Kubernetes obeys
+# that for parallel pods; older releases do not.
 minReadySeconds: 10
 # How long a pod may take to recover its logs.
 startupSeconds: 1800

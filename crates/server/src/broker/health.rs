@@ -1,13 +1,23 @@
 //! The state of a node for the HTTP listener.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::BoxFuture;
+use millrace_metadata::Image;
+use millrace_model::{BrokerId, PartitionId};
 use millrace_storage::DirectoryHealth;
 use tokio::sync::watch;
 
-use crate::http::Health;
+use crate::http::{Health, MetricsFormat};
+use crate::metrics::to_text_format;
 use crate::node::Node;
+
+/// How often a broker that catches up looks at the ISRs. Looking at each change of the metadata
+/// would cost the square of its partitions.
+const CATCH_UP_INTERVAL: Duration = Duration::from_millis(100);
+
+const NOT_JOINED: &str = "it has not joined its cluster yet";
 
 /// Reports on a node.
 pub struct NodeHealth {
@@ -23,7 +33,7 @@ impl Health for NodeHealth {
             return Err("no majority of the controllers answers".to_owned());
         }
         if !*self.serving.borrow() {
-            return Err("it has not joined its cluster yet".to_owned());
+            return Err(NOT_JOINED.to_owned());
         }
         let image = self.node.image();
         if self.node.broker.get().is_some() && !image.is_active(self.node.id) {
@@ -33,8 +43,24 @@ impl Health for NodeHealth {
         }
     }
 
-    fn metrics(&self, with_names: bool) -> BoxFuture<'_, String> {
-        Box::pin(crate::scrape::page(&self.node, with_names))
+    fn caught_up(&self) -> Result<(), String> {
+        match *self.node.lifecycle.replicas_behind.borrow() {
+            Some(0) => Ok(()),
+            Some(count) => Err(format!("{count} of its replicas have not been in sync yet")),
+            None => Err(NOT_JOINED.to_owned()),
+        }
+    }
+
+    fn metrics(&self, format: MetricsFormat, with_names: bool) -> BoxFuture<'_, String> {
+        Box::pin(async move {
+            let page = crate::scrape::page(&self.node, with_names).await;
+            match format {
+                MetricsFormat::OpenMetrics => page,
+                MetricsFormat::Text => {
+                    self.node.host.control.blocking(move || to_text_format(&page)).await
+                }
+            }
+        })
     }
 }
 
@@ -63,4 +89,35 @@ impl NodeHealth {
         }
         Ok(wrong)
     }
+}
+
+/// Counts the replicas that have not been in sync since the start, until there is none. The count
+/// never rises, so a later fault of another broker cannot take this one out of service.
+pub(super) async fn follow_catch_up(node: Arc<Node>) {
+    if node.lifecycle.serving.subscribe().wait_for(|serving| *serving).await.is_err() {
+        return;
+    }
+    let mut behind = Vec::from_iter(node.image().hosted_by(node.id).map(|(id, _)| id));
+    loop {
+        let image = node.image();
+        behind.retain(|id| is_catching_up(&image, node.id, *id));
+        drop(image);
+        node.lifecycle.replicas_behind.send_replace(Some(behind.len()));
+        if behind.is_empty() {
+            return;
+        }
+        tokio::time::sleep(CATCH_UP_INTERVAL).await;
+    }
+}
+
+/// Whether waiting brings the replica back into the ISR. It does not without a leader, as when a
+/// whole cluster starts, or in a failed directory. A replica that a move adds was never there.
+fn is_catching_up(image: &Image, broker: BrokerId, id: PartitionId) -> bool {
+    image.partition(id).is_some_and(|partition| {
+        let replica = image.broker(broker).zip(partition.directory(broker));
+        replica.is_some_and(|(own, directory)| own.has_online(directory))
+            && partition.leader.is_some()
+            && !partition.isr.contains(&broker)
+            && !partition.adding.contains(&broker)
+    })
 }

@@ -12,7 +12,7 @@ use millrace_rpc::{NodeIdentity, PeerChannels, PeerServer};
 use tokio::sync::watch;
 
 use super::forward::ForwardedRequestHandler;
-use super::health::NodeHealth;
+use super::health::{NodeHealth, follow_catch_up};
 use super::{Broker, StartError, logs, quorum, watchers};
 use crate::api::API_TABLE;
 use crate::audit::Audit;
@@ -101,6 +101,7 @@ impl Broker {
             node.spawn("readiness", watchers::serve_when_quorum_formed(node.clone()));
         }
 
+        node.spawn("catch-up", follow_catch_up(node.clone()));
         let http_port = http.as_ref().map(|http| http.port);
         if let Some(http) = http {
             let serving = node.lifecycle.serving.subscribe();

@@ -87,6 +87,29 @@ impl Page {
     }
 }
 
+/// A page of OpenMetrics in Prometheus' text format 0.0.4. Only the comments differ: a counter is
+/// declared with `_total`, `unknown` is called `untyped`, and no line marks the end.
+pub(crate) fn to_text_format(page: &str) -> String {
+    let mut text = String::with_capacity(page.len());
+    let mut help = None;
+    for line in page.split_inclusive('\n') {
+        let comment = |kind: &str| line.strip_prefix(kind)?.trim_end().split_once(' ');
+        if let Some((_, meaning)) = comment("# HELP ") {
+            help = Some(meaning);
+        } else if let Some((name, kind)) = comment("# TYPE ") {
+            let suffix = if kind == "counter" { "_total" } else { "" };
+            if let Some(meaning) = help.take() {
+                text.extend(["# HELP ", name, suffix, " ", meaning, "\n"]);
+            }
+            let kind = if kind == "unknown" { "untyped" } else { kind };
+            text.extend(["# TYPE ", name, suffix, " ", kind, "\n"]);
+        } else if line != "# EOF\n" {
+            text.push_str(line);
+        }
+    }
+    text
+}
+
 /// Clients choose the names of groups, and one malformed line makes Prometheus discard the page.
 struct Escaped<'a>(&'a mut String);
 
@@ -110,6 +133,14 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+
+    #[test]
+    fn the_text_format_has_its_own_comments() {
+        let open = "# HELP a Of a.\n# TYPE a counter\na_total 1\n# TYPE b unknown\nb 2\n# EOF\n";
+        let text =
+            "# HELP a_total Of a.\n# TYPE a_total counter\na_total 1\n# TYPE b untyped\nb 2\n";
+        assert_eq!(to_text_format(open), text);
+    }
 
     #[test]
     fn buckets_are_cumulative_and_labels_are_escaped() {

@@ -1,6 +1,10 @@
 {{/* A label of each pod holds the StatefulSet's name and 11 more characters, and may have 63. */}}
 {{- define "millrace.name" -}}
-{{ .Release.Name | trunc 52 | trimSuffix "-" }}
+{{- $name := .Values.fullnameOverride | default .Release.Name | trunc 52 | trimSuffix "-" }}
+{{- if not (regexMatch "^[a-z]([-a-z0-9]*[a-z0-9])?$" $name) }}
+  {{- fail (printf "%s is no valid name of a Service; set fullnameOverride to small letters, digits and dashes, with a letter first" $name) }}
+{{- end }}
+{{- $name }}
 {{- end }}
 
 {{/* The DNS name of a pod is its name, a dot, and this. */}}

@@ -81,7 +81,8 @@ spec:
             timeoutSeconds: 5
             failureThreshold: 6
           readinessProbe:
-            httpGet: {path: /ready, port: http}
+            # Updates and evictions go on only when the replicas of the last pod have caught up.
+            httpGet: {path: "/ready?in-sync", port: http}
             periodSeconds: 2
             timeoutSeconds: 2
           resources: {{ toJson .Values.resources }}
