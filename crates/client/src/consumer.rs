@@ -356,7 +356,11 @@ impl Consumer {
                         stale_topics.insert(name.clone());
                     }
                     Some(leader) if self.busy_leaders.contains(&leader) => {}
-                    Some(_) if partition.leader_epoch < position.min_leader_epoch => {
+                    // Old brokers name no epoch.
+                    Some(_)
+                        if partition.leader_epoch != LeaderEpoch::NONE
+                            && partition.leader_epoch < position.min_leader_epoch =>
+                    {
                         stale_topics.insert(name.clone());
                     }
                     Some(leader) => {
