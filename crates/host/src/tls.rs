@@ -6,11 +6,18 @@
 //!
 //! A simulation has no TLS: rustls takes time and random bytes from the machine.
 
+mod ber;
 mod certificate;
+mod constraints;
 mod error;
 mod jks;
+mod limits;
+mod p12;
+mod password;
+mod path;
 mod pem;
 mod settings;
+mod signature;
 mod store;
 mod stream;
 mod subject;
@@ -31,14 +38,15 @@ use rustls::{ClientConfig, HandshakeKind, ServerConfig};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use crate::{BoxStream, Disk};
-pub use certificate::Certificate;
+pub use certificate::{ALLOW_SHA1, Certificate};
 pub use error::TlsError;
-use error::explain;
+use error::{both, explain};
+use path::Role;
 use settings::ClientAuth;
 pub use settings::{Lookup, SETTINGS, TlsSettings};
 use stream::{ReadAhead, TlsStream};
 use suites::Suites;
-use trust::{Role, Trust};
+use trust::Trust;
 use verifier::Verifier;
 
 /// A key, the trusted certificates and a session cache of their own; cheap to clone.
@@ -61,15 +69,19 @@ impl Tls {
     /// Opens the stores. Deriving keys from their passwords blocks for some milliseconds.
     ///
     /// # Errors
-    /// If a store cannot be opened, its key cannot be used, or no protocol or suite is left.
+    /// If a store cannot be read or opened, its key cannot be used, or no protocol or suite is left.
+    /// The error names all of these.
     pub fn new(settings: &TlsSettings) -> Result<Tls, TlsError> {
-        let mut warnings = Vec::new();
-        let suites = Suites::select(settings, &mut warnings)?;
-        let key = store::own_key(settings, &suites.provider, &mut warnings)?;
+        let mut warnings = settings.warnings();
+        let suites = Suites::select(settings, &mut warnings);
+        let strength = settings.strength();
+        let key = store::own_key(settings, &mut warnings);
+        let trusted = store::trusted(settings, &mut warnings);
+        let (suites, (key, trusted)) = both(suites, both(key, trusted))?;
         let verifier = Arc::new(Verifier {
-            trust: Trust::new(store::trusted(settings, &mut warnings)?, &suites.provider),
+            trust: Trust::new(trusted, &suites.provider, strength),
             client_auth: settings.client_auth()?,
-            checks_host: settings.checks_host()?,
+            checks_host: settings.checks_host(),
         });
         let chain = key.iter().flat_map(|key| &key.cert).map(|der| Certificate::from_der(der));
         let chain = chain.collect::<Result<_, _>>()?;

@@ -12,7 +12,10 @@ use super::error::{TlsError, refuse};
 use super::{pem, subject};
 
 const MIN_RSA_BITS: usize = 2048;
-const ECDSA_WITH_SHA1: &str = "1.2.840.10045.4.1";
+pub(super) const ECDSA_WITH_SHA1: &str = "1.2.840.10045.4.1";
+
+/// The setting that admits certificates that are signed with SHA-1.
+pub const ALLOW_SHA1: &str = "millrace.ssl.allow.sha1";
 
 /// An X.509 certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -73,21 +76,42 @@ pub(super) fn is_self_issued(certificate: &X509Certificate<'_>) -> bool {
     certificate.subject().as_raw() == certificate.issuer().as_raw()
 }
 
-/// Refuses a short key or a broken hash. rustls refuses them too, but does not say where they are.
-pub(super) fn check_strength(certificate: &X509Certificate<'_>) -> Result<(), TlsError> {
-    if let Ok(PublicKey::RSA(key)) = certificate.public_key().parsed()
-        && key.modulus.len() * 8 < MIN_RSA_BITS
-    {
-        let fault = format!("has an RSA key below {MIN_RSA_BITS} bits: replace the key");
-        return blame(certificate, &fault);
+/// Which weak certificates are taken.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Strength {
+    pub allows_sha1: bool,
+}
+
+impl Strength {
+    /// Refuses a short key or a broken hash.
+    pub fn check(self, certificate: &X509Certificate<'_>) -> Result<(), TlsError> {
+        check_key(certificate)?;
+        let algorithm = &certificate.signature_algorithm.algorithm;
+        if *algorithm == OID_PKCS1_MD5WITHRSAENC {
+            return blame(certificate, "is signed with MD5: have it signed with SHA-256");
+        }
+        let has_sha1 =
+            *algorithm == OID_PKCS1_SHA1WITHRSA || algorithm.to_id_string() == ECDSA_WITH_SHA1;
+        if has_sha1 && !self.allows_sha1 {
+            let fault = format!(
+                "is signed with SHA-1, which can be forged: have it signed with SHA-256, or set \
+                 {ALLOW_SHA1}=true"
+            );
+            return blame(certificate, &fault);
+        }
+        Ok(())
     }
-    let algorithm = &certificate.signature_algorithm.algorithm;
-    if [OID_PKCS1_SHA1WITHRSA, OID_PKCS1_MD5WITHRSAENC].contains(algorithm)
-        || algorithm.to_id_string() == ECDSA_WITH_SHA1
-    {
-        return blame(certificate, "is signed with SHA-1 or MD5: have it signed with SHA-256");
+}
+
+/// Refuses a short key. rustls refuses it too, but does not say where it is.
+pub(super) fn check_key(certificate: &X509Certificate<'_>) -> Result<(), TlsError> {
+    match certificate.public_key().parsed() {
+        Ok(PublicKey::RSA(key)) if key.modulus.len() * 8 < MIN_RSA_BITS => {
+            let fault = format!("has an RSA key below {MIN_RSA_BITS} bits: replace the key");
+            blame(certificate, &fault)
+        }
+        _ => Ok(()),
     }
-    Ok(())
 }
 
 /// Checks that a server's certificate names `host`, as Java's `HostnameChecker` does: the common

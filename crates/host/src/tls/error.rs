@@ -21,6 +21,18 @@ pub(super) fn refuse<T>(why: impl Into<String>) -> Result<T, TlsError> {
     Err(TlsError(why.into()))
 }
 
+/// Both values, or the reasons of all that failed.
+pub(super) fn both<A, B>(
+    one: Result<A, TlsError>,
+    other: Result<B, TlsError>,
+) -> Result<(A, B), TlsError> {
+    match (one, other) {
+        (Ok(one), Ok(other)) => Ok((one, other)),
+        (Err(one), Err(other)) => refuse(format!("{one}; {other}")),
+        (Err(why), _) | (_, Err(why)) => Err(why),
+    }
+}
+
 /// Carries the reason through rustls. The peer gets the alert `certificate_unknown`, as from Java.
 pub(super) fn bad_certificate(why: TlsError) -> Error {
     CertificateError::Other(OtherError(Arc::new(why))).into()

@@ -2,7 +2,6 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use p12_keystore::Pkcs12Archive;
 use pkcs8::EncryptedPrivateKeyInfoRef;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use zeroize::Zeroizing;
@@ -69,32 +68,6 @@ fn decrypt(encrypted: &[u8], password: &str) -> Option<Vec<u8>> {
     if let Ok(info) = EncryptedPrivateKeyInfoRef::try_from(encrypted) {
         return Some(info.decrypt(password).ok()?.as_bytes().to_vec());
     }
-    let archive = Pkcs12Archive::from_pkcs12(&as_pkcs12(encrypted), password).ok()?;
-    Some(archive.keys.first()?.key.as_der().to_vec())
-}
-
-/// A PKCS12 store with nothing but this key (RFC 7292). Keys for Kafka are commonly encrypted with
-/// `-v1 PBE-SHA1-3DES`, a scheme of PKCS12 that only the reader of such stores knows.
-fn as_pkcs12(encrypted: &[u8]) -> Vec<u8> {
-    const VERSION_3: &[u8] = b"\x02\x01\x03";
-    const DATA: &[u8] = b"\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x07\x01";
-    const SHROUDED_KEY_BAG: &[u8] = b"\x06\x0b\x2a\x86\x48\x86\xf7\x0d\x01\x0c\x0a\x01\x02";
-    const OCTETS: u8 = 0x04;
-    const SEQUENCE: u8 = 0x30;
-    const EXPLICIT: u8 = 0xa0;
-    let typed =
-        |oid: &[u8], value: &[u8]| element(SEQUENCE, &[oid, &element(EXPLICIT, value)].concat());
-    let list_of = |item: &[u8]| typed(DATA, &element(OCTETS, &element(SEQUENCE, item)));
-    let safes = list_of(&list_of(&typed(SHROUDED_KEY_BAG, encrypted)));
-    element(SEQUENCE, &[VERSION_3, &safes].concat())
-}
-
-/// Tag, length and content in DER.
-fn element(tag: u8, content: &[u8]) -> Vec<u8> {
-    let length = content.len().to_be_bytes();
-    let length = &length[content.len().leading_zeros() as usize / 8..];
-    match u8::try_from(content.len()) {
-        Ok(short @ ..0x80) => [&[tag, short], content].concat(),
-        _ => [&[tag, 0x80 | length.len() as u8], length, content].concat(),
-    }
+    // Keys for Kafka are commonly encrypted with `-v1 PBE-SHA1-3DES`, a scheme of PKCS12.
+    Some(super::password::decrypt_key(encrypted, password).ok()?.to_vec())
 }

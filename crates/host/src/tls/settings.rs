@@ -8,6 +8,7 @@ use millrace_model::Secret;
 use millrace_model::limits::MAX_TLS_STORE_BYTES;
 use zeroize::Zeroizing;
 
+use super::certificate::{ALLOW_SHA1, Strength};
 use super::error::{TlsError, refuse};
 use crate::disk::{Disk, read_file};
 
@@ -15,7 +16,8 @@ use crate::disk::{Disk, read_file};
 pub type Lookup<'a> = &'a dyn Fn(&str) -> Option<&'a str>;
 
 /// Every setting that [`TlsSettings::read`] looks up.
-pub const SETTINGS: [&str; 20] = [
+pub const SETTINGS: [&str; 21] = [
+    ALLOW_SHA1,
     "ssl.cipher.suites",
     "ssl.client.auth",
     "ssl.enabled.protocols",
@@ -38,12 +40,13 @@ pub const SETTINGS: [&str; 20] = [
     "ssl.truststore.type",
 ];
 
+const HOST_CHECK: &str = "ssl.endpoint.identification.algorithm";
+
 /// Settings that choose a part of Java, with the values whose behaviour this module has.
-const JAVA_PARTS: [(&str, &[&str]); 5] = [
+const JAVA_PARTS: [(&str, &[&str]); 4] = [
     ("ssl.engine.factory.class", &["org.apache.kafka.common.security.ssl.DefaultSslEngineFactory"]),
     ("ssl.keymanager.algorithm", &["SunX509", "NewSunX509", "PKIX"]),
     ("ssl.provider", &["SunJSSE"]),
-    ("ssl.secure.random.implementation", &[]),
     ("ssl.trustmanager.algorithm", &["PKIX", "SunPKIX", "SunX509", "X509", "X.509"]),
 ];
 
@@ -68,16 +71,35 @@ pub(super) enum ClientAuth {
 pub struct TlsSettings {
     values: BTreeMap<&'static str, Secret>,
     /// The content of `ssl.keystore.location`.
-    pub(super) key_file: Zeroizing<Vec<u8>>,
+    pub(super) key_file: File,
     /// The content of `ssl.truststore.location`; without any trust store, the system's authorities.
-    pub(super) trust_file: Zeroizing<Vec<u8>>,
+    pub(super) trust_file: File,
+}
+
+/// A store's file. Its failure is kept, so that one error can name all unusable stores.
+#[derive(Default)]
+pub(super) struct File {
+    content: Zeroizing<Vec<u8>>,
+    failure: Option<TlsError>,
+}
+
+impl File {
+    pub fn content(&self) -> Result<&[u8], TlsError> {
+        self.failure.clone().map_or(Ok(&self.content), Err)
+    }
+}
+
+impl From<Result<Vec<u8>, TlsError>> for File {
+    fn from(read: Result<Vec<u8>, TlsError>) -> File {
+        File { failure: read.as_ref().err().cloned(), content: read.unwrap_or_default().into() }
+    }
 }
 
 impl TlsSettings {
     /// Looks the settings up and reads their files, through symbolic links. Blocks.
     ///
     /// # Errors
-    /// If a file cannot be read, or a setting asks for a part of Java.
+    /// If a setting asks for a part of Java. [`super::Tls::new`] reports files that cannot be read.
     pub fn read(lookup: Lookup<'_>, disk: &dyn Disk) -> Result<TlsSettings, TlsError> {
         let given = |name| Some((name, Secret::new(lookup(name)?.trim().to_owned())));
         let values = SETTINGS.into_iter().filter_map(given).collect();
@@ -89,11 +111,11 @@ impl TlsSettings {
                 return refuse(format!("{name}={value} needs Java: remove the setting"));
             }
         }
-        *settings.key_file = settings.file("ssl.keystore.location", disk)?;
-        *settings.trust_file = if settings.has_trust_store() {
-            settings.file("ssl.truststore.location", disk)?
+        settings.key_file = settings.file("ssl.keystore.location", disk).into();
+        settings.trust_file = if settings.has_trust_store() {
+            settings.file("ssl.truststore.location", disk).into()
         } else {
-            system_authorities(disk)
+            Ok(system_authorities(disk)).into()
         };
         Ok(settings)
     }
@@ -102,7 +124,8 @@ impl TlsSettings {
     pub fn fingerprint(&self) -> Vec<u8> {
         let mut hash = Context::new(&SHA256);
         let values = self.values.iter().flat_map(|(name, value)| [*name, value.expose()]);
-        for part in values.map(str::as_bytes).chain([&self.key_file[..], &self.trust_file[..]]) {
+        let files = [&self.key_file, &self.trust_file].map(|file| &file.content[..]);
+        for part in values.map(str::as_bytes).chain(files) {
             hash.update(&part.len().to_be_bytes());
             hash.update(part);
         }
@@ -137,13 +160,21 @@ impl TlsSettings {
     }
 
     /// Whether a server's certificate must name its host. Only the empty value turns this off.
-    pub(super) fn checks_host(&self) -> Result<bool, TlsError> {
-        const NAME: &str = "ssl.endpoint.identification.algorithm";
-        match self.value(NAME) {
-            None => Ok(!self.values.contains_key(NAME)),
-            Some(value) if value.eq_ignore_ascii_case("https") => Ok(true),
-            Some(value) => refuse(format!("{NAME}={value} must be https or empty")),
-        }
+    pub(super) fn checks_host(&self) -> bool {
+        self.value(HOST_CHECK).is_some() || !self.values.contains_key(HOST_CHECK)
+    }
+
+    pub(super) fn strength(&self) -> Strength {
+        let value = self.value(ALLOW_SHA1);
+        Strength { allows_sha1: value.is_some_and(|value| value.eq_ignore_ascii_case("true")) }
+    }
+
+    /// Names the values that do not do what they seem to.
+    pub(super) fn warnings(&self) -> Vec<String> {
+        let value = self.value(HOST_CHECK).filter(|value| !value.eq_ignore_ascii_case("https"));
+        let warning =
+            |value| format!("{HOST_CHECK}={value} must be https or empty; host names are checked");
+        value.map(warning).into_iter().collect()
     }
 
     fn file(&self, name: &str, disk: &dyn Disk) -> Result<Vec<u8>, TlsError> {

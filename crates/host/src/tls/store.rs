@@ -1,28 +1,28 @@
 //! Opens key stores and trust stores, by the rules of Kafka's `DefaultSslEngineFactory`.
 
-use p12_keystore::error::Error as Pkcs12Error;
-use p12_keystore::{KeyStore, KeyStoreEntry, Pkcs12ImportPolicy};
-use rustls::crypto::CryptoProvider;
+use rustls::crypto::aws_lc_rs::sign::any_supported_type;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 
-use super::certificate::{blame, check_strength, is_self_issued, parse};
+use super::certificate::{Strength, blame, is_self_issued, parse};
 use super::error::{TlsError, refuse};
 use super::jks::{self, Entry};
-use super::pem;
-use super::settings::{ClientAuth, TlsSettings};
+use super::password::Fault;
+use super::settings::{ClientAuth, File, TlsSettings};
+use super::{p12, pem};
 
 const JCEKS_MAGIC: &[u8] = b"\xce\xce\xce\xce";
 const PKCS12_MAGIC: &[u8] = b"\x30";
 const CONVERT: &str = "convert it with `keytool -importkeystore -srckeystore OLD -srcstoretype \
                        JCEKS -destkeystore NEW -deststoretype PKCS12`";
+const REWRITE: &str =
+    "convert it with `keytool -importkeystore -srckeystore OLD -destkeystore NEW`";
 
 type Chain = Vec<CertificateDer<'static>>;
 
 /// This side's key and chain; `None` if the settings name no key store.
 pub(super) fn own_key(
     settings: &TlsSettings,
-    provider: &CryptoProvider,
     warnings: &mut Vec<String>,
 ) -> Result<Option<CertifiedKey>, TlsError> {
     let chain = settings.value("ssl.keystore.certificate.chain");
@@ -40,7 +40,7 @@ pub(super) fn own_key(
         } else {
             store.first_key(password, warnings)?
         };
-        certify(key, chain, provider)
+        certify(key, chain, settings.strength())
     };
     open().map(Some).map_err(|why| store.unusable(&why))
 }
@@ -59,7 +59,7 @@ pub(super) fn trusted(
         let warning = "every public authority can vouch for a client: set ssl.truststore.location";
         warnings.push(warning.to_owned());
     }
-    pem::certificates(&settings.trust_file)
+    pem::certificates(settings.trust_file.content()?)
         .map_err(|why| TlsError(format!("cannot use the system's bundle of authorities: {why}")))
 }
 
@@ -79,7 +79,7 @@ impl<'a> Store<'a> {
         settings: &'a TlsSettings,
         prefix: &'static str,
         inline: &str,
-        file: &'a [u8],
+        file: &'a File,
     ) -> Result<Option<Store<'a>>, TlsError> {
         let value = |name: &str| settings.value(&format!("{prefix}.{name}"));
         let is_pem = match value("type").map(str::to_uppercase).as_deref() {
@@ -95,7 +95,7 @@ impl<'a> Store<'a> {
             (Some(_), Some(_)) => {
                 return refuse(format!("set only one of {prefix}.location and {prefix}.{inline}"));
             }
-            (Some(path), None) => (format!("{prefix}.location {path}"), file),
+            (Some(path), None) => (format!("{prefix}.location {path}"), file.content()?),
             (None, Some(text)) if is_pem => (format!("{prefix}.{inline}"), text.as_bytes()),
             (None, Some(_)) => return refuse(format!("{prefix}.{inline} needs {prefix}.type=PEM")),
             (None, None) if password.is_none() => return Ok(None),
@@ -138,7 +138,7 @@ impl<'a> Store<'a> {
             warnings.push(format!("{} has several keys, and only the first is used", self.place));
         }
         let key = match key_password.or(self.password) {
-            _ if self.content.starts_with(PKCS12_MAGIC) => key.to_vec(),
+            _ if self.content.starts_with(PKCS12_MAGIC) => self.pkcs12_key(&key, key_password)?,
             None => return self.wrong_password(),
             Some(password) => jks::decrypt(&key, password)
                 .ok_or_else(|| TlsError("ssl.key.password is wrong or missing".into()))?,
@@ -170,23 +170,20 @@ impl<'a> Store<'a> {
     }
 
     fn pkcs12_entries(&self) -> Result<Vec<Entry>, TlsError> {
-        let password = self.password.unwrap_or_default();
-        let store = match KeyStore::from_pkcs12(self.content, password, Pkcs12ImportPolicy::Strict)
-        {
-            Ok(store) => store,
-            Err(Pkcs12Error::MacError(_)) => return self.wrong_password(),
-            Err(error) => return refuse(format!("the PKCS12 store cannot be read ({error})")),
-        };
-        let der = |certificate: &p12_keystore::Certificate| certificate.as_der().to_vec().into();
-        let entries = store.entries().filter_map(|(_, entry)| match entry {
-            KeyStoreEntry::PrivateKeyChain(pair) => Some(Entry {
-                key: Some(pair.key().as_der().to_vec().into()),
-                chain: pair.certs().iter().map(der).collect(),
-            }),
-            KeyStoreEntry::Certificate(one) => Some(Entry { key: None, chain: vec![der(one)] }),
-            KeyStoreEntry::Secret(_) => None,
-        });
-        Ok(entries.collect())
+        p12::entries(self.content, self.password).or_else(|fault| match fault {
+            Fault::WrongPassword => self.wrong_password(),
+            fault => unreadable(&fault),
+        })
+    }
+
+    /// Most programs give a key the password of its store, whatever `ssl.key.password` says.
+    fn pkcs12_key(&self, key: &[u8], own_password: Option<&str>) -> Result<Vec<u8>, TlsError> {
+        let by_own = own_password.and_then(|password| p12::decrypt(key, password).ok());
+        match by_own.map_or_else(|| p12::decrypt(key, self.password.unwrap_or_default()), Ok) {
+            Ok(key) => Ok(key.to_vec()),
+            Err(Fault::WrongPassword) if self.password.is_none() => self.wrong_password(),
+            Err(fault) => unreadable(&fault),
+        }
     }
 
     fn wrong_password<T>(&self) -> Result<T, TlsError> {
@@ -195,19 +192,30 @@ impl<'a> Store<'a> {
     }
 }
 
+fn unreadable<T>(fault: &Fault) -> Result<T, TlsError> {
+    refuse(match fault {
+        Fault::Malformed => "the PKCS12 store is damaged or cut off".to_owned(),
+        Fault::WrongPassword => "ssl.key.password is wrong or missing".to_owned(),
+        Fault::Algorithm(name) => {
+            format!("it is protected by an obsolete or unknown algorithm ({name}): {REWRITE}")
+        }
+    })
+}
+
 /// Checks that the key belongs to the chain, and that peers can take the chain.
 fn certify(
     key: PrivateKeyDer<'static>,
     chain: Chain,
-    provider: &CryptoProvider,
+    strength: Strength,
 ) -> Result<CertifiedKey, TlsError> {
     let parsed = chain.iter().map(|der| parse(der)).collect::<Result<Vec<_>, _>>()?;
     let [leaf, issuers @ ..] = &parsed[..] else {
         return refuse("the key has no certificate: add its chain");
     };
-    check_strength(leaf)?;
-    issuers.iter().filter(|issuer| !is_self_issued(issuer)).try_for_each(check_strength)?;
-    let Ok(key) = provider.key_provider.load_private_key(key) else {
+    strength.check(leaf)?;
+    let mut issuers = issuers.iter().filter(|issuer| !is_self_issued(issuer));
+    issuers.try_for_each(|issuer| strength.check(issuer))?;
+    let Ok(key) = any_supported_type(&key) else {
         return blame(leaf, "has an unusable key: use RSA, P-256, P-384, P-521 or Ed25519");
     };
     if key.public_key().is_none_or(|public| public.as_ref() != leaf.public_key().raw) {

@@ -24,6 +24,13 @@ pub(super) fn print(name: &X509Name<'_>) -> String {
     parts.join(",")
 }
 
+/// An attribute as names are compared: without differences of letter case, blanks and string types.
+pub(super) fn canonical(of: &AttributeTypeAndValue<'_>) -> String {
+    let Some(text) = text(of.attr_value()) else { return attribute(of) };
+    let words = Vec::from_iter(text.split_whitespace());
+    format!("{} {}", of.attr_type(), words.join(" ").to_lowercase())
+}
+
 fn attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
     let oid = attribute.attr_type().to_id_string();
     let keyword = KEYWORDS.iter().find(|(known, _)| *known == oid).map(|(_, keyword)| *keyword);

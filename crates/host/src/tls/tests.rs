@@ -1,5 +1,7 @@
 //! Handshakes with the stores in `stores/`, which keytool and openssl have written.
 
+mod company;
+
 use std::collections::BTreeMap;
 use std::fs;
 
@@ -17,7 +19,7 @@ const STORES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/tls/stores/");
 fn settings(text: &str) -> Result<TlsSettings, TlsError> {
     let text = text.replace('@', STORES);
     let values: BTreeMap<_, _> = text.split(';').filter_map(|pair| pair.split_once('=')).collect();
-    TlsSettings::read(&|name| values.get(name.strip_prefix("ssl.")?).copied(), &RealDisk)
+    TlsSettings::read(&|name| values.get(name.split_once("ssl.")?.1).copied(), &RealDisk)
 }
 
 fn load(text: &str) -> Result<Tls, TlsError> {
@@ -173,7 +175,6 @@ fn each_bad_setting_has_a_sentence_of_its_own() {
         ("enabled.protocols=TLSv1.1".into(), "does not support TLSv1.1"),
         ("protocol=TLSv1".into(), "must be TLSv1.2 or TLSv1.3"),
         ("provider=BCJSSE".into(), "ssl.provider=BCJSSE needs Java"),
-        ("endpoint.identification.algorithm=none".into(), "https or empty"),
     ] {
         let why = load(&text).expect_err(expected).0;
         assert!(why.contains(expected) && !why.contains("-secret"), "{expected}: {why}");
@@ -201,8 +202,8 @@ async fn certificates_are_judged_on_both_sides_in_both_protocols() {
         ("version-1", "version-1", ["ok"; 2]),
         ("version-1-expired", "ca", ["expired on"; 2]),
         ("version-1-forged", "ca", [UNTRUSTED; 2]),
-        ("version-1-deep intermediate", "ca", [UNTRUSTED; 2]),
-        ("version-1-constrained", "constrained", [UNTRUSTED; 2]),
+        ("version-1-deep intermediate", "ca", ["ok"; 2]),
+        ("version-1-constrained", "constrained", ["outside the name constraints"; 2]),
         ("stranger", "stranger", ["ok"; 2]),
         ("stranger", "ca", [UNTRUSTED; 2]),
         ("intermediate", "ca", ["ok"; 2]),
@@ -213,7 +214,7 @@ async fn certificates_are_judged_on_both_sides_in_both_protocols() {
         ("other-host", "ca", ["ok", NO_HOST]),
         ("renewed", "renewed", ["ok"; 2]),
         ("by-node", "ca node", [UNTRUSTED; 2]),
-        ("by-node node", "ca node", ["the certificate CN=admin"; 2]),
+        ("by-node node", "ca node", ["CN=node has signed another, but is no authority"; 2]),
         ("by-version-1", "ca version-1", [UNTRUSTED; 2]),
         ("expired", "ca expired", ["CN=alice expired on"; 2]),
         ("server-only", "ca", ["lacks clientAuth", "ok"]),
@@ -266,6 +267,9 @@ async fn host_names_match_as_in_java_unless_the_check_is_off() {
     let unchecked = node("endpoint.identification.algorithm=");
     assert_eq!(meet(&showing("alice", "other-host"), &unchecked).await[1], "ok");
     assert_ne!(meet(&showing("alice", "stranger"), &unchecked).await[1], "ok");
+    let misspelt = node("endpoint.identification.algorithm=none");
+    assert!(misspelt.warnings()[0].contains("must be https or empty"));
+    expect(&meet(&showing("alice", "other-host"), &misspelt).await[1], "does not name", "none");
 }
 
 #[tokio::test]

@@ -1,32 +1,25 @@
 //! Whether a trust store vouches for a peer's certificate.
 //!
-//! webpki builds and checks paths. Three rules around it give the verdicts of Java:
-//! - Only an authority vouches for others. webpki would let any trusted certificate do so.
 //! - A certificate in the trust store vouches for itself.
-//! - webpki refuses a peer with version 1 or `CA:TRUE`, which is what `openssl` makes by default.
-//!   Such a certificate is taken if an authority of the trust store has signed it directly.
+//! - Only an authority vouches for others. webpki would let any trusted certificate do so.
+//! - webpki builds and checks paths. A chain that it refuses is judged by [`super::path`], which has
+//!   Java's rules and knows the reason.
 
 use std::sync::Arc;
 
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
-use rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm, UnixTime};
+use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{CertificateError, DistinguishedName, Error, RootCertStore};
-use x509_parser::asn1_rs::Any;
-use x509_parser::prelude::{FromDer, ParsedExtension, X509Certificate, X509Version};
+use x509_parser::prelude::{X509Certificate, X509Version};
 
-use super::certificate::{blame, check_strength, is_self_issued, parse};
+use super::certificate::{Strength, blame, is_self_issued, parse};
+use super::constraints::has_constraints;
 use super::error::TlsError;
-use super::subject;
-
-/// The side that shows a certificate.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Role {
-    Client,
-    Server,
-}
+use super::limits::MAX_SENT_ISSUERS;
+use super::path::{Role, Search, check_dates, check_purpose, may_issue};
 
 /// The content of a trust store.
 #[derive(Debug)]
@@ -38,11 +31,16 @@ pub(super) struct Trust {
     /// `None` if there is no authority.
     client_paths: Option<Arc<dyn ClientCertVerifier>>,
     pub algorithms: WebPkiSupportedAlgorithms,
+    strength: Strength,
 }
 
 impl Trust {
     /// A malformed certificate vouches for nothing.
-    pub fn new(trusted: Vec<CertificateDer<'static>>, provider: &Arc<CryptoProvider>) -> Trust {
+    pub fn new(
+        trusted: Vec<CertificateDer<'static>>,
+        provider: &Arc<CryptoProvider>,
+        strength: Strength,
+    ) -> Trust {
         let (mut certificates, mut subjects) = (Vec::new(), Vec::new());
         let mut authorities = RootCertStore::empty();
         for der in &trusted {
@@ -55,7 +53,14 @@ impl Trust {
         let paths =
             WebPkiClientVerifier::builder_with_provider(authorities.clone(), provider.clone());
         let algorithms = provider.signature_verification_algorithms;
-        Trust { certificates, subjects, authorities, client_paths: paths.build().ok(), algorithms }
+        Trust {
+            certificates,
+            subjects,
+            authorities,
+            client_paths: paths.build().ok(),
+            algorithms,
+            strength,
+        }
     }
 
     /// Checks the certificate `der`, which the peer has sent with `issuers`.
@@ -67,45 +72,37 @@ impl Trust {
         now: UnixTime,
     ) -> Result<(), TlsError> {
         let leaf = parse(der)?;
-        check_strength(&leaf)?;
+        self.strength.check(&leaf)?;
         check_dates(&leaf, now)?;
         check_usage(&leaf, role)?;
         if self.certificates.iter().any(|trusted| trusted[..] == der[..]) {
             return Ok(());
         }
-        let verdict = if leaf.version() == X509Version::V1 || leaf.is_ca() {
-            self.check_signed_directly(&leaf)
-        } else {
-            self.check_path(der, issuers, role, now)
-        };
-        let Err(error) = verdict else { return Ok(()) };
-        // The certificate is refused. The rest looks for the most useful reason.
-        let issuers = issuers.iter().filter_map(|der| parse(der).ok());
-        for issuer in issuers.filter(|issuer| !is_self_issued(issuer)) {
-            check_strength(&issuer)?;
-            check_dates(&issuer, now)?;
+        let sent = issuers.iter().take(MAX_SENT_ISSUERS).filter_map(|der| parse(der).ok());
+        let sent = Vec::from_iter(sent);
+        let authorities = sent.iter().filter(|issuer| may_issue(issuer));
+        let authorities = Vec::from_iter(authorities.map(|issuer| issuer.as_raw().into()));
+        if self.check_by_webpki(der, &authorities, role, now).is_ok() {
+            return Ok(());
         }
-        let issuer = subject::print(leaf.issuer());
-        let fault = match error {
-            Error::InvalidCertificate(
-                CertificateError::UnknownIssuer | CertificateError::BadSignature,
-            ) => {
-                format!("is not signed by an authority of the trust store; its issuer is {issuer}")
-            }
-            error => format!("of the issuer {issuer} is refused: {error}"),
-        };
-        blame(&leaf, &fault)
+        let anchors = sent.iter().chain([&leaf]).flat_map(|link| self.issuers_of(link));
+        let mut anchors = Vec::from_iter(anchors.filter(is_authority));
+        anchors.sort_by_key(X509Certificate::as_raw);
+        anchors.dedup_by_key(|anchor| anchor.as_raw());
+        let algorithms = self.algorithms.all;
+        Search { anchors: &anchors, sent: &sent, algorithms, strength: self.strength, role, now }
+            .check(&leaf)
     }
 
     /// Whether a certificate of `chain`, or a trusted issuer of one, limits the names below it.
     pub fn constrains_names<'a>(&self, chain: impl Iterator<Item = &'a [u8]>) -> bool {
         chain.map(parse).any(|link| {
             let Ok(link) = link else { return true };
-            has_name_constraints(&link) || self.issuers_of(&link).iter().any(has_name_constraints)
+            has_constraints(&link) || self.issuers_of(&link).iter().any(has_constraints)
         })
     }
 
-    fn check_path(
+    fn check_by_webpki(
         &self,
         der: &CertificateDer<'_>,
         issuers: &[CertificateDer<'_>],
@@ -125,26 +122,6 @@ impl Trust {
         }
     }
 
-    /// Name constraints are not evaluated here, so an authority with them does not count.
-    fn check_signed_directly(&self, leaf: &X509Certificate<'_>) -> Result<(), Error> {
-        let is_unknown = |extension: &ParsedExtension<'_>| {
-            extension.unsupported() || extension.error().is_some()
-        };
-        if leaf.iter_extensions().any(|of| of.critical && is_unknown(of.parsed_extension())) {
-            return Err(CertificateError::UnhandledCriticalExtension.into());
-        }
-        let named = field(leaf.as_raw(), 1);
-        let mut algorithms = self.algorithms.all.to_vec();
-        algorithms.retain(|algorithm| Some(algorithm.signature_alg_id().as_ref()) == named);
-        let (message, signature) = (leaf.tbs_certificate.as_ref(), &leaf.signature_value.data);
-        let is_signed = self.issuers_of(leaf).iter().any(|issuer| {
-            is_authority(issuer)
-                && !has_name_constraints(issuer)
-                && has_signed(issuer, &algorithms, message, signature)
-        });
-        if is_signed { Ok(()) } else { Err(CertificateError::UnknownIssuer.into()) }
-    }
-
     /// The trusted certificates that have the name of `certificate`'s issuer.
     fn issuers_of(&self, certificate: &X509Certificate<'_>) -> Vec<X509Certificate<'_>> {
         let trusted = self.subjects.iter().zip(&self.certificates);
@@ -153,52 +130,10 @@ impl Trust {
     }
 }
 
-/// Whether the key of `signer` has made `signature`, by one of `algorithms`.
-pub(super) fn has_signed(
-    signer: &X509Certificate<'_>,
-    algorithms: &[&dyn SignatureVerificationAlgorithm],
-    message: &[u8],
-    signature: &[u8],
-) -> bool {
-    let key = signer.public_key();
-    algorithms.iter().any(|algorithm| {
-        Some(algorithm.public_key_alg_id().as_ref()) == field(key.raw, 0)
-            && algorithm.verify_signature(&key.subject_public_key.data, message, signature).is_ok()
-    })
-}
-
-/// The content of a field of a DER sequence.
-fn field(sequence: &[u8], index: usize) -> Option<&[u8]> {
-    let mut fields = Any::from_der(sequence).ok()?.1.data;
-    for _ in 0..index {
-        fields = Any::from_der(fields).ok()?.0;
-    }
-    Some(Any::from_der(fields).ok()?.1.data)
-}
-
 /// Version 1 has no way to say it, so there a root is an authority.
 fn is_authority(certificate: &X509Certificate<'_>) -> bool {
-    if certificate.version() == X509Version::V1 {
-        return is_self_issued(certificate);
-    }
-    let usage = certificate.key_usage();
-    certificate.is_ca() && usage.is_ok_and(|usage| usage.is_none_or(|of| of.value.key_cert_sign()))
-}
-
-fn has_name_constraints(certificate: &X509Certificate<'_>) -> bool {
-    !matches!(certificate.name_constraints(), Ok(None))
-}
-
-fn check_dates(certificate: &X509Certificate<'_>, now: UnixTime) -> Result<(), TlsError> {
-    let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
-    let (from, until) = (certificate.validity().not_before, certificate.validity().not_after);
-    if now > until.timestamp() {
-        return blame(certificate, &format!("expired on {until}: renew it"));
-    }
-    if now < from.timestamp() {
-        return blame(certificate, &format!("is not valid before {from}: check the clocks"));
-    }
-    Ok(())
+    may_issue(certificate)
+        || (certificate.version() == X509Version::V1 && is_self_issued(certificate))
 }
 
 fn check_usage(certificate: &X509Certificate<'_>, role: Role) -> Result<(), TlsError> {
@@ -206,11 +141,5 @@ fn check_usage(certificate: &X509Certificate<'_>, role: Role) -> Result<(), TlsE
     if !usage.is_ok_and(|usage| usage.is_none_or(|of| of.value.digital_signature())) {
         return blame(certificate, "lacks digitalSignature in its key usage");
     }
-    match (certificate.extended_key_usage(), role) {
-        (Ok(None), _) => Ok(()),
-        (Ok(Some(usage)), Role::Client) if usage.value.client_auth => Ok(()),
-        (Ok(Some(usage)), Role::Server) if usage.value.server_auth => Ok(()),
-        (_, Role::Client) => blame(certificate, "lacks clientAuth in its extended key usage"),
-        (_, Role::Server) => blame(certificate, "lacks serverAuth in its extended key usage"),
-    }
+    check_purpose(certificate, role)
 }

@@ -10,8 +10,10 @@ use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, 
 
 use super::certificate::{check_host, parse};
 use super::error::bad_certificate;
+use super::path::Role;
 use super::settings::ClientAuth;
-use super::trust::{Role, Trust, has_signed};
+use super::signature::has_signed;
+use super::trust::Trust;
 
 /// Java refuses a handshake message above 32 KiB. Names of more bytes than this are not sent, which
 /// lets the client choose any certificate.
