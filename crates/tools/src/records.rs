@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use millrace_model::Offset;
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::connect::Bootstrap;
@@ -66,7 +67,9 @@ type Wanted = Vec<(String, i32, Offset)>;
 fn parse(text: &str) -> Result<Wanted, Failure> {
     let malformed =
         |what: &str| Failure::new(format!("The input string is not a valid JSON: {what}"));
-    let root: Value = serde_json::from_str(text).map_err(|error| malformed(&error.to_string()))?;
+    // As in Kafka, text behind the JSON does not count.
+    let root = Value::deserialize(&mut serde_json::Deserializer::from_str(text));
+    let root = root.map_err(|error| malformed(&error.to_string()))?;
     let version = root.get("version").map_or(Some(1), Value::as_i64);
     if version != Some(1) {
         let given = root.get("version").map(Value::to_string).unwrap_or_default();
@@ -110,6 +113,7 @@ mod tests {
         let expected = [("a", 1, -1), ("b", 0, 7)];
         let expected = expected.map(|(topic, index, to)| (topic.to_owned(), index, Offset(to)));
         assert_eq!(wanted, expected);
+        assert_eq!(parse(&format!("{text} EOF")).expect("text may follow"), expected);
         let again = r#"{"partitions": [{"topic": "a", "partition": 1, "offset": 1},
             {"topic": "a", "partition": 1, "offset": 2}]}"#;
         let refused = parse(again).expect_err("it names a partition twice");
