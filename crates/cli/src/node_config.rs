@@ -29,15 +29,27 @@ const CLIENT_FILES: [&str; 2] = [
     "/opt/bitnami/kafka/config/consumer.properties",
 ];
 
+/// A node's settings, and the warnings about them.
+type Loaded = (Config, Vec<String>);
+
 /// Reads the settings of `file`, of a container where there is no file, and of the environment.
 /// `NAME=VALUE` in `overrides` goes before them. Returns with them the warnings to log. Needs a
 /// runtime.
-pub fn load(file: Option<&Path>, overrides: &[String]) -> Result<(Config, Vec<String>), Failure> {
+pub fn load(file: Option<&Path>, overrides: &[String]) -> Result<Loaded, Failure> {
+    load_by(Config::load, file, overrides)
+}
+
+/// As [`load`], with another function that checks the settings.
+pub fn load_by(
+    check: fn(&Sources) -> Result<Loaded, ConfigError>,
+    file: Option<&Path>,
+    overrides: &[String],
+) -> Result<Loaded, Failure> {
     let mut sources = sources(file, overrides)?;
     if !sources.client.is_empty() {
         write_client_files(&mut sources);
     }
-    Config::load(&sources).map_err(|error| Failure::new(error.to_string()))
+    check(&sources).map_err(|error| Failure::new(error.to_string()))
 }
 
 /// The same settings by their source, not checked yet.

@@ -30,7 +30,9 @@ pub struct StartArgs {
 pub fn run(args: &StartArgs) -> Result<(), Failure> {
     let data = runtime("data", workers(), MAX_BLOCKING_THREADS)?;
     let control = runtime("control", 1, MAX_CONTROL_BLOCKING_THREADS)?;
-    let loading = async { node_config::load(args.properties.as_deref(), &args.overrides) };
+    let loading = async {
+        node_config::load_by(Config::load_for_start, args.properties.as_deref(), &args.overrides)
+    };
     let (config, warnings) = control.block_on(loading)?;
     logging::begin(&config.settings, std::env::var("RUST_LOG").ok().as_deref());
     control.spawn(log_group::summarize());

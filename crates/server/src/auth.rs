@@ -29,7 +29,7 @@ use millrace_host::{Host, Random};
 use millrace_metadata::ScramUser;
 use millrace_rpc::PeerServer;
 
-use crate::config::{Config, ConfigError};
+use crate::config::{Config, ConfigError, Reasons};
 use crate::node::Node;
 use crate::tls::NodeTls;
 pub use accounts::Authenticator;
@@ -53,13 +53,18 @@ impl Security {
     /// Reads the settings and opens all stores, keytabs and key sets.
     ///
     /// # Errors
-    /// Names the setting that cannot be honoured.
+    /// Names all settings that cannot be honoured, and the obstacles of `config`.
     pub async fn load(config: &Config, host: &Host) -> Result<Security, ConfigError> {
         let with_tls = config.listeners_in_use().filter(|name| config.takes_tls(name));
         let with_tls = with_tls.map(|name| (name.to_owned(), config.protocol(name).has_sasl()));
-        let tls = NodeTls::load(host, config, &Vec::from_iter(with_tls)).await?;
+        let mut reasons = config.obstacles.clone();
+        let tls = match reasons.keep(NodeTls::load(host, config, &Vec::from_iter(with_tls)).await) {
+            Some(tls) => tls,
+            // The start is refused. The logins are still read, for their own reasons.
+            None => NodeTls::load(host, config, &[]).await?,
+        };
         let opening = (config.clone(), host.clone());
-        let opening = move || Security::open(&opening.0, &opening.1, tls);
+        let opening = move || Security::open(&opening.0, &opening.1, tls, reasons);
         let security = host.control.blocking(opening).await?;
         for verifiers in security.listeners.values() {
             if let Some(keys) = &verifiers.keys {
@@ -69,15 +74,23 @@ impl Security {
         Ok(security)
     }
 
-    fn open(config: &Config, host: &Host, tls: Arc<NodeTls>) -> Result<Security, ConfigError> {
-        let secret = NodeSecret::read(&config.settings)?;
+    fn open(
+        config: &Config,
+        host: &Host,
+        tls: Arc<NodeTls>,
+        mut reasons: Reasons,
+    ) -> Result<Security, ConfigError> {
+        let secret = reasons.keep(NodeSecret::read(&config.settings)).flatten();
         let mut listeners = BTreeMap::new();
         for endpoint in &config.listeners {
-            let policy = ListenerPolicy::read(config, &endpoint.name)?;
-            let verifiers = Verifiers::open(config, host, policy, secret.as_ref())?;
-            listeners.insert(endpoint.name.clone(), Arc::new(verifiers));
+            let policy = ListenerPolicy::read(config, &endpoint.name);
+            let opened = policy.and_then(|of| Verifiers::open(config, host, of, secret.as_ref()));
+            if let Some(verifiers) = reasons.keep(opened) {
+                listeners.insert(endpoint.name.clone(), Arc::new(verifiers));
+            }
         }
-        let dialer = NodeDialer::new(config, host, tls.clone(), secret.as_ref())?;
+        let dialer = reasons.keep(NodeDialer::new(config, host, tls.clone(), secret.as_ref()));
+        let dialer = reasons.finish(dialer)?;
         Ok(Security { tls, dialer: Arc::new(dialer), formatted_users: Vec::new(), listeners })
     }
 

@@ -22,7 +22,7 @@ use millrace_model::{BrokerId, ErrorCode, Incarnation, Operation, Principal, Res
 use tokio::sync::watch;
 
 use crate::audit::{Action, Audit, Requester};
-use crate::config::{ConfigError, Settings};
+use crate::config::{ConfigError, Reasons, Settings};
 pub use checks::{Checks, Denials, GrantsFuture};
 pub use permits::Permits;
 pub use remote::Pending;
@@ -67,15 +67,19 @@ impl Authorizer {
     /// The authorizer that `authorizer.class.name` selects.
     ///
     /// # Errors
-    /// If a setting is invalid or would have no effect.
+    /// Names the settings that are invalid.
     pub async fn new(
         settings: &Settings,
         host: &Host,
         audit: Arc<Audit>,
     ) -> Result<Arc<Authorizer>, ConfigError> {
+        let mut reasons = Reasons::default();
+        let decider = reasons.keep(settings::decider(settings, host).await);
+        let super_users = reasons.keep(settings::super_users(settings));
+        let (decider, super_users) = reasons.finish(decider.zip(super_users))?;
         Ok(Arc::new(Authorizer {
-            decider: settings::decider(settings, host).await?,
-            super_users: settings::super_users(settings)?,
+            decider,
+            super_users,
             is_loaded: AtomicBool::new(false),
             audit,
             denials: AtomicU64::new(0),

@@ -14,6 +14,7 @@ mod listeners;
 mod log_settings;
 mod protocol;
 mod providers;
+mod reasons;
 pub mod rules;
 mod security;
 pub mod settings;
@@ -41,8 +42,9 @@ pub use groups::{OffsetsTopic, check_group, group_settings};
 pub use listener_settings::ListenerSettings;
 pub use log_settings::{log_settings, rate, reconfigure_store, store_options};
 pub use protocol::SecurityProtocol;
-pub(crate) use security::TLS_FIRST_BYTE;
-pub use settings::{Settings, configs_of};
+pub use reasons::Reasons;
+pub(crate) use security::{OPA_AUTHORIZER, STANDARD_AUTHORIZER, TLS_FIRST_BYTE};
+pub use settings::{Settings, configs_of, fold_case};
 pub use sources::{FirstStart, Sources};
 use valid::{invalid, parse_place, parse_voter, split_address};
 
@@ -144,6 +146,8 @@ pub struct Config {
     pub moves_at_a_time: Option<usize>,
     /// All values as they were given.
     pub settings: Settings,
+    /// What [`Config::load_for_start`] has found against the start.
+    pub obstacles: Reasons,
 }
 
 /// Bounds on what clients may take of a broker.
@@ -173,14 +177,29 @@ impl Config {
     /// # Errors
     /// Uses Kafka's words where Kafka refuses the same.
     pub fn load(sources: &Sources) -> Result<(Config, Vec<String>), ConfigError> {
-        let (settings, mut warnings) = Settings::load(sources)?;
+        let (config, warnings) = Config::load_for_start(sources)?;
+        config.obstacles.finish(Some(()))?;
+        Ok((config, warnings))
+    }
+
+    /// As [`Config::load`], but leaves the refusal to [`crate::Broker::start`] where it can. That
+    /// also opens stores and JAAS files, and then names all reasons at once.
+    ///
+    /// # Errors
+    /// If the settings do not describe a node.
+    pub fn load_for_start(sources: &Sources) -> Result<(Config, Vec<String>), ConfigError> {
+        let mut obstacles = Reasons::default();
+        let (settings, mut warnings) = Settings::gather(sources, &mut obstacles)?;
+        let config = obstacles.keep(Config::from_settings(settings));
+        let config = config.ok_or_else(|| obstacles.refusal())?;
+        warnings.extend(security::check(&config, sources, &mut obstacles));
         let config = Config {
             cluster_id: sources.environment.cluster_id.clone(),
             is_http_optional: sources.is_left_to_image("millrace.http.listener"),
             first_start: sources.first_start.clone(),
-            ..Config::from_settings(settings)?
+            obstacles,
+            ..config
         };
-        warnings.extend(security::check(&config, sources)?);
         Ok((config, warnings))
     }
 
@@ -250,6 +269,7 @@ impl Config {
             limits: limits(&settings)?,
             moves_at_a_time: moves_at_a_time(&settings)?,
             settings,
+            obstacles: Reasons::default(),
         })
     }
 

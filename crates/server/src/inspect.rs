@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use millrace_host::Host;
 use millrace_host::properties::Properties;
-use millrace_host::tls::{Certificate, Tls, TlsError};
+use millrace_host::tls::{ALLOW_SHA1, Certificate, Tls, TlsError};
 pub use millrace_metadata::{Acl, Verdict};
 use millrace_model::Principal;
 
@@ -20,7 +20,8 @@ use crate::config::{Config, ConfigError, Settings, Sources};
 
 /// The beginnings of the names that a check needs. `config.providers` is not among them, so no
 /// answer of a broker makes the command read a file.
-const NEEDED: [&str; 10] = [
+const NEEDED: [&str; 11] = [
+    ALLOW_SHA1,
     "advertised.listeners",
     "authorizer.",
     "controller.",
@@ -54,7 +55,8 @@ pub fn check_certificate(
 ) -> Result<(), TlsError> {
     let settings = config.settings.of_listener(listener);
     // The person who asks need not be able to read the broker's key.
-    let lookup = |name: &str| settings.given(name).filter(|_| name.starts_with("ssl.truststore."));
+    let is_of_trust = |name: &str| name.starts_with("ssl.truststore.") || name == ALLOW_SHA1;
+    let lookup = |name: &str| settings.given(name).filter(|_| is_of_trust(name));
     Tls::load(&lookup, &*host.disk)?.check_client(chain)
 }
 

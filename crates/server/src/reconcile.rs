@@ -224,6 +224,9 @@ pub(crate) fn apply_dynamic_settings(node: &Node, delta: &Delta, image: &Image) 
     }
     match node.config().at_image(image) {
         Ok(config) => {
+            for name in config.settings.changed_without_effect(&node.config().settings) {
+                tracing::warn!("the dynamic setting {name:?} has no effect in Millrace");
+            }
             if let Some(broker) = node.broker.get() {
                 config.settings.warn_about_overruled();
                 reconfigure_store(&broker.store, &config.settings);

@@ -16,7 +16,7 @@ use millrace_host::{BoxStream, Host, log_limited};
 use millrace_protocol::report::CertificateReport;
 use tokio::sync::{Notify, watch};
 
-use crate::config::{Config, ConfigError, Settings};
+use crate::config::{Config, ConfigError, Reasons, Settings};
 use crate::metrics::Metrics;
 pub(crate) use handshakes::Handshakes;
 use stores::{Purpose, Stores};
@@ -32,7 +32,7 @@ impl NodeTls {
     /// Opens the stores of `listeners`: each one's name, and whether it has SASL too.
     ///
     /// # Errors
-    /// If a store or a setting cannot be used.
+    /// Names every store and setting that cannot be used.
     pub async fn load(
         host: &Host,
         config: &Config,
@@ -42,13 +42,16 @@ impl NodeTls {
         // A crowd of clients must not delay an election.
         let of_controllers = Handshakes::new(&host.control, 1);
         let mut loaded = Vec::new();
+        let mut reasons = Reasons::default();
         for (name, has_sasl) in listeners {
             let purpose = Purpose::new(config, name, *has_sasl);
             let handshakes = if purpose.for_controllers { &of_controllers } else { &of_brokers };
             let (machine, settings) = (host.clone(), config.settings.clone());
             let stores = host.tasks.blocking(move || Stores::open(machine, purpose, &settings));
-            loaded.push((Arc::new(stores.await?), handshakes.clone()));
+            let stores = reasons.keep(stores.await);
+            loaded.extend(stores.map(|stores| (Arc::new(stores), handshakes.clone())));
         }
+        reasons.finish(Some(()))?;
         Ok(Arc::new(NodeTls { host: host.clone(), listeners: loaded, reload_now: Notify::new() }))
     }
 

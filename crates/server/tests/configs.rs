@@ -122,6 +122,25 @@ async fn the_nearest_place_wins_and_is_told() {
     wait_until(|| limit() == 700_000).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_broker_setting_without_effect_is_stored_and_named() {
+    let node = TestNode::start("").await;
+    let mut wire = node.connect().await;
+    let config = || node.broker.node().config();
+    let before = config();
+    let set = ["no.such", "num.io.threads", "max.connections"].map(|name| (name, SET, Some("99")));
+    assert_eq!(alter(&mut wire, false, &[(BROKER, "", &set)]).await, ["0 "]);
+    assert_eq!(show(&mut wire, BROKER, "", "no.such").await, "null/3 no.such=null/3");
+    assert_eq!(show(&mut wire, BROKER, "1", "no.such").await, "null/3 no.such=null/3");
+    wait_until(|| config().limits.connections == 99).await;
+    let after = config();
+    let named = after.settings.changed_without_effect(&before.settings);
+    assert_eq!(Vec::from_iter(named), ["no.such", "num.io.threads"]);
+    let delete = [("no.such", DELETE, None)];
+    assert_eq!(alter(&mut wire, false, &[(BROKER, "", &delete)]).await, ["0 "]);
+    assert_eq!(show(&mut wire, BROKER, "", "no.such").await, "0 settings");
+}
+
 /// Settings reach the logs a moment after the answer.
 async fn wait_until(mut holds: impl FnMut() -> bool) {
     for _ in 0..500 {

@@ -47,7 +47,7 @@ impl SecuredNode {
         );
         let mut sources = Sources::of_file(&text).unwrap();
         sources.environment.variables.insert("KAFKA_OPTS".to_owned(), kafka_opts.to_owned());
-        let (config, _) = Config::load(&sources).map_err(|error| error.0)?;
+        let (config, _) = Config::load_for_start(&sources).map_err(|error| error.0)?;
         let options = FormatOptions {
             cluster_id: CLUSTER_ID.to_owned(),
             standalone: true,

@@ -47,13 +47,13 @@ impl Proposal<'_> {
     fn moment(&self, change: Change) -> &'static str {
         match change {
             Change::WithoutEffect if self.setting.row.scope == Scope::Broker => {
-                "has no effect in Millrace: a start warns of it, and a running cluster refuses it"
+                "has no effect in Millrace: nodes take it with a warning"
             }
             Change::WithoutEffect => "is refused, because the setting has no effect in Millrace",
             Change::StopsStart => "keeps the node from starting, because Millrace cannot obey it",
             Change::Restart => "takes effect when the node restarts",
             Change::RestartOrListener => {
-                "takes effect when the node restarts, or at once for a listener (named in lower case)"
+                "takes effect when the node restarts, or at once for a listener"
             }
             Change::Own | Change::OneBroker => "takes effect at once",
             Change::Brokers => {

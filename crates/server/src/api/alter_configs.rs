@@ -18,6 +18,7 @@ use millrace_protocol::messages::alter_configs_response::{
 
 use super::alterations::{Alteration, Altered, alter, audit};
 use super::{Context, code_and_message};
+use crate::config::fold_case;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 2);
@@ -45,7 +46,7 @@ pub fn refuse(request: &AlterConfigsRequest, why: Refusal) -> AlterConfigsRespon
 
 fn read(resource: &AlterConfigsResource) -> Alteration<'_, BTreeMap<String, String>> {
     let configs = || resource.configs.iter();
-    let values = configs().map(|c| (c.name.clone(), c.value.clone().unwrap_or_default()));
+    let values = configs().map(|c| (fold_case(&c.name), c.value.clone().unwrap_or_default()));
     Alteration {
         key: (resource.resource_type, &resource.resource_name),
         settings: configs().map(|config| (config.name.as_str(), config.value.is_none())).collect(),

@@ -17,6 +17,7 @@ use millrace_protocol::messages::incremental_alter_configs_response::{
 
 use super::alterations::{self, Alteration, Altered, alter, audit};
 use super::{Context, code_and_message};
+use crate::config::fold_case;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 1);
@@ -56,7 +57,9 @@ pub(super) fn read(resource: &AlterConfigsResource) -> Alteration<'_, Vec<(Strin
     Alteration {
         key: (resource.resource_type, &resource.resource_name),
         settings: configs().map(|config| (config.name.as_str(), is_null(config))).collect(),
-        changes: configs().map(|config| Ok((config.name.clone(), operation(config)?))).collect(),
+        changes: configs()
+            .map(|config| Ok((fold_case(&config.name), operation(config)?)))
+            .collect(),
     }
 }
 

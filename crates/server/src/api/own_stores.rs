@@ -10,7 +10,7 @@ use millrace_protocol::messages::incremental_alter_configs_request::IncrementalA
 use super::alterations::refuse;
 use super::incremental_alter_configs::{DELETE, SET};
 use super::{Context, decode};
-use crate::config::configs_of;
+use crate::config::{configs_of, fold_case};
 
 /// The names of settings with their new values; `None` deletes one.
 type Changes = Vec<(String, Option<String>)>;
@@ -35,8 +35,8 @@ pub async fn check(context: &Context, key: ApiKey, body: &[u8]) -> Result<(), Re
     }
     for (name, value) in changes {
         match value {
-            Some(value) => values.insert(name, value),
-            None => values.remove(&name),
+            Some(value) => values.insert(fold_case(&name), value),
+            None => values.remove(&fold_case(&name)),
         };
     }
     let for_all = configs_of(&image, &Resource::cluster());

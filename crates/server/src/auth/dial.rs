@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use super::node_login::NodeCredential;
 use super::node_secret::NodeSecret;
 use super::reverse::ReverseConnections;
-use crate::config::{Config, ConfigError};
+use crate::config::{Config, ConfigError, Reasons};
 use crate::tls::NodeTls;
 
 /// Completes TLS and the login for each channel to another node.
@@ -41,6 +41,7 @@ impl NodeDialer {
         secret: Option<&NodeSecret>,
     ) -> Result<NodeDialer, ConfigError> {
         let mut credentials = BTreeMap::new();
+        let mut reasons = Reasons::default();
         for name in config.listeners_in_use() {
             let credential = match secret.filter(|secret| secret.is_sent) {
                 Some(NodeSecret { secret, .. }) => {
@@ -51,9 +52,12 @@ impl NodeDialer {
             };
             let is_needed =
                 name == config.controller_listener() || name == config.inter_broker_listener;
-            credentials
-                .insert(name.to_owned(), if is_needed { Ok(credential?) } else { credential });
+            if is_needed && let Err(why) = &credential {
+                reasons.add(&why.0);
+            }
+            credentials.insert(name.to_owned(), credential);
         }
+        reasons.finish(Some(()))?;
         Ok(NodeDialer {
             reverse: ReverseConnections::default(),
             host: host.clone(),

@@ -14,6 +14,7 @@ pub(super) const KEY_SET_URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
 const AUDIENCE: &str = "sasl.oauthbearer.expected.audience";
 const ISSUER: &str = "sasl.oauthbearer.expected.issuer";
 
+const UNSECURED_PACKAGE: &str = "org.apache.kafka.common.security.oauthbearer.internals.unsecured.";
 const UNSECURED_HANDLER: &str = "OAuthBearerUnsecuredValidatorCallbackHandler";
 pub(super) const HANDLERS: [&str; 2] = ["OAuthBearerValidatorCallbackHandler", UNSECURED_HANDLER];
 
@@ -29,15 +30,15 @@ pub(super) fn validator(
     let own = settings.of_listener(listener).of_mechanism(Mechanism::OAuthBearer.name());
     let validators = ["DefaultJwtValidator", "BrokerJwtValidator"];
     built_in_class(&own, "sasl.oauthbearer.jwt.validator.class", &validators)?;
-    let mut required = [KEY_SET_URL, AUDIENCE, ISSUER].into_iter();
+    let required = [KEY_SET_URL, AUDIENCE, ISSUER].into_iter();
     if built_in_class(&own, SERVER_HANDLER, &HANDLERS)? == Some(UNSECURED_HANDLER) {
-        if let Some(name) = required.find(|name| !own.text(name).is_empty()) {
-            return refuse(format!(
+        for name in required.filter(|name| !own.text(name).is_empty()) {
+            tracing::warn!(
                 "The setting {} has no effect on the listener {listener}, which takes unsigned \
                  tokens: remove it or {}.",
                 own.spelling(name),
                 own.spelling(SERVER_HANDLER)
-            ));
+            );
         }
         let entry = jaas::require(settings, listener, Mechanism::OAuthBearer)?;
         let rules = UnsecuredTokens::from_jaas(&entry);
@@ -51,9 +52,17 @@ pub(super) fn validator(
         ISSUER => own.get("sasl.oauthbearer.allow.unverified.issuer"),
         _ => false,
     };
-    if let Some(name) = required.find(|name| !is_set(name) && !is_waived(name)) {
+    let missing = Vec::from_iter(required.filter(|name| !is_set(name) && !is_waived(name)));
+    if !missing.is_empty() {
+        let unsigned = format!(
+            " For unsigned tokens, with which a client chooses its principal, set {}={UNSECURED_PACKAGE}\
+             {UNSECURED_HANDLER}.",
+            own.with_prefix(SERVER_HANDLER)
+        );
         return refuse(format!(
-            "The listener {listener} cannot verify OAUTHBEARER tokens: set {name}."
+            "The listener {listener} cannot verify OAUTHBEARER tokens: set {}.{}",
+            missing.join(" and "),
+            if is_set(KEY_SET_URL) { "" } else { &unsigned }
         ));
     }
     Ok(TokenValidator::Signed(SignedTokens {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use millrace_security::{KerberosRules, Mechanism, PlainUsers, SslRules, TokenValidator};
 
 use super::{jaas, oauth};
-use crate::config::{Config, ConfigError, ListenerSettings, SecurityProtocol, refuse};
+use crate::config::{Config, ConfigError, ListenerSettings, Reasons, SecurityProtocol, refuse};
 use crate::session::ListenerKind;
 
 const MECHANISMS: &str = "sasl.enabled.mechanisms";
@@ -44,29 +44,36 @@ impl ListenerPolicy {
     /// Reads the settings of a listener. Waits for the disk if there is a JAAS file.
     ///
     /// # Errors
-    /// Names the setting that cannot be honoured.
+    /// Names the settings that cannot be honoured.
     pub fn read(config: &Config, name: &str) -> Result<ListenerPolicy, ConfigError> {
         let (settings, protocol) = (config.settings.of_listener(name), config.protocol(name));
-        let mechanisms = if protocol.has_sasl() { mechanisms(&settings)? } else { Vec::new() };
+        let mut reasons = Reasons::default();
+        let mechanisms =
+            if protocol.has_sasl() { mechanisms(&settings, &mut reasons) } else { Vec::new() };
         let has = |wanted| mechanisms.iter().any(|(mechanism, _)| *mechanism == wanted);
         let for_controllers = config.is_controller_listener(name);
         let (ssl, kerberos) =
             ("ssl.principal.mapping.rules", "sasl.kerberos.principal.to.local.rules");
         let of_gssapi = settings.of_mechanism(Mechanism::Gssapi.name());
+        let ssl_rules = SslRules::parse(settings.text(ssl));
+        let ssl_rules = reasons.keep(ssl_rules.map_err(|why| settings.invalid(ssl, why)));
+        let plain_users = has(Mechanism::Plain).then(|| reasons.keep(plain_users(config, name)));
+        let token_validator = has(Mechanism::OAuthBearer)
+            .then(|| reasons.keep(oauth::validator(&config.settings, name)));
+        let kerberos_rules = KerberosRules::parse(of_gssapi.text(kerberos));
+        let kerberos_rules =
+            reasons.keep(kerberos_rules.map_err(|why| of_gssapi.invalid(kerberos, why)));
+        let (ssl_rules, kerberos_rules) = reasons.finish(ssl_rules.zip(kerberos_rules))?;
         Ok(ListenerPolicy {
             name: name.into(),
             kind: if for_controllers { ListenerKind::Controller } else { ListenerKind::Broker },
             serves_nodes: for_controllers || name == config.inter_broker_listener,
             protocol,
             has_optional_tls: config.has_optional_tls(name),
-            ssl_rules: SslRules::parse(settings.text(ssl))
-                .map_err(|why| settings.invalid(ssl, why))?,
-            plain_users: has(Mechanism::Plain).then(|| plain_users(config, name)).transpose()?,
-            token_validator: has(Mechanism::OAuthBearer)
-                .then(|| oauth::validator(&config.settings, name))
-                .transpose()?,
-            kerberos_rules: KerberosRules::parse(of_gssapi.text(kerberos))
-                .map_err(|why| of_gssapi.invalid(kerberos, why))?,
+            ssl_rules,
+            plain_users: plain_users.flatten(),
+            token_validator: token_validator.flatten(),
+            kerberos_rules,
             max_frame_bytes: settings.get("sasl.server.max.receive.size"),
             failure_delay: config.settings.millis("connection.failed.authentication.delay.ms"),
             mechanisms,
@@ -117,11 +124,12 @@ pub(super) fn built_in_class<'a>(
     }
 }
 
+/// The mechanisms that can be served. Each of the others adds to `reasons`.
 fn mechanisms(
     settings: &ListenerSettings<'_>,
-) -> Result<Vec<(Mechanism, Option<Duration>)>, ConfigError> {
-    let mut mechanisms = Vec::new();
-    for text in settings.list(MECHANISMS) {
+    reasons: &mut Reasons,
+) -> Vec<(Mechanism, Option<Duration>)> {
+    let read = |text: &str| {
         let mechanism = parse_mechanism(settings, MECHANISMS, text)?;
         let own = settings.of_mechanism(text);
         let handlers: &[&str] = match mechanism {
@@ -132,12 +140,13 @@ fn mechanisms(
         built_in_class(&own, SERVER_HANDLER, handlers)?;
         built_in_class(&own, oauth::LOGIN_HANDLER, &oauth::LOGIN_HANDLERS)?;
         let limit = own.millis("connections.max.reauth.ms");
-        mechanisms.push((mechanism, Some(limit).filter(|limit| !limit.is_zero())));
+        Ok((mechanism, Some(limit).filter(|limit| !limit.is_zero())))
+    };
+    let names = settings.list(MECHANISMS);
+    if names.is_empty() {
+        reasons.add(settings.invalid(MECHANISMS, "a listener with SASL needs a mechanism.").0);
     }
-    if mechanisms.is_empty() {
-        return Err(settings.invalid(MECHANISMS, "a listener with SASL needs a mechanism."));
-    }
-    Ok(mechanisms)
+    names.into_iter().filter_map(|text| reasons.keep(read(text))).collect()
 }
 
 fn plain_users(config: &Config, listener: &str) -> Result<PlainUsers, ConfigError> {

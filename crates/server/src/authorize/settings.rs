@@ -1,4 +1,4 @@
-//! Reads the settings of the authorizer. A setting that would have no effect stops the start.
+//! Reads the settings of the authorizer.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,10 +11,10 @@ use millrace_model::limits::MAX_POLICY_ANSWER_BYTES;
 
 use super::Decider;
 use super::remote::PolicyService;
-use crate::config::{ConfigError, Settings, refuse};
+use crate::config::{
+    ConfigError, OPA_AUTHORIZER as OPA, STANDARD_AUTHORIZER as STANDARD, Settings, refuse,
+};
 
-const STANDARD: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
-const OPA: &str = "org.openpolicyagent.kafka.OpaAuthorizer";
 const ALLOW_IF_NO_ACL: &str = "allow.everyone.if.no.acl.found";
 
 pub(super) async fn decider(
@@ -38,13 +38,14 @@ pub(super) async fn decider(
             ));
         }
     };
-    check_effect(settings, class)?;
-    check_early_listeners(settings)?;
     Ok(decider)
 }
 
 /// Semicolons separate the principals, since distinguished names have commas.
 pub(super) fn super_users(settings: &Settings) -> Result<BTreeSet<Principal>, ConfigError> {
+    if settings.text("authorizer.class.name").is_empty() {
+        return Ok(BTreeSet::new());
+    }
     let names = settings.text("super.users").split(';').map(str::trim);
     let parse = |name| {
         Principal::parse(name).ok_or_else(|| {
@@ -52,38 +53,6 @@ pub(super) fn super_users(settings: &Settings) -> Result<BTreeSet<Principal>, Co
         })
     };
     names.filter(|name| !name.is_empty()).map(parse).collect()
-}
-
-fn check_effect(settings: &Settings, class: &str) -> Result<(), ConfigError> {
-    let needs: [(&str, &[&str]); 4] = [
-        ("super.users", &[STANDARD, OPA]),
-        ("millrace.audit.allowed.sample", &[STANDARD, OPA]),
-        (ALLOW_IF_NO_ACL, &[STANDARD]),
-        ("opa.authorizer.url", &[OPA]),
-    ];
-    let defaults = Settings::default();
-    for (name, classes) in needs {
-        if settings.text(name) != defaults.text(name) && !classes.contains(&class) {
-            return refuse(format!(
-                "The setting {name} would have no effect. Set authorizer.class.name={}, or remove \
-                 the setting.",
-                classes[0]
-            ));
-        }
-    }
-    Ok(())
-}
-
-fn check_early_listeners(settings: &Settings) -> Result<(), ConfigError> {
-    let controllers = settings.list("controller.listener.names");
-    let is_late = |name: &&str| !controllers.iter().any(|own| own.eq_ignore_ascii_case(name));
-    match settings.list("early.start.listeners").into_iter().find(is_late) {
-        None => Ok(()),
-        Some(name) => refuse(format!(
-            "Only controller listeners serve before the ACLs are loaded. Remove {name} from \
-             early.start.listeners."
-        )),
-    }
 }
 
 async fn policy_client(settings: &Settings, host: &Host) -> Result<HttpClient, ConfigError> {

@@ -19,6 +19,7 @@ use crate::audit::Audit;
 use crate::auth::Security;
 use crate::authorize::Authorizer;
 use crate::client_metrics::ClientMetrics;
+use crate::config::{ConfigError, Reasons, Settings};
 use crate::connection::memory::MemoryBudget;
 use crate::format::{self, Formatted};
 use crate::http::agent::Agent;
@@ -53,7 +54,7 @@ impl Broker {
     }
 
     async fn open(config: Config, host: Host) -> Result<Broker, StartError> {
-        let mut security = Security::load(&config, &host).await.map_err(|why| StartError(why.0))?;
+        let mut security = load_security(&config, &host).await.map_err(|why| StartError(why.0))?;
         let opening = (config.clone(), host.clone());
         let opened = host.control.blocking(move || format::open(&opening.0, &opening.1));
         let directories = opened.await.map_err(|error| StartError(error.0))?;
@@ -114,6 +115,17 @@ impl Broker {
     }
 }
 
+/// Opens the stores and logins. A refusal also has the reasons that the authorizer would give later.
+async fn load_security(config: &Config, host: &Host) -> Result<Security, ConfigError> {
+    let mut reasons = Reasons::default();
+    let security = reasons.keep(Security::load(config, host).await);
+    if security.is_none() {
+        let silent = Audit::start(&Settings::default(), host).await?;
+        reasons.keep(Authorizer::new(&config.settings, host, silent).await);
+    }
+    reasons.finish(security)
+}
+
 /// Binds the Kafka listeners, and the HTTP listener if there is one.
 async fn bind(
     config: &Config,
@@ -147,7 +159,7 @@ async fn join_quorum(resources: &NodeResources) -> Result<Arc<Node>, StartError>
     let authorizer = authorizer.map_err(|error| StartError(error.0))?;
     let forwarding = Arc::new(ForwardedRequestHandler::default());
     let quorum = Quorum::start(quorum::options(resources, forwarding.clone())).await;
-    let request_bytes = resources.config.settings.optional("queued.max.request.bytes");
+    let request_bytes = settings.optional("queued.max.request.bytes").filter(|bytes| *bytes > 0);
     let metrics = Arc::new(Metrics::new(API_TABLE.iter().map(|api| api.key)));
     let config = watch::Sender::new(Arc::new(resources.config.clone()));
     let quotas = Quotas::new(config.subscribe(), resources.host.clock.clone(), metrics.clone());

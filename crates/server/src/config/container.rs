@@ -2,7 +2,7 @@
 //! properties from variables and mounted files; this module derives the same.
 //!
 //! Each step takes the variables that it understands out of the environment. The rest are checked
-//! like any property, so an unknown variable about security still ends the start.
+//! like any property.
 
 mod addresses;
 mod bitnami;
@@ -43,7 +43,7 @@ impl Sources {
     /// # Errors
     /// Names the variable or file and what is wrong with it.
     pub fn in_container(self, root: &Path, host: &Host) -> Result<Sources, ConfigError> {
-        let mut draft = Draft { sources: self, root, host };
+        let mut draft = Draft { sources: Sources { is_container: true, ..self }, root, host };
         secrets::read_variable_files(&mut draft)?;
         let mounted = mounted_file(&draft)?;
         draft.sources.file.extend(mounted);

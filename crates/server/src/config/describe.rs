@@ -92,15 +92,19 @@ pub fn broker(settings: &Settings) -> Vec<Described> {
 
 /// The settings that the cluster has for all brokers.
 pub fn all_brokers(set: &Properties) -> Vec<Described> {
+    let settings = Settings::default().with_dynamic(set, &Properties::new());
     let describe = |(name, value): (&String, &String)| {
         let own = Synonym {
             name: name.clone(),
             value: Some(value.clone()),
             source: Source::DynamicDefault,
         };
-        Some(Described { name: name.clone(), ..described(row_of(name)?, [own]) })
+        match row_of(name) {
+            Some(row) => Described { name: name.clone(), ..described(row, [own]) },
+            None => without_row(&settings, name),
+        }
     };
-    set.iter().filter_map(describe).collect()
+    set.iter().map(describe).collect()
 }
 
 /// A setting whose value is that of the first synonym, else the default.

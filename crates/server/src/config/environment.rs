@@ -5,10 +5,14 @@
 //! - `CLUSTER_ID` or `KAFKA_KRAFT_CLUSTER_ID`;
 //! - `MILLRACE_DEFAULT_`, then the name as above: the defaults of a container image.
 //!
+//! The images copy each value into a properties file, so a value has that file's escapes.
+//!
 //! The variables that Kubernetes sets for a service such as `kafka` or `kafka-ssl` are no settings.
 //! With `MILLRACE_ENV_PROPERTIES=false` no variable is one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+
+use millrace_host::properties;
 
 /// The prefixes of properties. The second is Bitnami's, and takes precedence.
 const STYLES: [&str; 2] = ["KAFKA_", "KAFKA_CFG_"];
@@ -36,6 +40,30 @@ const NO_PROPERTIES: &[&str] = &[
     "KAFKA_VERSION",
 ];
 
+/// Bitnami's variables for users, as names of properties. They are no lines of a properties file.
+pub(super) const USERS: [&str; 6] = [
+    "client.users",
+    "client.passwords",
+    "inter.broker.user",
+    "inter.broker.password",
+    "controller.user",
+    "controller.password",
+];
+
+/// Bitnami's variables for TLS, as names of properties.
+pub(super) const CERTIFICATES: [&str; 4] =
+    ["tls.type", "certificate.password", "tls.truststore.file", "tls.client.auth"];
+
+/// The variables of Apache's image that name a file with a secret, and the property that gets its
+/// path or content.
+pub(super) const STORES: [(&str, &str); 5] = [
+    ("ssl.keystore.filename", "ssl.keystore.location"),
+    ("ssl.keystore.credentials", "ssl.keystore.password"),
+    ("ssl.key.credentials", "ssl.key.password"),
+    ("ssl.truststore.filename", "ssl.truststore.location"),
+    ("ssl.truststore.credentials", "ssl.truststore.password"),
+];
+
 /// A node's settings from the environment.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Environment {
@@ -43,6 +71,8 @@ pub struct Environment {
     pub properties: BTreeMap<String, String>,
     /// Properties that hold where no other source has them, by name.
     pub defaults: BTreeMap<String, String>,
+    /// The properties whose value has a broken escape.
+    pub malformed: BTreeSet<String>,
     /// The cluster id, if one is given.
     pub cluster_id: Option<String>,
     /// All variables by name.
@@ -64,12 +94,47 @@ pub fn read(variables: impl Iterator<Item = (String, String)>) -> Environment {
     };
     let given = |name: &&str| variables.get(*name).filter(|value| !value.is_empty());
     let cluster_id = CLUSTER_IDS.iter().find_map(given).cloned();
+    let mut given: BTreeMap<_, _> = STYLES.into_iter().flat_map(properties).collect();
+    let mut malformed = BTreeSet::new();
+    for (name, value) in &mut given {
+        match unescape(value) {
+            _ if USERS.contains(&name.as_str()) || name == "broker.password" => {}
+            Some(meant) => *value = meant,
+            None => malformed.extend([name.clone()]),
+        }
+    }
     Environment {
-        properties: STYLES.into_iter().flat_map(properties).collect(),
+        properties: given,
         defaults: properties(IMAGE_DEFAULTS).into_iter().collect(),
+        malformed,
         cluster_id,
         variables,
     }
+}
+
+/// What `value` means in a properties file; `None` if an escape is broken. A line end without a
+/// backslash would cut the value off there. Here it stays a part of the value.
+fn unescape(value: &str) -> Option<String> {
+    let mut text = String::from("name=");
+    for line in value.split_inclusive('\n') {
+        let content = line.trim_end_matches(['\r', '\n']);
+        let backslashes = content.len() - content.trim_end_matches('\\').len();
+        if backslashes % 2 == 1 {
+            text.push_str(line);
+        } else {
+            text.push_str(&line.replace('\r', "\\r").replace('\n', "\\n"));
+        }
+    }
+    properties::parse(text.as_bytes()).ok()?.remove("name")
+}
+
+/// Whether the scripts of an image make users or stores from the variable for this name.
+pub(super) fn protects_in_images(name: &str) -> bool {
+    let name = name.strip_suffix(".file").filter(|_| !CERTIFICATES.contains(&name)).unwrap_or(name);
+    USERS.contains(&name)
+        || CERTIFICATES.contains(&name)
+        || STORES.iter().any(|(store, _)| *store == name)
+        || (name.starts_with("tls.") && name.ends_with(".client.auth"))
 }
 
 impl Environment {
@@ -168,6 +233,25 @@ mod tests {
                 property.map(|_| variable)
             );
         }
+    }
+
+    #[test]
+    fn a_value_has_the_escapes_of_a_properties_file() {
+        for (written, meant) in [
+            ("a required \\\n  b=\"c\" \\\r\nd=\"e\";\n", "a required b=\"c\" d=\"e\";\n"),
+            (r"folded \ by YAML", "folded  by YAML"),
+            (r"BEGIN\nkey\nEND", "BEGIN\nkey\nEND"),
+            (r"^CN=(\\w+)\\.a\.b$", r"^CN=(\w+)\.a.b$"),
+            ("one\\\\\n# two\n\n  three", "one\\\n# two\n\n  three"),
+            (r"=\u00e9é\", "=éé"),
+        ] {
+            for name in ["KAFKA_A", "KAFKA_CFG_A"] {
+                assert_eq!(read_pairs(&[(name, written)]).properties["a"], meant);
+            }
+        }
+        let read = read_pairs(&[("KAFKA_A", r"c:\users"), ("KAFKA_CLIENT_PASSWORDS", r"a\u\b")]);
+        assert_eq!(Vec::from_iter(read.malformed), ["a"]);
+        assert_eq!(read.properties["client.passwords"], r"a\u\b");
     }
 
     #[test]

@@ -7,7 +7,8 @@ mod tests;
 use super::listener_settings::split_prefix;
 use super::rules::needs_restart;
 use super::security::Layer;
-use super::settings::{CLUSTER_WIDE, row_of};
+use super::settings::{CLUSTER_WIDE, fold_case, row_of};
+use super::sources::value_in;
 use super::table::{Effect, Property, Scope, Update, properties, property};
 use super::{ConfigError, Sources, environment, refuse, suggestion, topic};
 
@@ -77,7 +78,7 @@ impl Setting {
     /// Names similar settings if there are any.
     pub fn find(written: &str, scope: Option<Scope>) -> Result<Setting, ConfigError> {
         let variable = environment::read([(written.to_owned(), String::new())].into_iter());
-        let name = variable.properties.into_keys().next().unwrap_or_else(|| written.to_owned());
+        let name = variable.properties.into_keys().next().unwrap_or_else(|| fold_case(written));
         let scopes = if scope.is_some() { scope.as_slice() } else { &SCOPES };
         let in_scope = |scope: &Scope| match scope {
             Scope::Broker => row_of(&name),
@@ -135,7 +136,7 @@ impl Setting {
             let [defaults, ..] = sources.in_order();
             let values = sources.in_order().into_iter().zip(places).rev();
             let origins = values.filter_map(|(source, place)| {
-                let value = source.get(name)?;
+                let value = value_in(source, name)?;
                 // `Sources::with_file` copies the image's defaults into the file.
                 let is_copy = place == file && defaults.get(name) == Some(value);
                 let (value, place) = (Some(value.trim().to_owned()), format!("in {place}"));

@@ -79,7 +79,8 @@ fn validate_topic(broker: &Settings, name: &str, settings: &Properties) -> Resul
 }
 
 /// Checks changed settings of one broker (`name` is its id) or of all (`name` is empty). Unlike in
-/// Kafka, listeners, logins and config providers change only by a restart.
+/// Kafka, listeners, logins and config providers change only by a restart. As in Kafka, a setting
+/// without effect is stored; each node warns of it.
 fn validate_broker(name: &str, settings: &Properties) -> Result<(), Refusal> {
     let forbid = |is_forbidden: &dyn Fn(&str, &Property) -> bool, why: &str| {
         let is_forbidden = |name: &&str| row_of(name).is_some_and(|row| is_forbidden(name, row));
@@ -100,10 +101,8 @@ fn validate_broker(name: &str, settings: &Properties) -> Result<(), Refusal> {
          prefix",
     )?;
     for (name, value) in settings {
-        let row = row_of(name)
-            .ok_or_else(|| invalid_config(format!("Unknown broker config name: {name}")))?;
-        let value = row.check(Some(value)).map_err(invalid_request)?;
-        row.check_effect("config", &value).map_err(invalid_config)?;
+        let Some(row) = row_of(name) else { continue };
+        row.check(Some(value)).map_err(invalid_request)?;
     }
     if settings.get("cordoned.log.dirs").is_some_and(|value| !matches!(value.trim(), "" | "*")) {
         let why = "Millrace cordons only whole brokers; set cordoned.log.dirs=*.";
@@ -118,10 +117,7 @@ pub(super) fn needs_restart(name: &str, row: &Property) -> bool {
     let changeable =
         ["ssl.keystore.", "ssl.key.password", "ssl.truststore.", "max.connection.creation.rate"];
     match split_prefix(name) {
-        Some((listener, rest)) => {
-            listener.contains(char::is_uppercase)
-                || !changeable.iter().any(|start| rest.starts_with(start))
-        }
+        Some((_, rest)) => !changeable.iter().any(|start| rest.starts_with(start)),
         None => row.update == Update::ReadOnly,
     }
 }

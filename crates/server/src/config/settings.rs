@@ -12,9 +12,9 @@ use millrace_security::jaas_file_path;
 
 use super::listener_settings::split_prefix;
 use super::sources::Sources;
-use super::table::{self, Property, Scope, property};
+use super::table::{self, Effect, Property, Scope, property};
 use super::unsupported::Unsupported;
-use super::{ConfigError, providers, refuse};
+use super::{ConfigError, Reasons, providers, refuse};
 
 /// Settings that the controller decides replication by. They hold for a topic or for the whole
 /// cluster, never for one broker.
@@ -57,27 +57,50 @@ pub struct Settings {
 impl Settings {
     /// Checks the settings of a start. Returns with them warnings about those without effect.
     pub fn load(sources: &Sources) -> Result<(Settings, Vec<String>), ConfigError> {
+        let mut reasons = Reasons::default();
+        let gathered = Settings::gather(sources, &mut reasons)?;
+        reasons.finish(Some(gathered))
+    }
+
+    /// As [`Settings::load`], but settings that cannot be obeyed only add to `reasons`. Fails, with
+    /// all reasons, if a value is malformed or missing.
+    pub(super) fn gather(
+        sources: &Sources,
+        reasons: &mut Reasons,
+    ) -> Result<(Settings, Vec<String>), ConfigError> {
         let mut given = sources.merged();
         let unresolved = providers::resolve(&mut given, &sources.environment.variables)?;
         let mut unsupported = Unsupported::new(sources);
         let mut fixed = BTreeMap::new();
-        for (name, value) in given {
-            let row = row_of(&name);
-            let value = match row {
-                Some(row) => row.check(Some(&value)).map_err(ConfigError)?,
-                None => value,
-            };
-            unsupported.check(&name, row, &value);
-            fixed.insert(name, value);
+        for name in &sources.environment.malformed {
+            reasons.add(format!(
+                "In {}, \\u must be followed by four hexadecimal digits; write a backslash twice.",
+                sources.spelling(name)
+            ));
+        }
+        for (name, value) in &given {
+            let row = row_of(name);
+            let value = row.map_or_else(|| Ok(value.clone()), |row| row.check(Some(value)));
+            if let Some(value) = reasons.keep(value.map_err(ConfigError)) {
+                unsupported.check(name, row, &value);
+                fixed.insert(name.clone(), value);
+            }
+        }
+        let needs_zookeeper = unsupported.needs_zookeeper();
+        if !needs_zookeeper {
+            reasons.keep(require_values(&given));
+        }
+        let is_whole = reasons.is_empty() && !needs_zookeeper;
+        let mut warnings = [sources.warnings.clone(), unsupported.finish(reasons)].concat();
+        if !is_whole {
+            return Err(reasons.refusal());
         }
         let options = sources.environment.variables.get("KAFKA_OPTS");
         let jaas_file = options.and_then(|options| jaas_file_path(options)).map(Arc::from);
         let settings = Settings { jaas_file, fixed: Arc::new(fixed), ..Settings::default() };
-        let mut warnings = [sources.warnings.clone(), unsupported.finish()?].concat();
         warnings.extend(unresolved.into_iter().map(|name| {
             format!("The value of {name} names a provider that config.providers does not have.")
         }));
-        require_values(&settings.fixed)?;
         Ok((settings, warnings))
     }
 
@@ -138,6 +161,19 @@ impl Settings {
         }
     }
 
+    /// The settings that were changed since `before` while the node runs, and have no effect.
+    pub fn changed_without_effect(&self, before: &Settings) -> BTreeSet<&str> {
+        let pairs = [
+            (&self.dynamic_default, &before.dynamic_default),
+            (&self.dynamic_own, &before.dynamic_own),
+        ];
+        let changed = pairs.into_iter().flat_map(|(now, before)| {
+            now.iter().filter(|(name, value)| before.get(*name) != Some(*value))
+        });
+        let names = changed.map(|(name, _)| name.as_str());
+        names.filter(|name| row_of(name).is_none_or(|row| row.effect != Effect::Enforced)).collect()
+    }
+
     /// The value that holds; `None` is Kafka's null.
     pub fn value(&self, name: &str) -> Option<&str> {
         self.given(name).or_else(|| self.at(Source::Default, name))
@@ -196,7 +232,7 @@ fn canonical(values: &Properties) -> Properties {
             Some(row) => row.check(Some(value)).ok()?,
             None => value.clone(),
         };
-        Some((name.clone(), value))
+        Some((fold_case(name), value))
     });
     canonical.collect()
 }
@@ -219,4 +255,10 @@ pub(super) fn row_of(name: &str) -> Option<&'static Property> {
     let of_mechanism = || Some(of_listener()?.split_once('.')?.1);
     let names = [Some(name), of_listener(), of_mechanism()];
     names.into_iter().find_map(|name| property(Scope::Broker, name?))
+}
+
+/// The name under which a broker property is kept: its listener and mechanism in lower case.
+pub fn fold_case(name: &str) -> String {
+    let own = row_of(name).map_or(name, |row| row.name);
+    format!("{}{own}", name.strip_suffix(own).unwrap_or_default().to_ascii_lowercase())
 }

@@ -6,6 +6,7 @@ use millrace_host::properties::{self, Properties};
 use millrace_model::Secret;
 
 use super::environment::{self, Environment};
+use super::settings::fold_case;
 use super::{ConfigError, suggestion};
 
 /// The settings of a start by source.
@@ -21,6 +22,8 @@ pub struct Sources {
     pub first_start: FirstStart,
     /// Whether the node is the default one, which is a cluster of its own.
     pub is_default_node: bool,
+    /// Whether the variables of other images have been turned into properties.
+    pub is_container: bool,
     /// Settings for tools inside the container, as Bitnami's image provides them; mostly empty.
     pub client: Properties,
     /// Warnings that arose while the sources were gathered.
@@ -102,11 +105,22 @@ impl Sources {
 
     /// The value of each property, from the source with the highest precedence.
     pub(super) fn merged(&self) -> Properties {
-        let mut given: Properties = self.in_order().into_iter().flat_map(Clone::clone).collect();
+        // Capitals sort first, so in one source the name in lower case holds, as in Kafka.
+        let all = self.in_order().into_iter().flatten();
+        let mut given = Properties::new();
+        for (name, value) in all {
+            given.insert(fold_case(name), value.clone());
+        }
         // `broker.id` is the old name of `node.id`.
         if let Some(id) = given.get("broker.id").cloned() {
             given.entry("node.id".to_owned()).or_insert(id);
         }
         given
     }
+}
+
+/// The value of `name` in one source, which may write the name of a listener in any letter case.
+pub(super) fn value_in<'a>(source: &'a Properties, name: &str) -> Option<&'a String> {
+    let is_meant = |written: &str| written.eq_ignore_ascii_case(name) && fold_case(written) == name;
+    source.iter().rfind(|(written, _)| is_meant(written)).map(|(_, value)| value)
 }

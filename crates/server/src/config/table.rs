@@ -2,8 +2,8 @@
 //! names begin with `millrace.`. `docs/configuration.md` is made from it.
 //!
 //! The column `effect` says what happens if a property is not at its default: `yes`, it is obeyed;
-//! `none`, a node logs a warning and a topic is refused; `stop`, the start ends, because ignoring it
-//! could expose or lose data. The column `internal` marks properties that Kafka describes only where
+//! `none`, a node logs a warning and a topic is refused; `stop`, the start ends, because without it
+//! the node would protect less than Kafka. The column `internal` marks properties that Kafka describes only where
 //! they are set; `plug-in` are those of Kafka's authorizer, whose types its own table does not have.
 
 use std::collections::BTreeMap;

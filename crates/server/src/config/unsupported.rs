@@ -1,36 +1,16 @@
-//! Settings that Millrace does not obey. Most only cause a warning. A setting that decides who
-//! belongs to the cluster, who may connect or where data are kept ends the start instead, with one
-//! message that lists all of them.
+//! Settings that Millrace does not obey. They cause a warning, unless the node would protect less
+//! without them than Kafka does with them: those end the start.
 
 use super::listener_settings::split_prefix;
 use super::security::Layer;
+use super::settings::{fold_case, row_of};
 use super::sources::Sources;
 use super::table::{Effect, Property};
-use super::{ConfigError, providers};
+use super::{Reasons, environment, providers};
 
-/// Prefixes of security settings that are not in the table: those of container images, and typos.
-const SECURITY: &[&str] = &[
-    "allow.everyone.",
-    "authorizer.",
-    "certificate.password",
-    "client.passwords",
-    "client.users",
-    "controller.password",
-    "controller.user",
-    "inter.broker.password",
-    "inter.broker.user",
-    "millrace.audit.",
-    "millrace.console.",
-    "millrace.http.",
-    "millrace.node.",
-    "millrace.oauth.",
-    "millrace.ssl.",
-    "opa.",
-    "sasl.",
-    "ssl.",
-    "super.user",
-    "tls.",
-];
+/// Settings of doors that Kafka does not have. A misspelt one could leave such a door open.
+const OWN_SECURITY: [&str; 4] =
+    ["millrace.audit.", "millrace.console.", "millrace.http.", "millrace.node."];
 
 /// The unsupported settings found so far, named as the user wrote them.
 pub(super) struct Unsupported<'a> {
@@ -53,7 +33,17 @@ impl<'a> Unsupported<'a> {
             && !given(["controller.quorum.voters", "controller.quorum.bootstrap.servers"]);
         let warning = "This node is a cluster of its own. For it to join others, set process.roles \
                        and controller.quorum.voters beside its id.";
-        let warnings = is_alone.then(|| warning.to_owned()).into_iter().collect();
+        let mut warnings = Vec::from_iter(is_alone.then(|| warning.to_owned()));
+        for source in [&sources.file, &sources.overrides] {
+            let names = source.keys().filter(|name| row_of(name).is_some());
+            warnings.extend(names.filter_map(|name| match fold_case(name) {
+                folded if folded == *name => None,
+                folded if source.contains_key(&folded) => {
+                    Some(format!("The setting {name} has no effect: {folded} is set."))
+                }
+                folded => Some(format!("The setting {name} counts as {folded}, unlike in Kafka.")),
+            }));
+        }
         Unsupported { sources, warnings, zookeeper: Vec::new(), features: Vec::new() }
     }
 
@@ -73,9 +63,7 @@ impl<'a> Unsupported<'a> {
                 "The setting {setting} has no effect at a start; set it with kafka-configs.sh."
             )),
             Some((Effect::Enforced, true)) => {}
-            Some((Effect::Enforced, false)) if is_about_security(name) => {
-                self.features.push(setting)
-            }
+            Some((Effect::Enforced, false)) if is_own_security(name) => self.features.push(setting),
             Some(_) => {
                 self.warnings.push(format!("The setting {setting} has no effect in Millrace yet."));
             }
@@ -89,16 +77,22 @@ impl<'a> Unsupported<'a> {
     fn check_unknown(&mut self, name: &str, setting: &str) {
         let suggestion = self.sources.suggestion(name);
         let hint = suggestion.map(|known| format!(" (did you mean {known}?)")).unwrap_or_default();
-        // Many compose files give the broker this setting of clients, which Kafka ignores too.
-        if is_about_security(name) && name != "sasl.mechanism" {
+        let is_left_to_scripts =
+            !self.sources.is_container && setting != name && environment::protects_in_images(name);
+        if is_own_security(name) || is_left_to_scripts {
             self.features.push(format!("{setting}{hint}"));
         } else {
             self.warnings.push(format!("The setting {setting} is unknown and ignored{hint}."));
         }
     }
 
-    /// Returns the warnings, unless the start has to end.
-    pub(super) fn finish(self) -> Result<Vec<String>, ConfigError> {
+    /// Whether the settings describe a broker of a cluster with ZooKeeper.
+    pub(super) fn needs_zookeeper(&self) -> bool {
+        !self.zookeeper.is_empty()
+    }
+
+    /// Returns the warnings, and adds what ends the start to `reasons`.
+    pub(super) fn finish(self, reasons: &mut Reasons) -> Vec<String> {
         let contradictions = self.sources.environment.contradictions();
         let mut advice = String::new();
         if !self.zookeeper.is_empty() {
@@ -113,21 +107,23 @@ impl<'a> Unsupported<'a> {
         }
         if !self.features.is_empty() {
             advice.push_str(
-                " Millrace loads no Java classes, has no tiered storage and ignores no security \
-                 setting: correct the names, or remove the settings if the node may run without them.",
+                " Millrace loads no Java classes, has no tiered storage, and reads the images' variables \
+                 for users and stores only in a start without a file: correct the names, or remove the \
+                 settings if the node may run without them.",
             );
         }
         if advice.is_empty() {
-            return Ok(self.warnings);
+            return self.warnings;
         }
         let contradictions = contradictions.iter().map(|names| names.join(" unlike "));
         let settings: Vec<String> =
             self.zookeeper.into_iter().chain(contradictions).chain(self.features).collect();
-        Err(ConfigError(format!(
+        reasons.add(format!(
             "The node does not start, because it cannot obey settings that decide who belongs to \
              the cluster, who may connect or where data are kept: {}.{advice}",
             settings.join(", ")
-        )))
+        ));
+        self.warnings
     }
 }
 
@@ -137,9 +133,7 @@ fn takes_prefix(row: &Property) -> bool {
         || matches!(row.name, "max.connections" | "max.connection.creation.rate")
 }
 
-fn is_about_security(name: &str) -> bool {
-    match split_prefix(name) {
-        Some((_, rest)) => SECURITY.iter().any(|part| rest.contains(part)),
-        None => SECURITY.iter().any(|beginning| name.starts_with(beginning)),
-    }
+fn is_own_security(name: &str) -> bool {
+    let name = split_prefix(name).map_or(name, |(_, rest)| rest);
+    OWN_SECURITY.iter().any(|beginning| name.starts_with(beginning))
 }

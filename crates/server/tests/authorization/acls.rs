@@ -154,10 +154,8 @@ async fn an_authorizer_fails_closed_at_its_start() {
     };
     for (name, value, words) in [
         ("authorizer.class.name", "kafka.security.authorizer.AclAuthorizer", "no Java classes"),
-        ("authorizer.class.name", "", "super.users would have no effect"),
         ("authorizer.class.name", "org.openpolicyagent.kafka.OpaAuthorizer", "opa.authorizer.url"),
         ("super.users", "admin", "Write User:admin"),
-        ("early.start.listeners", "CONTROLLER,USERS", "Remove USERS"),
         ("millrace.audit.file", bench.node.path().to_str().unwrap(), "Cannot open"),
     ] {
         let error = start(name, value).await.err().unwrap().to_string();

@@ -92,6 +92,40 @@ async fn settings_that_cannot_be_honoured_stop_the_start() {
 }
 
 #[tokio::test]
+async fn a_refused_start_names_all_its_reasons() {
+    let properties = "principal.builder.class=a.B\nauthorizer.class.name=c.D\n\
+        ssl.keystore.location=/no-keys\nssl.truststore.location=/no-trust\n\
+        sasl.enabled.mechanisms=PLAIN,OAUTHBEARER,DIGEST-MD5";
+    let why = SecuredNode::try_start("SASL_SSL", properties, "").await.err().unwrap();
+    for words in [
+        "principal.builder.class",
+        "authorizer.class.name=c.D",
+        "/no-keys",
+        "/no-trust",
+        "DIGEST-MD5",
+        "no JAAS entry for PLAIN",
+        "jwks.endpoint.url and sasl.oauthbearer.expected.audience and",
+    ] {
+        assert!(why.contains(words), "{words}: {why}");
+    }
+}
+
+#[tokio::test]
+async fn a_store_is_replaced_by_a_listeners_name_in_capitals() {
+    let node = SecuredNode::start("SSL", &stores("node")).await;
+    let mut client = node.connect_to("PLAINTEXT").await;
+    let name = "listener.name.SECURE.ssl.keystore.location";
+    assert!(set(&mut client, name, "/no-keys").await.unwrap_err().contains("/no-keys"));
+    let paths = [format!("{STORES}/node.p12"), format!("{STORES}/node-legacy.p12")];
+    set(&mut client, &name.to_lowercase(), &paths[0]).await.unwrap();
+    set(&mut client, name, &paths[1]).await.unwrap();
+    let config = || node.broker.node().config();
+    while config().settings.of_listener("SECURE").text("ssl.keystore.location") != paths[1] {
+        tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+    }
+}
+
+#[tokio::test]
 async fn cve_2019_12399_and_2024_31141_secrets_are_not_described_nor_resolved_for_clients() {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, "password=store-secret").unwrap();

@@ -2,21 +2,21 @@
 
 use super::bitnami;
 use super::draft::Draft;
+use crate::config::environment::CERTIFICATES;
 use crate::config::{ConfigError, refuse};
-
-/// Bitnami's variables for TLS, as names of properties.
-pub(super) const SETTINGS: [&str; 4] =
-    ["tls.type", "certificate.password", "tls.truststore.file", "tls.client.auth"];
 
 /// Derives the `ssl.` properties that are not given. As in Bitnami's image, clients need a
 /// certificate unless a setting says otherwise.
 pub(super) fn apply(draft: &mut Draft) -> Result<(), ConfigError> {
-    let given = SETTINGS.into_iter().find(|name| draft.get(name).is_some());
-    let [kind, password, trust_store, client_auth] = SETTINGS.map(|name| draft.take(name));
+    let given = CERTIFICATES.into_iter().find(|name| draft.get(name).is_some());
+    let [kind, password, trust_store, client_auth] = CERTIFICATES.map(|name| draft.take(name));
     let mut listeners = draft.protocols();
     listeners.retain(|(_, protocol)| protocol.has_tls());
     if listeners.is_empty() {
-        return given.map_or(Ok(()), |name| draft.report_unused(name, "TLS"));
+        if let Some(name) = given {
+            draft.report_unused(name, "TLS");
+        }
+        return Ok(());
     }
     for (listener, _) in &listeners {
         if let Some(value) = draft.take(&format!("tls.{}.client.auth", listener.replace('_', ".")))

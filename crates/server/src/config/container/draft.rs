@@ -6,9 +6,10 @@ use std::path::{Path, PathBuf};
 use millrace_host::{Host, properties};
 use millrace_model::limits::MAX_PROPERTIES_FILE_BYTES;
 
+use crate::config::sources::value_in;
 use crate::config::table::{Scope, property};
 use crate::config::valid::{split_address, split_list};
-use crate::config::{ConfigError, SecurityProtocol, Sources, refuse};
+use crate::config::{ConfigError, SecurityProtocol, Sources};
 
 /// The settings so far, and the container's files.
 pub(super) struct Draft<'a> {
@@ -20,7 +21,8 @@ pub(super) struct Draft<'a> {
 impl Draft<'_> {
     /// The value that the sources give to a property, unless it is empty.
     pub fn get(&self, name: &str) -> Option<&str> {
-        let value = self.sources.in_order().into_iter().rev().find_map(|source| source.get(name));
+        let value =
+            self.sources.in_order().into_iter().rev().find_map(|source| value_in(source, name));
         Some(value?.trim()).filter(|value| !value.is_empty())
     }
 
@@ -114,20 +116,13 @@ impl Draft<'_> {
         used.collect()
     }
 
-    /// Reports a security setting for a `layer` that no listener has. As with a property, that ends
-    /// the start of a broker that has no protection at all.
-    pub fn report_unused(&mut self, name: &str, layer: &str) -> Result<(), ConfigError> {
-        let message = format!(
+    /// Warns of a security setting for a `layer` that no listener has.
+    pub fn report_unused(&mut self, name: &str, layer: &str) {
+        self.warn(format!(
             "The setting {} has no effect: no listener of this node has {layer}; change that in \
              listener.security.protocol.map or remove the setting.",
             self.sources.spelling(name)
-        );
-        let is_open = self.protocols().iter().all(|(_, has)| *has == SecurityProtocol::Plaintext);
-        if is_open && self.has_role("broker") {
-            return refuse(message);
-        }
-        self.warn(message);
-        Ok(())
+        ));
     }
 
     /// Where this process finds a file of the container.

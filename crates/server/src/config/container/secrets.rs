@@ -1,7 +1,7 @@
 //! Variables that name a file in place of a value.
 
 use super::draft::Draft;
-use super::{certificates, users};
+use crate::config::environment::{CERTIFICATES, STORES, USERS};
 use crate::config::listener_settings::split_prefix;
 use crate::config::settings::row_of;
 use crate::config::{ConfigError, environment};
@@ -9,19 +9,12 @@ use crate::config::{ConfigError, environment};
 /// The folder of Apache's and Confluent's images.
 const SECRETS: &str = "/etc/kafka/secrets";
 
-/// The settings that name a file in that folder, and the property that gets its path or content.
-const STORES: [(&str, &str); 5] = [
-    ("ssl.keystore.filename", "ssl.keystore.location"),
-    ("ssl.keystore.credentials", "ssl.keystore.password"),
-    ("ssl.key.credentials", "ssl.key.password"),
-    ("ssl.truststore.filename", "ssl.truststore.location"),
-    ("ssl.truststore.credentials", "ssl.truststore.password"),
-];
-
-/// Gives `KAFKA_NAME` the content of the file `KAFKA_NAME_FILE`, as Bitnami's image does.
+/// Gives `KAFKA_NAME` the content of the file `KAFKA_NAME_FILE`, as Bitnami's image does. The
+/// content has no escapes.
 pub(super) fn read_variable_files(draft: &mut Draft) -> Result<(), ConfigError> {
     let given = &draft.sources.environment;
     let mut variables = given.variables.clone();
+    let mut contents = Vec::new();
     for (name, path) in &given.properties {
         let names_file = row_of(name).is_none() && name.strip_suffix(".file").is_some_and(is_known);
         if names_file
@@ -30,16 +23,23 @@ pub(super) fn read_variable_files(draft: &mut Draft) -> Result<(), ConfigError> 
             && let Some(target) = variable.strip_suffix("_FILE")
         {
             variables.remove(variable);
-            variables.insert(target.to_owned(), draft.read(variable, path)?);
+            let content = draft.read(variable, path)?;
+            variables.insert(target.to_owned(), content.clone());
+            contents.push((name[..name.len() - ".file".len()].to_owned(), content));
         }
     }
-    draft.sources.environment = environment::read(variables.into_iter());
+    let mut environment = environment::read(variables.into_iter());
+    for (name, content) in contents {
+        environment.malformed.remove(&name);
+        environment.properties.entry(name).and_modify(|value| *value = content);
+    }
+    draft.sources.environment = environment;
     Ok(())
 }
 
 fn is_known(name: &str) -> bool {
     let others = ["cluster.id", "initial.controllers", "kraft.cluster.id", "opts"];
-    let lists: [&[&str]; 3] = [&users::SETTINGS, &certificates::SETTINGS, &others];
+    let lists: [&[&str]; 3] = [&USERS, &CERTIFICATES, &others];
     row_of(name).is_some() || lists.iter().any(|list| list.contains(&name))
 }
 
@@ -59,7 +59,7 @@ pub(super) fn name_stores(draft: &mut Draft) -> Result<(), ConfigError> {
         let replaces = is_read && rest == name;
         let path = format!("{SECRETS}/{file}");
         if !has_tls {
-            draft.report_unused(name, "TLS")?;
+            draft.report_unused(name, "TLS");
         } else if draft.sources.overrides.contains_key(property)
             || !replaces && draft.get(property).is_some()
         {

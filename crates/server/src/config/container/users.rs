@@ -2,21 +2,14 @@
 //!
 //! Bitnami's image has a well-known default for each password. Millrace has none.
 
+use millrace_host::tls::ALLOW_SHA1;
 use millrace_model::Secret;
 use millrace_security::{LoginModule, Mechanism, ScramHash, jaas_file_path};
 
+use super::bitnami;
 use super::draft::Draft;
+use crate::config::environment::USERS;
 use crate::config::{ConfigError, refuse};
-
-/// Bitnami's variables for users, as names of properties.
-pub(super) const SETTINGS: [&str; 6] = [
-    "client.users",
-    "client.passwords",
-    "inter.broker.user",
-    "inter.broker.password",
-    "controller.user",
-    "controller.password",
-];
 
 const MECHANISMS: &str = "sasl.enabled.mechanisms";
 const DEFAULT_MECHANISMS: &str = "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512";
@@ -43,8 +36,8 @@ struct Users {
 pub(super) fn apply(draft: &mut Draft) -> Result<(), ConfigError> {
     let client_listener = draft.take("client.listener.name");
     let client_mechanism = draft.take("client.sasl.mechanism");
-    let Some(given) = SETTINGS.into_iter().find(|name| draft.get(name).is_some()) else {
-        return Ok(());
+    let Some(given) = USERS.into_iter().find(|name| draft.get(name).is_some()) else {
+        return without_users(draft);
     };
     let users = Users {
         clients: clients(draft)?,
@@ -55,7 +48,10 @@ pub(super) fn apply(draft: &mut Draft) -> Result<(), ConfigError> {
     let mut listeners = draft.protocols();
     listeners.retain(|(_, protocol)| protocol.has_sasl());
     if listeners.is_empty() && draft.has_role("broker") {
-        return draft.report_unused(given, "SASL");
+        draft.report_unused(given, "SASL");
+    }
+    if let Some(path) = jaas_file(draft).filter(|path| !draft.exists(path)) {
+        draft.warn(format!("The JAAS file {path} of KAFKA_OPTS has no effect: it does not exist."));
     }
     for (listener, protocol) in listeners {
         draft.set_default(MECHANISMS, DEFAULT_MECHANISMS);
@@ -71,6 +67,34 @@ pub(super) fn apply(draft: &mut Draft) -> Result<(), ConfigError> {
         }
     }
     Ok(())
+}
+
+/// Bitnami's image would let its well-known user in where no other source has users for PLAIN.
+fn without_users(draft: &mut Draft) -> Result<(), ConfigError> {
+    let mut listeners = draft.protocols();
+    listeners.retain(|(_, protocol)| protocol.has_sasl());
+    if listeners.is_empty() || !bitnami::is_meant(draft) || !draft.sources.file.is_empty() {
+        return Ok(());
+    }
+    let has_entries = jaas_file(draft).is_some_and(|path| draft.exists(path))
+        || draft.sources.merged().keys().any(|name| name.ends_with("sasl.jaas.config"));
+    if has_entries {
+        return Ok(());
+    }
+    draft.set_default(MECHANISMS, DEFAULT_MECHANISMS);
+    match listeners.iter().find(|(name, _)| mechanisms(draft, name).contains(&Mechanism::Plain)) {
+        None => Ok(()),
+        Some((name, _)) => refuse(format!(
+            "The listener {} has no users, and Millrace lacks Bitnami's default user, whose password \
+             is public; set KAFKA_CLIENT_USERS and KAFKA_CLIENT_PASSWORDS.",
+            name.to_ascii_uppercase()
+        )),
+    }
+}
+
+/// The JAAS file that `KAFKA_OPTS` names.
+fn jaas_file<'a>(draft: &'a Draft) -> Option<&'a str> {
+    draft.variable("KAFKA_OPTS").and_then(jaas_file_path)
 }
 
 fn clients(draft: &mut Draft) -> Result<Vec<User>, ConfigError> {
@@ -139,7 +163,7 @@ fn add_entries(draft: &mut Draft, listener: &str, users: &Users) -> Result<(), C
     } else {
         (listener.eq_ignore_ascii_case(inter_broker).then_some(&users.broker), &users.clients[..])
     };
-    let has_file = draft.variable("KAFKA_OPTS").and_then(jaas_file_path).is_some();
+    let has_file = jaas_file(draft).is_some_and(|path| draft.exists(path));
     for mechanism in mechanisms(draft, listener) {
         let lower_case = mechanism.name().to_ascii_lowercase();
         let property = format!("listener.name.{listener}.{lower_case}.sasl.jaas.config");
@@ -184,7 +208,8 @@ fn jaas_entry(mechanism: Mechanism, own: Option<&User>, accepted: &[&User]) -> S
 fn describe_client(draft: &mut Draft, protocol: &str, mechanism: Mechanism, user: &User) {
     let mut client = draft.sources.merged();
     client.retain(|name, _| {
-        protocol.ends_with("SSL") && (name.starts_with("ssl.key") || name.starts_with("ssl.trust"))
+        let starts = ["ssl.key", "ssl.trust", ALLOW_SHA1];
+        protocol.ends_with("SSL") && starts.iter().any(|start| name.starts_with(start))
     });
     client.insert("security.protocol".to_owned(), protocol.to_owned());
     client.insert("sasl.mechanism".to_owned(), mechanism.name().to_owned());

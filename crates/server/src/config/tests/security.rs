@@ -6,31 +6,76 @@ const SECURED: &str = "listeners=PLAINTEXT://:9092,CONTROLLER://:9093,OUT://:909
     listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,OUT:SASL_SSL,SSL:SSL\n";
 
 #[test]
-fn a_protection_that_is_not_there_stops_the_start() {
+fn a_line_that_kafka_ignores_gets_a_warning() {
     for (listeners, line, words) in [
         (LISTENERS, "sasl.enabled.mechanisms=PLAIN", "all listeners are PLAINTEXT"),
         (LISTENERS, "ssl.keystore.location=/keys", "all listeners are PLAINTEXT"),
-        (LISTENERS, "remote.log.storage.system.enable=true", "cannot obey"),
+        (LISTENERS, "super.users=admin", "every client may do everything"),
+        (LISTENERS, "allow.everyone.if.no.acl.found=true", "every client may do everything"),
+        (LISTENERS, "early.start.listeners=CONTROLLER,PLAINTEXT", "no effect for PLAINTEXT"),
+        (LISTENERS, "opa.authorizer.cache.initial.capacity=1000", "no effect"),
+        (LISTENERS, "opa.authorizer.metrics.enabled=true", "no effect"),
         (SECURED, "listener.name.plaintext.ssl.client.auth=required", "is PLAINTEXT"),
         (SECURED, "listener.name.plaintext.plain.sasl.jaas.config=x", "is PLAINTEXT"),
+        (SECURED, "listener.name.out.plain.sasl.jaas.config=x", "not in sasl.enabled.mechanisms"),
         (SECURED, "listener.name.uot.ssl.client.auth=required", "no listener UOT"),
-        (SECURED, "listener.name.OUT.ssl.client.auth=required", "lower case"),
-        (SECURED, "listener.name.out.ssl.client.atuh=required", "cannot obey"),
+        (SECURED, "listener.name.out.ssl.client.atuh=required", "did you mean"),
+        (SECURED, "listener.name.out.sasl.mechanism=PLAIN", "unknown and ignored"),
         (SECURED, "listener.name.out.plain.ssl.client.auth=required", "no SASL mechanism"),
         (SECURED, "listener.name.out.scram.connections.max.reauth.ms=1", "no SASL mechanism"),
-        (SECURED, "listener.name.out.principal.builder.class=a.B", "cannot obey"),
-        (SECURED, "listener.name.out.authorizer.class.name=a.B", "cannot obey"),
-        (SECURED, "sasl.kerberos.kinit.cmd=/bin/kinit", "cannot obey"),
-        (SECURED, "millrace.node.secert=x", "cannot obey"),
-        (SECURED, "millrace.ssl.optional=true", "before it"),
+        (SECURED, "listener.name.out.authorizer.class.name=a.B", "no effect"),
+        (SECURED, "sasl.kerberos.kinit.cmd=/bin/kinit", "no effect"),
     ] {
-        let why = refusal(&format!("{BASE}{listeners}{line}"));
+        let (_, warnings) = load(&format!("{BASE}{listeners}{line}"));
         let name = line.split('=').next().expect("a name");
-        assert!(why.contains(name) && why.contains(words), "{why}");
+        let is_named = |one: &str| one.contains(name) && one.contains(words);
+        assert!(matches!(&warnings[..], [one] if is_named(one)), "{line}: {warnings:?}");
     }
     for harmless in ["authorizer.class.name=", "super.users=", "ssl.client.auth=none"] {
-        load(&format!("{BASE}{LISTENERS}{harmless}"));
+        assert!(load(&format!("{BASE}{LISTENERS}{harmless}")).1.is_empty(), "{harmless}");
     }
+}
+
+#[test]
+fn a_start_that_would_protect_less_than_kafka_is_refused_with_all_reasons() {
+    let lines = [
+        "remote.log.storage.system.enable=true",
+        "listener.name.out.principal.builder.class=a.B",
+        "millrace.node.secert=x",
+        "millrace.ssl.optional=true",
+        "listener.name.out.gssapi.sasl.jaas.config=x",
+    ];
+    let malformed = ["num.partitions=many", "log.retention.ms=long", lines[0]];
+    for lines in lines.chunks(1).chain([&lines[..], &malformed[..]]) {
+        let why = refusal(&format!("{BASE}{SECURED}{}", lines.join("\n")));
+        for line in lines {
+            assert!(why.contains(line.split('=').next().expect("a name")), "{line}: {why}");
+        }
+    }
+}
+
+#[test]
+fn the_variables_of_images_are_not_ignored_beside_a_named_file() {
+    for name in ["KAFKA_SSL_TRUSTSTORE_FILENAME", "KAFKA_TLS_OUT_CLIENT_AUTH"] {
+        let mut sources = Sources::of_file(&format!("{BASE}{SECURED}")).expect("well formed");
+        sources.environment = environment::read([(name.to_owned(), "a".to_owned())].into_iter());
+        assert!(Config::load(&sources).is_err_and(|why| why.0.contains(name)), "{name}");
+    }
+}
+
+#[test]
+fn a_listener_and_a_mechanism_count_in_any_letter_case() {
+    let name = "connections.max.reauth.ms";
+    let of = |settings: &Settings| settings.of_listener("OUT").of_mechanism("GSSAPI").get(name);
+    let capitals = format!("{BASE}{SECURED}listener.name.Out.GSSAPI.{name}=2\n");
+    let (config, warnings) = load(&capitals);
+    assert_eq!((of(&config.settings), warnings.len()), (2, 1), "{warnings:?}");
+    let (both, warnings) = load(&format!("{capitals}listener.name.out.gssapi.{name}=3"));
+    assert_eq!(of(&both.settings), 3);
+    assert!(
+        warnings[0].contains("Out.GSSAPI") && warnings[0].contains("no effect"),
+        "{warnings:?}"
+    );
 }
 
 #[test]
@@ -53,11 +98,34 @@ fn settings_for_other_nodes_are_warned_about() {
 fn the_nearer_prefix_wins_wherever_it_was_set() {
     let name = "connections.max.reauth.ms";
     let lines = format!("listener.name.out.{name}=2\nlistener.name.out.plain.{name}=3");
-    let (config, warnings) = load(&format!("{BASE}{SECURED}{lines}"));
+    let (config, warnings) =
+        load(&format!("{BASE}{SECURED}sasl.enabled.mechanisms=PLAIN\n{lines}"));
     assert!(warnings.is_empty(), "{warnings:?}");
     let changed = BTreeMap::from([(name.to_owned(), "1".to_owned())]);
     let settings = config.settings.with_dynamic(&changed, &changed);
     let of =
         |listener, mechanism| settings.of_listener(listener).of_mechanism(mechanism).text(name);
     assert_eq!([of("SSL", "PLAIN"), of("OUT", "GSSAPI"), of("OUT", "PLAIN")], ["1", "2", "3"]);
+}
+
+/// A setting that the node's code names is obeyed, so the table must not call it ignored.
+#[test]
+fn no_setting_that_the_server_reads_is_listed_as_without_effect() {
+    let mut folders = vec![PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/src"))];
+    while let Some(folder) = folders.pop() {
+        for entry in std::fs::read_dir(folder).expect("a folder") {
+            let path = entry.expect("an entry").path();
+            if path.file_stem().is_some_and(|stem| stem == "tests") {
+                continue;
+            }
+            if path.is_dir() {
+                folders.push(path);
+            } else if path.extension().is_some_and(|extension| extension == "rs") {
+                let code = std::fs::read_to_string(&path).expect("text");
+                let rows = code.split('"').filter_map(settings::row_of);
+                let ignored = Vec::from_iter(rows.filter(|row| row.effect == table::Effect::None));
+                assert!(ignored.is_empty(), "{}: {ignored:?}", path.display());
+            }
+        }
+    }
 }

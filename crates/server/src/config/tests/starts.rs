@@ -87,16 +87,14 @@ fn a_start_ends_with_all_the_settings_that_it_cannot_obey() {
          principal.builder.class=com.example.Builder\n"
     );
     let variables = [
-        ("KAFKA_SSL_KEYSTORE_LOCATON", "keys.jks"),
-        ("KAFKA_CLIENT_USERS_LIST", "user"),
+        ("KAFKA_MILLRACE_HTTP_TOKN", "secret"),
         ("KAFKA_CLIENT_PASSWORDS", ""),
         ("CLUSTER_ID", "a"),
         ("KAFKA_KRAFT_CLUSTER_ID", "b"),
     ];
     let why = ended(&variables, Some(&mounted));
-    let settings = "CLUSTER_ID unlike KAFKA_KRAFT_CLUSTER_ID, KAFKA_CLIENT_USERS_LIST, \
-                    principal.builder.class, KAFKA_SSL_KEYSTORE_LOCATON (did you mean \
-                    KAFKA_SSL_KEYSTORE_LOCATION?). Give each";
+    let settings = "CLUSTER_ID unlike KAFKA_KRAFT_CLUSTER_ID, KAFKA_MILLRACE_HTTP_TOKN (did you \
+                    mean KAFKA_MILLRACE_HTTP_TOKEN?), principal.builder.class. Give each";
     assert!(why.contains(settings), "{why}");
     assert!(!why.contains('\n'), "{why}");
 }
