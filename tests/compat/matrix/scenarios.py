@@ -1,0 +1,168 @@
+"""The scenarios. A fault meets each broker in turn, and so every leader, every coordinator and the controller."""
+import signal, time
+from typing import Callable
+
+import histories
+from brokers import Cluster, Node, Shape, until
+from stage import Stage
+
+TABLE = "table"
+
+
+def new_topic(stage: Stage) -> None:
+    """The first record of each producer creates its topic."""
+    stage.start("create-topic")
+    stage.send()
+    stage.wait_for(lambda application: any(sent.is_acknowledged for sent in list(application.report.sent)))
+    stage.consume()
+
+
+def compacted(stage: Stage) -> None:
+    history = table(stage.cluster)
+    stage.start(topic=TABLE)
+    stage.consume(history)
+
+
+def restored(stage: Stage) -> None:
+    """Kafka has no restore, so its applications read the original."""
+    history = table(stage.cluster)
+    topic = TABLE
+    if stage.cluster.system == "millrace":
+        topic = "restored-table"
+        backup = stage.folder + "/backup"
+        stage.cluster.command("backup", backup, "--topic", TABLE)
+        stage.cluster.command("restore", backup, "--topic", TABLE, "--rename", f"{TABLE}={topic}", "--skip", "groups")
+    stage.start(topic=topic)
+    stage.consume(history)
+
+
+def table(cluster: Cluster) -> set[int]:
+    if TABLE not in cluster.histories:
+        cluster.histories[TABLE] = histories.compacted(cluster, TABLE)
+    return cluster.histories[TABLE]
+
+
+def aborted(stage: Stage) -> None:
+    history = histories.transactions(stage.cluster, "transactions")
+    stage.start("read-committed", "transactions")
+    stage.consume(history)
+
+
+def election(stage: Stage) -> None:
+    """Three times, the next replica of each partition becomes the preferred one and is elected."""
+    stage.start_flow()
+    for _ in range(3):
+        stage.cluster.reassign({name: [*partition.replicas[1:], partition.replicas[0]]
+                                for name, partition in stage.cluster.partitions().items() if name[0] in stage.topics})
+        with stage.change_of_leaders():
+            stage.cluster.elect_preferred_leaders()
+        stage.catch_up()
+
+
+def drain(stage: Stage) -> None:
+    """Partitions have two replicas. Those of the drained broker go to the third, by the same plan on both systems."""
+    stage.start_flow(replicas=2)
+    for drained in stage.cluster.nodes:
+        plan = {}
+        for name, partition in stage.cluster.partitions().items():
+            if name[0] in stage.topics and drained in partition.replicas:
+                (third,) = set(stage.cluster.nodes) - set(partition.replicas)
+                plan[name] = [third if replica == drained else replica for replica in partition.replicas]
+        with stage.change_of_leaders():
+            stage.cluster.reassign(plan)
+        stage.catch_up()
+
+
+def stall(seconds: float, times: int) -> Callable[[Stage], None]:
+    def play(stage: Stage) -> None:
+        stage.start_flow()
+        for node in stage.cluster.nodes.values():
+            for _ in range(times):
+                node.process.send_signal(signal.SIGSTOP)
+                time.sleep(seconds)
+                node.process.send_signal(signal.SIGCONT)
+                time.sleep(0.5)
+            stage.cluster.wait_in_sync()
+            stage.catch_up()
+
+    return play
+
+
+def rolling_restart(stage: Stage) -> None:
+    stage.start_flow()
+    for node in stage.cluster.nodes.values():
+        with stage.change_of_leaders():
+            node.end()
+        come_back(stage, node)
+
+
+def single_restart(stage: Stage) -> None:
+    stage.start_flow()
+    node = stage.cluster.nodes[1]
+    with stage.change_of_leaders("outage"):
+        node.end()
+        node.start()
+        stage.cluster.wait_in_sync()
+
+
+def kill(stage: Stage) -> None:
+    """All producers use acks=all, since with less neither system promises to keep a record."""
+    stage.start_flow("acks-all")
+    for killed, node in stage.cluster.nodes.items():
+        with stage.change_of_leaders("kill"):
+            node.end(signal.SIGKILL)
+        other = stage.cluster.nodes[killed % 3 + 1]
+
+        def has_failed_over() -> bool:
+            leaders = {partition.leader for partition in other.metadata()[1].values()}
+            return bool(leaders) and not leaders & {killed, -1}
+
+        with stage.change_of_leaders():
+            until("other brokers lead", has_failed_over)
+        come_back(stage, node)
+
+
+def come_back(stage: Stage, node: Node) -> None:
+    node.start()
+    stage.cluster.wait_in_sync()
+    stage.catch_up()
+
+
+def disk_near_full(stage: Stage) -> None:
+    """On the only broker, new groups read a backlog and commit. Nothing is produced, since Millrace refuses that."""
+    stage.cluster.create(["backlog"])
+    history = histories.backlog(stage.cluster, "backlog")
+    stage.start(topic="backlog")
+    stage.cluster.fill_small_disk()
+    stage.consume(history)
+    stage.catch_up()
+    stage.wait_for_commits()
+
+
+def one_disk_near_full(stage: Stage) -> None:
+    """One broker of three is short of space. Records and commits go on."""
+    stage.start_flow()
+    with stage.change_of_leaders():
+        stage.cluster.fill_small_disk()
+    stage.catch_up()
+    stage.wait_for_commits()
+
+
+THREE = Shape(3)
+SINGLE = Shape(1, has_small_disk=True)
+# Neighbours of the same shape share a cluster. A disk that is filled stays so, and ends the use of its cluster.
+SCENARIOS: dict[str, tuple[Shape, Callable[[Stage], None]]] = {
+    "compacted": (THREE, compacted),
+    "restored": (THREE, restored),
+    "aborted": (THREE, aborted),
+    "election": (THREE, election),
+    "drain": (THREE, drain),
+    "new-topic": (THREE, new_topic),
+    "stall-0.5s": (THREE, stall(0.5, times=4)),
+    "stall-2s": (THREE, stall(2, times=1)),
+    "rolling-restart": (THREE, rolling_restart),
+    "kill": (THREE, kill),
+    "single-restart": (SINGLE, single_restart),
+    "disk-near-full": (SINGLE, disk_near_full),
+    "one-disk-near-full": (Shape(3, has_small_disk=True), one_disk_near_full),
+}

@@ -1,0 +1,116 @@
+"""What is counted, what is put down to chance, and when Millrace has done worse than Kafka. README.md has the rules."""
+import dataclasses
+from typing import Literal
+
+from application import Report, Sent
+
+# In the order of the table. Rejoins are shown and not judged: what they cost is counted as `reread` or `errors`.
+KINDS = ["failed", "errors", "missing", "doubled", "reread", "reordered", "stray", "rejoins"]
+# The producers that are idempotent by default, and the one that never retries.
+IDEMPOTENT = ["java", "franz-go", "kafka-python"]
+WITHOUT_RETRIES = ["kafka-python-2.0"]
+# The consumer that hands a failed commit to its application.
+WITH_COMMIT_ERRORS = ["kafka-go"]
+# Seconds in which a client has sent to each former leader, been refused, and asked for the new one.
+LEARNING = 1.0
+# Seconds of deliveries that one commit in flight may stand for.
+COMMITTING = 1.0
+
+# In an outage no broker runs.
+Cause = Literal["move", "kill", "outage"]
+Counts = dict[str, int]
+# For each kind, the numbers of the records concerned, once for each time. Errors and rejoins have -1.
+Findings = dict[str, list[int]]
+
+
+@dataclasses.dataclass
+class Change:
+    """A time in which the scenario made leaders change."""
+
+    began: float
+    ended: float
+    cause: Cause
+
+    def meets(self, sent: Sent, longer: float = 0) -> bool:
+        """Whether the record was in flight: given to the producer, and not yet answered."""
+        return sent.at <= self.ended + longer and sent.answered_at >= self.began
+
+
+def findings(report: Report) -> Findings:
+    found: Findings = {kind: [] for kind in KINDS}
+    found["failed"] = [number for number, sent in enumerate(report.sent) if not sent.is_acknowledged]
+    found["errors"] = [-1] * len(report.errors)
+    found["rejoins"] = [-1] * (report.joins - 1)
+    numbers: set[int] = set()
+    places: set[tuple[int, int, int]] = set()
+    previous: dict[int, int] = {}
+    for record in report.received:
+        place = (record.partition, record.offset, record.number)
+        if place in places:
+            found["reread"].append(record.number)
+        elif record.number not in report.history and record.number not in range(len(report.sent)):
+            found["stray"].append(record.number)
+        elif record.number in numbers:
+            found["doubled"].append(record.number)
+        else:
+            if record.number < previous.get(record.partition, -1):
+                found["reordered"].append(record.number)
+            previous[record.partition] = record.number
+        numbers.add(record.number)
+        places.add(place)
+    acknowledged = {number for number, sent in enumerate(report.sent) if sent.is_acknowledged}
+    found["missing"] = sorted((report.history | acknowledged) - numbers)
+    return found
+
+
+def count(report: Report) -> Counts:
+    return {kind: len(numbers) for kind, numbers in findings(report).items()}
+
+
+def by_chance(report: Report, changes: list[Change]) -> Counts:
+    """How many of the findings no broker can prevent. Their number depends on the instant of a change."""
+    found = findings(report)
+    chance = dict.fromkeys(KINDS, 0)
+
+    def refused(numbers: list[int]) -> int:
+        records = [report.sent[number] for number in numbers if number < len(report.sent)]
+        return sum(any(change.meets(sent, LEARNING) for change in changes) for sent in records)
+
+    if report.client in WITHOUT_RETRIES:
+        chance["failed"] = refused(found["failed"])
+    if report.client not in IDEMPOTENT:
+        chance["reordered"] = refused(found["reordered"])
+        for number in set(found["doubled"]) & set(range(len(report.sent))):
+            kills = sum(change.cause == "kill" and change.meets(report.sent[number]) for change in changes)
+            chance["doubled"] += min(kills, found["doubled"].count(number))
+    if found["rejoins"]:
+        chance["reread"] = len(reread_since_change(report, changes))
+    if report.client in WITH_COMMIT_ERRORS:
+        chance["errors"] = min(len(found["errors"]), len(found["rejoins"]), len(changes))
+    for outage in (change for change in changes if change.cause == "outage"):
+        unconnected = sum(outage.began <= at <= outage.ended + LEARNING for at, _ in report.errors)
+        chance["errors"] = max(chance["errors"], unconnected)
+    return chance
+
+
+def reread_since_change(report: Report, changes: list[Change]) -> set[tuple[int, int]]:
+    """The places that were read again, and whose commit the latest change can have prevented."""
+    first_at: dict[tuple[int, int], float] = {}
+    places = set()
+    for record in report.received:
+        place = (record.partition, record.offset)
+        beginnings = [change.began for change in changes if change.began <= record.at]
+        if place in first_at and beginnings and first_at[place] >= max(beginnings) - COMMITTING:
+            places.add(place)
+        first_at.setdefault(place, record.at)
+    return places
+
+
+def worse(report: Report, changes: list[Change], on_kafka: Counts) -> list[str]:
+    """The kinds of which the application saw more than on Kafka."""
+    seen = count(report)
+    chance = by_chance(report, changes)
+    limits = on_kafka | {"rejoins": seen["rejoins"]}
+    if any(change.cause == "kill" for change in changes):
+        limits["missing"] = 0
+    return [kind for kind in KINDS if seen[kind] - chance[kind] > limits[kind]]
