@@ -278,7 +278,10 @@ impl Acceptor {
         } else {
             connection::serve(stream, &first, service, handle, limits, closing).await
         };
-        let Ended { reason, stream, latest_request } = ended;
+        let Ended { reason, mut stream, latest_request } = ended;
+        if self.node.lifecycle.closing.is_cancelled() {
+            Box::pin(closing::close_at_stop(&mut stream)).await;
+        }
         let request = RefusedRequest::of(&reason, latest_request);
         self.end(stream, address, reason, request)
     }

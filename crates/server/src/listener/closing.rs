@@ -1,4 +1,4 @@
-//! Closes the connection of a client that was refused.
+//! Closes the connection of a client that was refused, or whose broker stops.
 //!
 //! A socket that is dropped with unread bytes sends a reset, which can destroy answers that the client
 //! has not read yet. So the broker shuts its side down, and discards what arrives until the client
@@ -15,6 +15,9 @@ use super::Acceptor;
 use crate::connection::frames::FrameError;
 use crate::connection::{CloseReason, RequestError, RequestName};
 use crate::refusal::ClientRefusal;
+
+/// How long a stopping broker waits for its clients to close. Idle ones may never do so.
+const STOP_CLOSE_WAIT: std::time::Duration = std::time::Duration::from_millis(100);
 
 /// What is known about the request that was refused.
 #[derive(Default)]
@@ -106,15 +109,23 @@ impl Acceptor {
         let closing = async move {
             request.identify(&mut stream).await;
             report(&request.name);
-            let discarding = async {
-                stream.shutdown().await?;
-                tokio::io::copy(&mut stream, &mut tokio::io::sink()).await
-            };
-            let _ = timeout(CLOSE_WAIT, discarding).await;
+            let _ = timeout(CLOSE_WAIT, shut_down(&mut stream)).await;
             drop(slot);
         };
         let lifecycle = &self.node.lifecycle;
         let closing = lifecycle.closing.clone().run_until_cancelled_owned(closing);
         self.limits.tasks.spawn(lifecycle.connections.track_future(closing));
     }
+}
+
+/// Gives a client a moment to read the last answers of a broker that stops. A producer without
+/// idempotence would write their batches again.
+pub(super) async fn close_at_stop(stream: &mut BoxStream) {
+    let _ = timeout(STOP_CLOSE_WAIT, shut_down(stream)).await;
+}
+
+/// Ends this side of a connection, and discards what arrives until the client ends its side.
+async fn shut_down(stream: &mut BoxStream) -> std::io::Result<()> {
+    stream.shutdown().await?;
+    tokio::io::copy(stream, &mut tokio::io::sink()).await.map(drop)
 }
