@@ -281,6 +281,9 @@ impl Reader<'_> {
         replica: &Replica,
         seen: usize,
     ) -> Result<PartitionRead, PartitionRead> {
+        if self.has_stopped_following(replica) {
+            return Ok(self.failed(target, ErrorCode::NotLeaderOrFollower));
+        }
         let preferred = self.params.rack.as_ref().and_then(|rack| {
             preferred::replica_near(self.context, self.image, replica, rack, target.next)
         });
@@ -355,6 +358,18 @@ impl Reader<'_> {
             ..Default::default()
         }));
         Ok(parts)
+    }
+
+    /// Whether the replica is out of sync and has no room to catch up. A consumer that stays with
+    /// it, as aiokafka does with a former leader, would get no further records and no error.
+    fn has_stopped_following(&self, replica: &Replica) -> bool {
+        let is_out_of_sync = || {
+            let partition = self.image.partition(replica.id());
+            partition.is_some_and(|partition| !partition.isr.contains(&self.context.node.id))
+        };
+        replica.open_log().is_some_and(|log| log.lacks_space())
+            && !self.params.is_debugging()
+            && is_out_of_sync()
     }
 
     fn read_request(
