@@ -197,3 +197,13 @@ async fn a_stopped_reader_holds_no_memory_for_small_partitions() {
     let resumed: FetchResponse = reader.receive(VERSION, sent).await;
     assert!(resumed == whole, "the answer changed while the reader was stopped");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_fetch_of_more_partitions_than_a_broker_has_ends_its_connection() {
+    let node = TestNode::start("").await;
+    let mut wire = node.connect().await;
+    let mut request = fetch(0);
+    request.topics[0].partitions.resize(250_001, FetchPartition::default());
+    wire.send(4, &request).await;
+    assert!(wire.receive_frame().await.is_none());
+}
