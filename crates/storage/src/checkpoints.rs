@@ -116,10 +116,13 @@ pub(crate) fn lower_recovery_point(log: &Log, to: Offset) -> Result<(), StorageE
 
 /// Prepares the files for a log that begins anew at `at`, in a segment with this base.
 pub(crate) fn restart_at(log: &Log, at: Offset, base: Offset) -> Result<(), StorageError> {
+    // A crash may leave only the first of the old segments, or none. The log must not end before
+    // `at` then: its replica may be in sync, and would give offsets a second time.
+    let has_offsets_to_keep = at.min(log.bounds().durable_end) > Offset::ZERO;
     change(&log.directory(), log.name(), |entry| {
-        // Usually the name of the segment is enough.
+        // For a new replica the name of the segment is enough.
         let lowered = entry.log_start.map(|start| start.min(at));
-        entry.log_start = if base < at { Some(at) } else { lowered };
+        entry.log_start = if base < at || has_offsets_to_keep { Some(at) } else { lowered };
         (entry.recovery_point, entry.cleaned) = (None, None);
         // A crash may leave a part of the old segments. The rest is not lost then.
         entry.high_watermark = None;

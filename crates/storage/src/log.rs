@@ -48,7 +48,7 @@ pub struct Bounds {
     /// The offset of the next record.
     pub log_end: Offset,
     /// Everything before this offset is durable as [`Durability`] demands: synced, or in the page
-    /// cache. It is zero while the log begins anew.
+    /// cache.
     pub durable_end: Offset,
 }
 

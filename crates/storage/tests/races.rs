@@ -290,6 +290,7 @@ async fn what_a_log_calls_durable_during_a_truncation_or_a_restart_survives_a_cr
             let (after_crash, _) = reopen(&options(Path::new("/a"), host, Arc::default())).await;
             let end = after_crash.log(log.id()).unwrap().bounds().log_end;
             assert!(end >= durable_end, "durable up to {durable_end}, ends at {end}: {context}");
+            assert!(change != Change::Restart || end >= Offset(END), "ends at {end}: {context}");
         };
         at_each_call_of_the_writer(change, meanwhile, |_, _| {}).await;
     }

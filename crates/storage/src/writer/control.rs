@@ -192,6 +192,8 @@ impl Writer {
 
     /// Replaces all files of a log by an empty segment at `base`.
     fn begin_anew(&mut self, log: &Log, base: Offset, wanted: Restart) -> Result<(), StorageError> {
+        // After a crash the log ends there at least, by its checkpoint.
+        log.state().lower_durable_end(wanted.at);
         let retired = self.drop_segments(log);
         remove_files(log, |_, _| true)?;
         let files = retired[0].sibling(base);
@@ -222,8 +224,6 @@ impl Writer {
         self.unremoved.remove(&log.number);
         let mut state = log.state();
         let retired = state.retire_from(0);
-        // A crash may leave the folder without any segment.
-        state.lower_durable_end(Offset::ZERO);
         let mut pending = std::mem::take(&mut state.pending);
         self.context.tail_bytes.fetch_sub(state.tail.clear(), Ordering::Relaxed);
         drop(state);
