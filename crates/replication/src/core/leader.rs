@@ -326,6 +326,8 @@ impl Core {
             return true;
         };
         leader.follower(id).is_none_or(|follower| match follower.state {
+            // A follower acknowledges nothing before its join is answered (rule 8).
+            LogMatch::Known { answered: false, .. } => true,
             LogMatch::Known { sent_end, .. } => follower.durable_end >= Some(sent_end),
             _ => true,
         })
@@ -470,6 +472,20 @@ mod tests {
         assert_eq!(next, None, "its log may be another one");
         let next = core.next_for(FOLLOWER, (BrokerEpoch(12), StreamId(7)));
         assert!(next.is_some_and(|next| next.from < next.upper), "{next:?}");
+    }
+
+    #[test]
+    fn no_acknowledgement_is_awaited_from_a_follower_whose_join_is_not_answered() {
+        let mut core = leader();
+        core.log_moved(&Records(3), LATER, &mut Effects::default());
+        let (stream, broker_epoch) = (StreamId(7), BrokerEpoch(12));
+        let header = MessageHeader { stream, broker_epoch, epoch: LeaderEpoch(3), round: 2 };
+        let join =
+            Join { header, log_start: Offset::ZERO, log_end: Offset(2), last_epoch: header.epoch };
+        core.join(FOLLOWER, join, &Records(3), &mut Effects::default());
+        assert!(core.has_acknowledged_all_sent(FOLLOWER));
+        core.sent(FOLLOWER, header, Offset(3));
+        assert!(!core.has_acknowledged_all_sent(FOLLOWER));
     }
 
     #[test]
