@@ -126,8 +126,9 @@ pub const OPTIMIZED: bool = cfg!(feature = "planted");
 /// Seeds in which the controller stops receiving messages, each at another moment between
 /// heartbeats.
 const DEAF: std::ops::RangeInclusive<u64> = 1..=if OPTIMIZED { 8 } else { 2 };
-/// Seeds in which a disk is slow, one for each broker.
-const SLOW: std::ops::RangeInclusive<u64> = 1..=if OPTIMIZED { 3 } else { 1 };
+/// Seeds in which a disk is slow, one for each broker. No replica moves in them: a partition with two
+/// replicas has to wait for the slow one.
+const SLOW: std::ops::RangeInclusive<u64> = 4..=if OPTIMIZED { 6 } else { 4 };
 /// Seeds in which no replica moves, so that leaders and ISRs change only for a fault.
 const STEADY: std::ops::RangeInclusive<u64> = 4..=5;
 /// The first new seed for `MILLRACE_TEST_SEED=0`.
