@@ -210,7 +210,7 @@ async fn certificates_are_judged_on_both_sides_in_both_protocols() {
         ("deep intermediate", "ca", ["ok"; 2]),
         ("deep", "ca", [UNTRUSTED; 2]),
         ("common-name", "ca", ["ok"; 2]),
-        ("common-name-constrained", "constrained", ["ok", NO_HOST]),
+        ("common-name-constrained", "constrained", ["outside the name constraints", NO_HOST]),
         ("other-host", "ca", ["ok", NO_HOST]),
         ("renewed", "renewed", ["ok"; 2]),
         ("by-node", "ca node", [UNTRUSTED; 2]),

@@ -82,7 +82,10 @@ impl Trust {
         let sent = Vec::from_iter(sent);
         let authorities = sent.iter().filter(|issuer| may_issue(issuer));
         let authorities = Vec::from_iter(authorities.map(|issuer| issuer.as_raw().into()));
-        if self.check_by_webpki(der, &authorities, role, now).is_ok() {
+        // A client's subject is its principal, and webpki constrains only alternative names.
+        let chain = sent.iter().chain([&leaf]).map(X509Certificate::as_raw);
+        let needs_own_check = role == Role::Client && self.constrains_names(chain);
+        if !needs_own_check && self.check_by_webpki(der, &authorities, role, now).is_ok() {
             return Ok(());
         }
         let anchors = sent.iter().chain([&leaf]).flat_map(|link| self.issuers_of(link));

@@ -42,6 +42,12 @@ async fn chains_that_java_takes_are_taken() {
 }
 
 #[test]
+fn name_constraints_hold_for_the_common_name_of_an_ordinary_certificate() {
+    let judge = load(&trusting("company/team")).unwrap();
+    expect(&verdict(&judge, &chain("outside-the-team")), OUTSIDE, "outside-the-team");
+}
+
+#[test]
 fn a_chain_with_a_fault_is_refused_with_its_reason() {
     for judge in [judge(""), judge("allow.sha1=true")] {
         for (name, reason) in [
