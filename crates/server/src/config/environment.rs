@@ -99,6 +99,8 @@ pub fn read(variables: impl Iterator<Item = (String, String)>) -> Environment {
     for (name, value) in &mut given {
         match unescape(value) {
             _ if USERS.contains(&name.as_str()) || name == "broker.password" => {}
+            // Nodes of older versions take it as it is, and all nodes must have the same.
+            _ if name == "millrace.node.secret" => {}
             Some(meant) => *value = meant,
             None => malformed.extend([name.clone()]),
         }

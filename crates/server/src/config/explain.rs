@@ -8,7 +8,6 @@ use super::listener_settings::split_prefix;
 use super::rules::needs_restart;
 use super::security::Layer;
 use super::settings::{CLUSTER_WIDE, fold_case, row_of};
-use super::sources::value_in;
 use super::table::{Effect, Property, Scope, Update, properties, property};
 use super::{ConfigError, Sources, environment, refuse, suggestion, topic};
 
@@ -136,7 +135,7 @@ impl Setting {
             let [defaults, ..] = sources.in_order();
             let values = sources.in_order().into_iter().zip(places).rev();
             let origins = values.filter_map(|(source, place)| {
-                let value = value_in(source, name)?;
+                let value = sources.value_in(source, name)?;
                 // `Sources::with_file` copies the image's defaults into the file.
                 let is_copy = place == file && defaults.get(name) == Some(value);
                 let (value, place) = (Some(value.trim().to_owned()), format!("in {place}"));

@@ -6,7 +6,7 @@ use millrace_host::properties::{self, Properties};
 use millrace_model::Secret;
 
 use super::environment::{self, Environment};
-use super::settings::fold_case;
+use super::settings::{fold_case, row_of};
 use super::{ConfigError, suggestion};
 
 /// The settings of a start by source.
@@ -108,7 +108,7 @@ impl Sources {
         // Capitals sort first, so in one source the name in lower case holds, as in Kafka.
         let all = self.in_order().into_iter().flatten();
         let mut given = Properties::new();
-        for (name, value) in all {
+        for (name, value) in all.filter(|(name, _)| self.holds_instead_of(name).is_none()) {
             given.insert(fold_case(name), value.clone());
         }
         // `broker.id` is the old name of `node.id`.
@@ -117,10 +117,28 @@ impl Sources {
         }
         given
     }
-}
 
-/// The value of `name` in one source, which may write the name of a listener in any letter case.
-pub(super) fn value_in<'a>(source: &'a Properties, name: &str) -> Option<&'a String> {
-    let is_meant = |written: &str| written.eq_ignore_ascii_case(name) && fold_case(written) == name;
-    source.iter().rfind(|(written, _)| is_meant(written)).map(|(_, value)| value)
+    /// Kafka ignores a name with capitals. If it says who may log in, and a more general setting says
+    /// so too, then that one holds, and is returned. Otherwise the node could be more open than Kafka.
+    pub(super) fn holds_instead_of(&self, written: &str) -> Option<String> {
+        let folded = Some(fold_case(written)).filter(|folded| folded != written)?;
+        let plain = row_of(written)?.name;
+        let is_own_identity = plain.starts_with("ssl.keystore.") || plain == "ssl.key.password";
+        if is_own_identity || !(plain.starts_with("ssl.") || plain.starts_with("sasl.")) {
+            return None;
+        }
+        let (listener, _) = folded.strip_prefix("listener.name.")?.split_once('.')?;
+        let general = [format!("listener.name.{listener}.{plain}"), plain.to_owned()];
+        general.into_iter().find(|name| self.has(name))
+    }
+
+    /// The value of `name` in one source, which may write the name of a listener in any letter case.
+    pub(super) fn value_in<'a>(&self, source: &'a Properties, name: &str) -> Option<&'a String> {
+        let is_meant = |written: &str| {
+            written.eq_ignore_ascii_case(name)
+                && fold_case(written) == name
+                && self.holds_instead_of(written).is_none()
+        };
+        source.iter().rfind(|(written, _)| is_meant(written)).map(|(_, value)| value)
+    }
 }

@@ -41,7 +41,13 @@ impl<'a> Unsupported<'a> {
                 folded if source.contains_key(&folded) => {
                     Some(format!("The setting {name} has no effect: {folded} is set."))
                 }
-                folded => Some(format!("The setting {name} counts as {folded}, unlike in Kafka.")),
+                folded => Some(match sources.holds_instead_of(name) {
+                    Some(general) => format!(
+                        "The setting {name} has no effect, as in Kafka: {general} holds. To replace \
+                         that, write {folded}."
+                    ),
+                    None => format!("The setting {name} counts as {folded}, unlike in Kafka."),
+                }),
             }));
         }
         Unsupported { sources, warnings, zookeeper: Vec::new(), features: Vec::new() }

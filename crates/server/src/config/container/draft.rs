@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use millrace_host::{Host, properties};
 use millrace_model::limits::MAX_PROPERTIES_FILE_BYTES;
 
-use crate::config::sources::value_in;
 use crate::config::table::{Scope, property};
 use crate::config::valid::{split_address, split_list};
 use crate::config::{ConfigError, SecurityProtocol, Sources};
@@ -21,8 +20,12 @@ pub(super) struct Draft<'a> {
 impl Draft<'_> {
     /// The value that the sources give to a property, unless it is empty.
     pub fn get(&self, name: &str) -> Option<&str> {
-        let value =
-            self.sources.in_order().into_iter().rev().find_map(|source| value_in(source, name));
+        let value = self
+            .sources
+            .in_order()
+            .into_iter()
+            .rev()
+            .find_map(|source| self.sources.value_in(source, name));
         Some(value?.trim()).filter(|value| !value.is_empty())
     }
 

@@ -79,6 +79,15 @@ fn a_listener_and_a_mechanism_count_in_any_letter_case() {
 }
 
 #[test]
+fn a_name_with_capitals_does_not_switch_client_certificates_off() {
+    let lines = "ssl.client.auth=required\nlistener.name.OUT.ssl.client.auth=none\n";
+    let sources = Sources::of_file(&format!("{BASE}{SECURED}{lines}")).expect("well formed");
+    assert_eq!(sources.merged().get("listener.name.out.ssl.client.auth"), None);
+    let (_, warnings) = load(&format!("{BASE}{SECURED}{lines}"));
+    assert!(warnings.iter().any(|line| line.contains("ssl.client.auth holds")), "{warnings:?}");
+}
+
+#[test]
 fn settings_for_other_nodes_are_warned_about() {
     let controller = "process.roles=controller\nlisteners=CONTROLLER://:9093\n";
     for (listeners, line) in [
