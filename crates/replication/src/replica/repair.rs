@@ -132,8 +132,8 @@ impl Replica {
                 log_limited!(
                     error, partition, %partition,
                     "the partition takes no requests: its last in-sync replica lacks committed records \
-                     that another replica may have; stop this broker, order an unclean election for \
-                     the partition, and start the broker again"
+                     that another replica may have; compare the replicas with dump-log, and follow \
+                     \"Damaged data\" in the manual to let the longest one lead"
                 );
             }
             self.report_damage(assignment.epoch()).await;
