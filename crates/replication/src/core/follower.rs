@@ -266,7 +266,7 @@ impl Core {
         };
         self.refresh_bounds(log);
         let common = common_end(&truncate, log);
-        let keeps = common.unwrap_or(truncate.log_start);
+        let keeps = common.unwrap_or_else(|| restart_offset(&truncate, self.bounds.log_start));
         if let Some((acked, ..)) = acked.filter(|(acked, ..)| keeps < *acked) {
             let (id, epoch) = (self.id, self.epoch());
             fx.fatal = Some(format!(
@@ -286,6 +286,14 @@ impl Core {
             self.join_later(fx);
         }
     }
+}
+
+/// Where a log begins anew that has no record in common with the leader's. It may have deleted more
+/// than the leader has. Those offsets were committed, so it does not go back behind them, unless an
+/// unclean leader lacks them.
+fn restart_offset(truncate: &Truncate, log_start: Offset) -> Offset {
+    let leader_has_them = truncate.epoch != LeaderEpoch::NONE && truncate.end >= log_start;
+    if leader_has_them { log_start.max(truncate.log_start) } else { truncate.log_start }
 }
 
 /// Up to where this log may equal the leader's; `None` if they have nothing in common.
@@ -381,6 +389,34 @@ mod tests {
         };
         assert_eq!((to, stream), (BrokerId(2), StreamId(9)));
         assert!(fx.to_leader.is_none());
+    }
+
+    /// A log with the offsets 77 to 85, of an epoch that the leader lacks.
+    struct Trimmed;
+
+    impl LogView for Trimmed {
+        fn bounds(&self) -> LogBounds {
+            LogBounds { log_start: Offset(77), log_end: Offset(86), durable_end: Offset(86) }
+        }
+
+        fn last_epoch(&self) -> LeaderEpoch {
+            LeaderEpoch(2)
+        }
+
+        fn end_offset_for(&self, _: LeaderEpoch) -> (LeaderEpoch, Offset) {
+            (LeaderEpoch::NONE, Offset(77))
+        }
+    }
+
+    #[test]
+    fn a_follower_that_has_deleted_more_than_its_leader_keeps_its_offsets() {
+        for (end, restart) in [(77, 77), (60, 55)] {
+            let mut fx = Effects::default();
+            let truncate =
+                Truncate { epoch: LeaderEpoch(1), end: Offset(end), log_start: Offset(55) };
+            follower().truncate(truncate, &Trimmed, &mut fx);
+            assert_eq!(fx.job, Some(Job::Restart(Offset(restart))));
+        }
     }
 
     #[test]
