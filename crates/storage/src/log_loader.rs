@@ -129,7 +129,7 @@ pub(crate) fn open(
     let is_orphan =
         |(base, kind)| kind != FileKind::Snapshot && bases.binary_search(&base).is_err();
     loader.remove_where(|name| names::parse_file(name).is_some_and(is_orphan))?;
-    loader.read_epochs(&bases)?;
+    loader.read_epochs(&bases, checkpoint.log_start)?;
     let log_start = checkpoint.log_start.unwrap_or_default();
     loader.mark_missing_start(&mut bases, log_start)?;
     loader.found.end = bases.first().copied().unwrap_or(log_start);
@@ -167,7 +167,11 @@ impl LogLoader<'_> {
         files.find(|(_, kind)| *kind == FileKind::Log).map(|(next, _)| next)
     }
 
-    fn read_epochs(&mut self, bases: &[Offset]) -> Result<(), StorageError> {
+    fn read_epochs(
+        &mut self,
+        bases: &[Offset],
+        log_start: Option<Offset>,
+    ) -> Result<(), StorageError> {
         let path = self.folder.path.join(LEADER_EPOCHS);
         let text = match text_files::read_text(self.folder.disk.as_ref(), &path, MAX_EPOCHS_BYTES) {
             // Decoding refuses an empty text.
@@ -175,7 +179,9 @@ impl LogLoader<'_> {
             text => text?,
         };
         match text.as_deref().map(text_files::decode_epochs) {
-            Some(Ok(entries)) => self.found.epochs = RecoveredEpochs::from_file(entries),
+            Some(Ok(entries)) if log_start.is_some() || !self.begins_before(bases, &entries)? => {
+                self.found.epochs = RecoveredEpochs::from_file(entries);
+            }
             None if bases.is_empty() => {}
             other => {
                 // The batches have the epochs too.

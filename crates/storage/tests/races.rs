@@ -459,3 +459,18 @@ async fn a_new_log_that_changes_to_fsync_during_a_round_syncs_its_topic_id() {
     let end = after_power_cut.log(partition(3, 0)).map(|log| log.bounds().log_end);
     assert_eq!(end, Some(Offset(1)), "{report:?}");
 }
+
+#[tokio::test]
+async fn records_that_come_back_with_a_lost_log_start_have_their_epochs() {
+    let machine = Machine::with_log(|_| {}).await;
+    let log = machine.log();
+    log.advance_log_start(Offset(2));
+    until("the log start", || log.durable_log_start() == Offset(2)).await;
+    machine.store.close(BrokerEpoch(1)).await.unwrap();
+    assert!(machine.text("/a/t-0/leader-epoch-checkpoint").contains("\n0 2"));
+    machine.sim.kill();
+    machine.sim.mount().remove_file(Path::new("/a/log-start-offset-checkpoint")).unwrap();
+
+    let log = Machine::start(machine.sim.clone(), |_| {}).await.log();
+    assert_eq!(log.epoch_at(log.bounds().log_start), LeaderEpoch(0));
+}

@@ -6,7 +6,7 @@
 
 use millrace_host::disk::OpenMode;
 use millrace_host::{DiskFile, log_grouped};
-use millrace_model::Offset;
+use millrace_model::{LeaderEpoch, Offset};
 
 use super::LogLoader;
 use crate::error::StorageError;
@@ -117,6 +117,22 @@ impl LogLoader<'_> {
             bases.remove(place);
         }
         Ok(())
+    }
+
+    /// Whether the first batch has a leader epoch and lies before all of `epochs`. That is so if the
+    /// checkpoint of the log start is lost: deleted records are back, and their epochs are not.
+    pub(super) fn begins_before(
+        &self,
+        bases: &[Offset],
+        epochs: &[(LeaderEpoch, Offset)],
+    ) -> Result<bool, StorageError> {
+        let firsts = bases.first().zip(epochs.first());
+        let Some((base, (_, start))) = firsts.filter(|(base, (_, start))| *base < start) else {
+            return Ok(false);
+        };
+        let file = self.folder.reader(*base, FileKind::Log)?;
+        let first = file.read(|file: &dyn DiskFile| segment::first_header(file, file.len()?))?;
+        Ok(first.is_some_and(|it| it.base_offset < *start && it.leader_epoch != LeaderEpoch::NONE))
     }
 
     /// Whether the segment at `base` is empty, and the one at `before` reaches beyond it.
