@@ -100,6 +100,7 @@ const REGRESSIONS: &[(u64, &str)] = &[
     (2_002_612_266_000_661, "a damaged directory stayed after its partition had left the broker"),
     (2_002_612_280_000_183, "records came back without epochs after a checkpoint had rotted"),
     (2_002_612_280_000_288, "an in-sync replica began anew before offsets that it had deleted"),
+    (2_002_612_281_030_033, "a broker stopped before it had deleted the log of a deleted topic"),
 ];
 const OUT_OF_ORDER: &str =
     "a batch that was sent again to a broker that had come back was an error";

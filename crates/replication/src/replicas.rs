@@ -269,6 +269,11 @@ impl Replicas {
         self.0.traffic.lock().active(self.0.host.clock.now())
     }
 
+    /// Waits until the logs of the partitions that have left this broker are deleted.
+    pub async fn wait_for_deletions(&self) {
+        self.0.wait_for_deletions().await;
+    }
+
     /// Ends all streams and all replicas, whose callers get an error. The logs stay open.
     pub fn stop(&self) {
         self.0.stopping.cancel();

@@ -59,6 +59,8 @@ pub(crate) struct ReplicationContext {
     /// Takes questions to successors. A tenure has at most one.
     pub(crate) inquiries: mpsc::UnboundedSender<Inquiry>,
     deleting: watch::Sender<BTreeSet<PartitionId>>,
+    /// The number of tasks that make the log of each partition.
+    making: watch::Sender<BTreeMap<PartitionId, usize>>,
 }
 
 fn shard(id: PartitionId) -> usize {
@@ -100,6 +102,7 @@ impl ReplicationContext {
             isr_changes,
             inquiries,
             deleting: watch::Sender::new(BTreeSet::new()),
+            making: watch::Sender::new(BTreeMap::new()),
         })
     }
 
@@ -192,6 +195,31 @@ impl ReplicationContext {
     pub(crate) async fn wait_until_deleted(&self, id: PartitionId) {
         let mut deleting = self.deleting.subscribe();
         let _ = deleting.wait_for(|ids| !ids.contains(&id)).await;
+    }
+
+    /// Runs a task that makes a log, and deletes it again if its partition has left meanwhile.
+    pub(crate) fn make_log(
+        self: &Arc<Self>,
+        id: PartitionId,
+        task: impl Future<Output = ()> + Send + 'static,
+    ) {
+        self.making.send_modify(|tasks| *tasks.entry(id).or_default() += 1);
+        let shared = self.clone();
+        self.host.tasks.spawn(async move {
+            task.await;
+            shared.making.send_modify(|tasks| match tasks.get_mut(&id) {
+                Some(count @ 2..) => *count -= 1,
+                _ => drop(tasks.remove(&id)),
+            });
+        });
+    }
+
+    /// Waits until the partitions that have left this broker have no logs any more.
+    pub(crate) async fn wait_for_deletions(&self) {
+        let are_assigned =
+            |tasks: &BTreeMap<_, _>| tasks.keys().all(|id| self.replica(*id).is_some());
+        let _ = self.making.subscribe().wait_for(are_assigned).await;
+        let _ = self.deleting.subscribe().wait_for(BTreeSet::is_empty).await;
     }
 
     /// Deletes a log in the background.

@@ -39,6 +39,10 @@ const CONTROLLED_SHUTDOWN_LIMIT: Duration = Duration::from_secs(10);
 /// a crash takes much less.
 const CONTROLLER_LOSS_LIMIT: Duration = Duration::from_secs(2);
 
+/// How long a stopping broker waits for logs that are being deleted. The next start would keep what is
+/// left of them as stray directories, for the operator to remove.
+const DELETION_LIMIT: Duration = Duration::from_secs(5);
+
 /// How long a stopping broker waits for the answers to open requests.
 const DRAIN_LIMIT: Duration = Duration::from_secs(2);
 
@@ -114,6 +118,15 @@ impl Broker {
         tracing::warn!(why, "stopping while this broker still leads partitions");
     }
 
+    /// Waits until no log is left of the partitions that the current image has taken from this broker.
+    async fn finish_deletions(&self) {
+        let Some(broker) = self.node.broker.get() else { return };
+        let current = self.node.image().version();
+        let mut reconciled = self.node.lifecycle.reconciled.subscribe();
+        let _ = reconciled.wait_for(|version| version.is_none_or(|it| it >= current)).await;
+        broker.replicas.wait_for_deletions().await;
+    }
+
     /// Hands over this broker's leaderships, ends its connections, and closes its logs.
     pub async fn stop(self) {
         let lifecycle = &self.node.lifecycle;
@@ -138,6 +151,7 @@ impl Broker {
             peers.stop();
         }
         let _ = tokio::time::timeout(DRAIN_LIMIT, lifecycle.connections.wait()).await;
+        let _ = tokio::time::timeout(DELETION_LIMIT, self.finish_deletions()).await;
         lifecycle.stopping.cancel();
         if let Some(broker) = self.node.broker.get() {
             broker.replicas.stop();

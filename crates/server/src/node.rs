@@ -4,7 +4,7 @@ use std::sync::{Arc, OnceLock};
 
 use millrace_host::Host;
 use millrace_metadata::{Broker, Image, Listener};
-use millrace_model::{BrokerId, Incarnation};
+use millrace_model::{BrokerId, ImageVersion, Incarnation};
 use millrace_quorum::{ControllerSession, Quorum};
 use millrace_replication::Replicas;
 use millrace_storage::Store;
@@ -66,6 +66,8 @@ pub(crate) struct Lifecycle {
     pub serving: watch::Sender<bool>,
     /// How many replicas have not been in sync since the start; `None` until clients are served.
     pub replicas_behind: watch::Sender<Option<usize>>,
+    /// The replicas follow the image of this version; `None` before they get their first one.
+    pub reconciled: watch::Sender<Option<ImageVersion>>,
     /// Why the node must stop, once it has failed.
     pub failed: watch::Sender<Option<String>>,
     /// Ends listeners and connections.

@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use millrace_host::log_limited;
 use millrace_metadata::{Delta, Image, Partition, Resource, ResourceKind, UNASSIGNED_DIRECTORY};
-use millrace_model::{BrokerEpoch, BrokerId, Durability, PartitionId, TopicId};
+use millrace_model::{BrokerEpoch, BrokerId, Durability, ImageVersion, PartitionId, TopicId};
 use millrace_quorum::BrokerStatus;
 use millrace_replication::{
     AssignedReplica, Assignment, ClusterView, Following, Leadership, PeerView,
@@ -40,6 +40,7 @@ impl Reconciler {
         let mut applied: Option<(Arc<Image>, Option<BrokerEpoch>)> = None;
         loop {
             let image = images.borrow_and_update().clone();
+            let version = image.version();
             let own_epoch = status.borrow_and_update().epoch;
             if let Some((applied_image, applied_epoch)) = &applied {
                 let delta = Delta::between(applied_image, &image);
@@ -50,8 +51,12 @@ impl Reconciler {
                 }
             } else if image.broker(self.node.id).is_some_and(|own| Some(own.epoch) == own_epoch) {
                 self.apply(&Delta::between(&Image::default(), &image), &image, own_epoch);
+                self.node.lifecycle.reconciled.send_replace(Some(ImageVersion::default()));
                 self.rename_stray_logs(&image).await;
                 applied = Some((image, own_epoch));
+            }
+            if applied.is_some() {
+                self.node.lifecycle.reconciled.send_replace(Some(version));
             }
             tokio::select! {
                 biased;

@@ -26,7 +26,7 @@ impl Replica {
             return self.opened(log);
         }
         let replica = self.clone();
-        self.shared.host.tasks.spawn(async move {
+        self.shared.make_log(self.id, async move {
             replica.shared.wait_until_deleted(replica.id).await;
             match replica.make_log().await {
                 Ok(Some(log)) if replica.is_current() => {
