@@ -273,7 +273,8 @@ fn churn_seeds() -> Result<String, String> {
     if first.lines().next() != again.lines().next() {
         return Err(format!("one seed, two runs:\n{first}\n{again}"));
     }
-    let lean = [0, first_drawn_seed()].map(|first| (FIRST_CHURN_SEED + first..).take(CHURN));
+    let lean = [(0, planted::SKIPPED_CHURN_SEEDS + CHURN), (first_drawn_seed(), CHURN)];
+    let lean = lean.map(|(first, count)| (FIRST_CHURN_SEED + first..).take(count));
     let mixed = [FIRST_MIXED_CHURN_SEED, FIRST_MIXED_CHURN_SEED + 3];
     sound(mixed.into_iter().chain(lean.into_iter().flatten()))
 }
