@@ -7,6 +7,7 @@
 //! Kerberos.
 
 mod active_clock;
+mod connection_handle;
 pub mod disk;
 mod essential;
 pub mod gssapi;
@@ -26,6 +27,7 @@ pub mod tls;
 use std::sync::Arc;
 
 pub use active_clock::ActiveClock;
+pub use connection_handle::ConnectionHandle;
 pub use disk::{Disk, DiskDirectory, DiskFile};
 pub use histogram::Histogram;
 pub use lock::{Mutex, RwLock, on_held_lock};

@@ -17,6 +17,7 @@ pub mod release;
 mod secret;
 mod time;
 mod uuid;
+mod voter;
 
 pub use acl::{CLUSTER_RESOURCE, Operation, PatternKind, Permission, ResourceKind};
 pub use durability::Durability;
@@ -31,3 +32,4 @@ pub use principal::Principal;
 pub use secret::Secret;
 pub use time::Timestamp;
 pub use uuid::{DirectoryId, Incarnation, ParseUuidError, TopicId, Uuid};
+pub use voter::{NodeAddress, Voter};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_host::Mutex;
-use millrace_model::{BrokerId, DirectoryId, Timestamp};
+use millrace_model::{BrokerId, DirectoryId, NodeAddress, Timestamp};
 use millrace_rpc::proto::control as wire;
 use openraft::Instant as _;
 use openraft::async_runtime::watch::WatchReceiver;
@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use crate::QuorumInner;
 use crate::member::Member;
-use crate::types::{NodeAddress, RaftId};
+use crate::types::RaftId;
 use crate::wire::{Malformed, decode_id, decode_place, encode_id, encode_place};
 
 /// How often the leader notes which members are caught up; it also does so for each request.

@@ -9,12 +9,13 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use millrace_host::log_limited;
+use millrace_model::NodeAddress;
 use millrace_rpc::{ChannelPurpose, PeerChannel};
 
 use crate::hello::{self, Hello};
 use crate::member::Member;
 use crate::peers::Peers;
-use crate::types::{NodeAddress, RaftId, StoredMembership};
+use crate::types::{RaftId, StoredMembership};
 
 /// How many observers one search asks. During an outage all nodes search at once.
 const OBSERVERS_ASKED: usize = 3;

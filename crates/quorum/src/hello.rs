@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use millrace_host::log_limited;
 use millrace_model::liveness::PeerState;
-use millrace_model::{BrokerId, Incarnation};
+use millrace_model::{BrokerId, Incarnation, NodeAddress};
 use millrace_rpc::proto::control::control_client::ControlClient;
 use millrace_rpc::proto::control::{HelloReply, HelloRequest};
 use millrace_rpc::tonic::Code;
@@ -14,7 +14,7 @@ use millrace_rpc::{ChannelPurpose, ConnectionFailure, PeerChannel};
 
 use crate::control_wire;
 use crate::peers::Peers;
-use crate::types::{NodeAddress, RaftId};
+use crate::types::RaftId;
 use crate::wire::{self, Malformed};
 
 /// A node's answer.

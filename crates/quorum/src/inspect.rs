@@ -7,14 +7,14 @@ use std::path::Path;
 use bytes::Bytes;
 use millrace_host::{Disk, disk};
 use millrace_metadata::{Batch, Image};
-use millrace_model::ImageVersion;
+use millrace_model::{ImageVersion, NodeAddress};
 use millrace_rpc::proto::raft;
 use prost::Message;
 
 use crate::checkpoint;
 use crate::log::segment;
 use crate::start::METADATA_FOLDER;
-use crate::types::{NodeAddress, Payload, RaftId, Snapshot};
+use crate::types::{Payload, RaftId, Snapshot};
 use crate::wire::{self, invalid_data};
 
 /// An entry of the metadata log.

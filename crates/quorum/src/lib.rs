@@ -51,7 +51,7 @@ use std::time::Duration;
 
 use millrace_host::Mutex;
 use millrace_metadata::{Decision, Image, Sessions};
-use millrace_model::{BrokerEpoch, BrokerId, ImageVersion, limits};
+use millrace_model::{BrokerEpoch, BrokerId, ImageVersion, NodeAddress, limits};
 use millrace_rpc::proto::control::control_server::ControlServer;
 use millrace_rpc::proto::raft::raft_server::RaftServer;
 use millrace_rpc::{PeerIdentity, Routes};
@@ -62,11 +62,9 @@ pub use self::controller_session::{BrokerStatus, ControllerSession};
 pub use self::describe::{QuorumDescription, ReplicaProgress};
 pub use self::error::{ControllerRequestError, DecideError, ForwardError, QuorumError};
 pub use self::metrics::{DecisionMetrics, QuorumMetrics};
-pub use self::options::{
-    Balance, Bootstrap, ForwardHandler, Forwarded, QuorumOptions, Timing, Voter,
-};
+pub use self::options::{Balance, Bootstrap, ForwardHandler, Forwarded, QuorumOptions, Timing};
 pub use self::start::METADATA_FOLDER;
-pub use self::types::{NodeAddress, RaftId};
+pub use self::types::RaftId;
 pub use self::voters::VoterChange;
 
 use self::control_service::ControlService;

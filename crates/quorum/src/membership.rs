@@ -7,12 +7,13 @@ use std::collections::BTreeSet;
 use std::sync::Weak;
 use std::time::Duration;
 
+use millrace_model::NodeAddress;
 use openraft::ChangeMembers;
 use tokio::sync::OwnedMutexGuard;
 
 use crate::error::DecideError;
 use crate::member::Member;
-use crate::types::{NodeAddress, RaftId, StoredMembership};
+use crate::types::{RaftId, StoredMembership};
 use crate::{QuorumInner, elections, hello};
 
 /// Between two attempts to finish a change of the voters.

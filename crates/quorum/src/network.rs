@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use millrace_host::{Mutex, log_limited};
-use millrace_model::limits;
+use millrace_model::{NodeAddress, limits};
 use millrace_rpc::proto::raft;
 use millrace_rpc::proto::raft::append_reply::Outcome;
 use millrace_rpc::proto::raft::raft_client::RaftClient;
@@ -21,7 +21,7 @@ use openraft::raft::{
 use prost::Message;
 
 use crate::peers::Peers;
-use crate::types::{LogId, NodeAddress, RaftId, Snapshot, TypeConfig, Vote};
+use crate::types::{LogId, RaftId, Snapshot, TypeConfig, Vote};
 use crate::wire;
 
 /// Bytes of a snapshot in one message.

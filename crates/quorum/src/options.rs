@@ -9,23 +9,10 @@ use futures::future::BoxFuture;
 use millrace_host::Host;
 use millrace_metadata::{ControllerRegistration, ScramUser};
 use millrace_model::liveness::QuorumTimes;
-use millrace_model::{BrokerId, DirectoryId, ImageVersion};
+use millrace_model::{ImageVersion, NodeAddress, Voter};
 use millrace_rpc::PeerChannels;
 
 use crate::error::ForwardError;
-use crate::types::NodeAddress;
-
-/// A voter, as the configuration names it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Voter {
-    /// `node.id`.
-    pub id: BrokerId,
-    /// Where its controller listener is.
-    pub place: NodeAddress,
-    /// Its metadata directory, where the quorum was formatted with it
-    /// (`format --initial-controllers`); `controller.quorum.voters` does not tell.
-    pub directory: Option<DirectoryId>,
-}
 
 /// Everything that [`crate::Quorum::start`] needs; this node's identity is that of `channels`.
 pub struct QuorumOptions {

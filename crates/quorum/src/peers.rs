@@ -7,14 +7,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use millrace_host::Mutex;
-use millrace_model::BrokerId;
 use millrace_model::liveness::{QuorumTimes, Timeouts};
+use millrace_model::{BrokerId, NodeAddress};
 use millrace_rpc::{PeerChannels, PeerListener};
 use tokio::sync::watch;
 
 use crate::liveness::Liveness;
 use crate::options::QuorumOptions;
-use crate::types::{NodeAddress, RaftId, StoredMembership};
+use crate::types::{RaftId, StoredMembership};
 
 /// Clones share their state.
 #[derive(Clone)]

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use bytes::Bytes;
-use millrace_model::{BrokerId, DirectoryId, ImageVersion};
+use millrace_model::{BrokerId, DirectoryId, ImageVersion, NodeAddress};
 use openraft::impls::leader_id_std;
 use openraft::vote::RaftLeaderId;
 
@@ -20,21 +20,6 @@ pub struct RaftId {
 impl fmt::Display for RaftId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}-{}", self.node, self.directory)
-    }
-}
-
-/// Where a member of the quorum listens.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct NodeAddress {
-    /// A name or an address.
-    pub host: String,
-    /// The port of its listener for peers.
-    pub port: u16,
-}
-
-impl fmt::Display for NodeAddress {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}", self.host, self.port)
     }
 }
 

@@ -8,14 +8,14 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use millrace_metadata::{Image, Refusal, decide};
-use millrace_model::ErrorCode;
+use millrace_model::{ErrorCode, NodeAddress};
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::{Instant, timeout_at};
 
 use crate::error::DecideError;
 use crate::member::Member;
 use crate::membership::{MembershipChange, Step};
-use crate::types::{NodeAddress, RaftId};
+use crate::types::RaftId;
 use crate::{Quorum, QuorumInner, elections, hello};
 
 /// How long a change waits for a node that has just started.

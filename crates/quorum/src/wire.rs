@@ -4,7 +4,7 @@
 //! openraft changes neither.
 
 use bytes::Bytes;
-use millrace_model::{BrokerId, DirectoryId, Uuid};
+use millrace_model::{BrokerId, DirectoryId, NodeAddress, Uuid};
 use millrace_rpc::proto::raft;
 use millrace_rpc::proto::raft::entry::Payload as WirePayload;
 use openraft::impls::leader_id_std::LeaderId;
@@ -12,8 +12,8 @@ use openraft::vote::RaftVote;
 use thiserror::Error;
 
 use crate::types::{
-    Entry, LogId, Membership, NodeAddress, Payload, Proposal, RaftId, SnapshotMeta,
-    StoredMembership, Vote, log_id,
+    Entry, LogId, Membership, Payload, Proposal, RaftId, SnapshotMeta, StoredMembership, Vote,
+    log_id,
 };
 
 /// A message from a peer or from disk lacks this part, or has an invalid one.

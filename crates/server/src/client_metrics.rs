@@ -23,9 +23,10 @@ use millrace_protocol::compression::{Compression, CompressionError, decompress_b
 use millrace_protocol::messages::push_telemetry_request::PushTelemetryRequest;
 use tokio::sync::Semaphore;
 
+use crate::config::subscription::Subscription;
 use latest::LatestPushes;
 use series::Series;
-pub use subscription::{Client, Requested, Software, Subscription};
+pub use subscription::{Client, Requested, Software};
 
 /// The subscriptions of the cluster, and what clients have pushed to this broker.
 pub struct ClientMetrics {

@@ -6,7 +6,6 @@
 //! that a client that stops reading gets no further answers.
 
 pub mod frames;
-mod handle;
 pub mod memory;
 mod output;
 pub mod records;
@@ -20,14 +19,13 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use millrace_host::{BoxStream, Clock, Tasks};
+use millrace_host::{BoxStream, Clock, ConnectionHandle, Tasks};
 use millrace_model::limits::{CLOSE_WAIT, MAX_REQUESTS_IN_FLIGHT, MEMORY_WAIT};
 use millrace_protocol::{DecodeError, EncodeError};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use frames::{Frame, FrameError, FrameReader};
-pub use handle::ConnectionHandle;
 use memory::{MemoryBudget, MemoryReservation};
 pub use output::ResponseSegment;
 pub use request_name::RequestName;

@@ -20,6 +20,7 @@
 mod batch;
 mod connections;
 mod driver;
+mod group_settings;
 mod groups;
 mod handle;
 mod kind;
@@ -32,8 +33,9 @@ mod transactions;
 mod tests;
 
 pub use connections::ProducerConnection;
+pub use driver::DriverTimes;
 pub use groups::{GroupShardMetrics, Groups};
 pub use kind::{CoordinatorKind, DriverOptions, EncodedRecord, ShardId};
 pub use log::{CoordinatorLog, LeadershipLost, LogOffsets, LogReadError, ReplicaLog};
-pub use service::{Conditions, Coordinator};
+pub use service::{Conditions, Coordinator, DriverCounts};
 pub use transactions::TransactionalIds;

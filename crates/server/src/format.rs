@@ -15,8 +15,7 @@ mod users;
 use std::path::{Path, PathBuf};
 
 use millrace_host::{Disk, Host};
-use millrace_model::{DirectoryId, Planted, Secret, Uuid};
-use millrace_quorum::NodeAddress;
+use millrace_model::{DirectoryId, NodeAddress, Planted, Secret, Uuid};
 use millrace_storage::{MetaProperties, StorageError};
 
 use crate::config::{Config, ConfigError, refuse};

@@ -31,6 +31,7 @@ pub mod format;
 pub mod http;
 pub mod inspect;
 pub mod listener;
+mod log_settings;
 pub mod logging;
 pub mod metrics;
 pub mod node;

@@ -12,7 +12,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use millrace_host::{BoxListener, BoxStream, Host, Mutex, Tasks, log_limited};
+use millrace_host::{BoxListener, BoxStream, ConnectionHandle, Host, Mutex, Tasks, log_limited};
 use millrace_model::limits::MAX_CLOSING_CONNECTIONS;
 use millrace_rpc::PeerServer;
 use tokio::sync::Semaphore;
@@ -22,9 +22,7 @@ use crate::auth::node_secret::proven_node;
 use crate::auth::renewal::ExpiringService;
 use crate::auth::{Authenticator, Security};
 use crate::config::Limits;
-use crate::connection::{
-    self, CloseReason, ConnectionHandle, ConnectionLimits, Ended, RequestError,
-};
+use crate::connection::{self, CloseReason, ConnectionLimits, Ended, RequestError};
 use crate::metrics::RefusalReason;
 use crate::node::Node;
 use crate::refusal::ClientRefusal;

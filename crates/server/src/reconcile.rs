@@ -22,7 +22,8 @@ use millrace_replication::{
 use millrace_rpc::{PeerChannels, PeerListener};
 use tokio::sync::watch;
 
-use crate::config::{configs_of, log_settings, rate, reconfigure_store};
+use crate::config::configs_of;
+use crate::log_settings::{log_settings, rate, reconfigure_store};
 use crate::node::Node;
 
 /// Keeps the replicas of this broker in line with the newest image.

@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use millrace_host::ConnectionHandle;
 use millrace_model::limits::MAX_PUSHED_TEXT_CHARS;
 use millrace_model::{Principal, Uuid};
 use millrace_protocol::api::ApiKey;
@@ -16,7 +17,6 @@ use crate::audit::Requester;
 use crate::authorize::Permits;
 use crate::client_metrics::{Client, Software};
 use crate::config::SecurityProtocol;
-use crate::connection::ConnectionHandle;
 
 /// The client of a request. It dereferences to its [`Session`].
 #[derive(Clone, Debug)]

@@ -12,10 +12,12 @@ use millrace_host::{Host, Tasks};
 use millrace_metadata::decide::{self, Registration};
 use millrace_metadata::{Decision, Image, Record, Resource};
 use millrace_model::liveness::QuorumTimes;
-use millrace_model::{BrokerId, DirectoryId, ImageVersion, Incarnation, PartitionId, Uuid};
+use millrace_model::{
+    BrokerId, DirectoryId, ImageVersion, Incarnation, NodeAddress, PartitionId, Uuid, Voter,
+};
 use millrace_quorum::{
-    Bootstrap, ControllerSession, DecideError, ForwardError, ForwardHandler, Forwarded,
-    NodeAddress, Quorum, QuorumError, QuorumOptions, Timing, Voter,
+    Bootstrap, ControllerSession, DecideError, ForwardError, ForwardHandler, Forwarded, Quorum,
+    QuorumError, QuorumOptions, Timing,
 };
 use millrace_rpc::{NodeIdentity, PeerChannels, PeerServer};
 use tempfile::TempDir;

@@ -3,8 +3,8 @@
 use std::sync::atomic::Ordering;
 
 use millrace_metadata::Refusal;
-use millrace_model::{BrokerId, DirectoryId, ErrorCode, Uuid};
-use millrace_quorum::{NodeAddress, RaftId, VoterChange};
+use millrace_model::{BrokerId, DirectoryId, ErrorCode, NodeAddress, Uuid};
+use millrace_quorum::{RaftId, VoterChange};
 
 use super::{Context, timeout_from_ms};
 

@@ -19,9 +19,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use millrace_host::{BoxStream, Mutex};
-use millrace_model::BrokerId;
 use millrace_model::limits::MAX_REVERSE_CONNECTIONS;
-use millrace_quorum::NodeAddress;
+use millrace_model::{BrokerId, NodeAddress};
 use millrace_rpc::{Callee, Dial, PeerListener, PeerServer, PrefixedStream};
 use tokio::io::AsyncReadExt;
 use tokio::sync::{Notify, oneshot};

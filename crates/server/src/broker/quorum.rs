@@ -5,9 +5,8 @@ use std::time::Duration;
 
 use millrace_metadata::{ControllerRegistration, FeatureRange, Listener, config_names};
 use millrace_model::liveness::QuorumTimes;
-use millrace_quorum::{
-    Balance, Bootstrap, ForwardHandler, NodeAddress, QuorumOptions, Timing, Voter,
-};
+use millrace_model::{NodeAddress, Voter};
+use millrace_quorum::{Balance, Bootstrap, ForwardHandler, QuorumOptions, Timing};
 
 use super::start::NodeResources;
 use crate::config::{Config, Endpoint};

@@ -1,29 +1,15 @@
 //! Which client is asked for which metrics (Kafka class `ClientMetricsConfigs`).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use millrace_host::properties::Properties;
-use millrace_metadata::Refusal;
-use millrace_model::limits::MAX_CLIENT_PATTERN_BYTES;
-use millrace_model::{ErrorCode, Principal, Uuid};
-use regex::{Regex, RegexBuilder};
+use millrace_model::{Principal, Uuid};
 
-const DEFAULT_INTERVAL_MS: i32 = 300_000;
+use crate::config::subscription::{DEFAULT_INTERVAL_MS, SELECTORS, Subscription};
 
 /// The prefix that stands for all metrics.
 const ALL: &str = "*";
-
-/// The names in `match`, in the order of [`Client::selectors`].
-const SELECTORS: [&str; 6] = [
-    "client_instance_id",
-    "client_id",
-    "client_software_name",
-    "client_software_version",
-    "client_source_address",
-    "client_source_port",
-];
 
 /// A client's library, as its ApiVersions request names it (KIP-511).
 #[derive(Clone, Debug)]
@@ -63,33 +49,6 @@ impl Client {
     }
 }
 
-/// One config resource of the type CLIENT_METRICS.
-pub struct Subscription {
-    pub(super) settings: Properties,
-    interval_ms: i32,
-    /// By their places in [`SELECTORS`]. A client must match all.
-    patterns: BTreeMap<usize, Regex>,
-}
-
-impl Subscription {
-    /// Reads `interval.ms` and `match`.
-    ///
-    /// # Errors
-    /// With Kafka's codes and words.
-    pub fn parse(settings: &Properties) -> Result<Subscription, Refusal> {
-        let interval_ms = settings.get("interval.ms").map(|text| parse_interval(text.trim()));
-        let interval_ms = interval_ms.transpose()?.unwrap_or(DEFAULT_INTERVAL_MS);
-        let patterns = list(settings, "match").map(|text| {
-            parse_pattern(text).ok_or_else(|| {
-                let why = format!("Illegal client matching pattern: {text}");
-                Refusal::new(ErrorCode::InvalidConfig, why)
-            })
-        });
-        let patterns = patterns.collect::<Result<_, _>>()?;
-        Ok(Subscription { settings: settings.clone(), interval_ms, patterns })
-    }
-}
-
 /// What all subscriptions together ask of one client.
 #[derive(Clone)]
 pub struct Requested {
@@ -104,16 +63,15 @@ pub struct Requested {
 impl Requested {
     pub(super) fn by(subscriptions: &[Subscription], client: &Client) -> Requested {
         let selectors = client.selectors();
-        let matching = Vec::from_iter(subscriptions.iter().filter(|subscription| {
-            subscription
-                .patterns
-                .iter()
-                .all(|(place, pattern)| pattern.is_match(&selectors[*place]))
-        }));
-        let interval_ms =
-            matching.iter().map(|of| of.interval_ms).min().unwrap_or(DEFAULT_INTERVAL_MS);
+        let matching = subscriptions.iter().filter(|subscription| subscription.matches(&selectors));
+        let matching = Vec::from_iter(matching);
+        let interval_ms = matching
+            .iter()
+            .map(|subscription| subscription.interval_ms)
+            .min()
+            .unwrap_or(DEFAULT_INTERVAL_MS);
         let mut prefixes =
-            BTreeSet::from_iter(matching.iter().flat_map(|of| list(&of.settings, "metrics")));
+            BTreeSet::from_iter(matching.iter().flat_map(|subscription| subscription.prefixes()));
         if prefixes.contains(ALL) {
             prefixes = BTreeSet::from([ALL]);
         }
@@ -125,27 +83,4 @@ impl Requested {
     pub(super) fn includes(&self, metric: &str) -> bool {
         self.prefixes.iter().any(|prefix| prefix == ALL || metric.starts_with(prefix))
     }
-}
-
-fn list<'a>(settings: &'a Properties, name: &str) -> impl Iterator<Item = &'a str> + use<'a> {
-    let text = settings.get(name).map_or("", String::as_str);
-    text.split(',').map(str::trim).filter(|item| !item.is_empty())
-}
-
-fn parse_interval(text: &str) -> Result<i32, Refusal> {
-    text.parse().ok().filter(|interval_ms| (100..=3_600_000).contains(interval_ms)).ok_or_else(|| {
-        let why = format!(
-            "Invalid value {text} for interval.ms, interval must be between 100 and 3600000 (1 hour)"
-        );
-        Refusal::new(ErrorCode::InvalidRequest, why)
-    })
-}
-
-fn parse_pattern(text: &str) -> Option<(usize, Regex)> {
-    let (name, pattern) = text.split_once('=').filter(|(_, pattern)| !pattern.is_empty())?;
-    let place = SELECTORS.iter().position(|selector| *selector == name.trim())?;
-    let compile = |text: &str| RegexBuilder::new(text).size_limit(MAX_CLIENT_PATTERN_BYTES).build();
-    // Alone first, since `a)|(b` would be valid inside the group.
-    compile(pattern.trim()).ok()?;
-    Some((place, compile(&format!(r"\A(?:{})\z", pattern.trim())).ok()?))
 }

@@ -44,7 +44,7 @@ impl ConfigRules for TableRules<'_> {
             }
             ResourceKind::ClientMetrics => {
                 validate_named(resource, settings, "client metrics")?;
-                crate::client_metrics::Subscription::parse(settings).map(drop)
+                super::subscription::Subscription::parse(settings).map(drop)
             }
         }
     }

@@ -5,7 +5,6 @@ mod page;
 mod providers;
 mod security;
 mod starts;
-mod topics;
 
 use super::*;
 

@@ -3,8 +3,7 @@
 use std::collections::BTreeSet;
 use std::str::FromStr;
 
-use millrace_model::BrokerId;
-use millrace_quorum::{NodeAddress, Voter};
+use millrace_model::{BrokerId, NodeAddress, Voter};
 
 /// The type of a property's value (`ConfigDef.Type`), with its number in DescribeConfigs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

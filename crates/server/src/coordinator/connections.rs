@@ -11,10 +11,9 @@ use std::collections::BTreeMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use millrace_coordinator::txn::Producer;
+use millrace_host::ConnectionHandle;
 use millrace_model::Planted;
 use millrace_model::limits::MAX_PRODUCER_CONNECTIONS;
-
-use crate::connection::ConnectionHandle;
 
 /// A producer, and a hash of its transactional id. The hash keeps a client that names another
 /// client's producer id from closing that client's connection.

@@ -47,9 +47,11 @@ pub(super) enum InlineResult<K: CoordinatorKind> {
 
 /// What the drivers of one coordinator have waited for.
 #[derive(Default)]
-pub(super) struct DriverTimes {
-    pub(super) loads: Histogram,
-    pub(super) commits: Histogram,
+pub struct DriverTimes {
+    /// For the load of a shard.
+    pub loads: Histogram,
+    /// For the commit of a batch.
+    pub commits: Histogram,
 }
 
 /// Runs the shard of one partition in one leader epoch.

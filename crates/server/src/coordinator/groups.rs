@@ -13,8 +13,9 @@ use millrace_model::{PartitionId, TopicId, TopicName};
 use millrace_protocol::compression::Compression;
 use millrace_protocol::hash::java_string_hash;
 
+use super::group_settings::group_settings;
 use super::kind::{CoordinatorKind, DriverOptions, EncodedRecord};
-use crate::config::{Config, OffsetsTopic, group_settings};
+use crate::config::{Config, OffsetsTopic};
 
 /// The group coordinator.
 pub struct Groups {

@@ -18,7 +18,6 @@ use super::handle::{Command, ShardHandle};
 use super::kind::{CoordinatorKind, ShardId};
 use super::log::ReplicaLog;
 use crate::Config;
-use crate::metrics::Page;
 
 /// A kind of coordinator on this broker.
 pub struct Coordinator<K: CoordinatorKind> {
@@ -37,6 +36,19 @@ pub struct Conditions {
     pub epoch: Option<LeaderEpoch>,
     /// This connection is open, and the newest of its producer.
     pub connection: Option<ProducerConnection>,
+}
+
+/// The drivers of one coordinator at one instant.
+#[derive(Default)]
+pub struct DriverCounts {
+    /// Drivers that take requests.
+    pub active: usize,
+    /// Drivers that still read their log.
+    pub loading: usize,
+    /// Drivers that have ended, although this broker leads their partition.
+    pub failed: usize,
+    /// Requests in the queues of all drivers.
+    pub queued_requests: usize,
 }
 
 /// One partition's driver. Dropping it ends the driver's task.
@@ -190,23 +202,23 @@ impl<K: CoordinatorKind> Coordinator<K> {
         measured
     }
 
-    /// Writes the state of the drivers, with `name` as their label.
-    pub(crate) fn write_metrics(&self, name: &str, page: &mut Page) {
-        let (mut active, mut loading, mut failed, mut queued) = (0, 0, 0, 0);
+    /// How many drivers are in which state, and how many requests wait for them.
+    pub fn driver_counts(&self) -> DriverCounts {
+        let mut counts = DriverCounts::default();
         for PartitionDriver { handle, .. } in self.drivers.read().values() {
-            queued += handle.requests.max_capacity() - handle.requests.capacity();
+            counts.queued_requests += handle.requests.max_capacity() - handle.requests.capacity();
             match (handle.requests.is_closed(), handle.is_loaded()) {
-                (true, _) => failed += 1,
-                (false, true) => active += 1,
-                (false, false) => loading += 1,
+                (true, _) => counts.failed += 1,
+                (false, true) => counts.active += 1,
+                (false, false) => counts.loading += 1,
             }
         }
-        for (state, count) in [("active", active), ("loading", loading), ("failed", failed)] {
-            page.add("coordinator_partitions", &[&name, &state], count);
-        }
-        page.add("coordinator_queued_requests", &[&name], queued);
-        page.histogram("coordinator_load_seconds", &[&name], &self.times.loads);
-        page.histogram("coordinator_commit_seconds", &[&name], &self.times.commits);
+        counts
+    }
+
+    /// How long the drivers have waited for loads and commits.
+    pub fn driver_times(&self) -> &DriverTimes {
+        &self.times
     }
 
     /// Ends all drivers; waiting requests get NOT_COORDINATOR.

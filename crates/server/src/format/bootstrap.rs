@@ -7,8 +7,7 @@ use bytes::Bytes;
 use millrace_host::disk::{read_file, replace_file};
 use millrace_host::{Disk, properties};
 use millrace_metadata::{ScramUser, feature_names};
-use millrace_model::{BrokerId, DirectoryId};
-use millrace_quorum::NodeAddress;
+use millrace_model::{BrokerId, DirectoryId, NodeAddress};
 
 use super::{ConfigError, features, refuse, users};
 use crate::Config;

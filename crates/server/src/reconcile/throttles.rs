@@ -9,7 +9,8 @@ use millrace_metadata::{Image, Partition, Resource};
 use millrace_model::{BrokerId, TopicId};
 use millrace_replication::{ThrottleRates, ThrottledTraffic};
 
-use crate::config::{configs_of, rate};
+use crate::config::configs_of;
+use crate::log_settings::rate;
 
 const THROTTLED_LEADER_REPLICAS: &str = "leader.replication.throttled.replicas";
 const THROTTLED_FOLLOWER_REPLICAS: &str = "follower.replication.throttled.replicas";

@@ -11,7 +11,7 @@ use millrace_model::{BrokerId, Offset, PartitionId};
 use millrace_storage::StoreMetrics;
 use tokio::time::timeout;
 
-use crate::coordinator::{GroupShardMetrics, ShardId};
+use crate::coordinator::{Coordinator, CoordinatorKind, GroupShardMetrics, ShardId};
 use crate::metrics::Page;
 use crate::node::Node;
 
@@ -78,8 +78,8 @@ impl Coordinators {
         let transactions = &broker.transactions;
         page.set("transaction_verifications", transactions.joins.load(Relaxed));
         page.set("transaction_verification_failures", transactions.failed_joins.load(Relaxed));
-        transactions.coordinator.write_metrics("transaction", page);
-        broker.groups.write_metrics("group", page);
+        write_drivers("transaction", &transactions.coordinator, page);
+        write_drivers("group", &broker.groups, page);
     }
 
     fn write_groups(&self, node: &Node, page: &mut Page) {
@@ -105,6 +105,18 @@ impl Coordinators {
     fn offsets(&self) -> impl Iterator<Item = &(String, String, i32, i64)> {
         self.groups.iter().flat_map(|(_, of)| &of.offsets)
     }
+}
+
+/// Writes the state of a coordinator's drivers, with `name` as their label.
+fn write_drivers<K: CoordinatorKind>(name: &str, coordinator: &Coordinator<K>, page: &mut Page) {
+    let counts = coordinator.driver_counts();
+    page.add("coordinator_partitions", &[&name, &"active"], counts.active);
+    page.add("coordinator_partitions", &[&name, &"loading"], counts.loading);
+    page.add("coordinator_partitions", &[&name, &"failed"], counts.failed);
+    page.add("coordinator_queued_requests", &[&name], counts.queued_requests);
+    let times = coordinator.driver_times();
+    page.histogram("coordinator_load_seconds", &[&name], &times.loads);
+    page.histogram("coordinator_commit_seconds", &[&name], &times.commits);
 }
 
 /// Reads the replicas here that are in sync, and asks each leader of the other partitions once.

@@ -5,13 +5,12 @@ use std::sync::Arc;
 use millrace_coordinator::txn::{
     AddPartitions, Change, End, InitProducerId, Outcome, Producer, Request,
 };
-use millrace_host::Clock;
+use millrace_host::{Clock, ConnectionHandle};
 use millrace_model::{ErrorCode, Timestamp};
 use tokio::sync::{mpsc, oneshot};
 
 use super::{Driver, FakeLog, QueuedRequest, ShardHandle, settle};
 use crate::Config;
-use crate::connection::ConnectionHandle;
 use crate::coordinator::{ProducerConnection, TransactionalIds};
 
 const PROPERTIES: &str = "process.roles=broker,controller\nnode.id=1\n\

@@ -7,9 +7,12 @@ use millrace_model::{ImageVersion, TopicName};
 use millrace_storage::LogSettings;
 
 use super::*;
-use crate::config::log_settings;
 use crate::config::table::{Scope, properties};
 use crate::config::topic::{TopicOverrides, check_topic};
+
+const NODE: &str = "process.roles=broker,controller\nnode.id=1\n\
+    controller.quorum.voters=1@localhost:9093\ncontroller.listener.names=CONTROLLER\n\
+    listeners=PLAINTEXT://:9092,CONTROLLER://:9093\n";
 
 /// What a log sees of a property.
 type Seen = fn(&LogSettings) -> String;
@@ -120,7 +123,7 @@ fn every_topic_property_is_known_here() {
 
 #[test]
 fn a_property_of_a_topic_reaches_its_logs() {
-    let (config, _) = load(&format!("{BASE}{LISTENERS}"));
+    let config = Config::parse(NODE).expect("the properties are right");
     // Under page-cache, so that what asks for a flush shows.
     let relaxed = [("millrace.durability".to_owned(), "page-cache".to_owned())];
     let relaxed = relaxed.into_iter().collect();
@@ -138,7 +141,7 @@ fn a_property_of_a_topic_reaches_its_logs() {
 
 #[test]
 fn a_property_of_replication_reaches_the_controller() {
-    let (config, _) = load(&format!("{BASE}{LISTENERS}"));
+    let config = Config::parse(NODE).expect("the properties are right");
     let topic = TopicName::new("t").expect("a name");
     for (name, value, seen) in BY_CONTROLLER {
         checked(&config, &[(name, value)]).unwrap_or_else(|why| panic!("{name}: {why}"));
@@ -157,7 +160,7 @@ fn a_property_of_replication_reaches_the_controller() {
 
 #[test]
 fn what_is_not_enforced_is_refused_by_its_name() {
-    let (config, _) = load(&format!("{BASE}{LISTENERS}"));
+    let config = Config::parse(NODE).expect("the properties are right");
     for (name, value) in REFUSED {
         let why = checked(&config, &[(name, value)]).expect_err(name);
         let said = format!("The topic config {name}={value} has no effect in Millrace yet");

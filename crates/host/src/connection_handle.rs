@@ -6,8 +6,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 
 use futures::task::AtomicWaker;
-use millrace_host::Mutex;
 use tokio::time::Instant;
+
+use crate::Mutex;
 
 /// A client's connection; cheap to clone. The default belongs to no connection.
 #[derive(Clone, Default)]
@@ -53,8 +54,8 @@ impl ConnectionHandle {
         self.0.has_mute.store(true, Ordering::Release);
     }
 
-    /// The time that was set since the last call.
-    pub(super) fn take_mute(&self) -> Option<Instant> {
+    /// The time that [`ConnectionHandle::mute_until`] has set since the last call. For the connection's task.
+    pub fn take_mute(&self) -> Option<Instant> {
         if !self.0.has_mute.load(Ordering::Acquire) {
             return None;
         }
@@ -63,16 +64,18 @@ impl ConnectionHandle {
         mute.take()
     }
 
-    pub(super) fn note_end(&self) {
+    /// The connection's task calls this when it ends.
+    pub fn note_end(&self) {
         self.0.has_ended.store(true, Ordering::Release);
     }
 
-    pub(super) fn must_close(&self) -> bool {
+    /// Whether [`ConnectionHandle::close`] was called.
+    pub fn must_close(&self) -> bool {
         self.0.must_close.load(Ordering::Acquire)
     }
 
     /// Returns after [`ConnectionHandle::close`]. Only the connection's task may wait here.
-    pub(super) async fn closing(&self) {
+    pub async fn closing(&self) {
         poll_fn(|cx| {
             self.0.task.register(cx.waker());
             if self.must_close() { Poll::Ready(()) } else { Poll::Pending }

@@ -1,13 +1,16 @@
 //! The settings of the store and of a topic's logs, in the types of `storage`.
 
+#[cfg(test)]
+mod tests;
+
 use millrace_model::Durability;
 use millrace_protocol::compression::Compression;
 use millrace_storage::{
     CleanerOptions, LogSettings, Store, StoreOptions, TimestampType, TopicCompression,
 };
 
-use super::topic::{self, TopicOverrides};
-use super::{Config, Settings};
+use crate::config::topic::{self, TopicOverrides};
+use crate::config::{Config, Settings};
 
 /// The least memory for keys that a thread needs, as in Kafka.
 const MIN_DEDUPE_BYTES: u64 = 1 << 20;
