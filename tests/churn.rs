@@ -49,7 +49,7 @@ const BACKOFF: Duration = Duration::from_millis(20);
 const ALARMS: &[&str] = &["check the disk", "check this broker's disk", "cannot read records"];
 /// The parts of a broker whose errors concern logs.
 const LOGGERS: &[&str] =
-    &["millrace_storage", "millrace_replication", "millrace_server::coordinator"];
+    &["millrace_storage", "millrace_replication", "millrace_coordinator_runtime"];
 
 /// Whether a broker with a sound disk must never log this line.
 pub fn is_alarm(line: &str) -> bool {

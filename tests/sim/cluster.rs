@@ -8,11 +8,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use millrace_config::Config;
 use millrace_host::network::sim::SimNetwork;
 use millrace_host::{Host, Mutex};
 use millrace_metadata::Image;
+use millrace_server::Broker;
 use millrace_server::node::Node;
-use millrace_server::{Broker, Config};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tokio::sync::oneshot;

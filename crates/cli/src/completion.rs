@@ -2,8 +2,8 @@
 //! it completes the same words after `millrace VERB`.
 
 use clap::{Args, Command, ValueEnum};
+use millrace_tools::arguments;
 use millrace_tools::failure::Failure;
-use millrace_tools::words;
 
 use crate::stock::StockTool;
 
@@ -43,7 +43,7 @@ pub fn run(args: &CompletionArgs, grammar: Command) -> Result<(), Failure> {
         Shell::Fish => (clap_complete::Shell::Fish, ""),
     };
     let mut script = Vec::new();
-    clap_complete::generate(generator, &mut words::lenient(grammar), "millrace", &mut script);
+    clap_complete::generate(generator, &mut arguments::lenient(grammar), "millrace", &mut script);
     println!("{}{verb_function}", String::from_utf8_lossy(&script));
     for tool in StockTool::all() {
         let Ok(verb) = tool.verb else { continue };

@@ -7,10 +7,10 @@ mod cluster;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use millrace_config::ConfigError;
+use millrace_config::explain::{Origin, Reading, Setting};
+use millrace_config::table::Scope;
 use millrace_model::BrokerId;
-use millrace_server::config::ConfigError;
-use millrace_server::config::explain::{Origin, Reading, Setting};
-use millrace_server::config::table::Scope;
 use millrace_tools::connect::Bootstrap;
 use millrace_tools::explanation::{self, connection_options, paragraph, say};
 use millrace_tools::failure::Failure;

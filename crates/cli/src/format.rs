@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use clap::{ArgAction, Args};
 use millrace_model::Secret;
-use millrace_server::format::{FormatOptions, format};
+use millrace_server::broker::format::{FormatOptions, format};
 use millrace_tools::failure::Failure;
 use millrace_tools::output::Output;
 use serde_json::json;

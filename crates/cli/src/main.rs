@@ -30,7 +30,7 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use millrace_offline::{dump_log, shell};
 use millrace_tools::failure::Failure;
 use millrace_tools::output::Output;
-use millrace_tools::{Tool, block_on, connect, words};
+use millrace_tools::{Tool, arguments, block_on, connect};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -105,9 +105,9 @@ fn parse_and_run(words: Vec<OsString>) -> Result<(), Failure> {
     let mut matches = match stock::Call::of(&words)? {
         Some(call) if call.needs_launch() => return call.launch(),
         Some(call) => call.parse(grammar)?,
-        None => words::parse(grammar, words).map_err(|error| words::failure(&error))?,
+        None => arguments::parse(grammar, words).map_err(|error| arguments::failure(&error))?,
     };
-    run(Command::from_arg_matches_mut(&mut matches).map_err(|error| words::failure(&error))?)
+    run(Command::from_arg_matches_mut(&mut matches).map_err(|error| arguments::failure(&error))?)
 }
 
 fn run(command: Command) -> Result<(), Failure> {
@@ -164,7 +164,7 @@ mod tests {
 
     #[test]
     fn every_option_with_a_value_takes_one_that_begins_with_a_dash() {
-        let mut command = words::lenient(Millrace::command());
+        let mut command = arguments::lenient(Millrace::command());
         command.build();
         check_command(&command, "millrace");
     }
@@ -182,7 +182,7 @@ mod tests {
             "millrace topics --bootstrap localhost:9092 --list",
         ] {
             let words = line.split(' ').map(OsString::from).collect();
-            let parsed = words::parse(Millrace::command(), words);
+            let parsed = arguments::parse(Millrace::command(), words);
             assert!(parsed.is_ok(), "{line}: {}", parsed.unwrap_err());
         }
     }

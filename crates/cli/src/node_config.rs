@@ -6,9 +6,8 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use millrace_config::{Config, ConfigError, Sources, environment};
 use millrace_host::properties::{self, Properties};
-use millrace_server::Config;
-use millrace_server::config::{ConfigError, Sources, environment};
 use millrace_tools::failure::Failure;
 
 /// Confluent's image writes the environment to this file, so scripts name it to mean the container's

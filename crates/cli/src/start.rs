@@ -3,10 +3,12 @@
 use std::path::PathBuf;
 
 use clap::{ArgAction, Args};
+use millrace_config::Config;
 use millrace_host::log_group;
 use millrace_model::BrokerId;
 use millrace_model::limits::{MAX_BLOCKING_THREADS, MAX_CONTROL_BLOCKING_THREADS};
-use millrace_server::{Broker, Config, Host, Tasks, logging};
+use millrace_server::telemetry::logging;
+use millrace_server::{Broker, Host, Tasks};
 use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::{SignalKind, signal};
 

@@ -12,7 +12,7 @@ use std::process::{Command, Stdio};
 use clap::error::ErrorKind;
 use clap::{Arg, ArgAction, ArgMatches};
 use millrace_tools::failure::Failure;
-use millrace_tools::{connect, words};
+use millrace_tools::{arguments, connect};
 
 use self::mistakes::Parser;
 
@@ -151,7 +151,7 @@ impl Call {
         }
         let verb = grammar.find_subcommand(self.verb).cloned().unwrap_or_default();
         let words = ["millrace", self.verb].into_iter().map(OsString::from).chain(self.arguments);
-        let matches = words::parse(grammar, words.collect()).map_err(|error| {
+        let matches = arguments::parse(grammar, words.collect()).map_err(|error| {
             if error.kind() == ErrorKind::DisplayVersion {
                 println!("{KAFKA_VERSION} (Millrace {})", env!("CARGO_PKG_VERSION"));
                 return Failure::silent(0);

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use millrace_offline::directories;
+use millrace_tools::commands::features::releases;
 use millrace_tools::failure::Failure;
-use millrace_tools::features::releases;
 use millrace_tools::output::Output;
 
 use crate::{format, node_config, random_uuid};

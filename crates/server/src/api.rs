@@ -22,31 +22,16 @@ use millrace_protocol::api::ApiKey;
 use millrace_protocol::header::start_response;
 use millrace_protocol::{Decode, Message, Reader, Segment, Writer};
 
-pub use crate::config::SecurityProtocol;
-pub use crate::connection::RequestError;
-use crate::connection::records::ResponseRecords;
-use crate::connection::{Reply, RequestName, ResponseSegment};
+use crate::access::quota::Meter;
+pub use crate::access::session::{Caller, ListenerKind, Session};
+pub use crate::net::connection::RequestError;
+use crate::net::connection::records::ResponseRecords;
+use crate::net::connection::{Reply, RequestName, ResponseSegment};
+use crate::net::refusal::ClientRefusal;
 use crate::node::Node;
-use crate::quota::Meter;
-use crate::refusal::ClientRefusal;
-pub use crate::session::{Caller, ListenerKind, Session};
+pub use millrace_config::SecurityProtocol;
 
-mod acls;
-mod alterations;
-mod authorized;
-mod controller_decisions;
-mod dispatch;
-mod fields;
-mod groups;
-mod loggers;
-mod mutations;
-mod own_stores;
-mod rights;
-mod security_decisions;
-mod table;
-mod tokens;
-mod transactions;
-mod voters;
+mod common;
 
 pub mod add_offsets_to_txn;
 pub mod add_partitions_to_txn;
@@ -81,7 +66,6 @@ pub mod describe_transactions;
 pub mod describe_user_scram_credentials;
 pub mod elect_leaders;
 pub mod end_txn;
-pub mod errors;
 pub mod expire_delegation_token;
 pub mod fetch;
 pub mod find_coordinator;
@@ -89,7 +73,6 @@ pub mod get_telemetry_subscriptions;
 pub mod heartbeat;
 pub mod incremental_alter_configs;
 pub mod init_producer_id;
-pub mod internal;
 pub mod join_group;
 pub mod leave_group;
 pub mod list_config_resources;
@@ -116,12 +99,12 @@ pub mod update_features;
 pub mod update_raft_voter;
 pub mod write_txn_markers;
 
-pub use controller_decisions::decide;
-pub use dispatch::{ClientService, answer_forwarded};
-pub use fields::{
+pub use common::controller_decisions::decide;
+pub use common::dispatch::{ClientService, answer_forwarded};
+pub use common::fields::{
     broker_ids, broker_numbers, code_and_message, duplicates, known_epoch, timeout_from_ms,
 };
-pub use table::{API_TABLE, apis_served_on};
+pub use common::table::{API_TABLE, apis_served_on};
 
 /// Everything a handler may know besides the request itself.
 #[derive(Clone)]

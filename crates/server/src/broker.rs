@@ -9,11 +9,16 @@ mod assignments;
 mod change_log;
 mod controller_client;
 mod directory_failures;
+pub mod format;
 mod forward;
 mod health;
+pub mod inspect;
+mod log_settings;
 mod logs;
 mod quorum;
+mod reconcile;
 mod start;
+mod token_expiry;
 mod watchers;
 
 use std::collections::BTreeMap;

@@ -6,6 +6,7 @@
 pub(crate) mod agent;
 mod connections;
 pub mod console;
+pub(crate) mod scrape;
 
 use std::sync::Arc;
 
@@ -20,8 +21,8 @@ use millrace_host::BoxListener;
 use millrace_model::Secret;
 use tokio_util::sync::CancellationToken;
 
-use crate::Config;
 use connections::LimitedListener;
+use millrace_config::Config;
 
 /// The node that the listener reports on.
 pub trait Health: Send + Sync + 'static {

@@ -5,6 +5,7 @@
 
 mod admission;
 mod closing;
+pub(crate) mod login;
 mod nodes;
 
 use std::collections::BTreeMap;
@@ -12,20 +13,20 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use millrace_config::Limits;
 use millrace_host::{BoxListener, BoxStream, ConnectionHandle, Host, Mutex, Tasks, log_limited};
 use millrace_model::limits::MAX_CLOSING_CONNECTIONS;
 use millrace_rpc::PeerServer;
 use tokio::sync::Semaphore;
 
 use crate::api::{Caller, ClientService, ListenerKind, Session};
-use crate::auth::node_secret::proven_node;
-use crate::auth::renewal::ExpiringService;
-use crate::auth::{Authenticator, Security};
-use crate::config::Limits;
-use crate::connection::{self, CloseReason, ConnectionLimits, Ended, RequestError};
-use crate::metrics::RefusalReason;
+use crate::listener::login::node_secret::proven_node;
+use crate::listener::login::renewal::ExpiringService;
+use crate::listener::login::{Authenticator, Security};
+use crate::net::connection::{self, CloseReason, ConnectionLimits, Ended, RequestError};
+use crate::net::refusal::ClientRefusal;
 use crate::node::Node;
-use crate::refusal::ClientRefusal;
+use crate::telemetry::metrics::RefusalReason;
 use admission::Admitted;
 use closing::RefusedRequest;
 
@@ -306,7 +307,7 @@ mod tests {
             "process.roles=broker,controller\nnode.id=1\nlisteners=PLAINTEXT://:0,CONTROLLER://:0\n\
              controller.listener.names=CONTROLLER\ncontroller.quorum.voters=1@localhost:1\n{limits}"
         );
-        crate::Config::parse(&text).unwrap().limits
+        millrace_config::Config::parse(&text).unwrap().limits
     }
 
     #[test]

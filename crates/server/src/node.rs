@@ -1,7 +1,13 @@
 //! The state that the request handlers and tasks of one node share.
 
+pub(crate) mod fetch_sessions;
+
 use std::sync::{Arc, OnceLock};
 
+use millrace_config::Config;
+use millrace_coordinator_runtime::producer_ids::ProducerIds;
+use millrace_coordinator_runtime::transactions::Transactions;
+use millrace_coordinator_runtime::{Coordinator, Groups};
 use millrace_host::Host;
 use millrace_metadata::{Broker, Image, Listener};
 use millrace_model::{BrokerId, ImageVersion, Incarnation};
@@ -12,18 +18,14 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::Config;
-use crate::api::fetch::FetchSessionCache;
-use crate::audit::Audit;
-use crate::authorize::Authorizer;
-use crate::client_metrics::ClientMetrics;
-use crate::connection::memory::MemoryBudget;
-use crate::coordinator::{Coordinator, Groups};
-use crate::metrics::Metrics;
-use crate::producer_ids::ProducerIds;
-use crate::quota::Quotas;
-use crate::tls::NodeTls;
-use crate::transactions::Transactions;
+use crate::access::audit::Audit;
+use crate::access::authorize::Authorizer;
+use crate::access::quota::Quotas;
+use crate::net::connection::memory::MemoryBudget;
+use crate::net::tls::NodeTls;
+use crate::node::fetch_sessions::FetchSessionCache;
+use crate::telemetry::client_metrics::ClientMetrics;
+use crate::telemetry::metrics::Metrics;
 
 /// A running broker or controller.
 pub struct Node {

@@ -6,10 +6,10 @@ mod oauth;
 mod sasl;
 mod settings;
 
+use millrace_config::{Config, Sources};
 use millrace_security::{ClientCredential, ScramHash};
-use millrace_server::config::Sources;
-use millrace_server::format::{FormatOptions, format};
-use millrace_server::{Broker, Config, Host, Tasks};
+use millrace_server::broker::format::{FormatOptions, format};
+use millrace_server::{Broker, Host, Tasks};
 use tempfile::TempDir;
 
 use crate::support::node::CLUSTER_ID;

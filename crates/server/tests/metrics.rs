@@ -25,7 +25,7 @@ use crate::{quotas, records};
 
 const PAGE: &str = include_str!("../../../docs/metrics.md");
 const BEANS: &str = include_str!("../../../docs/jmx.md");
-const CATALOG: &str = include_str!("../src/metrics/catalog.tsv");
+const CATALOG: &str = include_str!("../src/telemetry/metrics/catalog.tsv");
 
 pub const HTTP: &str = "millrace.http.listener=127.0.0.1:0\n";
 

@@ -202,6 +202,6 @@ fn a_quota_callback_stops_the_start() {
         controller.quorum.voters=1@127.0.0.1:9093\ncontroller.listener.names=CONTROLLER\n\
         listeners=PLAINTEXT://127.0.0.1:9092,CONTROLLER://127.0.0.1:9093\n\
         client.quota.callback.class=a.B";
-    let why = millrace_server::Config::parse(text).err().unwrap().to_string();
+    let why = millrace_config::Config::parse(text).err().unwrap().to_string();
     assert!(why.contains("client.quota.callback.class"), "{why}");
 }

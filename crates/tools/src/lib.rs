@@ -6,58 +6,36 @@
 
 #![allow(clippy::print_stdout, reason = "what a command prints is what it is for")]
 
-mod acls;
 mod admin;
-mod api_versions;
-mod client_metrics;
+pub mod arguments;
 mod client_options;
-mod cluster;
-mod configs;
+pub mod commands;
 pub mod connect;
-mod consume;
-mod consumer_perf;
-mod cub;
 pub mod date_format;
-mod delegation_tokens;
-mod doctor;
-mod e2e_latency;
 pub mod explanation;
 pub mod failure;
-pub mod features;
-mod get_offsets;
-mod groups;
 pub mod java;
-mod leader_election;
-mod log_dirs;
 pub mod measure;
-mod moves;
 pub mod output;
 mod plan_file;
-mod produce;
-mod producer_perf;
 pub mod progress;
 pub mod properties;
-mod quorum;
-mod reassign_partitions;
-mod records;
-mod replica_verification;
-mod replicas;
 pub mod stop;
-mod streams_reset;
 pub mod table;
 pub mod text_file;
 mod time;
 mod topic_filter;
-pub mod topics;
-mod transactions;
-mod txn;
-mod verifiable;
 mod wait_notice;
-pub mod words;
 mod workload;
 
 use futures::future::LocalBoxFuture;
 
+use crate::commands::{
+    acls, api_versions, client_metrics, cluster, configs, consume, consumer_perf, cub,
+    delegation_tokens, doctor, e2e_latency, features, get_offsets, groups, leader_election,
+    log_dirs, moves, produce, producer_perf, quorum, reassign_partitions, records,
+    replica_verification, replicas, streams_reset, topics, transactions, txn, verifiable,
+};
 use crate::failure::Failure;
 
 macro_rules! verbs {

@@ -1,6 +1,6 @@
 //! The properties of a simulated broker.
 
-use millrace_server::Config;
+use millrace_config::Config;
 
 use super::{CLIENT_PORT, Cluster, OFFSETS_PARTITIONS, broker_name};
 use crate::workload::churn::{FIRST_CHURN_SEED, FIRST_MIXED_CHURN_SEED};

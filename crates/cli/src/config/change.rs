@@ -1,8 +1,8 @@
 //! Says when a change of a setting takes effect, the command for it, and its consequences.
 
+use millrace_config::explain::{Change, Setting};
+use millrace_config::table::Scope;
 use millrace_model::BrokerId;
-use millrace_server::config::explain::{Change, Setting};
-use millrace_server::config::table::Scope;
 use millrace_tools::explanation::{quoted, say};
 
 /// A change that the user considers. Words in capitals stand in for what it leaves open.

@@ -6,10 +6,10 @@
 use futures::future::join_all;
 use millrace_client::ClusterClient;
 use millrace_client::admin::configs::{ConfigEntry, ConfigKind};
+use millrace_config::explain::{Origin, Reading, Setting};
+use millrace_config::settings::Source;
+use millrace_config::table::Scope;
 use millrace_model::BrokerId;
-use millrace_server::config::explain::{Origin, Reading, Setting};
-use millrace_server::config::settings::Source;
-use millrace_server::config::table::Scope;
 use millrace_tools::failure::Failure;
 
 type Places = [(Source, &'static str)];

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use millrace_client::{ClientError, ClusterClient};
+use millrace_config::Config;
 use millrace_model::{ErrorCode, Operation, PatternKind, Permission, ResourceKind};
-use millrace_server::Config;
-use millrace_server::inspect::{Acl, described_config};
+use millrace_server::broker::inspect::{Acl, described_config};
 use millrace_tools::connect::Bootstrap;
 use millrace_tools::explanation::connection_options;
 use millrace_tools::failure::Failure;

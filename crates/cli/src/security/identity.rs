@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use millrace_client::{ClientError, ClusterClient, Sasl};
+use millrace_config::{Config, Endpoint, SecurityProtocol};
 use millrace_host::tls::Certificate;
 use millrace_host::{gssapi, properties};
 use millrace_model::limits::MAX_PROPERTIES_FILE_BYTES;
@@ -12,8 +13,7 @@ use millrace_model::{Principal, Secret};
 use millrace_security::{
     ClientCredential, KerberosRules, Mechanism, SslRules, unverified_identity,
 };
-use millrace_server::config::{Endpoint, SecurityProtocol};
-use millrace_server::{Config, inspect};
+use millrace_server::broker::inspect;
 use millrace_tools::connect::Bootstrap;
 use millrace_tools::explanation::say;
 use millrace_tools::failure::Failure;

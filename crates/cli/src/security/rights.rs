@@ -6,7 +6,7 @@ use clap::Args;
 use millrace_model::{
     CLUSTER_RESOURCE, Operation, PatternKind, Permission, Principal, ResourceKind,
 };
-use millrace_server::inspect::{Acl, Action, Judge, Rule, Verdict};
+use millrace_server::broker::inspect::{Acl, Action, Judge, Rule, Verdict};
 use millrace_tools::explanation::{quoted, say};
 use millrace_tools::failure::Failure;
 use tokio::net::{UdpSocket, lookup_host};

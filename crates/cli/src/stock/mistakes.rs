@@ -1,8 +1,8 @@
 //! Mistakes on a command line, in the words of the library that Kafka's tool reads it with.
 
 use clap::error::{ContextKind, ContextValue, Error, ErrorKind};
+use millrace_tools::arguments;
 use millrace_tools::failure::Failure;
-use millrace_tools::words;
 
 /// What reads the command line of a stock tool.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,7 +33,7 @@ impl Parser {
             }
             Parser::Own => None,
         };
-        let Some(sentence) = sentence else { return words::failure(error) };
+        let Some(sentence) = sentence else { return arguments::failure(error) };
         let similar = option(error, ContextKind::SuggestedArg).map(|name| format!(", or {name}"));
         Failure::new(format!("{sentence}\nTry --help{}.", similar.unwrap_or_default()))
     }

@@ -7,9 +7,12 @@ use millrace_model::{ErrorCode, Operation, ResourceKind};
 use millrace_protocol::messages::add_offsets_to_txn_request::AddOffsetsToTxnRequest;
 use millrace_protocol::messages::add_offsets_to_txn_response::AddOffsetsToTxnResponse;
 
-use super::internal::{self, GROUP_OFFSETS};
-use super::transactions::{self, authorize_writer, code_for, connection_of, find_partition};
-use super::{Context, groups};
+use super::Context;
+use crate::api::common::groups;
+use crate::api::common::internal::{self, GROUP_OFFSETS};
+use crate::api::common::transactions::{
+    self, authorize_writer, code_for, connection_of, find_partition,
+};
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 4);

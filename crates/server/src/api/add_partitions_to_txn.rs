@@ -20,8 +20,10 @@ use millrace_protocol::messages::add_partitions_to_txn_response::{
 };
 
 use super::Context;
-use super::internal::is_internal;
-use super::transactions::{self, authorize_writer, code_for, connection_of, find_partition};
+use crate::api::common::internal::is_internal;
+use crate::api::common::transactions::{
+    self, authorize_writer, code_for, connection_of, find_partition,
+};
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 5);

@@ -14,7 +14,8 @@ use millrace_protocol::messages::alter_client_quotas_response::{
     AlterClientQuotasResponse, EntityData, EntryData as EntryResult,
 };
 
-use super::{Context, code_and_message, security_decisions};
+use super::{Context, code_and_message};
+use crate::api::common::security_decisions;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 1);

@@ -3,10 +3,11 @@
 //! - 2: flexible.
 //!
 //! The older way to alter settings: settings that a request does not name are deleted. See
-//! [`super::alterations`] and IncrementalAlterConfigs.
+//! [`crate::api::common::alterations`] and IncrementalAlterConfigs.
 
 use std::collections::BTreeMap;
 
+use millrace_config::fold_case;
 use millrace_metadata::Refusal;
 use millrace_metadata::decide::replace_configs;
 use millrace_protocol::messages::alter_configs_request::{
@@ -16,9 +17,8 @@ use millrace_protocol::messages::alter_configs_response::{
     AlterConfigsResourceResponse, AlterConfigsResponse,
 };
 
-use super::alterations::{Alteration, Altered, alter, audit};
 use super::{Context, code_and_message};
-use crate::config::fold_case;
+use crate::api::common::alterations::{Alteration, Altered, alter, audit};
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 2);

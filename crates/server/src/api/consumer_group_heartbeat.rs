@@ -10,9 +10,9 @@ use millrace_protocol::messages::consumer_group_heartbeat_request::ConsumerGroup
 use millrace_protocol::messages::consumer_group_heartbeat_response::ConsumerGroupHeartbeatResponse;
 
 use super::Context;
-use super::groups::ask;
-use crate::metrics::RefusalReason;
-use crate::refusal::ClientRefusal;
+use crate::api::common::groups::ask;
+use crate::net::refusal::ClientRefusal;
+use crate::telemetry::metrics::RefusalReason;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 1);

@@ -11,7 +11,8 @@ use millrace_model::{ErrorCode, Operation, PatternKind, Permission, ResourceKind
 use millrace_protocol::messages::create_acls_request::{AclCreation, CreateAclsRequest};
 use millrace_protocol::messages::create_acls_response::{AclCreationResult, CreateAclsResponse};
 
-use super::{Context, acls, code_and_message, security_decisions};
+use super::{Context, code_and_message};
+use crate::api::common::{acls, security_decisions};
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (1, 3);

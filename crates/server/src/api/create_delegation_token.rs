@@ -13,7 +13,8 @@ use millrace_protocol::messages::create_delegation_token_request::CreateDelegati
 use millrace_protocol::messages::create_delegation_token_response::CreateDelegationTokenResponse;
 use millrace_security::token_hmac;
 
-use super::{Context, security_decisions, tokens};
+use super::Context;
+use crate::api::common::{security_decisions, tokens};
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (1, 3);

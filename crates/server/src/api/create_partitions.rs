@@ -15,7 +15,8 @@ use millrace_protocol::messages::create_partitions_response::{
     CreatePartitionsResponse, CreatePartitionsTopicResult,
 };
 
-use super::{Context, broker_ids, code_and_message, duplicates, mutations};
+use super::{Context, broker_ids, code_and_message, duplicates};
+use crate::api::common::mutations;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 3);

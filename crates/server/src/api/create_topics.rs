@@ -8,6 +8,9 @@
 //! The defaults and the settings that a topic inherits are those of the controller, as in Kafka.
 //! Create topic policies (`create.topic.policy.class.name`) are left out.
 
+use millrace_config::rules::TableRules;
+use millrace_config::topic::overrides;
+use millrace_config::{Settings, describe};
 use millrace_metadata::Refusal;
 use millrace_metadata::decide::{CreatedTopic, NewTopic, TopicDefaults, create_topics};
 use millrace_model::{ErrorCode, Operation, ResourceKind};
@@ -16,11 +19,9 @@ use millrace_protocol::messages::create_topics_response::{
     CreatableTopicConfigs, CreatableTopicResult, CreateTopicsResponse,
 };
 
-use super::internal::CLUSTER_METADATA;
-use super::{Context, broker_ids, duplicates, mutations};
-use crate::config::rules::TableRules;
-use crate::config::topic::overrides;
-use crate::config::{Settings, describe};
+use super::{Context, broker_ids, duplicates};
+use crate::api::common::internal::CLUSTER_METADATA;
+use crate::api::common::mutations;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (2, 7);

@@ -16,7 +16,8 @@ use millrace_protocol::messages::delete_acls_response::{
     DeleteAclsFilterResult, DeleteAclsMatchingAcl, DeleteAclsResponse,
 };
 
-use super::{Context, acls, code_and_message, security_decisions};
+use super::{Context, code_and_message};
+use crate::api::common::{acls, security_decisions};
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (1, 3);

@@ -9,7 +9,7 @@ use millrace_protocol::messages::delete_groups_request::DeleteGroupsRequest;
 use millrace_protocol::messages::delete_groups_response::DeleteGroupsResponse;
 
 use super::Context;
-use super::groups::ask_each;
+use crate::api::common::groups::ask_each;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 3);

@@ -16,10 +16,10 @@ use millrace_protocol::messages::delete_records_response::{
 use millrace_replication::{AppendFailure, DeleteFailure};
 use tokio::time::Instant;
 
-use super::errors::{code_of_append, find_replica};
-use super::internal::is_internal;
 use super::{Context, timeout_from_ms};
-use crate::authorize::Grants;
+use crate::access::authorize::Grants;
+use crate::api::common::errors::{code_of_append, find_replica};
+use crate::api::common::internal::is_internal;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 2);

@@ -15,8 +15,9 @@ use millrace_protocol::messages::delete_topics_response::{
     DeletableTopicResult, DeleteTopicsResponse,
 };
 
-use super::{Context, code_and_message, decide, duplicates, mutations};
-use crate::authorize::Grants;
+use super::{Context, code_and_message, decide, duplicates};
+use crate::access::authorize::Grants;
+use crate::api::common::mutations;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (1, 6);

@@ -13,7 +13,8 @@ use millrace_protocol::messages::describe_acls_response::{
     AclDescription, DescribeAclsResource, DescribeAclsResponse,
 };
 
-use super::{Context, acls};
+use super::Context;
+use crate::api::common::acls;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (1, 3);

@@ -19,7 +19,8 @@ use millrace_protocol::messages::describe_cluster_response::{
 use millrace_protocol::report;
 
 use super::metadata::named_controller;
-use super::{Context, ListenerKind, authorized};
+use super::{Context, ListenerKind};
+use crate::api::common::authorized;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 2);

@@ -6,6 +6,8 @@
 //! settings. Only a broker itself has its settings and describes them. The broker without a name
 //! stands for the settings of all brokers. Each node describes its own log levels (KIP-412).
 
+use millrace_config::describe::{self, Described};
+use millrace_config::{Settings, topic};
 use millrace_metadata::{Image, Refusal, Resource, ResourceKind};
 use millrace_model::{ErrorCode, Operation, TopicName};
 use millrace_protocol::messages::describe_configs_request::{
@@ -17,10 +19,8 @@ use millrace_protocol::messages::describe_configs_response::{
 };
 
 use super::Context;
-use super::alterations::{authorize, refuse};
-use super::loggers::{self, BROKER_LOGGER};
-use crate::config::describe::{self, Described};
-use crate::config::{Settings, topic};
+use crate::api::common::alterations::{authorize, refuse};
+use crate::api::common::loggers::{self, BROKER_LOGGER};
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (1, 4);

@@ -17,7 +17,8 @@ use millrace_protocol::messages::describe_delegation_token_response::{
 };
 use millrace_security::token_hmac;
 
-use super::{Context, tokens};
+use super::Context;
+use crate::api::common::tokens;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (1, 3);

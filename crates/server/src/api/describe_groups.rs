@@ -9,8 +9,9 @@ use millrace_model::{Operation, ResourceKind};
 use millrace_protocol::messages::describe_groups_request::DescribeGroupsRequest;
 use millrace_protocol::messages::describe_groups_response::DescribeGroupsResponse;
 
-use super::groups::ask_each;
-use super::{Context, authorized};
+use super::Context;
+use crate::api::common::authorized;
+use crate::api::common::groups::ask_each;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 6);

@@ -11,8 +11,8 @@ use millrace_protocol::messages::describe_producers_response::{
 use millrace_storage::ProducerInfo;
 
 use super::Context;
-use super::errors::{code_of_read, find_replica};
-use crate::authorize::Granted;
+use crate::access::authorize::Granted;
+use crate::api::common::errors::{code_of_read, find_replica};
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 0);

@@ -17,7 +17,7 @@ use millrace_protocol::messages::describe_quorum_response::{
 use millrace_quorum::{QuorumDescription, ReplicaProgress};
 
 use super::Context;
-use super::internal::CLUSTER_METADATA;
+use crate::api::common::internal::CLUSTER_METADATA;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 2);

@@ -14,9 +14,10 @@ use millrace_protocol::messages::describe_topic_partitions_response::{
     DescribeTopicPartitionsResponseTopic,
 };
 
-use super::internal::is_internal;
 use super::metadata::{missing, offline_replicas, reachable_leader};
-use super::{Context, authorized, broker_numbers};
+use super::{Context, broker_numbers};
+use crate::api::common::authorized;
+use crate::api::common::internal::is_internal;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 0);

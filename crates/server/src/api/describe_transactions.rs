@@ -13,7 +13,7 @@ use millrace_protocol::messages::describe_transactions_response::{
 };
 
 use super::Context;
-use super::transactions::ask;
+use crate::api::common::transactions::ask;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 0);

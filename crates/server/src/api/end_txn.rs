@@ -11,7 +11,7 @@ use millrace_protocol::messages::end_txn_request::EndTxnRequest;
 use millrace_protocol::messages::end_txn_response::EndTxnResponse;
 
 use super::Context;
-use super::transactions::{ask_for_producer, authorize_writer, code_for};
+use crate::api::common::transactions::{ask_for_producer, authorize_writer, code_for};
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 5);

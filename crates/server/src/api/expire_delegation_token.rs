@@ -11,7 +11,8 @@ use millrace_model::Timestamp;
 use millrace_protocol::messages::expire_delegation_token_request::ExpireDelegationTokenRequest;
 use millrace_protocol::messages::expire_delegation_token_response::ExpireDelegationTokenResponse;
 
-use super::{Context, tokens};
+use super::Context;
+use crate::api::common::tokens;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (1, 2);

@@ -31,7 +31,6 @@ mod read;
 mod request;
 mod response;
 mod rights;
-mod session;
 
 use millrace_model::limits::MAX_REQUEST_ELEMENTS;
 use millrace_model::{ErrorCode, Operation};
@@ -40,9 +39,8 @@ use millrace_protocol::messages::fetch_request::FetchRequest;
 use millrace_protocol::messages::fetch_response::FetchResponse;
 
 use super::{Context, PipelinedRequest, RequestError, RequestFrame, decode, timeout_from_ms};
-use crate::connection::records::ResponseRecords;
+use crate::net::connection::records::ResponseRecords;
 use request::FetchParams;
-pub use session::FetchSessionCache;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (4, 18);

@@ -9,6 +9,7 @@
 //!
 //! Left out: coordinators of share groups. Their keys are answered with COORDINATOR_NOT_AVAILABLE.
 
+use millrace_coordinator_runtime::transactions::check_brokers;
 use millrace_metadata::Image;
 use millrace_model::{ErrorCode, Operation, PartitionId, ResourceKind};
 use millrace_protocol::hash::partition_for_group;
@@ -18,9 +19,8 @@ use millrace_protocol::messages::find_coordinator_response::{
 };
 
 use super::Context;
-use super::internal::{self, GROUP_OFFSETS, TRANSACTION_STATE};
+use crate::api::common::internal::{self, GROUP_OFFSETS, TRANSACTION_STATE};
 use crate::node::endpoint;
-use crate::transactions::check_brokers;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 6);

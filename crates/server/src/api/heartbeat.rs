@@ -7,7 +7,7 @@ use millrace_protocol::messages::heartbeat_request::HeartbeatRequest;
 use millrace_protocol::messages::heartbeat_response::HeartbeatResponse;
 
 use super::Context;
-use super::groups::ask_as_member;
+use crate::api::common::groups::ask_as_member;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 4);

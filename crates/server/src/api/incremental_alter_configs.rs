@@ -3,9 +3,10 @@
 //! - 1: flexible.
 //!
 //! Changes single settings of topics, brokers, all brokers (the broker without a name), groups and
-//! client metrics subscriptions (KIP-339); see [`super::alterations`]. The node that
+//! client metrics subscriptions (KIP-339); see [`crate::api::common::alterations`]. The node that
 //! receives the request changes its own log levels (KIP-412), in `loggers.rs`.
 
+use millrace_config::fold_case;
 use millrace_metadata::Refusal;
 use millrace_metadata::decide::{ConfigOp, alter_configs};
 use millrace_protocol::messages::incremental_alter_configs_request::{
@@ -15,9 +16,8 @@ use millrace_protocol::messages::incremental_alter_configs_response::{
     AlterConfigsResourceResponse, IncrementalAlterConfigsResponse,
 };
 
-use super::alterations::{self, Alteration, Altered, alter, audit};
 use super::{Context, code_and_message};
-use crate::config::fold_case;
+use crate::api::common::alterations::{self, Alteration, Altered, alter, audit};
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 1);

@@ -8,13 +8,15 @@
 //! Left out: version 6, two-phase commit (KIP-939), which is not stable in Kafka.
 
 use millrace_coordinator::txn::{Change, InitProducerId, Producer};
+use millrace_coordinator_runtime::transactions::check_brokers;
 use millrace_model::{ErrorCode, Operation};
 use millrace_protocol::messages::init_producer_id_request::InitProducerIdRequest;
 use millrace_protocol::messages::init_producer_id_response::InitProducerIdResponse;
 
 use super::Context;
-use super::transactions::{ask_for_producer, authorize_writer, code_for, unused_producer_id};
-use crate::transactions::check_brokers;
+use crate::api::common::transactions::{
+    ask_for_producer, authorize_writer, code_for, unused_producer_id,
+};
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 5);

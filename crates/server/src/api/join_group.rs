@@ -13,9 +13,9 @@ use millrace_protocol::messages::join_group_request::JoinGroupRequest;
 use millrace_protocol::messages::join_group_response::JoinGroupResponse;
 
 use super::Context;
-use super::groups::ask_as_member;
-use crate::metrics::RefusalReason;
-use crate::refusal::ClientRefusal;
+use crate::api::common::groups::ask_as_member;
+use crate::net::refusal::ClientRefusal;
+use crate::telemetry::metrics::RefusalReason;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 9);

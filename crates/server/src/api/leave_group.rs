@@ -6,7 +6,7 @@ use millrace_protocol::messages::leave_group_request::LeaveGroupRequest;
 use millrace_protocol::messages::leave_group_response::LeaveGroupResponse;
 
 use super::Context;
-use super::groups::ask_as_member;
+use crate::api::common::groups::ask_as_member;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 5);

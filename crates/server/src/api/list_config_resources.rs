@@ -10,7 +10,7 @@ use millrace_protocol::messages::list_config_resources_response::{
 };
 
 use super::Context;
-use super::loggers::BROKER_LOGGER;
+use crate::api::common::loggers::BROKER_LOGGER;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 1);

@@ -11,7 +11,7 @@ use millrace_protocol::messages::list_groups_request::ListGroupsRequest;
 use millrace_protocol::messages::list_groups_response::ListGroupsResponse;
 
 use super::Context;
-use super::groups::try_partition;
+use crate::api::common::groups::try_partition;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 5);

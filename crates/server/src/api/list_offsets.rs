@@ -17,9 +17,9 @@ use millrace_protocol::messages::list_offsets_response::{
 };
 use millrace_storage::{ReadError, StorageError};
 
-use super::errors::{code_of_read, find_replica};
 use super::{Context, duplicates, known_epoch};
-use crate::authorize::Granted;
+use crate::access::authorize::Granted;
+use crate::api::common::errors::{code_of_read, find_replica};
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (1, 11);

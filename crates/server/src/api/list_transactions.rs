@@ -16,7 +16,7 @@ use millrace_protocol::messages::list_transactions_response::{
 };
 
 use super::Context;
-use super::transactions::undecided;
+use crate::api::common::transactions::undecided;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 2);

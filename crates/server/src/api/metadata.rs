@@ -29,9 +29,10 @@ use millrace_protocol::messages::metadata_response::{
     MetadataResponse, MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
 
-use super::internal::is_internal;
-use super::{Context, authorized};
-use crate::authorize::Grants;
+use super::Context;
+use crate::access::authorize::Grants;
+use crate::api::common::authorized;
+use crate::api::common::internal::is_internal;
 use crate::node::endpoint;
 
 pub(super) mod auto_creation;

@@ -17,8 +17,8 @@ use millrace_protocol::messages::offset_commit_response::{
 };
 
 use super::Context;
-use super::groups::ask;
-use crate::authorize::Grants;
+use crate::access::authorize::Grants;
+use crate::api::common::groups::ask;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (2, 10);

@@ -10,7 +10,7 @@ use millrace_protocol::messages::offset_delete_response::{
 };
 
 use super::Context;
-use super::groups::ask;
+use crate::api::common::groups::ask;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 0);

@@ -15,9 +15,9 @@ use millrace_protocol::messages::offset_for_leader_epoch_response::{
     EpochEndOffset, OffsetForLeaderEpochResponse, OffsetForLeaderTopicResult,
 };
 
-use super::errors::{code_of_read, find_replica};
 use super::{Context, known_epoch};
-use crate::authorize::Granted;
+use crate::access::authorize::Granted;
+use crate::api::common::errors::{code_of_read, find_replica};
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (2, 4);

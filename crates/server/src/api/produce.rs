@@ -38,7 +38,7 @@ use tokio::time::Instant;
 use super::{
     Context, PipelinedRequest, RequestError, RequestFrame, ResponseFuture, timeout_from_ms,
 };
-use crate::connection::Reply;
+use crate::net::connection::Reply;
 use append::{TopicOutcome, append_all, wait_all};
 use request::ProduceBatches;
 pub use sent_batches::SentBatches;

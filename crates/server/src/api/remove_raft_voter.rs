@@ -8,7 +8,8 @@ use millrace_protocol::messages::remove_raft_voter_request::RemoveRaftVoterReque
 use millrace_protocol::messages::remove_raft_voter_response::RemoveRaftVoterResponse;
 use millrace_quorum::VoterChange;
 
-use super::{Context, voters};
+use super::Context;
+use crate::api::common::voters;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 0);

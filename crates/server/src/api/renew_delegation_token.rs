@@ -9,7 +9,8 @@ use millrace_model::Timestamp;
 use millrace_protocol::messages::renew_delegation_token_request::RenewDelegationTokenRequest;
 use millrace_protocol::messages::renew_delegation_token_response::RenewDelegationTokenResponse;
 
-use super::{Context, tokens};
+use super::Context;
+use crate::api::common::tokens;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (1, 2);

@@ -9,7 +9,7 @@ use millrace_protocol::messages::sync_group_request::SyncGroupRequest;
 use millrace_protocol::messages::sync_group_response::SyncGroupResponse;
 
 use super::Context;
-use super::groups::ask_as_member;
+use crate::api::common::groups::ask_as_member;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 5);

@@ -8,15 +8,16 @@
 
 use millrace_coordinator::group::{CallVariant, ClientInfo, GroupRequest, Request};
 use millrace_coordinator::txn::Producer;
+use millrace_coordinator_runtime::Conditions;
+use millrace_coordinator_runtime::transactions::TransactionalWriter;
 use millrace_model::{ErrorCode, Operation, Planted, ResourceKind, TopicId};
 use millrace_protocol::messages::txn_offset_commit_request::TxnOffsetCommitRequest;
 use millrace_protocol::messages::txn_offset_commit_response::TxnOffsetCommitResponse;
 
-use super::internal::GROUP_OFFSETS;
-use super::transactions::{authorize_writer, connection_of, find_partition};
-use super::{Context, groups};
-use crate::coordinator::Conditions;
-use crate::transactions::TransactionalWriter;
+use super::Context;
+use crate::api::common::groups;
+use crate::api::common::internal::GROUP_OFFSETS;
+use crate::api::common::transactions::{authorize_writer, connection_of, find_partition};
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 6);

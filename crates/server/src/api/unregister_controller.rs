@@ -8,8 +8,8 @@ use millrace_model::{BrokerId, Operation};
 use millrace_protocol::messages::unregister_controller_request::UnregisterControllerRequest;
 use millrace_protocol::messages::unregister_controller_response::UnregisterControllerResponse;
 
-use super::security_decisions::readers_of_kafka_4_4;
 use super::{Context, decide};
+use crate::api::common::security_decisions::readers_of_kafka_4_4;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 0);

@@ -13,7 +13,8 @@ use millrace_protocol::messages::update_raft_voter_response::{
 };
 use millrace_quorum::{Quorum, VoterChange};
 
-use super::{Context, voters};
+use super::Context;
+use crate::api::common::voters;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 0);

@@ -17,7 +17,7 @@ use millrace_protocol::messages::write_txn_markers_response::{
 use millrace_storage::{Marker, MarkerSource};
 
 use super::Context;
-use super::errors::{code_of_read, replica_of};
+use crate::api::common::errors::{code_of_read, replica_of};
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (1, 2);

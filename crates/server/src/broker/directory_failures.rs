@@ -3,9 +3,8 @@
 
 use std::path::{Path, PathBuf};
 
+use millrace_config::Config;
 use millrace_storage::DirectoryState;
-
-use crate::config::Config;
 
 /// Why the broker must stop, if it must: all log directories have failed, or the one with the cluster's
 /// metadata.

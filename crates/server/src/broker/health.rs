@@ -10,8 +10,8 @@ use millrace_storage::DirectoryHealth;
 use tokio::sync::watch;
 
 use crate::http::{Health, MetricsFormat};
-use crate::metrics::to_text_format;
 use crate::node::Node;
+use crate::telemetry::metrics::to_text_format;
 
 /// How often a broker that catches up looks at the ISRs. Looking at each change of the metadata
 /// would cost the square of its partitions.
@@ -53,7 +53,7 @@ impl Health for NodeHealth {
 
     fn metrics(&self, format: MetricsFormat, with_names: bool) -> BoxFuture<'_, String> {
         Box::pin(async move {
-            let page = crate::scrape::page(&self.node, with_names).await;
+            let page = crate::http::scrape::page(&self.node, with_names).await;
             match format {
                 MetricsFormat::OpenMetrics => page,
                 MetricsFormat::Text => {

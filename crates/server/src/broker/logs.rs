@@ -2,6 +2,9 @@
 
 use std::sync::{Arc, OnceLock};
 
+use millrace_coordinator_runtime::producer_ids::ProducerIds;
+use millrace_coordinator_runtime::transactions::Transactions;
+use millrace_coordinator_runtime::{Coordinator, Groups};
 use millrace_model::BrokerEpoch;
 use millrace_replication::{Events, ReplicaOptions, ReplicaSettings, Replicas};
 use millrace_storage::{RecoveryReport, StorageError, Store, StoreOptions};
@@ -11,12 +14,9 @@ use super::assignments::DirectoryAssignments;
 use super::controller_client::ControllerClient;
 use super::directory_failures::{fatal_failure, no_usable_directory};
 use super::start::NodeResources;
-use crate::api::fetch::FetchSessionCache;
-use crate::coordinator::{Coordinator, Groups};
-use crate::log_settings::store_options;
+use crate::broker::log_settings::store_options;
+use crate::node::fetch_sessions::FetchSessionCache;
 use crate::node::{BrokerServices, Node};
-use crate::producer_ids::ProducerIds;
-use crate::transactions::Transactions;
 
 /// Opens the logs, which may take a while after a crash. If the broker stopped cleanly, returns the
 /// epoch that it had.

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use millrace_config::{Config, Endpoint};
 use millrace_metadata::{ControllerRegistration, FeatureRange, Listener, config_names};
 use millrace_model::liveness::QuorumTimes;
 use millrace_model::{NodeAddress, Voter};
 use millrace_quorum::{Balance, Bootstrap, ForwardHandler, QuorumOptions, Timing};
 
 use super::start::NodeResources;
-use crate::config::{Config, Endpoint};
 
 /// Settings of replication that a new cluster takes from its first controller, for all brokers.
 const BOOTSTRAP_SETTINGS: [&str; 4] = [

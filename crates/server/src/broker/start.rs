@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use futures::future::BoxFuture;
+use millrace_config::{Config, ConfigError, Reasons, Settings};
 use millrace_host::Host;
 use millrace_model::Incarnation;
 use millrace_model::limits::{MAX_RECORDS_BYTES_IN_FLIGHT, MAX_REQUEST_BYTES_IN_FLIGHT};
@@ -14,20 +15,19 @@ use tokio::sync::watch;
 use super::forward::ForwardedRequestHandler;
 use super::health::{NodeHealth, follow_catch_up};
 use super::{Broker, StartError, logs, quorum, watchers};
+use crate::access::audit::Audit;
+use crate::access::authorize::Authorizer;
+use crate::access::quota::Quotas;
 use crate::api::API_TABLE;
-use crate::audit::Audit;
-use crate::auth::Security;
-use crate::authorize::Authorizer;
-use crate::client_metrics::ClientMetrics;
-use crate::config::{ConfigError, Reasons, Settings};
-use crate::connection::memory::MemoryBudget;
-use crate::format::{self, Formatted};
+use crate::broker::format::{self, Formatted};
+use crate::http;
 use crate::http::agent::Agent;
 use crate::listener::BoundListener;
-use crate::metrics::Metrics;
+use crate::listener::login::Security;
+use crate::net::connection::memory::MemoryBudget;
 use crate::node::{Lifecycle, Node};
-use crate::quota::Quotas;
-use crate::{Config, http};
+use crate::telemetry::client_metrics::ClientMetrics;
+use crate::telemetry::metrics::Metrics;
 
 /// The resources that the parts of a starting node share.
 pub(super) struct NodeResources {
@@ -189,7 +189,7 @@ async fn join_quorum(resources: &NodeResources) -> Result<Arc<Node>, StartError>
     let loading = node.authorizer.clone().load(node.quorum.images(), node.id, node.incarnation);
     node.spawn("ACL loading", loading);
     node.spawn("quotas", node.quotas.clone().follow(node.quorum.images()));
-    node.spawn("token expiry", crate::token_expiry::run(node.clone()));
+    node.spawn("token expiry", crate::broker::token_expiry::run(node.clone()));
     node.spawn("quorum watch", watchers::watch_quorum(node.clone()));
     Ok(node)
 }

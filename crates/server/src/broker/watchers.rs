@@ -12,8 +12,8 @@ use super::change_log::log_changes;
 use super::controller_client::report_directory_health;
 use super::quorum::advertised;
 use super::start::NodeResources;
+use crate::broker::reconcile::{Reconciler, apply_dynamic_settings};
 use crate::node::Node;
-use crate::reconcile::{Reconciler, apply_dynamic_settings};
 
 /// Ends the node when its metadata quorum fails.
 pub(super) async fn watch_quorum(node: Arc<Node>) {

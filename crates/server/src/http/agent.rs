@@ -13,12 +13,12 @@ use axum::http::{StatusCode, header};
 use axum::middleware::map_response;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use millrace_config::Settings;
+use millrace_config::valid::{invalid, split_address};
 use millrace_host::Host;
 use millrace_host::tls::Tls;
 
 use super::connections::LimitedListener;
-use crate::config::Settings;
-use crate::config::valid::{invalid, split_address};
 use crate::listener::BoundListener;
 use crate::node::Node;
 

@@ -19,7 +19,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 
-use crate::tls::Handshakes;
+use crate::net::tls::Handshakes;
 
 type Connection = (LimitedStream, SocketAddr);
 

@@ -7,12 +7,12 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
+use millrace_config::{Config, ConfigError, Endpoint, refuse};
 use millrace_host::{BoxListener, BoxStream, Network, tls};
 use millrace_metadata::{Acl, Acls};
 use millrace_model::{Permission, Principal, Secret};
 use millrace_security::Mechanism;
 
-use crate::config::{Config, ConfigError, Endpoint, refuse};
 use crate::node::Node;
 
 const SETTING: &str = "millrace.console.broker.listener.name";

@@ -4,6 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 
 use bytes::Bytes;
+use millrace_config::{SecurityProtocol, TLS_FIRST_BYTE};
 use millrace_host::BoxStream;
 use millrace_model::Principal;
 use millrace_model::limits::LOGIN_TIMEOUT;
@@ -12,11 +13,10 @@ use tokio::io::AsyncReadExt;
 
 use super::Acceptor;
 use super::closing::RefusedRequest;
-use crate::auth::first_login::{self, read_exactly};
-use crate::auth::login::LoggedIn;
-use crate::auth::node_login::SECRET_HANDSHAKE;
-use crate::config::{SecurityProtocol, TLS_FIRST_BYTE};
-use crate::connection::{CloseReason, idle_timeout};
+use crate::listener::login::conversation::LoggedIn;
+use crate::listener::login::first_login::{self, read_exactly};
+use crate::listener::login::node_login::SECRET_HANDSHAKE;
+use crate::net::connection::{CloseReason, idle_timeout};
 
 /// A connection that has completed what its listener demands.
 pub(super) struct Admitted {

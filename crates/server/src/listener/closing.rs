@@ -12,9 +12,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
 use super::Acceptor;
-use crate::connection::frames::FrameError;
-use crate::connection::{CloseReason, RequestError, RequestName};
-use crate::refusal::ClientRefusal;
+use crate::net::connection::frames::FrameError;
+use crate::net::connection::{CloseReason, RequestError, RequestName};
+use crate::net::refusal::ClientRefusal;
 
 /// How long a stopping broker waits for its clients to close. Idle ones may never do so.
 const STOP_CLOSE_WAIT: std::time::Duration = std::time::Duration::from_millis(100);

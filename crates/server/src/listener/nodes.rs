@@ -11,10 +11,10 @@ use millrace_rpc::{PrefixedStream, is_peer_connection};
 
 use super::Acceptor;
 use super::admission::Admitted;
-use crate::auth::node_secret::proven_node;
-use crate::auth::reverse;
-use crate::connection::{CloseReason, until};
-use crate::session::{ListenerKind, Session};
+use crate::access::session::{ListenerKind, Session};
+use crate::listener::login::node_secret::proven_node;
+use crate::listener::login::reverse;
+use crate::net::connection::{CloseReason, until};
 
 impl Acceptor {
     /// Whether a connection that begins with these bytes asks to be served as a node.

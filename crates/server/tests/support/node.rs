@@ -3,9 +3,10 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use millrace_config::Config;
 use millrace_host::Disk;
 use millrace_host::disk::RealDisk;
-use millrace_server::{Broker, Config, Host, Tasks};
+use millrace_server::{Broker, Host, Tasks};
 use tempfile::TempDir;
 use tokio::runtime::Handle;
 

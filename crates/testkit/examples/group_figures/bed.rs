@@ -29,7 +29,7 @@ impl Bed {
     pub fn start(system: &System, durability: &str) -> Bed {
         let mut options = Options::three()
             // `loading` reads the line of each partition.
-            .variable("RUST_LOG", "info,openraft=error,millrace_server::coordinator::load=debug")
+            .variable("RUST_LOG", "info,openraft=error,millrace_coordinator_runtime::load=debug")
             .with("group.initial.rebalance.delay.ms", "200")
             .with("group.consumer.max.session.timeout.ms", "600000")
             .with("group.consumer.session.timeout.ms", "600000")

@@ -20,12 +20,12 @@ use tokio::time::Instant;
 
 use super::empty_batches::{Bounds, Selection, SkipBudget};
 use super::request::FetchParams;
-use super::session::FetchPartition;
 use super::{preferred, rights};
-use crate::api::errors::{ReplicaLookup, code_of_read, replica_of};
+use crate::api::common::errors::{ReplicaLookup, code_of_read, replica_of};
 use crate::api::{Context, known_epoch};
-use crate::connection::memory::MemoryReservation;
-use crate::connection::records::ResponseRecords;
+use crate::net::connection::memory::MemoryReservation;
+use crate::net::connection::records::ResponseRecords;
+use crate::node::fetch_sessions::FetchPartition;
 
 /// How often one read of a partition is planned, if its segment leaves the log each time.
 const READ_ATTEMPTS: usize = 3;

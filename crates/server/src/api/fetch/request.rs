@@ -3,7 +3,7 @@
 use millrace_model::TopicId;
 use millrace_protocol::messages::fetch_request::FetchRequest;
 
-use super::session::{FetchPartition, SessionRequest, TopicRef};
+use crate::node::fetch_sessions::{FetchPartition, SessionRequest, TopicRef};
 
 /// What a client asks for.
 #[derive(Clone, Debug)]

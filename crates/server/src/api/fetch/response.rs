@@ -8,9 +8,9 @@ use millrace_protocol::messages::fetch_response::{
     FetchResponse, FetchableTopicResponse, NodeEndpoint, PartitionData,
 };
 
-use super::session::{FetchPartition, TopicRef};
 use crate::api::Context;
 use crate::node::endpoint;
+use crate::node::fetch_sessions::{FetchPartition, TopicRef};
 
 /// Since this version the answer names the current leader.
 const FIRST_VERSION_WITH_LEADER: i16 = 16;

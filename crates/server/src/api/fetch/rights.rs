@@ -4,8 +4,8 @@ use millrace_metadata::Image;
 use millrace_model::{ErrorCode, Operation, ResourceKind, TopicId};
 
 use super::request::FetchParams;
-use super::session::{FetchPartition, TopicRef};
 use crate::api::Context;
+use crate::node::fetch_sessions::{FetchPartition, TopicRef};
 
 /// Waits until a remote authorizer has decided about all topics.
 pub async fn wait_for_verdicts(context: &Context, requested: &[FetchPartition]) {

@@ -14,10 +14,10 @@ use millrace_protocol::api::ApiKey;
 use millrace_protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
 use millrace_protocol::messages::create_topics_response::CreateTopicsResponse;
 
-use crate::api::dispatch::forward;
-use crate::api::internal::is_internal;
+use crate::access::authorize::{Grants, NODE_PRINCIPAL_KIND};
+use crate::api::common::dispatch::forward;
+use crate::api::common::internal::is_internal;
 use crate::api::{Context, Session, create_topics, decode, encode, timeout_from_ms};
-use crate::authorize::{Grants, NODE_PRINCIPAL_KIND};
 
 /// How long an answer waits for its topics; clients ask again soon.
 const TIMEOUT_MS: i32 = 2_000;

@@ -16,8 +16,8 @@ use super::request::{PartitionBatches, ProduceBatches, TopicBatches};
 use super::sent_batches::{SendOutcome, SentTo};
 use super::transaction;
 use crate::api::Context;
-use crate::api::errors::{PartitionError, append_error, code_of_append};
-use crate::api::internal::{self, is_internal};
+use crate::api::common::errors::{PartitionError, append_error, code_of_append};
+use crate::api::common::internal::{self, is_internal};
 
 /// The result for one topic.
 pub struct TopicOutcome {

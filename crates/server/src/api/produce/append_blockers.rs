@@ -10,8 +10,8 @@ use tokio::time::Instant;
 
 use super::append::find_topic;
 use super::request::ProduceBatches;
+use crate::access::authorize::Pending;
 use crate::api::Context;
-use crate::authorize::Pending;
 
 /// A temporary reason why a batch cannot be appended.
 pub enum AppendBlocker {

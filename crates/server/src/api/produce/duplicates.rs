@@ -17,7 +17,7 @@ use millrace_protocol::batch::{BatchError, BatchHeader, Record, RecordSet, Times
 use millrace_replication::{FetchIsolation, ReadFailure, ReadRequest, Replica};
 use millrace_storage::{ReadError, RememberedBatch};
 
-use crate::api::errors::PartitionError;
+use crate::api::common::errors::PartitionError;
 
 /// A batch from a client whose sequences the log knows.
 pub struct Resent {

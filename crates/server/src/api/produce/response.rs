@@ -11,7 +11,7 @@ use millrace_protocol::messages::produce_response::{
 
 use super::append::{AppendOutcome, PartitionOutcome, TopicOutcome};
 use crate::api::Context;
-use crate::api::errors::PartitionError;
+use crate::api::common::errors::PartitionError;
 use crate::node::endpoint;
 
 /// Since this version the response names the current leader.

@@ -12,8 +12,8 @@ use millrace_protocol::batch::restored::RestoredBatches;
 use super::append::{AppendOutcome, PartitionOutcome, TopicOutcome, writable_topic};
 use super::request::{PartitionBatches, ProduceBatches};
 use crate::api::Context;
-use crate::api::errors::{PartitionError, append_error, replica_of};
-use crate::api::internal::is_internal;
+use crate::api::common::errors::{PartitionError, append_error, replica_of};
+use crate::api::common::internal::is_internal;
 
 /// Appends everything, in the order of the request.
 pub async fn append_all(context: &Context, produce: ProduceBatches) -> Vec<TopicOutcome> {
@@ -49,7 +49,7 @@ async fn append(
         return Err(PartitionError::with(ErrorCode::InvalidTopicException, message));
     }
     // A follower without transactions would show aborted records.
-    crate::transactions::check_brokers(&node.image())
+    millrace_coordinator_runtime::transactions::check_brokers(&node.image())
         .map_err(|(code, why)| PartitionError::with(code, why))?;
     let replica = replica_of(context, &node.image(), PartitionId { topic: topic.id, index })?;
     let batches = node.host.tasks.blocking(move || RestoredBatches::validate(batches)).await?;

@@ -1,16 +1,16 @@
 //! The transactional batches of a Produce request: the right to write them, and the question to
 //! their coordinator (KIP-890; Kafka method `ReplicaManager.handleProduceAppend`).
 
+use millrace_coordinator_runtime::transactions::TransactionalWriter;
 use millrace_metadata::Image;
 use millrace_model::{ErrorCode, Operation, PartitionId, ResourceKind};
 use millrace_protocol::batch::BatchHeader;
 
 use super::append::{find_topic, is_closed_to_client};
 use super::request::ProduceBatches;
+use crate::access::authorize::Granted;
 use crate::api::Context;
-use crate::api::errors::PartitionError;
-use crate::authorize::Granted;
-use crate::transactions::TransactionalWriter;
+use crate::api::common::errors::PartitionError;
 
 /// Since this version clients know TRANSACTION_ABORTABLE.
 const FIRST_VERSION_WITH_ABORTABLE: i16 = 11;

@@ -1,0 +1,401 @@
+//! Settings of nodes, topics and groups.
+//!
+//! [`table`] has a row for every property. [`Sources`] gathers a node's settings at its start,
+//! [`Settings`] holds their values, and [`Config`] is what the node's parts read. [`topic`] adds the
+//! settings of topics; [`describe`] answers DescribeConfigs.
+
+mod container;
+pub mod describe;
+pub mod environment;
+pub mod explain;
+mod groups;
+mod listener_settings;
+mod listeners;
+mod protocol;
+mod providers;
+mod reasons;
+pub mod rules;
+mod security;
+pub mod settings;
+mod sources;
+pub mod subscription;
+mod suggestion;
+pub mod table;
+pub mod topic;
+mod unsupported;
+pub mod valid;
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use millrace_metadata::Image;
+use millrace_model::liveness;
+use millrace_model::{BrokerId, NodeAddress, Voter};
+
+pub use groups::{OffsetsTopic, assignors, check_group};
+pub use listener_settings::ListenerSettings;
+pub use protocol::SecurityProtocol;
+pub use reasons::Reasons;
+pub use security::{OPA_AUTHORIZER, STANDARD_AUTHORIZER, TLS_FIRST_BYTE};
+pub use settings::{Settings, configs_of, fold_case};
+pub use sources::{FirstStart, Sources};
+use valid::{invalid, parse_place, parse_voter, split_address};
+
+/// Why settings or directories are refused, in one line.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct ConfigError(pub String);
+
+/// A listener's name and where it is.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Endpoint {
+    /// For instance `PLAINTEXT` or `CONTROLLER`.
+    pub name: String,
+    /// A name or an address; empty for all addresses of the machine.
+    pub host: String,
+    /// 0 lets the system choose.
+    pub port: u16,
+}
+
+impl Endpoint {
+    /// The host to connect to: `localhost` for an endpoint on all interfaces.
+    pub fn connectable_host(&self) -> String {
+        match self.host.as_str() {
+            "" | "0.0.0.0" | "::" => "localhost".to_owned(),
+            host => host.to_owned(),
+        }
+    }
+}
+
+/// Fails with this message.
+pub fn refuse<T>(why: impl Into<String>) -> Result<T, ConfigError> {
+    Err(ConfigError(why.into()))
+}
+
+/// The settings of one node. [`Config::at_image`] rebuilds them when dynamic settings change.
+///
+/// A setting has a field if it needs a check or is read for requests. Those that a part reads once,
+/// when it starts, come straight from [`Config::settings`].
+#[derive(Clone, Debug)]
+pub struct Config {
+    /// `node.id`.
+    pub node_id: BrokerId,
+    /// Whether `process.roles` names `broker`.
+    pub is_broker: bool,
+    /// Whether `process.roles` names `controller`.
+    pub is_controller: bool,
+    /// `CLUSTER_ID` of the environment: directories must belong to this cluster, and new ones are
+    /// formatted for it.
+    pub cluster_id: Option<String>,
+    /// How the start formats new directories.
+    pub first_start: FirstStart,
+    /// `listeners`, in their order.
+    pub listeners: Vec<Endpoint>,
+    /// `advertised.listeners`, else `listeners`, the controller's listeners included; a host
+    /// may be empty, for the machine's own name.
+    pub advertised_listeners: Vec<Endpoint>,
+    /// `listener.security.protocol.map`.
+    pub protocols: BTreeMap<String, SecurityProtocol>,
+    /// `inter.broker.listener.name`.
+    pub inter_broker_listener: String,
+    /// `controller.listener.names`, in upper case like all names of listeners.
+    pub controller_listeners: Vec<String>,
+    /// `controller.quorum.voters`; empty where the quorum is found by its bootstrap servers.
+    pub quorum_voters: Vec<Voter>,
+    /// `controller.quorum.bootstrap.servers`.
+    pub quorum_bootstrap_servers: Vec<NodeAddress>,
+    /// `log.dirs`, or `log.dir`.
+    pub log_dirs: Vec<PathBuf>,
+    /// `metadata.log.dir`, or the first of the log directories.
+    pub metadata_log_dir: PathBuf,
+    /// `broker.rack`.
+    pub rack: Option<String>,
+    /// `millrace.http.listener`, as host and port.
+    pub http_listener: Option<(String, u16)>,
+    /// Whether the node starts without that listener if it cannot bind it. It does where only the
+    /// image asks for it, since containers may share a network.
+    pub is_http_optional: bool,
+    /// `broker.session.timeout.ms`, and at least four heartbeat intervals.
+    pub session_timeout: Duration,
+    /// `request.timeout.ms`: how long a request to the controller may take.
+    pub request_timeout: Duration,
+    /// `auto.create.topics.enable`.
+    pub auto_create_topics: bool,
+    /// `delete.topic.enable`.
+    pub delete_topics: bool,
+    /// `num.partitions`.
+    pub num_partitions: i32,
+    /// `default.replication.factor`.
+    pub default_replication_factor: i16,
+    /// `offsets.*`.
+    pub offsets: OffsetsTopic,
+    /// `millrace.metrics.group.lags`: how many lags of groups this broker shows at most.
+    pub shown_group_lags: usize,
+    /// Whether `replica.selector.class` asks for a replica in the consumer's rack (KIP-392).
+    pub rack_aware_reads: bool,
+    /// Bounds on what clients may take.
+    pub limits: Limits,
+    /// `num.replica.alter.log.dirs.threads`.
+    pub moves_at_a_time: Option<usize>,
+    /// All values as they were given.
+    pub settings: Settings,
+    /// What [`Config::load_for_start`] has found against the start.
+    pub obstacles: Reasons,
+}
+
+/// Bounds on what clients may take of a broker.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Limits {
+    /// `max.connections`.
+    pub connections: usize,
+    /// `max.connections.per.ip`.
+    pub connections_per_ip: usize,
+    /// `max.connections.per.ip.overrides`, by address.
+    pub connections_per_ip_overrides: BTreeMap<IpAddr, usize>,
+    /// `connections.max.idle.ms`; `None` for ever.
+    pub idle: Option<Duration>,
+    /// `socket.request.max.bytes`.
+    pub request_bytes: usize,
+    /// `fetch.max.bytes`.
+    pub fetch_bytes: usize,
+    /// `max.incremental.fetch.session.cache.slots`.
+    pub fetch_sessions: usize,
+    /// `max.request.partition.size.limit`: partitions in one DescribeTopicPartitions answer.
+    pub request_partitions: usize,
+}
+
+impl Config {
+    /// Checks the settings of a start. Returns with them the warnings to log.
+    ///
+    /// # Errors
+    /// Uses Kafka's words where Kafka refuses the same.
+    pub fn load(sources: &Sources) -> Result<(Config, Vec<String>), ConfigError> {
+        let (config, warnings) = Config::load_for_start(sources)?;
+        config.obstacles.finish(Some(()))?;
+        Ok((config, warnings))
+    }
+
+    /// As [`Config::load`], but leaves the refusal to [`millrace_server::Broker::start`] where it can. That
+    /// also opens stores and JAAS files, and then names all reasons at once.
+    ///
+    /// # Errors
+    /// If the settings do not describe a node.
+    pub fn load_for_start(sources: &Sources) -> Result<(Config, Vec<String>), ConfigError> {
+        let mut obstacles = Reasons::default();
+        let (settings, mut warnings) = Settings::gather(sources, &mut obstacles)?;
+        let config = obstacles.keep(Config::from_settings(settings));
+        let config = config.ok_or_else(|| obstacles.refusal())?;
+        warnings.extend(security::check(&config, sources, &mut obstacles));
+        let config = Config {
+            cluster_id: sources.environment.cluster_id.clone(),
+            is_http_optional: sources.is_left_to_image("millrace.http.listener"),
+            first_start: sources.first_start.clone(),
+            obstacles,
+            ..config
+        };
+        Ok((config, warnings))
+    }
+
+    /// Reads the text of a server.properties alone; for tests and for `dev`.
+    ///
+    /// # Errors
+    /// As [`Config::load`].
+    pub fn parse(text: &str) -> Result<Config, ConfigError> {
+        Ok(Config::load(&Sources::of_file(text)?)?.0)
+    }
+
+    /// The settings with those that `image` has for all brokers and for this one.
+    ///
+    /// # Errors
+    /// If the values contradict each other.
+    pub fn at_image(&self, image: &Image) -> Result<Config, ConfigError> {
+        let settings = self.settings.at_image(image, Some(self.node_id));
+        Ok(Config { cluster_id: self.cluster_id.clone(), ..Config::from_settings(settings)? })
+    }
+
+    /// The node that `settings` describe.
+    ///
+    /// # Errors
+    /// If the values contradict each other.
+    pub fn from_settings(settings: Settings) -> Result<Config, ConfigError> {
+        let has_role = |role| settings.list("process.roles").contains(&role);
+        let (is_broker, is_controller) = (has_role("broker"), has_role("controller"));
+        let node_id = node_id(&settings)?;
+        let quorum_voters = voters(&settings, is_controller, node_id)?;
+        let listeners = listeners::read(&settings)?;
+        listeners.check_roles(is_broker, is_controller)?;
+        groups::check_broker(&settings)?;
+        let log_dirs = if settings.value("log.dirs").is_some() { "log.dirs" } else { "log.dir" };
+        let log_dirs: Vec<PathBuf> = settings.list(log_dirs).iter().map(PathBuf::from).collect();
+        let first_log_dir = log_dirs.first().cloned().unwrap_or_default();
+        let servers = settings.list("controller.quorum.bootstrap.servers");
+        Ok(Config {
+            node_id,
+            is_broker,
+            is_controller,
+            cluster_id: None,
+            first_start: FirstStart::default(),
+            listeners: listeners.bound,
+            advertised_listeners: listeners.advertised,
+            protocols: listeners.protocols,
+            inter_broker_listener: listeners.inter_broker,
+            controller_listeners: listeners.controller,
+            quorum_voters,
+            quorum_bootstrap_servers: servers.into_iter().filter_map(parse_place).collect(),
+            metadata_log_dir: settings.optional("metadata.log.dir").unwrap_or(first_log_dir),
+            log_dirs,
+            rack: settings.optional("broker.rack"),
+            http_listener: http_listener(&settings)?,
+            is_http_optional: false,
+            session_timeout: liveness::session_timeout(
+                settings.millis("broker.session.timeout.ms"),
+                settings.millis("broker.heartbeat.interval.ms"),
+            ),
+            request_timeout: settings.millis("request.timeout.ms"),
+            auto_create_topics: settings.get("auto.create.topics.enable"),
+            delete_topics: settings.get("delete.topic.enable"),
+            num_partitions: settings.get("num.partitions"),
+            default_replication_factor: settings.get("default.replication.factor"),
+            offsets: OffsetsTopic {
+                partitions: settings.get("offsets.topic.num.partitions"),
+                replication_factor: settings.get("offsets.topic.replication.factor"),
+                segment_bytes: settings.get("offsets.topic.segment.bytes"),
+            },
+            shown_group_lags: settings.get("millrace.metrics.group.lags"),
+            rack_aware_reads: rack_aware_reads(&settings)?,
+            limits: limits(&settings)?,
+            moves_at_a_time: moves_at_a_time(&settings)?,
+            settings,
+            obstacles: Reasons::default(),
+        })
+    }
+
+    /// Whether a listener of this name serves controllers.
+    pub fn is_controller_listener(&self, name: &str) -> bool {
+        self.controller_listeners.iter().any(|other| other == name)
+    }
+}
+
+fn node_id(settings: &Settings) -> Result<BrokerId, ConfigError> {
+    let old_name = settings.value("broker.id").unwrap_or("-1");
+    if old_name != "-1" && old_name != settings.text("node.id") {
+        return refuse("You must set `node.id` to the same value as `broker.id`.");
+    }
+    Ok(BrokerId(settings.get("node.id")))
+}
+
+/// `controller.quorum.voters`, checked against this node's role.
+fn voters(
+    settings: &Settings,
+    is_controller: bool,
+    node_id: BrokerId,
+) -> Result<Vec<Voter>, ConfigError> {
+    let entries = settings.list("controller.quorum.voters").into_iter();
+    let voters: Vec<Voter> = entries.filter_map(|entry| parse_voter(entry).ok()).collect();
+    if voters.is_empty() && settings.list("controller.quorum.bootstrap.servers").is_empty() {
+        return refuse(
+            "If using process.roles, either controller.quorum.bootstrap.servers must contain \
+             the set of bootstrap controllers or controller.quorum.voters must contain a \
+             parseable set of controllers.",
+        );
+    }
+    let ids: BTreeSet<String> = voters.iter().map(|voter| voter.id.to_string()).collect();
+    if ids.len() != voters.len() {
+        return refuse("controller.quorum.voters names a node twice.");
+    }
+    if voters.is_empty() || is_controller == voters.iter().any(|voter| voter.id == node_id) {
+        return Ok(voters);
+    }
+    let (role, must) = if is_controller {
+        ("the 'controller'", "must")
+    } else {
+        ("just the 'broker'", "must not")
+    };
+    refuse(format!(
+        "If process.roles contains {role} role, the node id {node_id} {must} be included in the \
+         set of voters controller.quorum.voters=Set({})",
+        Vec::from_iter(ids).join(",")
+    ))
+}
+
+fn moves_at_a_time(settings: &Settings) -> Result<Option<usize>, ConfigError> {
+    let name = "num.replica.alter.log.dirs.threads";
+    match settings.optional::<i64>(name) {
+        // Kafka would start, and fail at each move.
+        Some(..1) => refuse(invalid(name, settings.text(name), "Value must be at least 1")),
+        _ => Ok(settings.optional(name)),
+    }
+}
+
+fn http_listener(settings: &Settings) -> Result<Option<(String, u16)>, ConfigError> {
+    let name = "millrace.http.listener";
+    let text = settings.text(name);
+    match split_address(text) {
+        None if !text.is_empty() => refuse(invalid(name, text, "it must be of the form host:port")),
+        address => Ok(address),
+    }
+}
+
+fn rack_aware_reads(settings: &Settings) -> Result<bool, ConfigError> {
+    let name = "replica.selector.class";
+    let class = settings.text(name);
+    match class.rsplit('.').next().unwrap_or_default() {
+        "" | "LeaderSelector" => Ok(false),
+        "RackAwareReplicaSelector" => Ok(true),
+        _ => refuse(invalid(name, class, &format!("Class {class} could not be found."))),
+    }
+}
+
+fn limits(settings: &Settings) -> Result<Limits, ConfigError> {
+    let overrides = connection_overrides(settings)?;
+    let connections_per_ip = settings.get("max.connections.per.ip");
+    if connections_per_ip == 0 && overrides.is_empty() {
+        return refuse(
+            "max.connections.per.ip can be set to zero only if max.connections.per.ip.overrides \
+             property is set.",
+        );
+    }
+    Ok(Limits {
+        connections: settings.get("max.connections"),
+        connections_per_ip,
+        connections_per_ip_overrides: overrides,
+        idle: settings.optional("connections.max.idle.ms").map(Duration::from_millis),
+        request_bytes: settings.get("socket.request.max.bytes"),
+        fetch_bytes: settings.get("fetch.max.bytes"),
+        fetch_sessions: settings.get("max.incremental.fetch.session.cache.slots"),
+        request_partitions: settings.get("max.request.partition.size.limit"),
+    })
+}
+
+/// `max.connections.per.ip.overrides`. Kafka also resolves host names here. Only `localhost` is
+/// accepted, so that no start depends on a name server.
+fn connection_overrides(settings: &Settings) -> Result<BTreeMap<IpAddr, usize>, ConfigError> {
+    let name = "max.connections.per.ip.overrides";
+    let mut overrides = BTreeMap::new();
+    for entry in settings.list(name) {
+        let parsed = entry.rsplit_once(':').and_then(|(host, max)| {
+            let host = host.trim().trim_start_matches('[').trim_end_matches(']');
+            Some((addresses(host)?, max.trim().parse::<usize>().ok()?))
+        });
+        let Some((addresses, max)) = parsed else {
+            return refuse(format!(
+                "Error parsing configuration property '{name}': '{entry}' is not of the form \
+                 address:connections"
+            ));
+        };
+        overrides.extend(addresses.into_iter().map(|address| (address, max)));
+    }
+    Ok(overrides)
+}
+
+fn addresses(host: &str) -> Option<Vec<IpAddr>> {
+    match host {
+        "localhost" => Some(vec![Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()]),
+        host => Some(vec![host.parse().ok()?]),
+    }
+}

@@ -1,0 +1,264 @@
+//! The values of a broker's settings: those of its start, and those that the cluster changed since.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::str::FromStr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use millrace_host::properties::Properties;
+use millrace_metadata::{Image, Resource, config_names};
+use millrace_model::BrokerId;
+use millrace_security::jaas_file_path;
+
+use super::listener_settings::split_prefix;
+use super::sources::Sources;
+use super::table::{self, Effect, Property, Scope, property};
+use super::unsupported::Unsupported;
+use super::{ConfigError, Reasons, providers, refuse};
+
+/// Settings that the controller decides replication by. They hold for a topic or for the whole
+/// cluster, never for one broker.
+pub(super) const CLUSTER_WIDE: [&str; 3] = [
+    config_names::MIN_INSYNC_REPLICAS,
+    config_names::UNCLEAN_LEADER_ELECTION,
+    config_names::DURABILITY,
+];
+
+/// Where a value comes from (`DescribeConfigsResponse.ConfigSource`), by its number on the wire.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(i8)]
+pub enum Source {
+    /// Set for the topic.
+    Topic = 1,
+    /// Set for this broker while it runs.
+    DynamicBroker = 2,
+    /// Set for all brokers while they run.
+    DynamicDefault = 3,
+    /// In server.properties, the environment or the command line.
+    Static = 4,
+    /// In the table.
+    Default = 5,
+    /// Set for the client metrics subscription.
+    ClientMetrics = 7,
+    /// Set for the group.
+    Group = 8,
+}
+
+/// A broker's values in canonical form; cheap to clone.
+#[derive(Clone, Default)]
+pub struct Settings {
+    /// The JAAS file that `KAFKA_OPTS` names.
+    pub jaas_file: Option<Arc<str>>,
+    fixed: Arc<Properties>,
+    dynamic_default: Arc<Properties>,
+    dynamic_own: Arc<Properties>,
+}
+
+impl Settings {
+    /// Checks the settings of a start. Returns with them warnings about those without effect.
+    pub fn load(sources: &Sources) -> Result<(Settings, Vec<String>), ConfigError> {
+        let mut reasons = Reasons::default();
+        let gathered = Settings::gather(sources, &mut reasons)?;
+        reasons.finish(Some(gathered))
+    }
+
+    /// As [`Settings::load`], but settings that cannot be obeyed only add to `reasons`. Fails, with
+    /// all reasons, if a value is malformed or missing.
+    pub(super) fn gather(
+        sources: &Sources,
+        reasons: &mut Reasons,
+    ) -> Result<(Settings, Vec<String>), ConfigError> {
+        let mut given = sources.merged();
+        let unresolved = providers::resolve(&mut given, &sources.environment.variables)?;
+        let mut unsupported = Unsupported::new(sources);
+        let mut fixed = BTreeMap::new();
+        for name in &sources.environment.malformed {
+            reasons.add(format!(
+                "In {}, \\u must be followed by four hexadecimal digits; write a backslash twice.",
+                sources.spelling(name)
+            ));
+        }
+        for (name, value) in &given {
+            let row = row_of(name);
+            let value = row.map_or_else(|| Ok(value.clone()), |row| row.check(Some(value)));
+            if let Some(value) = reasons.keep(value.map_err(ConfigError)) {
+                unsupported.check(name, row, &value);
+                fixed.insert(name.clone(), value);
+            }
+        }
+        let needs_zookeeper = unsupported.needs_zookeeper();
+        if !needs_zookeeper {
+            reasons.keep(require_values(&given));
+        }
+        let is_whole = reasons.is_empty() && !needs_zookeeper;
+        let mut warnings = [sources.warnings.clone(), unsupported.finish(reasons)].concat();
+        if !is_whole {
+            return Err(reasons.refusal());
+        }
+        let options = sources.environment.variables.get("KAFKA_OPTS");
+        let jaas_file = options.and_then(|options| jaas_file_path(options)).map(Arc::from);
+        let settings = Settings { jaas_file, fixed: Arc::new(fixed), ..Settings::default() };
+        warnings.extend(unresolved.into_iter().map(|name| {
+            format!("The value of {name} names a provider that config.providers does not have.")
+        }));
+        Ok((settings, warnings))
+    }
+
+    /// The settings with those that the cluster has for all brokers and for this one. The controller
+    /// checked them when they were set.
+    #[must_use]
+    pub fn with_dynamic(&self, for_all: &Properties, for_this: &Properties) -> Settings {
+        Settings {
+            jaas_file: self.jaas_file.clone(),
+            fixed: self.fixed.clone(),
+            dynamic_default: Arc::new(canonical(for_all)),
+            dynamic_own: Arc::new(canonical(for_this)),
+        }
+    }
+
+    /// The settings with those that `image` has for all brokers and, if `id` is given, for that one.
+    #[must_use]
+    pub fn at_image(&self, image: &Image, id: Option<BrokerId>) -> Settings {
+        let own = id.map(|id| configs_of(image, &Resource::broker(id)));
+        self.with_dynamic(configs_of(image, &Resource::cluster()), own.unwrap_or(&NO_CONFIGS))
+    }
+
+    /// The value given for `name`; `None` if only the table has one.
+    pub fn given(&self, name: &str) -> Option<&str> {
+        let sources = [Source::DynamicBroker, Source::DynamicDefault, Source::Static];
+        sources.into_iter().find_map(|source| self.at(source, name))
+    }
+
+    /// The value `name` has in one source.
+    pub fn at(&self, source: Source, name: &str) -> Option<&str> {
+        match source {
+            Source::DynamicBroker => self.dynamic_own.get(name).map(String::as_str),
+            Source::DynamicDefault => self.dynamic_default.get(name).map(String::as_str),
+            Source::Static => self.fixed.get(name).map(String::as_str),
+            Source::Default => property(Scope::Broker, name)?.default,
+            Source::Topic | Source::Group | Source::ClientMetrics => None,
+        }
+    }
+
+    /// The value that holds for the whole cluster. Settings of replication come only from here or from
+    /// a topic, because the controller decides by them.
+    pub(super) fn cluster_value(&self, name: &str) -> Option<&str> {
+        let default = self.at(Source::Default, name);
+        self.at(Source::DynamicDefault, name).or(default)
+    }
+
+    /// Warns about cluster-wide settings for which server.properties has another value.
+    pub fn warn_about_overruled(&self) {
+        for name in CLUSTER_WIDE {
+            let effective = self.cluster_value(name).unwrap_or_default();
+            if let Some(value) = self.fixed.get(name).filter(|value| *value != effective) {
+                tracing::warn!(
+                    "{name}={value} in this node's properties is ignored: the whole cluster uses \
+                     {effective}; change it with kafka-configs.sh --entity-type brokers \
+                     --entity-default"
+                );
+            }
+        }
+    }
+
+    /// The settings that were changed since `before` while the node runs, and have no effect.
+    pub fn changed_without_effect(&self, before: &Settings) -> BTreeSet<&str> {
+        let pairs = [
+            (&self.dynamic_default, &before.dynamic_default),
+            (&self.dynamic_own, &before.dynamic_own),
+        ];
+        let changed = pairs.into_iter().flat_map(|(now, before)| {
+            now.iter().filter(|(name, value)| before.get(*name) != Some(*value))
+        });
+        let names = changed.map(|(name, _)| name.as_str());
+        names.filter(|name| row_of(name).is_none_or(|row| row.effect != Effect::Enforced)).collect()
+    }
+
+    /// The value that holds; `None` is Kafka's null.
+    pub fn value(&self, name: &str) -> Option<&str> {
+        self.given(name).or_else(|| self.at(Source::Default, name))
+    }
+
+    /// All names with a value at any place.
+    pub fn names(&self) -> BTreeSet<&String> {
+        let maps = [&self.fixed, &self.dynamic_default, &self.dynamic_own];
+        maps.into_iter().flat_map(|map| map.keys()).collect()
+    }
+
+    /// The value of a property that is required or has a default.
+    pub fn text(&self, name: &str) -> &str {
+        self.value(name).unwrap_or_default()
+    }
+
+    /// The value as a `T`; `None` if it is null or does not fit, as -1 for an unsigned type.
+    pub fn optional<T: FromStr>(&self, name: &str) -> Option<T> {
+        self.value(name)?.parse().ok()
+    }
+
+    /// The value of a number or boolean that is required or has a default.
+    pub fn get<T: FromStr + Default>(&self, name: &str) -> T {
+        self.optional(name).unwrap_or_default()
+    }
+
+    /// The value of a property in milliseconds.
+    pub fn millis(&self, name: &str) -> Duration {
+        Duration::from_millis(self.get(name))
+    }
+
+    /// The elements of a list.
+    pub fn list(&self, name: &str) -> Vec<&str> {
+        super::valid::split_list(self.text(name))
+    }
+}
+
+/// Shows names only, since values may be secrets.
+impl std::fmt::Debug for Settings {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_set().entries(self.names()).finish()
+    }
+}
+
+static NO_CONFIGS: Properties = Properties::new();
+
+/// The dynamic settings of exactly this resource; empty if it has none.
+pub fn configs_of<'a>(image: &'a Image, resource: &Resource) -> &'a Properties {
+    image.configs_of(resource).map_or(&NO_CONFIGS, Arc::as_ref)
+}
+
+/// The values in canonical form, without invalid ones.
+fn canonical(values: &Properties) -> Properties {
+    let canonical = values.iter().filter_map(|(name, value)| {
+        let value = match property(Scope::Broker, name) {
+            Some(row) => row.check(Some(value)).ok()?,
+            None => value.clone(),
+        };
+        Some((fold_case(name), value))
+    });
+    canonical.collect()
+}
+
+fn require_values(given: &Properties) -> Result<(), ConfigError> {
+    let first = ["process.roles", "node.id"];
+    let rest = table::properties(Scope::Broker).filter(|row| row.required).map(|row| row.name);
+    match first.into_iter().chain(rest).find(|name| !given.contains_key(*name)) {
+        None => Ok(()),
+        Some(name) => {
+            refuse(format!("Missing required configuration \"{name}\" which has no default value."))
+        }
+    }
+}
+
+/// The row of a broker property, also where it is meant for one listener (`listener.name.x.`).
+pub(super) fn row_of(name: &str) -> Option<&'static Property> {
+    let of_listener = || Some(split_prefix(name)?.1);
+    // With the SASL mechanism between: listener.name.x.plain.sasl.jaas.config.
+    let of_mechanism = || Some(of_listener()?.split_once('.')?.1);
+    let names = [Some(name), of_listener(), of_mechanism()];
+    names.into_iter().find_map(|name| property(Scope::Broker, name?))
+}
+
+/// The name under which a broker property is kept: its listener and mechanism in lower case.
+pub fn fold_case(name: &str) -> String {
+    let own = row_of(name).map_or(name, |row| row.name);
+    format!("{}{own}", name.strip_suffix(own).unwrap_or_default().to_ascii_lowercase())
+}

@@ -1,0 +1,121 @@
+//! The settings of one topic: its own, else those of the broker, else the table's.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::str::FromStr;
+
+use millrace_metadata::internal_topics::{GUARDED_SETTINGS, is_internal};
+
+use super::settings::{CLUSTER_WIDE, Settings, Source};
+use super::table::{Scope, property};
+
+/// A topic's own values by name, in canonical form.
+pub type TopicOverrides = BTreeMap<String, String>;
+
+/// A topic's own values. An internal topic also has a safe value in place of each of the broker's that
+/// would break it. Those cannot be refused: they are right for other topics, and may come from a file.
+pub fn overrides<'a>(
+    broker: &Settings,
+    topic: &str,
+    own: &'a TopicOverrides,
+) -> Cow<'a, TopicOverrides> {
+    let mut overrides = Cow::Borrowed(own);
+    if !is_internal(topic) {
+        return overrides;
+    }
+    for setting in GUARDED_SETTINGS.iter().filter(|setting| !own.contains_key(setting.name)) {
+        if value(broker, own, setting.name).is_some_and(|inherited| !setting.allows(&inherited)) {
+            overrides.to_mut().insert(setting.name.to_owned(), setting.safe_value());
+        }
+    }
+    overrides
+}
+
+/// The value of a topic's setting: its own, else what the broker has for it, else the table's.
+pub fn value(broker: &Settings, own: &TopicOverrides, name: &str) -> Option<String> {
+    if let Some(value) = own.get(name) {
+        let row = property(Scope::Topic, name);
+        let canonical = row.and_then(|row| row.check(Some(value)).ok());
+        return canonical.or_else(|| Some(value.clone()));
+    }
+    if CLUSTER_WIDE.contains(&name) {
+        return broker.cluster_value(name).map(str::to_owned);
+    }
+    let row = property(Scope::Topic, name)?;
+    // The first synonym that was given, else the first that has a default.
+    let synonyms = || row.synonyms.iter();
+    let given = synonyms().filter_map(|name| Some((name, broker.given(name)?)));
+    let defaults = synonyms().filter_map(|name| Some((name, broker.at(Source::Default, name)?)));
+    let inherited = given.chain(defaults).next().map(|(name, value)| in_topics_unit(name, value));
+    inherited.or_else(|| row.default.map(str::to_owned))
+}
+
+/// The value of a topic's numeric setting.
+pub fn number<T: FromStr + Default>(broker: &Settings, own: &TopicOverrides, name: &str) -> T {
+    value(broker, own, name).and_then(|text| text.parse().ok()).unwrap_or_default()
+}
+
+/// Hours and minutes of brokers are milliseconds of topics (`ConfigSynonym`).
+pub(super) fn in_topics_unit(broker_name: &str, value: &str) -> String {
+    let factor: i64 = match broker_name.rsplit('.').next() {
+        Some("hours") => 3_600_000,
+        Some("minutes") => 60_000,
+        _ => return value.to_owned(),
+    };
+    match value.parse::<i64>() {
+        Ok(number) if number < 0 => "-1".to_owned(),
+        Ok(number) => number.saturating_mul(factor).to_string(),
+        Err(_) => value.to_owned(),
+    }
+}
+
+/// Checks all values of a topic together, in the words of Kafka's `LogConfig`. Returns them in
+/// canonical form.
+///
+/// # Errors
+/// The message of INVALID_CONFIG.
+pub fn check_topic(
+    broker: &Settings,
+    overrides: &BTreeMap<String, Option<String>>,
+) -> Result<TopicOverrides, String> {
+    let nulls = overrides.iter().filter(|(_, value)| value.is_none());
+    let nulls: Vec<&str> = nulls.map(|(name, _)| name.as_str()).collect();
+    if !nulls.is_empty() {
+        return Err(format!("Null value not supported for topic configs: {}", nulls.join(",")));
+    }
+    let row = |name: &str| {
+        property(Scope::Topic, name).ok_or_else(|| format!("Unknown topic config name: {name}"))
+    };
+    let mut canonical = TopicOverrides::new();
+    for (name, value) in overrides {
+        canonical.insert(name.clone(), row(name)?.check(value.as_deref())?);
+    }
+    check_together(broker, &canonical)?;
+    for (name, value) in &canonical {
+        row(name)?.check_effect("topic config", value)?;
+    }
+    Ok(canonical)
+}
+
+/// Refuses values that contradict each other.
+fn check_together(broker: &Settings, own: &TopicOverrides) -> Result<(), String> {
+    let shortest: i64 = number(broker, own, "min.compaction.lag.ms");
+    let longest: i64 = number(broker, own, "max.compaction.lag.ms");
+    if shortest > longest {
+        return Err(format!(
+            "conflict topic config setting min.compaction.lag.ms ({shortest}) > \
+             max.compaction.lag.ms ({longest})"
+        ));
+    }
+    let flushes = ["flush.messages", "flush.ms"];
+    let flush =
+        flushes.iter().find(|name| own.get(**name).is_some_and(|v| *v != i64::MAX.to_string()));
+    let page_cache = own.get("millrace.durability").map(String::as_str) == Some("page-cache");
+    match flush {
+        Some(name) if page_cache => Err(format!(
+            "{name} asks for a flush to disk and millrace.durability=page-cache for none; set only \
+             one of them."
+        )),
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,185 @@
+//! The group coordinator: shards of groups over `__consumer_offsets`.
+
+use std::sync::Arc;
+
+use millrace_config::{Config, OffsetsTopic};
+use millrace_coordinator::group::{
+    ClusterEvent, ClusterView, GroupCounters, GroupStateCounts, Record, RecordError, Request,
+    Response, Settings, Topic, Topics,
+};
+use millrace_coordinator::{GroupShard, Shard};
+use millrace_host::{RwLock, log_limited};
+use millrace_metadata::{Broker, Delta, Image, Partition};
+use millrace_model::{PartitionId, TopicId, TopicName};
+use millrace_protocol::compression::Compression;
+use millrace_protocol::hash::java_string_hash;
+
+use super::group_settings::group_settings;
+use super::kind::{CoordinatorKind, DriverOptions, EncodedRecord};
+
+/// The group coordinator.
+pub struct Groups {
+    cluster: RwLock<Arc<ClusterSnapshot>>,
+}
+
+/// The topics and settings that a decision uses.
+#[derive(Clone)]
+pub struct ClusterSnapshot {
+    image: Arc<Image>,
+    /// The version of the image in which topics changed last.
+    topics_version: u64,
+    settings: Arc<Settings>,
+    config: Arc<Config>,
+}
+
+/// Metrics of the groups of one partition.
+pub struct GroupShardMetrics {
+    /// Events since the shard was loaded.
+    pub counters: GroupCounters,
+    /// Groups by state.
+    pub states: GroupStateCounts,
+    /// Committed offsets: group, topic, partition, offset; at most as many as are to be shown.
+    pub offsets: Vec<(String, String, i32, i64)>,
+}
+
+impl Groups {
+    /// The coordinator of a broker that has no image of the cluster yet.
+    pub fn new(config: Arc<Config>) -> Groups {
+        let image = Arc::new(Image::default());
+        let settings = Arc::new(group_settings(&config.settings, &image));
+        let cluster = ClusterSnapshot { image, topics_version: 0, settings, config };
+        Groups { cluster: RwLock::new(Arc::new(cluster)) }
+    }
+}
+
+/// Whether a change of the image concerns topics as groups see them.
+fn changes_topics(delta: &Delta) -> bool {
+    let replicas = |side: &Option<Arc<Partition>>| Some(side.as_ref()?.replicas.clone());
+    let rack = |side: &Option<Arc<Broker>>| side.as_ref()?.rack.clone();
+    !delta.topics_created.is_empty()
+        || !delta.topics_deleted.is_empty()
+        || delta.partitions.iter().any(|change| replicas(&change.before) != replicas(&change.after))
+        || delta.brokers.iter().any(|change| rack(&change.before) != rack(&change.after))
+}
+
+impl Topics for ClusterSnapshot {
+    fn version(&self) -> u64 {
+        self.topics_version
+    }
+
+    fn by_name(&self, name: &str) -> Option<Topic> {
+        self.image.topic_named(name).map(|topic| topic_view(topic))
+    }
+
+    fn name_of(&self, id: TopicId) -> Option<TopicName> {
+        self.image.topic(id).map(|topic| topic.name.clone())
+    }
+
+    fn racks_of(&self, topic: TopicId, index: i32) -> Vec<Arc<str>> {
+        let partition = self.image.partition(PartitionId { topic, index });
+        let replicas = partition.iter().flat_map(|partition| &partition.replicas);
+        let racks = replicas.filter_map(|id| self.image.broker(*id)?.rack.as_deref());
+        let mut racks: Vec<&str> = racks.collect();
+        racks.sort_unstable();
+        racks.dedup();
+        racks.into_iter().map(Arc::from).collect()
+    }
+
+    fn each(&self, visit: &mut dyn FnMut(&TopicName, Topic)) {
+        let mut topics: Vec<_> = self.image.topics().collect();
+        topics.sort_by(|one, other| one.name.cmp(&other.name));
+        for topic in topics {
+            visit(&topic.name, topic_view(topic));
+        }
+    }
+}
+
+fn topic_view(topic: &millrace_metadata::Topic) -> Topic {
+    Topic { id: topic.id, partitions: topic.partitions }
+}
+
+impl CoordinatorKind for Groups {
+    type Shard = GroupShard;
+    type Request = Request;
+    type Response = Response;
+    type Record = Record;
+    type ClusterEvent = ClusterEvent;
+    type ClusterSnapshot = ClusterSnapshot;
+    type Metrics = GroupShardMetrics;
+
+    const TOPIC: &str = OffsetsTopic::NAME;
+
+    fn options(&self) -> DriverOptions {
+        let settings = &self.cluster().config.settings;
+        let codec = Compression::from_id(settings.get("offsets.topic.compression.codec"));
+        DriverOptions {
+            commit_timeout: settings.millis("offsets.commit.timeout.ms"),
+            compression: codec.unwrap_or(Compression::None),
+            load_bytes: settings.get("offsets.load.buffer.size"),
+        }
+    }
+
+    fn cluster(&self) -> Arc<ClusterSnapshot> {
+        self.cluster.read().clone()
+    }
+
+    fn view<'a>(&self, cluster: &'a ClusterSnapshot) -> <GroupShard as Shard>::ClusterView<'a> {
+        ClusterView { topics: cluster, settings: &cluster.settings }
+    }
+
+    fn update(&self, config: &Arc<Config>, image: &Arc<Image>, delta: &Delta) {
+        let mut cluster = self.cluster.write();
+        let cluster = Arc::make_mut(&mut cluster);
+        cluster.image = image.clone();
+        cluster.config = config.clone();
+        if changes_topics(delta) {
+            cluster.topics_version = image.version().get();
+        }
+        if !delta.configs.is_empty() || !delta.features.is_empty() {
+            cluster.settings = Arc::new(group_settings(&config.settings, image));
+        }
+    }
+
+    fn cluster_events(&self, delta: &Delta) -> Vec<ClusterEvent> {
+        let deleted = delta.topics_deleted.iter();
+        let deleted: Vec<_> = deleted.map(|topic| (topic.name.clone(), topic.id)).collect();
+        if deleted.is_empty() { Vec::new() } else { vec![ClusterEvent::TopicsDeleted(deleted)] }
+    }
+
+    fn collect_metrics(&self, shard: &GroupShard) -> GroupShardMetrics {
+        let offsets = shard.offsets().take(self.cluster().config.shown_group_lags);
+        let offsets = offsets.map(|(group, topic, index, committed)| {
+            (group.to_owned(), topic.to_owned(), index, committed.offset.get())
+        });
+        let offsets = offsets.collect();
+        GroupShardMetrics { counters: shard.counters(), states: shard.states(), offsets }
+    }
+
+    fn conflict_key(&self, request: &Request) -> Option<i32> {
+        request.call.group().map(java_string_hash)
+    }
+
+    fn can_run_inline(&self, request: &Request) -> bool {
+        request.call.runs_inline()
+    }
+
+    fn encode(&self, record: &Record) -> Result<EncodedRecord, String> {
+        let error_text = |error: millrace_protocol::EncodeError| error.to_string();
+        Ok(EncodedRecord {
+            key: record.encode_key().map_err(error_text)?,
+            value: record.encode_value().map_err(error_text)?,
+        })
+    }
+
+    fn decode(&self, key: &[u8], value: Option<&[u8]>) -> Result<Option<Record>, String> {
+        match Record::decode(key, value) {
+            Ok(record) => Ok(Some(record)),
+            Err(RecordError::Unknown(kind)) => {
+                log_limited!(warn, kind, %kind,
+                    "skipping a record in __consumer_offsets that only a newer version can read");
+                Ok(None)
+            }
+            Err(error) => Err(error.to_string()),
+        }
+    }
+}

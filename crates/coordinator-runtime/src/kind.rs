@@ -1,0 +1,124 @@
+//! What the driver needs to know about one kind of coordinator.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use millrace_config::Config;
+use millrace_coordinator::{ReplyTo, Shard};
+use millrace_metadata::{Delta, Image};
+use millrace_model::LeaderEpoch;
+use millrace_protocol::compression::Compression;
+
+/// A partition of an internal topic, and the leader epoch in which its shard was loaded.
+pub type ShardId = (i32, LeaderEpoch);
+
+/// A kind of coordinator: groups, transactions.
+pub trait CoordinatorKind: Send + Sync + 'static {
+    /// The state of one partition.
+    type Shard: Shard<
+            Request = Self::Request,
+            Response = Self::Response,
+            Record = Self::Record,
+            ClusterEvent = Self::ClusterEvent,
+        > + Default
+        + Send
+        + 'static;
+    /// A caller's request.
+    type Request: Send + 'static;
+    /// The answer to it.
+    type Response: Send + 'static;
+    /// A record of the log.
+    type Record: Send + 'static;
+    /// A change of the cluster that shards must act on.
+    type ClusterEvent: Send + 'static;
+    /// The topics and settings that decisions use.
+    type ClusterSnapshot: Send + Sync + 'static;
+    /// Metrics of a shard.
+    type Metrics: Send + 'static;
+
+    /// The internal topic.
+    const TOPIC: &'static str;
+
+    /// How many ticks may follow each other before requests have their turn.
+    const TICKS_AT_ONCE: usize = 1;
+
+    /// The settings of this kind's drivers.
+    fn options(&self) -> DriverOptions;
+
+    /// The newest snapshot of the cluster.
+    fn cluster(&self) -> Arc<Self::ClusterSnapshot>;
+
+    /// The snapshot in the form that shards take.
+    fn view<'a>(
+        &self,
+        cluster: &'a Self::ClusterSnapshot,
+    ) -> <Self::Shard as Shard>::ClusterView<'a>;
+
+    /// Updates the snapshot from a new image, before the shards get its events.
+    fn update(&self, config: &Arc<Config>, image: &Arc<Image>, delta: &Delta);
+
+    /// The events of a change of the cluster, for every shard.
+    fn cluster_events(&self, delta: &Delta) -> Vec<Self::ClusterEvent>;
+
+    /// The current metrics of this shard.
+    fn collect_metrics(&self, shard: &Self::Shard) -> Self::Metrics;
+
+    /// A hash of the group, or whatever else the request concerns; `None` if it may concern
+    /// anything. Decisions with different keys do not see each other's records, so they may share a
+    /// batch.
+    fn conflict_key(&self, request: &Self::Request) -> Option<i32>;
+
+    /// Whether the request may be decided in the caller's task instead of the driver's: the
+    /// decision is quick, and gains little from sharing a batch with other requests.
+    fn can_run_inline(&self, request: &Self::Request) -> bool;
+
+    /// Takes a reply to [`ReplyTo::BROKER`], once the records before it are committed.
+    fn committed(&self, _shard: ShardId, _response: Self::Response) {}
+
+    /// Whether a planted bug sends this reply early.
+    fn skips_commit(_to: ReplyTo) -> bool {
+        false
+    }
+
+    /// Encodes a record for the log.
+    ///
+    /// # Errors
+    /// If it does not fit the format. The decision fails then.
+    fn encode(&self, record: &Self::Record) -> Result<EncodedRecord, String>;
+
+    /// Decodes a record of the log; `None` for an unknown type, which is skipped.
+    ///
+    /// # Errors
+    /// If it is malformed. The partition cannot be served then.
+    fn decode(&self, key: &[u8], value: Option<&[u8]>) -> Result<Option<Self::Record>, String>;
+}
+
+/// Settings of a driver.
+#[derive(Clone, Copy, Debug)]
+pub struct DriverOptions {
+    /// How long an answer waits for the high watermark (`offsets.commit.timeout.ms`).
+    pub commit_timeout: Duration,
+    /// How batches are compressed (`offsets.topic.compression.codec`).
+    pub compression: Compression,
+    /// Bytes read at once when loading (`offsets.load.buffer.size`).
+    pub load_bytes: usize,
+}
+
+/// Key and value of a record.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct EncodedRecord {
+    /// The key, by which the log is compacted.
+    pub key: Bytes,
+    /// The value; `None` is a tombstone.
+    pub value: Option<Bytes>,
+}
+
+impl EncodedRecord {
+    /// Its approximate size in a batch.
+    pub fn size(&self) -> usize {
+        /// Lengths, deltas and attributes of a record, at most.
+        const OVERHEAD: usize = 24;
+        self.key.len() + self.value.as_ref().map_or(0, Bytes::len) + OVERHEAD
+    }
+}

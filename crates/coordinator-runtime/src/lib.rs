@@ -1,0 +1,44 @@
+//! Runs coordinators: shards that decide, over partitions of an internal topic that keep their
+//! records.
+//!
+//! - [`CoordinatorKind`] describes one kind of coordinator;
+//! - a [`Coordinator`] runs a driver for each partition of the topic that this broker leads, and
+//!   hands requests to them;
+//! - a `driver` loads the shard from the log, takes one decision after the other, appends their
+//!   records, and answers when the high watermark covers them;
+//! - its `handle` takes requests: most go through a queue to the driver's task, brief ones are
+//!   decided in the caller's task;
+//! - a [`CoordinatorLog`] is the partition as a driver sees it.
+//!
+//! **What must hold**
+//! - One shard for each leader epoch: records are appended only in the epoch in which the shard was
+//!   loaded, so no other leader's records can be in between.
+//! - A record changes the shard only when the log has given it an offset. An answer is sent only
+//!   when the high watermark covers the state it was decided on.
+//! - A driver does not wait for a batch to be committed before it takes the next decision.
+
+pub mod append_errors;
+mod batch;
+mod connections;
+mod driver;
+mod group_settings;
+mod groups;
+mod handle;
+mod kind;
+mod load;
+mod log;
+pub mod producer_ids;
+mod service;
+mod transactional_ids;
+pub mod transactions;
+
+#[cfg(test)]
+mod tests;
+
+pub use connections::ProducerConnection;
+pub use driver::DriverTimes;
+pub use groups::{GroupShardMetrics, Groups};
+pub use kind::{CoordinatorKind, DriverOptions, EncodedRecord, ShardId};
+pub use log::{CoordinatorLog, LeadershipLost, LogOffsets, LogReadError, ReplicaLog};
+pub use service::{Conditions, Coordinator, DriverCounts};
+pub use transactional_ids::TransactionalIds;

@@ -1,0 +1,51 @@
+//! What the driver does for the transaction coordinator: rules 1 and 8 of `TRANSACTIONS.md`.
+
+use std::sync::Arc;
+
+use millrace_config::Config;
+use millrace_coordinator::txn::{
+    AddPartitions, Change, End, InitProducerId, Outcome, Producer, Request,
+};
+use millrace_host::{Clock, ConnectionHandle};
+use millrace_model::{ErrorCode, Timestamp};
+use tokio::sync::{mpsc, oneshot};
+
+use super::{Driver, FakeLog, QueuedRequest, ShardHandle, settle};
+use crate::{ProducerConnection, TransactionalIds};
+
+const PROPERTIES: &str = "process.roles=broker,controller\nnode.id=1\n\
+    controller.quorum.voters=1@localhost:9093\ncontroller.listener.names=CONTROLLER\n\
+    listeners=PLAINTEXT://:9092,CONTROLLER://:9093\n";
+
+#[tokio::test(start_paused = true)]
+async fn markers_wait_for_a_late_commit_and_connections_end_with_the_shard() {
+    let (log, (sender, mut decided)) = (FakeLog::leading(), mpsc::unbounded_channel());
+    log.hold_commits();
+    let kind = Arc::new(TransactionalIds::new(&Config::parse(PROPERTIES).unwrap(), sender));
+    let driver = Driver::new(kind, 0, log.clone(), Clock::with_wall_clock(|| Timestamp(0)));
+    let (handle, task, running) = ShardHandle::new(driver);
+    let task = tokio::spawn(task);
+    let (producer, client) = (Producer::new(7, 0), ConnectionHandle::new(1));
+    let (fresh_id, partitions) = (Some(producer.id), vec![("a".into(), 0)]);
+    for change in [
+        Change::InitProducerId(InitProducerId { timeout_ms: 60_000, producer: None, fresh_id }),
+        Change::AddPartitions(AddPartitions { producer, partitions, verify_only: false }),
+        Change::End(End { producer, outcome: Outcome::Commit, new_client: false, fresh_id: None }),
+    ] {
+        let (request, (reply, answer)) = (Request::Change("t".into(), change), oneshot::channel());
+        let connection =
+            Some(ProducerConnection::new("t", producer, client.clone(), Some("librdkafka")));
+        assert!(handle.requests.try_send(QueuedRequest { request, connection, reply }).is_ok());
+        assert_eq!(answer.await.unwrap(), Err(ErrorCode::RequestTimedOut));
+    }
+    log.commit(2);
+    settle().await;
+    assert!(decided.try_recv().is_err(), "the outcome is not committed");
+    log.commit(3);
+    settle().await;
+    assert_eq!(decided.try_recv().unwrap().1.transaction.producer, producer);
+    assert!(!client.is_closed());
+    drop(running);
+    task.await.unwrap();
+    assert!(client.is_closed());
+}

@@ -1,0 +1,147 @@
+//! The transaction coordinator: shards of transactional ids over `__transaction_state`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use millrace_config::{Config, configs_of, topic};
+use millrace_coordinator::txn::{
+    Confirmed, Markers, Record, Request, Response, Settings, TransactionCounts, TransactionShard,
+};
+use millrace_coordinator::{ReplyTo, Shard};
+use millrace_host::{RwLock, log_limited};
+use millrace_metadata::{Delta, Image, Resource, ResourceKind};
+use millrace_model::Planted;
+use millrace_protocol::compression::Compression;
+use millrace_protocol::hash::java_string_hash;
+use tokio::sync::mpsc;
+
+use super::kind::{CoordinatorKind, DriverOptions, EncodedRecord, ShardId};
+
+/// How long an answer waits for the high watermark. The client then asks again.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The transaction coordinator.
+pub struct TransactionalIds {
+    settings: RwLock<Arc<Settings>>,
+    load_bytes: usize,
+    /// Not bounded: a shard sends one message for each transaction that is being ended.
+    decided: mpsc::UnboundedSender<(ShardId, Markers)>,
+}
+
+impl TransactionalIds {
+    /// A coordinator that sends transactions to `decided` once their outcome is committed.
+    pub fn new(config: &Config, decided: mpsc::UnboundedSender<(ShardId, Markers)>) -> Self {
+        TransactionalIds {
+            settings: RwLock::new(settings(config, &Image::default())),
+            load_bytes: config.settings.get("transaction.state.log.load.buffer.size"),
+            decided,
+        }
+    }
+}
+
+fn settings(config: &Config, image: &Image) -> Arc<Settings> {
+    let given = &config.settings;
+    let topic = Resource { kind: ResourceKind::Topic, name: TransactionalIds::TOPIC.to_owned() };
+    let topic_configs = topic::overrides(given, &topic.name, configs_of(image, &topic));
+    Arc::new(Settings {
+        max_timeout_ms: given.get("transaction.max.timeout.ms"),
+        id_expiration_ms: given.get("transactional.id.expiration.ms"),
+        max_batch_bytes: topic::number(given, &topic_configs, "max.message.bytes"),
+    })
+}
+
+impl CoordinatorKind for TransactionalIds {
+    type Shard = TransactionShard;
+    type Request = Request;
+    type Response = Response;
+    type Record = Record;
+    type ClusterEvent = Confirmed;
+    type ClusterSnapshot = Settings;
+    type Metrics = TransactionCounts;
+
+    const TOPIC: &str = millrace_metadata::internal_topics::TRANSACTION_STATE;
+    const TICKS_AT_ONCE: usize = 128;
+
+    fn options(&self) -> DriverOptions {
+        let (compression, load_bytes) = (Compression::None, self.load_bytes);
+        DriverOptions { commit_timeout: COMMIT_TIMEOUT, compression, load_bytes }
+    }
+
+    fn cluster(&self) -> Arc<Settings> {
+        self.settings.read().clone()
+    }
+
+    fn view<'a>(&self, cluster: &'a Settings) -> <Self::Shard as Shard>::ClusterView<'a> {
+        *cluster
+    }
+
+    fn update(&self, config: &Arc<Config>, image: &Arc<Image>, delta: &Delta) {
+        if !delta.configs.is_empty() {
+            *self.settings.write() = settings(config, image);
+        }
+    }
+
+    /// The sender of markers follows the images itself.
+    fn cluster_events(&self, _: &Delta) -> Vec<Confirmed> {
+        Vec::new()
+    }
+
+    fn collect_metrics(&self, shard: &TransactionShard) -> TransactionCounts {
+        shard.counts()
+    }
+
+    fn conflict_key(&self, request: &Request) -> Option<i32> {
+        match request {
+            Request::Change(id, _) | Request::Describe(id) => Some(java_string_hash(id)),
+            Request::List(_) => None,
+        }
+    }
+
+    /// A producer waits for each of its requests, and ids are spread over many shards. So a task
+    /// switch costs more than a shared batch would save.
+    fn can_run_inline(&self, request: &Request) -> bool {
+        !matches!(request, Request::List(_))
+    }
+
+    fn committed(&self, shard: ShardId, response: Response) {
+        match response {
+            // The receiver ends when the broker stops.
+            Response::Markers(markers) => _ = self.decided.send((shard, markers)),
+            Response::TimedOut(id) => {
+                log_limited!(
+                    info,
+                    shard.0,
+                    transactional_id = &*id,
+                    "aborted a transaction that was open for longer than its producer's \
+                     transaction.timeout.ms"
+                );
+            }
+            other => debug_assert!(false, "{other:?} is not for the broker"),
+        }
+    }
+
+    fn skips_commit(to: ReplyTo) -> bool {
+        match to {
+            ReplyTo::BROKER => Planted::MarkersBeforeCommit.is_here(),
+            _ => Planted::AnswersBeforeCommit.is_here(),
+        }
+    }
+
+    fn encode(&self, record: &Record) -> Result<EncodedRecord, String> {
+        let (key, value) = record.encode().map_err(|error| error.to_string())?;
+        Ok(EncodedRecord { key, value })
+    }
+
+    fn decode(&self, key: &[u8], value: Option<&[u8]>) -> Result<Option<Record>, String> {
+        let record = Record::decode(key, value)?;
+        if record.is_none() {
+            log_limited!(
+                warn,
+                Self::TOPIC,
+                topic = Self::TOPIC,
+                "skipping a record that only a newer version can read"
+            );
+        }
+        Ok(record)
+    }
+}

@@ -1,0 +1,233 @@
+//! The questions that a request may put to the authorizer (Kafka class `AuthHelper`).
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use futures::future::{BoxFuture, Either, Ready, ready};
+use futures::{StreamExt, stream};
+use millrace_metadata::{Acls, Rights};
+use millrace_model::limits::MAX_POLICY_QUESTIONS;
+use millrace_model::{ErrorCode, Operation, ResourceKind};
+
+use super::remote::{Pending, Question};
+use super::rule::Rule;
+use super::{Authorizer, Decider, Granted, Grants, NODE_PRINCIPAL_KIND, error_of};
+use crate::access::audit::{Action, Requester};
+
+/// The authorizer as one requester meets it.
+pub struct Checks(Option<Subject>);
+
+/// Whether a check goes to the audit log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Denials {
+    /// The client asked for the resource and gets an error.
+    Audited,
+    /// The resource is only left out, or another right may do instead.
+    Silent,
+}
+
+/// Resolves to [`Grants`]; at once, unless a policy service must be asked.
+pub type GrantsFuture = Either<Ready<Grants>, BoxFuture<'static, Grants>>;
+
+struct Subject {
+    authorizer: Arc<Authorizer>,
+    requester: Requester,
+    is_super_user: bool,
+    rights: Rights,
+}
+
+impl Checks {
+    pub(super) fn new(
+        authorizer: &Arc<Authorizer>,
+        subject: impl FnOnce() -> (Requester, Arc<Acls>),
+    ) -> Checks {
+        Checks(authorizer.is_enabled().then(subject).map(|(requester, acls)| Subject {
+            authorizer: authorizer.clone(),
+            is_super_user: authorizer.super_users.contains(&requester.principal),
+            rights: Rights::new(&acls, &requester.principal, requester.address.ip()),
+            requester,
+        }))
+    }
+
+    /// Checks one action.
+    ///
+    /// # Errors
+    /// The authorization error of the resource's type.
+    pub async fn one<'a>(
+        &self,
+        action: Action<'a>,
+        denials: Denials,
+    ) -> Result<Granted<'a>, ErrorCode> {
+        let Some(subject) = &self.0 else { return Ok(Granted(action.name)) };
+        subject.conclude(action, &subject.ask(action.into()).await, denials)
+    }
+
+    /// Checks one operation on several resources.
+    pub fn each<'a>(
+        self,
+        operation: Operation,
+        kind: ResourceKind,
+        names: impl IntoIterator<Item = &'a str>,
+        denials: Denials,
+    ) -> GrantsFuture {
+        match self.0 {
+            None => Either::Left(ready(Grants { kind, allowed: None })),
+            Some(subject) => subject.each(operation, kind, names.into_iter().collect(), denials),
+        }
+    }
+
+    /// Checks an operation on topics, for which `on_cluster` on the cluster is enough too.
+    pub async fn cluster_or_topics(
+        self,
+        on_cluster: Operation,
+        on_topic: Operation,
+        names: &[&str],
+    ) -> Grants {
+        if self.one(Action::on_cluster(on_cluster), Denials::Silent).await.is_ok() {
+            return Grants { kind: ResourceKind::Topic, allowed: None };
+        }
+        self.each(on_topic, ResourceKind::Topic, names.iter().copied(), Denials::Audited).await
+    }
+
+    /// Whether the operation is allowed on at least one resource of a type (KIP-679).
+    pub async fn any(&self, operation: Operation, kind: ResourceKind) -> bool {
+        let Some(subject) = &self.0 else { return true };
+        subject.ask(Question { operation, kind, name: None }).await.allows()
+    }
+
+    /// What must be awaited before [`Checks::now`] has a verdict.
+    pub fn undecided(&self, action: Action<'_>) -> Option<Pending> {
+        self.0.as_ref()?.decide(action.into()).err()
+    }
+
+    /// Checks one action without waiting.
+    ///
+    /// # Errors
+    /// The authorization error of the resource's type, also if there is no verdict.
+    pub fn now<'a>(&self, action: Action<'a>) -> Result<Granted<'a>, ErrorCode> {
+        let Some(subject) = &self.0 else { return Ok(Granted(action.name)) };
+        subject.conclude(action, &subject.known(action), Denials::Audited)
+    }
+
+    /// The verdict, without audit. If there is none yet, it is fetched for a later call.
+    pub fn poll(&self, action: Action<'_>) -> Option<bool> {
+        let Some(subject) = &self.0 else { return Some(true) };
+        let rule = subject.decide(action.into()).map_or_else(Pending::recent_or_fetch, Some)?;
+        (!matches!(rule, Rule::NoAnswer)).then(|| rule.allows())
+    }
+
+    /// The rule that decides an action, without audit.
+    pub async fn deciding_rule(&self, action: Action<'_>) -> Rule {
+        let Some(subject) = &self.0 else { return Rule::NoAuthorizer };
+        subject.ask(action.into()).await
+    }
+
+    /// The rule that has allowed an action, on its resource or else on the cluster.
+    pub fn allowing_rule(&self, action: Action<'_>) -> Option<Rule> {
+        let Some(subject) = &self.0 else { return Some(Rule::NoAuthorizer) };
+        let on_cluster =
+            (action.kind == ResourceKind::Topic).then(|| Action::on_cluster(action.operation));
+        [action]
+            .into_iter()
+            .chain(on_cluster)
+            .map(|action| subject.known(action))
+            .find(Rule::allows)
+    }
+}
+
+impl Subject {
+    /// The deciding rule, or the question that the policy service must answer first.
+    fn decide(&self, question: Question<&str>) -> Result<Rule, Pending> {
+        let Question { operation, kind, name } = question;
+        let principal = &self.requester.principal;
+        if principal.kind() == NODE_PRINCIPAL_KIND {
+            return Ok(Rule::Node { allows: !principal.is_by_token() && is_for_nodes(question) });
+        }
+        Ok(match &self.authorizer.decider {
+            None => Rule::NoAuthorizer,
+            Some(_) if self.is_super_user => Rule::SuperUser,
+            Some(Decider::Remote(service)) => service.cached(&self.requester, question)?,
+            Some(_) if !self.authorizer.is_loaded.load(Ordering::Acquire) => Rule::NotLoaded,
+            &Some(Decider::Acls { allow_if_no_acl }) => {
+                let verdict = match name {
+                    Some(name) => self.rights.verdict(operation, kind, name),
+                    None => self.rights.verdict_by_kind(operation, kind, allow_if_no_acl),
+                };
+                Rule::Acls { verdict, allow_if_no_acl }
+            }
+        })
+    }
+
+    /// The deciding rule without a new question to the policy service.
+    fn known(&self, action: Action<'_>) -> Rule {
+        let decided = self.decide(action.into());
+        decided.unwrap_or_else(|pending| pending.recent().unwrap_or(Rule::NoAnswer))
+    }
+
+    async fn ask(&self, question: Question<&str>) -> Rule {
+        match self.decide(question) {
+            Ok(rule) => rule,
+            Err(pending) => pending.answer().await,
+        }
+    }
+
+    fn each(
+        self,
+        operation: Operation,
+        kind: ResourceKind,
+        names: BTreeSet<&str>,
+        denials: Denials,
+    ) -> GrantsFuture {
+        let (mut allowed, mut open) = (Vec::new(), Vec::new());
+        for name in names {
+            let action = Action { operation, kind, name };
+            match self.decide(action.into()).map(|rule| self.conclude(action, &rule, denials)) {
+                Ok(granted) => allowed.extend(granted.map(|_| name.to_owned())),
+                Err(pending) => open.push((name.to_owned(), pending)),
+            }
+        }
+        let mut allowed = BTreeSet::from_iter(allowed);
+        if open.is_empty() {
+            return Either::Left(ready(Grants { kind, allowed: Some(allowed) }));
+        }
+        let answer = |(name, pending): (String, Pending)| async { (name, pending.answer().await) };
+        let mut answers = stream::iter(open).map(answer).buffered(MAX_POLICY_QUESTIONS).boxed();
+        Either::Right(Box::pin(async move {
+            while let Some((name, rule)) = answers.next().await {
+                if self.conclude(Action { operation, kind, name: &name }, &rule, denials).is_ok() {
+                    allowed.insert(name);
+                }
+            }
+            Grants { kind, allowed: Some(allowed) }
+        }))
+    }
+
+    fn conclude<'a>(
+        &self,
+        action: Action<'a>,
+        rule: &Rule,
+        denials: Denials,
+    ) -> Result<Granted<'a>, ErrorCode> {
+        match denials {
+            Denials::Silent => {}
+            Denials::Audited if rule.allows() => {
+                self.authorizer.audit.allowed(&self.requester, action, rule);
+            }
+            Denials::Audited => {
+                self.authorizer.denials.fetch_add(1, Ordering::Relaxed);
+                self.authorizer.audit.denied(&self.requester, action, rule);
+            }
+        }
+        if rule.allows() { Ok(Granted(action.name)) } else { Err(error_of(action.kind)) }
+    }
+}
+
+/// A node may speak to other nodes, and create the internal topics that its clients need.
+fn is_for_nodes(question: Question<&str>) -> bool {
+    match (question.operation, question.kind, question.name) {
+        (Operation::ClusterAction, ResourceKind::Cluster, _) => true,
+        (Operation::Create, ResourceKind::Topic, Some(name)) => name.starts_with("__"),
+        _ => false,
+    }
+}

@@ -1,0 +1,200 @@
+//! Asks Open Policy Agent, with the input of its Kafka plug-in, so that existing policies apply.
+//!
+//! Verdicts are cached by principal, address, listener and action. A verdict that is in use is
+//! renewed in the background after half its life. Equal questions share one HTTP request. No answer
+//! and no living verdict means no.
+
+mod cache;
+mod message;
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::{BoxFuture, Shared};
+use millrace_host::http::HttpClient;
+use millrace_host::{Host, Mutex, log_limited};
+use millrace_model::limits::MAX_POLICY_QUESTIONS;
+use millrace_model::{Operation, Principal, ResourceKind};
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+
+use super::rule::Rule;
+use crate::access::audit::{Action, Requester};
+use cache::Cache;
+
+/// How long a question may wait for its turn.
+const QUEUE_WAIT: Duration = Duration::from_secs(5);
+
+/// With this many open questions, no further one starts in the background.
+const MAX_BACKGROUND_QUESTIONS: usize = 32 * MAX_POLICY_QUESTIONS;
+
+/// The client of the policy service.
+pub(super) struct PolicyService {
+    host: Host,
+    client: HttpClient,
+    turns: Semaphore,
+    state: Mutex<State>,
+}
+
+struct State {
+    cache: Cache,
+    open: BTreeMap<Key, Answer>,
+    /// When the latest question failed; `None` if it was answered.
+    failed_at: Option<Instant>,
+    failures: u64,
+}
+
+type Answer = Shared<BoxFuture<'static, Rule>>;
+
+/// An operation on a resource, or without a name on any resource of the type.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Question<Name> {
+    pub(super) operation: Operation,
+    pub(super) kind: ResourceKind,
+    pub(super) name: Option<Name>,
+}
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Key {
+    question: Question<Arc<str>>,
+    principal: Principal,
+    address: IpAddr,
+    listener: Arc<str>,
+}
+
+/// A question for the policy service. It is sent when it is awaited.
+pub struct Pending(Box<Inquiry>);
+
+struct Inquiry {
+    service: Arc<PolicyService>,
+    key: Key,
+    requester: Requester,
+    made_at: Instant,
+}
+
+impl<'a> From<Action<'a>> for Question<&'a str> {
+    fn from(Action { operation, kind, name }: Action<'a>) -> Self {
+        Question { operation, kind, name: Some(name) }
+    }
+}
+
+impl PolicyService {
+    /// The cache holds `size` verdicts, each for `life`.
+    pub(super) fn new(host: &Host, client: HttpClient, life: Duration, size: usize) -> Arc<Self> {
+        let cache = Cache::new(life, size);
+        Arc::new(PolicyService {
+            host: host.clone(),
+            client,
+            turns: Semaphore::new(MAX_POLICY_QUESTIONS),
+            state: Mutex::new(State { cache, open: BTreeMap::new(), failed_at: None, failures: 0 }),
+        })
+    }
+
+    pub(super) fn failures(&self) -> u64 {
+        self.state.lock().failures
+    }
+
+    /// The living verdict, or else the question to await.
+    pub(super) fn cached(
+        self: &Arc<Self>,
+        requester: &Requester,
+        Question { operation, kind, name }: Question<&str>,
+    ) -> Result<Rule, Pending> {
+        let key = Key {
+            question: Question { operation, kind, name: name.map(Arc::from) },
+            principal: requester.principal.clone(),
+            address: requester.address.ip().to_canonical(),
+            listener: requester.listener.clone(),
+        };
+        let now = self.host.clock.now();
+        let inquiry = |key| Inquiry {
+            service: self.clone(),
+            key,
+            requester: requester.clone(),
+            made_at: now,
+        };
+        let living = self.state.lock().cache.living(&key, now).cloned();
+        let Some(verdict) = living else { return Err(Pending(Box::new(inquiry(key)))) };
+        if now >= verdict.renew_at {
+            inquiry(key).send_in_background();
+        }
+        Ok(verdict.rule)
+    }
+}
+
+impl Pending {
+    /// Returns when the cache has a verdict, which may be that the service does not answer.
+    pub async fn wait(self) {
+        self.answer().await;
+    }
+
+    pub(super) async fn answer(self) -> Rule {
+        let service = self.0.service.clone();
+        let answer = {
+            let (mut state, now) = (service.state.lock(), service.host.clock.now());
+            if let Some(verdict) = state.cache.living(&self.0.key, now) {
+                return verdict.rule.clone();
+            }
+            // A request with many questions waits for a silent service only once.
+            if state.failed_at.is_some_and(|failed_at| failed_at > self.0.made_at) {
+                return state.cache.store(&self.0.key, None, now);
+            }
+            self.0.send(&mut state)
+        };
+        answer.await
+    }
+
+    /// The verdict that a request found or awaited earlier, even if it has just expired.
+    pub(super) fn recent(&self) -> Option<Rule> {
+        self.0.service.state.lock().cache.recent(&self.0.key, self.0.made_at)
+    }
+
+    /// As [`Pending::recent`]; also sends the question in the background.
+    pub(super) fn recent_or_fetch(self) -> Option<Rule> {
+        let recent = self.recent();
+        self.0.send_in_background();
+        recent
+    }
+}
+
+impl Inquiry {
+    fn send_in_background(self) {
+        let service = self.service.clone();
+        let mut state = service.state.lock();
+        if state.open.len() < MAX_BACKGROUND_QUESTIONS {
+            drop(self.send(&mut state));
+        }
+    }
+
+    /// Starts a task that asks, unless an equal question is open.
+    fn send(self, state: &mut State) -> Answer {
+        let answer = state.open.entry(self.key.clone()).or_insert_with(|| {
+            let task = self.service.host.tasks.clone().spawn(self.run());
+            task.map(|ended| ended.unwrap_or(Rule::NoAnswer)).boxed().shared()
+        });
+        answer.clone()
+    }
+
+    async fn run(self) -> Rule {
+        let allows = self.post().await.inspect_err(|why| {
+            log_limited!(warn, "policy", %why,
+                "the policy service gave no verdict, so requests without a cached one are denied; \
+                 check the service at opa.authorizer.url");
+        });
+        let (mut state, now) = (self.service.state.lock(), self.service.host.clock.now());
+        state.open.remove(&self.key);
+        state.failed_at = allows.is_err().then_some(now);
+        state.failures += u64::from(allows.is_err());
+        state.cache.store(&self.key, allows.ok(), now)
+    }
+
+    async fn post(&self) -> Result<bool, String> {
+        let turn = tokio::time::timeout(QUEUE_WAIT, self.service.turns.acquire()).await;
+        let _turn = turn.map_err(|_| "too many questions are waiting")?;
+        let input = message::input(&self.requester, &self.key.question);
+        message::verdict(&self.service.client.post_json(input).await.map_err(|error| error.0)?)
+    }
+}

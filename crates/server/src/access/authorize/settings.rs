@@ -1,0 +1,90 @@
+//! Reads the settings of the authorizer.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use millrace_config::{
+    ConfigError, OPA_AUTHORIZER as OPA, STANDARD_AUTHORIZER as STANDARD, Settings, refuse,
+};
+use millrace_host::Host;
+use millrace_host::http::HttpClient;
+use millrace_host::tls::Tls;
+use millrace_model::Principal;
+use millrace_model::limits::MAX_POLICY_ANSWER_BYTES;
+
+use super::Decider;
+use super::remote::PolicyService;
+
+const ALLOW_IF_NO_ACL: &str = "allow.everyone.if.no.acl.found";
+
+pub(super) async fn decider(
+    settings: &Settings,
+    host: &Host,
+) -> Result<Option<Decider>, ConfigError> {
+    let class = settings.text("authorizer.class.name");
+    let decider = match class {
+        "" => None,
+        STANDARD => Some(Decider::Acls { allow_if_no_acl: settings.get(ALLOW_IF_NO_ACL) }),
+        OPA => {
+            let life = settings.get("opa.authorizer.cache.expire.after.seconds");
+            let size = settings.get("opa.authorizer.cache.maximum.size");
+            let client = policy_client(settings, host).await?;
+            Some(Decider::Remote(PolicyService::new(host, client, Duration::from_secs(life), size)))
+        }
+        _ => {
+            return refuse(format!(
+                "Millrace loads no Java classes, so it cannot obey authorizer.class.name={class}. \
+                 Use {STANDARD} or {OPA}."
+            ));
+        }
+    };
+    Ok(decider)
+}
+
+/// Semicolons separate the principals, since distinguished names have commas.
+pub(super) fn super_users(settings: &Settings) -> Result<BTreeSet<Principal>, ConfigError> {
+    if settings.text("authorizer.class.name").is_empty() {
+        return Ok(BTreeSet::new());
+    }
+    let names = settings.text("super.users").split(';').map(str::trim);
+    let parse = |name| {
+        Principal::parse(name).ok_or_else(|| {
+            ConfigError(format!("In super.users, {name} has no type. Write User:{name}."))
+        })
+    };
+    names.filter(|name| !name.is_empty()).map(parse).collect()
+}
+
+async fn policy_client(settings: &Settings, host: &Host) -> Result<HttpClient, ConfigError> {
+    let url = settings.text("opa.authorizer.url");
+    if url.is_empty() {
+        return refuse(format!(
+            "{OPA} needs opa.authorizer.url, such as http://opa:8181/v1/data/kafka/authz/allow."
+        ));
+    }
+    let timeout = settings.millis("millrace.opa.timeout.ms");
+    let tls = trust_store(settings, host).await?;
+    HttpClient::new(host, url, tls, timeout, MAX_POLICY_ANSWER_BYTES)
+        .map_err(|error| ConfigError(format!("Cannot use opa.authorizer.url: {}", error.0)))
+}
+
+async fn trust_store(settings: &Settings, host: &Host) -> Result<Option<Tls>, ConfigError> {
+    const PATH: &str = "opa.authorizer.truststore.path";
+    if settings.text(PATH).is_empty() {
+        return Ok(None);
+    }
+    let (settings, disk) = (settings.clone(), host.disk.clone());
+    let loaded = host.control.blocking(move || {
+        let kind = settings.text("opa.authorizer.truststore.type");
+        let password = settings.value("opa.authorizer.truststore.password");
+        let lookup = |name: &str| match name {
+            "ssl.truststore.location" => settings.value(PATH),
+            "ssl.truststore.type" => Some(kind),
+            // The plug-in's default.
+            "ssl.truststore.password" if kind != "PEM" => password.or(Some("changeit")),
+            _ => None,
+        };
+        Tls::load(&lookup, &*disk)
+    });
+    loaded.await.map(Some).map_err(|error| ConfigError(format!("Cannot use {PATH}: {error}")))
+}

@@ -1,0 +1,118 @@
+//! Measures a rate over a window of samples, as Kafka's classes `Rate` and `QuotaUtils` do.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use millrace_config::Settings;
+use tokio::time::Instant;
+
+/// A muted connection is not read, so the node does not see its client leave. This is the default
+/// of `connections.max.idle.ms`, after which Kafka closes such a connection.
+const MAX_THROTTLE: Duration = Duration::from_secs(600);
+
+/// The time over which usage is measured.
+#[derive(Clone, Copy)]
+pub(super) struct Window {
+    /// The number of samples, at least 1.
+    pub samples: u32,
+    /// The length of one sample, in whole seconds.
+    pub sample: Duration,
+}
+
+impl Window {
+    /// Reads the settings `PREFIX.num` and `PREFIX.size.seconds`.
+    pub fn of(settings: &Settings, prefix: &str) -> Window {
+        let sample = Duration::from_secs(settings.get(&format!("{prefix}.size.seconds")));
+        Window { samples: settings.get(&format!("{prefix}.num")), sample }
+    }
+
+    pub fn span(self) -> Duration {
+        self.sample * self.samples
+    }
+
+    /// A rate is measured over at least this time, so that a new client may begin with a burst.
+    fn shortest_span(self) -> Duration {
+        self.sample * (self.samples - 1).max(1)
+    }
+}
+
+/// The recent usage of a quota.
+pub(super) trait Usage {
+    /// No usage yet.
+    fn new(window: Window, now: Instant) -> Self;
+
+    /// Whether past usage no longer counts, so that a new value would behave the same.
+    fn is_idle(&mut self, now: Instant) -> bool;
+
+    /// For metrics: the recent usage in the quota's unit, and the sum of all throttle times.
+    fn measure(&mut self, now: Instant) -> (f64, Duration);
+}
+
+/// Amounts, summed by sample.
+pub(super) struct Rate {
+    pub window: Window,
+    /// The sum of the throttle times of its clients.
+    pub throttled: Duration,
+    /// The start and the sum of each sample, the oldest first.
+    samples: VecDeque<(Instant, f64)>,
+}
+
+impl Usage for Rate {
+    fn new(window: Window, _: Instant) -> Rate {
+        Rate { window, throttled: Duration::ZERO, samples: VecDeque::new() }
+    }
+
+    fn is_idle(&mut self, now: Instant) -> bool {
+        self.expire(now);
+        self.samples.is_empty()
+    }
+
+    fn measure(&mut self, now: Instant) -> (f64, Duration) {
+        let (total, span) = self.total_and_span(now);
+        (total / span, self.throttled)
+    }
+}
+
+impl Rate {
+    pub fn record(&mut self, amount: f64, now: Instant) {
+        self.expire(now);
+        match self.samples.back_mut() {
+            Some((start, sum)) if now - *start < self.window.sample => *sum += amount,
+            _ if amount > 0.0 => self.samples.push_back((now, amount)),
+            _ => {}
+        }
+    }
+
+    /// The pause that brings the rate down to `limit` a second, if `amount` were recorded now.
+    pub fn throttle_with(&mut self, amount: f64, limit: f64, now: Instant) -> Duration {
+        let (total, span) = self.total_and_span(now);
+        // The same as (rate - limit) / limit * span.
+        throttle_of((amount + total) / limit - span)
+    }
+
+    /// The sum of the samples, and the seconds that it is spread over.
+    fn total_and_span(&mut self, now: Instant) -> (f64, f64) {
+        self.expire(now);
+        let total = self.samples.iter().map(|(_, sum)| sum).sum::<f64>();
+        let elapsed = self.samples.front().map_or(0.0, |(start, _)| (now - *start).as_secs_f64());
+        let begun_sample = elapsed % self.window.sample.as_secs_f64();
+        let span = elapsed.max(self.window.shortest_span().as_secs_f64() + begun_sample);
+        (total, span)
+    }
+
+    fn expire(&mut self, now: Instant) {
+        while self.samples.front().is_some_and(|(start, _)| now - *start >= self.window.span()) {
+            self.samples.pop_front();
+        }
+    }
+}
+
+/// A throttle time in whole milliseconds; zero for a negative number.
+pub(super) fn throttle_of(seconds: f64) -> Duration {
+    Duration::from_millis((seconds * 1000.0).round() as u64).min(MAX_THROTTLE)
+}
+
+/// A throttle time as a response carries it.
+pub(super) fn millis(throttle: Duration) -> i32 {
+    i32::try_from(throttle.as_millis()).unwrap_or(i32::MAX)
+}

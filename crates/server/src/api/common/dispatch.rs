@@ -1,0 +1,240 @@
+//! Finds the handler for each request, checks the right that its API needs on the cluster, and
+//! frames its response.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use millrace_host::log_limited;
+use millrace_metadata::Refusal;
+use millrace_model::ErrorCode;
+use millrace_protocol::Reader;
+use millrace_protocol::api::ApiKey;
+use millrace_protocol::header::{RequestHeader, decode_request_header, start_response};
+use millrace_quorum::ForwardError;
+use tokio::time::Instant;
+
+use super::loggers;
+use crate::api::common::tls_settings;
+use crate::api::{
+    API_TABLE, Access, Api, Caller, Context, ErrorResponder, Handler, PipelinedRequest,
+    RequestError, RequestFrame, ResponseBodyFuture, ResponseFuture, api_versions,
+    response_segments,
+};
+use crate::net::connection::{
+    DispatchedRequest, Reply, RequestName, RequestService, ResponseSegment,
+};
+use crate::node::Node;
+
+/// Answers the requests of one client's connection.
+pub struct ClientService {
+    /// The context of the latest request.
+    context: Context,
+}
+
+impl ClientService {
+    /// A service for a connection of `caller`.
+    pub fn new(node: Arc<Node>, caller: Caller) -> ClientService {
+        ClientService { context: Context::new(node, caller) }
+    }
+
+    fn dispatch(
+        &mut self,
+        mut frame: BytesMut,
+        began: Instant,
+    ) -> Result<DispatchedRequest, RequestError> {
+        let node = self.context.node.clone();
+        node.metrics.request_received(frame.len());
+        let mut reader = Reader::new(&frame);
+        let RequestHeader { api_key: key, api_version: version, correlation_id, client_id, .. } =
+            decode_request_header(&mut reader)?;
+        let body_at = frame.len() - reader.remaining();
+        (self.context.api_key, self.context.api_version) = (key, version);
+        if self.context.caller.client_id.as_deref() != client_id {
+            self.context.caller.client_id = client_id.map(Arc::from);
+        }
+        node.quotas.refresh(&mut self.context.meter, &self.context.caller);
+        if key == ApiKey::ApiVersions && version > api_versions::VERSIONS.1 {
+            self.context.api_version = 0;
+            let answer =
+                self.context.reply(correlation_id, &api_versions::unsupported(), Vec::new());
+            return Ok(DispatchedRequest::Barrier(Box::pin(async move { answer })));
+        }
+        let context = self.context.clone();
+        let is_served = |api: &&Api| api.is_served_on(context.caller.listener_kind);
+        let Some(api) = find_api(key.code(), version).filter(is_served) else {
+            return Err(RequestError::NotServed { key: key.code(), version });
+        };
+        node.metrics.requests(key).begun(version, frame.len());
+        let waiting = WaitingRequest { node, key, began, is_answered: false };
+        let measured = move |answer| waiting.until(answer);
+        let body: ResponseBodyFuture = match api.handler {
+            Handler::Pipelined(begin) => {
+                let pipelined = move |answer| DispatchedRequest::Pipelined(measured(answer));
+                let request = RequestFrame { frame, body_at, correlation_id };
+                return Ok(match begin(context, request)? {
+                    PipelinedRequest::Started(answer) => pipelined(answer),
+                    PipelinedRequest::Blocked(unblocked) => {
+                        DispatchedRequest::Blocked(Box::pin(async {
+                            unblocked.await.map(pipelined)
+                        }))
+                    }
+                });
+            }
+            Handler::Serial(handle) => {
+                Box::pin(answer(api, handle, context, frame.split_off(body_at).freeze()))
+            }
+            Handler::Controller { refuse, .. } => {
+                let body = frame.split_off(body_at).freeze();
+                let forwarded = forward_or_refuse(context.clone(), key, body.clone(), refuse);
+                loggers::intercept(context, body, Box::pin(forwarded))
+            }
+        };
+        let meter = self.context.meter.clone();
+        Ok(DispatchedRequest::Barrier(measured(Box::pin(async move {
+            let mut writer = start_response(key, version, correlation_id);
+            writer.share(&meter.throttle_response(key, version, body.await?));
+            Ok(Reply::Segments(response_segments(writer, Vec::new())))
+        }))))
+    }
+}
+
+impl RequestService for ClientService {
+    fn begin(&mut self, frame: BytesMut) -> Result<DispatchedRequest, RequestError> {
+        let began = self.context.node.host.clock.now();
+        let dispatched = self.dispatch(frame, began);
+        let request = dispatched.inspect_err(|_| self.context.node.metrics.request_malformed())?;
+        Ok(self.context.meter.timed(began, request))
+    }
+
+    fn latest_request(&self) -> RequestName {
+        self.context.request_name()
+    }
+}
+
+fn find_api(key: i16, version: i16) -> Option<&'static Api> {
+    let api = &API_TABLE[API_TABLE.binary_search_by_key(&key, |api| api.key.code()).ok()?];
+    (api.versions.0..=api.versions.1).contains(&version).then_some(api)
+}
+
+/// Runs the handler of a request on this node, unless the client lacks the API's right on the cluster.
+async fn answer(
+    api: &Api,
+    handle: fn(Context, Bytes) -> ResponseBodyFuture,
+    mut context: Context,
+    body: Bytes,
+) -> Result<Bytes, RequestError> {
+    if context.node.authorizer.is_enabled() {
+        context.acls = Some(context.node.image().acls().clone());
+    }
+    if let Access::Cluster(operation, refuse) = api.access
+        && let Err(error) = context.authorize_cluster(operation).await
+    {
+        let why = format!("Request {} needs {} permission.", api.key.name(), operation.constant());
+        return refuse(&context, &body, Refusal::new(error, why));
+    }
+    handle(context, body).await
+}
+
+/// A request that the metrics count as waiting, until it is answered or dropped.
+struct WaitingRequest {
+    node: Arc<Node>,
+    key: ApiKey,
+    began: Instant,
+    is_answered: bool,
+}
+
+impl WaitingRequest {
+    fn until(self, answer: ResponseFuture) -> ResponseFuture {
+        Box::pin(async move { answer.await.inspect(|reply| self.answered(reply)) })
+    }
+
+    fn answered(mut self, reply: &Reply) {
+        let bytes = match reply {
+            Reply::Segments(segments) => segments.iter().map(ResponseSegment::len).sum(),
+            Reply::Nothing | Reply::Close => 0,
+        };
+        let duration = self.node.host.clock.now() - self.began;
+        self.node.metrics.request_answered(self.key, duration, bytes);
+        self.is_answered = true;
+    }
+}
+
+impl Drop for WaitingRequest {
+    fn drop(&mut self) {
+        if !self.is_answered {
+            self.node.metrics.requests(self.key).abandoned();
+        }
+    }
+}
+
+/// Time limit for forwarded requests without a timeout of their own.
+const FORWARD_LIMIT: Duration = Duration::from_secs(30);
+
+/// Forwards a client's request to the active controller. If that fails, `refuse` makes the
+/// response.
+async fn forward_or_refuse(
+    context: Context,
+    key: ApiKey,
+    body: Bytes,
+    refuse: ErrorResponder,
+) -> Result<Bytes, RequestError> {
+    if let Err(why) = tls_settings::check(&context, key, &body).await {
+        return refuse(&context, &body, why);
+    }
+    let forwarded = forward(&context, key, context.api_version, body.clone(), FORWARD_LIMIT).await;
+    forwarded.or_else(|error| {
+        let code = match error {
+            ForwardError::TooLarge(_) => ErrorCode::PolicyViolation,
+            ForwardError::Unsupported(_) => ErrorCode::UnsupportedVersion,
+            _ => ErrorCode::RequestTimedOut,
+        };
+        // If the request cannot be decoded, the fault is the client's, and the listener reports it.
+        let refused = refuse(&context, &body, Refusal::new(code, error.to_string()))?;
+        log_limited!(warn, key.name(), api = key.name(), %error,
+            "cannot forward a request to the controller; check that a majority of voters is up");
+        Ok(refused)
+    })
+}
+
+/// Sends a request body to the active controller on the caller's behalf. Returns the response body.
+pub(crate) async fn forward(
+    context: &Context,
+    key: ApiKey,
+    version: i16,
+    body: Bytes,
+    limit: Duration,
+) -> Result<Bytes, ForwardError> {
+    context.node.quorum.forward(context.caller.forwarded_request(key, version, body, limit)).await
+}
+
+/// Answers a request that another node forwarded here. Takes and returns a body without header.
+/// The rights are those of the client that sent the request to the other node.
+///
+/// # Errors
+/// If the request is malformed or not for the controller. `ControllerMoved` if this node is no
+/// longer the active controller.
+pub async fn answer_forwarded(
+    context: Context,
+    key: i16,
+    body: Bytes,
+) -> Result<Bytes, RequestError> {
+    let version = context.api_version;
+    let Some(api @ Api { handler: Handler::Controller { handle, .. }, .. }) =
+        find_api(key, version)
+    else {
+        return Err(RequestError::NotServed { key, version });
+    };
+    if context.node.authorizer.is_enabled() {
+        // Only the active controller is sure to have the newest ACLs.
+        if !context.node.quorum.is_active() {
+            return Err(RequestError::ControllerMoved);
+        }
+        context.node.authorizer.acls_loaded();
+    }
+    let moved = Arc::new(AtomicBool::new(false));
+    let context = Context { api_key: api.key, moved: Some(moved.clone()), ..context };
+    let answer = answer(api, *handle, context, body).await;
+    if moved.load(Ordering::Relaxed) { Err(RequestError::ControllerMoved) } else { answer }
+}

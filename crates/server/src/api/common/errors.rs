@@ -1,0 +1,93 @@
+//! Kafka's error codes for failed appends and reads.
+
+use std::sync::Arc;
+
+use millrace_metadata::Image;
+use millrace_model::{ErrorCode, PartitionId};
+use millrace_protocol::batch::{RecordValidationError, Refusal};
+use millrace_replication::{AppendFailure, ReadFailure, Replica};
+use millrace_storage::AppendError;
+
+use crate::access::authorize::Granted;
+use crate::api::Context;
+pub use millrace_coordinator_runtime::append_errors::code_of_append;
+
+/// Why one partition of a request was refused.
+#[derive(Clone, Debug)]
+pub struct PartitionError {
+    /// The code.
+    pub error: ErrorCode,
+    /// An explanation.
+    pub message: Option<String>,
+    /// The invalid records, by their index in the batch.
+    pub records: Vec<RecordValidationError>,
+}
+
+impl PartitionError {
+    /// An error with a message.
+    pub fn with(error: ErrorCode, message: String) -> PartitionError {
+        PartitionError { message: Some(message), ..error.into() }
+    }
+}
+
+impl From<ErrorCode> for PartitionError {
+    fn from(error: ErrorCode) -> PartitionError {
+        PartitionError { error, message: None, records: Vec::new() }
+    }
+}
+
+impl From<Refusal> for PartitionError {
+    fn from(Refusal { code, message, records, .. }: Refusal) -> PartitionError {
+        PartitionError { error: code, message: Some(message), records }
+    }
+}
+
+/// Why a batch for a partition was refused, with Kafka's code and message.
+pub fn append_error(failure: AppendFailure, topic: &str, index: i32) -> PartitionError {
+    let error = code_of_append(&failure);
+    match failure {
+        AppendFailure::NotEnoughReplicas { isr, min } => PartitionError::with(
+            error,
+            format!(
+                "The size of the current ISR is {isr}, insufficient to satisfy the min.isr \
+                 requirement of {min} for partition {topic}-{index}"
+            ),
+        ),
+        AppendFailure::Log(AppendError::Refused(refusal)) => refusal.into(),
+        AppendFailure::Log(error_of_log) => PartitionError::with(error, error_of_log.to_string()),
+        _ => error.into(),
+    }
+}
+
+/// The code for a partition that was not read.
+pub fn code_of_read(failure: &ReadFailure) -> ErrorCode {
+    match failure {
+        ReadFailure::NotLeader => ErrorCode::NotLeaderOrFollower,
+        ReadFailure::FencedEpoch { .. } => ErrorCode::FencedLeaderEpoch,
+        ReadFailure::UnknownEpoch { .. } => ErrorCode::UnknownLeaderEpoch,
+        ReadFailure::OutOfRange { .. } => ErrorCode::OffsetOutOfRange,
+        ReadFailure::NotYet { .. } => ErrorCode::OffsetNotAvailable,
+        ReadFailure::Damaged { .. } => ErrorCode::CorruptMessage,
+        ReadFailure::Storage(_) => ErrorCode::KafkaStorageError,
+    }
+}
+
+/// A local replica, or the error code for its absence.
+pub type ReplicaLookup = Result<Arc<Replica>, ErrorCode>;
+
+/// The replica of a partition that is named in a request, if it is on this broker.
+///
+/// # Errors
+/// UNKNOWN_TOPIC_OR_PARTITION where the cluster has no such partition, NOT_LEADER_OR_FOLLOWER where
+/// it is elsewhere.
+pub fn find_replica(context: &Context, topic: Granted<'_>, index: i32) -> ReplicaLookup {
+    let image = context.node.image();
+    let topic = image.topic_named(topic.name()).ok_or(ErrorCode::UnknownTopicOrPartition)?.id;
+    replica_of(context, &image, PartitionId { topic, index })
+}
+
+/// Like [`find_replica`], for a topic that is already resolved.
+pub fn replica_of(context: &Context, image: &Image, id: PartitionId) -> ReplicaLookup {
+    image.partition(id).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    context.node.broker().replicas.get(id).ok_or(ErrorCode::NotLeaderOrFollower)
+}

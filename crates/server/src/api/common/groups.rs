@@ -1,0 +1,100 @@
+//! Shared by the group APIs: sends a request to the coordinator of its group.
+
+use std::collections::BTreeMap;
+
+use futures::future::join_all;
+use millrace_coordinator::group::{self, CallVariant, Request};
+use millrace_metadata::Image;
+use millrace_model::{ErrorCode, Operation, ResourceKind};
+
+use super::internal::GROUP_OFFSETS;
+use crate::access::authorize::java_address;
+use crate::api::Context;
+
+/// The partition of `__consumer_offsets` that a group belongs to.
+pub fn partition_of(context: &Context, image: &Image, group: &str) -> i32 {
+    let topic = image.topic_named(GROUP_OFFSETS);
+    let configured = || context.node.config().offsets.partitions;
+    group::partition_of(group, topic.map_or_else(configured, |topic| topic.partitions))
+}
+
+/// Like [`ask`], for a request that needs Read on its group and no other right.
+pub async fn ask_as_member<R: CallVariant>(context: &Context, request: R) -> R::Response {
+    let group = request.group().unwrap_or_default();
+    if let Err(error) = context.authorize(Operation::Read, ResourceKind::Group, group).await {
+        return request.refuse(error);
+    }
+    ask(context, request).await
+}
+
+/// Sends an authorized request about one group to its coordinator, if that is this broker; errors
+/// are in the answer.
+pub async fn ask<R: CallVariant>(context: &Context, request: R) -> R::Response {
+    let group = request.group().unwrap_or_default();
+    let partition = partition_of(context, &context.node.image(), group);
+    ask_partition(context, partition, request).await
+}
+
+/// Sends a request to the shard of one partition of `__consumer_offsets`; errors are in the answer.
+async fn ask_partition<R: CallVariant>(
+    context: &Context,
+    partition: i32,
+    request: R,
+) -> R::Response {
+    let refused = request.for_refusal();
+    let answered = try_partition(context, partition, request).await;
+    answered.unwrap_or_else(|error| refused.refuse(R::append_error(error)))
+}
+
+/// Sends a request to the shard of one partition of `__consumer_offsets`.
+///
+/// # Errors
+/// If this broker does not coordinate the partition's groups, or the resulting records were not
+/// committed.
+pub async fn try_partition<R: CallVariant>(
+    context: &Context,
+    partition: i32,
+    request: R,
+) -> Result<R::Response, ErrorCode> {
+    let request = Request { client: client_info::<R>(context), call: request.into() };
+    let response = context.node.broker().groups.call(partition, request).await?;
+    Ok(R::from_response(response).expect("a shard answers each request with its own response"))
+}
+
+/// Sends a request about several groups to their coordinators, each with the groups that it has.
+/// Groups on which the client lacks `operation` are refused.
+pub async fn ask_each<R: CallVariant<Response = Vec<Answer>>, Answer>(
+    context: &Context,
+    operation: Operation,
+    groups: Vec<String>,
+    request: fn(Vec<String>) -> R,
+) -> Vec<Answer> {
+    let names = groups.iter().map(String::as_str);
+    let grants = context.authorize_each(operation, ResourceKind::Group, names).await;
+    let (groups, denied): (Vec<_>, _) = groups.into_iter().partition(|group| grants.allows(group));
+    let refused = request(denied).refuse(ErrorCode::GroupAuthorizationFailed);
+    let image = context.node.image();
+    let mut by_partition: BTreeMap<i32, Vec<String>> = BTreeMap::new();
+    for group in groups {
+        let partition = partition_of(context, &image, &group);
+        by_partition.entry(partition).or_default().push(group);
+    }
+    let asked = by_partition.into_iter();
+    let asked = asked.map(|(partition, groups)| ask_partition(context, partition, request(groups)));
+    let answers = join_all(asked).await.into_iter().flatten();
+    refused.into_iter().chain(answers).collect()
+}
+
+fn client_info<R: CallVariant>(context: &Context) -> group::ClientInfo {
+    let (caller, version) = (&context.caller, context.api_version);
+    if !R::NEEDS_CLIENT_INFO {
+        return group::ClientInfo { version, ..group::ClientInfo::default() };
+    }
+    group::ClientInfo {
+        version,
+        client_id: caller.client_id.as_deref().unwrap_or_default().to_owned(),
+        client_host: java_address(caller.address.ip()),
+        fresh_id: context.node.host.random.uuid(),
+        visible_topics: context.visible_topics(),
+    }
+}

@@ -1,0 +1,229 @@
+//! Replication throttles (KIP-73), from the settings of `kafka-reassign-partitions.sh --throttle`.
+//!
+//! Leaders push records, so they enforce a follower's rate limit. Each leader counts in the image
+//! the leaders that send throttled partitions to that follower, and takes an equal share.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use millrace_config::configs_of;
+use millrace_metadata::{Image, Partition, Resource};
+use millrace_model::{BrokerId, TopicId};
+use millrace_replication::{ThrottleRates, ThrottledTraffic};
+
+use crate::broker::log_settings::rate;
+
+const THROTTLED_LEADER_REPLICAS: &str = "leader.replication.throttled.replicas";
+const THROTTLED_FOLLOWER_REPLICAS: &str = "follower.replication.throttled.replicas";
+const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
+
+/// A topic's settings.
+type TopicConfigs = BTreeMap<String, String>;
+
+/// The replicas in a list of `partition:broker`, or all for `*`.
+#[derive(Debug)]
+enum ThrottledReplicaList {
+    All,
+    Listed(BTreeSet<(i32, i32)>),
+}
+
+impl ThrottledReplicaList {
+    fn parse(settings: &TopicConfigs, name: &str) -> ThrottledReplicaList {
+        let list = settings.get(name).map_or("", String::as_str);
+        if list.trim() == "*" {
+            return ThrottledReplicaList::All;
+        }
+        let pair = |word: &str| {
+            let (partition, broker) = word.trim().split_once(':')?;
+            Some((partition.parse().ok()?, broker.parse().ok()?))
+        };
+        ThrottledReplicaList::Listed(list.split(',').filter_map(pair).collect())
+    }
+
+    fn contains(&self, partition: i32, broker: BrokerId) -> bool {
+        match self {
+            ThrottledReplicaList::All => true,
+            ThrottledReplicaList::Listed(pairs) => pairs.contains(&(partition, broker.get())),
+        }
+    }
+}
+
+/// The replicas of a partition that are throttled while `me` leads it.
+pub(super) fn throttled_replicas(
+    settings: &TopicConfigs,
+    me: BrokerId,
+    index: i32,
+    partition: &Partition,
+) -> ThrottledTraffic {
+    let leaders = ThrottledReplicaList::parse(settings, THROTTLED_LEADER_REPLICAS);
+    let followers = ThrottledReplicaList::parse(settings, THROTTLED_FOLLOWER_REPLICAS);
+    let named = partition.replicas.iter().copied();
+    let named = named.filter(|id| *id != me && followers.contains(index, *id));
+    ThrottledTraffic { leading: leaders.contains(index, me), followers: named.collect() }
+}
+
+/// The rate limits that `me` enforces as a leader.
+pub(super) fn replication_throttles(
+    image: &Image,
+    me: BrokerId,
+    leading: Option<u64>,
+) -> ThrottleRates {
+    let others = image.brokers().map(|broker| broker.id).filter(|id| *id != me);
+    let mut lists = BTreeMap::new();
+    let shares = others.filter_map(|id| {
+        let limit = follower_rate(image, id)?;
+        let mut senders = throttled_leaders_of(image, id, &mut lists);
+        senders.insert(me);
+        Some((id, (limit / senders.len() as u64).max(1)))
+    });
+    ThrottleRates { leading, followers: shares.collect() }
+}
+
+fn follower_rate(image: &Image, broker: BrokerId) -> Option<u64> {
+    let given = |resource: &Resource| image.config(resource, FOLLOWER_RATE);
+    let given = given(&Resource::broker(broker)).or_else(|| given(&Resource::cluster()));
+    rate(given?.parse().ok()?)
+}
+
+/// The leaders of the partitions in which `follower` is throttled and outside the ISR.
+fn throttled_leaders_of(
+    image: &Image,
+    follower: BrokerId,
+    lists: &mut BTreeMap<TopicId, ThrottledReplicaList>,
+) -> BTreeSet<BrokerId> {
+    let hosted = image.hosted_by(follower);
+    let behind = hosted.filter(|(_, partition)| !partition.isr.contains(&follower));
+    let sent = behind.filter_map(|(id, partition)| {
+        let leader = partition.leader?;
+        let list = lists.entry(id.topic).or_insert_with(|| {
+            let topic = image.topic(id.topic).expect("a partition has a topic");
+            let settings = configs_of(image, &Resource::topic(&topic.name));
+            ThrottledReplicaList::parse(settings, THROTTLED_FOLLOWER_REPLICAS)
+        });
+        list.contains(id.index, follower).then_some(leader)
+    });
+    sent.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use millrace_metadata::{Batch, Broker, FeatureRange, Record, UnknownFields};
+    use millrace_model::{
+        BrokerEpoch, DirectoryId, ImageVersion, Incarnation, PartitionId, TopicName, Uuid,
+    };
+
+    use super::*;
+
+    const TOPIC: TopicId = TopicId(Uuid([7; 16]));
+
+    fn ids(ids: &[i32]) -> Vec<BrokerId> {
+        ids.iter().copied().map(BrokerId).collect()
+    }
+
+    fn directory(id: i32) -> DirectoryId {
+        DirectoryId(Uuid([id as u8; 16]))
+    }
+
+    fn partition(replicas: &[i32], isr: &[i32]) -> Partition {
+        Partition {
+            replicas: ids(replicas),
+            directories: replicas.iter().copied().map(directory).collect(),
+            isr: ids(isr),
+            leader: isr.first().copied().map(BrokerId),
+            ..Partition::default()
+        }
+    }
+
+    fn register(id: i32) -> Record {
+        Record::RegisterBroker(Broker {
+            node_listener: None,
+            id: BrokerId(id),
+            epoch: BrokerEpoch(i64::from(id)),
+            incarnation: Incarnation(Uuid([id as u8; 16])),
+            listeners: Vec::new(),
+            rack: None,
+            features: FeatureRange::supported(),
+            directories: vec![directory(id)],
+            degraded: Default::default(),
+            fenced: false,
+            shutting_down: false,
+            registered_at: ImageVersion(0),
+            unknown: UnknownFields::default(),
+        })
+    }
+
+    fn set(resource: Resource, name: &str, value: &str) -> Record {
+        Record::Config { resource, name: name.to_owned(), value: Some(value.to_owned()) }
+    }
+
+    /// Brokers 1 to 4 and a topic of these partitions, whose replicas `list` names.
+    fn image(list: &str, partitions: Vec<Partition>, more: Vec<Record>) -> Image {
+        let name = TopicName::new("t").expect("a name");
+        let mut records = vec![Record::Cluster { id: "test".into() }];
+        records.extend((1..=4).map(register));
+        records.push(Record::Topic {
+            id: TOPIC,
+            name: name.clone(),
+            unknown: UnknownFields::default(),
+        });
+        for (index, partition) in (0..).zip(partitions) {
+            let id = PartitionId { topic: TOPIC, index };
+            records.push(Record::Partition { id, partition });
+        }
+        records.push(set(Resource::topic(&name), THROTTLED_FOLLOWER_REPLICAS, list));
+        records.extend(more);
+        let before = Image::default();
+        let batch = Batch { based_on: before.version(), records };
+        before.apply(&batch, ImageVersion(1)).expect("it fits")
+    }
+
+    #[test]
+    fn a_followers_limit_is_shared_by_those_who_send_to_it() {
+        let behind = |leader: i32| partition(&[leader, 4], &[leader]);
+        let limit = |broker: &Resource| set(broker.clone(), FOLLOWER_RATE, "900");
+        let partitions = vec![
+            behind(1),
+            behind(1),
+            behind(2),
+            // In sync, or not named: neither is limited.
+            partition(&[3, 4], &[3, 4]),
+            behind(3),
+        ];
+        let one = limit(&Resource::broker(BrokerId(4)));
+        let image_of = |more| image("0:4,1:4,2:4,3:4", partitions.clone(), more);
+        let image = image_of(vec![one]);
+        let followers = |me: i32| replication_throttles(&image, BrokerId(me), None).followers;
+        assert_eq!(followers(1), [(BrokerId(4), 450)].into());
+        assert_eq!(followers(2), [(BrokerId(4), 450)].into());
+        // A leader that sends nothing yet counts itself too.
+        assert_eq!(followers(3), [(BrokerId(4), 300)].into());
+        assert_eq!(followers(4), [].into());
+        let all = image_of(vec![limit(&Resource::cluster())]);
+        assert_eq!(replication_throttles(&all, BrokerId(1), Some(7)).leading, Some(7));
+        assert_eq!(replication_throttles(&all, BrokerId(1), None).followers.len(), 3);
+        let none = image_of(Vec::new());
+        assert_eq!(replication_throttles(&none, BrokerId(1), None), ThrottleRates::default());
+    }
+
+    #[test]
+    fn the_lists_of_a_topic_name_leaders_and_followers() {
+        let check = |leaders: &str, followers: &str, leading: bool, named: &[i32]| {
+            let settings =
+                [(THROTTLED_LEADER_REPLICAS, leaders), (THROTTLED_FOLLOWER_REPLICAS, followers)];
+            let settings = settings.map(|(name, list)| (name.to_owned(), list.to_owned()));
+            let of = partition(&[1, 2, 3], &[1, 2, 3]);
+            let expected = ThrottledTraffic { leading, followers: ids(named) };
+            assert_eq!(
+                throttled_replicas(&settings.into(), BrokerId(1), 5, &of),
+                expected,
+                "{leaders} {followers}"
+            );
+        };
+        check("5:1,5:2", "5:3,5:1,5:4", true, &[3]);
+        check("4:1,5:2", "4:2,6:3", false, &[]);
+        check("*", "*", true, &[2, 3]);
+        check("", "", false, &[]);
+        let of = partition(&[1, 2, 3], &[1, 2, 3]);
+        let none = throttled_replicas(&TopicConfigs::new(), BrokerId(1), 5, &of);
+        assert_eq!(none, ThrottledTraffic::default());
+    }
+}

@@ -1,0 +1,59 @@
+//! Makes the page of `/metrics`: the counted events, and the state of all parts of the node.
+//!
+//! **A scrape visits no idle partition**, and nothing is measured between scrapes. The page is
+//! written on a blocking thread, so that it does not delay the quorum.
+
+mod cluster;
+mod coordinators;
+mod logs;
+mod partitions;
+mod process;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use millrace_model::BrokerId;
+
+use crate::node::Node;
+use crate::telemetry::metrics::Census;
+use coordinators::Coordinators;
+
+/// All metrics in Prometheus' text format. `with_names` adds the series that name topics, groups,
+/// users and clients.
+pub(crate) async fn page(node: &Arc<Node>, with_names: bool) -> String {
+    let coordinators = Coordinators::ask(node, with_names).await;
+    let unreachable = unreachable_brokers(node).await;
+    let shared = node.clone();
+    let mut census = node.metrics.census.clone().lock_owned().await;
+    let writing = move || {
+        census.update(shared.id, shared.image(), unreachable);
+        write(&shared, &coordinators, &census, with_names)
+    };
+    // The blocking threads of the data path may all wait for a failing disk.
+    let page = node.host.control.blocking(writing).await;
+    if with_names { node.client_metrics.add_to(page).await } else { page }
+}
+
+fn write(node: &Node, coordinators: &Coordinators, census: &Census, with_names: bool) -> String {
+    let store = node.broker.get().map(|broker| broker.store.metrics()).unwrap_or_default();
+    let mut page = node.metrics.page();
+    process::write(node, &mut page);
+    cluster::write(node, census, &mut page);
+    logs::write(node, &store, &mut page);
+    partitions::write(node, census, &store, with_names, &mut page);
+    coordinators.write(node, &store, &mut page);
+    if with_names {
+        node.quotas.write_metrics(&mut page);
+    }
+    page.finish()
+}
+
+/// Brokers that do not answer. They are probed only while no majority of the controllers answers,
+/// since no broker is fenced then.
+async fn unreachable_brokers(node: &Node) -> BTreeSet<BrokerId> {
+    if node.quorum.has_controller() {
+        return BTreeSet::new();
+    }
+    let unfenced = node.image().brokers().filter(|of| !of.fenced).map(|of| of.id).collect();
+    node.quorum.unreachable(unfenced).await
+}

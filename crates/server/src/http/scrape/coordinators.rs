@@ -1,0 +1,144 @@
+//! Metrics of the groups and transactions that this broker coordinates, and the lag of the groups.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use futures::future::join_all;
+use millrace_coordinator::group::GroupStateCounts;
+use millrace_coordinator::txn::{State, TransactionCounts};
+use millrace_coordinator_runtime::{Coordinator, CoordinatorKind, GroupShardMetrics, ShardId};
+use millrace_model::{BrokerId, Offset, PartitionId};
+use millrace_storage::StoreMetrics;
+use tokio::time::timeout;
+
+use crate::node::Node;
+use crate::telemetry::metrics::Page;
+
+/// How long shards and other brokers may take to answer. Their series are missing otherwise.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Type, state, groups.
+type GroupState = (&'static str, &'static str, fn(&GroupStateCounts) -> u64);
+
+const GROUP_STATES: [GroupState; 8] = [
+    ("classic", "empty", |of| of.classic_empty),
+    ("classic", "preparing_rebalance", |of| of.classic_preparing_rebalance),
+    ("classic", "completing_rebalance", |of| of.classic_completing_rebalance),
+    ("classic", "stable", |of| of.classic_stable),
+    ("consumer", "empty", |of| of.consumer_empty),
+    ("consumer", "assigning", |of| of.consumer_assigning),
+    ("consumer", "reconciling", |of| of.consumer_reconciling),
+    ("consumer", "stable", |of| of.consumer_stable),
+];
+
+/// The answers of the shards.
+#[derive(Default)]
+pub(super) struct Coordinators {
+    groups: Vec<(ShardId, GroupShardMetrics)>,
+    transactions: Vec<(ShardId, TransactionCounts)>,
+    /// For each committed offset that is shown, its partition's high watermark.
+    ends: Vec<Option<Offset>>,
+}
+
+impl Coordinators {
+    pub(super) async fn ask(node: &Node, with_names: bool) -> Coordinators {
+        let Some(broker) = node.broker.get() else { return Coordinators::default() };
+        let groups = broker.groups.collect_metrics();
+        let groups = timeout(ANSWER_TIMEOUT, groups).await.unwrap_or_default();
+        let transactions = broker.transactions.coordinator.collect_metrics();
+        let transactions = timeout(ANSWER_TIMEOUT, transactions).await.unwrap_or_default();
+        let mut answers = Coordinators { groups, transactions, ends: Vec::new() };
+        let (image, limit) = (node.image(), node.config().shown_group_lags);
+        let shown = answers.offsets().take(if with_names { limit } else { 0 });
+        let ids = Vec::from_iter(shown.map(|(_, topic, index, _)| {
+            Some(PartitionId { topic: image.topic_named(topic)?.id, index: *index })
+        }));
+        let distinct = ids.iter().flatten().copied().collect();
+        let ends = high_watermarks(node, distinct).await;
+        answers.ends = ids.into_iter().map(|id| *ends.get(&id?)?).collect();
+        answers
+    }
+
+    pub(super) fn write(&self, node: &Node, store: &StoreMetrics, page: &mut Page) {
+        self.write_groups(node, page);
+        let shards = || self.transactions.iter().map(|(_, counts)| counts);
+        for state in State::ALL.map(State::name) {
+            let count: i64 = shards().filter_map(|shard| shard.by_state.get(state)).sum();
+            page.add("transactional_ids", &[&state], count);
+        }
+        let now = node.host.clock.wall();
+        let oldest = shards().filter_map(|shard| shard.oldest_open).fold(now, Ord::min);
+        page.set("oldest_open_transaction_seconds", now.get().saturating_sub(oldest.get()) / 1_000);
+        // Only a broker has logs.
+        let open = store.open_transactions.values();
+        let late = open.filter(|at| at.after(node.broker().transactions.late_after()) < now);
+        page.set("partitions_with_late_transactions", late.count());
+        let Some(broker) = node.broker.get() else { return };
+        let transactions = &broker.transactions;
+        page.set("transaction_verifications", transactions.joins.load(Relaxed));
+        page.set("transaction_verification_failures", transactions.failed_joins.load(Relaxed));
+        write_drivers("transaction", &transactions.coordinator, page);
+        write_drivers("group", &broker.groups, page);
+    }
+
+    fn write_groups(&self, node: &Node, page: &mut Page) {
+        let mut totals = node.metrics.groups.lock();
+        self.groups.iter().for_each(|(shard, of)| totals.add(*shard, &of.counters));
+        totals.write(page);
+        let states = || self.groups.iter().map(|(_, of)| &of.states);
+        for (kind, state, count) in GROUP_STATES {
+            page.add("groups", &[&kind, &state], states().map(count).sum::<u64>());
+        }
+        let offsets: u64 = states().map(|of| of.offsets).sum();
+        page.set("group_offsets", offsets);
+        page.add("left_out", &[&"group_lags"], offsets.saturating_sub(self.ends.len() as u64));
+        for ((group, topic, index, offset), end) in self.offsets().zip(&self.ends) {
+            page.add("group_committed_offset", &[group, topic, index], offset);
+            if let Some(end) = end {
+                let lag = end.get().saturating_sub(*offset).max(0);
+                page.add("group_lag_records", &[group, topic, index], lag);
+            }
+        }
+    }
+
+    fn offsets(&self) -> impl Iterator<Item = &(String, String, i32, i64)> {
+        self.groups.iter().flat_map(|(_, of)| &of.offsets)
+    }
+}
+
+/// Writes the state of a coordinator's drivers, with `name` as their label.
+fn write_drivers<K: CoordinatorKind>(name: &str, coordinator: &Coordinator<K>, page: &mut Page) {
+    let counts = coordinator.driver_counts();
+    page.add("coordinator_partitions", &[&name, &"active"], counts.active);
+    page.add("coordinator_partitions", &[&name, &"loading"], counts.loading);
+    page.add("coordinator_partitions", &[&name, &"failed"], counts.failed);
+    page.add("coordinator_queued_requests", &[&name], counts.queued_requests);
+    let times = coordinator.driver_times();
+    page.histogram("coordinator_load_seconds", &[&name], &times.loads);
+    page.histogram("coordinator_commit_seconds", &[&name], &times.commits);
+}
+
+/// Reads the replicas here that are in sync, and asks each leader of the other partitions once.
+async fn high_watermarks(
+    node: &Node,
+    ids: BTreeSet<PartitionId>,
+) -> BTreeMap<PartitionId, Option<Offset>> {
+    let (image, replicas) = (node.image(), &node.broker().replicas);
+    let mut ends = BTreeMap::new();
+    let mut by_leader: BTreeMap<BrokerId, Vec<PartitionId>> = BTreeMap::new();
+    for id in ids {
+        let Some(partition) = image.partition(id) else { continue };
+        if let Some(replica) = replicas.get(id).filter(|_| partition.isr.contains(&node.id)) {
+            ends.insert(id, replica.offsets(None, true).ok().map(|of| of.high_watermark));
+        } else if let Some(leader) = partition.leader {
+            by_leader.entry(leader).or_default().push(id);
+        }
+    }
+    let asked = by_leader.into_iter().map(|(leader, ids)| async move {
+        let reported = timeout(ANSWER_TIMEOUT, replicas.fetch_high_watermarks(leader, &ids)).await;
+        ids.into_iter().zip(reported.unwrap_or_default())
+    });
+    ends.extend(join_all(asked).await.into_iter().flatten());
+    ends
+}

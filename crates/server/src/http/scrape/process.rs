@@ -1,0 +1,76 @@
+//! Metrics of the process: its threads, its memory, and the kernel's counters (KIP-551, KIP-1291).
+
+use std::path::Path;
+
+use millrace_host::disk::OpenMode;
+
+use crate::node::Node;
+use crate::telemetry::metrics::Page;
+
+/// Files of `/proc` report no size. The lines that are needed come within this.
+const MAX_FILE_BYTES: usize = 4096;
+
+/// Linux's `USER_HZ`.
+const TICKS_PER_SECOND: f64 = 100.0;
+
+/// Metrics, and their names in `proc_pid_io(5)`.
+const IO_COUNTERS: [(&str, &str); 7] = [
+    ("disk_read_bytes", "read_bytes"),
+    ("disk_written_bytes", "write_bytes"),
+    ("disk_cancelled_bytes", "cancelled_write_bytes"),
+    ("io_read_bytes", "rchar"),
+    ("io_written_bytes", "wchar"),
+    ("io_reads", "syscr"),
+    ("io_writes", "syscw"),
+];
+
+pub(super) fn write(node: &Node, page: &mut Page) {
+    page.add("node_info", &[&node.cluster_id, &node.id, &env!("CARGO_PKG_VERSION")], 1);
+    for (pool, tasks) in [("data", &node.host.tasks), ("control", &node.host.control)] {
+        page.add("threads", &[&pool], tasks.threads());
+        page.add("thread_busy_seconds", &[&pool], tasks.busy_time().as_secs_f64());
+    }
+    page.set("request_memory_bytes", node.request_memory.used_bytes());
+    page.set("request_memory_free_bytes", node.request_memory.free_bytes());
+    page.set("fetch_memory_bytes", node.records_memory.used_bytes());
+    page.set("authorization_denials", node.authorizer.denials());
+    page.set("policy_failures", node.authorizer.policy_failures());
+    page.set("cpu_seconds", cpu_ticks(&read(node, "/proc/self/stat")) / TICKS_PER_SECOND);
+    page.set("resident_memory_bytes", field(&read(node, "/proc/self/status"), "VmRSS") << 10);
+    let io = read(node, "/proc/self/io");
+    for (name, in_kernel) in IO_COUNTERS {
+        page.set(name, field(&io, in_kernel));
+    }
+}
+
+/// Empty if the kernel lacks the file, so that its values are 0.
+fn read(node: &Node, path: &str) -> String {
+    let mut text = [0; MAX_FILE_BYTES];
+    let file = node.host.disk.open(Path::new(path), OpenMode::Read);
+    let length = file.and_then(|file| file.read_at(&mut text, 0)).unwrap_or(0);
+    String::from_utf8_lossy(&text[..length]).into_owned()
+}
+
+fn field(text: &str, name: &str) -> u64 {
+    let value = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
+    value.and_then(|text| text.split_whitespace().next()?.parse().ok()).unwrap_or(0)
+}
+
+/// `utime` and `stime` of `proc_pid_stat(5)`.
+fn cpu_ticks(stat: &str) -> f64 {
+    let after_name = stat.rsplit(')').next().unwrap_or_default();
+    let times = after_name.split_whitespace().skip(11).take(2);
+    times.filter_map(|ticks| ticks.parse::<u64>().ok()).sum::<u64>() as f64
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_kernels_counters_are_found() {
+        let text = "cancelled_write_bytes: 1\nwrite_bytes: 4096\nVmRSS:\t  12 kB\n";
+        assert_eq!(["write_bytes", "write", "VmRSS"].map(|name| field(text, name)), [4096, 0, 12]);
+        assert_eq!(cpu_ticks("7 (a) b) S 1 7 7 0 -1 4194304 90 0 0 0 30 12 5 5 20"), 42.0);
+    }
+}

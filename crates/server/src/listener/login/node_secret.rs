@@ -1,0 +1,53 @@
+//! `millrace.node.secret`: tells nodes from clients on listeners of any protocol.
+//!
+//! A node logs in by the mechanism `MILLRACE-NODE` and becomes `Node:<id>`. No other login gives a
+//! principal of that type.
+
+use millrace_config::{ConfigError, Settings, refuse};
+use millrace_model::{BrokerId, Principal, Secret};
+
+use crate::access::authorize::NODE_PRINCIPAL_KIND;
+
+const SECRET: &str = "millrace.node.secret";
+const USE: &str = "millrace.node.secret.use";
+
+/// Without TLS, a login that was overheard lets guesses be tested offline.
+const MIN_CHARACTERS: usize = 16;
+
+/// The secret, and how far it has been brought in.
+pub(super) struct NodeSecret {
+    pub secret: Secret,
+    /// Whether this node logs in with it.
+    pub is_sent: bool,
+    /// Whether other nodes must log in with it.
+    pub is_required: bool,
+}
+
+impl NodeSecret {
+    pub(super) fn read(settings: &Settings) -> Result<Option<NodeSecret>, ConfigError> {
+        match settings.given(SECRET) {
+            None if settings.given(USE).is_some() => {
+                refuse(format!("The setting {USE} has no effect: set {SECRET} too, or remove it."))
+            }
+            None => Ok(None),
+            Some(text) if text.chars().count() < MIN_CHARACTERS => refuse(format!(
+                "{SECRET} needs at least {MIN_CHARACTERS} characters; make one with: openssl rand -hex 32"
+            )),
+            Some(text) => Ok(Some(NodeSecret {
+                secret: text.into(),
+                is_sent: settings.text(USE) != "accept",
+                is_required: settings.text(USE) == "require",
+            })),
+        }
+    }
+}
+
+/// Whether this node has a secret.
+pub(super) fn is_set(settings: &Settings) -> bool {
+    settings.given(SECRET).is_some()
+}
+
+/// The id of a node that has logged in with the secret.
+pub fn proven_node(principal: &Principal) -> Option<BrokerId> {
+    principal.name().parse().ok().filter(|_| principal.kind() == NODE_PRINCIPAL_KIND).map(BrokerId)
+}

@@ -1,0 +1,176 @@
+//! The log of the process: its format, and levels that change while it runs (KIP-412).
+//!
+//! A logger is the beginning of the targets of log lines, with `.` for `::` because Kafka's tool
+//! takes no colon. The longest logger with a level decides. `tracing` keeps that verdict at each place
+//! that logs until a level changes, so a line that is not written costs no lock and no comparison
+//! of names.
+
+use std::collections::BTreeMap;
+use std::io::IsTerminal;
+
+use millrace_config::Settings;
+use millrace_host::Mutex;
+use tracing::level_filters::LevelFilter;
+use tracing::subscriber::Interest;
+use tracing::{Metadata, Subscriber};
+use tracing_subscriber::filter::Targets;
+use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
+use tracing_subscriber::util::SubscriberInitExt;
+
+/// The logger of all lines.
+pub(crate) const ROOT: &str = "root";
+
+/// Kafka's levels, sorted by name. No line is FATAL, so that level turns a logger off.
+pub(crate) const LEVEL_NAMES: [(&str, LevelFilter); 6] = [
+    ("DEBUG", LevelFilter::DEBUG),
+    ("ERROR", LevelFilter::ERROR),
+    ("FATAL", LevelFilter::OFF),
+    ("INFO", LevelFilter::INFO),
+    ("TRACE", LevelFilter::TRACE),
+    ("WARN", LevelFilter::WARN),
+];
+
+/// A change of the root's level neither silences the audit log nor logs each frame between nodes.
+const DEFAULT_LEVELS: &str = "info,audit=info,h2=info,openraft=error";
+
+/// The loggers beside those that the start names.
+const LOGGERS: &[&str] = &[
+    ROOT,
+    "audit",
+    "h2",
+    "millrace",
+    "millrace_quorum",
+    "millrace_quorum.controller",
+    "millrace_quorum.elections",
+    "millrace_replication",
+    "millrace_rpc",
+    "millrace_server",
+    "millrace_server.api",
+    "millrace_server.auth",
+    "millrace_server.broker",
+    "millrace_server.coordinator",
+    "millrace_server.listener",
+    "millrace_server.tls",
+    "millrace_server.transactions",
+    "millrace_storage",
+    "millrace_storage.cleaner",
+    "openraft",
+];
+
+static LEVELS: Mutex<Levels> =
+    Mutex::new(Levels { at_start: BTreeMap::new(), changed: BTreeMap::new() });
+
+/// By logger.
+struct Levels {
+    at_start: BTreeMap<String, LevelFilter>,
+    changed: BTreeMap<String, LevelFilter>,
+}
+
+/// Sends the log to standard output, once in a process. `levels` is the value of `RUST_LOG`.
+pub fn begin(settings: &Settings, levels: Option<&str>) {
+    let given = levels.filter(|levels| !levels.trim().is_empty()).map(Levels::parse);
+    let is_malformed = matches!(given, Some(None));
+    let levels = given.flatten().or_else(|| Levels::parse(DEFAULT_LEVELS));
+    *LEVELS.lock() = levels.expect("the default levels are valid");
+    let lines = tracing_subscriber::fmt::layer();
+    let lines = match settings.text("millrace.log.format") {
+        "json" => {
+            lines.json().flatten_event(true).with_current_span(false).with_span_list(false).boxed()
+        }
+        _ => lines.with_ansi(std::io::stdout().is_terminal()).boxed(),
+    };
+    tracing_subscriber::registry().with(lines).with(ByLevels).init();
+    if is_malformed {
+        tracing::warn!("RUST_LOG is ignored; write it as in info,millrace_storage=debug");
+    }
+}
+
+/// All loggers, with the names of the levels that hold for them.
+pub(crate) fn loggers() -> BTreeMap<String, &'static str> {
+    let levels = LEVELS.lock();
+    let loggers = LOGGERS.iter().copied().chain(levels.at_start.keys().map(String::as_str));
+    let described = loggers.filter_map(|logger| {
+        let (name, _) = LEVEL_NAMES.iter().find(|(_, level)| *level == levels.of(logger))?;
+        Some((logger.to_owned(), *name))
+    });
+    described.collect()
+}
+
+/// Sets the level of one of the [`loggers`]. `None` takes an earlier change back.
+pub(crate) fn set_level(logger: &str, level: Option<LevelFilter>) {
+    match level {
+        Some(level) => LEVELS.lock().changed.insert(logger.to_owned(), level),
+        None => LEVELS.lock().changed.remove(logger),
+    };
+    // Two rebuilds at once could leave the older verdict at a place.
+    static REBUILD: Mutex<()> = Mutex::new(());
+    let _alone = REBUILD.lock();
+    tracing::callsite::rebuild_interest_cache();
+}
+
+impl Levels {
+    fn parse(text: &str) -> Option<Levels> {
+        let parts = Vec::from_iter(text.split(',').map(str::trim).filter(|part| !part.is_empty()));
+        let targets: Targets = parts.join(",").parse().ok()?;
+        let root = (ROOT, targets.default_level().unwrap_or(LevelFilter::OFF));
+        let all = [root].into_iter().chain(&targets);
+        let at_start = all.map(|(target, level)| (target.replace("::", "."), level)).collect();
+        Some(Levels { at_start, changed: BTreeMap::new() })
+    }
+
+    fn of(&self, name: &str) -> LevelFilter {
+        let beginnings = (1..=name.len()).rev().filter_map(|length| name.get(..length));
+        let own = |logger: &str| self.changed.get(logger).or_else(|| self.at_start.get(logger));
+        beginnings.chain([ROOT]).find_map(own).copied().unwrap_or(LevelFilter::INFO)
+    }
+}
+
+/// Lets the lines pass that [`LEVELS`] wants.
+struct ByLevels;
+
+impl<S: Subscriber> Layer<S> for ByLevels {
+    fn register_callsite(&self, place: &'static Metadata<'static>) -> Interest {
+        if is_wanted(place) { Interest::always() } else { Interest::never() }
+    }
+
+    fn enabled(&self, place: &Metadata<'_>, _: Context<'_, S>) -> bool {
+        is_wanted(place)
+    }
+
+    fn max_level_hint(&self) -> Option<LevelFilter> {
+        let levels = LEVELS.lock();
+        levels.at_start.keys().chain(levels.changed.keys()).map(|logger| levels.of(logger)).max()
+    }
+}
+
+fn is_wanted(place: &Metadata<'_>) -> bool {
+    *place.level() <= LEVELS.lock().of(&place.target().replace("::", "."))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+
+    #[test]
+    fn the_longest_logger_with_a_level_decides() {
+        let mut levels = Levels::parse("warn, a=info,a::b=trace,").unwrap();
+        let of = |levels: &Levels| ["z", "a.c", "a.b.c"].map(|name| levels.of(name).to_string());
+        assert_eq!(of(&levels), ["warn", "info", "trace"]);
+        levels.changed.insert(ROOT.to_owned(), LevelFilter::DEBUG);
+        levels.changed.insert("a".to_owned(), LevelFilter::ERROR);
+        assert_eq!(of(&levels), ["debug", "error", "trace"]);
+        assert_eq!(of(&Levels::parse("a=info").unwrap()), ["off", "info", "info"]);
+        assert!(Levels::parse("a=loud").is_none());
+    }
+
+    #[test]
+    fn loggers_are_modules() {
+        for logger in LOGGERS.iter().filter_map(|logger| logger.strip_prefix("millrace_")) {
+            let (name, module) = logger.split_once('.').unwrap_or((logger, "lib"));
+            let file = format!("{}/../{name}/src/{module}.rs", env!("CARGO_MANIFEST_DIR"));
+            assert!(Path::new(&file).is_file(), "{file}");
+        }
+    }
+}

@@ -1,0 +1,225 @@
+//! One finding for each fault of a broker or disk, with the partitions that suffer from it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use millrace_client::TopicPartition;
+use millrace_model::BrokerId;
+use serde_json::json;
+
+use super::causes::{Fault, Impact, trace};
+use super::{quorum, settings};
+use crate::commands::doctor::facts::{Directory, Facts};
+use crate::commands::doctor::finding::{Check, Finding, Severity};
+use crate::commands::doctor::wording::{Commands, counted, named, partitions, size};
+use crate::explanation::quoted;
+
+const WATCH: &str = "see which replicas are still missing";
+
+/// Checks brokers, disks, replicas and leaders.
+pub fn check(facts: &Facts, commands: &Commands) -> Vec<Finding> {
+    let findings = trace(facts).into_iter().map(|((id, fault), impact)| {
+        let case = Case { facts, commands, id, impact };
+        case.add_impact(case.describe(fault))
+    });
+    findings.collect()
+}
+
+/// A broker with a fault.
+struct Case<'a> {
+    facts: &'a Facts,
+    commands: &'a Commands,
+    id: BrokerId,
+    impact: Impact<'a>,
+}
+
+impl Case<'_> {
+    fn describe(&self, fault: Fault<'_>) -> Finding {
+        match fault {
+            Fault::Down => self.add_vote(self.down()),
+            Fault::CutOff => self.add_vote(self.cut_off()),
+            Fault::Unreachable => self.unreachable(),
+            Fault::DiskFailed(path) => self.failed(path),
+            Fault::DiskFull(path) | Fault::DiskNearlyFull(path) => self.full(path),
+            Fault::DiskSlow(path) => self.slow(path),
+            Fault::Damaged => self.damaged(),
+            Fault::Idle => self.idle(),
+            Fault::Behind => self.behind(),
+        }
+    }
+
+    fn down(&self) -> Finding {
+        let id = self.id;
+        let finding = Check::BrokerDown.warning(format!("broker {id} is down: {}", self.silence()));
+        let advice = "read the end of its log, and start it; if its disks are lost, start it with \
+                      the same node.id on newly formatted ones";
+        self.offer_drain(
+            finding.step(advice, []).step(WATCH, self.watch()),
+            "if it is gone for good",
+        )
+    }
+
+    fn cut_off(&self) -> Finding {
+        let problem = format!("broker {} runs, but has no session with the controller", self.id);
+        let advice = "check its network path to the controllers, and its log for refused logins";
+        let command = self.commands.line("quorum", "describe --status");
+        Check::BrokerCutOff.warning(problem).step(advice, [command])
+    }
+
+    fn unreachable(&self) -> Finding {
+        let (id, why) = (self.id, self.silence());
+        let led = self.facts.partitions.values().filter(|it| it.leader == Some(id)).count();
+        let problem = format!("broker {id} is not fenced, but does not answer here: {why}");
+        let advice = "check its load, its certificate, the firewall and its advertised.listeners";
+        Check::BrokerUnreachable
+            .found(Severity::critical_if(led > 0), problem)
+            .effect(&format!("clients here miss the leader of {}", counted(led, "partition")))
+            .step(advice, [self.commands.line("api-versions", "")])
+    }
+
+    fn failed(&self, path: &str) -> Finding {
+        let (place, directory) = self.directory(path);
+        let why = directory.state.failure.as_deref().unwrap_or_default();
+        let advice =
+            "replace the disk, format it and restart the broker, which copies the replicas";
+        Check::DiskFailed
+            .found(Severity::Critical, format!("{place} has failed: {why}"))
+            .step(advice, [])
+            .step(WATCH, self.watch())
+    }
+
+    fn full(&self, path: &str) -> Finding {
+        let (place, directory) = self.directory(path);
+        let is_full = directory.state.is_full;
+        let state = if is_full { "full and refuses records" } else { "nearly full" };
+        let (free, total) = (size(directory.free_bytes), size(directory.total_bytes));
+        let mut by_topic: BTreeMap<&str, i64> = BTreeMap::new();
+        for ((topic, _), bytes) in &directory.replica_bytes {
+            *by_topic.entry(topic).or_default() += bytes;
+        }
+        let logs = size(by_topic.values().sum());
+        let problem = format!("{place} is {state}: {free} of {total} are free, logs take {logs}");
+        let finding = Check::DiskFull.found(Severity::critical_if(is_full), problem).step(
+            "enlarge the disk, delete other files on it, or even out the brokers",
+            [self.commands.line("rebalance", "")],
+        );
+        let Some((topic, bytes)) = by_topic.into_iter().max_by_key(|(_, bytes)| *bytes) else {
+            return finding;
+        };
+        let advice = format!("or lower the retention of the largest topic there ({})", size(bytes));
+        let arguments = format!("--describe --all --topic {} | grep retention", quoted(topic));
+        finding.step(&advice, [self.commands.line("configs", &arguments)])
+    }
+
+    fn slow(&self, path: &str) -> Finding {
+        let (place, Directory { state, .. }) = self.directory(path);
+        let finding = Check::DiskSlow.warning(if state.is_slow {
+            format!("{place} is so slow that the broker gives up its leaderships")
+        } else {
+            format!("{place} is slow: records wait {} ms for a sync (median)", state.sync_ms)
+        });
+        let advice = "on its machine, look for other load on the disk, and for errors";
+        let finding = finding.step(advice, ["iostat -x 1 5; dmesg | tail".to_owned()]);
+        self.offer_drain(finding, "if it stays slow")
+    }
+
+    fn damaged(&self) -> Finding {
+        let report = self.facts.brokers[&self.id].report.as_ref();
+        let replicas = counted(report.map_or(0, |it| it.damaged_replicas as usize), "replica");
+        let problem = format!("broker {} has damaged batches in {replicas}", self.id);
+        let advice = "its log names them, and it fetches them again if another replica has them; \
+                      if damage returns, replace the disk";
+        Check::DamagedData
+            .found(Severity::Critical, problem)
+            .step(advice, [])
+            .step(WATCH, self.watch())
+    }
+
+    fn idle(&self) -> Finding {
+        let has_leaders = self.impact.leaderless.is_empty();
+        let check = if has_leaders { Check::ReplicasBehind } else { Check::NoLeader };
+        let advice = "read its log: it may be stopping, miss a log directory, or have lost records";
+        let problem = format!("broker {} runs, but does not serve some of its replicas", self.id);
+        check.warning(problem).step(advice, []).step(WATCH, self.watch())
+    }
+
+    fn behind(&self) -> Finding {
+        let Case { facts, commands, id, impact } = self;
+        let behind = || impact.below_min_insync.iter().chain(&impact.under_replicated);
+        let leaders = BTreeSet::from_iter(behind().filter_map(|it| facts.partitions[*it].leader));
+        let problem = format!("broker {id} is behind the leaders on {}", named("broker", leaders));
+        let throttled =
+            behind().map(|(topic, _)| topic).filter(|it| settings::is_throttled(facts, it));
+        let throttled = BTreeSet::from_iter(throttled);
+        if throttled.is_empty() {
+            let advice = "after a restart, wait while it catches up; otherwise check the network \
+                          between these brokers, and their logs";
+            return Check::ReplicasBehind
+                .warning(problem)
+                .step(advice, [])
+                .step(WATCH, self.watch());
+        }
+        let lift = throttled.into_iter().map(|topic| settings::lift_throttle(commands, topic));
+        Check::ReplicasBehind
+            .warning(format!("{problem}, and replication is throttled"))
+            .step("remove the throttle", lift)
+    }
+
+    fn add_impact(&self, mut finding: Finding) -> Finding {
+        let Impact { leaderless, below_min_insync, under_replicated } = &self.impact;
+        for (suffering, severity, effect) in [
+            (under_replicated, Severity::Warning, "a replica is out of sync"),
+            (below_min_insync, Severity::Critical, "below min.insync.replicas, acks=all fails"),
+            (leaderless, Severity::Critical, "no leader, reads and writes fail"),
+        ] {
+            if !suffering.is_empty() {
+                finding.severity = finding.severity.min(severity);
+                finding.effects.insert(0, format!("{}: {effect}", partitions(suffering)));
+            }
+        }
+        let has_candidate = |name: &&TopicPartition| {
+            let partition = &self.facts.partitions[*name];
+            partition.leader.is_none() && partition.offline.len() < partition.replicas.len()
+        };
+        let electable = leaderless.iter().copied().filter(has_candidate);
+        let plan = Vec::from_iter(electable.map(|it| json!({"topic": it.0, "partition": it.1})));
+        if plan.is_empty() {
+            return finding;
+        }
+        let arguments = "--election-type unclean --path-to-json-file";
+        finding.step(
+            "as a last resort, LOSE the records that the running replicas lack, and let them lead",
+            self.commands.with_plan("leader-election", arguments, &plan),
+        )
+    }
+
+    fn add_vote(&self, mut finding: Finding) -> Finding {
+        finding.effects.extend(quorum::margin_without(self.facts, self.id));
+        finding
+    }
+
+    /// A drain needs a leader to copy from, and another broker for each replica.
+    fn offer_drain(&self, finding: Finding, condition: &str) -> Finding {
+        let open = self.facts.open_brokers();
+        let mut hosted = self.facts.partitions.values().filter(|it| it.replicas.contains(&self.id));
+        let has_room = hosted.all(|it| open.iter().any(|other| !it.replicas.contains(other)));
+        if !has_room || !self.impact.leaderless.is_empty() {
+            return finding;
+        }
+        let command = self.commands.line(&format!("broker drain {}", self.id), "");
+        finding.step(&format!("{condition}, move its replicas away and unregister it"), [command])
+    }
+
+    fn watch(&self) -> [String; 1] {
+        [self.commands.line("topics", "--describe --under-replicated-partitions")]
+    }
+
+    fn silence(&self) -> &str {
+        let why = self.facts.brokers.get(&self.id).and_then(|broker| broker.silence.as_deref());
+        why.unwrap_or("it is not registered with this listener")
+    }
+
+    fn directory(&self, path: &str) -> (String, &Directory) {
+        let place = format!("log directory {path} of broker {}", self.id);
+        (place, &self.facts.brokers[&self.id].directories[path])
+    }
+}

@@ -1,0 +1,100 @@
+//! Groups that fall behind, or rebalance without end.
+
+use std::cmp::Reverse;
+
+use millrace_protocol::report::RebalanceReport;
+
+use crate::commands::doctor::facts::{Facts, Group, Lag};
+use crate::commands::doctor::finding::{Check, Finding, Severity};
+use crate::commands::doctor::wording::{Commands, partitions};
+use crate::commands::txn::diagnosis::span;
+use crate::explanation::quoted;
+
+/// Offsets that may stay unread in a partition: many clients do not commit past transaction markers.
+const MARKER_ALLOWANCE: i64 = 10;
+
+/// The start of the random names that a console consumer uses once.
+const THROWAWAY_PREFIX: &str = "console-consumer-";
+
+/// The restart of a member takes one rebalance to leave, and up to two to join (KIP-429).
+const REBALANCES_PER_RESTART: i64 = 3;
+
+/// Rebalances, beyond a restart of every member, that make a loop.
+const LOOP_REBALANCES: i64 = 10;
+
+/// Rebalances that go on for longer are no rolling restart, even in a large group.
+const LONGEST_RESTART_MS: i64 = 60 * 60 * 1_000;
+
+/// A loop is over after this long without a rebalance, plus twice its period.
+const LOOP_END_MS: i64 = 60_000;
+
+/// Finds groups with old unread records, the largest lag first.
+pub fn behind(facts: &Facts, commands: &Commands) -> Vec<Finding> {
+    let mut groups = Vec::from_iter(&facts.groups);
+    // Rebalances explain a lag, and their finding names it.
+    groups.retain(|(_, group)| unrest(facts, group).is_none());
+    groups.retain(|(name, group)| group.state != "Empty" || !name.starts_with(THROWAWAY_PREFIX));
+    groups.sort_by_cached_key(|(_, group)| Reverse(sum(group, |lag| lag.unread)));
+    let findings = groups.into_iter().filter_map(|(name, group)| {
+        let (name, lag) = (quoted(name), lateness(facts, group)?);
+        let command = |action| [commands.line("groups", &format!("{action} --group {name}"))];
+        let mut finding = if group.state == "Empty" {
+            Check::GroupBehind
+                .warning(format!("group {name} has no members, and is {lag}"))
+                .step("start its consumers, and watch the lag", command("--describe"))
+                .step("if it is no longer used, delete it", command("--delete"))
+        } else {
+            let advice = "find the members of these partitions; repair them, or add more";
+            let finding = Check::GroupBehind.warning(format!("group {name} is {lag}"));
+            finding.step(advice, command("--describe"))
+        };
+        if group.lags.values().any(|lag| lag.deleted > MARKER_ALLOWANCE) {
+            let deleted = sum(group, |lag| lag.deleted);
+            finding.severity = Severity::critical_if(group.state != "Empty");
+            finding.effects.push(format!("{deleted} records were deleted before it read them"));
+        }
+        Some(finding)
+    });
+    findings.collect()
+}
+
+/// Finds groups whose rebalance repeats or does not end.
+pub fn rebalancing(facts: &Facts, commands: &Commands) -> Vec<Finding> {
+    let findings = facts.groups.iter().filter_map(|(name, group)| {
+        let (name, unrest) = (quoted(name), unrest(facts, group)?);
+        let mut finding = Check::GroupRebalances.warning(format!("group {name} {unrest}"));
+        finding.effects.extend(lateness(facts, group).map(|lag| format!("it is {lag}")));
+        let advice = "find the member that crashes or polls too seldom; lower its max.poll.records, \
+                      or raise its max.poll.interval.ms";
+        let arguments = format!("--describe --members --verbose --group {name}");
+        Some(finding.step(advice, [commands.line("groups", &arguments)]))
+    });
+    findings.collect()
+}
+
+fn unrest(facts: &Facts, group: &Group) -> Option<String> {
+    let &RebalanceReport { count, since_first_ms, since_last_ms, most_members } =
+        group.rebalances.as_ref()?;
+    let (count, length_ms) = (i64::from(count), since_first_ms - since_last_ms);
+    let restarted = if length_ms > LONGEST_RESTART_MS { 0 } else { i64::from(most_members) };
+    if count >= LOOP_REBALANCES + REBALANCES_PER_RESTART * restarted
+        && since_last_ms < LOOP_END_MS + 2 * length_ms / count
+    {
+        return Some(format!("has rebalanced {count} times in {}", span(since_first_ms)));
+    }
+    let is_stuck =
+        !["Stable", "Empty"].contains(&&*group.state) && since_last_ms > facts.max_delay_ms;
+    is_stuck.then(|| format!("has been in one rebalance for {}", span(since_last_ms)))
+}
+
+fn lateness(facts: &Facts, group: &Group) -> Option<String> {
+    let late = group.lags.iter().filter(|(_, lag)| lag.overdue + lag.deleted > MARKER_ALLOWANCE);
+    let late = Vec::from_iter(late.map(|(partition, _)| partition));
+    let (unread, delay) = (sum(group, |lag| lag.unread + lag.deleted), span(facts.max_delay_ms));
+    let place = partitions(&late);
+    (!late.is_empty()).then(|| format!("{unread} records behind, over {delay} in {place}"))
+}
+
+fn sum(group: &Group, part: fn(&Lag) -> i64) -> i64 {
+    group.lags.values().map(part).sum()
+}

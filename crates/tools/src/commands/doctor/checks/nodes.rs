@@ -1,0 +1,118 @@
+//! The clocks, certificates and versions of the brokers.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use millrace_model::{BrokerId, Timestamp};
+use millrace_protocol::report::CertificateReport;
+
+use crate::admin::join;
+use crate::commands::doctor::facts::{Clock, Facts};
+use crate::commands::doctor::finding::{Check, Finding, Severity};
+use crate::commands::doctor::wording::{Commands, named};
+use crate::commands::txn::diagnosis::{moment, span};
+use crate::explanation::quoted;
+
+/// Clocks under NTP differ by milliseconds.
+const MAX_CLOCK_DIFFERENCE_MS: i64 = 2_000;
+
+const DAY_MS: i64 = 24 * 60 * 60 * 1_000;
+
+/// The time left at which a broker begins to warn in its log too.
+const CERTIFICATE_WARNING_MS: i64 = 30 * DAY_MS;
+const CERTIFICATE_CRITICAL_MS: i64 = 7 * DAY_MS;
+
+/// A quorum with fixed voters stays at level 0 by choice.
+const OPTIONAL_FEATURE: &str = "kraft.version";
+
+/// Compares each clock with the median.
+pub fn clocks(facts: &Facts, _: &Commands) -> Vec<Finding> {
+    let median = facts.median_clock();
+    let compare = |owner: &str, clock: Clock, severity| {
+        let ahead_ms = clock.ahead_ms.saturating_sub(median.ahead_ms);
+        let certain_ms = ahead_ms.saturating_abs() - clock.uncertainty_ms - median.uncertainty_ms;
+        let side = if ahead_ms > 0 { "ahead of" } else { "behind" };
+        let problem = format!("the clock of {owner} is {} {side} the cluster", span(ahead_ms));
+        let finding = Check::Clock
+            .found(severity, problem)
+            .effect("timestamps, retention and the expiry of logins depend on it")
+            .step("on that machine, turn NTP on", ["timedatectl set-ntp true".to_owned()]);
+        (certain_ms > MAX_CLOCK_DIFFERENCE_MS).then_some(finding)
+    };
+    let brokers = facts.brokers.iter();
+    let found = brokers
+        .filter_map(|(id, it)| compare(&format!("broker {id}"), it.clock?, Severity::Warning));
+    found.chain(compare("this command's machine", Clock::default(), Severity::Note)).collect()
+}
+
+/// Finds certificates near their end, and renewals that failed. Many listeners may share one.
+pub fn certificates(facts: &Facts, commands: &Commands) -> Vec<Finding> {
+    let mut users: BTreeMap<_, (BTreeSet<BrokerId>, BTreeSet<&String>)> = BTreeMap::new();
+    for (id, broker) in &facts.brokers {
+        for used in broker.report.iter().flat_map(|report| &report.certificates) {
+            let CertificateReport { listener, subject, not_after_ms, is_renewal_refused } = used;
+            let entry = users.entry((*not_after_ms, subject, *is_renewal_refused)).or_default();
+            entry.0.insert(*id);
+            entry.1.insert(listener);
+        }
+    }
+    let mut findings = Vec::new();
+    for ((end_ms, subject, is_refused), (brokers, listeners)) in users {
+        let left_ms = end_ms.saturating_sub(facts.now.get());
+        let (refusal, advice) = match (is_refused, left_ms < CERTIFICATE_WARNING_MS) {
+            (true, _) => {
+                (", and the new stores are refused", "correct them as the broker's log says")
+            }
+            (false, true) => ("", "renew it; a broker reads these files again without a restart"),
+            (false, false) => continue,
+        };
+        let place = format!("{} of {}", named("listener", listeners), named("broker", &brokers));
+        let verb = if left_ms < 0 { "expired" } else { "expires" };
+        let end = moment(Timestamp(end_ms), facts.now);
+        let problem = format!("the certificate {subject} on {place} {verb} at {end}{refusal}");
+        let show = brokers.iter().map(|id| {
+            let filter = "grep -o '^ *[^ ]*store.location=[^ ]*'";
+            commands.line("configs", &format!("--describe --all --broker {id} | {filter}"))
+        });
+        let severity = Severity::critical_if(left_ms < CERTIFICATE_CRITICAL_MS);
+        findings.push(Check::Certificate.found(severity, problem).step(advice, show));
+    }
+    findings
+}
+
+/// Finds an upgrade that is half done, or not finalized.
+pub fn upgrade(facts: &Facts, commands: &Commands) -> Vec<Finding> {
+    // A silent broker may run any version.
+    if facts.brokers.values().any(|broker| broker.silence.is_some()) {
+        return Vec::new();
+    }
+    let mut highest: BTreeMap<&str, i16> = BTreeMap::new();
+    for (name, level) in facts.brokers.values().flat_map(|broker| &broker.features) {
+        highest.entry(name).and_modify(|most| *most = *level.max(most)).or_insert(*level);
+    }
+    let lacks = |levels: &BTreeMap<String, i16>, name: &str, level: i16| {
+        levels.get(name).copied().unwrap_or(0) < level
+    };
+    let older = facts.brokers.iter().filter(|(_, broker)| {
+        highest.iter().any(|(name, level)| lacks(&broker.features, name, *level))
+    });
+    let older = Vec::from_iter(older.map(|(id, _)| id));
+    if let Some(first) = older.first() {
+        let show = commands.line("features", &format!("describe --node-id {first}"));
+        let problem = format!("an older version runs on {}", named("broker", &older));
+        return vec![
+            Check::Upgrade
+                .warning(problem)
+                .step("upgrade one broker at a time; this shows what a broker supports", [show]),
+        ];
+    }
+    highest.retain(|name, level| *name != OPTIONAL_FEATURE && lacks(&facts.features, name, *level));
+    if highest.is_empty() {
+        return Vec::new();
+    }
+    let levels = Vec::from_iter(highest.iter().map(|(name, it)| quoted(&format!("{name}={it}"))));
+    let problem =
+        format!("the upgrade is not finalized: all brokers support {}", join(&levels, ", "));
+    let arguments = format!("upgrade --feature {}", join(&levels, " --feature "));
+    let advice = "once you need no way back to the older version, finalize it";
+    vec![Check::Upgrade.warning(problem).step(advice, [commands.line("features", &arguments)])]
+}

@@ -1,0 +1,143 @@
+//! Settings that endanger data, and throttles that a reassignment has left behind.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::commands::doctor::facts::{Facts, Settings, keys};
+use crate::commands::doctor::finding::{Check, Finding, Severity};
+use crate::commands::doctor::wording::{Commands, named, partitions};
+
+/// A dangerous value of a topic's setting.
+struct Danger {
+    check: Check,
+    key: &'static str,
+    /// Gets the settings and the replication factor.
+    applies: fn(&Settings, usize) -> bool,
+    value: &'static str,
+    effect: &'static str,
+    safe_value: &'static str,
+}
+
+const DANGERS: &[Danger] = &[
+    Danger {
+        check: Check::UncleanElection,
+        key: keys::UNCLEAN_ELECTION,
+        applies: |topic, replicas| replicas > 1 && topic.is(keys::UNCLEAN_ELECTION, "true"),
+        value: "true",
+        effect: "a replica that lacks acknowledged records can become leader, and they are lost",
+        safe_value: "false",
+    },
+    Danger {
+        check: Check::MinInsyncReplicas,
+        key: keys::MIN_INSYNC,
+        applies: |topic, replicas| replicas > 2 && topic.is(keys::MIN_INSYNC, "1"),
+        value: "1",
+        effect: "while the followers are out of sync, acknowledged records are on one disk only",
+        safe_value: "2",
+    },
+    Danger {
+        check: Check::MinInsyncReplicas,
+        key: keys::MIN_INSYNC,
+        applies: |topic, replicas| {
+            let needed = topic.get(keys::MIN_INSYNC).and_then(|text| text.parse().ok());
+            replicas > 2 && needed >= Some(replicas)
+        },
+        value: "not below the replication factor",
+        effect: "acks=all fails whenever one broker restarts",
+        safe_value: "2",
+    },
+    Danger {
+        check: Check::Durability,
+        key: keys::DURABILITY,
+        applies: |topic, _| {
+            topic.is(keys::DURABILITY, "page-cache") && !topic.is(keys::FLUSH_MESSAGES, "1")
+        },
+        value: "page-cache",
+        effect: "a power cut of all replicas loses acknowledged records",
+        safe_value: "fsync",
+    },
+];
+
+/// Checks the settings of topics. An inherited value is corrected once, for the cluster.
+pub fn of_topics(facts: &Facts, commands: &Commands) -> Vec<Finding> {
+    let factors = BTreeMap::from_iter(facts.partitions.iter().map(|(name, partition)| {
+        (&name.0, partition.replicas.len().saturating_sub(facts.adding(name).map_or(0, Vec::len)))
+    }));
+    let findings = DANGERS.iter().filter_map(|danger| {
+        let Danger { check, key, applies, value, effect, safe_value } = danger;
+        let topics = BTreeMap::from_iter(facts.topics.iter().filter(|(name, settings)| {
+            factors.get(name).is_some_and(|replicas| applies(settings, *replicas))
+        }));
+        // With a default of 2, a topic of two replicas would stop at each restart.
+        let keeps_default = *key == keys::MIN_INSYNC && factors.values().any(|count| *count == 2);
+        let change = format!("--add-config {key}={safe_value}");
+        let changes = BTreeSet::from_iter(topics.iter().map(|(name, settings)| {
+            if keeps_default || settings.is_own(key) {
+                commands.alter_topic(name, &change)
+            } else {
+                commands.line("configs", &format!("--alter --broker-defaults {change}"))
+            }
+        }));
+        let problem = format!("{key} is {value} for {}", named("topic", topics.keys()));
+        (!topics.is_empty())
+            .then(|| check.warning(problem).effect(effect).step("change it", changes))
+    });
+    findings.collect()
+}
+
+/// Checks the settings of brokers.
+pub fn of_brokers(facts: &Facts, commands: &Commands) -> Vec<Finding> {
+    let key = keys::VERIFICATION;
+    let off =
+        BTreeMap::from_iter(facts.brokers.iter().filter(|(_, it)| it.settings.is(key, "false")));
+    if off.is_empty() {
+        return Vec::new();
+    }
+    let changes = BTreeSet::from_iter(off.iter().map(|(id, broker)| {
+        let is_own = broker.settings.is_own(key);
+        let entity = if is_own { &format!("--broker {id}") } else { "--broker-defaults" };
+        commands.line("configs", &format!("--alter {entity} --add-config {key}=true"))
+    }));
+    let finding = Check::TransactionVerification
+        .warning(format!("{key} is false on {}", named("broker", off.keys())))
+        .effect("a late batch of an older client can open a transaction that never ends");
+    vec![finding.step("change it", changes)]
+}
+
+/// Finds throttles without a reassignment, or notes the reassignment.
+pub fn throttles(facts: &Facts, commands: &Commands) -> Vec<Finding> {
+    let Some(moves) = &facts.moves else { return Vec::new() };
+    if !moves.is_empty() {
+        let problem = format!("a reassignment moves {}", partitions(&Vec::from_iter(moves.keys())));
+        let list = commands.line("reassign-partitions", "--list");
+        return vec![Check::Reassignment.found(Severity::Note, problem).step("watch it", [list])];
+    }
+    let topics = Vec::from_iter(facts.topics.keys().filter(|topic| is_throttled(facts, topic)));
+    let has_rate = |settings: &Settings| keys::THROTTLED_RATES.iter().any(|it| settings.is_own(it));
+    let brokers =
+        BTreeMap::from_iter(facts.brokers.iter().filter(|(_, it)| has_rate(&it.settings)));
+    let mut places = Vec::from_iter((!topics.is_empty()).then(|| named("topic", &topics)));
+    places.extend((!brokers.is_empty()).then(|| named("broker", brokers.keys())));
+    if places.is_empty() {
+        return Vec::new();
+    }
+    let rates = keys::THROTTLED_RATES.join(",");
+    let lift =
+        |id| commands.line("configs", &format!("--alter --broker {id} --delete-config {rates}"));
+    let changes =
+        brokers.keys().map(lift).chain(topics.iter().map(|it| lift_throttle(commands, it)));
+    let finding = Check::Throttle
+        .warning(format!("no partition moves, but a throttle is set for {}", places.join(" and ")))
+        .effect("a throttled replica that leaves the ISR returns slowly, or never");
+    vec![finding.step("remove it", changes)]
+}
+
+/// Whether a topic lists throttled replicas.
+pub fn is_throttled(facts: &Facts, topic: &str) -> bool {
+    let lists = |it: &Settings| keys::THROTTLED_REPLICAS.iter().any(|key| it.get(key).is_some());
+    facts.topics.get(topic).is_some_and(lists)
+}
+
+/// The command that empties these lists.
+pub fn lift_throttle(commands: &Commands, topic: &str) -> String {
+    commands.alter_topic(topic, &format!("--delete-config {}", keys::THROTTLED_REPLICAS.join(",")))
+}

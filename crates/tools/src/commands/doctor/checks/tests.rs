@@ -1,0 +1,190 @@
+//! The limits between healthy and not, and which cause gets the blame. `tests/cluster` plants real faults.
+
+use millrace_client::admin::configs::ConfigEntry;
+use millrace_model::BrokerId;
+use millrace_protocol::report::{NodeReport, RebalanceReport};
+
+use crate::admin::join;
+use crate::commands::doctor::facts::{Broker, Clock, Facts, Lag, Partition, Quorum, keys};
+use crate::commands::doctor::wording::Commands;
+
+/// Changes a healthy cluster of three nodes with the topic `t`. The findings must be `expected`,
+/// and have `words` in them.
+#[track_caller]
+fn check(expected: &str, words: &str, change: impl FnOnce(&mut Facts)) {
+    let ids = [1, 2, 3].map(BrokerId);
+    let mut facts = Facts {
+        max_delay_ms: 300_000,
+        brokers: ids
+            .map(|id| (id, Broker { clock: Some(Clock::default()), ..Broker::default() }))
+            .into(),
+        quorum: Quorum::Voters(ids.map(|id| (id, Some(0))).into()),
+        moves: Some([].into()),
+        ..Facts::default()
+    };
+    for index in 0..12 {
+        let replicas = Vec::from_iter((0..3).map(|place| BrokerId((index + place) % 3 + 1)));
+        let (leader, isr) = (Some(replicas[0]), replicas.clone());
+        let partition = Partition { leader, replicas, isr, ..Partition::default() };
+        facts.partitions.insert(("t".to_owned(), index), partition);
+    }
+    inherit(&mut facts, keys::MIN_INSYNC, "2");
+    change(&mut facts);
+    let findings = super::all(&facts, &Commands("-b".to_owned()));
+    let found = findings.iter().map(|it| format!("{:?} {}", it.severity, it.check.name()));
+    assert_eq!(join(found, ", "), expected, "{findings:#?}");
+    assert!(format!("{findings:?}").contains(words), "{findings:#?}");
+}
+
+fn inherit(facts: &mut Facts, key: &str, value: &str) {
+    let entry = ConfigEntry { name: key.into(), value: Some(value.into()), ..Default::default() };
+    facts.topics.entry("t".to_owned()).or_default().0.insert(0, entry);
+}
+
+fn broker(facts: &mut Facts, id: i32) -> &mut Broker {
+    facts.brokers.entry(BrokerId(id)).or_default()
+}
+
+fn first(facts: &mut Facts) -> &mut Partition {
+    facts.partitions.values_mut().next().unwrap()
+}
+
+fn leave_isr(facts: &mut Facts, id: i32) {
+    for partition in facts.partitions.values_mut() {
+        partition.isr.retain(|member| member.get() != id);
+        partition.leader = partition.isr.first().copied();
+    }
+}
+
+fn kill(facts: &mut Facts, id: i32) {
+    *broker(facts, id) =
+        Broker { is_fenced: true, silence: Some("gone".into()), ..Broker::default() };
+    leave_isr(facts, id);
+}
+
+#[test]
+fn a_missing_replica_is_blamed_on_one_cause() {
+    check("", "", |_| {});
+    check("Warning broker-down", "2 of 3 controllers are left", |facts| kill(facts, 3));
+    check("Warning broker-down", "millrace broker drain 3 -b", |facts| {
+        kill(facts, 3);
+        broker(facts, 4);
+    });
+    check("Critical broker-down", "--election-type unclean", |facts| {
+        kill(facts, 3);
+        let partition = first(facts);
+        (partition.leader, partition.isr, partition.eligible) = (None, vec![], vec![BrokerId(3)]);
+    });
+    check("Critical broker-down, Critical replicas-behind", "t-0: below min.insync", |facts| {
+        kill(facts, 3);
+        first(facts).isr.pop();
+    });
+    check("Critical damaged-data", "12 partitions (t-0, t-1, t-2, ...)", |facts| {
+        broker(facts, 3).report = Some(NodeReport { damaged_replicas: 12, ..Default::default() });
+        leave_isr(facts, 3);
+    });
+    check("Warning replicas-behind, Warning throttle", "replication is throttled", |facts| {
+        inherit(facts, keys::THROTTLED_REPLICAS[0], "*");
+        leave_isr(facts, 3);
+    });
+    check("Note reassignment", "t-0", |facts| {
+        inherit(facts, keys::THROTTLED_REPLICAS[0], "*");
+        let adding = first(facts).isr.split_off(2);
+        facts.moves = Some([(("t".to_owned(), 0), adding)].into());
+    });
+}
+
+#[test]
+fn silence_means_death_only_without_a_controller() {
+    let silence = |facts: &mut Facts| broker(facts, 3).silence = Some("timeout".into());
+    check("Critical broker-unreachable", "4 partitions", silence);
+    check("Critical no-quorum, Critical broker-down", "no leader", |facts| {
+        silence(facts);
+        facts.quorum = Quorum::Lost;
+    });
+}
+
+#[test]
+fn a_quorum_is_weak_if_the_next_fault_ends_it() {
+    let voters = |ages: &[(i32, i64)]| {
+        let ages = ages.iter().map(|(id, age)| (BrokerId(*id), Some(*age))).collect();
+        move |facts: &mut Facts| facts.quorum = Quorum::Voters(ages)
+    };
+    check("Warning weak-quorum", "only 2 voters", voters(&[(1, 0), (2, 0)]));
+    let expected = "Warning weak-quorum, Note separate-controllers";
+    check(expected, "controller 9 is down", voters(&[(7, 0), (8, 900), (9, 6_000)]));
+}
+
+#[test]
+fn a_slow_answer_or_a_wrong_local_clock_is_no_fault_of_a_broker() {
+    let clock = |uncertainty_ms| Some(Clock { ahead_ms: -3_000, uncertainty_ms });
+    check("Warning clock", "broker 2 is 3 s behind", |facts| broker(facts, 2).clock = clock(5));
+    check("", "", |facts| broker(facts, 2).clock = clock(1_400));
+    check("Note clock", "machine is 3 s ahead", |facts| {
+        (1..=3).for_each(|id| broker(facts, id).clock = clock(5));
+    });
+}
+
+#[test]
+fn a_disk_is_found_before_the_broker_gives_it_up() {
+    for (expected, free_bytes, sync_ms) in
+        [("", 100, 99), ("Warning disk-full", 99, 0), ("Warning disk-slow", 500, 100)]
+    {
+        check(expected, "", |facts| {
+            let disk = broker(facts, 1).directories.entry("/data".into()).or_default();
+            (disk.total_bytes, disk.free_bytes, disk.state.sync_ms) = (1_000, free_bytes, sync_ms);
+        });
+    }
+}
+
+#[test]
+fn a_rolling_restart_of_consumers_is_no_loop() {
+    const FOUND: &str = "Warning group-rebalances";
+    for (expected, state, count, most_members, first_s, last_s) in [
+        ("", "Stable", 150, 50, 600, 1),
+        (FOUND, "Stable", 24, 50, 4_000, 300),
+        (FOUND, "Empty", 13, 1, 30, 1),
+        ("", "Stable", 13, 1, 130, 100),
+        ("", "PreparingRebalance", 1, 3, 20, 20),
+        (FOUND, "Reconciling", 1, 3, 400, 400),
+    ] {
+        let (since_first_ms, since_last_ms) = (first_s * 1_000, last_s * 1_000);
+        let report = RebalanceReport { count, since_first_ms, since_last_ms, most_members };
+        check(expected, "", |facts| {
+            let group = facts.groups.entry("g".into()).or_default();
+            (group.state, group.rebalances) = (state.into(), Some(report));
+        });
+    }
+}
+
+#[test]
+fn lag_counts_by_its_age() {
+    for (expected, deleted, unread, overdue) in [
+        ("", 0, 1_000_000, 0),
+        ("", 0, 1, 1),
+        ("Warning group-behind", 0, 50, 11),
+        ("Critical group-behind", 11, 50, 0),
+    ] {
+        check(expected, "", |facts| {
+            let lags = &mut facts.groups.entry("g".into()).or_default().lags;
+            lags.insert(("t".into(), 0), Lag { deleted, unread, overdue });
+        });
+    }
+}
+
+#[test]
+fn advice_fits_the_cluster() {
+    check("Warning leader-skew", "--election-type preferred", |facts| {
+        facts.partitions.values_mut().for_each(|partition| partition.leader = Some(BrokerId(1)));
+    });
+    check("Warning min-insync-replicas", "--broker-defaults", |facts| {
+        inherit(facts, keys::MIN_INSYNC, "3");
+    });
+    check("Warning single-rack", "[1,3]", |facts| {
+        (1..=3).for_each(|id| broker(facts, id).rack = Some((id / 3).to_string()));
+        first(facts).replicas.pop();
+    });
+    check("Warning upgrade", "older version runs on brokers 2, 3", |facts| {
+        broker(facts, 1).features.insert("metadata.version".into(), 33);
+    });
+}

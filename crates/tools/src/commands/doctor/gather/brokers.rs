@@ -1,0 +1,164 @@
+//! Finds the brokers, and asks each about itself. Fenced brokers are asked too: they may still run.
+
+use std::collections::BTreeMap;
+
+use futures::future::{join_all, select_ok};
+use millrace_client::admin::configs::ConfigKind;
+use millrace_client::{BrokerNode, ClientError, ClusterClient};
+use millrace_model::{BrokerId, ErrorCode};
+use millrace_protocol::messages::api_versions_request::ApiVersionsRequest;
+use millrace_protocol::messages::api_versions_response::ApiVersionsResponse;
+use millrace_protocol::messages::describe_cluster_request::DescribeClusterRequest;
+use millrace_protocol::messages::describe_cluster_response::{
+    DescribeClusterBroker, DescribeClusterResponse,
+};
+use millrace_protocol::messages::describe_log_dirs_request::DescribeLogDirsRequest;
+use millrace_protocol::messages::describe_log_dirs_response::DescribeLogDirsResult;
+use millrace_protocol::messages::metadata_request::MetadataRequest;
+use millrace_protocol::report::{self, NodeReport};
+
+use super::survey::{Subject, Survey};
+use crate::commands::doctor::facts::{Broker, Clock, Directory, Facts, keys};
+use crate::failure::Failure;
+
+const REPORT: Subject = Subject::of_cluster("clocks, certificates, speed of disks, rebalances");
+const DISKS: Subject = Subject::of_cluster("disk space");
+
+/// The first answers of a broker.
+struct Visit {
+    cluster: DescribeClusterResponse,
+    versions: ApiVersionsResponse,
+    report: Option<NodeReport>,
+    clock: Option<Clock>,
+}
+
+type Visits = BTreeMap<BrokerNode, Result<Visit, ClientError>>;
+
+/// Fills in brokers and features. Returns the broker with the newest metadata: the first to answer
+/// may be cut off from the others.
+pub async fn gather(survey: &mut Survey, facts: &mut Facts) -> Result<BrokerId, Failure> {
+    let mut visits = Visits::new();
+    let first = first_answer(&survey.cluster).await?;
+    visit_new(&survey.cluster, &first.cluster.brokers, &mut visits).await;
+    let answered = visits.iter().filter_map(|(node, visit)| Some((node.id, visit.as_ref().ok()?)));
+    let Some((source, newest)) = answered.max_by_key(|(_, visit)| visit.freshness()) else {
+        let why = visits.values().find_map(|visit| Some(format!(": {}", visit.as_ref().err()?)));
+        let problem = "no broker answers at the address in its advertised.listeners";
+        return Err(Failure::new(format!("{problem}{}", why.unwrap_or_default())));
+    };
+    let finalized = newest.versions.finalized_features.iter();
+    facts.features = finalized.map(|it| (it.name.clone(), it.max_version_level)).collect();
+    facts.cluster_id.clone_from(&newest.cluster.cluster_id);
+    let registered = newest.cluster.brokers.clone();
+    visit_new(&survey.cluster, &registered, &mut visits).await;
+    visits.iter().filter(|(_, visit)| visit.is_ok()).for_each(|(node, _)| survey.add(node.clone()));
+    for listed in &registered {
+        let node = node_of(listed);
+        facts.brokers.insert(node.id, broker_of(listed, &visits[&node]));
+    }
+    let answering = facts.brokers.iter_mut().filter(|(_, broker)| broker.silence.is_none());
+    join_all(answering.map(|(id, broker)| add_details(survey, *id, broker))).await;
+    Ok(source)
+}
+
+async fn first_answer(cluster: &ClusterClient) -> Result<Visit, ClientError> {
+    match select_ok(cluster.bootstrap().iter().map(|node| Box::pin(visit(cluster, node)))).await {
+        Ok((first, _)) => Ok(first),
+        // The client's usual call finds out whether the listener demands a login.
+        Err(lost @ ClientError::Network { .. }) => {
+            Err(cluster.describe_cluster(false).await.err().unwrap_or(lost))
+        }
+        Err(error) => Err(error),
+    }
+}
+
+async fn visit_new(cluster: &ClusterClient, listed: &[DescribeClusterBroker], visits: &mut Visits) {
+    let new = Vec::from_iter(listed.iter().map(node_of).filter(|node| !visits.contains_key(node)));
+    let outcomes = join_all(new.iter().map(|node| visit(cluster, node))).await;
+    visits.extend(new.into_iter().zip(outcomes));
+}
+
+async fn visit(client: &ClusterClient, node: &BrokerNode) -> Result<Visit, ClientError> {
+    let (connection, limit) = (client.connect(node).await?, client.request_timeout());
+    // This names the mistake if the address is a controller's.
+    connection.version_of::<MetadataRequest>(i16::MAX)?;
+    let version = connection.version_of::<DescribeClusterRequest>(i16::MAX);
+    let request = DescribeClusterRequest {
+        include_fenced_brokers: version.is_ok_and(|version| version >= 2),
+        unknown_tagged_fields: report::question(),
+        ..Default::default()
+    };
+    let asked_ms = client.machine().clock.wall().get();
+    let cluster = connection.call(&request, limit).await?;
+    let uncertainty_ms = (client.machine().clock.wall().get() - asked_ms) / 2;
+    ClientError::check(cluster.error_code, cluster.error_message.clone())?;
+    let report: Option<NodeReport> = report::read(&cluster.unknown_tagged_fields);
+    let ahead = report.as_ref().map(|it| it.wall_ms.saturating_sub(asked_ms + uncertainty_ms));
+    let clock = ahead.map(|ahead_ms| Clock { ahead_ms, uncertainty_ms });
+    let request = ApiVersionsRequest {
+        client_software_name: "millrace".to_owned(),
+        client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
+        ..Default::default()
+    };
+    Ok(Visit { cluster, versions: connection.call(&request, limit).await?, report, clock })
+}
+
+impl Visit {
+    /// The epoch of the features is the offset of the broker's metadata.
+    fn freshness(&self) -> (bool, i64) {
+        let has_controller = self.report.as_ref().is_none_or(|report| !report.lacks_controller);
+        (has_controller, self.versions.finalized_features_epoch)
+    }
+}
+
+fn node_of(listed: &DescribeClusterBroker) -> BrokerNode {
+    let (id, port) = (BrokerId(listed.broker_id), u16::try_from(listed.port).unwrap_or(0));
+    BrokerNode { id, host: listed.host.clone(), port, rack: listed.rack.clone() }
+}
+
+fn broker_of(listed: &DescribeClusterBroker, visit: &Result<Visit, ClientError>) -> Broker {
+    let broker =
+        Broker { rack: listed.rack.clone(), is_fenced: listed.is_fenced, ..Broker::default() };
+    let Visit { versions, report, clock, .. } = match visit {
+        Ok(visit) => visit,
+        Err(error) => return Broker { silence: Some(error.to_string()), ..broker },
+    };
+    let states = report.iter().flat_map(|report| report.directories.clone());
+    let directories =
+        states.map(|state| (state.path.clone(), Directory { state, ..Directory::default() }));
+    let features = versions.supported_features.iter().map(|it| (it.name.clone(), it.max_version));
+    let (directories, features) = (directories.collect(), features.collect());
+    Broker { report: report.clone(), clock: *clock, directories, features, ..broker }
+}
+
+async fn add_details(survey: &Survey, id: BrokerId, broker: &mut Broker) {
+    let keys = [&keys::THROTTLED_RATES[..], &[keys::VERIFICATION]].concat();
+    let settings = survey.settings(id, ConfigKind::Broker, &[id.to_string()], &keys).await;
+    broker.settings = settings.into_values().next().unwrap_or_default();
+    let request = DescribeLogDirsRequest { topics: None, ..Default::default() };
+    let answer = survey.ask(id, DISKS, &request).await.unwrap_or_default();
+    if answer.error_code == ErrorCode::ClusterAuthorizationFailed.code() {
+        survey.denied(REPORT);
+    } else if broker.report.is_none() {
+        survey.skip(REPORT, format!("the version of broker {id} does not report them"));
+    }
+    if survey.is_ok(DISKS, answer.error_code) {
+        for described in answer.results {
+            add_usage(broker.directories.entry(described.log_dir.clone()).or_default(), &described);
+        }
+    }
+}
+
+fn add_usage(directory: &mut Directory, described: &DescribeLogDirsResult) {
+    if let Err(error) = ClientError::check(described.error_code, None) {
+        directory.state.failure.get_or_insert_with(|| error.to_string());
+    }
+    directory.total_bytes = described.total_bytes;
+    directory.free_bytes = described.usable_bytes;
+    directory.is_cordoned = described.is_cordoned;
+    for topic in &described.topics {
+        let logs = topic.partitions.iter();
+        let sizes = logs.map(|log| ((topic.name.clone(), log.partition_index), log.partition_size));
+        directory.replica_bytes.extend(sizes);
+    }
+}

@@ -1,0 +1,86 @@
+//! Asks each broker for the groups that it coordinates, and measures their lag.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures::future::join_all;
+use millrace_client::TopicPartition;
+use millrace_model::BrokerId;
+use millrace_protocol::messages::list_groups_request::ListGroupsRequest;
+use millrace_protocol::messages::offset_fetch_request::{
+    OffsetFetchRequest, OffsetFetchRequestGroup,
+};
+use millrace_protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
+use millrace_protocol::report;
+
+use super::offsets::{Offsets, first_recent};
+use super::survey::{BATCH, Subject, Survey};
+use crate::commands::doctor::facts::{Facts, Group, Lag};
+
+const SUBJECT: Subject = Subject { name: "groups", right: "Describe on some groups" };
+
+/// The newest version of OffsetFetch that names topics.
+const WITH_TOPIC_NAMES: i16 = 9;
+
+/// The first version of OffsetFetch that takes several groups.
+const WITH_SEVERAL_GROUPS: i16 = 8;
+
+/// All groups. Lag ends at the last stable offset, so a hanging transaction is not blamed on them.
+pub async fn gather(survey: &Survey, facts: &Facts, offsets: &Offsets) -> BTreeMap<String, Group> {
+    let unfenced = facts.brokers.iter().filter(|(_, broker)| !broker.is_fenced);
+    let asking = unfenced.map(|(id, _)| coordinated_by(survey, *id, offsets));
+    let mut groups = BTreeMap::from_iter(join_all(asking).await.into_iter().flatten());
+    let unread = BTreeSet::from_iter(groups.values().flat_map(|group| group.lags.keys()));
+    let recent = first_recent(survey, facts, &Vec::from_iter(unread)).await;
+    for (partition, lag) in groups.values_mut().flat_map(|group| &mut group.lags) {
+        if let Some(first) = recent.get(partition) {
+            let recent_count = offsets.last_stable[partition].saturating_sub(*first).max(0);
+            lag.overdue = (lag.unread - recent_count).max(0);
+        }
+    }
+    groups
+}
+
+async fn coordinated_by(survey: &Survey, id: BrokerId, ends: &Offsets) -> BTreeMap<String, Group> {
+    let request =
+        ListGroupsRequest { unknown_tagged_fields: report::question(), ..Default::default() };
+    let answer = survey.ask(id, SUBJECT, &request).await;
+    let listed =
+        answer.filter(|it| survey.is_ok(SUBJECT, it.error_code)).unwrap_or_default().groups;
+    let mut groups = BTreeMap::from_iter(listed.iter().map(|group| {
+        let rebalances = report::read(&group.unknown_tagged_fields);
+        let state = group.group_state.clone();
+        (group.group_id.clone(), Group { state, rebalances, lags: BTreeMap::new() })
+    }));
+    let version = survey
+        .connect(id, SUBJECT)
+        .await
+        .and_then(|connection| connection.version_of::<OffsetFetchRequest>(WITH_TOPIC_NAMES).ok());
+    let batch_size = if version >= Some(WITH_SEVERAL_GROUPS) { BATCH } else { 1 };
+    for batch in listed.chunks(batch_size) {
+        let asked = batch.iter().map(|group| OffsetFetchRequestGroup {
+            group_id: group.group_id.clone(),
+            topics: None,
+            ..Default::default()
+        });
+        let request = OffsetFetchRequest { groups: asked.collect(), ..Default::default() };
+        let asking = survey.ask_up_to_version(id, SUBJECT, &request, WITH_TOPIC_NAMES);
+        let Some(answer) = asking.await else { break };
+        for fetched in answer.groups.iter().filter(|it| survey.is_ok(SUBJECT, it.error_code)) {
+            groups.entry(fetched.group_id.clone()).or_default().lags = lags(fetched, ends);
+        }
+    }
+    groups
+}
+
+fn lags(group: &OffsetFetchResponseGroup, ends: &Offsets) -> BTreeMap<TopicPartition, Lag> {
+    let positions = group.topics.iter().flat_map(|topic| {
+        let partitions = topic.partitions.iter();
+        partitions.map(|it| ((topic.name.clone(), it.partition_index), it.committed_offset))
+    });
+    let lags = positions.filter_map(|(partition, position)| {
+        let end = *ends.last_stable.get(&partition).filter(|end| (0..**end).contains(&position))?;
+        let next = position.max(*ends.log_start.get(&partition)?).min(end);
+        Some((partition, Lag { deleted: next - position, unread: end - next, overdue: 0 }))
+    });
+    lags.collect()
+}

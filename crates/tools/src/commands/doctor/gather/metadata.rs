@@ -1,0 +1,118 @@
+//! Asks one broker for partitions, their settings and moves, and the quorum.
+
+use std::collections::BTreeMap;
+
+use millrace_client::admin::configs::ConfigKind;
+use millrace_client::{ClientError, TopicPartition};
+use millrace_model::{BrokerId, ErrorCode};
+use millrace_protocol::messages::describe_quorum_request::{
+    DescribeQuorumRequest, PartitionData, TopicData,
+};
+use millrace_protocol::messages::describe_topic_partitions_request::{
+    Cursor, DescribeTopicPartitionsRequest,
+};
+use millrace_protocol::messages::describe_topic_partitions_response::DescribeTopicPartitionsResponsePartition as Described;
+use millrace_protocol::messages::list_partition_reassignments_request::ListPartitionReassignmentsRequest;
+
+use super::survey::{Subject, Survey};
+use crate::commands::doctor::facts::{Broker, Facts, Partition, Quorum, keys};
+
+const PARTITIONS: Subject = Subject { name: "partitions", right: "Describe on some topics" };
+const MOVES: Subject = Subject::of_cluster("reassignments");
+const QUORUM: Subject = Subject::of_cluster("quorum");
+
+/// Fills in what `source` knows of the whole cluster.
+pub async fn gather(survey: &Survey, source: BrokerId, facts: &mut Facts) {
+    let earlier_moves = moves(survey, source).await;
+    facts.partitions = partitions(survey, source).await;
+    let mut names = Vec::from_iter(facts.partitions.keys().map(|(topic, _)| topic.clone()));
+    names.dedup();
+    let plain = [keys::MIN_INSYNC, keys::UNCLEAN_ELECTION, keys::DURABILITY, keys::FLUSH_MESSAGES];
+    let keys = [&plain[..], &keys::THROTTLED_REPLICAS].concat();
+    facts.topics = survey.settings(source, ConfigKind::Topic, &names, &keys).await;
+    // A move that began or ended meanwhile explains a replica outside the ISR too.
+    let both = earlier_moves.zip(moves(survey, source).await);
+    facts.moves = both.map(|(earlier, later)| earlier.into_iter().chain(later).collect());
+
+    let broker = facts.brokers.get(&source);
+    let report = broker.and_then(|broker| broker.report.as_ref());
+    if report.is_some_and(|report| names.len() < report.topic_count as usize) {
+        let reason = "this user lacks Describe on some topics, or they were just deleted";
+        survey.skip(PARTITIONS, reason.to_owned());
+    }
+    facts.quorum = if broker.is_some_and(Broker::lacks_controller) {
+        Quorum::Lost
+    } else {
+        quorum(survey, source).await.unwrap_or_default()
+    };
+}
+
+async fn partitions(survey: &Survey, source: BrokerId) -> BTreeMap<TopicPartition, Partition> {
+    let (mut request, mut found) = (DescribeTopicPartitionsRequest::default(), BTreeMap::new());
+    while let Some(page) = survey.ask(source, PARTITIONS, &request).await {
+        let count_before = found.len();
+        for topic in page.topics.iter().filter(|it| survey.is_ok(PARTITIONS, it.error_code)) {
+            let key = |index| (topic.name.clone().unwrap_or_default(), index);
+            found
+                .extend(topic.partitions.iter().map(|it| (key(it.partition_index), partition(it))));
+        }
+        let Some(next) = page.next_cursor.filter(|_| found.len() > count_before) else { break };
+        request.cursor = Some(Cursor::new(next.topic_name, next.partition_index));
+    }
+    found
+}
+
+fn partition(described: &Described) -> Partition {
+    let eligible = described.eligible_leader_replicas.iter().chain(&described.last_known_elr);
+    Partition {
+        leader: (described.leader_id >= 0).then_some(BrokerId(described.leader_id)),
+        replicas: ids(&described.replica_nodes),
+        isr: ids(&described.isr_nodes),
+        eligible: eligible.flatten().copied().map(BrokerId).collect(),
+        offline: ids(&described.offline_replicas),
+    }
+}
+
+async fn moves(
+    survey: &Survey,
+    source: BrokerId,
+) -> Option<BTreeMap<TopicPartition, Vec<BrokerId>>> {
+    let answer = survey.ask(source, MOVES, &ListPartitionReassignmentsRequest::default()).await?;
+    let moves = answer.topics.iter().flat_map(|topic| {
+        let partitions = topic.partitions.iter();
+        partitions.map(|it| ((topic.name.clone(), it.partition_index), ids(&it.adding_replicas)))
+    });
+    survey.is_ok(MOVES, answer.error_code).then(|| moves.collect())
+}
+
+async fn quorum(survey: &Survey, source: BrokerId) -> Option<Quorum> {
+    let topics = vec![TopicData::new("__cluster_metadata".to_owned(), vec![PartitionData::new(0)])];
+    let request = DescribeQuorumRequest { topics, ..Default::default() };
+    let connection = survey.connect(source, QUORUM).await?;
+    let answer = match connection.call(&request, survey.cluster.request_timeout()).await {
+        // If the broker itself still answers, it has waited for a controller.
+        Err(ClientError::Timeout { .. }) => {
+            connection.close();
+            return survey.connect(source, QUORUM).await.map(|_| Quorum::Lost);
+        }
+        answer => answer.inspect_err(|error| survey.failed(QUORUM, error)).ok()?,
+    };
+    let topics = survey.is_ok(QUORUM, answer.error_code).then_some(&answer.topics)?;
+    let log = topics.first()?.partitions.first()?;
+    if log.error_code == ErrorCode::NotLeaderOrFollower.code() {
+        return Some(Quorum::Lost);
+    }
+    let voters = survey.is_ok(QUORUM, log.error_code).then_some(&log.current_voters)?;
+    // All times are by the leader's clock, and its own is the present.
+    let now_ms = voters.iter().find(|it| it.replica_id == log.leader_id)?.last_fetch_timestamp;
+    let ages = voters.iter().map(|voter| {
+        let has_all = voter.log_end_offset >= log.high_watermark;
+        let at = if has_all { voter.last_fetch_timestamp } else { voter.last_caught_up_timestamp };
+        (BrokerId(voter.replica_id), (at >= 0).then(|| now_ms.saturating_sub(at)))
+    });
+    Some(Quorum::Voters(ages.collect()))
+}
+
+fn ids(numbers: &[i32]) -> Vec<BrokerId> {
+    numbers.iter().copied().map(BrokerId).collect()
+}

@@ -1,0 +1,104 @@
+//! Asks the leaders where logs begin and end, and which records are old.
+
+use std::collections::BTreeMap;
+
+use futures::future::join_all;
+use millrace_client::TopicPartition;
+use millrace_model::BrokerId;
+use millrace_protocol::messages::list_offsets_request::{
+    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
+};
+
+use super::survey::{BATCH, Subject, Survey};
+use crate::commands::doctor::facts::Facts;
+use crate::time::{EARLIEST, LATEST};
+
+const SUBJECT: Subject = Subject { name: "lag, transactions", right: "Describe on some topics" };
+
+/// An offset of each partition whose leader has answered.
+pub type ByPartition = BTreeMap<TopicPartition, i64>;
+
+/// The bounds of all logs.
+pub struct Offsets {
+    pub log_start: ByPartition,
+    pub high_watermark: ByPartition,
+    /// Asked for later, so it is below the high watermark only if a transaction was open.
+    pub last_stable: ByPartition,
+}
+
+#[derive(Clone, Copy)]
+enum Question {
+    /// A timestamp, [`EARLIEST`] or [`LATEST`].
+    At(i64),
+    LastStable,
+}
+
+impl Offsets {
+    /// Asks for the bounds.
+    pub async fn gather(survey: &Survey, facts: &Facts) -> Offsets {
+        let all = Vec::from_iter(facts.partitions.keys());
+        Offsets {
+            log_start: list(survey, facts, &all, Question::At(EARLIEST)).await,
+            high_watermark: list(survey, facts, &all, Question::At(LATEST)).await,
+            last_stable: list(survey, facts, &all, Question::LastStable).await,
+        }
+    }
+}
+
+/// The first offsets that are younger than `--max-delay`; `i64::MAX` where all are older. The search
+/// reads from disks, so it is for sorted partitions that are in doubt.
+pub async fn first_recent(survey: &Survey, facts: &Facts, of: &[&TopicPartition]) -> ByPartition {
+    let since_ms = facts.now.get().saturating_sub(facts.max_delay_ms).max(0);
+    let mut found = list(survey, facts, of, Question::At(since_ms)).await;
+    found.values_mut().filter(|offset| **offset < 0).for_each(|offset| *offset = i64::MAX);
+    found
+}
+
+async fn list(
+    survey: &Survey,
+    facts: &Facts,
+    partitions: &[&TopicPartition],
+    question: Question,
+) -> ByPartition {
+    let mut by_leader: BTreeMap<BrokerId, Vec<&TopicPartition>> = BTreeMap::new();
+    for partition in partitions {
+        if let Some(leader) = facts.partitions.get(*partition).and_then(|it| it.leader) {
+            by_leader.entry(leader).or_default().push(partition);
+        }
+    }
+    let asking = by_leader.iter().map(|(leader, led)| list_at(survey, *leader, led, question));
+    join_all(asking).await.into_iter().flatten().collect()
+}
+
+async fn list_at(
+    survey: &Survey,
+    leader: BrokerId,
+    led: &[&TopicPartition],
+    question: Question,
+) -> ByPartition {
+    let mut found = ByPartition::new();
+    for batch in led.chunks(BATCH) {
+        let Some(answer) = survey.ask(leader, SUBJECT, &request(batch, question)).await else {
+            break;
+        };
+        for topic in answer.topics {
+            let listed = topic.partitions.iter().filter(|it| survey.is_ok(SUBJECT, it.error_code));
+            found.extend(listed.map(|it| ((topic.name.clone(), it.partition_index), it.offset)));
+        }
+    }
+    found
+}
+
+fn request(partitions: &[&TopicPartition], question: Question) -> ListOffsetsRequest {
+    let (timestamp, isolation_level) = match question {
+        Question::At(timestamp) => (timestamp, 0),
+        Question::LastStable => (LATEST, 1),
+    };
+    let ask =
+        |partition_index| ListOffsetsPartition { partition_index, timestamp, ..Default::default() };
+    let topics = partitions.chunk_by(|one, other| one.0 == other.0).map(|of_topic| {
+        ListOffsetsTopic::new(of_topic[0].0.clone(), of_topic.iter().map(|it| ask(it.1)).collect())
+    });
+    let topics = topics.collect();
+    ListOffsetsRequest { replica_id: -1, isolation_level, topics, ..Default::default() }
+}

@@ -1,0 +1,152 @@
+//! Calls to single brokers, without retries. A call that fails leaves a note, and the work goes on.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+
+use millrace_client::admin::configs::ConfigKind;
+use millrace_client::{BrokerNode, ClientError, ClusterClient, Connection, KafkaRequest};
+use millrace_model::{BrokerId, ErrorCode};
+use millrace_protocol::messages::describe_configs_request::{
+    DescribeConfigsRequest, DescribeConfigsResource,
+};
+
+use crate::commands::doctor::facts::Settings;
+
+/// Topics, groups or partitions in one request, so that its answer comes within the timeout.
+pub const BATCH: usize = 500;
+
+/// What a call is for.
+#[derive(Clone, Copy)]
+pub struct Subject {
+    /// What is not checked if the call fails.
+    pub name: &'static str,
+    /// The right that the call needs.
+    pub right: &'static str,
+}
+
+impl Subject {
+    /// A subject that needs Describe on the cluster.
+    pub const fn of_cluster(name: &'static str) -> Subject {
+        Subject { name, right: "Describe on the cluster" }
+    }
+}
+
+/// The brokers that answer, and the notes so far.
+pub struct Survey {
+    pub cluster: ClusterClient,
+    answering: RefCell<BTreeMap<BrokerId, BrokerNode>>,
+    unchecked: RefCell<BTreeMap<String, BTreeSet<&'static str>>>,
+}
+
+impl Survey {
+    /// A survey that knows no broker yet.
+    pub fn new(cluster: ClusterClient) -> Survey {
+        Survey { cluster, answering: RefCell::default(), unchecked: RefCell::default() }
+    }
+
+    /// Adds a broker that has answered.
+    pub fn add(&mut self, node: BrokerNode) {
+        self.answering.get_mut().insert(node.id, node);
+    }
+
+    /// A connection to a broker. A broker that takes none is not tried again, so a frozen broker
+    /// does not cost a timeout for each call.
+    pub async fn connect(&self, id: BrokerId, subject: Subject) -> Option<Connection> {
+        let node = self.answering.borrow().get(&id).cloned();
+        if let Some(node) = node
+            && let Ok(connection) = Box::pin(self.cluster.connect(&node)).await
+        {
+            return Some(connection);
+        }
+        self.answering.borrow_mut().remove(&id);
+        self.skip(subject, format!("broker {id} does not answer"));
+        None
+    }
+
+    /// Asks a broker.
+    pub async fn ask<R: KafkaRequest>(
+        &self,
+        id: BrokerId,
+        subject: Subject,
+        request: &R,
+    ) -> Option<R::Response> {
+        self.ask_up_to_version(id, subject, request, i16::MAX).await
+    }
+
+    /// The same in no version above `version`.
+    pub async fn ask_up_to_version<R: KafkaRequest>(
+        &self,
+        id: BrokerId,
+        subject: Subject,
+        request: &R,
+        version: i16,
+    ) -> Option<R::Response> {
+        let connection = self.connect(id, subject).await?;
+        let limit = self.cluster.request_timeout();
+        let answer = connection.call_up_to_version(request, version, limit).await;
+        if let Err(error) = &answer {
+            // The next answer would wait behind this one.
+            connection.close();
+            self.failed(subject, error);
+        }
+        answer.ok()
+    }
+
+    /// Some settings of topics, or of the asked broker.
+    pub async fn settings(
+        &self,
+        id: BrokerId,
+        kind: ConfigKind,
+        names: &[String],
+        keys: &[&str],
+    ) -> BTreeMap<String, Settings> {
+        let subject = Subject { name: "settings", right: "DescribeConfigs on cluster and topics" };
+        let keys = Vec::from_iter(keys.iter().map(|key| (*key).to_owned()));
+        let resource = |name| DescribeConfigsResource::new(kind as i8, name, Some(keys.clone()));
+        let mut found = BTreeMap::new();
+        for batch in names.chunks(BATCH) {
+            let resources = batch.iter().cloned().map(resource).collect();
+            let request = DescribeConfigsRequest { resources, ..Default::default() };
+            let Some(answer) = self.ask(id, subject, &request).await else { break };
+            let results =
+                answer.results.into_iter().filter(|it| self.is_ok(subject, it.error_code));
+            found.extend(results.map(|result| (result.resource_name, Settings(result.configs))));
+        }
+        found
+    }
+
+    /// Whether an error code is 0. Notes any other.
+    pub fn is_ok(&self, subject: Subject, code: i16) -> bool {
+        ClientError::check(code, None).inspect_err(|error| self.failed(subject, error)).is_ok()
+    }
+
+    /// Notes a failed call.
+    pub fn failed(&self, subject: Subject, error: &ClientError) {
+        match error.code() {
+            Some(
+                ErrorCode::ClusterAuthorizationFailed
+                | ErrorCode::TopicAuthorizationFailed
+                | ErrorCode::GroupAuthorizationFailed
+                | ErrorCode::TransactionalIdAuthorizationFailed,
+            ) => self.denied(subject),
+            // It was deleted meanwhile.
+            Some(ErrorCode::UnknownTopicOrPartition | ErrorCode::GroupIdNotFound) => {}
+            _ => self.skip(subject, error.to_string()),
+        }
+    }
+
+    /// Notes a missing right.
+    pub fn denied(&self, subject: Subject) {
+        self.skip(subject, format!("this user lacks {}", subject.right));
+    }
+
+    /// Notes why a subject is not checked, or only in part.
+    pub fn skip(&self, subject: Subject, reason: String) {
+        self.unchecked.borrow_mut().entry(reason).or_default().insert(subject.name);
+    }
+
+    /// All notes.
+    pub fn into_unchecked(self) -> BTreeMap<String, BTreeSet<&'static str>> {
+        self.unchecked.into_inner()
+    }
+}

@@ -1,0 +1,182 @@
+//! The options and the steps that a drain and a rebalance share.
+
+use std::cell::OnceCell;
+use std::io::IsTerminal;
+use std::path::PathBuf;
+
+use clap::Args;
+use millrace_client::ClusterClient;
+use millrace_model::BrokerId;
+use serde_json::json;
+use tokio::signal::unix::SignalKind;
+
+use super::journal::Journal;
+use super::layout::{Layout, Move};
+use super::mover::{self, Pace};
+use super::{report, survey};
+use crate::admin::{partition_name, refuse_if};
+use crate::commands::reassign_partitions::plan::{numbers, plural};
+use crate::connect::Bootstrap;
+use crate::failure::Failure;
+use crate::output::Output;
+use crate::stop::Stop;
+
+/// The options of a command that moves replicas.
+#[derive(Args, Debug)]
+pub struct MoveArgs {
+    #[command(flatten)]
+    bootstrap: Bootstrap,
+    /// Act without asking
+    #[arg(long, short)]
+    yes: bool,
+    /// Only show the plan
+    #[arg(long, conflicts_with = "yes")]
+    dry_run: bool,
+    /// Bring the replicas back to where they were before the command
+    #[arg(long)]
+    pub undo: bool,
+    #[command(flatten)]
+    pace: Pace,
+    /// Where the way back is kept [default: millrace-drain-ID.json or millrace-rebalance.json]
+    #[arg(long, value_name = "FILE")]
+    state_file: Option<PathBuf>,
+    /// Text or JSON.
+    #[command(flatten)]
+    pub output: Output,
+}
+
+/// One run of such a command.
+pub struct Job {
+    /// Its options.
+    pub args: MoveArgs,
+    /// Its client.
+    pub cluster: ClusterClient,
+    /// Its state file.
+    pub journal: Journal,
+    /// Until the first move, a signal ends the process at once.
+    stop: OnceCell<Stop>,
+    moved: usize,
+}
+
+impl Job {
+    /// Connects, and cleans up after a run that was killed.
+    pub async fn open(name: &str, args: MoveArgs) -> Result<Job, Failure> {
+        let cluster = args.bootstrap.cluster(name)?;
+        // From here on the client asks one broker, which has applied each change that it has answered.
+        let cluster_id = cluster.refresh(Some(&[]), false).await?.cluster_id.unwrap_or_default();
+        let path =
+            args.state_file.clone().unwrap_or_else(|| format!("millrace-{name}.json").into());
+        let mut journal = Journal::open(path, cluster_id)?;
+        if !args.dry_run {
+            mover::clean_up(&cluster, &mut journal).await?;
+        }
+        Ok(Job { args, cluster, journal, stop: OnceCell::new(), moved: 0 })
+    }
+
+    /// The layout to plan from. Fails while another command moves partitions.
+    pub async fn survey(&self) -> Result<Layout, Failure> {
+        if let Some(name) = self.cluster.list_reassignments().await?.keys().next() {
+            return Err(Failure::new(format!(
+                "{} is being moved already; wait until `millrace reassign-partitions --list` shows \
+                 no move, or cancel them.",
+                partition_name(name)
+            )));
+        }
+        Ok(self.cluster.retry("the brokers", || survey::whole(&self.cluster)).await?)
+    }
+
+    /// The moves that restore what the journal has, but for changed replication factors.
+    pub fn way_back(&mut self, layout: &Layout) -> Result<Vec<Move>, Failure> {
+        self.journal.notes.finished = false;
+        let moves = Vec::from_iter(self.journal.notes.partitions.iter().filter_map(|origin| {
+            let (name, to) =
+                ((origin.topic.clone(), origin.partition), survey::brokers(&origin.replicas));
+            let now = layout.partitions.get(&name)?;
+            (now.replicas != to && now.replicas.len() == to.len()).then(|| Move::of(&name, now, to))
+        }));
+        match moves.iter().flat_map(|planned| &planned.to).find(|id| layout.is_down(**id)) {
+            Some(id) => {
+                Err(Failure::new(format!("The way back needs broker {id}; start it first.")))
+            }
+            None => Ok(moves),
+        }
+    }
+
+    /// Shows a plan, and returns whether to carry it out. Only a `question` needs a yes.
+    pub fn propose(
+        &self,
+        layout: &Layout,
+        moves: &[Move],
+        question: Option<&str>,
+    ) -> Result<bool, Failure> {
+        report::print(layout, moves, self.args.output);
+        if let Some(why) = obstacles(layout, moves) {
+            eprintln!("WARN: {why}");
+        }
+        if let Some(question) = question.filter(|_| !self.args.yes && !self.args.dry_run) {
+            eprint!("{question} [y/N] ");
+            let mut answer = String::new();
+            std::io::stdin().read_line(&mut answer)?;
+            let is_yes = ["y", "yes"].contains(&answer.trim().to_lowercase().as_str());
+            refuse_if(!is_yes, "Nothing was moved; answer y, or give --yes.")?;
+        }
+        Ok(!self.args.dry_run)
+    }
+
+    /// Makes the moves that can end, and then fails if there are others.
+    pub async fn carry_out(
+        &mut self,
+        layout: &Layout,
+        mut moves: Vec<Move>,
+    ) -> Result<(), Failure> {
+        let blocked = obstacles(layout, &moves);
+        moves.retain(|planned| layout.obstacle(planned).is_none());
+        self.moved += moves.len();
+        let stop = self.stop().clone();
+        mover::run(&self.cluster, &mut self.journal, moves, self.args.pace, &stop).await?;
+        if let Some(code) = stop.exit_code() {
+            let text = "Stopped: nothing moves, and no throttle is left. Run the command again to \
+                        go on, or with --undo to go back.";
+            return Err(Failure::new(text).with_exit_code(code));
+        }
+        blocked.map(Failure::new).map_or(Ok(()), Err)
+    }
+
+    /// The signals that end the command in order.
+    pub fn stop(&self) -> &Stop {
+        self.stop.get_or_init(|| {
+            let mut signals = vec![SignalKind::interrupt(), SignalKind::terminate()];
+            // Under `nohup` the output is no terminal, and a hangup stays ignored.
+            signals.extend(std::io::stderr().is_terminal().then(SignalKind::hangup));
+            Stop::on(&signals)
+        })
+    }
+
+    /// Closes the journal after the last move.
+    pub fn finish(&mut self) -> Result<(), Failure> {
+        let moved = format!("Changed {} partition{}.", self.moved, plural(self.moved));
+        if self.args.undo {
+            self.args.output.line(moved);
+            return self.journal.remove();
+        }
+        self.journal.finish()?;
+        if self.moved > 0 {
+            let path = self.journal.path().display();
+            self.args.output.line(format!("{moved} --undo finds the way back in {path}."));
+        }
+        Ok(())
+    }
+
+    /// Prints the last document of `-o json`.
+    pub fn print_result(&self, unregistered: &[BrokerId]) {
+        self.args
+            .output
+            .json(&json!({"changed": self.moved, "unregistered": numbers(unregistered)}));
+    }
+}
+
+fn obstacles(layout: &Layout, moves: &[Move]) -> Option<String> {
+    let mut all = moves.iter().filter_map(|planned| layout.obstacle(planned));
+    let (first, count) = (all.next()?, 1 + all.count());
+    Some(format!("{count} partition{} cannot move: {first}.", plural(count)))
+}

@@ -1,0 +1,151 @@
+//! The state file of a command: where partitions were, and what is to be taken back if the command is
+//! killed. Each change of the cluster is noted before it is made. `kafka-reassign-partitions.sh` takes
+//! the file as a plan.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File, TryLockError};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+
+use super::layout::Move;
+use crate::admin::{read_json, refuse_if};
+use crate::commands::reassign_partitions::plan::numbers;
+use crate::failure::Failure;
+
+/// The file and what it holds.
+pub struct Journal {
+    /// What the next [`Journal::save`] writes.
+    pub notes: Notes,
+    path: PathBuf,
+    /// Keeps a second command from using the file.
+    lock: Option<File>,
+}
+
+/// The content of the file.
+#[derive(Default, Deserialize, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Notes {
+    cluster_id: String,
+    /// Whether the command came to its end. The next moves then begin a new way back.
+    pub finished: bool,
+    /// Each partition that has moved, as it was before its first move.
+    pub partitions: Vec<Origin>,
+    /// The partitions that may be moving, as they were before that move.
+    pub moving: Vec<Origin>,
+    /// The resources that may have the command's throttle.
+    pub throttled: Vec<Throttled>,
+}
+
+/// Where a partition was.
+#[derive(Clone, Deserialize, Serialize)]
+pub struct Origin {
+    /// Its topic.
+    pub topic: String,
+    /// Its number.
+    pub partition: i32,
+    /// Its brokers.
+    pub replicas: Vec<i32>,
+}
+
+/// A resource with a throttle.
+#[derive(Deserialize, Serialize)]
+pub struct Throttled {
+    /// The broker or topic.
+    pub resource: Resource,
+    /// Its own settings for leaders and for followers before the command.
+    pub before: [Option<String>; 2],
+}
+
+/// What has settings of a throttle.
+#[derive(Clone, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Resource {
+    /// It has the rates.
+    Broker(i32),
+    /// It has the lists of replicas.
+    Topic(String),
+}
+
+impl Journal {
+    /// Reads the file if it exists. Fails if it is in use, or has unfinished work of another cluster.
+    pub fn open(path: PathBuf, cluster_id: String) -> Result<Journal, Failure> {
+        let (mut notes, mut lock) = (Notes { cluster_id, ..Notes::default() }, None);
+        if path.exists() {
+            let (found, name): (Notes, _) = (read_json(&path)?, path.display());
+            refuse_if(
+                matches!(lock.insert(File::open(&path)?).try_lock(), Err(TryLockError::WouldBlock)),
+                format!("Another command is using {name}; wait for it, or stop it with Ctrl-C."),
+            )?;
+            let is_own = found.cluster_id == notes.cluster_id;
+            refuse_if(
+                !is_own && !found.finished,
+                format!(
+                    "{name} belongs to the cluster {}; name another --state-file.",
+                    found.cluster_id
+                ),
+            )?;
+            if is_own {
+                notes = found;
+            }
+        }
+        Ok(Journal { notes, path, lock })
+    }
+
+    /// Where the file is.
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Notes that `moves` are about to begin.
+    pub fn begin(&mut self, moves: &[Move]) -> Result<(), Failure> {
+        let origin = |Move { partition: (topic, index), from, .. }: &Move| Origin {
+            topic: topic.clone(),
+            partition: *index,
+            replicas: numbers(from),
+        };
+        let notes = &mut self.notes;
+        if std::mem::take(&mut notes.finished) {
+            notes.partitions.clear();
+        }
+        notes.moving = moves.iter().map(origin).collect();
+        let known =
+            BTreeSet::from_iter(notes.partitions.iter().map(|of| (&of.topic, of.partition)));
+        let mut new = notes.moving.clone();
+        new.retain(|of| !known.contains(&(&of.topic, of.partition)));
+        notes.partitions.extend(new);
+        self.save()
+    }
+
+    /// Notes that the command came to its end. A command that moved nothing leaves no file.
+    pub fn finish(&mut self) -> Result<(), Failure> {
+        self.notes.finished = true;
+        if self.notes.partitions.is_empty() { Ok(()) } else { self.save() }
+    }
+
+    /// Removes the file after the way back.
+    pub fn remove(&self) -> Result<(), Failure> {
+        if self.notes.partitions.is_empty() { Ok(()) } else { Ok(fs::remove_file(&self.path)?) }
+    }
+
+    /// Replaces the file in one step.
+    pub fn save(&mut self) -> Result<(), Failure> {
+        self.write().map_err(|error| {
+            let name = self.path.display();
+            Failure::new(format!("Cannot write {name}: {error}; name another --state-file."))
+        })
+    }
+
+    fn write(&mut self) -> io::Result<()> {
+        let new = self.path.with_added_extension("new");
+        let mut file = File::create(&new)?;
+        // Some network file systems have no locks.
+        let _ = file.try_lock();
+        file.write_all(&serde_json::to_vec(&self.notes)?)?;
+        file.sync_all()?;
+        fs::rename(new, &self.path)?;
+        self.lock = Some(file);
+        Ok(())
+    }
+}

@@ -1,0 +1,117 @@
+//! The throttle of the moves (KIP-73). Brokers and topics get their earlier settings back.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use millrace_client::admin::configs::ConfigKind;
+use millrace_client::{ClientError, ClusterClient};
+use millrace_model::{BrokerId, ErrorCode};
+
+use crate::commands::moves::journal::{Journal, Resource, Throttled};
+use crate::commands::moves::layout::Move;
+use crate::commands::reassign_partitions::throttle::{
+    FOLLOWER_RATE, FOLLOWER_REPLICAS, LEADER_RATE, LEADER_REPLICAS,
+};
+use crate::failure::Failure;
+
+/// The values of `ConfigSource` for the own settings of a topic and of a broker.
+const OWN_SOURCES: [i8; 2] = [1, 2];
+
+/// Limits the copies of `moves` to `rate` bytes a second on each broker that runs.
+pub async fn set(
+    cluster: &ClusterClient,
+    journal: &mut Journal,
+    moves: &[Move],
+    rate: u64,
+) -> Result<(), Failure> {
+    let mut topics: BTreeMap<&String, [Vec<String>; 2]> = BTreeMap::new();
+    let mut brokers = BTreeSet::new();
+    for planned in moves.iter().filter(|planned| planned.added().next().is_some()) {
+        let (topic, index) = &planned.partition;
+        let [leaders, followers] = topics.entry(topic).or_default();
+        leaders.extend(planned.from.iter().map(|id| format!("{index}:{id}")));
+        followers.extend(planned.added().map(|id| format!("{index}:{id}")));
+        brokers.extend(planned.from.iter().chain(&planned.to).copied());
+    }
+    let brokers = &brokers & &cluster.node_ids().await?;
+    let rates = brokers
+        .iter()
+        .map(|id| (Resource::Broker(id.get()), [rate; 2].map(|rate| Some(rate.to_string()))));
+    let lists = topics.into_iter().map(|(name, lists)| {
+        (Resource::Topic(name.clone()), lists.map(|list| Some(list.join(","))))
+    });
+    let mut wanted = Vec::from_iter(rates.chain(lists));
+    wanted
+        .retain(|(resource, _)| journal.notes.throttled.iter().all(|of| of.resource != *resource));
+    for (resource, _) in &wanted {
+        let before = read(cluster, resource).await?;
+        journal.notes.throttled.push(Throttled { resource: resource.clone(), before });
+    }
+    journal.save()?;
+    for (resource, values) in &wanted {
+        write(cluster, resource, values).await?;
+    }
+    Ok(())
+}
+
+/// Restores the settings of the resources that `is_done` accepts. The journal keeps those that fail.
+pub async fn clear(
+    cluster: &ClusterClient,
+    journal: &mut Journal,
+    is_done: fn(&Resource) -> bool,
+) -> Result<(), ClientError> {
+    let throttled = &mut journal.notes.throttled;
+    while let Some(place) = throttled.iter().position(|of| is_done(&of.resource)) {
+        let Throttled { resource, before } = &throttled[place];
+        // A command without the right to set the throttle has not set it.
+        if let Err(error) = write(cluster, resource, before).await
+            && (error.is_retriable() || read(cluster, resource).await? != *before)
+        {
+            return Err(error);
+        }
+        throttled.remove(place);
+    }
+    Ok(())
+}
+
+fn keys(resource: &Resource) -> [&'static str; 2] {
+    match resource {
+        Resource::Broker(_) => [LEADER_RATE, FOLLOWER_RATE],
+        Resource::Topic(_) => [LEADER_REPLICAS, FOLLOWER_REPLICAS],
+    }
+}
+
+async fn read(
+    cluster: &ClusterClient,
+    resource: &Resource,
+) -> Result<[Option<String>; 2], ClientError> {
+    let (kind, name) = match resource {
+        Resource::Broker(id) => (ConfigKind::Broker, id.to_string()),
+        Resource::Topic(name) => (ConfigKind::Topic, name.clone()),
+    };
+    let mut entries = cluster.describe_configs(kind, &name).await.or_else(ignore_gone)?;
+    entries.retain(|entry| OWN_SOURCES.contains(&entry.config_source));
+    Ok(keys(resource).map(|key| entries.iter().find(|entry| entry.name == key)?.value.clone()))
+}
+
+async fn write(
+    cluster: &ClusterClient,
+    resource: &Resource,
+    values: &[Option<String>; 2],
+) -> Result<(), ClientError> {
+    let changes = [0, 1].map(|side| (keys(resource)[side], values[side].as_deref()));
+    let written = match resource {
+        Resource::Broker(id) => cluster.alter_broker(BrokerId(*id), &changes).await,
+        Resource::Topic(name) => cluster.alter_configs(ConfigKind::Topic, name, &changes).await,
+    };
+    written.or_else(ignore_gone)
+}
+
+/// Topics may be deleted and brokers unregistered at any time.
+pub fn ignore_gone<T: Default>(error: ClientError) -> Result<T, ClientError> {
+    match error.code() {
+        Some(ErrorCode::UnknownTopicOrPartition | ErrorCode::BrokerIdNotRegistered) => {
+            Ok(T::default())
+        }
+        _ => Err(error),
+    }
+}

@@ -1,0 +1,83 @@
+//! Shows a plan: each broker before and after it, and the moves.
+
+use indicatif::HumanBytes;
+use serde_json::json;
+
+use super::layout::{Broker, Layout, Load, Move, State};
+use crate::admin::{join, partition_name};
+use crate::commands::reassign_partitions::plan::{numbers, plural};
+use crate::output::Output;
+use crate::table::Table;
+
+/// Moves that the text lists. JSON has them all.
+const MAX_LISTED: usize = 10;
+
+/// Prints the plan. Its JSON is also a plan for `kafka-reassign-partitions.sh`.
+pub fn print(layout: &Layout, moves: &[Move], output: Output) {
+    let (before, after) = (layout.loads(), layout.after(moves).loads());
+    let mut table = Table::new(&["BROKER", "RACK", "STATE", "REPLICAS", "LEADERS", "SIZE"]);
+    let mut brokers = Vec::new();
+    for (id, Broker { rack, state }) in &layout.brokers {
+        let state = match state {
+            State::Open => "up",
+            State::Cordoned => "cordoned",
+            State::Down => "down",
+        };
+        let loads = [before[id], after[id]];
+        let change = |show: fn(Load) -> String| match loads.map(show) {
+            [before, after] if before == after => before,
+            both => both.join(" -> "),
+        };
+        table.row([
+            id.to_string(),
+            rack.as_deref().unwrap_or("-").to_owned(),
+            state.to_owned(),
+            change(|load| load.replicas.to_string()),
+            change(|load| load.leaders.to_string()),
+            change(|load| HumanBytes(load.bytes).to_string()),
+        ]);
+        let [before, after] = loads
+            .map(|of| json!({"replicas": of.replicas, "leaders": of.leaders, "bytes": of.bytes}));
+        brokers.push(json!({
+            "id": id.get(), "rack": rack, "state": state, "before": before, "after": after,
+        }));
+    }
+    output.line(table.spaced(&[7, 5, 9, 14, 14]));
+    list(moves, output);
+    let partitions = moves.iter().map(|Move { partition: (topic, index), from, to, bytes }| {
+        let (from, to) = (numbers(from), numbers(to));
+        json!({"topic": topic, "partition": index, "from": from, "replicas": to, "bytes": bytes})
+    });
+    output.json(&json!({"brokers": brokers, "partitions": Vec::from_iter(partitions)}));
+    let narrowed = moves.iter().filter(|of| layout.racks(&of.to) < layout.racks(&of.from)).count();
+    if narrowed > 0 {
+        eprintln!(
+            "WARN: {narrowed} partition{} will lie in fewer racks than now.",
+            plural(narrowed)
+        );
+    }
+}
+
+fn list(moves: &[Move], output: Output) {
+    if moves.is_empty() {
+        return output.line("There is nothing to move.");
+    }
+    for Move { partition, from, to, .. } in moves.iter().take(MAX_LISTED) {
+        let change = if from == to {
+            format!("broker {} leads again", to[0])
+        } else {
+            format!("{} -> {}", join(from, ","), join(to, ","))
+        };
+        output.line(format!("  {}: {change}", partition_name(partition)));
+    }
+    if moves.len() > MAX_LISTED {
+        output.line(format!("  and {} more, which -o json lists", moves.len() - MAX_LISTED));
+    }
+    let (count, copies) = (moves.len(), moves.iter().flat_map(Move::added).count());
+    let bytes = HumanBytes(moves.iter().map(Move::copied_bytes).sum());
+    output.line(format!(
+        "\nThe plan changes {count} partition{} and copies {copies} replica{} ({bytes}).",
+        plural(count),
+        plural(copies)
+    ));
+}

@@ -1,0 +1,274 @@
+//! `millrace replicas verify`: finds replicas that lack acknowledged records, and heals them.
+//!
+//! [`examine`] reads the [`remote`] logs of a partition side by side ([`merge`]), and [`compare`]
+//! turns their differences into [`findings`], which [`report`] words. [`repair`] has a damaged
+//! replica copied again. All of it uses Kafka's APIs, so it also works with older brokers.
+//!
+//! - **No replica is removed unless another one has all that it has**, or the operator has said
+//!   which one is right where the records do not show it.
+//! - **Memory does not grow with a log**; see [`limits`].
+
+mod compare;
+mod examine;
+mod findings;
+mod limits;
+mod merge;
+mod offsets;
+mod remote;
+mod repair;
+mod report;
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+use futures::{StreamExt, stream};
+use millrace_client::{ClusterClient, TopicPartition};
+use millrace_model::BrokerId;
+use serde_json::json;
+
+use crate::admin::{partition_name, refuse_if};
+use crate::commands::moves::journal::Journal;
+use crate::connect::Bootstrap;
+use crate::failure::Failure;
+use crate::output::Output;
+use crate::progress::Progress;
+use crate::stop::Stop;
+use crate::topic_filter::TopicFilter;
+use examine::{Examined, Examiner};
+use repair::Repair;
+
+/// The exit code if nothing is found damaged, but a replica was not compared.
+const INCOMPLETE: u8 = 2;
+
+/// Look after the replicas of partitions.
+#[derive(Args, Debug)]
+pub struct ReplicasArgs {
+    #[command(subcommand)]
+    verb: Verb,
+    #[command(flatten)]
+    output: Output,
+}
+
+#[derive(Subcommand, Debug)]
+enum Verb {
+    /// Compare the replicas of each partition by their records, and name those that lack some
+    Verify(VerifyArgs),
+}
+
+#[derive(Args, Debug)]
+struct VerifyArgs {
+    #[command(flatten)]
+    bootstrap: Bootstrap,
+    /// Only the topics whose whole name matches; may be repeated [default: all, also internal ones]
+    #[arg(long, value_name = "REGEX")]
+    topic: Vec<String>,
+    /// Only the partitions with these numbers
+    #[arg(long, value_name = "NUMBER,...", value_delimiter = ',', requires = "topic")]
+    partition: Vec<i32>,
+    /// Topics that were compacted earlier, and are not any more
+    #[arg(long, value_name = "REGEX")]
+    once_compacted: Option<String>,
+    /// Have each damaged replica copied again from a whole one, and verify it again
+    #[arg(long)]
+    repair: bool,
+    /// The broker that is right where the records do not show it
+    #[arg(long, value_name = "ID", requires_all = ["repair", "topic"])]
+    trust: Option<i32>,
+    /// All brokers run a version after 569e5c4, so they can copy a log that begins within a batch
+    #[arg(long, requires = "repair")]
+    upgraded: bool,
+    /// Where a repair notes the replicas that it must bring back
+    #[arg(long, value_name = "FILE", default_value = "millrace-repair.json")]
+    state_file: PathBuf,
+}
+
+/// The partitions of a run, by what is known of them.
+#[derive(Default)]
+struct Tally {
+    examined: usize,
+    damaged: BTreeSet<TopicPartition>,
+    /// Those with a replica that was not compared, or with an unfinished repair.
+    incomplete: BTreeSet<TopicPartition>,
+    repaired: usize,
+}
+
+/// Runs the command.
+///
+/// # Errors
+/// With exit code 1 if a partition stays damaged, else with 2 if a replica was not compared.
+pub async fn run(args: ReplicasArgs) -> Result<(), Failure> {
+    let (Verb::Verify(verify), output) = (args.verb, args.output);
+    refuse_if(
+        verify.repair && verify.once_compacted.is_some() && verify.trust.is_none(),
+        "With --once-compacted, a lost record looks like a compacted one, so a repair could drop its \
+         only copy. Compare the replicas without that option, and name the right broker with --trust.",
+    )?;
+    let cluster = verify.bootstrap.cluster("replicas")?;
+    let cluster_id = cluster.refresh(Some(&[]), false).await?.cluster_id.unwrap_or_default();
+    let mut journal = Journal::open(verify.state_file.clone(), cluster_id)?;
+    let names = choose(&cluster, &verify).await?;
+    let once_compacted = verify.once_compacted.as_deref().map(TopicFilter::new).transpose()?;
+    let examiner = Examiner { cluster, once_compacted, progress: Progress::bytes("read", None) };
+    let begun = journal.notes.partitions.iter().map(|it| (it.topic.clone(), it.partition));
+    let mut tally = Tally { incomplete: begun.collect(), ..Tally::default() };
+    let mut repairer = Repairer { examiner: &examiner, args: &verify, output, stop: None };
+    // A partition that lacks a replica does not wait for the reading of all others.
+    for name in tally.incomplete.clone() {
+        if verify.repair {
+            repairer.repair(&name, &mut journal, &mut tally).await?;
+        } else {
+            let (name, path) = (partition_name(&name), journal.path().display());
+            eprintln!("WARN: {path} has an unfinished repair of {name}; --repair continues it.");
+        }
+    }
+    let examining = Box::pin(examine_all(&examiner, &names, &mut tally, output));
+    match &repairer.stop {
+        Some(stop) => stop.or(examining).await.and_then(|()| stop.verdict())?,
+        None => examining.await?,
+    }
+    for name in tally.damaged.clone().iter().filter(|_| verify.repair) {
+        repairer.repair(name, &mut journal, &mut tally).await?;
+    }
+    drop(examiner);
+    tally.conclude(verify.repair, output)
+}
+
+/// The partitions that the options name.
+async fn choose(
+    cluster: &ClusterClient,
+    args: &VerifyArgs,
+) -> Result<Vec<TopicPartition>, Failure> {
+    let all = Vec::from_iter(cluster.list_topics().await?.into_iter().map(|(name, _)| name));
+    let mut chosen = BTreeSet::from_iter(all.iter().filter(|_| args.topic.is_empty()));
+    for text in &args.topic {
+        let filter = TopicFilter::new(text)?;
+        let matching = Vec::from_iter(all.iter().filter(|name| filter.matches(name)));
+        refuse_if(matching.is_empty(), format!("--topic {text} matches no topic of the cluster."))?;
+        chosen.extend(matching);
+    }
+    let mut names = Vec::new();
+    for topic in chosen {
+        let found = cluster.topic(topic).await?;
+        names.extend(found.partitions.iter().map(|partition| (topic.clone(), partition.index)));
+    }
+    for wanted in &args.partition {
+        let exists = names.iter().any(|(_, index)| index == wanted);
+        refuse_if(!exists, format!("No chosen topic has a partition {wanted}."))?;
+    }
+    names.retain(|(_, index)| args.partition.is_empty() || args.partition.contains(index));
+    Ok(names)
+}
+
+async fn examine_all(
+    examiner: &Examiner,
+    names: &[TopicPartition],
+    tally: &mut Tally,
+    output: Output,
+) -> Result<(), Failure> {
+    let jobs = names.iter().map(async |name| {
+        let examined = Box::pin(examiner.examine(name)).await;
+        examined
+            .map_err(|why| Failure::new(format!("Cannot verify {}: {why}", partition_name(name))))
+    });
+    let mut outcomes = stream::iter(jobs).buffer_unordered(limits::CONCURRENCY);
+    while let Some(outcome) = outcomes.next().await {
+        let Some(examined) = outcome? else { continue };
+        examiner.progress.suspend(|| report::print(&examined, output));
+        tally.examined += 1;
+        tally.note(&examined);
+    }
+    Ok(())
+}
+
+/// What the repairs of one run share.
+struct Repairer<'a> {
+    examiner: &'a Examiner,
+    args: &'a VerifyArgs,
+    output: Output,
+    /// Until the first repair, a signal ends the process at once.
+    stop: Option<Stop>,
+}
+
+impl Repairer<'_> {
+    /// Repairs one partition, or says why not. Fails only if a signal has come.
+    async fn repair(
+        &mut self,
+        name: &TopicPartition,
+        journal: &mut Journal,
+        tally: &mut Tally,
+    ) -> Result<(), Failure> {
+        let (examiner, output) = (self.examiner, self.output);
+        let stop = self.stop.get_or_insert_with(Stop::on_signal);
+        let was_begun = tally.incomplete.contains(name) && !tally.damaged.contains(name);
+        // `--trust` holds for the chosen partitions, not for those of an earlier run.
+        let trusted = self.args.trust.filter(|_| !was_begun).map(BrokerId);
+        let repair =
+            Repair { examiner, name, trusted, is_upgraded: self.args.upgraded, stop, output };
+        match Box::pin(repair.run(journal)).await {
+            Ok(examined) if examined.is_damaged() => {
+                let why = "no replica has the records that are still missing";
+                repair.tell(why, json!({"event": "not_repaired", "reason": why}));
+            }
+            Ok(_) => {
+                repair.tell("all replicas are whole now", json!({"event": "repaired"}));
+                tally.damaged.remove(name);
+                tally.incomplete.remove(name);
+                tally.repaired += 1;
+            }
+            Err(_) if !stop.is_set() && matches!(examiner.state(name).await, Ok(None)) => {
+                tally.damaged.remove(name);
+                tally.incomplete.remove(name);
+                repair.forget(journal)?;
+            }
+            Err(why) => {
+                let document = json!({"event": "not_repaired", "reason": why.message});
+                repair.tell(&format!("not repaired: {why}"), document);
+            }
+        }
+        match stop.exit_code() {
+            None => Ok(()),
+            Some(code) => {
+                let text =
+                    "Stopped; a copy that has begun goes on. Run the command again to finish.";
+                Err(Failure::new(text).with_exit_code(code))
+            }
+        }
+    }
+}
+
+impl Tally {
+    fn note(&mut self, examined: &Examined) {
+        if examined.is_damaged() {
+            self.damaged.insert(examined.name.clone());
+        }
+        if !examined.unread.is_empty() {
+            self.incomplete.insert(examined.name.clone());
+        }
+    }
+
+    fn conclude(&self, has_repaired: bool, output: Output) -> Result<(), Failure> {
+        let Tally { examined, repaired, .. } = *self;
+        let (damaged, incomplete) = (self.damaged.len(), self.incomplete.len());
+        let advice = if damaged > 0 && !has_repaired {
+            " --repair copies a replica again where another one is whole."
+        } else {
+            ""
+        };
+        output.print(
+            format!(
+                "Verified {examined} partition(s): {damaged} damaged, {repaired} repaired, \
+                 {incomplete} incomplete.{advice}"
+            ),
+            &json!({
+                "event": "summary", "partitions": examined, "damaged": damaged,
+                "repaired": repaired, "incomplete": incomplete,
+            }),
+        );
+        match (damaged, incomplete) {
+            (0, 0) => Ok(()),
+            (0, _) => Err(Failure::silent(INCOMPLETE)),
+            _ => Err(Failure::silent(1)),
+        }
+    }
+}
