@@ -6,6 +6,8 @@
 mod arrows;
 #[path = "tidy/circles.rs"]
 mod circles;
+#[path = "tidy/layers.rs"]
+mod layers;
 #[path = "tidy/rules.rs"]
 mod rules;
 #[path = "tidy/seams.rs"]
@@ -29,6 +31,11 @@ fn expect_none(findings: Vec<String>) {
 #[test]
 fn crates_use_only_what_the_architecture_allows() {
     expect_none(arrows::forbidden_arrows(&Tree::of_this_workspace()));
+}
+
+#[test]
+fn each_layer_of_the_server_uses_only_those_below() {
+    expect_none(layers::broken(&Tree::of_this_workspace()));
 }
 
 #[test]

@@ -23,9 +23,27 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("rpc", &["model", "host"]),
     ("quorum", &["model", "metadata", "rpc", "host"]),
     ("replication", &["model", "protocol", "storage", "rpc", "host"]),
+    ("config", &["model", "metadata", "security", "host"]),
+    (
+        "coordinator-runtime",
+        &[
+            "model",
+            "protocol",
+            "metadata",
+            "coordinator",
+            "config",
+            "host",
+            "storage",
+            "rpc",
+            "quorum",
+            "replication",
+        ],
+    ),
     (
         "server",
         &[
+            "config",
+            "coordinator-runtime",
             "model",
             "protocol",
             "metadata",
@@ -47,7 +65,10 @@ const ARROWS: &[(&str, &[&str])] = &[
     // The binary builds the real host that the broker runs on.
     (
         "cli",
-        &["server", "tools", "offline", "backup", "console", "client", "model", "security", "host"],
+        &[
+            "server", "config", "tools", "offline", "backup", "console", "client", "model",
+            "security", "host",
+        ],
     ),
 ];
 

@@ -7,8 +7,7 @@ use crate::source::{Source, Tree};
 
 /// For each crate the pairs of top-level modules that need each other, directly or through others.
 /// Lower a number when a circle is gone. A crate that is not here may have none.
-const LIMITS: &[(&str, usize)] =
-    &[("coordinator", 1), ("replication", 6), ("server", 3), ("storage", 11)];
+const LIMITS: &[(&str, usize)] = &[("coordinator", 1), ("replication", 6), ("storage", 11)];
 
 /// Crates with more such pairs than they may have.
 pub fn too_many(tree: &Tree) -> Vec<String> {
@@ -39,9 +38,10 @@ pub fn exceeding(tree: &Tree, limits: &[(&str, usize)]) -> Vec<String> {
 }
 
 /// Which top-level module uses which others.
-type Uses = BTreeMap<String, BTreeSet<String>>;
+pub type Uses = BTreeMap<String, BTreeSet<String>>;
 
-fn uses_by_crate(tree: &Tree) -> BTreeMap<String, Uses> {
+/// The uses within each crate, by its name.
+pub fn uses_by_crate(tree: &Tree) -> BTreeMap<String, Uses> {
     let mut sources: BTreeMap<String, Vec<Source>> = BTreeMap::new();
     for source in tree.production_sources() {
         sources.entry(source.crate_name()).or_default().push(source);

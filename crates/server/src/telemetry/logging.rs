@@ -57,6 +57,24 @@ const LOGGERS: &[&str] = &[
     "openraft",
 ];
 
+/// Modules that also answer to another logger than their path: the beginning of the target, and that
+/// logger. The first row that fits holds. Operators have these names in their scripts.
+const ALIASES: &[(&str, &str)] = &[
+    ("millrace_config", "millrace_server.config"),
+    ("millrace_coordinator_runtime.producer_ids", "millrace_server.producer_ids"),
+    ("millrace_coordinator_runtime.transactions", "millrace_server.transactions"),
+    ("millrace_coordinator_runtime", "millrace_server.coordinator"),
+    ("millrace_server.access", "millrace_server"),
+    ("millrace_server.api.common", "millrace_server.api"),
+    ("millrace_server.broker.format", "millrace_server.format"),
+    ("millrace_server.broker.reconcile", "millrace_server.reconcile"),
+    ("millrace_server.broker.token_expiry", "millrace_server.token_expiry"),
+    ("millrace_server.listener.login.conversation", "millrace_server.auth.login"),
+    ("millrace_server.listener.login", "millrace_server.auth"),
+    ("millrace_server.net", "millrace_server"),
+    ("millrace_server.telemetry", "millrace_server"),
+];
+
 static LEVELS: Mutex<Levels> =
     Mutex::new(Levels { at_start: BTreeMap::new(), changed: BTreeMap::new() });
 
@@ -102,7 +120,7 @@ pub(crate) fn set_level(logger: &str, level: Option<LevelFilter>) {
         Some(level) => LEVELS.lock().changed.insert(logger.to_owned(), level),
         None => LEVELS.lock().changed.remove(logger),
     };
-    // Two rebuilds at once could leave the older verdict at a place.
+    // Rebuild one at a time. Otherwise a log call could keep its old level.
     static REBUILD: Mutex<()> = Mutex::new(());
     let _alone = REBUILD.lock();
     tracing::callsite::rebuild_interest_cache();
@@ -118,11 +136,29 @@ impl Levels {
         Some(Levels { at_start, changed: BTreeMap::new() })
     }
 
+    /// The level that holds for a target or a logger. Its own name and its alias both count, and the
+    /// logger that leaves the least of either over decides.
     fn of(&self, name: &str) -> LevelFilter {
-        let beginnings = (1..=name.len()).rev().filter_map(|length| name.get(..length));
-        let own = |logger: &str| self.changed.get(logger).or_else(|| self.at_start.get(logger));
-        beginnings.chain([ROOT]).find_map(own).copied().unwrap_or(LevelFilter::INFO)
+        let alias = alias_of(name);
+        let names = [Some(name), alias.as_deref()].into_iter().flatten();
+        let nearest = names.filter_map(|name| self.nearest(name)).min_by_key(|(rest, _)| *rest);
+        nearest.map(|(_, level)| level).or_else(|| self.own(ROOT)).unwrap_or(LevelFilter::INFO)
     }
+
+    /// The level of the longest logger that begins `name`, after the number of bytes that it leaves over.
+    fn nearest(&self, name: &str) -> Option<(usize, LevelFilter)> {
+        (0..name.len()).find_map(|rest| Some((rest, self.own(name.get(..name.len() - rest)?)?)))
+    }
+
+    fn own(&self, logger: &str) -> Option<LevelFilter> {
+        self.changed.get(logger).or_else(|| self.at_start.get(logger)).copied()
+    }
+}
+
+fn alias_of(name: &str) -> Option<String> {
+    ALIASES
+        .iter()
+        .find_map(|(module, alias)| Some(format!("{alias}{}", name.strip_prefix(module)?)))
 }
 
 /// Lets the lines pass that [`LEVELS`] wants.
@@ -166,11 +202,41 @@ mod tests {
     }
 
     #[test]
+    fn a_module_answers_to_its_alias_and_to_its_path() {
+        let login = "millrace_server.listener.login.oauth";
+        let load = "millrace_coordinator_runtime.load";
+        for (given, target, level) in [
+            ("warn,millrace_server::auth=debug", login, "debug"),
+            ("warn,millrace_server::auth=debug,millrace_server::listener=error", login, "debug"),
+            ("warn,millrace_server::listener::login=trace", login, "trace"),
+            ("warn,millrace_server::tls=debug", "millrace_server.net.tls.stores", "debug"),
+            ("warn,millrace=error,millrace_server=debug", load, "debug"),
+            ("warn,millrace_server::coordinator::load=debug", load, "debug"),
+            ("warn,millrace_server::transactions=debug", load, "warn"),
+        ] {
+            assert_eq!(Levels::parse(given).unwrap().of(target).to_string(), level, "{given}");
+        }
+    }
+
+    fn is_module(path: &str) -> bool {
+        let path = path.strip_prefix("millrace_").expect("a module of Millrace");
+        let (name, module) = path.split_once('.').unwrap_or((path, "lib"));
+        let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+        crates
+            .join(name.replace('_', "-"))
+            .join("src")
+            .join(module.replace('.', "/") + ".rs")
+            .is_file()
+    }
+
+    #[test]
     fn loggers_are_modules() {
-        for logger in LOGGERS.iter().filter_map(|logger| logger.strip_prefix("millrace_")) {
-            let (name, module) = logger.split_once('.').unwrap_or((logger, "lib"));
-            let file = format!("{}/../{name}/src/{module}.rs", env!("CARGO_MANIFEST_DIR"));
-            assert!(Path::new(&file).is_file(), "{file}");
+        assert!(ALIASES.iter().all(|(module, _)| is_module(module)));
+        for logger in LOGGERS.iter().filter(|logger| logger.starts_with("millrace_")) {
+            let mut aliased = ALIASES.iter().filter_map(|(module, alias)| {
+                Some(format!("{module}{}", logger.strip_prefix(alias)?))
+            });
+            assert!(is_module(logger) || aliased.any(|path| is_module(&path)), "{logger}");
         }
     }
 }
