@@ -25,7 +25,7 @@ use millrace_metadata::{ClientQuotas, Image, QuotaKind};
 use tokio::sync::watch;
 
 use crate::access::session::Caller;
-use crate::telemetry::metrics::{Metrics, Page};
+use crate::telemetry::metrics::{Metrics, Page, catalog};
 use accounts::{Accounts, Holder};
 use connections::AddressQuotas;
 pub use meter::Meter;
@@ -126,7 +126,7 @@ impl Quotas {
     pub(crate) fn write_metrics(&self, page: &mut Page) {
         let now = self.clock.now();
         let left_out = self.rates.write_metrics(now, page) + self.buckets.write_metrics(now, page);
-        page.add("left_out", &[&"quotas"], left_out);
+        page.add(catalog::LEFT_OUT, &[&"quotas"], left_out);
     }
 
     /// The caller's `controller_mutation_rate`, if it has one. Nodes have none.

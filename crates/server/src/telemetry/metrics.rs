@@ -3,6 +3,7 @@
 //!
 //! **A request that succeeds costs atomic additions only.** Rarer events take a lock.
 
+pub(crate) mod catalog;
 mod census;
 mod groups;
 mod page;
@@ -21,9 +22,10 @@ use millrace_model::ErrorCode;
 use millrace_protocol::api::ApiKey;
 use millrace_replication::TopicTraffic;
 
+use catalog::Metric;
 pub(crate) use census::Census;
 use groups::GroupTotals;
-pub(crate) use page::{Page, to_text_format};
+pub(crate) use page::{Labels, Page, to_text_format};
 pub use refusals::RefusalReason;
 use requests::RequestMetrics;
 
@@ -33,8 +35,8 @@ pub struct Metrics {
     served: Vec<ApiKey>,
     /// By the API's key.
     requests: Vec<RequestMetrics>,
-    /// Metrics with one label, by name and label value.
-    labelled: Mutex<BTreeMap<&'static str, BTreeMap<String, f64>>>,
+    /// Metrics with one label, by metric and label value.
+    labelled: Mutex<BTreeMap<Metric<1>, BTreeMap<String, f64>>>,
     malformed_requests: AtomicU64,
     received_bytes: AtomicU64,
     sent_bytes: AtomicU64,
@@ -58,10 +60,10 @@ impl Metrics {
         let keys = metrics.served.iter().map(|api| index_of(*api) + 1).max();
         metrics.requests.resize_with(keys.unwrap_or(0), RequestMetrics::default);
         for kind in ["in_sync", "eligible", "unclean"] {
-            metrics.add("leader_elections", kind, 0.0);
+            metrics.add(catalog::LEADER_ELECTIONS, kind, 0.0);
         }
         for reason in RefusalReason::ALL {
-            metrics.add("client_refusals", reason.label(), 0.0);
+            metrics.add(catalog::CLIENT_REFUSALS, reason.label(), 0.0);
         }
         metrics
     }
@@ -69,61 +71,66 @@ impl Metrics {
     /// A listener accepts connections. Its counters begin at zero, so that an alert sees the first
     /// failure.
     pub fn listener_started(&self, listener: &str) {
-        let logins = ["authentications", "authentication_failures", "expired_sessions"];
-        let connections = ["connections_opened", "connections_closed", "connections_refused"];
-        for name in logins.into_iter().chain(connections).chain(["connections"]) {
-            self.add(name, listener, 0.0);
+        let logins =
+            [catalog::AUTHENTICATIONS, catalog::AUTHENTICATION_FAILURES, catalog::EXPIRED_SESSIONS];
+        let connections = [
+            catalog::CONNECTIONS_OPENED,
+            catalog::CONNECTIONS_CLOSED,
+            catalog::CONNECTIONS_REFUSED,
+        ];
+        for metric in logins.into_iter().chain(connections).chain([catalog::CONNECTIONS]) {
+            self.add(metric, listener, 0.0);
         }
     }
 
     /// A connection was accepted.
     pub fn connection_opened(&self, listener: &str) {
-        self.add("connections_opened", listener, 1.0);
-        self.add("connections", listener, 1.0);
+        self.add(catalog::CONNECTIONS_OPENED, listener, 1.0);
+        self.add(catalog::CONNECTIONS, listener, 1.0);
     }
 
     /// A connection ended, for any reason.
     pub fn connection_closed(&self, listener: &str) {
-        self.add("connections_closed", listener, 1.0);
-        self.add("connections", listener, -1.0);
+        self.add(catalog::CONNECTIONS_CLOSED, listener, 1.0);
+        self.add(catalog::CONNECTIONS, listener, -1.0);
     }
 
     /// A connection was refused because a limit was reached.
     pub fn connection_refused(&self, listener: &str) {
-        self.add("connections_refused", listener, 1.0);
+        self.add(catalog::CONNECTIONS_REFUSED, listener, 1.0);
     }
 
     /// A client was refused for its version or its protocol, or at a limit.
     pub fn client_refused(&self, reason: RefusalReason) {
-        self.add("client_refusals", reason.label(), 1.0);
+        self.add(catalog::CLIENT_REFUSALS, reason.label(), 1.0);
     }
 
     /// The TLS stores of a listener were read again. Without a key store it has no `seconds_left`.
     pub fn tls_stores_checked(&self, listener: &str, refused: bool, seconds_left: Option<i64>) {
-        self.set("tls_stores_refused", listener, refused.into());
+        self.set(catalog::TLS_STORES_REFUSED, listener, refused.into());
         if let Some(seconds) = seconds_left {
-            self.set("certificate_remaining_seconds", listener, seconds as f64);
+            self.set(catalog::CERTIFICATE_REMAINING_SECONDS, listener, seconds as f64);
         }
     }
 
     /// A client or node has proved who it is.
     pub fn authentication_succeeded(&self, listener: &str) {
-        self.add("authentications", listener, 1.0);
+        self.add(catalog::AUTHENTICATIONS, listener, 1.0);
     }
 
     /// A client or node has failed to prove who it is.
     pub fn authentication_failed(&self, listener: &str) {
-        self.add("authentication_failures", listener, 1.0);
+        self.add(catalog::AUTHENTICATION_FAILURES, listener, 1.0);
     }
 
     /// A request came after the end of its session.
     pub fn session_expired(&self, listener: &str) {
-        self.add("expired_sessions", listener, 1.0);
+        self.add(catalog::EXPIRED_SESSIONS, listener, 1.0);
     }
 
     /// A client must wait because it is above `quota`.
     pub fn client_throttled(&self, quota: &str, time: Duration) {
-        self.add("throttled_seconds", quota, time.as_secs_f64());
+        self.add(catalog::THROTTLED_SECONDS, quota, time.as_secs_f64());
     }
 
     /// A request came in.
@@ -158,8 +165,8 @@ impl Metrics {
 
     /// A producer's batches for one partition were not appended.
     pub fn batches_refused(&self, error: ErrorCode, bytes: usize) {
-        self.add("refused_batches", error.name(), 1.0);
-        self.add("refused_bytes", error.name(), bytes as f64);
+        self.add(catalog::REFUSED_BATCHES, error.name(), 1.0);
+        self.add(catalog::REFUSED_BYTES, error.name(), bytes as f64);
     }
 
     /// A consumer was given `bytes` of batches from a read of so many partitions.
@@ -177,7 +184,7 @@ impl Metrics {
     pub fn cluster_changed(&self, delta: &Delta) {
         let partitions = delta.partitions.iter();
         for kind in partitions.filter_map(|it| election(it.before.as_ref()?, it.after.as_ref()?)) {
-            self.add("leader_elections", kind, 1.0);
+            self.add(catalog::LEADER_ELECTIONS, kind, 1.0);
         }
         let brokers =
             delta.brokers.iter().filter_map(|it| it.before.as_ref().zip(it.after.as_ref()));
@@ -197,32 +204,32 @@ impl Metrics {
     pub(crate) fn page(&self) -> Page {
         let mut page = Page::default();
         self.served.iter().for_each(|api| self.requests(*api).write(*api, &mut page));
-        for (name, values) in self.labelled.lock().iter() {
-            values.iter().for_each(|(label, value)| page.add(name, &[label], value));
+        for (metric, values) in self.labelled.lock().iter() {
+            values.iter().for_each(|(label, value)| page.add(*metric, &[label], value));
         }
-        for (name, counter) in [
-            ("malformed_requests", &self.malformed_requests),
-            ("received_bytes", &self.received_bytes),
-            ("sent_bytes", &self.sent_bytes),
-            ("produced_bytes", &self.produced_bytes),
-            ("produced_batches", &self.produced_batches),
-            ("produced_records", &self.produced_records),
-            ("fetched_bytes", &self.fetched_bytes),
-            ("fetched_partitions", &self.fetched_partitions),
-            ("expired_fetches", &self.expired_fetches),
-            ("lost_brokers", &self.lost_brokers),
+        for (metric, counter) in [
+            (catalog::MALFORMED_REQUESTS, &self.malformed_requests),
+            (catalog::RECEIVED_BYTES, &self.received_bytes),
+            (catalog::SENT_BYTES, &self.sent_bytes),
+            (catalog::PRODUCED_BYTES, &self.produced_bytes),
+            (catalog::PRODUCED_BATCHES, &self.produced_batches),
+            (catalog::PRODUCED_RECORDS, &self.produced_records),
+            (catalog::FETCHED_BYTES, &self.fetched_bytes),
+            (catalog::FETCHED_PARTITIONS, &self.fetched_partitions),
+            (catalog::EXPIRED_FETCHES, &self.expired_fetches),
+            (catalog::LOST_BROKERS, &self.lost_brokers),
         ] {
-            page.set(name, counter.load(Relaxed));
+            page.set(metric, counter.load(Relaxed));
         }
         page
     }
 
-    fn add(&self, name: &'static str, label: &str, amount: f64) {
-        *self.labelled.lock().entry(name).or_default().entry(label.into()).or_default() += amount;
+    fn add(&self, metric: Metric<1>, label: &str, amount: f64) {
+        *self.labelled.lock().entry(metric).or_default().entry(label.into()).or_default() += amount;
     }
 
-    fn set(&self, name: &'static str, label: &str, value: f64) {
-        self.labelled.lock().entry(name).or_default().insert(label.into(), value);
+    fn set(&self, metric: Metric<1>, label: &str, value: f64) {
+        self.labelled.lock().entry(metric).or_default().insert(label.into(), value);
     }
 }
 

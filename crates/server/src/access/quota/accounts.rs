@@ -13,7 +13,7 @@ use millrace_model::limits::{
 use tokio::time::Instant;
 
 use super::rate::{Usage, Window};
-use crate::telemetry::metrics::Page;
+use crate::telemetry::metrics::{Labels, Page, catalog};
 
 /// The clients that share one quota.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -89,10 +89,10 @@ impl<T: Usage> Accounts<T> {
         let left_out = accounts.count();
         drop(table);
         for ((kind, [user, client_id]), (used, throttled)) in shown {
-            let labels: &[&dyn std::fmt::Display] = &[&kind.name(), &user, &client_id];
-            page.add("quota_usage", labels, used);
+            let labels: Labels<'_, _> = &[&kind.name(), &user, &client_id];
+            page.add(catalog::QUOTA_USAGE, labels, used);
             if kind != QuotaKind::Mutation {
-                page.add("quota_throttled_seconds", labels, throttled.as_secs_f64());
+                page.add(catalog::QUOTA_THROTTLED_SECONDS, labels, throttled.as_secs_f64());
             }
         }
         left_out

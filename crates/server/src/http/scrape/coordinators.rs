@@ -13,7 +13,7 @@ use millrace_storage::StoreMetrics;
 use tokio::time::timeout;
 
 use crate::node::Node;
-use crate::telemetry::metrics::Page;
+use crate::telemetry::metrics::{Page, catalog};
 
 /// How long shards and other brokers may take to answer. Their series are missing otherwise.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -65,19 +65,25 @@ impl Coordinators {
         let shards = || self.transactions.iter().map(|(_, counts)| counts);
         for state in State::ALL.map(State::name) {
             let count: i64 = shards().filter_map(|shard| shard.by_state.get(state)).sum();
-            page.add("transactional_ids", &[&state], count);
+            page.add(catalog::TRANSACTIONAL_IDS, &[&state], count);
         }
         let now = node.host.clock.wall();
         let oldest = shards().filter_map(|shard| shard.oldest_open).fold(now, Ord::min);
-        page.set("oldest_open_transaction_seconds", now.get().saturating_sub(oldest.get()) / 1_000);
+        page.set(
+            catalog::OLDEST_OPEN_TRANSACTION_SECONDS,
+            now.get().saturating_sub(oldest.get()) / 1_000,
+        );
         // Only a broker has logs.
         let open = store.open_transactions.values();
         let late = open.filter(|at| at.after(node.broker().transactions.late_after()) < now);
-        page.set("partitions_with_late_transactions", late.count());
+        page.set(catalog::PARTITIONS_WITH_LATE_TRANSACTIONS, late.count());
         let Some(broker) = node.broker.get() else { return };
         let transactions = &broker.transactions;
-        page.set("transaction_verifications", transactions.joins.load(Relaxed));
-        page.set("transaction_verification_failures", transactions.failed_joins.load(Relaxed));
+        page.set(catalog::TRANSACTION_VERIFICATIONS, transactions.joins.load(Relaxed));
+        page.set(
+            catalog::TRANSACTION_VERIFICATION_FAILURES,
+            transactions.failed_joins.load(Relaxed),
+        );
         write_drivers("transaction", &transactions.coordinator, page);
         write_drivers("group", &broker.groups, page);
     }
@@ -88,16 +94,20 @@ impl Coordinators {
         totals.write(page);
         let states = || self.groups.iter().map(|(_, of)| &of.states);
         for (kind, state, count) in GROUP_STATES {
-            page.add("groups", &[&kind, &state], states().map(count).sum::<u64>());
+            page.add(catalog::GROUPS, &[&kind, &state], states().map(count).sum::<u64>());
         }
         let offsets: u64 = states().map(|of| of.offsets).sum();
-        page.set("group_offsets", offsets);
-        page.add("left_out", &[&"group_lags"], offsets.saturating_sub(self.ends.len() as u64));
+        page.set(catalog::GROUP_OFFSETS, offsets);
+        page.add(
+            catalog::LEFT_OUT,
+            &[&"group_lags"],
+            offsets.saturating_sub(self.ends.len() as u64),
+        );
         for ((group, topic, index, offset), end) in self.offsets().zip(&self.ends) {
-            page.add("group_committed_offset", &[group, topic, index], offset);
+            page.add(catalog::GROUP_COMMITTED_OFFSET, &[group, topic, index], offset);
             if let Some(end) = end {
                 let lag = end.get().saturating_sub(*offset).max(0);
-                page.add("group_lag_records", &[group, topic, index], lag);
+                page.add(catalog::GROUP_LAG_RECORDS, &[group, topic, index], lag);
             }
         }
     }
@@ -110,13 +120,13 @@ impl Coordinators {
 /// Writes the state of a coordinator's drivers, with `name` as their label.
 fn write_drivers<K: CoordinatorKind>(name: &str, coordinator: &Coordinator<K>, page: &mut Page) {
     let counts = coordinator.driver_counts();
-    page.add("coordinator_partitions", &[&name, &"active"], counts.active);
-    page.add("coordinator_partitions", &[&name, &"loading"], counts.loading);
-    page.add("coordinator_partitions", &[&name, &"failed"], counts.failed);
-    page.add("coordinator_queued_requests", &[&name], counts.queued_requests);
+    page.add(catalog::COORDINATOR_PARTITIONS, &[&name, &"active"], counts.active);
+    page.add(catalog::COORDINATOR_PARTITIONS, &[&name, &"loading"], counts.loading);
+    page.add(catalog::COORDINATOR_PARTITIONS, &[&name, &"failed"], counts.failed);
+    page.add(catalog::COORDINATOR_QUEUED_REQUESTS, &[&name], counts.queued_requests);
     let times = coordinator.driver_times();
-    page.histogram("coordinator_load_seconds", &[&name], &times.loads);
-    page.histogram("coordinator_commit_seconds", &[&name], &times.commits);
+    page.histogram(catalog::COORDINATOR_LOAD_SECONDS, &[&name], &times.loads);
+    page.histogram(catalog::COORDINATOR_COMMIT_SECONDS, &[&name], &times.commits);
 }
 
 /// Reads the replicas here that are in sync, and asks each leader of the other partitions once.

@@ -1,7 +1,6 @@
 //! Metrics of this broker's replicas: sums, and series for topics and partitions that are not idle.
 
 use std::collections::BTreeSet;
-use std::fmt::Display;
 use std::sync::atomic::Ordering::Relaxed;
 
 use millrace_metadata::Partition;
@@ -9,7 +8,7 @@ use millrace_replication::{Replica, ReplicaState, Replicas};
 use millrace_storage::StoreMetrics;
 
 use crate::node::Node;
-use crate::telemetry::metrics::{Census, Page};
+use crate::telemetry::metrics::{Census, Labels, Page, catalog};
 
 pub(super) fn write(
     node: &Node,
@@ -19,12 +18,12 @@ pub(super) fn write(
     page: &mut Page,
 ) {
     let load = census.image.load(node.id);
-    page.set("replicas", load.replicas);
-    page.set("led_partitions", load.leaders);
-    page.set("under_replicated_partitions", census.under_replicated.len());
-    page.set("under_min_isr_partitions", census.under_min_isr.len());
-    page.set("at_min_isr_partitions", census.at_min_isr.len());
-    page.set("reassigning_partitions", census.reassigning.len());
+    page.set(catalog::REPLICAS, load.replicas);
+    page.set(catalog::LED_PARTITIONS, load.leaders);
+    page.set(catalog::UNDER_REPLICATED_PARTITIONS, census.under_replicated.len());
+    page.set(catalog::UNDER_MIN_ISR_PARTITIONS, census.under_min_isr.len());
+    page.set(catalog::AT_MIN_ISR_PARTITIONS, census.at_min_isr.len());
+    page.set(catalog::REASSIGNING_PARTITIONS, census.reassigning.len());
     let Some(broker) = node.broker.get() else { return };
     let limit = |setting| if with_names { node.config().settings.get(setting) } else { 0 };
     write_replication(&broker.replicas, page);
@@ -34,13 +33,13 @@ pub(super) fn write(
 
 fn write_replication(replicas: &Replicas, page: &mut Page) {
     let metrics = replicas.metrics();
-    page.set("offline_replicas", replicas.offline_count());
-    page.set("isr_shrinks", metrics.isr_shrinks.load(Relaxed));
-    page.set("isr_expands", metrics.isr_expands.load(Relaxed));
-    page.set("failed_isr_updates", metrics.failed_isr_updates.load(Relaxed));
+    page.set(catalog::OFFLINE_REPLICAS, replicas.offline_count());
+    page.set(catalog::ISR_SHRINKS, metrics.isr_shrinks.load(Relaxed));
+    page.set(catalog::ISR_EXPANDS, metrics.isr_expands.load(Relaxed));
+    page.set(catalog::FAILED_ISR_UPDATES, metrics.failed_isr_updates.load(Relaxed));
     for (direction, bytes) in [("in", &metrics.received), ("out", &metrics.sent)] {
-        page.add("replicated_bytes", &[&direction], bytes.all.load(Relaxed));
-        page.add("reassigned_bytes", &[&direction], bytes.reassignment.load(Relaxed));
+        page.add(catalog::REPLICATED_BYTES, &[&direction], bytes.all.load(Relaxed));
+        page.add(catalog::REASSIGNED_BYTES, &[&direction], bytes.reassignment.load(Relaxed));
     }
 }
 
@@ -48,14 +47,14 @@ fn write_topics(replicas: &Replicas, store: &StoreMetrics, limit: usize, page: &
     let mut active = replicas.active_topics();
     active.sort_by_key(|(_, of)| std::cmp::Reverse(of.produced_bytes + of.fetched_bytes));
     for (topic, totals) in active.iter().take(limit) {
-        page.add("topic_produced_bytes", &[topic], totals.produced_bytes);
-        page.add("topic_produced_records", &[topic], totals.produced_records);
-        page.add("topic_fetched_bytes", &[topic], totals.fetched_bytes);
+        page.add(catalog::TOPIC_PRODUCED_BYTES, &[topic], totals.produced_bytes);
+        page.add(catalog::TOPIC_PRODUCED_RECORDS, &[topic], totals.produced_records);
+        page.add(catalog::TOPIC_FETCHED_BYTES, &[topic], totals.fetched_bytes);
     }
     for (bytes, topic) in store.largest_topics.iter().take(limit) {
-        page.add("topic_size_bytes", &[topic], bytes);
+        page.add(catalog::TOPIC_SIZE_BYTES, &[topic], bytes);
     }
-    page.add("left_out", &[&"topics"], active.len().saturating_sub(limit));
+    page.add(catalog::LEFT_OUT, &[&"topics"], active.len().saturating_sub(limit));
 }
 
 /// The led partitions that are not idle, the most urgent first. Followers of the others lack nothing.
@@ -84,8 +83,8 @@ fn write_partitions(
             }
         }
     }
-    page.set("max_follower_lag_records", max_lag);
-    page.add("left_out", &[&"partitions"], seen.len().saturating_sub(limit));
+    page.set(catalog::MAX_FOLLOWER_LAG_RECORDS, max_lag);
+    page.add(catalog::LEFT_OUT, &[&"partitions"], seen.len().saturating_sub(limit));
 }
 
 /// A follower's lag is unknown until it has answered this leader.
@@ -102,19 +101,23 @@ fn write_partition(
     page: &mut Page,
 ) {
     let (topic, index) = (replica.topic(), replica.id().index);
-    let labels: &[&dyn Display] = &[topic, &index];
-    page.add("partition_replicas", labels, Census::replication_factor(partition));
-    page.add("partition_in_sync_replicas", labels, census.in_sync(partition));
-    page.add("partition_min_in_sync_replicas", labels, census.image.min_insync(topic, partition));
+    let labels: Labels<'_, _> = &[topic, &index];
+    page.add(catalog::PARTITION_REPLICAS, labels, Census::replication_factor(partition));
+    page.add(catalog::PARTITION_IN_SYNC_REPLICAS, labels, census.in_sync(partition));
+    page.add(
+        catalog::PARTITION_MIN_IN_SYNC_REPLICAS,
+        labels,
+        census.image.min_insync(topic, partition),
+    );
     for (follower, lag) in lags(state) {
-        page.add("partition_follower_lag_records", &[topic, &index, &follower], lag);
+        page.add(catalog::PARTITION_FOLLOWER_LAG_RECORDS, &[topic, &index, &follower], lag);
     }
     let Some(log) = replica.open_log() else { return };
     let (size, bounds) = (log.size(), log.bounds());
     let unstable = state.high_watermark.get() - state.last_stable.get();
-    page.add("partition_last_stable_lag_records", labels, unstable);
-    page.add("partition_start_offset", labels, bounds.log_start.get());
-    page.add("partition_end_offset", labels, bounds.log_end.get());
-    page.add("partition_size_bytes", labels, size.bytes);
-    page.add("partition_segments", labels, size.segments);
+    page.add(catalog::PARTITION_LAST_STABLE_LAG_RECORDS, labels, unstable);
+    page.add(catalog::PARTITION_START_OFFSET, labels, bounds.log_start.get());
+    page.add(catalog::PARTITION_END_OFFSET, labels, bounds.log_end.get());
+    page.add(catalog::PARTITION_SIZE_BYTES, labels, size.bytes);
+    page.add(catalog::PARTITION_SEGMENTS, labels, size.segments);
 }

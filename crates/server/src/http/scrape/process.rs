@@ -6,6 +6,7 @@ use millrace_host::disk::OpenMode;
 
 use crate::node::Node;
 use crate::telemetry::metrics::Page;
+use crate::telemetry::metrics::catalog::{self, Metric};
 
 /// Files of `/proc` report no size. The lines that are needed come within this.
 const MAX_FILE_BYTES: usize = 4096;
@@ -14,32 +15,35 @@ const MAX_FILE_BYTES: usize = 4096;
 const TICKS_PER_SECOND: f64 = 100.0;
 
 /// Metrics, and their names in `proc_pid_io(5)`.
-const IO_COUNTERS: [(&str, &str); 7] = [
-    ("disk_read_bytes", "read_bytes"),
-    ("disk_written_bytes", "write_bytes"),
-    ("disk_cancelled_bytes", "cancelled_write_bytes"),
-    ("io_read_bytes", "rchar"),
-    ("io_written_bytes", "wchar"),
-    ("io_reads", "syscr"),
-    ("io_writes", "syscw"),
+const IO_COUNTERS: [(Metric<0>, &str); 7] = [
+    (catalog::DISK_READ_BYTES, "read_bytes"),
+    (catalog::DISK_WRITTEN_BYTES, "write_bytes"),
+    (catalog::DISK_CANCELLED_BYTES, "cancelled_write_bytes"),
+    (catalog::IO_READ_BYTES, "rchar"),
+    (catalog::IO_WRITTEN_BYTES, "wchar"),
+    (catalog::IO_READS, "syscr"),
+    (catalog::IO_WRITES, "syscw"),
 ];
 
 pub(super) fn write(node: &Node, page: &mut Page) {
-    page.add("node_info", &[&node.cluster_id, &node.id, &env!("CARGO_PKG_VERSION")], 1);
+    page.add(catalog::NODE_INFO, &[&node.cluster_id, &node.id, &env!("CARGO_PKG_VERSION")], 1);
     for (pool, tasks) in [("data", &node.host.tasks), ("control", &node.host.control)] {
-        page.add("threads", &[&pool], tasks.threads());
-        page.add("thread_busy_seconds", &[&pool], tasks.busy_time().as_secs_f64());
+        page.add(catalog::THREADS, &[&pool], tasks.threads());
+        page.add(catalog::THREAD_BUSY_SECONDS, &[&pool], tasks.busy_time().as_secs_f64());
     }
-    page.set("request_memory_bytes", node.request_memory.used_bytes());
-    page.set("request_memory_free_bytes", node.request_memory.free_bytes());
-    page.set("fetch_memory_bytes", node.records_memory.used_bytes());
-    page.set("authorization_denials", node.authorizer.denials());
-    page.set("policy_failures", node.authorizer.policy_failures());
-    page.set("cpu_seconds", cpu_ticks(&read(node, "/proc/self/stat")) / TICKS_PER_SECOND);
-    page.set("resident_memory_bytes", field(&read(node, "/proc/self/status"), "VmRSS") << 10);
+    page.set(catalog::REQUEST_MEMORY_BYTES, node.request_memory.used_bytes());
+    page.set(catalog::REQUEST_MEMORY_FREE_BYTES, node.request_memory.free_bytes());
+    page.set(catalog::FETCH_MEMORY_BYTES, node.records_memory.used_bytes());
+    page.set(catalog::AUTHORIZATION_DENIALS, node.authorizer.denials());
+    page.set(catalog::POLICY_FAILURES, node.authorizer.policy_failures());
+    page.set(catalog::CPU_SECONDS, cpu_ticks(&read(node, "/proc/self/stat")) / TICKS_PER_SECOND);
+    page.set(
+        catalog::RESIDENT_MEMORY_BYTES,
+        field(&read(node, "/proc/self/status"), "VmRSS") << 10,
+    );
     let io = read(node, "/proc/self/io");
-    for (name, in_kernel) in IO_COUNTERS {
-        page.set(name, field(&io, in_kernel));
+    for (metric, in_kernel) in IO_COUNTERS {
+        page.set(metric, field(&io, in_kernel));
     }
 }
 

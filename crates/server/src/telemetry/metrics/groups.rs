@@ -6,15 +6,16 @@ use millrace_coordinator::group::GroupCounters;
 use millrace_model::LeaderEpoch;
 
 use super::Page;
+use super::catalog::{self, Metric};
 
-type Row = (&'static str, fn(&GroupCounters) -> u64);
+type Row = (Metric<0>, fn(&GroupCounters) -> u64);
 
 const COUNTERS: [Row; 5] = [
-    ("group_offset_commits", |of| of.offset_commits),
-    ("group_offset_expirations", |of| of.offset_expirations),
-    ("group_offset_deletions", |of| of.offset_deletions),
-    ("group_classic_rebalances", |of| of.classic_rebalances),
-    ("group_consumer_rebalances", |of| of.consumer_rebalances),
+    (catalog::GROUP_OFFSET_COMMITS, |of| of.offset_commits),
+    (catalog::GROUP_OFFSET_EXPIRATIONS, |of| of.offset_expirations),
+    (catalog::GROUP_OFFSET_DELETIONS, |of| of.offset_deletions),
+    (catalog::GROUP_CLASSIC_REBALANCES, |of| of.classic_rebalances),
+    (catalog::GROUP_CONSUMER_REBALANCES, |of| of.consumer_rebalances),
 ];
 
 /// What all shards have counted since the start of the node.
@@ -43,8 +44,8 @@ impl GroupTotals {
 
     /// Writes the totals.
     pub fn write(&self, page: &mut Page) {
-        for ((name, _), total) in COUNTERS.iter().zip(self.totals) {
-            page.set(name, total);
+        for ((metric, _), total) in COUNTERS.iter().zip(self.totals) {
+            page.set(*metric, total);
         }
     }
 }

@@ -2,57 +2,50 @@
 
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write};
-use std::sync::LazyLock;
 
 use millrace_host::Histogram;
 
+use super::catalog::{HistogramMetric, Metric, Row};
+
 /// The values of a sample's labels, in the order of the catalog.
-type Labels<'a> = &'a [&'a dyn Display];
+pub(crate) type Labels<'a, const COUNT: usize> = &'a [&'a dyn Display; COUNT];
 
-/// A row of the catalog.
-struct Metric {
-    place: usize,
-    kind: &'static str,
-    labels: Vec<&'static str>,
-    meaning: &'static str,
-}
-
-static CATALOG: LazyLock<BTreeMap<&str, Metric>> = LazyLock::new(|| {
-    let rows = include_str!("catalog.tsv").lines().skip(1).enumerate().map(|(place, row)| {
-        let columns = Vec::from_iter(row.split('\t')).try_into();
-        let [name, kind, labels, meaning]: [&str; 4] = columns.expect("a row has four columns");
-        (name, Metric { place, kind, labels: labels.split_terminator(',').collect(), meaning })
-    });
-    rows.collect()
-});
-
-/// Takes samples in any order, and writes them in the order of the catalog. Names are given without
-/// `millrace_` and `_total`; a name that the catalog lacks is a bug and panics.
+/// Takes samples in any order, and writes them in the order of the catalog.
 #[derive(Default)]
 pub(crate) struct Page(BTreeMap<usize, String>);
 
 impl Page {
     /// The value of a metric without labels.
-    pub fn set(&mut self, name: &str, value: impl Display) {
-        self.write(name, "", &[], None, &value);
+    pub fn set(&mut self, Metric(row): Metric<0>, value: impl Display) {
+        self.write(row, "", &[], None, &value);
     }
 
     /// One sample of a gauge or counter.
-    pub fn add(&mut self, name: &str, labels: Labels<'_>, value: impl Display) {
-        self.write(name, "", labels, None, &value);
+    pub fn add<const LABELS: usize>(
+        &mut self,
+        Metric(row): Metric<LABELS>,
+        labels: Labels<'_, LABELS>,
+        value: impl Display,
+    ) {
+        self.write(row, "", labels, None, &value);
     }
 
     /// The samples of a histogram, in seconds.
-    pub fn histogram(&mut self, name: &str, labels: Labels<'_>, histogram: &Histogram) {
+    pub fn histogram<const LABELS: usize>(
+        &mut self,
+        HistogramMetric(row): HistogramMetric<LABELS>,
+        labels: Labels<'_, LABELS>,
+        histogram: &Histogram,
+    ) {
         let mut count = 0;
         for (bound, up_to_bound) in histogram.cumulative() {
             // One division, so that the bound is printed with few digits.
             let seconds = bound.map(|bound| (bound.as_micros() as f64 / 1e6).to_string());
             count = up_to_bound;
-            self.write(name, "_bucket", labels, seconds.as_deref().or(Some("+Inf")), &count);
+            self.write(row, "_bucket", labels, seconds.as_deref().or(Some("+Inf")), &count);
         }
-        self.write(name, "_sum", labels, None, &histogram.sum().as_secs_f64());
-        self.write(name, "_count", labels, None, &count);
+        self.write(row, "_sum", labels, None, &histogram.sum().as_secs_f64());
+        self.write(row, "_count", labels, None, &count);
     }
 
     /// The text.
@@ -62,14 +55,13 @@ impl Page {
 
     fn write(
         &mut self,
-        name: &str,
+        row: &Row,
         suffix: &str,
-        values: Labels<'_>,
+        values: &[&dyn Display],
         bound: Option<&str>,
         value: &dyn Display,
     ) {
-        let Metric { place, kind, labels, meaning } = &CATALOG[name];
-        debug_assert_eq!(labels.len(), values.len(), "labels of {name}");
+        let Row { place, name, kind, labels, meaning } = row;
         let text = self.0.entry(*place).or_insert_with(|| {
             format!("# HELP millrace_{name} {meaning}.\n# TYPE millrace_{name} {kind}\n")
         });
@@ -133,6 +125,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+    use crate::telemetry::metrics::catalog;
 
     #[test]
     fn the_text_format_has_its_own_comments() {
@@ -148,7 +141,7 @@ mod tests {
         for micros in [100, 400, 59_999_500] {
             histogram.observe(Duration::from_micros(micros));
         }
-        page.histogram("log_sync_seconds", &[&"a\"\\\n\0"], &histogram);
+        page.histogram(catalog::LOG_SYNC_SECONDS, &[&"a\"\\\n\0"], &histogram);
         let text = page.finish().replace(r#"directory="a\"\\\n␀""#, "D");
         for line in [
             "bucket{le=\"0.0001\",D} 1",

@@ -9,7 +9,7 @@ use millrace_host::{Histogram, Mutex};
 use millrace_model::ErrorCode;
 use millrace_protocol::api::ApiKey;
 
-use super::Page;
+use super::{Page, catalog};
 
 /// No API has a version as high.
 const VERSIONS: usize = 32;
@@ -53,18 +53,18 @@ impl RequestMetrics {
         let (api, answered) = (api.name(), self.durations.count());
         let ended = answered + self.abandoned.load(Relaxed);
         let by_version = self.by_version.each_ref().map(|count| count.load(Relaxed));
-        page.add("requests", &[&api], answered);
-        page.histogram("request_duration_seconds", &[&api], &self.durations);
+        page.add(catalog::REQUESTS, &[&api], answered);
+        page.histogram(catalog::REQUEST_DURATION_SECONDS, &[&api], &self.durations);
         for (version, count) in by_version.iter().enumerate().filter(|(_, count)| **count > 0) {
-            page.add("requests_begun", &[&api, &version], count);
+            page.add(catalog::REQUESTS_BEGUN, &[&api, &version], count);
         }
         let begun: u64 = by_version.iter().sum();
         if begun > 0 {
-            page.add("requests_waiting", &[&api], begun.saturating_sub(ended));
-            page.add("request_bytes", &[&api], self.bytes.load(Relaxed));
+            page.add(catalog::REQUESTS_WAITING, &[&api], begun.saturating_sub(ended));
+            page.add(catalog::REQUEST_BYTES, &[&api], self.bytes.load(Relaxed));
         }
         for (error, count) in self.errors.lock().iter() {
-            page.add("request_errors", &[&api, error], count);
+            page.add(catalog::REQUEST_ERRORS, &[&api, error], count);
         }
     }
 }
