@@ -18,7 +18,7 @@ use std::path::Path;
 use millrace_host::Host;
 use millrace_host::properties::{self, Properties};
 
-use super::{ConfigError, Sources};
+use crate::{ConfigError, Sources};
 use draft::Draft;
 
 /// Where users of the images mount a file of settings. The first that has a property counts.

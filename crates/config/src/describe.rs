@@ -3,10 +3,10 @@
 
 use millrace_host::properties::Properties;
 
-use super::rules::needs_restart;
-use super::settings::{CLUSTER_WIDE, Settings, Source, row_of};
-use super::table::{Property, Scope, Update, properties, property};
-use super::topic;
+use crate::rules::needs_restart;
+use crate::settings::{CLUSTER_WIDE, Settings, Source, row_of};
+use crate::table::{Property, Scope, Update, properties, property};
+use crate::topic;
 
 /// One place that has a value.
 #[derive(Clone, Debug, PartialEq, Eq)]

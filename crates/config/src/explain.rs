@@ -4,12 +4,12 @@
 #[cfg(test)]
 mod tests;
 
-use super::listener_settings::split_prefix;
-use super::rules::needs_restart;
-use super::security::Layer;
-use super::settings::{CLUSTER_WIDE, fold_case, row_of};
-use super::table::{Effect, Property, Scope, Update, properties, property};
-use super::{ConfigError, Sources, environment, refuse, suggestion, topic};
+use crate::listener_settings::split_prefix;
+use crate::rules::needs_restart;
+use crate::security::Layer;
+use crate::settings::{CLUSTER_WIDE, fold_case, row_of};
+use crate::table::{Effect, Property, Scope, Update, properties, property};
+use crate::{ConfigError, Sources, environment, refuse, suggestion, topic};
 
 /// Names between commas, a tab, and one consequence. A name that ends in a dot is a prefix. A
 /// broker's property has the consequences of its counterpart for a topic or group.

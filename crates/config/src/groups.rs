@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{ConfigError, Settings, refuse};
+use crate::{ConfigError, Settings, refuse};
 
 /// How the topic of committed offsets is created.
 #[derive(Clone, Debug)]

@@ -5,8 +5,8 @@ use std::fmt::Display;
 use std::str::FromStr;
 use std::time::Duration;
 
-use super::ConfigError;
-use super::settings::Settings;
+use crate::ConfigError;
+use crate::settings::Settings;
 
 /// The settings of a listener, or of one SASL mechanism there.
 #[derive(Clone)]

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use super::settings::{Settings, Source};
-use super::valid::{split_address, split_list};
-use super::{ConfigError, Endpoint, SecurityProtocol, refuse};
+use crate::settings::{Settings, Source};
+use crate::valid::{split_address, split_list};
+use crate::{ConfigError, Endpoint, SecurityProtocol, refuse};
 
 /// The listeners of a node.
 pub(super) struct Listeners {

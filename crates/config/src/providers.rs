@@ -4,7 +4,7 @@ use millrace_host::properties::Properties;
 use millrace_host::providers;
 pub(super) use millrace_host::providers::is_parameter;
 
-use super::ConfigError;
+use crate::ConfigError;
 
 /// As [`providers::resolve`].
 pub(super) fn resolve(

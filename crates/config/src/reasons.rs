@@ -1,6 +1,6 @@
 //! Gathers the reasons against a start, so that the operator can mend all of them in one round.
 
-use super::ConfigError;
+use crate::ConfigError;
 
 /// The reasons so far, each one sentence or more.
 #[derive(Clone, Debug, Default)]

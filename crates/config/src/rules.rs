@@ -6,12 +6,12 @@ use millrace_metadata::decide::ConfigRules;
 use millrace_metadata::{Refusal, Resource, ResourceKind};
 use millrace_model::{ErrorCode, TopicName};
 
-use super::listener_settings::split_prefix;
-use super::security::Layer;
-use super::settings::{Settings, row_of};
-use super::table::{Effect, Property, Scope, Update, property};
-use super::topic;
-use super::valid::Kind;
+use crate::listener_settings::split_prefix;
+use crate::security::Layer;
+use crate::settings::{Settings, row_of};
+use crate::table::{Effect, Property, Scope, Update, property};
+use crate::topic;
+use crate::valid::Kind;
 
 /// The table's rules, seen from the broker that has `settings`.
 pub struct TableRules<'a> {

@@ -4,10 +4,10 @@
 use millrace_host::tls::ALLOW_SHA1;
 use millrace_security::{JaasEntry, Mechanism};
 
-use super::listener_settings::split_prefix;
-use super::settings::row_of;
-use super::table::Effect;
-use super::{Config, Reasons, SecurityProtocol, Settings, Sources};
+use crate::listener_settings::split_prefix;
+use crate::settings::row_of;
+use crate::table::Effect;
+use crate::{Config, Reasons, SecurityProtocol, Settings, Sources};
 
 /// The authorizer that decides by ACLs.
 pub const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";

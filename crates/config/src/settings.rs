@@ -10,11 +10,11 @@ use millrace_metadata::{Image, Resource, config_names};
 use millrace_model::BrokerId;
 use millrace_security::jaas_file_path;
 
-use super::listener_settings::split_prefix;
-use super::sources::Sources;
-use super::table::{self, Effect, Property, Scope, property};
-use super::unsupported::Unsupported;
-use super::{ConfigError, Reasons, providers, refuse};
+use crate::listener_settings::split_prefix;
+use crate::sources::Sources;
+use crate::table::{self, Effect, Property, Scope, property};
+use crate::unsupported::Unsupported;
+use crate::{ConfigError, Reasons, providers, refuse};
 
 /// Settings that the controller decides replication by. They hold for a topic or for the whole
 /// cluster, never for one broker.

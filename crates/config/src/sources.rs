@@ -5,9 +5,9 @@ use std::path::Path;
 use millrace_host::properties::{self, Properties};
 use millrace_model::Secret;
 
-use super::environment::{self, Environment};
-use super::settings::{fold_case, row_of};
-use super::{ConfigError, suggestion};
+use crate::environment::{self, Environment};
+use crate::settings::{fold_case, row_of};
+use crate::{ConfigError, suggestion};
 
 /// The settings of a start by source.
 #[derive(Clone, Default)]

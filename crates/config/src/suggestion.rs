@@ -1,7 +1,7 @@
 //! Finds the property that an unknown name was probably meant to be.
 
-use super::listener_settings::split_prefix;
-use super::table::{self, Scope};
+use crate::listener_settings::split_prefix;
+use crate::table::{self, Scope};
 
 /// The most typing errors in a name. A short name may have one for every five characters.
 const MAX_EDITS: usize = 3;

@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-use super::valid::{self, Kind, invalid};
+use crate::valid::{self, Kind, invalid};
 
 /// The kind of thing that a property configures.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

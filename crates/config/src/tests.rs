@@ -6,7 +6,7 @@ mod providers;
 mod security;
 mod starts;
 
-use super::*;
+use crate::*;
 
 const BASE: &str = "process.roles=broker,controller\nnode.id=1\n\
     controller.quorum.voters=1@localhost:9093\ncontroller.listener.names=CONTROLLER\n";

@@ -6,8 +6,8 @@ use std::str::FromStr;
 
 use millrace_metadata::internal_topics::{GUARDED_SETTINGS, is_internal};
 
-use super::settings::{CLUSTER_WIDE, Settings, Source};
-use super::table::{Scope, property};
+use crate::settings::{CLUSTER_WIDE, Settings, Source};
+use crate::table::{Scope, property};
 
 /// A topic's own values by name, in canonical form.
 pub type TopicOverrides = BTreeMap<String, String>;

@@ -1,12 +1,12 @@
 //! Settings that Millrace does not obey. They cause a warning, unless the node would protect less
 //! without them than Kafka does with them: those end the start.
 
-use super::listener_settings::split_prefix;
-use super::security::Layer;
-use super::settings::{fold_case, row_of};
-use super::sources::Sources;
-use super::table::{Effect, Property};
-use super::{Reasons, environment, providers};
+use crate::listener_settings::split_prefix;
+use crate::security::Layer;
+use crate::settings::{fold_case, row_of};
+use crate::sources::Sources;
+use crate::table::{Effect, Property};
+use crate::{Reasons, environment, providers};
 
 /// Settings of doors that Kafka does not have. A misspelt one could leave such a door open.
 const OWN_SECURITY: [&str; 4] =

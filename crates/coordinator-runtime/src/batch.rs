@@ -12,7 +12,7 @@ use millrace_model::{ProducerEpoch, ProducerId, Timestamp};
 use millrace_protocol::batch::{BatchBuilder, BatchOptions, HEADER_BYTES};
 use millrace_protocol::compression::{Compression, CompressionError};
 
-use super::kind::EncodedRecord;
+use crate::kind::EncodedRecord;
 
 /// Decisions whose records have not been appended yet.
 pub(super) struct PendingBatch<Record, Response> {

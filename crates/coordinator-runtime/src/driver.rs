@@ -13,11 +13,11 @@ use millrace_storage::Marker;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::batch::PendingBatch;
-use super::connections::{NewestConnections, ProducerConnection};
-use super::kind::{CoordinatorKind, DriverOptions, EncodedRecord};
-use super::log::{CoordinatorLog, LeadershipLost};
 use crate::append_errors::code_of_append;
+use crate::batch::PendingBatch;
+use crate::connections::{NewestConnections, ProducerConnection};
+use crate::kind::{CoordinatorKind, DriverOptions, EncodedRecord};
+use crate::log::{CoordinatorLog, LeadershipLost};
 
 /// An idle driver wakes up at least this often.
 const MAX_SLEEP: Duration = Duration::from_secs(60);

@@ -14,8 +14,8 @@ use millrace_model::{PartitionId, TopicId, TopicName};
 use millrace_protocol::compression::Compression;
 use millrace_protocol::hash::java_string_hash;
 
-use super::group_settings::group_settings;
-use super::kind::{CoordinatorKind, DriverOptions, EncodedRecord};
+use crate::group_settings::group_settings;
+use crate::kind::{CoordinatorKind, DriverOptions, EncodedRecord};
 
 /// The group coordinator.
 pub struct Groups {

@@ -16,10 +16,10 @@ use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::connections::ProducerConnection;
-use super::driver::{Driver, InlineResult, QueuedRequest};
-use super::kind::CoordinatorKind;
-use super::log::CoordinatorLog;
+use crate::connections::ProducerConnection;
+use crate::driver::{Driver, InlineResult, QueuedRequest};
+use crate::kind::CoordinatorKind;
+use crate::log::CoordinatorLog;
 
 /// The most decisions that are taken before their records are appended.
 const MAX_DECISIONS_IN_BATCH: usize = 512;

@@ -10,9 +10,9 @@ use millrace_model::limits::MAX_DECOMPRESSED_BATCH_BYTES;
 use millrace_model::{Offset, ProducerId};
 use millrace_protocol::batch::{BatchError, ControlType, RawBatch, batches};
 
-use super::driver::Driver;
-use super::kind::CoordinatorKind;
-use super::log::{CoordinatorLog, LeadershipLost, LogReadError};
+use crate::driver::Driver;
+use crate::kind::CoordinatorKind;
+use crate::log::{CoordinatorLog, LeadershipLost, LogReadError};
 
 /// Bytes that are replayed before other tasks of the thread run.
 const MAX_BYTES_BEFORE_YIELD: usize = 256 * 1024;

@@ -13,11 +13,11 @@ use millrace_storage::Marker;
 use tokio::sync::oneshot;
 use tokio_util::sync::DropGuard;
 
-use super::connections::ProducerConnection;
-use super::driver::{Answer, Driver, DriverTimes, InlineResult, QueuedRequest};
-use super::handle::{Command, ShardHandle};
-use super::kind::{CoordinatorKind, ShardId};
-use super::log::ReplicaLog;
+use crate::connections::ProducerConnection;
+use crate::driver::{Answer, Driver, DriverTimes, InlineResult, QueuedRequest};
+use crate::handle::{Command, ShardHandle};
+use crate::kind::{CoordinatorKind, ShardId};
+use crate::log::ReplicaLog;
 
 /// A kind of coordinator on this broker.
 pub struct Coordinator<K: CoordinatorKind> {

@@ -15,8 +15,8 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tokio_util::sync::DropGuard;
 
-use super::driver::{Answer, Driver, InlineResult, QueuedRequest};
-use super::handle::{Command, ShardHandle};
+use crate::driver::{Answer, Driver, InlineResult, QueuedRequest};
+use crate::handle::{Command, ShardHandle};
 use fake_log::FakeLog;
 use sums::{SumRequest, Sums};
 

@@ -15,7 +15,7 @@ use millrace_protocol::compression::Compression;
 use millrace_protocol::hash::java_string_hash;
 use tokio::sync::mpsc;
 
-use super::kind::{CoordinatorKind, DriverOptions, EncodedRecord, ShardId};
+use crate::kind::{CoordinatorKind, DriverOptions, EncodedRecord, ShardId};
 
 /// How long an answer waits for the high watermark. The client then asks again.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
