@@ -14,6 +14,8 @@ mod rules;
 mod seams;
 #[path = "tidy/secrets.rs"]
 mod secrets;
+#[path = "tidy/settings.rs"]
+mod settings;
 #[path = "tidy/sizes.rs"]
 mod sizes;
 #[path = "tidy/source.rs"]
@@ -101,6 +103,11 @@ fn circles_of_modules_only_shrink() {
 #[test]
 fn vague_words_only_become_fewer() {
     expect_none(words::too_many(&Tree::of_this_workspace()));
+}
+
+#[test]
+fn the_effect_of_each_setting_is_what_the_code_does() {
+    expect_none(settings::misstated(&Tree::of_this_workspace(), settings::TABLE));
 }
 
 #[test]

@@ -26,7 +26,8 @@ struct OwnBroker(Arc<ConsoleListener>);
 /// Starts the console, if the node's settings turn it on.
 pub async fn start(broker: &Broker) -> Result<Threads, Failure> {
     let (node, config) = (broker.node(), broker.node().config());
-    let is_set = |name: &str| config.settings.given(name).is_some_and(|value| !value.is_empty());
+    let is_set =
+        |name: &str| config.settings.given_by_name(name).is_some_and(|value| !value.is_empty());
     if !is_set(LISTENER) || !config.is_broker {
         let mut names = config.settings.names().into_iter();
         if let Some(name) = names.find(|name| name.starts_with("millrace.console.") && is_set(name))
@@ -57,7 +58,8 @@ pub async fn start(broker: &Broker) -> Result<Threads, Failure> {
     let host = Host { network: own.clone(), ..Host::real(tasks.clone(), tasks.clone()) };
     let broker = Box::new(OwnBroker(own.clone()));
     let starting = tasks.spawn(async move {
-        let console = Console::new(host, &|name| config.settings.given(name), listener, broker)?;
+        let console =
+            Console::new(host, &|name| config.settings.given_by_name(name), listener, broker)?;
         console.start().await
     });
     let url = starting.await.expect("the start does not panic").map_err(Failure::new)?;

@@ -48,7 +48,7 @@ pub fn topic(broker: &Settings, own: &Properties) -> Vec<Described> {
         let inherited = broker_synonyms(broker, &row.synonyms).into_iter();
         let inherited = inherited.skip_while(|synonym| synonym.name != row.synonyms[0]);
         let synonyms = own_value(row, own, Source::Topic).into_iter().chain(inherited);
-        Described { value: topic::value(broker, own, row.name), ..described(row, synonyms) }
+        Described { value: topic::value_by_name(broker, own, row.name), ..described(row, synonyms) }
     };
     rows.map(describe).collect()
 }
@@ -71,7 +71,8 @@ pub fn client_metrics(own: &Properties) -> Vec<Described> {
 /// All settings of this broker.
 pub fn broker(settings: &Settings) -> Vec<Described> {
     let rows = properties(Scope::Broker).filter(|row| {
-        settings.given(row.name).is_some() || (!row.internal && row.update != Update::DynamicOnly)
+        settings.given_by_name(row.name).is_some()
+            || (!row.internal && row.update != Update::DynamicOnly)
     });
     let known = rows.map(|row| {
         let mut synonyms = broker_synonyms(settings, &[row.name]);

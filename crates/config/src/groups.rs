@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::{ConfigError, Settings, refuse};
+use crate::key::{FitsIn, Millis};
+use crate::{ConfigError, Key, Settings, broker, one_group, refuse};
 
 /// How the topic of committed offsets is created.
 #[derive(Clone, Debug)]
@@ -20,32 +21,60 @@ impl OffsetsTopic {
     pub const NAME: &str = millrace_metadata::internal_topics::GROUP_OFFSETS;
 }
 
-/// Settings of consumer groups that `group.consumer.min.*` and `group.consumer.max.*` bound.
-const BOUNDED: [&str; 3] =
-    ["heartbeat.interval.ms", "session.timeout.ms", "assignment.interval.ms"];
+/// A setting of consumer groups with its bounds. A group may have its own value within them.
+struct Bounded {
+    of_group: Key,
+    value: Key<Millis>,
+    min: Key<Millis>,
+    max: Key<Millis>,
+}
+
+const HEARTBEAT: Bounded = Bounded {
+    of_group: one_group::CONSUMER_HEARTBEAT_INTERVAL_MS.untyped(),
+    value: broker::GROUP_CONSUMER_HEARTBEAT_INTERVAL_MS,
+    min: broker::GROUP_CONSUMER_MIN_HEARTBEAT_INTERVAL_MS,
+    max: broker::GROUP_CONSUMER_MAX_HEARTBEAT_INTERVAL_MS,
+};
+const SESSION: Bounded = Bounded {
+    of_group: one_group::CONSUMER_SESSION_TIMEOUT_MS.untyped(),
+    value: broker::GROUP_CONSUMER_SESSION_TIMEOUT_MS,
+    min: broker::GROUP_CONSUMER_MIN_SESSION_TIMEOUT_MS,
+    max: broker::GROUP_CONSUMER_MAX_SESSION_TIMEOUT_MS,
+};
+const ASSIGNMENT: Bounded = Bounded {
+    of_group: one_group::CONSUMER_ASSIGNMENT_INTERVAL_MS.untyped(),
+    value: broker::GROUP_CONSUMER_ASSIGNMENT_INTERVAL_MS,
+    min: broker::GROUP_CONSUMER_MIN_ASSIGNMENT_INTERVAL_MS,
+    max: broker::GROUP_CONSUMER_MAX_ASSIGNMENT_INTERVAL_MS,
+};
+
+fn check_at_least<K>(given: &Settings, more: Key<K>, less: Key<K>) -> Result<(), ConfigError>
+where
+    K: for<'a> FitsIn<'a, i64>,
+{
+    if given.get::<i64>(more) < given.get(less) {
+        return refuse(format!("{more} must be greater than or equal to {less}"));
+    }
+    Ok(())
+}
 
 /// What Kafka checks over several settings of groups when a broker starts (class
 /// `GroupCoordinatorConfig`), in its words.
-pub(super) fn check_broker(given: &Settings) -> Result<(), ConfigError> {
-    let at_least = |more: &str, less: &str| {
-        if given.get::<i64>(more) < given.get(less) {
-            return refuse(format!("{more} must be greater than or equal to {less}"));
-        }
-        Ok(())
-    };
-    for name in BOUNDED {
-        let of = |bound: &str| format!("group.consumer.{bound}{name}");
-        at_least(&of("max."), &of("min."))?;
-        at_least(&of(""), &of("min."))?;
-        at_least(&of("max."), &of(""))?;
+pub(crate) fn check_broker(given: &Settings) -> Result<(), ConfigError> {
+    for Bounded { value, min, max, .. } in [HEARTBEAT, SESSION, ASSIGNMENT] {
+        check_at_least(given, max, min)?;
+        check_at_least(given, value, min)?;
+        check_at_least(given, max, value)?;
     }
-    at_least("group.max.session.timeout.ms", "group.min.session.timeout.ms")?;
-    let (beat, session) =
-        ("group.consumer.heartbeat.interval.ms", "group.consumer.session.timeout.ms");
-    if given.get::<i64>(beat) >= given.get(session) {
-        return refuse(format!("{beat} must be less than {session}"));
+    check_at_least(
+        given,
+        broker::GROUP_MAX_SESSION_TIMEOUT_MS,
+        broker::GROUP_MIN_SESSION_TIMEOUT_MS,
+    )?;
+    if given.get::<i64>(HEARTBEAT.value) >= given.get(SESSION.value) {
+        return refuse(format!("{} must be less than {}", HEARTBEAT.value, SESSION.value));
     }
-    if !given.list("group.coordinator.rebalance.protocols").contains(&"classic") {
+    if !given.get::<Vec<&str>>(broker::GROUP_COORDINATOR_REBALANCE_PROTOCOLS).contains(&"classic") {
         return refuse("Disabling the 'classic' protocol is not supported.");
     }
     if let Some(name) = assignors(given).find(|name| !["uniform", "range"].contains(name)) {
@@ -61,30 +90,28 @@ pub(super) fn check_broker(given: &Settings) -> Result<(), ConfigError> {
 /// # Errors
 /// The message of INVALID_CONFIG.
 pub fn check_group(given: &Settings, own: &BTreeMap<String, String>) -> Result<(), String> {
-    let of_group = |name: &str| {
-        let set = own.get(&format!("consumer.{name}"));
-        let set = set.and_then(|value| value.parse::<i64>().ok());
-        set.unwrap_or_else(|| given.get(&format!("group.consumer.{name}")))
+    let value = |setting: &Bounded| {
+        let set = own.get(setting.of_group.name).and_then(|value| value.parse::<i64>().ok());
+        set.unwrap_or_else(|| given.get(setting.value))
     };
-    for name in BOUNDED {
-        let [min, max] = ["min", "max"].map(|bound| format!("group.consumer.{bound}.{name}"));
-        if of_group(name) < given.get(&min) {
-            return Err(format!("consumer.{name} must be greater than or equal to {min}"));
+    for setting in [HEARTBEAT, SESSION, ASSIGNMENT] {
+        let Bounded { of_group, min, max, .. } = setting;
+        if value(&setting) < given.get(min) {
+            return Err(format!("{of_group} must be greater than or equal to {min}"));
         }
-        if of_group(name) > given.get(&max) {
-            return Err(format!("consumer.{name} must be less than or equal to {max}"));
+        if value(&setting) > given.get(max) {
+            return Err(format!("{of_group} must be less than or equal to {max}"));
         }
     }
-    let (session, heartbeat) = ("session.timeout.ms", "heartbeat.interval.ms");
-    if of_group(session) <= of_group(heartbeat) {
-        return Err(format!("consumer.{session} must be greater than consumer.{heartbeat}"));
+    if value(&SESSION) <= value(&HEARTBEAT) {
+        return Err(format!("{} must be greater than {}", SESSION.of_group, HEARTBEAT.of_group));
     }
     Ok(())
 }
 
 /// `group.consumer.assignors`, with short names in place of Kafka's classes.
 pub fn assignors(given: &Settings) -> impl Iterator<Item = &str> {
-    given.list("group.consumer.assignors").into_iter().map(|name| match name {
+    given.get::<Vec<&str>>(broker::GROUP_CONSUMER_ASSIGNORS).into_iter().map(|name| match name {
         "org.apache.kafka.coordinator.group.assignor.UniformAssignor" => "uniform",
         "org.apache.kafka.coordinator.group.assignor.RangeAssignor" => "range",
         name => name,

@@ -2,13 +2,16 @@
 //!
 //! [`table`] has a row for every property. [`Sources`] gathers a node's settings at its start,
 //! [`Settings`] holds their values, and [`Config`] is what the node's parts read. [`topic`] adds the
-//! settings of topics; [`describe`] answers DescribeConfigs.
+//! settings of topics; [`describe`] answers DescribeConfigs. Code names a setting by a [`Key`], such as
+//! [`broker::NUM_PARTITIONS`].
 
 mod container;
 pub mod describe;
 pub mod environment;
 pub mod explain;
 mod groups;
+pub mod key;
+mod keys;
 mod listener_settings;
 mod listeners;
 mod protocol;
@@ -38,13 +41,15 @@ use millrace_model::liveness;
 use millrace_model::{BrokerId, NodeAddress, Voter};
 
 pub use groups::{OffsetsTopic, assignors, check_group};
+pub use key::{Key, millis_or_zero, or_zero, unless_negative};
+pub use keys::{broker, client_metrics, one_group};
 pub use listener_settings::ListenerSettings;
 pub use protocol::SecurityProtocol;
 pub use reasons::Reasons;
 pub use security::{OPA_AUTHORIZER, STANDARD_AUTHORIZER, TLS_FIRST_BYTE};
 pub use settings::{Settings, configs_of, fold_case};
 pub use sources::{FirstStart, Sources};
-use valid::{invalid, parse_place, parse_voter, split_address};
+use valid::{invalid, parse_place, parse_voter, split_address, split_list};
 
 /// Why settings or directories are refused, in one line.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -180,7 +185,7 @@ impl Config {
         Ok((config, warnings))
     }
 
-    /// As [`Config::load`], but leaves the refusal to [`millrace_server::Broker::start`] where it can. That
+    /// As [`Config::load`], but leaves the refusal to `Broker::start` where it can. That
     /// also opens stores and JAAS files, and then names all reasons at once.
     ///
     /// # Errors
@@ -193,7 +198,7 @@ impl Config {
         warnings.extend(security::check(&config, sources, &mut obstacles));
         let config = Config {
             cluster_id: sources.environment.cluster_id.clone(),
-            is_http_optional: sources.is_left_to_image("millrace.http.listener"),
+            is_http_optional: sources.is_left_to_image(broker::MILLRACE_HTTP_LISTENER.name),
             first_start: sources.first_start.clone(),
             obstacles,
             ..config
@@ -223,17 +228,18 @@ impl Config {
     /// # Errors
     /// If the values contradict each other.
     pub fn from_settings(settings: Settings) -> Result<Config, ConfigError> {
-        let has_role = |role| settings.list("process.roles").contains(&role);
+        let has_role = |role| settings.get::<Vec<&str>>(broker::PROCESS_ROLES).contains(&role);
         let (is_broker, is_controller) = (has_role("broker"), has_role("controller"));
         let node_id = node_id(&settings)?;
         let quorum_voters = voters(&settings, is_controller, node_id)?;
         let listeners = listeners::read(&settings)?;
         listeners.check_roles(is_broker, is_controller)?;
         groups::check_broker(&settings)?;
-        let log_dirs = if settings.value("log.dirs").is_some() { "log.dirs" } else { "log.dir" };
-        let log_dirs: Vec<PathBuf> = settings.list(log_dirs).iter().map(PathBuf::from).collect();
+        let log_dirs: Option<Vec<&str>> = settings.get(broker::LOG_DIRS);
+        let log_dirs = log_dirs.unwrap_or_else(|| settings.get(broker::LOG_DIR));
+        let log_dirs = Vec::from_iter(log_dirs.into_iter().map(PathBuf::from));
         let first_log_dir = log_dirs.first().cloned().unwrap_or_default();
-        let servers = settings.list("controller.quorum.bootstrap.servers");
+        let servers = settings.get::<Vec<&str>>(broker::CONTROLLER_QUORUM_BOOTSTRAP_SERVERS);
         Ok(Config {
             node_id,
             is_broker,
@@ -247,26 +253,28 @@ impl Config {
             controller_listeners: listeners.controller,
             quorum_voters,
             quorum_bootstrap_servers: servers.into_iter().filter_map(parse_place).collect(),
-            metadata_log_dir: settings.optional("metadata.log.dir").unwrap_or(first_log_dir),
+            metadata_log_dir: settings
+                .given(broker::METADATA_LOG_DIR)
+                .map_or(first_log_dir, PathBuf::from),
             log_dirs,
-            rack: settings.optional("broker.rack"),
+            rack: settings.given(broker::BROKER_RACK).map(str::to_owned),
             http_listener: http_listener(&settings)?,
             is_http_optional: false,
             session_timeout: liveness::session_timeout(
-                settings.millis("broker.session.timeout.ms"),
-                settings.millis("broker.heartbeat.interval.ms"),
+                millis_or_zero(settings.get(broker::BROKER_SESSION_TIMEOUT_MS)),
+                millis_or_zero(settings.get(broker::BROKER_HEARTBEAT_INTERVAL_MS)),
             ),
-            request_timeout: settings.millis("request.timeout.ms"),
-            auto_create_topics: settings.get("auto.create.topics.enable"),
-            delete_topics: settings.get("delete.topic.enable"),
-            num_partitions: settings.get("num.partitions"),
-            default_replication_factor: settings.get("default.replication.factor"),
+            request_timeout: millis_or_zero(settings.get(broker::REQUEST_TIMEOUT_MS)),
+            auto_create_topics: settings.get(broker::AUTO_CREATE_TOPICS_ENABLE),
+            delete_topics: settings.get(broker::DELETE_TOPIC_ENABLE),
+            num_partitions: settings.get(broker::NUM_PARTITIONS),
+            default_replication_factor: or_zero(settings.get(broker::DEFAULT_REPLICATION_FACTOR)),
             offsets: OffsetsTopic {
-                partitions: settings.get("offsets.topic.num.partitions"),
-                replication_factor: settings.get("offsets.topic.replication.factor"),
-                segment_bytes: settings.get("offsets.topic.segment.bytes"),
+                partitions: settings.get(broker::OFFSETS_TOPIC_NUM_PARTITIONS),
+                replication_factor: settings.get(broker::OFFSETS_TOPIC_REPLICATION_FACTOR),
+                segment_bytes: settings.get(broker::OFFSETS_TOPIC_SEGMENT_BYTES),
             },
-            shown_group_lags: settings.get("millrace.metrics.group.lags"),
+            shown_group_lags: settings.get(broker::MILLRACE_METRICS_GROUP_LAGS),
             rack_aware_reads: rack_aware_reads(&settings)?,
             limits: limits(&settings)?,
             moves_at_a_time: moves_at_a_time(&settings)?,
@@ -282,11 +290,11 @@ impl Config {
 }
 
 fn node_id(settings: &Settings) -> Result<BrokerId, ConfigError> {
-    let old_name = settings.value("broker.id").unwrap_or("-1");
-    if old_name != "-1" && old_name != settings.text("node.id") {
+    let old_name = settings.text(broker::BROKER_ID);
+    if old_name != "-1" && old_name != settings.text(broker::NODE_ID) {
         return refuse("You must set `node.id` to the same value as `broker.id`.");
     }
-    Ok(BrokerId(settings.get("node.id")))
+    Ok(BrokerId(settings.get(broker::NODE_ID)))
 }
 
 /// `controller.quorum.voters`, checked against this node's role.
@@ -295,9 +303,11 @@ fn voters(
     is_controller: bool,
     node_id: BrokerId,
 ) -> Result<Vec<Voter>, ConfigError> {
-    let entries = settings.list("controller.quorum.voters").into_iter();
+    let entries = settings.get::<Vec<&str>>(broker::CONTROLLER_QUORUM_VOTERS).into_iter();
     let voters: Vec<Voter> = entries.filter_map(|entry| parse_voter(entry).ok()).collect();
-    if voters.is_empty() && settings.list("controller.quorum.bootstrap.servers").is_empty() {
+    if voters.is_empty()
+        && settings.get::<Vec<&str>>(broker::CONTROLLER_QUORUM_BOOTSTRAP_SERVERS).is_empty()
+    {
         return refuse(
             "If using process.roles, either controller.quorum.bootstrap.servers must contain \
              the set of bootstrap controllers or controller.quorum.voters must contain a \
@@ -324,36 +334,38 @@ fn voters(
 }
 
 fn moves_at_a_time(settings: &Settings) -> Result<Option<usize>, ConfigError> {
-    let name = "num.replica.alter.log.dirs.threads";
-    match settings.optional::<i64>(name) {
+    let key = broker::NUM_REPLICA_ALTER_LOG_DIRS_THREADS;
+    match settings.get::<Option<i64>>(key) {
         // Kafka would start, and fail at each move.
-        Some(..1) => refuse(invalid(name, settings.text(name), "Value must be at least 1")),
-        _ => Ok(settings.optional(name)),
+        Some(..1) => refuse(invalid(key.name, settings.text(key), "Value must be at least 1")),
+        threads => Ok(threads.and_then(unless_negative)),
     }
 }
 
 fn http_listener(settings: &Settings) -> Result<Option<(String, u16)>, ConfigError> {
-    let name = "millrace.http.listener";
-    let text = settings.text(name);
+    let key = broker::MILLRACE_HTTP_LISTENER;
+    let text = settings.text(key);
     match split_address(text) {
-        None if !text.is_empty() => refuse(invalid(name, text, "it must be of the form host:port")),
+        None if !text.is_empty() => {
+            refuse(invalid(key.name, text, "it must be of the form host:port"))
+        }
         address => Ok(address),
     }
 }
 
 fn rack_aware_reads(settings: &Settings) -> Result<bool, ConfigError> {
-    let name = "replica.selector.class";
-    let class = settings.text(name);
+    let key = broker::REPLICA_SELECTOR_CLASS;
+    let class = settings.text(key);
     match class.rsplit('.').next().unwrap_or_default() {
         "" | "LeaderSelector" => Ok(false),
         "RackAwareReplicaSelector" => Ok(true),
-        _ => refuse(invalid(name, class, &format!("Class {class} could not be found."))),
+        _ => refuse(invalid(key.name, class, &format!("Class {class} could not be found."))),
     }
 }
 
 fn limits(settings: &Settings) -> Result<Limits, ConfigError> {
     let overrides = connection_overrides(settings)?;
-    let connections_per_ip = settings.get("max.connections.per.ip");
+    let connections_per_ip = settings.get(broker::MAX_CONNECTIONS_PER_IP);
     if connections_per_ip == 0 && overrides.is_empty() {
         return refuse(
             "max.connections.per.ip can be set to zero only if max.connections.per.ip.overrides \
@@ -361,30 +373,31 @@ fn limits(settings: &Settings) -> Result<Limits, ConfigError> {
         );
     }
     Ok(Limits {
-        connections: settings.get("max.connections"),
+        connections: settings.get(broker::MAX_CONNECTIONS),
         connections_per_ip,
         connections_per_ip_overrides: overrides,
-        idle: settings.optional("connections.max.idle.ms").map(Duration::from_millis),
-        request_bytes: settings.get("socket.request.max.bytes"),
-        fetch_bytes: settings.get("fetch.max.bytes"),
-        fetch_sessions: settings.get("max.incremental.fetch.session.cache.slots"),
-        request_partitions: settings.get("max.request.partition.size.limit"),
+        idle: unless_negative(settings.get(broker::CONNECTIONS_MAX_IDLE_MS))
+            .map(Duration::from_millis),
+        request_bytes: settings.get(broker::SOCKET_REQUEST_MAX_BYTES),
+        fetch_bytes: settings.get(broker::FETCH_MAX_BYTES),
+        fetch_sessions: settings.get(broker::MAX_INCREMENTAL_FETCH_SESSION_CACHE_SLOTS),
+        request_partitions: settings.get(broker::MAX_REQUEST_PARTITION_SIZE_LIMIT),
     })
 }
 
 /// `max.connections.per.ip.overrides`. Kafka also resolves host names here. Only `localhost` is
 /// accepted, so that no start depends on a name server.
 fn connection_overrides(settings: &Settings) -> Result<BTreeMap<IpAddr, usize>, ConfigError> {
-    let name = "max.connections.per.ip.overrides";
+    let key = broker::MAX_CONNECTIONS_PER_IP_OVERRIDES;
     let mut overrides = BTreeMap::new();
-    for entry in settings.list(name) {
+    for entry in split_list(settings.text(key)) {
         let parsed = entry.rsplit_once(':').and_then(|(host, max)| {
             let host = host.trim().trim_start_matches('[').trim_end_matches(']');
             Some((addresses(host)?, max.trim().parse::<usize>().ok()?))
         });
         let Some((addresses, max)) = parsed else {
             return refuse(format!(
-                "Error parsing configuration property '{name}': '{entry}' is not of the form \
+                "Error parsing configuration property '{key}': '{entry}' is not of the form \
                  address:connections"
             ));
         };

@@ -2,10 +2,9 @@
 //! then without the mechanism, then without both. The nearer prefix wins wherever its value was set.
 
 use std::fmt::Display;
-use std::str::FromStr;
-use std::time::Duration;
 
 use crate::ConfigError;
+use crate::key::{FitsIn, Key};
 use crate::settings::Settings;
 
 /// The settings of a listener, or of one SASL mechanism there.
@@ -33,55 +32,51 @@ impl<'a> ListenerSettings<'a> {
         ListenerSettings { settings: self.settings, prefixes }
     }
 
-    /// The property that gives `name` its value.
-    pub fn spelling(&self, name: &str) -> String {
-        let mut names = self.prefixes.iter().map(|prefix| format!("{prefix}{name}"));
-        names.find(|name| self.settings.given(name).is_some()).unwrap_or_else(|| name.to_owned())
+    /// The property that gives `key` its value.
+    pub fn spelling<K>(&self, key: Key<K>) -> String {
+        self.spelling_by_name(key.name)
     }
 
-    /// `name` with the nearest prefix.
-    pub fn with_prefix(&self, name: &str) -> String {
-        format!("{}{name}", self.prefixes[0])
+    /// The property that gives its value to a name which is known only at run time.
+    pub fn spelling_by_name(&self, name: &str) -> String {
+        let mut names = self.prefixes.iter().map(|prefix| format!("{prefix}{name}"));
+        let given = names.find(|name| self.settings.given_by_name(name).is_some());
+        given.unwrap_or_else(|| name.to_owned())
+    }
+
+    /// The name of `key` with the nearest prefix.
+    pub fn with_prefix<K>(&self, key: Key<K>) -> String {
+        format!("{}{key}", self.prefixes[0])
     }
 
     /// The value that was given with the nearest prefix.
-    pub fn prefixed(&self, name: &str) -> Option<&'a str> {
-        self.settings.given(&self.with_prefix(name))
+    pub fn prefixed<K>(&self, key: Key<K>) -> Option<&'a str> {
+        self.settings.given_by_name(&self.with_prefix(key))
     }
 
     /// The value that was given, with a prefix or without.
-    pub fn given(&self, name: &str) -> Option<&'a str> {
-        self.settings.given(&self.spelling(name))
+    pub fn given<K>(&self, key: Key<K>) -> Option<&'a str> {
+        self.given_by_name(key.name)
     }
 
-    /// The value that holds; `None` is Kafka's null.
-    pub fn value(&self, name: &str) -> Option<&'a str> {
-        self.settings.value(&self.spelling(name))
+    /// The value that was given, with a prefix or without, for a name which is known only at run time.
+    pub fn given_by_name(&self, name: &str) -> Option<&'a str> {
+        self.settings.given_by_name(&self.spelling_by_name(name))
     }
 
-    /// The value that holds; empty if it is null.
-    pub fn text(&self, name: &str) -> &'a str {
-        self.value(name).unwrap_or_default()
+    /// The value that holds, as any type that fits its row.
+    pub fn get<T>(&self, key: Key<impl FitsIn<'a, T>>) -> T {
+        key.read(self.settings.value_by_name(&self.spelling(key)))
     }
 
-    /// The elements of a list.
-    pub fn list(&self, name: &str) -> Vec<&'a str> {
-        self.settings.list(&self.spelling(name))
+    /// The value that holds, as it is written; empty if it is null.
+    pub fn text<K>(&self, key: Key<K>) -> &'a str {
+        self.settings.value_by_name(&self.spelling(key)).unwrap_or_default()
     }
 
-    /// The value of a number or boolean that has a default.
-    pub fn get<T: FromStr + Default>(&self, name: &str) -> T {
-        self.settings.get(&self.spelling(name))
-    }
-
-    /// The value of a property in milliseconds.
-    pub fn millis(&self, name: &str) -> Duration {
-        Duration::from_millis(self.get(name))
-    }
-
-    /// Refuses the value of `name` without showing it.
-    pub fn invalid(&self, name: &str, why: impl Display) -> ConfigError {
-        ConfigError(format!("Invalid value for configuration {}: {why}", self.spelling(name)))
+    /// Refuses the value of `key` without showing it.
+    pub fn invalid<K>(&self, key: Key<K>, why: impl Display) -> ConfigError {
+        ConfigError(format!("Invalid value for configuration {}: {why}", self.spelling(key)))
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::settings::{Settings, Source};
 use crate::valid::{split_address, split_list};
-use crate::{ConfigError, Endpoint, SecurityProtocol, refuse};
+use crate::{ConfigError, Endpoint, SecurityProtocol, broker, refuse};
 
 /// The listeners of a node.
 pub(super) struct Listeners {
@@ -19,12 +19,12 @@ pub(super) struct Listeners {
 pub(super) fn read(settings: &Settings) -> Result<Listeners, ConfigError> {
     let protocols = protocols(settings)?;
     let controller = controller_names(settings);
-    let bound = parse_all(settings.text("listeners"), &protocols)?;
-    refuse_shared_ports(settings.text("listeners"), &bound)?;
+    let bound = parse_all(settings.text(broker::LISTENERS), &protocols)?;
+    refuse_shared_ports(settings.text(broker::LISTENERS), &bound)?;
     let inter_broker = inter_broker(settings)?;
     let (of_controller, of_broker): (Vec<_>, Vec<_>) =
         bound.iter().cloned().partition(|endpoint| controller.contains(&endpoint.name));
-    let given = settings.value("advertised.listeners");
+    let given = settings.given(broker::ADVERTISED_LISTENERS);
     let mut advertised = given.map_or(Ok(of_broker), |text| parse_all(text, &protocols))?;
     for endpoint in of_controller {
         if !advertised.iter().any(|other| other.name == endpoint.name) {
@@ -45,7 +45,7 @@ pub(super) fn read(settings: &Settings) -> Result<Listeners, ConfigError> {
              security protocols other than PLAINTEXT in use)"
         ));
     }
-    let asked = settings.at(Source::Static, "security.inter.broker.protocol");
+    let asked = settings.at(Source::Static, broker::SECURITY_INTER_BROKER_PROTOCOL.name);
     if let Some((asked, mapped)) = asked.zip(protocols.get(&inter_broker))
         && asked != mapped.name()
     {
@@ -59,7 +59,11 @@ pub(super) fn read(settings: &Settings) -> Result<Listeners, ConfigError> {
 }
 
 fn controller_names(settings: &Settings) -> Vec<String> {
-    settings.list("controller.listener.names").into_iter().map(str::to_ascii_uppercase).collect()
+    settings
+        .get::<Vec<&str>>(broker::CONTROLLER_LISTENER_NAMES)
+        .into_iter()
+        .map(str::to_ascii_uppercase)
+        .collect()
 }
 
 type Protocols = BTreeMap<String, SecurityProtocol>;
@@ -67,23 +71,23 @@ type Protocols = BTreeMap<String, SecurityProtocol>;
 /// `listener.security.protocol.map`; while it is at its default, controller listeners without an
 /// entry are PLAINTEXT, as in Kafka.
 fn protocols(settings: &Settings) -> Result<Protocols, ConfigError> {
-    let name = "listener.security.protocol.map";
+    let key = broker::LISTENER_SECURITY_PROTOCOL_MAP;
     let mut protocols = Protocols::new();
-    for entry in settings.list(name) {
+    for entry in split_list(settings.text(key)) {
         let Some((listener, protocol)) = entry.rsplit_once(':') else {
             return refuse(format!(
-                "Error parsing configuration property '{name}': '{entry}' is not of the form \
+                "Error parsing configuration property '{key}': '{entry}' is not of the form \
                  listener:protocol"
             ));
         };
         let protocol = protocol.trim().to_ascii_uppercase();
         let Some(protocol) = SecurityProtocol::parse(&protocol) else {
-            return refuse(format!("Invalid security protocol `{protocol}` defined in {name}"));
+            return refuse(format!("Invalid security protocol `{protocol}` defined in {key}"));
         };
         protocols.insert(listener.trim().to_ascii_uppercase(), protocol);
     }
-    let is_default = settings.at(Source::Static, name).is_none();
-    let only_plaintext = settings.list("listeners").iter().all(|listener| {
+    let is_default = settings.at(Source::Static, key.name).is_none();
+    let only_plaintext = settings.get::<Vec<&str>>(broker::LISTENERS).iter().all(|listener| {
         let listener = listener.split("://").next().unwrap_or_default();
         !["SSL", "SASL_PLAINTEXT", "SASL_SSL"].contains(&listener.to_ascii_uppercase().as_str())
     });
@@ -141,15 +145,15 @@ fn refuse_shared_ports(text: &str, bound: &[Endpoint]) -> Result<(), ConfigError
 }
 
 fn inter_broker(settings: &Settings) -> Result<String, ConfigError> {
-    let given = settings.at(Source::Static, "inter.broker.listener.name");
-    let protocol = settings.at(Source::Static, "security.inter.broker.protocol");
+    let given = settings.at(Source::Static, broker::INTER_BROKER_LISTENER_NAME.name);
+    let protocol = settings.at(Source::Static, broker::SECURITY_INTER_BROKER_PROTOCOL.name);
     if given.is_some() && protocol.is_some() {
         return refuse(
             "Only one of inter.broker.listener.name and security.inter.broker.protocol should be \
              set.",
         );
     }
-    let protocol = settings.text("security.inter.broker.protocol");
+    let protocol = settings.text(broker::SECURITY_INTER_BROKER_PROTOCOL);
     Ok(given.unwrap_or(protocol).to_ascii_uppercase())
 }
 

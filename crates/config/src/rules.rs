@@ -26,7 +26,7 @@ impl ConfigRules for TableRules<'_> {
 
     fn default_value(&self, kind: ResourceKind, name: &str) -> Option<String> {
         match kind {
-            ResourceKind::Topic => topic::value(self.settings, &Properties::new(), name),
+            ResourceKind::Topic => topic::value_by_name(self.settings, &Properties::new(), name),
             _ => row(kind, name)?.default.map(str::to_owned),
         }
     }

@@ -7,7 +7,7 @@ use millrace_security::{JaasEntry, Mechanism};
 use crate::listener_settings::split_prefix;
 use crate::settings::row_of;
 use crate::table::Effect;
-use crate::{Config, Reasons, SecurityProtocol, Settings, Sources};
+use crate::{Config, Key, Reasons, SecurityProtocol, Settings, Sources, broker};
 
 /// The authorizer that decides by ACLs.
 pub const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
@@ -16,7 +16,6 @@ pub const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.Stan
 pub const OPA_AUTHORIZER: &str = "org.openpolicyagent.kafka.OpaAuthorizer";
 
 /// Lets a listener take connections with and without TLS.
-const OPTIONAL_TLS: &str = "millrace.ssl.optional";
 
 /// The first byte of a TLS handshake.
 pub const TLS_FIRST_BYTE: u8 = 0x16;
@@ -32,7 +31,9 @@ impl Layer {
     /// The layer of a property that may have a listener's prefix, by its name without one.
     pub(super) fn of(name: &str) -> Option<Layer> {
         let sasl = ["sasl.", "millrace.oauth.", "connections.max.reauth.ms"];
-        if name.starts_with("ssl.") || [OPTIONAL_TLS, ALLOW_SHA1].contains(&name) {
+        if name.starts_with("ssl.")
+            || [broker::MILLRACE_SSL_OPTIONAL.name, ALLOW_SHA1].contains(&name)
+        {
             Some(Layer::Tls)
         } else {
             sasl.iter().any(|start| name.starts_with(start)).then_some(Layer::Sasl)
@@ -49,7 +50,7 @@ impl Config {
 
     /// Whether a listener takes connections with and without TLS.
     pub fn has_optional_tls(&self, listener: &str) -> bool {
-        self.settings.of_listener(listener).get(OPTIONAL_TLS)
+        self.settings.of_listener(listener).get(broker::MILLRACE_SSL_OPTIONAL)
     }
 
     /// Whether a listener takes connections with TLS.
@@ -90,7 +91,7 @@ impl Config {
 pub(super) fn check(config: &Config, sources: &Sources, reasons: &mut Reasons) -> Vec<String> {
     let mut warnings = check_authorizer(&config.settings, sources);
     for name in config.settings.names() {
-        let value = config.settings.text(name);
+        let value = config.settings.value_by_name(name).unwrap_or_default();
         let row = row_of(name).filter(|row| !value.is_empty() && !row.is_default(value));
         let row = row.filter(|row| row.effect == Effect::Enforced);
         // Strimzi always writes the default `https` as `HTTPS`.
@@ -99,7 +100,7 @@ pub(super) fn check(config: &Config, sources: &Sources, reasons: &mut Reasons) -
             continue;
         };
         let setting = sources.spelling(name);
-        if name == OPTIONAL_TLS {
+        if name == broker::MILLRACE_SSL_OPTIONAL.name {
             reasons.add(format!(
                 "The setting {setting} would open all listeners: put listener.name.<listener>. \
                  before it."
@@ -124,7 +125,8 @@ pub(super) fn check(config: &Config, sources: &Sources, reasons: &mut Reasons) -
     let has_optional_tls = config.listeners_in_use().any(|name| config.has_optional_tls(name));
     if has_optional_tls && config.limits.request_bytes >= tls_as_length {
         reasons.add(format!(
-            "With {OPTIONAL_TLS}, socket.request.max.bytes must be below {tls_as_length}."
+            "With {}, socket.request.max.bytes must be below {tls_as_length}.",
+            broker::MILLRACE_SSL_OPTIONAL
         ));
     }
     let optional = config.listeners_in_use().filter(|name| config.has_optional_tls(name));
@@ -132,7 +134,7 @@ pub(super) fn check(config: &Config, sources: &Sources, reasons: &mut Reasons) -
         format!(
             "The listener {name} also takes connections without TLS; remove {} when all nodes use \
              TLS.",
-            config.settings.of_listener(name).spelling(OPTIONAL_TLS)
+            config.settings.of_listener(name).spelling(broker::MILLRACE_SSL_OPTIONAL)
         )
     }));
     warnings
@@ -165,7 +167,8 @@ fn check_prefixed(
             config.protocol(&listener).name()
         ));
     }
-    let enabled = config.settings.of_listener(&listener).list("sasl.enabled.mechanisms");
+    let enabled =
+        config.settings.of_listener(&listener).get::<Vec<&str>>(broker::SASL_ENABLED_MECHANISMS);
     let disabled = mechanism.filter(|name| config.binds(&listener) && !enabled.contains(&&**name));
     disabled.map(|name| format!("{name} is not in sasl.enabled.mechanisms of that listener"))
 }
@@ -189,28 +192,32 @@ fn check_plain(config: &Config, name: &str, layer: Layer) -> Option<String> {
 }
 
 fn check_authorizer(settings: &Settings, sources: &Sources) -> Vec<String> {
-    let needs: [(&str, &[&str]); 4] = [
-        ("super.users", &[STANDARD_AUTHORIZER, OPA_AUTHORIZER]),
-        ("millrace.audit.allowed.sample", &[STANDARD_AUTHORIZER, OPA_AUTHORIZER]),
-        ("allow.everyone.if.no.acl.found", &[STANDARD_AUTHORIZER]),
-        ("opa.authorizer.url", &[OPA_AUTHORIZER]),
+    let needs: [(Key, &[&str]); 4] = [
+        (broker::SUPER_USERS.untyped(), &[STANDARD_AUTHORIZER, OPA_AUTHORIZER]),
+        (broker::MILLRACE_AUDIT_ALLOWED_SAMPLE.untyped(), &[STANDARD_AUTHORIZER, OPA_AUTHORIZER]),
+        (broker::ALLOW_EVERYONE_IF_NO_ACL_FOUND.untyped(), &[STANDARD_AUTHORIZER]),
+        (broker::OPA_AUTHORIZER_URL.untyped(), &[OPA_AUTHORIZER]),
     ];
-    let class = settings.text("authorizer.class.name");
+    let class = settings.text(broker::AUTHORIZER_CLASS_NAME);
     let open = if class.is_empty() { ", and every client may do everything" } else { "" };
     let mut warnings = Vec::new();
-    for (name, classes) in needs {
-        if settings.text(name) != Settings::default().text(name) && !classes.contains(&class) {
+    for (key, classes) in needs {
+        if settings.text(key) != Settings::default().text(key) && !classes.contains(&class) {
             warnings.push(format!(
                 "The setting {} has no effect{open}: set authorizer.class.name={}, or remove the \
                  setting.",
-                sources.spelling(name),
+                sources.spelling(key.name),
                 classes[0]
             ));
         }
     }
-    let controllers = settings.list("controller.listener.names");
+    let controllers = settings.get::<Vec<&str>>(broker::CONTROLLER_LISTENER_NAMES);
     let is_late = |name: &&str| !controllers.iter().any(|own| own.eq_ignore_ascii_case(name));
-    let late = settings.list("early.start.listeners").into_iter().filter(is_late);
+    let late = settings
+        .get::<Option<Vec<&str>>>(broker::EARLY_START_LISTENERS)
+        .unwrap_or_default()
+        .into_iter()
+        .filter(is_late);
     warnings.extend(late.map(|name| {
         format!(
             "The setting {} has no effect for {name}: only controller listeners serve before the \

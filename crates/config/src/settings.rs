@@ -1,15 +1,14 @@
 //! The values of a broker's settings: those of its start, and those that the cluster changed since.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::str::FromStr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use millrace_host::properties::Properties;
 use millrace_metadata::{Image, Resource, config_names};
 use millrace_model::BrokerId;
 use millrace_security::jaas_file_path;
 
+use crate::key::{FitsIn, Key};
 use crate::listener_settings::split_prefix;
 use crate::sources::Sources;
 use crate::table::{self, Effect, Property, Scope, property};
@@ -123,8 +122,13 @@ impl Settings {
         self.with_dynamic(configs_of(image, &Resource::cluster()), own.unwrap_or(&NO_CONFIGS))
     }
 
-    /// The value given for `name`; `None` if only the table has one.
-    pub fn given(&self, name: &str) -> Option<&str> {
+    /// The value that was given; `None` if only the table has one.
+    pub fn given<K>(&self, key: Key<K>) -> Option<&str> {
+        self.given_by_name(key.name)
+    }
+
+    /// The value that was given for a name which is known only at run time.
+    pub fn given_by_name(&self, name: &str) -> Option<&str> {
         let sources = [Source::DynamicBroker, Source::DynamicDefault, Source::Static];
         sources.into_iter().find_map(|source| self.at(source, name))
     }
@@ -174,9 +178,9 @@ impl Settings {
         names.filter(|name| row_of(name).is_none_or(|row| row.effect != Effect::Enforced)).collect()
     }
 
-    /// The value that holds; `None` is Kafka's null.
-    pub fn value(&self, name: &str) -> Option<&str> {
-        self.given(name).or_else(|| self.at(Source::Default, name))
+    /// The value that holds for a name which is known only at run time; `None` is Kafka's null.
+    pub fn value_by_name(&self, name: &str) -> Option<&str> {
+        self.given_by_name(name).or_else(|| self.at(Source::Default, name))
     }
 
     /// All names with a value at any place.
@@ -185,29 +189,14 @@ impl Settings {
         maps.into_iter().flat_map(|map| map.keys()).collect()
     }
 
-    /// The value of a property that is required or has a default.
-    pub fn text(&self, name: &str) -> &str {
-        self.value(name).unwrap_or_default()
+    /// The value that holds, as any type that fits its row.
+    pub fn get<'a, T>(&'a self, key: Key<impl FitsIn<'a, T>>) -> T {
+        key.read(self.value_by_name(key.name))
     }
 
-    /// The value as a `T`; `None` if it is null or does not fit, as -1 for an unsigned type.
-    pub fn optional<T: FromStr>(&self, name: &str) -> Option<T> {
-        self.value(name)?.parse().ok()
-    }
-
-    /// The value of a number or boolean that is required or has a default.
-    pub fn get<T: FromStr + Default>(&self, name: &str) -> T {
-        self.optional(name).unwrap_or_default()
-    }
-
-    /// The value of a property in milliseconds.
-    pub fn millis(&self, name: &str) -> Duration {
-        Duration::from_millis(self.get(name))
-    }
-
-    /// The elements of a list.
-    pub fn list(&self, name: &str) -> Vec<&str> {
-        super::valid::split_list(self.text(name))
+    /// The value that holds, as it is written; empty if it is null.
+    pub fn text<K>(&self, key: Key<K>) -> &str {
+        self.value_by_name(key.name).unwrap_or_default()
     }
 }
 

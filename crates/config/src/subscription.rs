@@ -8,6 +8,8 @@ use millrace_model::ErrorCode;
 use millrace_model::limits::MAX_CLIENT_PATTERN_BYTES;
 use regex::{Regex, RegexBuilder};
 
+use crate::client_metrics;
+
 /// How often a client pushes if no subscription has `interval.ms`.
 pub const DEFAULT_INTERVAL_MS: i32 = 300_000;
 
@@ -37,9 +39,10 @@ impl Subscription {
     /// # Errors
     /// With Kafka's codes and words.
     pub fn parse(settings: &Properties) -> Result<Subscription, Refusal> {
-        let interval_ms = settings.get("interval.ms").map(|text| parse_interval(text.trim()));
+        let interval_ms =
+            settings.get(client_metrics::INTERVAL_MS.name).map(|text| parse_interval(text.trim()));
         let interval_ms = interval_ms.transpose()?.unwrap_or(DEFAULT_INTERVAL_MS);
-        let patterns = list(settings, "match").map(|text| {
+        let patterns = list(settings, client_metrics::MATCH.name).map(|text| {
             parse_pattern(text).ok_or_else(|| {
                 let why = format!("Illegal client matching pattern: {text}");
                 Refusal::new(ErrorCode::InvalidConfig, why)
@@ -56,7 +59,7 @@ impl Subscription {
 
     /// `metrics`: the beginnings of the names that are asked for.
     pub fn prefixes(&self) -> impl Iterator<Item = &str> {
-        list(&self.settings, "metrics")
+        list(&self.settings, client_metrics::METRICS.name)
     }
 }
 

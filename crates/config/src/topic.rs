@@ -2,10 +2,11 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::str::FromStr;
 
 use millrace_metadata::internal_topics::{GUARDED_SETTINGS, is_internal};
 
+use crate::key::{FitsIn, Key};
+pub use crate::keys::topic::*;
 use crate::settings::{CLUSTER_WIDE, Settings, Source};
 use crate::table::{Scope, property};
 
@@ -24,7 +25,9 @@ pub fn overrides<'a>(
         return overrides;
     }
     for setting in GUARDED_SETTINGS.iter().filter(|setting| !own.contains_key(setting.name)) {
-        if value(broker, own, setting.name).is_some_and(|inherited| !setting.allows(&inherited)) {
+        if value_by_name(broker, own, setting.name)
+            .is_some_and(|inherited| !setting.allows(&inherited))
+        {
             overrides.to_mut().insert(setting.name.to_owned(), setting.safe_value());
         }
     }
@@ -32,7 +35,7 @@ pub fn overrides<'a>(
 }
 
 /// The value of a topic's setting: its own, else what the broker has for it, else the table's.
-pub fn value(broker: &Settings, own: &TopicOverrides, name: &str) -> Option<String> {
+pub fn value_by_name(broker: &Settings, own: &TopicOverrides, name: &str) -> Option<String> {
     if let Some(value) = own.get(name) {
         let row = property(Scope::Topic, name);
         let canonical = row.and_then(|row| row.check(Some(value)).ok());
@@ -44,15 +47,20 @@ pub fn value(broker: &Settings, own: &TopicOverrides, name: &str) -> Option<Stri
     let row = property(Scope::Topic, name)?;
     // The first synonym that was given, else the first that has a default.
     let synonyms = || row.synonyms.iter();
-    let given = synonyms().filter_map(|name| Some((name, broker.given(name)?)));
+    let given = synonyms().filter_map(|name| Some((name, broker.given_by_name(name)?)));
     let defaults = synonyms().filter_map(|name| Some((name, broker.at(Source::Default, name)?)));
     let inherited = given.chain(defaults).next().map(|(name, value)| in_topics_unit(name, value));
     inherited.or_else(|| row.default.map(str::to_owned))
 }
 
-/// The value of a topic's numeric setting.
-pub fn number<T: FromStr + Default>(broker: &Settings, own: &TopicOverrides, name: &str) -> T {
-    value(broker, own, name).and_then(|text| text.parse().ok()).unwrap_or_default()
+/// The value of a topic's setting, as a number or a boolean that fits its row.
+pub fn get<T>(broker: &Settings, own: &TopicOverrides, key: Key<impl for<'a> FitsIn<'a, T>>) -> T {
+    key.read(value_by_name(broker, own, key.name).as_deref())
+}
+
+/// The value of a topic's setting, as it is written; empty if it is null.
+pub fn text<K>(broker: &Settings, own: &TopicOverrides, key: Key<K>) -> String {
+    value_by_name(broker, own, key.name).unwrap_or_default()
 }
 
 /// Hours and minutes of brokers are milliseconds of topics (`ConfigSynonym`).
@@ -99,18 +107,18 @@ pub fn check_topic(
 
 /// Refuses values that contradict each other.
 fn check_together(broker: &Settings, own: &TopicOverrides) -> Result<(), String> {
-    let shortest: i64 = number(broker, own, "min.compaction.lag.ms");
-    let longest: i64 = number(broker, own, "max.compaction.lag.ms");
+    let shortest: i64 = get(broker, own, MIN_COMPACTION_LAG_MS);
+    let longest: i64 = get(broker, own, MAX_COMPACTION_LAG_MS);
     if shortest > longest {
         return Err(format!(
             "conflict topic config setting min.compaction.lag.ms ({shortest}) > \
              max.compaction.lag.ms ({longest})"
         ));
     }
-    let flushes = ["flush.messages", "flush.ms"];
+    let flushes = [FLUSH_MESSAGES.name, FLUSH_MS.name];
     let flush =
         flushes.iter().find(|name| own.get(**name).is_some_and(|v| *v != i64::MAX.to_string()));
-    let page_cache = own.get("millrace.durability").map(String::as_str) == Some("page-cache");
+    let page_cache = own.get(MILLRACE_DURABILITY.name).map(String::as_str) == Some("page-cache");
     match flush {
         Some(name) if page_cache => Err(format!(
             "{name} asks for a flush to disk and millrace.durability=page-cache for none; set only \

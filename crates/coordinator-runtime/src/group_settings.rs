@@ -2,34 +2,38 @@
 
 use std::collections::BTreeMap;
 
-use millrace_config::{OffsetsTopic, Settings, assignors, configs_of, topic};
+use millrace_config::{
+    OffsetsTopic, Settings, assignors, broker, configs_of, one_group, or_zero, topic,
+};
 use millrace_coordinator::group::{self, GroupSettings, MigrationPolicy};
 use millrace_metadata::{Image, Resource, ResourceKind};
 
 /// The settings of groups: the broker's, and those that single groups have in the image.
 pub fn group_settings(given: &Settings, image: &Image) -> group::Settings {
-    let consumer = given.list("group.coordinator.rebalance.protocols").contains(&"consumer");
-    let minutes: i64 = given.get("offsets.retention.minutes");
+    let consumer =
+        given.get::<Vec<&str>>(broker::GROUP_COORDINATOR_REBALANCE_PROTOCOLS).contains(&"consumer");
+    let minutes: i64 = given.get(broker::OFFSETS_RETENTION_MINUTES);
     let offsets_topic = Resource { kind: ResourceKind::Topic, name: OffsetsTopic::NAME.to_owned() };
     let topic_configs =
         topic::overrides(given, OffsetsTopic::NAME, configs_of(image, &offsets_topic));
     group::Settings {
-        min_session_timeout_ms: given.get("group.min.session.timeout.ms"),
-        max_session_timeout_ms: given.get("group.max.session.timeout.ms"),
-        initial_rebalance_delay_ms: given.get("group.initial.rebalance.delay.ms"),
-        max_size: given.get("group.max.size"),
-        consumer_session_timeout_ms: given.get("group.consumer.session.timeout.ms"),
-        consumer_heartbeat_interval_ms: given.get("group.consumer.heartbeat.interval.ms"),
-        consumer_max_size: given.get("group.consumer.max.size"),
+        min_session_timeout_ms: given.get(broker::GROUP_MIN_SESSION_TIMEOUT_MS),
+        max_session_timeout_ms: given.get(broker::GROUP_MAX_SESSION_TIMEOUT_MS),
+        initial_rebalance_delay_ms: given.get(broker::GROUP_INITIAL_REBALANCE_DELAY_MS),
+        max_size: given.get(broker::GROUP_MAX_SIZE),
+        consumer_session_timeout_ms: given.get(broker::GROUP_CONSUMER_SESSION_TIMEOUT_MS),
+        consumer_heartbeat_interval_ms: given.get(broker::GROUP_CONSUMER_HEARTBEAT_INTERVAL_MS),
+        consumer_max_size: given.get(broker::GROUP_CONSUMER_MAX_SIZE),
         consumer_assignors: assignors(given).map(str::to_owned).collect(),
-        consumer_migration: migration(given.text("group.consumer.migration.policy")),
-        consumer_regex_refresh_interval_ms: given.get("group.consumer.regex.refresh.interval.ms"),
-        consumer_assignment_interval_ms: given.get("group.consumer.assignment.interval.ms"),
+        consumer_migration: migration(given.text(broker::GROUP_CONSUMER_MIGRATION_POLICY)),
+        consumer_regex_refresh_interval_ms: given
+            .get(broker::GROUP_CONSUMER_REGEX_REFRESH_INTERVAL_MS),
+        consumer_assignment_interval_ms: given.get(broker::GROUP_CONSUMER_ASSIGNMENT_INTERVAL_MS),
         consumer_protocol: consumer && image.feature("group.version") >= 1,
-        offset_metadata_max_bytes: given.get("offset.metadata.max.bytes"),
+        offset_metadata_max_bytes: or_zero(given.get(broker::OFFSET_METADATA_MAX_BYTES)),
         offsets_retention_ms: minutes.saturating_mul(60_000),
-        offsets_retention_check_interval_ms: given.get("offsets.retention.check.interval.ms"),
-        max_batch_bytes: topic::number(given, &topic_configs, "max.message.bytes"),
+        offsets_retention_check_interval_ms: given.get(broker::OFFSETS_RETENTION_CHECK_INTERVAL_MS),
+        max_batch_bytes: topic::get(given, &topic_configs, topic::MAX_MESSAGE_BYTES),
         groups: of_single_groups(image),
     }
 }
@@ -49,9 +53,11 @@ fn of_single_groups(image: &Image) -> BTreeMap<String, GroupSettings> {
     let settings = of_groups.map(|(resource, set)| {
         let number = |name: &str| set.get(name).and_then(|value| value.parse().ok());
         let settings = GroupSettings {
-            consumer_session_timeout_ms: number("consumer.session.timeout.ms"),
-            consumer_heartbeat_interval_ms: number("consumer.heartbeat.interval.ms"),
-            consumer_assignment_interval_ms: number("consumer.assignment.interval.ms"),
+            consumer_session_timeout_ms: number(one_group::CONSUMER_SESSION_TIMEOUT_MS.name),
+            consumer_heartbeat_interval_ms: number(one_group::CONSUMER_HEARTBEAT_INTERVAL_MS.name),
+            consumer_assignment_interval_ms: number(
+                one_group::CONSUMER_ASSIGNMENT_INTERVAL_MS.name,
+            ),
         };
         (resource.name.clone(), settings)
     });

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use millrace_config::{Config, OffsetsTopic};
+use millrace_config::{Config, OffsetsTopic, broker, or_zero};
 use millrace_coordinator::group::{
     ClusterEvent, ClusterView, GroupCounters, GroupStateCounts, Record, RecordError, Request,
     Response, Settings, Topic, Topics,
@@ -111,11 +111,12 @@ impl CoordinatorKind for Groups {
 
     fn options(&self) -> DriverOptions {
         let settings = &self.cluster().config.settings;
-        let codec = Compression::from_id(settings.get("offsets.topic.compression.codec"));
+        let codec =
+            Compression::from_id(or_zero(settings.get(broker::OFFSETS_TOPIC_COMPRESSION_CODEC)));
         DriverOptions {
-            commit_timeout: settings.millis("offsets.commit.timeout.ms"),
+            commit_timeout: settings.get(broker::OFFSETS_COMMIT_TIMEOUT_MS),
             compression: codec.unwrap_or(Compression::None),
-            load_bytes: settings.get("offsets.load.buffer.size"),
+            load_bytes: settings.get(broker::OFFSETS_LOAD_BUFFER_SIZE),
         }
     }
 

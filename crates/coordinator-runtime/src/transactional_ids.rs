@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use millrace_config::{Config, configs_of, topic};
+use millrace_config::{Config, broker, configs_of, topic};
 use millrace_coordinator::txn::{
     Confirmed, Markers, Record, Request, Response, Settings, TransactionCounts, TransactionShard,
 };
@@ -33,7 +33,7 @@ impl TransactionalIds {
     pub fn new(config: &Config, decided: mpsc::UnboundedSender<(ShardId, Markers)>) -> Self {
         TransactionalIds {
             settings: RwLock::new(settings(config, &Image::default())),
-            load_bytes: config.settings.get("transaction.state.log.load.buffer.size"),
+            load_bytes: config.settings.get(broker::TRANSACTION_STATE_LOG_LOAD_BUFFER_SIZE),
             decided,
         }
     }
@@ -44,9 +44,9 @@ fn settings(config: &Config, image: &Image) -> Arc<Settings> {
     let topic = Resource { kind: ResourceKind::Topic, name: TransactionalIds::TOPIC.to_owned() };
     let topic_configs = topic::overrides(given, &topic.name, configs_of(image, &topic));
     Arc::new(Settings {
-        max_timeout_ms: given.get("transaction.max.timeout.ms"),
-        id_expiration_ms: given.get("transactional.id.expiration.ms"),
-        max_batch_bytes: topic::number(given, &topic_configs, "max.message.bytes"),
+        max_timeout_ms: given.get(broker::TRANSACTION_MAX_TIMEOUT_MS),
+        id_expiration_ms: given.get(broker::TRANSACTIONAL_ID_EXPIRATION_MS),
+        max_batch_bytes: topic::get(given, &topic_configs, topic::MAX_MESSAGE_BYTES),
     })
 }
 

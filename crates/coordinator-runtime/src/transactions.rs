@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use millrace_config::Config;
+use millrace_config::{Config, broker};
 use millrace_host::{Host, log_limited};
 use millrace_metadata::{Delta, Image, feature_names};
 use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, PartitionId};
@@ -80,7 +80,7 @@ impl Transactions {
             groups,
             peers: Peers::new(channels),
             verifies_partitions: true.into(),
-            max_timeout: config.settings.millis("transaction.max.timeout.ms"),
+            max_timeout: config.settings.get(broker::TRANSACTION_MAX_TIMEOUT_MS),
             stopping: CancellationToken::new(),
         });
         let this = transactions.clone();
@@ -94,7 +94,7 @@ impl Transactions {
 
     /// Follows a new image. Call it after the replicas have been updated.
     pub fn update(&self, config: &Arc<Config>, image: &Arc<Image>, delta: &Delta) {
-        let verifies = config.settings.get("transaction.partition.verification.enable");
+        let verifies = config.settings.get(broker::TRANSACTION_PARTITION_VERIFICATION_ENABLE);
         self.verifies_partitions.store(verifies, Ordering::Relaxed);
         self.coordinator.update(config, image, delta);
     }

@@ -25,6 +25,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use millrace_config::{broker, millis_or_zero};
 use millrace_model::BrokerEpoch;
 use millrace_quorum::ControllerSession;
 use millrace_rpc::PeerServer;
@@ -107,7 +108,8 @@ impl Broker {
     /// controller, as when all brokers stop together.
     async fn transfer_leadership(&self, session: &ControllerSession) {
         let clock = &self.node.host.clock;
-        let interval = self.node.config().settings.millis("broker.heartbeat.interval.ms");
+        let interval =
+            millis_or_zero(self.node.config().settings.get(broker::BROKER_HEARTBEAT_INTERVAL_MS));
         let limit = CONTROLLER_LOSS_LIMIT + interval;
         let no_controller = async {
             while clock.now() - session.last_controller_contact() < limit {
@@ -138,7 +140,7 @@ impl Broker {
         let epoch = self.node.session().and_then(|session| session.epoch());
         if let Some(session) = self.node.session()
             && epoch.is_some()
-            && self.node.config().settings.get("controlled.shutdown.enable")
+            && self.node.config().settings.get(broker::CONTROLLED_SHUTDOWN_ENABLE)
         {
             self.transfer_leadership(session).await;
         }

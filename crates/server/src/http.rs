@@ -22,7 +22,7 @@ use millrace_model::Secret;
 use tokio_util::sync::CancellationToken;
 
 use connections::LimitedListener;
-use millrace_config::Config;
+use millrace_config::{Config, broker};
 
 /// The node that the listener reports on.
 pub trait Health: Send + Sync + 'static {
@@ -83,7 +83,7 @@ pub struct Access {
 impl Access {
     /// The rules for a node with these settings.
     pub fn new(config: &Config, has_authorizer: bool) -> Access {
-        let token = config.settings.given("millrace.http.token").map(Secret::from);
+        let token = config.settings.given(broker::MILLRACE_HTTP_TOKEN).map(Secret::from);
         let is_secured =
             has_authorizer || config.listeners_in_use().any(|name| config.is_secured(name));
         Access { shows_names: token.is_some() || !is_secured, token }

@@ -13,7 +13,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use millrace_config::Limits;
+use millrace_config::{Limits, broker};
 use millrace_host::{BoxListener, BoxStream, ConnectionHandle, Host, Mutex, Tasks, log_limited};
 use millrace_model::limits::MAX_CLOSING_CONNECTIONS;
 use millrace_rpc::PeerServer;
@@ -143,7 +143,7 @@ impl BoundListener {
     ) {
         let config = node.config();
         node.metrics.listener_started(&self.name);
-        let own_limit = config.settings.of_listener(&self.name).prefixed("max.connections");
+        let own_limit = config.settings.of_listener(&self.name).prefixed(broker::MAX_CONNECTIONS);
         let own_limit = own_limit.and_then(|text| text.parse().ok());
         let max_connections = own_limit.unwrap_or(Semaphore::MAX_PERMITS);
         let acceptor = Arc::new(Acceptor {

@@ -18,7 +18,8 @@ impl Invariant for Check {
         for broker in &view.brokers {
             let config = broker.node.config();
             let limit = |name| -> usize {
-                let value = config.settings.value(name).and_then(|value| value.parse().ok());
+                let value =
+                    config.settings.value_by_name(name).and_then(|value| value.parse().ok());
                 value.expect("the setting is a number with a default")
             };
             let (most_tails, most_files) =

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use millrace_client::{ClientError, ClusterClient, Sasl};
-use millrace_config::{Config, Endpoint, SecurityProtocol};
+use millrace_config::{Config, Endpoint, Key, SecurityProtocol, broker, key};
 use millrace_host::tls::Certificate;
 use millrace_host::{gssapi, properties};
 use millrace_model::limits::MAX_PROPERTIES_FILE_BYTES;
@@ -143,7 +143,8 @@ impl Subject {
     /// Whether a listener takes its principals from this kind of credential.
     fn fits(&self, config: &Config, listener: &str) -> bool {
         let protocol = config.protocol(listener);
-        let mechanisms = config.settings.of_listener(listener).list("sasl.enabled.mechanisms");
+        let mechanisms =
+            config.settings.of_listener(listener).get::<Vec<&str>>(broker::SASL_ENABLED_MECHANISMS);
         match self {
             Subject::Client(..) => true,
             Subject::Certificate(_) => protocol == SecurityProtocol::Ssl,
@@ -229,19 +230,21 @@ impl Listener<'_> {
     }
 
     fn of_certificate(&self, chain: &[Certificate]) -> Found {
-        const RULES: &str = "ssl.principal.mapping.rules";
+        const RULES: Key<key::Text> = broker::SSL_PRINCIPAL_MAPPING_RULES;
         let Broker { config, cluster, is_from_file, .. } = self.broker;
         let settings = config.settings.of_listener(self.name);
         let anonymous = |why: &str| Ok((Principal::anonymous(), why.to_owned()));
-        let Certificate { subject, issuer, not_after, .. } =
-            match (settings.text("ssl.client.auth").to_ascii_lowercase().as_str(), chain.first()) {
-                ("required" | "requested", Some(certificate)) => certificate,
-                ("required", None) => {
-                    return Err(self.refuses("it needs a certificate; set ssl.keystore.location"));
-                }
-                ("requested", None) => return anonymous("the client has no certificate"),
-                _ => return anonymous("ssl.client.auth is none, so no certificate counts"),
-            };
+        let Certificate { subject, issuer, not_after, .. } = match (
+            settings.text(broker::SSL_CLIENT_AUTH).to_ascii_lowercase().as_str(),
+            chain.first(),
+        ) {
+            ("required" | "requested", Some(certificate)) => certificate,
+            ("required", None) => {
+                return Err(self.refuses("it needs a certificate; set ssl.keystore.location"));
+            }
+            ("requested", None) => return anonymous("the client has no certificate"),
+            _ => return anonymous("ssl.client.auth is none, so no certificate counts"),
+        };
         say("Certificate", format!("{subject}, issued by {issuer}, ends {}", not_after.to_utc()));
         if *is_from_file {
             inspect::check_certificate(config, self.name, cluster.machine(), chain)
@@ -264,7 +267,10 @@ impl Listener<'_> {
                 .await
                 .map_err(|error| Failure::new(error.to_string()))?
         } else {
-            unverified_identity(token.expose(), settings.text("sasl.oauthbearer.sub.claim.name"))
+            unverified_identity(
+                token.expose(),
+                settings.text(broker::SASL_OAUTHBEARER_SUB_CLAIM_NAME),
+            )
         };
         let identity = verdict.map_err(|why| self.refuses(why))?;
         let end = identity.expires.map(|end| format!(", which ends {}", end.to_utc()));
@@ -275,7 +281,7 @@ impl Listener<'_> {
     }
 
     fn of_kerberos(&self, principal: &str) -> Found {
-        const RULES: &str = "sasl.kerberos.principal.to.local.rules";
+        const RULES: Key<key::List> = broker::SASL_KERBEROS_PRINCIPAL_TO_LOCAL_RULES;
         let settings = self
             .broker
             .config

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use clap::Args;
+use millrace_config::{Key, broker, key};
 use millrace_model::{
     CLUSTER_RESOURCE, Operation, PatternKind, Permission, Principal, ResourceKind,
 };
@@ -13,7 +14,7 @@ use tokio::net::{UdpSocket, lookup_host};
 
 use super::broker::Broker;
 
-const ALLOW_IF_NO_ACL: &str = "allow.everyone.if.no.acl.found";
+const ALLOW_IF_NO_ACL: Key<key::Boolean> = broker::ALLOW_EVERYONE_IF_NO_ACL_FOUND;
 
 /// Operations and resources, with the names that `kafka-acls.sh` has for them.
 #[derive(Args, Debug)]
@@ -107,7 +108,7 @@ pub async fn explain(
     actions: &[Action<'_>],
 ) -> Result<(), Failure> {
     let Broker { config, cluster, .. } = broker;
-    let class = config.settings.value("authorizer.class.name").unwrap_or_default();
+    let class = Some(config.settings.text(broker::AUTHORIZER_CLASS_NAME)).unwrap_or_default();
     if !broker.is_from_file && class.ends_with("OpaAuthorizer") {
         return Err(Failure::new(
             "a policy service decides; add --config with the broker's server.properties",
@@ -128,7 +129,7 @@ pub async fn explain(
         let Action { operation, kind, name } = action;
         // A guess could advise the first ACL of an open resource, which shuts out all other users.
         if matches!(rule, Rule::Acls { verdict: Verdict::NoAcl, .. })
-            && broker.hidden.contains(ALLOW_IF_NO_ACL)
+            && broker.hidden.contains(ALLOW_IF_NO_ACL.name)
         {
             return Err(Failure::new(format!(
                 "{kind} {name} has no ACL, so {ALLOW_IF_NO_ACL} decides, which brokers do not \
@@ -144,7 +145,7 @@ pub async fn explain(
     if denied.is_empty() {
         return Ok(());
     }
-    if broker.hidden.contains("super.users") {
+    if broker.hidden.contains(broker::SUPER_USERS.name) {
         say("Note", "brokers do not tell super.users, which may allow more; --config reads it");
     }
     for &action in &denied {

@@ -4,6 +4,7 @@
 use millrace_host::{Host, Tasks};
 
 use super::*;
+use crate::broker;
 
 /// What a start comes to in a container with these variables and files.
 pub(super) fn start(
@@ -33,7 +34,11 @@ fn check(lines: &[&str]) {
         (outcome, _) => panic!("{:?}: {lines:#?}", outcome.map(|(_, warnings)| warnings)),
     };
     for (name, value) in pairs("has ") {
-        assert_eq!(config.settings.text(name), value, "{name}: {lines:#?}");
+        assert_eq!(
+            config.settings.value_by_name(name).unwrap_or_default(),
+            value,
+            "{name}: {lines:#?}"
+        );
     }
     let are_expected = warnings.len() == all("warns ").count()
         && warnings.iter().zip(all("warns ")).all(|(warning, words)| warning.contains(words));
@@ -61,5 +66,5 @@ fn variables_and_files_of_other_images_are_obeyed_or_reported() {
 fn a_secret_may_have_a_byte_order_mark_and_a_line_end() {
     let variables = [("KAFKA_MILLRACE_HTTP_TOKEN_FILE", "/token")];
     let (config, _) = start(&variables, &[("token", "\u{feff}secret\r\n")]).expect("it starts");
-    assert_eq!(config.settings.text("millrace.http.token"), "secret");
+    assert_eq!(config.settings.text(broker::MILLRACE_HTTP_TOKEN), "secret");
 }

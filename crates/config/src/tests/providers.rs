@@ -1,6 +1,7 @@
 //! `config.providers`, compared with what a broker of Kafka 4.3.1 makes of the same lines.
 
 use super::*;
+use crate::broker;
 
 const CLASSES: &str = "config.providers=file,dir,env\n\
     config.providers.file.class=org.apache.kafka.common.config.provider.FileConfigProvider\n\
@@ -28,7 +29,7 @@ fn values_come_from_files_directories_and_variables() {
                  config.providers.file.param.allowed.paths=/other,@/../\n\
                  config.providers.env.param.allowlist.pattern=MR_.*\n";
     let (config, warnings) = load_with_secrets(lines).expect("right");
-    assert_eq!(config.settings.value("log.retention.hours"), Some("24"));
+    assert_eq!(config.settings.value_by_name(broker::LOG_RETENTION_HOURS.name), Some("24"));
     assert_eq!(config.num_partitions, 77);
     assert_eq!(config.rack.as_deref(), Some("xr1yr 1"));
     assert!(warnings.is_empty(), "{warnings:?}");

@@ -65,7 +65,7 @@ fn the_variables_of_images_are_not_ignored_beside_a_named_file() {
 
 #[test]
 fn a_listener_and_a_mechanism_count_in_any_letter_case() {
-    let name = "connections.max.reauth.ms";
+    let name = broker::CONNECTIONS_MAX_REAUTH_MS;
     let of = |settings: &Settings| settings.of_listener("OUT").of_mechanism("GSSAPI").get(name);
     let capitals = format!("{BASE}{SECURED}listener.name.Out.GSSAPI.{name}=2\n");
     let (config, warnings) = load(&capitals);
@@ -105,36 +105,14 @@ fn settings_for_other_nodes_are_warned_about() {
 
 #[test]
 fn the_nearer_prefix_wins_wherever_it_was_set() {
-    let name = "connections.max.reauth.ms";
+    let name = broker::CONNECTIONS_MAX_REAUTH_MS;
     let lines = format!("listener.name.out.{name}=2\nlistener.name.out.plain.{name}=3");
     let (config, warnings) =
         load(&format!("{BASE}{SECURED}sasl.enabled.mechanisms=PLAIN\n{lines}"));
     assert!(warnings.is_empty(), "{warnings:?}");
-    let changed = BTreeMap::from([(name.to_owned(), "1".to_owned())]);
+    let changed = BTreeMap::from([(name.to_string(), "1".to_owned())]);
     let settings = config.settings.with_dynamic(&changed, &changed);
     let of =
         |listener, mechanism| settings.of_listener(listener).of_mechanism(mechanism).text(name);
     assert_eq!([of("SSL", "PLAIN"), of("OUT", "GSSAPI"), of("OUT", "PLAIN")], ["1", "2", "3"]);
-}
-
-/// A setting that the node's code names is obeyed, so the table must not call it ignored.
-#[test]
-fn no_setting_that_the_server_reads_is_listed_as_without_effect() {
-    let mut folders = vec![PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/src"))];
-    while let Some(folder) = folders.pop() {
-        for entry in std::fs::read_dir(folder).expect("a folder") {
-            let path = entry.expect("an entry").path();
-            if path.file_stem().is_some_and(|stem| stem == "tests") {
-                continue;
-            }
-            if path.is_dir() {
-                folders.push(path);
-            } else if path.extension().is_some_and(|extension| extension == "rs") {
-                let code = std::fs::read_to_string(&path).expect("text");
-                let rows = code.split('"').filter_map(settings::row_of);
-                let ignored = Vec::from_iter(rows.filter(|row| row.effect == table::Effect::None));
-                assert!(ignored.is_empty(), "{}: {ignored:?}", path.display());
-            }
-        }
-    }
 }

@@ -21,7 +21,7 @@ use millrace_protocol::api::ApiKey;
 use serde_json::Value;
 use tokio::time::Instant;
 
-use millrace_config::{ConfigError, Settings};
+use millrace_config::{ConfigError, Settings, broker};
 use sink::Sink;
 
 const WINDOW: Duration = Duration::from_secs(1);
@@ -99,11 +99,11 @@ impl Audit {
     /// If the file cannot be opened.
     pub async fn start(settings: &Settings, host: &Host) -> Result<Arc<Audit>, ConfigError> {
         let is_set = |name| !settings.text(name).is_empty();
-        let is_on = is_set("authorizer.class.name") || is_set(sink::FILE);
+        let is_on = is_set(broker::AUTHORIZER_CLASS_NAME) || is_set(sink::FILE);
         Ok(Arc::new(Audit {
             host: host.clone(),
             sink: if is_on { Some(Sink::start(settings, host).await?) } else { None },
-            sample: settings.get("millrace.audit.allowed.sample"),
+            sample: settings.get(broker::MILLRACE_AUDIT_ALLOWED_SAMPLE),
             permissions: AtomicU64::new(0),
             windows: std::array::from_fn(|_| Mutex::new(Window::default())),
         }))

@@ -19,7 +19,7 @@ mod tests;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use millrace_config::Config;
+use millrace_config::{Config, broker};
 use millrace_host::{Clock, RwLock};
 use millrace_metadata::{ClientQuotas, Image, QuotaKind};
 use tokio::sync::watch;
@@ -54,13 +54,22 @@ impl Quotas {
         clock: Clock,
         metrics: Arc<Metrics>,
     ) -> Quotas {
-        let window = |prefix| Window::of(&config.borrow().settings, prefix);
+        let window = |samples, seconds| Window::of(&config.borrow().settings, samples, seconds);
         Quotas {
             version: AtomicU64::new(0),
             clients: RwLock::new(Arc::default()),
             addresses: RwLock::new(AddressQuotas::default()),
-            rates: Accounts::new(window("quota.window"), clock.now()),
-            buckets: Accounts::new(window("controller.quota.window"), clock.now()),
+            rates: Accounts::new(
+                window(broker::QUOTA_WINDOW_NUM, broker::QUOTA_WINDOW_SIZE_SECONDS),
+                clock.now(),
+            ),
+            buckets: Accounts::new(
+                window(
+                    broker::CONTROLLER_QUOTA_WINDOW_NUM,
+                    broker::CONTROLLER_QUOTA_WINDOW_SIZE_SECONDS,
+                ),
+                clock.now(),
+            ),
             config,
             clock,
             metrics,

@@ -4,7 +4,10 @@
 //!
 //! A login by token always becomes a `User`, so an owner of another type is refused.
 
+use std::time::Duration;
+
 use bytes::Bytes;
+use millrace_config::broker;
 use millrace_host::log_limited;
 use millrace_metadata::decide::create_token;
 use millrace_metadata::{DelegationToken, Refusal};
@@ -82,8 +85,9 @@ fn new_token(context: &Context, request: &CreateDelegationTokenRequest) -> Deleg
     let renewers =
         renewers.map(|renewer| Principal::new(&renewer.principal_type, &renewer.principal_name));
     let lifetime =
-        tokens::period(context, request.max_lifetime_ms, "delegation.token.max.lifetime.ms");
-    let validity = context.node.config().settings.millis(tokens::EXPIRY_TIME).min(lifetime);
+        tokens::period(context, request.max_lifetime_ms, broker::DELEGATION_TOKEN_MAX_LIFETIME_MS);
+    let validity =
+        context.node.config().settings.get::<Duration>(tokens::EXPIRY_TIME).min(lifetime);
     let now = context.node.host.clock.wall();
     DelegationToken {
         id: context.node.host.random.uuid().to_string(),

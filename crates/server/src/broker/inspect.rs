@@ -56,7 +56,7 @@ pub fn check_certificate(
     let settings = config.settings.of_listener(listener);
     // The person who asks need not be able to read the broker's key.
     let is_of_trust = |name: &str| name.starts_with("ssl.truststore.") || name == ALLOW_SHA1;
-    let lookup = |name: &str| settings.given(name).filter(|_| is_of_trust(name));
+    let lookup = |name: &str| settings.given_by_name(name).filter(|_| is_of_trust(name));
     Tls::load(&lookup, &*host.disk)?.check_client(chain)
 }
 

@@ -3,8 +3,10 @@
 #[cfg(test)]
 mod tests;
 
+use std::time::Duration;
+
 use millrace_config::topic::{self, TopicOverrides};
-use millrace_config::{Config, Settings};
+use millrace_config::{Config, Settings, broker, millis_or_zero, or_zero, unless_negative};
 use millrace_model::Durability;
 use millrace_protocol::compression::Compression;
 use millrace_storage::{
@@ -15,57 +17,58 @@ use millrace_storage::{
 const MIN_DEDUPE_BYTES: u64 = 1 << 20;
 
 /// The settings of the logs of a topic that has `own` values.
-pub fn log_settings(broker: &Settings, own: &TopicOverrides) -> LogSettings {
-    let value = |name: &str| topic::value(broker, own, name).unwrap_or_default();
-    let long = |name: &str| topic::number::<i64>(broker, own, name);
-    let size = |name: &str| topic::number::<u64>(broker, own, name);
-    let policies = value("cleanup.policy");
+pub fn log_settings(settings: &Settings, own: &TopicOverrides) -> LogSettings {
+    let policies = topic::text(settings, own, topic::CLEANUP_POLICY);
     let has_policy = |name: &str| policies.split(',').any(|policy| policy == name);
-    let internal = own.get("internal.segment.bytes").and_then(|text| text.parse().ok());
+    let internal = own.get(topic::INTERNAL_SEGMENT_BYTES.name).and_then(|text| text.parse().ok());
     LogSettings {
         keeps_markers: false,
         uses_reserve: false,
-        segment_bytes: internal.unwrap_or_else(|| size("segment.bytes")),
-        segment_ms: long("segment.ms"),
-        segment_jitter_ms: long("segment.jitter.ms"),
-        index_interval_bytes: size("index.interval.bytes"),
-        segment_index_bytes: size("segment.index.bytes"),
-        durability: durability(broker, own),
-        max_message_bytes: usize::try_from(size("max.message.bytes")).unwrap_or(usize::MAX),
-        max_decompressed_message_bytes: topic::number(
-            broker,
+        segment_bytes: internal.unwrap_or_else(|| topic::get(settings, own, topic::SEGMENT_BYTES)),
+        segment_ms: topic::get(settings, own, topic::SEGMENT_MS),
+        segment_jitter_ms: topic::get(settings, own, topic::SEGMENT_JITTER_MS),
+        index_interval_bytes: topic::get(settings, own, topic::INDEX_INTERVAL_BYTES),
+        segment_index_bytes: topic::get(settings, own, topic::SEGMENT_INDEX_BYTES),
+        durability: durability(settings, own),
+        max_message_bytes: topic::get(settings, own, topic::MAX_MESSAGE_BYTES),
+        max_decompressed_message_bytes: topic::get(
+            settings,
             own,
-            "max.decompressed.message.bytes",
+            topic::MAX_DECOMPRESSED_MESSAGE_BYTES,
         ),
-        timestamp_type: match value("message.timestamp.type").as_str() {
+        timestamp_type: match topic::text(settings, own, topic::MESSAGE_TIMESTAMP_TYPE).as_str() {
             "LogAppendTime" => TimestampType::LogAppendTime,
             _ => TimestampType::CreateTime,
         },
-        timestamp_before_max_ms: long("message.timestamp.before.max.ms"),
-        timestamp_after_max_ms: long("message.timestamp.after.max.ms"),
-        compression: compression(&value),
-        preallocate: value("preallocate") == "true",
+        timestamp_before_max_ms: topic::get(settings, own, topic::MESSAGE_TIMESTAMP_BEFORE_MAX_MS),
+        timestamp_after_max_ms: topic::get(settings, own, topic::MESSAGE_TIMESTAMP_AFTER_MAX_MS),
+        compression: compression(settings, own),
+        preallocate: topic::get(settings, own, topic::PREALLOCATE),
         delete: has_policy("delete"),
         compact: has_policy("compact"),
-        retention_ms: long("retention.ms"),
-        retention_bytes: long("retention.bytes"),
-        min_cleanable_ppm: parts_per_million(&value("min.cleanable.dirty.ratio")),
-        min_compaction_lag_ms: long("min.compaction.lag.ms"),
-        max_compaction_lag_ms: long("max.compaction.lag.ms"),
-        delete_retention_ms: long("delete.retention.ms"),
-        file_delete_delay_ms: long("file.delete.delay.ms"),
+        retention_ms: topic::get(settings, own, topic::RETENTION_MS),
+        retention_bytes: topic::get(settings, own, topic::RETENTION_BYTES),
+        min_cleanable_ppm: parts_per_million(topic::get(
+            settings,
+            own,
+            topic::MIN_CLEANABLE_DIRTY_RATIO,
+        )),
+        min_compaction_lag_ms: topic::get(settings, own, topic::MIN_COMPACTION_LAG_MS),
+        max_compaction_lag_ms: topic::get(settings, own, topic::MAX_COMPACTION_LAG_MS),
+        delete_retention_ms: topic::get(settings, own, topic::DELETE_RETENTION_MS),
+        file_delete_delay_ms: topic::get(settings, own, topic::FILE_DELETE_DELAY_MS),
     }
 }
 
 /// The compression by the broker; `None` leaves it to producers.
-fn compression(value: &dyn Fn(&str) -> String) -> Option<TopicCompression> {
-    let codec = match value("compression.type").as_str() {
+fn compression(settings: &Settings, own: &TopicOverrides) -> Option<TopicCompression> {
+    let codec = match topic::text(settings, own, topic::COMPRESSION_TYPE).as_str() {
         "uncompressed" => Compression::None,
         name => Compression::from_name(name)?,
     };
     let level = match codec {
-        Compression::Gzip => value("compression.gzip.level").parse().ok(),
-        Compression::Zstd => value("compression.zstd.level").parse().ok(),
+        Compression::Gzip => Some(topic::get(settings, own, topic::COMPRESSION_GZIP_LEVEL)),
+        Compression::Zstd => Some(topic::get(settings, own, topic::COMPRESSION_ZSTD_LEVEL)),
         Compression::None | Compression::Snappy | Compression::Lz4 => None,
     };
     // -1 is gzip's own default.
@@ -75,54 +78,55 @@ fn compression(value: &dyn Fn(&str) -> String) -> Option<TopicCompression> {
 
 /// Fills this broker's settings into `base`.
 pub fn store_options(config: &Config, base: StoreOptions) -> StoreOptions {
-    let broker = &config.settings;
-    let recovery_points = broker.millis("log.flush.offset.checkpoint.interval.ms");
-    let log_starts = broker.millis("log.flush.start.offset.checkpoint.interval.ms");
+    let settings = &config.settings;
+    let recovery_points: Duration = settings.get(broker::LOG_FLUSH_OFFSET_CHECKPOINT_INTERVAL_MS);
+    let log_starts = settings.get(broker::LOG_FLUSH_START_OFFSET_CHECKPOINT_INTERVAL_MS);
     StoreOptions {
-        followed_cache_bytes: broker.get("millrace.followed.cache.bytes"),
-        tail_budget_bytes: broker.optional("millrace.tail.bytes").unwrap_or(usize::MAX),
-        max_open_files: broker.get("millrace.open.files"),
-        recovery_threads: broker.get("num.recovery.threads.per.data.dir"),
+        followed_cache_bytes: settings.get(broker::MILLRACE_FOLLOWED_CACHE_BYTES),
+        tail_budget_bytes: settings.get(broker::MILLRACE_TAIL_BYTES),
+        max_open_files: settings.get(broker::MILLRACE_OPEN_FILES),
+        recovery_threads: settings.get(broker::NUM_RECOVERY_THREADS_PER_DATA_DIR),
         max_concurrent_moves: config.moves_at_a_time,
         recovery_checkpoint_interval: recovery_points.min(log_starts),
-        high_watermark_checkpoint_interval: broker
-            .millis("replica.high.watermark.checkpoint.interval.ms"),
-        reserve_bytes: broker.optional("millrace.disk.reserve.bytes"),
-        retention_check_interval: broker.millis("log.retention.check.interval.ms"),
-        initial_task_delay: broker.millis("log.initial.task.delay.ms"),
-        cleaner: cleaner_options(broker),
-        producer_expiration: broker.millis("producer.id.expiration.ms"),
-        scrub_bytes_per_second: broker.get("millrace.scrub.bytes.per.second"),
-        scrub_interval: broker.millis("millrace.scrub.interval.ms"),
+        high_watermark_checkpoint_interval: millis_or_zero(
+            settings.get(broker::REPLICA_HIGH_WATERMARK_CHECKPOINT_INTERVAL_MS),
+        ),
+        reserve_bytes: unless_negative(settings.get(broker::MILLRACE_DISK_RESERVE_BYTES)),
+        retention_check_interval: settings.get(broker::LOG_RETENTION_CHECK_INTERVAL_MS),
+        initial_task_delay: settings.get(broker::LOG_INITIAL_TASK_DELAY_MS),
+        cleaner: cleaner_options(settings),
+        producer_expiration: settings.get(broker::PRODUCER_ID_EXPIRATION_MS),
+        scrub_bytes_per_second: settings.get(broker::MILLRACE_SCRUB_BYTES_PER_SECOND),
+        scrub_interval: settings.get(broker::MILLRACE_SCRUB_INTERVAL_MS),
         // A log has these until the metadata are known. Its topic may keep more than the defaults.
         default_settings: LogSettings {
             delete: false,
             compact: false,
-            ..log_settings(broker, &TopicOverrides::new())
+            ..log_settings(settings, &TopicOverrides::new())
         },
         ..base
     }
 }
 
 /// Applies the settings that may change while the store is open.
-pub fn reconfigure_store(store: &Store, broker: &Settings) {
-    store.set_cleaner(cleaner_options(broker));
-    store.set_move_rate(rate(broker.get("replica.alter.log.dirs.io.max.bytes.per.second")));
-    store.set_scrub_rate(broker.get("millrace.scrub.bytes.per.second"));
-    store.set_producer_expiration(broker.millis("producer.id.expiration.ms"));
+pub fn reconfigure_store(store: &Store, settings: &Settings) {
+    store.set_cleaner(cleaner_options(settings));
+    store.set_move_rate(rate(settings.get(broker::REPLICA_ALTER_LOG_DIRS_IO_MAX_BYTES_PER_SECOND)));
+    store.set_scrub_rate(settings.get(broker::MILLRACE_SCRUB_BYTES_PER_SECOND));
+    store.set_producer_expiration(settings.get(broker::PRODUCER_ID_EXPIRATION_MS));
 }
 
-fn cleaner_options(broker: &Settings) -> CleanerOptions {
-    let threads: usize = broker.get("log.cleaner.threads");
-    let buffer: u64 = broker.get("log.cleaner.dedupe.buffer.size");
+fn cleaner_options(settings: &Settings) -> CleanerOptions {
+    let threads: usize = settings.get(broker::LOG_CLEANER_THREADS);
+    let buffer: u64 = or_zero(settings.get(broker::LOG_CLEANER_DEDUPE_BUFFER_SIZE));
     CleanerOptions {
-        enabled: broker.get("log.cleaner.enable"),
+        enabled: settings.get(broker::LOG_CLEANER_ENABLE),
         threads,
         dedupe_buffer_bytes: buffer.max(MIN_DEDUPE_BYTES * threads as u64),
-        load_factor: broker.get("log.cleaner.io.buffer.load.factor"),
-        io_buffer_bytes: broker.get("log.cleaner.io.buffer.size"),
-        max_bytes_per_second: broker.get("log.cleaner.io.max.bytes.per.second"),
-        backoff: broker.millis("log.cleaner.backoff.ms"),
+        load_factor: settings.get(broker::LOG_CLEANER_IO_BUFFER_LOAD_FACTOR),
+        io_buffer_bytes: settings.get(broker::LOG_CLEANER_IO_BUFFER_SIZE),
+        max_bytes_per_second: settings.get(broker::LOG_CLEANER_IO_MAX_BYTES_PER_SECOND),
+        backoff: settings.get(broker::LOG_CLEANER_BACKOFF_MS),
     }
 }
 
@@ -133,17 +137,17 @@ pub fn rate(setting: i64) -> Option<u64> {
 }
 
 /// The table keeps the ratio between 0 and 1, so the result fits.
-fn parts_per_million(ratio: &str) -> u32 {
-    (ratio.parse().unwrap_or(0.5_f64) * 1e6).round() as u32
+fn parts_per_million(ratio: f64) -> u32 {
+    (ratio * 1e6).round() as u32
 }
 
 /// When a batch is acknowledged. Kafka's flush settings bound the loss at a power cut. If one is set,
 /// each batch is synced, which loses nothing.
-fn durability(broker: &Settings, own: &TopicOverrides) -> Durability {
-    let is_set = |name| topic::value(broker, own, name).is_some_and(|v| v != i64::MAX.to_string());
-    if is_set("flush.messages") || is_set("flush.ms") {
+fn durability(settings: &Settings, own: &TopicOverrides) -> Durability {
+    let flush_messages: i64 = topic::get(settings, own, topic::FLUSH_MESSAGES);
+    let flush_ms: i64 = topic::get(settings, own, topic::FLUSH_MS);
+    if flush_messages != i64::MAX || flush_ms != i64::MAX {
         return Durability::Fsync;
     }
-    let name = topic::value(broker, own, "millrace.durability");
-    name.and_then(|name| name.parse().ok()).unwrap_or_default()
+    topic::text(settings, own, topic::MILLRACE_DURABILITY).parse().unwrap_or_default()
 }

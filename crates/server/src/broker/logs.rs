@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, OnceLock};
 
+use millrace_config::{broker, millis_or_zero};
 use millrace_coordinator_runtime::producer_ids::ProducerIds;
 use millrace_coordinator_runtime::transactions::Transactions;
 use millrace_coordinator_runtime::{Coordinator, Groups};
@@ -56,7 +57,7 @@ pub(super) async fn open(
         channels: resources.channels.clone(),
         link: Arc::new(controller),
         settings: ReplicaSettings {
-            lag_max: config.settings.millis("replica.lag.time.max.ms"),
+            lag_max: millis_or_zero(config.settings.get(broker::REPLICA_LAG_TIME_MAX_MS)),
             session_timeout: config.session_timeout,
             ..ReplicaSettings::default()
         },

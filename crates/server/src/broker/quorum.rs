@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use millrace_config::{Config, Endpoint};
+use millrace_config::{Config, Endpoint, broker, millis_or_zero, unless_negative};
 use millrace_metadata::{ControllerRegistration, FeatureRange, Listener, config_names};
 use millrace_model::liveness::QuorumTimes;
 use millrace_model::{NodeAddress, Voter};
@@ -24,8 +24,8 @@ pub(super) fn options(
     forward: Arc<dyn ForwardHandler>,
 ) -> QuorumOptions {
     let (config, settings) = (&resources.config, &resources.config.settings);
-    let given = |name: &str| Some((name.to_owned(), settings.given(name)?.to_owned()));
-    let entries_per_checkpoint = settings.get("millrace.metadata.entries.between.snapshots");
+    let given = |name: &str| Some((name.to_owned(), settings.given_by_name(name)?.to_owned()));
+    let entries_per_checkpoint = settings.get(broker::MILLRACE_METADATA_ENTRIES_BETWEEN_SNAPSHOTS);
     let listeners = advertised(resources, |name| {
         if config.is_controller {
             config.is_controller_listener(name)
@@ -45,21 +45,26 @@ pub(super) fn options(
         voters,
         bootstrap_servers: config.quorum_bootstrap_servers.clone(),
         is_controller: config.is_controller,
-        auto_join: settings.get("controller.quorum.auto.join.enable"),
+        auto_join: settings.get(broker::CONTROLLER_QUORUM_AUTO_JOIN_ENABLE),
         metadata_dir: config.metadata_log_dir.clone(),
         host: resources.host.clone(),
         channels: resources.channels.clone(),
         times: QuorumTimes::new(
-            settings.millis("controller.quorum.fetch.timeout.ms"),
-            settings.millis("controller.quorum.election.timeout.ms"),
-            settings.millis("controller.quorum.request.timeout.ms"),
+            settings.get(broker::CONTROLLER_QUORUM_FETCH_TIMEOUT_MS),
+            settings.get(broker::CONTROLLER_QUORUM_ELECTION_TIMEOUT_MS),
+            settings.get(broker::CONTROLLER_QUORUM_REQUEST_TIMEOUT_MS),
         ),
         timing: Timing { entries_per_checkpoint, ..Timing::default() },
         session_timeout: config.session_timeout,
-        heartbeat_interval: settings.millis("broker.heartbeat.interval.ms"),
-        balance: settings.get::<bool>("auto.leader.rebalance.enable").then(|| Balance {
-            interval: Duration::from_secs(settings.get("leader.imbalance.check.interval.seconds")),
-            percentage: settings.optional("leader.imbalance.per.broker.percentage").unwrap_or(10),
+        heartbeat_interval: millis_or_zero(settings.get(broker::BROKER_HEARTBEAT_INTERVAL_MS)),
+        balance: settings.get::<bool>(broker::AUTO_LEADER_REBALANCE_ENABLE).then(|| Balance {
+            interval: Duration::from_secs(
+                settings.get(broker::LEADER_IMBALANCE_CHECK_INTERVAL_SECONDS),
+            ),
+            percentage: unless_negative(
+                settings.get(broker::LEADER_IMBALANCE_PER_BROKER_PERCENTAGE),
+            )
+            .unwrap_or(10),
         }),
         bootstrap: Bootstrap {
             features: resources.directories.bootstrap.features.clone(),
@@ -96,7 +101,8 @@ fn own_address(config: &Config, voters: &[Voter], advertised: NodeAddress) -> No
         return advertised;
     };
     let name = config.controller_listener();
-    let mut given = config.settings.value("advertised.listeners").unwrap_or_default().split(',');
+    let mut given =
+        config.settings.given(broker::ADVERTISED_LISTENERS).unwrap_or_default().split(',');
     let is_given = given.any(|entry| {
         entry.trim().split_once("://").is_some_and(|(of, _)| of.eq_ignore_ascii_case(name))
     });

@@ -12,7 +12,7 @@ mod throttles;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use millrace_config::configs_of;
+use millrace_config::{broker, configs_of};
 use millrace_host::log_limited;
 use millrace_metadata::{Delta, Image, Partition, Resource, ResourceKind, UNASSIGNED_DIRECTORY};
 use millrace_model::{BrokerEpoch, BrokerId, Durability, ImageVersion, PartitionId, TopicId};
@@ -78,7 +78,7 @@ impl Reconciler {
             }
         }
         let (assigned, removed) = self.changes(delta, image);
-        let leader_rate = rate(config.settings.get("leader.replication.throttled.rate"));
+        let leader_rate = rate(config.settings.get(broker::LEADER_REPLICATION_THROTTLED_RATE));
         broker.replicas.throttle(throttles::replication_throttles(
             image,
             self.node.id,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use futures::future::BoxFuture;
-use millrace_config::{Config, ConfigError, Reasons, Settings};
+use millrace_config::{Config, ConfigError, Reasons, Settings, broker, unless_negative};
 use millrace_host::Host;
 use millrace_model::Incarnation;
 use millrace_model::limits::{MAX_RECORDS_BYTES_IN_FLIGHT, MAX_REQUEST_BYTES_IN_FLIGHT};
@@ -159,13 +159,14 @@ async fn join_quorum(resources: &NodeResources) -> Result<Arc<Node>, StartError>
     let authorizer = authorizer.map_err(|error| StartError(error.0))?;
     let forwarding = Arc::new(ForwardedRequestHandler::default());
     let quorum = Quorum::start(quorum::options(resources, forwarding.clone())).await;
-    let request_bytes = settings.optional("queued.max.request.bytes").filter(|bytes| *bytes > 0);
+    let request_bytes =
+        unless_negative(settings.get(broker::QUEUED_MAX_REQUEST_BYTES)).filter(|bytes| *bytes > 0);
     let metrics = Arc::new(Metrics::new(API_TABLE.iter().map(|api| api.key)));
     let config = watch::Sender::new(Arc::new(resources.config.clone()));
     let quotas = Quotas::new(config.subscribe(), resources.host.clock.clone(), metrics.clone());
     let access = http::Access::new(&resources.config, authorizer.is_enabled());
     let shows_clients = resources.config.http_listener.is_some() && access.shows_names();
-    let max_push_bytes = settings.get("telemetry.max.bytes");
+    let max_push_bytes = settings.get(broker::TELEMETRY_MAX_BYTES);
     let node = Arc::new(Node {
         id: resources.config.node_id,
         cluster_id: resources.identity.cluster_id.clone(),

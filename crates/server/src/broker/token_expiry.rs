@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use millrace_config::broker;
 use millrace_metadata::decide::remove_expired_tokens;
 
 use crate::node::Node;
@@ -12,7 +13,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Checks the tokens every `delegation.token.expiry.check.interval.ms`, on the active controller.
 pub(crate) async fn run(node: Arc<Node>) {
-    let interval = node.config().settings.millis("delegation.token.expiry.check.interval.ms");
+    let interval = node.config().settings.get(broker::DELEGATION_TOKEN_EXPIRY_CHECK_INTERVAL_MS);
     loop {
         tokio::time::sleep(interval).await;
         let now = node.host.clock.wall();

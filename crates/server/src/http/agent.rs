@@ -13,8 +13,8 @@ use axum::http::{StatusCode, header};
 use axum::middleware::map_response;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use millrace_config::Settings;
 use millrace_config::valid::{invalid, split_address};
+use millrace_config::{Key, Settings, broker};
 use millrace_host::Host;
 use millrace_host::tls::Tls;
 
@@ -23,9 +23,9 @@ use crate::listener::BoundListener;
 use crate::node::Node;
 
 const PREFIX: &str = "millrace.http.agent.";
-const KEY: &str = "ssl.keystore.key";
-const CHAIN: &str = "ssl.keystore.certificate.chain";
-const TRUSTED: &str = "ssl.truststore.certificates";
+const KEY: Key = broker::MILLRACE_HTTP_AGENT_SSL_KEYSTORE_KEY.untyped();
+const CHAIN: Key = broker::MILLRACE_HTTP_AGENT_SSL_KEYSTORE_CERTIFICATE_CHAIN.untyped();
+const TRUSTED: Key = broker::MILLRACE_HTTP_AGENT_SSL_TRUSTSTORE_CERTIFICATES.untyped();
 
 /// The bound listeners of the agent; mostly none.
 pub struct Agent(Vec<LimitedListener>);
@@ -37,14 +37,15 @@ impl Agent {
     /// A message for the operator.
     pub async fn bind(settings: &Settings, host: &Host) -> Result<Agent, String> {
         let mut listeners = Vec::new();
-        for (name, tls) in [("listener", load_tls(settings, host)?), ("probe.listener", None)] {
-            let name = format!("{PREFIX}{name}");
-            let Some(text) = settings.given(&name).filter(|text| !text.is_empty()) else {
+        let main = (broker::MILLRACE_HTTP_AGENT_LISTENER, load_tls(settings, host)?);
+        for (key, tls) in [main, (broker::MILLRACE_HTTP_AGENT_PROBE_LISTENER, None)] {
+            let Some(text) = settings.given(key).filter(|text| !text.is_empty()) else {
                 continue;
             };
             let (address, port) = split_address(text)
-                .ok_or_else(|| invalid(&name, text, "it must be of the form host:port"))?;
-            let bound = BoundListener::bind(host, &host.control, &name, (&address, port)).await?;
+                .ok_or_else(|| invalid(key.name, text, "it must be of the form host:port"))?;
+            let bound =
+                BoundListener::bind(host, &host.control, key.name, (&address, port)).await?;
             listeners.push(LimitedListener::new(bound.socket).with_tls(tls, &host.control));
         }
         Ok(Agent(listeners))
@@ -70,22 +71,21 @@ impl Agent {
 
 /// TLS if any of its settings is given. With trusted certificates, a client needs a certificate.
 fn load_tls(settings: &Settings, host: &Host) -> Result<Option<Tls>, String> {
-    let given = |name: &str| settings.given(&format!("{PREFIX}{name}"));
-    let values = [KEY, CHAIN, TRUSTED].map(given);
+    let values = [KEY, CHAIN, TRUSTED].map(|key| settings.given(key));
     if values == [None; 3] {
         return Ok(None);
     }
     // Without trusted certificates of its own, TLS would accept those of the public authorities.
     if values[..2].contains(&None) || values.contains(&Some("")) {
         return Err(format!(
-            "TLS for {PREFIX}listener needs {PREFIX}{KEY} and {PREFIX}{CHAIN}, and none of its \
+            "TLS for {PREFIX}listener needs {KEY} and {CHAIN}, and none of its \
              settings may be empty."
         ));
     }
     let lookup = |name: &str| match name {
         "ssl.keystore.type" | "ssl.truststore.type" => Some("PEM"),
-        "ssl.client.auth" => given(TRUSTED).map(|_| "required"),
-        _ => given(name),
+        "ssl.client.auth" => settings.given(TRUSTED).map(|_| "required"),
+        _ => settings.given_by_name(&format!("{PREFIX}{name}")),
     };
     Tls::load(&lookup, &*host.disk).map(Some).map_err(|why| format!("{PREFIX}listener: {why}"))
 }

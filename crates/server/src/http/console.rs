@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use millrace_config::{Config, ConfigError, Endpoint, refuse};
+use millrace_config::{Config, ConfigError, Endpoint, Key, broker, key, refuse};
 use millrace_host::{BoxListener, BoxStream, Network, tls};
 use millrace_metadata::{Acl, Acls};
 use millrace_model::{Permission, Principal, Secret};
@@ -15,7 +15,7 @@ use millrace_security::Mechanism;
 
 use crate::node::Node;
 
-const SETTING: &str = "millrace.console.broker.listener.name";
+const SETTING: Key<key::Text> = broker::MILLRACE_CONSOLE_BROKER_LISTENER_NAME;
 
 /// The listener of which the console is a client.
 pub struct ConsoleListener {
@@ -45,17 +45,22 @@ impl ConsoleListener {
         let name = &endpoint.name;
         let (settings, protocol) = (config.settings.of_listener(name), config.protocol(name));
         let oauth = settings.of_mechanism(Mechanism::OAuthBearer.name());
-        let enabled =
-            settings.list("sasl.enabled.mechanisms").into_iter().filter_map(Mechanism::parse);
+        let enabled = settings
+            .get::<Vec<&str>>(broker::SASL_ENABLED_MECHANISMS)
+            .into_iter()
+            .filter_map(Mechanism::parse);
         let mechanisms = Vec::from_iter(enabled.filter(|mechanism| match mechanism {
             _ if !protocol.has_sasl() => false,
             Mechanism::Plain | Mechanism::Scram(_) => true,
-            Mechanism::OAuthBearer => !oauth.text("sasl.oauthbearer.jwks.endpoint.url").is_empty(),
+            Mechanism::OAuthBearer => {
+                !oauth.text(broker::SASL_OAUTHBEARER_JWKS_ENDPOINT_URL).is_empty()
+            }
             Mechanism::Gssapi | Mechanism::Node => false,
         }));
         // With SASL the setting counts only with the listener's prefix (KIP-684).
-        let client_auth = settings.given("ssl.client.auth").filter(|_| !protocol.has_sasl());
-        let client_auth = settings.prefixed("ssl.client.auth").or(client_auth).unwrap_or_default();
+        let client_auth = settings.given(broker::SSL_CLIENT_AUTH).filter(|_| !protocol.has_sasl());
+        let client_auth =
+            settings.prefixed(broker::SSL_CLIENT_AUTH).or(client_auth).unwrap_or_default();
         if (protocol.has_tls() && client_auth.eq_ignore_ascii_case("required"))
             || (protocol.has_sasl() && mechanisms.is_empty())
         {
@@ -66,11 +71,12 @@ impl ConsoleListener {
         }
         let is_of_trust = |name: &&str| !name.starts_with("ssl.key") && *name != "ssl.client.auth";
         let trust = tls::SETTINGS.into_iter().filter(is_of_trust);
-        let trust = trust.filter_map(|name| Some((name.into(), settings.given(name)?.into())));
+        let trust =
+            trust.filter_map(|name| Some((name.into(), settings.given_by_name(name)?.into())));
         Ok(ConsoleListener {
             name: name.clone(),
             mechanisms,
-            subject_claim: oauth.text("sasl.oauthbearer.sub.claim.name").to_owned(),
+            subject_claim: oauth.text(broker::SASL_OAUTHBEARER_SUB_CLAIM_NAME).to_owned(),
             trust: protocol.has_tls().then(|| trust.collect()),
             node: node.clone(),
             bound: (endpoint.connectable_host(), port_of(name).unwrap_or(endpoint.port)),

@@ -12,7 +12,7 @@ mod tests;
 use std::io;
 use std::sync::Arc;
 
-use millrace_config::{Config, ConfigError, Reasons, Settings};
+use millrace_config::{Config, ConfigError, Reasons, Settings, broker};
 use millrace_host::{BoxStream, Host, log_limited};
 use millrace_protocol::report::CertificateReport;
 use tokio::sync::{Notify, watch};
@@ -104,7 +104,7 @@ impl NodeTls {
         loop {
             let settings = configs.borrow_and_update().settings.clone();
             self.reload(&settings, &metrics).await;
-            let interval = settings.millis("millrace.ssl.reload.interval.ms");
+            let interval = settings.get(broker::MILLRACE_SSL_RELOAD_INTERVAL_MS);
             tokio::select! {
                 biased;
                 changed = configs.changed() => if changed.is_err() {

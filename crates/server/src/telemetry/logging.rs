@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::io::IsTerminal;
 
-use millrace_config::Settings;
+use millrace_config::{Settings, broker};
 use millrace_host::Mutex;
 use tracing::level_filters::LevelFilter;
 use tracing::subscriber::Interest;
@@ -91,7 +91,7 @@ pub fn begin(settings: &Settings, levels: Option<&str>) {
     let levels = given.flatten().or_else(|| Levels::parse(DEFAULT_LEVELS));
     *LEVELS.lock() = levels.expect("the default levels are valid");
     let lines = tracing_subscriber::fmt::layer();
-    let lines = match settings.text("millrace.log.format") {
+    let lines = match settings.text(broker::MILLRACE_LOG_FORMAT) {
         "json" => {
             lines.json().flatten_event(true).with_current_span(false).with_span_list(false).boxed()
         }

@@ -120,7 +120,12 @@ async fn a_store_is_replaced_by_a_listeners_name_in_capitals() {
     set(&mut client, &name.to_lowercase(), &paths[0]).await.unwrap();
     set(&mut client, name, &paths[1]).await.unwrap();
     let config = || node.broker.node().config();
-    while config().settings.of_listener("SECURE").text("ssl.keystore.location") != paths[1] {
+    while config()
+        .settings
+        .of_listener("SECURE")
+        .text(millrace_config::broker::SSL_KEYSTORE_LOCATION)
+        != paths[1]
+    {
         tokio::time::sleep(std::time::Duration::from_millis(10)).await;
     }
 }

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
-use millrace_config::{ConfigError, Settings};
+use millrace_config::{ConfigError, Key, Settings, broker, key};
 use millrace_host::disk::OpenMode;
 use millrace_host::{Disk, Host, Worker, log_limited};
 use millrace_model::limits::MAX_AUDIT_QUEUE_BYTES;
 
-pub(super) const FILE: &str = "millrace.audit.file";
+pub(super) const FILE: Key<key::Text> = broker::MILLRACE_AUDIT_FILE;
 
 /// The queue of the writer.
 pub(super) struct Sink {
@@ -64,7 +64,7 @@ impl AuditFile {
         if path.is_empty() {
             return Ok(None);
         }
-        let max_bytes = settings.get("millrace.audit.file.bytes");
+        let max_bytes = settings.get(broker::MILLRACE_AUDIT_FILE_BYTES);
         let file = AuditFile { disk: host.disk.clone(), path: path.into(), max_bytes };
         let create = move || file.disk.open(&file.path, OpenMode::Create).map(|_| Some(file));
         host.control.blocking(create).await.map_err(|error| {

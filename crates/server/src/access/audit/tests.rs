@@ -16,7 +16,7 @@ impl Bench {
     async fn start(more: &[(&str, &str)]) -> Bench {
         let directory = TempDir::new().unwrap();
         let path = directory.path().join("audit");
-        let file = [(sink::FILE, path.to_str().unwrap())];
+        let file = [(sink::FILE.name, path.to_str().unwrap())];
         let given = file.iter().chain(more).map(|&(name, value)| (name.into(), value.into()));
         let settings = Settings::default().with_dynamic(&given.collect(), &Default::default());
         let tasks = Tasks::simulated(Duration::from_millis(1));

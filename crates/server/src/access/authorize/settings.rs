@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use millrace_config::{
-    ConfigError, OPA_AUTHORIZER as OPA, STANDARD_AUTHORIZER as STANDARD, Settings, refuse,
+    ConfigError, Key, OPA_AUTHORIZER as OPA, STANDARD_AUTHORIZER as STANDARD, Settings, broker,
+    key, refuse,
 };
 use millrace_host::Host;
 use millrace_host::http::HttpClient;
@@ -15,19 +16,19 @@ use millrace_model::limits::MAX_POLICY_ANSWER_BYTES;
 use super::Decider;
 use super::remote::PolicyService;
 
-const ALLOW_IF_NO_ACL: &str = "allow.everyone.if.no.acl.found";
+const ALLOW_IF_NO_ACL: Key<key::Boolean> = broker::ALLOW_EVERYONE_IF_NO_ACL_FOUND;
 
 pub(super) async fn decider(
     settings: &Settings,
     host: &Host,
 ) -> Result<Option<Decider>, ConfigError> {
-    let class = settings.text("authorizer.class.name");
+    let class = settings.text(broker::AUTHORIZER_CLASS_NAME);
     let decider = match class {
         "" => None,
         STANDARD => Some(Decider::Acls { allow_if_no_acl: settings.get(ALLOW_IF_NO_ACL) }),
         OPA => {
-            let life = settings.get("opa.authorizer.cache.expire.after.seconds");
-            let size = settings.get("opa.authorizer.cache.maximum.size");
+            let life = settings.get(broker::OPA_AUTHORIZER_CACHE_EXPIRE_AFTER_SECONDS);
+            let size = settings.get(broker::OPA_AUTHORIZER_CACHE_MAXIMUM_SIZE);
             let client = policy_client(settings, host).await?;
             Some(Decider::Remote(PolicyService::new(host, client, Duration::from_secs(life), size)))
         }
@@ -43,10 +44,10 @@ pub(super) async fn decider(
 
 /// Semicolons separate the principals, since distinguished names have commas.
 pub(super) fn super_users(settings: &Settings) -> Result<BTreeSet<Principal>, ConfigError> {
-    if settings.text("authorizer.class.name").is_empty() {
+    if settings.text(broker::AUTHORIZER_CLASS_NAME).is_empty() {
         return Ok(BTreeSet::new());
     }
-    let names = settings.text("super.users").split(';').map(str::trim);
+    let names = settings.text(broker::SUPER_USERS).split(';').map(str::trim);
     let parse = |name| {
         Principal::parse(name).ok_or_else(|| {
             ConfigError(format!("In super.users, {name} has no type. Write User:{name}."))
@@ -56,29 +57,29 @@ pub(super) fn super_users(settings: &Settings) -> Result<BTreeSet<Principal>, Co
 }
 
 async fn policy_client(settings: &Settings, host: &Host) -> Result<HttpClient, ConfigError> {
-    let url = settings.text("opa.authorizer.url");
+    let url = settings.text(broker::OPA_AUTHORIZER_URL);
     if url.is_empty() {
         return refuse(format!(
             "{OPA} needs opa.authorizer.url, such as http://opa:8181/v1/data/kafka/authz/allow."
         ));
     }
-    let timeout = settings.millis("millrace.opa.timeout.ms");
+    let timeout = settings.get(broker::MILLRACE_OPA_TIMEOUT_MS);
     let tls = trust_store(settings, host).await?;
     HttpClient::new(host, url, tls, timeout, MAX_POLICY_ANSWER_BYTES)
         .map_err(|error| ConfigError(format!("Cannot use opa.authorizer.url: {}", error.0)))
 }
 
 async fn trust_store(settings: &Settings, host: &Host) -> Result<Option<Tls>, ConfigError> {
-    const PATH: &str = "opa.authorizer.truststore.path";
+    const PATH: Key<Option<key::Text>> = broker::OPA_AUTHORIZER_TRUSTSTORE_PATH;
     if settings.text(PATH).is_empty() {
         return Ok(None);
     }
     let (settings, disk) = (settings.clone(), host.disk.clone());
     let loaded = host.control.blocking(move || {
-        let kind = settings.text("opa.authorizer.truststore.type");
-        let password = settings.value("opa.authorizer.truststore.password");
+        let kind = settings.text(broker::OPA_AUTHORIZER_TRUSTSTORE_TYPE);
+        let password = settings.given(broker::OPA_AUTHORIZER_TRUSTSTORE_PASSWORD);
         let lookup = |name: &str| match name {
-            "ssl.truststore.location" => settings.value(PATH),
+            "ssl.truststore.location" => settings.given(PATH),
             "ssl.truststore.type" => Some(kind),
             // The plug-in's default.
             "ssl.truststore.password" if kind != "PEM" => password.or(Some("changeit")),

@@ -7,13 +7,13 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use millrace_config::Config;
+use millrace_config::{Config, Key, broker, key};
 use millrace_metadata::{ClientQuotas, EntityKind, QuotaKind};
 
 use super::Quotas;
 use super::accounts::Holder;
 
-const MAX_RATE: &str = "max.connection.creation.rate";
+const MAX_RATE: Key<key::Count> = broker::MAX_CONNECTION_CREATION_RATE;
 
 /// `connection_creation_rate` by address; the key `None` has the default.
 #[derive(Default)]
@@ -53,7 +53,7 @@ impl Quotas {
         let of_node = config.settings.given(MAX_RATE).filter(|_| !is_for_nodes(&config, listener));
         let of_node = of_node.and_then(|limit| charge(Holder::Node, limit));
         if let Some(pause) = of_listener.max(of_node).filter(|pause| !pause.is_zero()) {
-            self.hold(MAX_RATE, pause).await;
+            self.hold(MAX_RATE.name, pause).await;
         }
     }
 

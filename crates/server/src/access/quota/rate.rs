@@ -3,7 +3,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use millrace_config::Settings;
+use millrace_config::key::Count;
+use millrace_config::{Key, Settings};
 use tokio::time::Instant;
 
 /// A muted connection is not read, so the node does not see its client leave. This is the default
@@ -20,10 +21,12 @@ pub(super) struct Window {
 }
 
 impl Window {
-    /// Reads the settings `PREFIX.num` and `PREFIX.size.seconds`.
-    pub fn of(settings: &Settings, prefix: &str) -> Window {
-        let sample = Duration::from_secs(settings.get(&format!("{prefix}.size.seconds")));
-        Window { samples: settings.get(&format!("{prefix}.num")), sample }
+    /// Reads the settings for the number of samples and for the seconds of each.
+    pub fn of(settings: &Settings, samples: Key<Count>, seconds: Key<Count>) -> Window {
+        Window {
+            samples: settings.get(samples),
+            sample: Duration::from_secs(settings.get(seconds)),
+        }
     }
 
     pub fn span(self) -> Duration {

@@ -1,7 +1,7 @@
 //! Topics that the broker itself writes: their creation, and the records that a repair may add. The
 //! changes that they refuse are in [`millrace_metadata::internal_topics`].
 
-use millrace_config::Config;
+use millrace_config::{Config, broker};
 use millrace_coordinator::group::RecordError;
 use millrace_coordinator::{group, txn};
 use millrace_model::ErrorCode;
@@ -85,15 +85,15 @@ fn group_offsets(config: &Config) -> CreatableTopic {
 /// The topic of transactions as Kafka creates it (class `TransactionStateManager`).
 fn transaction_state(config: &Config) -> CreatableTopic {
     let settings = &config.settings;
-    let segment_bytes: i64 = settings.get("transaction.state.log.segment.bytes");
+    let segment_bytes: i64 = settings.get(broker::TRANSACTION_STATE_LOG_SEGMENT_BYTES);
     CreatableTopic {
         name: TRANSACTION_STATE.to_owned(),
-        num_partitions: settings.get("transaction.state.log.num.partitions"),
-        replication_factor: settings.get("transaction.state.log.replication.factor"),
+        num_partitions: settings.get(broker::TRANSACTION_STATE_LOG_NUM_PARTITIONS),
+        replication_factor: settings.get(broker::TRANSACTION_STATE_LOG_REPLICATION_FACTOR),
         configs: vec![
             set("cleanup.policy", "compact"),
             set("compression.type", "uncompressed"),
-            set("min.insync.replicas", settings.text("transaction.state.log.min.isr")),
+            set("min.insync.replicas", settings.text(broker::TRANSACTION_STATE_LOG_MIN_ISR)),
             set("segment.bytes", &segment_bytes.max(MIN_TOPIC_SEGMENT_BYTES).to_string()),
             set("unclean.leader.election.enable", "false"),
         ],

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use millrace_config::{Key, broker, key};
 use millrace_metadata::decide::set_token_expiry;
 use millrace_metadata::{DelegationToken, Refusal};
 use millrace_model::{ErrorCode, Operation, ResourceKind, Secret, Timestamp};
@@ -11,7 +12,7 @@ use super::security_decisions;
 use crate::api::Context;
 
 /// The setting with the longest time from a token's creation or renewal to its expiry.
-pub(crate) const EXPIRY_TIME: &str = "delegation.token.expiry.time.ms";
+pub(crate) const EXPIRY_TIME: Key<key::LongMillis> = broker::DELEGATION_TOKEN_EXPIRY_TIME_MS;
 
 /// The key of all tokens, if the client may use these APIs.
 ///
@@ -21,15 +22,15 @@ pub(crate) fn secret_key(context: &Context) -> Result<Secret, ErrorCode> {
     if !context.caller.may_use_tokens() {
         return Err(ErrorCode::DelegationTokenRequestNotAllowed);
     }
-    match context.node.config().settings.text("delegation.token.secret.key") {
+    match context.node.config().settings.text(broker::DELEGATION_TOKEN_SECRET_KEY) {
         "" => Err(ErrorCode::DelegationTokenAuthDisabled),
         key => Ok(key.into()),
     }
 }
 
 /// The period that a client asks for. `setting` is its limit, and its default if it is not positive.
-pub(crate) fn period(context: &Context, wanted_ms: i64, setting: &str) -> Duration {
-    let limit = context.node.config().settings.millis(setting);
+pub(crate) fn period(context: &Context, wanted_ms: i64, setting: Key<key::LongMillis>) -> Duration {
+    let limit: Duration = context.node.config().settings.get(setting);
     match u64::try_from(wanted_ms) {
         Ok(wanted_ms @ 1..) => Duration::from_millis(wanted_ms).min(limit),
         _ => limit,

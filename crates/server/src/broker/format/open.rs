@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use millrace_config::Config;
+use millrace_config::{Config, broker};
 use millrace_host::{Disk, Host};
 use millrace_model::DirectoryId;
 use millrace_quorum::METADATA_FOLDER;
@@ -97,7 +97,7 @@ pub fn open(config: &Config, host: &Host) -> Result<Formatted, ConfigError> {
 }
 
 fn first_options(config: &Config, cluster_id: String, is_new_node: bool) -> FormatOptions {
-    let joins = config.settings.get::<bool>("controller.quorum.auto.join.enable")
+    let joins = config.settings.get::<bool>(broker::CONTROLLER_QUORUM_AUTO_JOIN_ENABLE)
         && !is_its_own_bootstrap(config);
     FormatOptions {
         cluster_id,

@@ -5,16 +5,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use millrace_config::configs_of;
+use millrace_config::{broker, configs_of, topic};
 use millrace_metadata::{Image, Partition, Resource};
 use millrace_model::{BrokerId, TopicId};
 use millrace_replication::{ThrottleRates, ThrottledTraffic};
 
 use crate::broker::log_settings::rate;
 
-const THROTTLED_LEADER_REPLICAS: &str = "leader.replication.throttled.replicas";
-const THROTTLED_FOLLOWER_REPLICAS: &str = "follower.replication.throttled.replicas";
-const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
+const THROTTLED_LEADER_REPLICAS: &str = topic::LEADER_REPLICATION_THROTTLED_REPLICAS.name;
+const THROTTLED_FOLLOWER_REPLICAS: &str = topic::FOLLOWER_REPLICATION_THROTTLED_REPLICAS.name;
+const FOLLOWER_RATE: &str = broker::FOLLOWER_REPLICATION_THROTTLED_RATE.name;
 
 /// A topic's settings.
 type TopicConfigs = BTreeMap<String, String>;

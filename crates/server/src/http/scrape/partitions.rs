@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
 
+use millrace_config::broker;
 use millrace_metadata::Partition;
 use millrace_replication::{Replica, ReplicaState, Replicas};
 use millrace_storage::StoreMetrics;
@@ -27,8 +28,8 @@ pub(super) fn write(
     let Some(broker) = node.broker.get() else { return };
     let limit = |setting| if with_names { node.config().settings.get(setting) } else { 0 };
     write_replication(&broker.replicas, page);
-    write_topics(&broker.replicas, store, limit("millrace.metrics.topics"), page);
-    write_partitions(node, census, store, limit("millrace.metrics.partitions"), page);
+    write_topics(&broker.replicas, store, limit(broker::MILLRACE_METRICS_TOPICS), page);
+    write_partitions(node, census, store, limit(broker::MILLRACE_METRICS_PARTITIONS), page);
 }
 
 fn write_replication(replicas: &Replicas, page: &mut Page) {

@@ -9,7 +9,7 @@ use std::fmt::Display;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use millrace_config::{Config, ConfigError};
+use millrace_config::{Config, ConfigError, broker};
 use millrace_host::{Host, gssapi, log_limited};
 use millrace_metadata::{Image, ScramMechanism, ScramUser};
 use millrace_model::Secret;
@@ -67,7 +67,7 @@ impl Verifiers {
                 .map_err(|why| ConfigError(format!("The listener {name} cannot use GSSAPI: {why}")))
         });
         let secret = secret.filter(|_| policy.serves_nodes);
-        let token_key = settings.given("delegation.token.secret.key");
+        let token_key = settings.given(broker::DELEGATION_TOKEN_SECRET_KEY);
         Ok(Verifiers {
             keys,
             kerberos: kerberos.transpose()?,

@@ -2,12 +2,12 @@
 
 use std::path::Path;
 
-use millrace_config::{ConfigError, Settings};
+use millrace_config::{ConfigError, Key, Settings, broker, key};
 use millrace_host::{gssapi, properties};
 use millrace_model::limits::MAX_PROPERTIES_FILE_BYTES;
 use millrace_security::{JaasEntry, JaasFile, Mechanism};
 
-const PROPERTY: &str = "sasl.jaas.config";
+const PROPERTY: Key<Option<key::Text>> = broker::SASL_JAAS_CONFIG;
 
 /// The entry in the property with the mechanism's prefix, else in the file that `KAFKA_OPTS` names,
 /// else in the property with a shorter prefix. Waits for the disk.

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use millrace_config::{ConfigError, Settings};
+use millrace_config::{ConfigError, Settings, broker, millis_or_zero};
 use millrace_host::http::HttpClient;
 use millrace_host::tls::Tls;
 use millrace_host::{Host, RwLock, disk, log_limited};
@@ -54,7 +54,7 @@ impl KeySource {
     ) -> Result<KeySource, ConfigError> {
         let own = settings.of_listener(listener).of_mechanism(Mechanism::OAuthBearer.name());
         let url = own.text(KEY_SET_URL);
-        let allows_http = own.get("millrace.oauth.allow.http");
+        let allows_http = own.get(broker::MILLRACE_OAUTH_ALLOW_HTTP);
         let place = match url.split_once(':') {
             Some(("file", path)) => Place::File(path.strip_prefix("//").unwrap_or(path).into()),
             Some((scheme, _)) if scheme == "https" || (scheme == "http" && allows_http) => {
@@ -70,16 +70,16 @@ impl KeySource {
                 return Err(own.invalid(KEY_SET_URL, why));
             }
         };
-        let time = |name| own.millis(name).max(MIN_PAUSE);
-        let min_backoff = time("sasl.oauthbearer.jwks.endpoint.retry.backoff.ms");
+        let time = |key| millis_or_zero(own.get(key)).max(MIN_PAUSE);
+        let min_backoff = time(broker::SASL_OAUTHBEARER_JWKS_ENDPOINT_RETRY_BACKOFF_MS);
         Ok(KeySource {
             host: host.clone(),
             property: own.spelling(KEY_SET_URL),
             place,
             keys: RwLock::new(Arc::default()),
-            refresh_interval: time("sasl.oauthbearer.jwks.endpoint.refresh.ms"),
+            refresh_interval: time(broker::SASL_OAUTHBEARER_JWKS_ENDPOINT_REFRESH_MS),
             min_backoff,
-            max_backoff: time("sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms"),
+            max_backoff: time(broker::SASL_OAUTHBEARER_JWKS_ENDPOINT_RETRY_BACKOFF_MAX_MS),
             backoff: Backoff { ends_at: host.clock.now(), next: min_backoff }.into(),
         })
     }

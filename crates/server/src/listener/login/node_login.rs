@@ -4,7 +4,7 @@ use std::io;
 use std::sync::LazyLock;
 
 use bytes::Bytes;
-use millrace_config::{Config, ConfigError, refuse};
+use millrace_config::{Config, ConfigError, broker, refuse};
 use millrace_host::gssapi::{Initiating, Initiator};
 use millrace_host::{BoxStream, Host};
 use millrace_model::ErrorCode;
@@ -44,9 +44,9 @@ impl NodeCredential {
             return Ok(None);
         }
         let property = if config.is_controller_listener(listener) {
-            "sasl.mechanism.controller.protocol"
+            broker::SASL_MECHANISM_CONTROLLER_PROTOCOL
         } else {
-            "sasl.mechanism.inter.broker.protocol"
+            broker::SASL_MECHANISM_INTER_BROKER_PROTOCOL
         };
         let settings = config.settings.of_listener(listener);
         let mechanism = parse_mechanism(&settings, property, settings.text(property))?;
@@ -56,7 +56,9 @@ impl NodeCredential {
             ))
         };
         if config.binds(listener)
-            && !settings.list("sasl.enabled.mechanisms").contains(&mechanism.name())
+            && !settings
+                .get::<Vec<&str>>(broker::SASL_ENABLED_MECHANISMS)
+                .contains(&mechanism.name())
         {
             return refuse(format!(
                 "{property} must be included in sasl.enabled.mechanisms when SASL is used on the \
@@ -77,8 +79,9 @@ impl NodeCredential {
             let credential = ClientCredential::from_jaas(mechanism, &entry);
             return Ok(Some(NodeCredential::Sasl(credential.map_err(|why| cannot(&why))?)));
         }
-        let service =
-            entry.option("serviceName").or_else(|| settings.value("sasl.kerberos.service.name"));
+        let service = entry
+            .option("serviceName")
+            .or_else(|| settings.given(broker::SASL_KERBEROS_SERVICE_NAME));
         let service = service.ok_or_else(|| cannot(&"set sasl.kerberos.service.name."))?.to_owned();
         let initiator =
             Initiator::new(&jaas::kerberos_login(&entry)).map_err(|why| cannot(&why))?;

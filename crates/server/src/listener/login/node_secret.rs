@@ -3,13 +3,13 @@
 //! A node logs in by the mechanism `MILLRACE-NODE` and becomes `Node:<id>`. No other login gives a
 //! principal of that type.
 
-use millrace_config::{ConfigError, Settings, refuse};
+use millrace_config::{ConfigError, Key, Settings, broker, key, refuse};
 use millrace_model::{BrokerId, Principal, Secret};
 
 use crate::access::authorize::NODE_PRINCIPAL_KIND;
 
-const SECRET: &str = "millrace.node.secret";
-const USE: &str = "millrace.node.secret.use";
+const SECRET: Key<Option<key::Text>> = broker::MILLRACE_NODE_SECRET;
+const USE: Key<key::Text> = broker::MILLRACE_NODE_SECRET_USE;
 
 /// Without TLS, a login that was overheard lets guesses be tested offline.
 const MIN_CHARACTERS: usize = 16;

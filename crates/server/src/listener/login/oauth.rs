@@ -4,21 +4,21 @@
 
 use std::time::Duration;
 
-use millrace_config::{ConfigError, Settings, refuse};
+use millrace_config::{ConfigError, Key, Settings, broker, key, or_zero, refuse};
 use millrace_security::{Mechanism, SignedTokens, TokenValidator, UnsecuredTokens};
 
 use super::jaas;
 use super::policy::{SERVER_HANDLER, built_in_class};
 
-pub(super) const KEY_SET_URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
-const AUDIENCE: &str = "sasl.oauthbearer.expected.audience";
-const ISSUER: &str = "sasl.oauthbearer.expected.issuer";
+pub(super) const KEY_SET_URL: Key<Option<key::Text>> = broker::SASL_OAUTHBEARER_JWKS_ENDPOINT_URL;
+const AUDIENCE: Key<key::List> = broker::SASL_OAUTHBEARER_EXPECTED_AUDIENCE;
+const ISSUER: Key<Option<key::Text>> = broker::SASL_OAUTHBEARER_EXPECTED_ISSUER;
 
 const UNSECURED_PACKAGE: &str = "org.apache.kafka.common.security.oauthbearer.internals.unsecured.";
 const UNSECURED_HANDLER: &str = "OAuthBearerUnsecuredValidatorCallbackHandler";
 pub(super) const HANDLERS: [&str; 2] = ["OAuthBearerValidatorCallbackHandler", UNSECURED_HANDLER];
 
-pub(super) const LOGIN_HANDLER: &str = "sasl.login.callback.handler.class";
+pub(super) const LOGIN_HANDLER: Key<Option<key::Text>> = broker::SASL_LOGIN_CALLBACK_HANDLER_CLASS;
 pub(super) const LOGIN_HANDLERS: [&str; 2] =
     ["OAuthBearerLoginCallbackHandler", "OAuthBearerUnsecuredLoginCallbackHandler"];
 
@@ -29,14 +29,16 @@ pub(super) fn validator(
 ) -> Result<TokenValidator, ConfigError> {
     let own = settings.of_listener(listener).of_mechanism(Mechanism::OAuthBearer.name());
     let validators = ["DefaultJwtValidator", "BrokerJwtValidator"];
-    built_in_class(&own, "sasl.oauthbearer.jwt.validator.class", &validators)?;
-    let required = [KEY_SET_URL, AUDIENCE, ISSUER].into_iter();
+    built_in_class(&own, broker::SASL_OAUTHBEARER_JWT_VALIDATOR_CLASS, &validators)?;
+    let is_set = |key: &Key| !own.text(*key).is_empty();
     if built_in_class(&own, SERVER_HANDLER, &HANDLERS)? == Some(UNSECURED_HANDLER) {
-        for name in required.filter(|name| !own.text(name).is_empty()) {
+        for key in
+            [KEY_SET_URL.untyped(), AUDIENCE.untyped(), ISSUER.untyped()].into_iter().filter(is_set)
+        {
             tracing::warn!(
                 "The setting {} has no effect on the listener {listener}, which takes unsigned \
                  tokens: remove it or {}.",
-                own.spelling(name),
+                own.spelling(key),
                 own.spelling(SERVER_HANDLER)
             );
         }
@@ -44,15 +46,17 @@ pub(super) fn validator(
         let rules = UnsecuredTokens::from_jaas(&entry);
         return rules
             .map(TokenValidator::Unsecured)
-            .map_err(|why| own.invalid("sasl.jaas.config", why));
+            .map_err(|why| own.invalid(broker::SASL_JAAS_CONFIG, why));
     }
-    let is_set = |name: &str| !own.text(name).is_empty();
-    let is_waived = |name: &str| match name {
-        AUDIENCE => own.get::<bool>("sasl.oauthbearer.allow.unverified.audience"),
-        ISSUER => own.get("sasl.oauthbearer.allow.unverified.issuer"),
-        _ => false,
-    };
-    let missing = Vec::from_iter(required.filter(|name| !is_set(name) && !is_waived(name)));
+    let required = [
+        Some(KEY_SET_URL.untyped()),
+        (!own.get::<bool>(broker::SASL_OAUTHBEARER_ALLOW_UNVERIFIED_AUDIENCE))
+            .then_some(AUDIENCE.untyped()),
+        (!own.get::<bool>(broker::SASL_OAUTHBEARER_ALLOW_UNVERIFIED_ISSUER))
+            .then_some(ISSUER.untyped()),
+    ];
+    let missing = required.into_iter().flatten().filter(|key| !is_set(key));
+    let missing = Vec::from_iter(missing.map(|key| key.name));
     if !missing.is_empty() {
         let unsigned = format!(
             " For unsigned tokens, with which a client chooses its principal, set {}={UNSECURED_PACKAGE}\
@@ -62,16 +66,18 @@ pub(super) fn validator(
         return refuse(format!(
             "The listener {listener} cannot verify OAUTHBEARER tokens: set {}.{}",
             missing.join(" and "),
-            if is_set(KEY_SET_URL) { "" } else { &unsigned }
+            if is_set(&KEY_SET_URL.untyped()) { "" } else { &unsigned }
         ));
     }
     Ok(TokenValidator::Signed(SignedTokens {
-        issuer: is_set(ISSUER).then(|| own.text(ISSUER).to_owned()),
-        audiences: is_set(AUDIENCE)
-            .then(|| own.list(AUDIENCE).into_iter().map(str::to_owned).collect()),
-        clock_skew: Duration::from_secs(own.get("sasl.oauthbearer.clock.skew.seconds")),
-        subject_claim: own.text("sasl.oauthbearer.sub.claim.name").to_owned(),
-        scope_claim: own.text("sasl.oauthbearer.scope.claim.name").to_owned(),
+        issuer: is_set(&ISSUER.untyped()).then(|| own.text(ISSUER).to_owned()),
+        audiences: is_set(&AUDIENCE.untyped())
+            .then(|| own.get::<Vec<&str>>(AUDIENCE).into_iter().map(str::to_owned).collect()),
+        clock_skew: Duration::from_secs(or_zero(
+            own.get(broker::SASL_OAUTHBEARER_CLOCK_SKEW_SECONDS),
+        )),
+        subject_claim: own.text(broker::SASL_OAUTHBEARER_SUB_CLAIM_NAME).to_owned(),
+        scope_claim: own.text(broker::SASL_OAUTHBEARER_SCOPE_CLAIM_NAME).to_owned(),
     }))
 }
 

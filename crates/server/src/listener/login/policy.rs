@@ -3,14 +3,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use millrace_config::{Config, ConfigError, ListenerSettings, Reasons, SecurityProtocol, refuse};
+use millrace_config::{
+    Config, ConfigError, Key, ListenerSettings, Reasons, SecurityProtocol, broker, key,
+    millis_or_zero, or_zero, refuse,
+};
 use millrace_security::{KerberosRules, Mechanism, PlainUsers, SslRules, TokenValidator};
 
 use super::{jaas, oauth};
 use crate::access::session::ListenerKind;
 
-const MECHANISMS: &str = "sasl.enabled.mechanisms";
-pub(super) const SERVER_HANDLER: &str = "sasl.server.callback.handler.class";
+const MECHANISMS: Key<key::List> = broker::SASL_ENABLED_MECHANISMS;
+pub(super) const SERVER_HANDLER: Key<Option<key::Text>> =
+    broker::SASL_SERVER_CALLBACK_HANDLER_CLASS;
 
 /// The security settings of one listener, apart from those of TLS itself.
 pub struct ListenerPolicy {
@@ -53,7 +57,7 @@ impl ListenerPolicy {
         let has = |wanted| mechanisms.iter().any(|(mechanism, _)| *mechanism == wanted);
         let for_controllers = config.is_controller_listener(name);
         let (ssl, kerberos) =
-            ("ssl.principal.mapping.rules", "sasl.kerberos.principal.to.local.rules");
+            (broker::SSL_PRINCIPAL_MAPPING_RULES, broker::SASL_KERBEROS_PRINCIPAL_TO_LOCAL_RULES);
         let of_gssapi = settings.of_mechanism(Mechanism::Gssapi.name());
         let ssl_rules = SslRules::parse(settings.text(ssl));
         let ssl_rules = reasons.keep(ssl_rules.map_err(|why| settings.invalid(ssl, why)));
@@ -74,8 +78,8 @@ impl ListenerPolicy {
             plain_users: plain_users.flatten(),
             token_validator: token_validator.flatten(),
             kerberos_rules,
-            max_frame_bytes: settings.get("sasl.server.max.receive.size"),
-            failure_delay: config.settings.millis("connection.failed.authentication.delay.ms"),
+            max_frame_bytes: or_zero(settings.get(broker::SASL_SERVER_MAX_RECEIVE_SIZE)),
+            failure_delay: config.settings.get(broker::CONNECTION_FAILED_AUTHENTICATION_DELAY_MS),
             mechanisms,
         })
     }
@@ -91,32 +95,32 @@ impl ListenerPolicy {
     }
 }
 
-/// The mechanism `text` in the property `name`.
-pub(super) fn parse_mechanism(
+/// The mechanism `text` in the property `key`.
+pub(super) fn parse_mechanism<K>(
     settings: &ListenerSettings<'_>,
-    name: &str,
+    key: Key<K>,
     text: &str,
 ) -> Result<Mechanism, ConfigError> {
     Mechanism::parse(text).filter(|mechanism| *mechanism != Mechanism::Node).ok_or_else(|| {
         let known = "PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER and GSSAPI";
-        settings.invalid(name, format_args!("{text} is not one of {known}."))
+        settings.invalid(key, format_args!("{text} is not one of {known}."))
     })
 }
 
-/// The simple name of the class in the property `name`, which must be one of Kafka's `built_in`
+/// The simple name of the class in the property `key`, which must be one of Kafka's `built_in`
 /// ones; `None` if the property is not set.
-pub(super) fn built_in_class<'a>(
+pub(super) fn built_in_class<'a, K>(
     settings: &ListenerSettings<'a>,
-    name: &str,
+    key: Key<K>,
     built_in: &[&str],
 ) -> Result<Option<&'a str>, ConfigError> {
-    let class = settings.text(name);
+    let class = settings.text(key);
     let simple = class.strip_prefix("org.apache.kafka.common.security.");
     match simple.and_then(|rest| rest.rsplit('.').next()) {
         Some(simple) if built_in.contains(&simple) => Ok(Some(simple)),
         _ if class.is_empty() => Ok(None),
         _ => Err(settings.invalid(
-            name,
+            key,
             format_args!(
                 "Millrace loads no Java classes, and {class} is not built in for this mechanism."
             ),
@@ -139,10 +143,10 @@ fn mechanisms(
         };
         built_in_class(&own, SERVER_HANDLER, handlers)?;
         built_in_class(&own, oauth::LOGIN_HANDLER, &oauth::LOGIN_HANDLERS)?;
-        let limit = own.millis("connections.max.reauth.ms");
+        let limit = millis_or_zero(own.get(broker::CONNECTIONS_MAX_REAUTH_MS));
         Ok((mechanism, Some(limit).filter(|limit| !limit.is_zero())))
     };
-    let names = settings.list(MECHANISMS);
+    let names: Vec<&str> = settings.get(MECHANISMS);
     if names.is_empty() {
         reasons.add(settings.invalid(MECHANISMS, "a listener with SASL needs a mechanism.").0);
     }

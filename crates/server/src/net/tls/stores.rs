@@ -1,6 +1,6 @@
 //! The stores of one listener, and which new ones may replace them (Kafka's `SslFactory`).
 
-use millrace_config::{Config, ConfigError, Settings};
+use millrace_config::{Config, ConfigError, Settings, broker};
 use millrace_host::tls::{Certificate, Tls, TlsError, TlsSettings};
 use millrace_host::{Host, Mutex};
 use millrace_model::Timestamp;
@@ -36,8 +36,8 @@ impl Purpose {
         let settings = settings.of_listener(&self.listener);
         let lookup = |name: &str| match name {
             // KIP-684.
-            "ssl.client.auth" if self.has_sasl => settings.prefixed(name),
-            _ => settings.given(name),
+            "ssl.client.auth" if self.has_sasl => settings.prefixed(broker::SSL_CLIENT_AUTH),
+            _ => settings.given_by_name(name),
         };
         TlsSettings::read(&lookup, &*host.disk)
     }
@@ -192,11 +192,11 @@ fn check_renewal(
     if !(new.not_before..=new.not_after).contains(&now) {
         return refuse("has expired or is not valid yet");
     }
-    if new.subject != old.subject && !settings.get::<bool>("ssl.allow.dn.changes") {
+    if new.subject != old.subject && !settings.get::<bool>(broker::SSL_ALLOW_DN_CHANGES) {
         return refuse(&format!("is not for {}, and ssl.allow.dn.changes is false", old.subject));
     }
     match old.alternative_names.iter().find(|name| !new.alternative_names.contains(name)) {
-        Some(lost) if !settings.get::<bool>("ssl.allow.san.changes") => {
+        Some(lost) if !settings.get::<bool>(broker::SSL_ALLOW_SAN_CHANGES) => {
             refuse(&format!("lacks the name {lost}, and ssl.allow.san.changes is false"))
         }
         _ => Ok(()),
