@@ -5,7 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use bytes::Bytes;
-use millrace_client::{ClientError, ClusterClient, Connection};
+use millrace_client::{ClientError, ClusterClient, Connection, Refresh};
 use millrace_model::{ErrorCode, TopicId};
 use millrace_protocol::batch::{BatchHeader, restored};
 use millrace_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
@@ -13,7 +13,7 @@ use millrace_protocol::messages::produce_request::{
     PartitionProduceData, ProduceRequest, TopicProduceData,
 };
 
-use crate::retry::{Retries, is_temporary, retry};
+use crate::retry::{self, retry};
 
 /// ListOffsets' names for the two ends of a log.
 const LATEST: i64 = -1;
@@ -75,16 +75,14 @@ impl Leader<'_> {
             partition_max_bytes: i32::try_from(max_bytes).unwrap_or(i32::MAX),
             ..Default::default()
         };
-        let mut retries = Retries::default();
-        loop {
+        let attempt = || async {
             match Box::pin(self.fetch_once(wanted.clone())).await {
-                Err(error) if error.code() == Some(ErrorCode::OffsetOutOfRange) => return Ok(None),
-                Err(error) if is_temporary(&error) && retries.pause(self.cluster).await => {
-                    self.cluster.refresh_after_error(self.topic).await;
-                }
-                outcome => return outcome,
+                Err(error) if error.code() == Some(ErrorCode::OffsetOutOfRange) => Ok(None),
+                outcome => outcome,
             }
-        }
+        };
+        let policy = retry::policy(self.cluster, Refresh::Topic(self.topic));
+        self.cluster.retry_with(&policy, attempt).await
     }
 
     async fn fetch_once(&self, mut wanted: FetchPartition) -> Result<Option<Bytes>, ClientError> {

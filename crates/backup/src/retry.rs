@@ -3,17 +3,17 @@
 use std::fmt::Display;
 
 use futures::{StreamExt, TryStreamExt, stream};
-use millrace_client::{ClientError, ClusterClient};
+use millrace_client::{ClientError, ClusterClient, Refresh, RetryLimit, RetryPolicy};
 use millrace_tools::failure::Failure;
 use tokio::time::Instant;
 
 use crate::limits::{CONCURRENCY, RETRY_BACKOFF};
 
-/// Allows retries for the client's timeout, counted from the first failure.
+/// The time for which a copy has made no progress. It may last for the client's request timeout.
 #[derive(Default)]
-pub struct Retries(Option<Instant>);
+pub struct Stall(Option<Instant>);
 
-impl Retries {
+impl Stall {
     /// Pauses before the next try. False if the time is over.
     pub async fn pause(&mut self, cluster: &ClusterClient) -> bool {
         let now = cluster.machine().clock.now();
@@ -22,23 +22,23 @@ impl Retries {
     }
 }
 
-/// Whether the same request may succeed later.
-pub fn is_temporary(error: &ClientError) -> bool {
-    error.is_retriable() || matches!(error, ClientError::Timeout { .. })
+/// Retries after temporary errors for the client's request timeout, counted from the first failure.
+pub fn policy<'a>(cluster: &ClusterClient, refresh: Refresh<'a>) -> RetryPolicy<'a> {
+    RetryPolicy {
+        subject: None,
+        is_retriable: ClientError::is_temporary,
+        pause: RETRY_BACKOFF,
+        refresh,
+        limit: RetryLimit::FromFirstFailure(cluster.request_timeout()),
+    }
 }
 
-/// Calls `ask` until it has no temporary error.
+/// Calls `ask` until it has no temporary error, within the limit of [`policy`].
 pub async fn retry<T, F: Future<Output = Result<T, ClientError>>>(
     cluster: &ClusterClient,
     ask: impl Fn() -> F,
 ) -> Result<T, ClientError> {
-    let mut retries = Retries::default();
-    loop {
-        match Box::pin(ask()).await {
-            Err(error) if is_temporary(&error) && retries.pause(cluster).await => {}
-            outcome => return outcome,
-        }
-    }
+    cluster.retry_with(&policy(cluster, Refresh::Nothing), || Box::pin(ask())).await
 }
 
 /// Runs a few jobs at a time, until one fails. The results have the order of the jobs.

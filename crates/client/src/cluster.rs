@@ -14,7 +14,7 @@ use millrace_protocol::messages::metadata_response::{MetadataResponse, MetadataR
 
 use crate::connection::Dialer;
 use crate::waits::{Retries, Wait, Waits};
-use crate::{ClientError, Connection, KafkaRequest, Security};
+use crate::{ClientError, Connection, KafkaRequest, Refresh, RetryLimit, RetryPolicy, Security};
 
 /// The pause before a failed call is tried again.
 pub(crate) const RETRY_BACKOFF: Duration = Duration::from_millis(20);
@@ -111,6 +111,29 @@ struct MetadataCache {
     /// Whether the last question is counted there. Several partitions may report the same stale answer,
     /// and counting each could lead back to the same broker.
     is_counted_stale: bool,
+}
+
+/// Why a topic cannot be used yet.
+#[derive(Debug, thiserror::Error)]
+enum NotReady {
+    #[error("{}", ClientError::of(ErrorCode::LeaderNotAvailable))]
+    NoLeader(TopicMetadata),
+    #[error(
+        "{0}; brokers create it only with auto.create.topics.enable=true and a majority of the \
+         controllers"
+    )]
+    NotCreated(ClientError),
+    #[error("{0}")]
+    Failed(ClientError),
+}
+
+impl NotReady {
+    fn is_retriable(&self) -> bool {
+        match self {
+            NotReady::NoLeader(_) => true,
+            NotReady::NotCreated(error) | NotReady::Failed(error) => error.is_retriable(),
+        }
+    }
 }
 
 impl ClusterClient {
@@ -273,20 +296,17 @@ impl ClusterClient {
 
     /// A connection to any broker that answers: those in the metadata first, then the bootstrap list.
     pub async fn any_broker(&self) -> Result<Connection, ClientError> {
-        let waits = self.0.waits_for_brokers.load(Ordering::Relaxed);
-        let deadline = self.0.machine.clock.now() + self.0.limit;
-        let mut retries = self.retries();
-        loop {
-            let error = match self.connect_to_any().await {
-                Err(error) if waits && error.is_retriable() => error,
-                outcome => return outcome,
-            };
-            if self.0.machine.clock.now() >= deadline {
+        if !self.0.waits_for_brokers.load(Ordering::Relaxed) {
+            return self.connect_to_any().await;
+        }
+        let policy =
+            RetryPolicy { pause: RECONNECT_BACKOFF, ..self.retry_policy("the connection") };
+        match self.retry_with(&policy, || self.connect_to_any()).await {
+            Err(error) if error.is_retriable() => {
                 let doing = format!("waiting for a broker: {error}");
-                return Err(ClientError::Timeout { limit_ms: self.0.limit.as_millis(), doing });
+                Err(ClientError::Timeout { limit_ms: self.0.limit.as_millis(), doing })
             }
-            retries.failed(&"the connection", &error);
-            tokio::time::sleep(RECONNECT_BACKOFF).await;
+            outcome => outcome,
         }
     }
 
@@ -436,35 +456,33 @@ impl ClusterClient {
         Ok(topic_metadata(name, topic))
     }
 
-    /// Waits until a topic exists and every partition has a leader.
+    /// Waits until a topic exists and every partition has a leader. After the request timeout it
+    /// returns an existing topic even if leaders are missing.
     pub async fn wait_topic_ready(
         &self,
         name: &str,
         create: bool,
     ) -> Result<TopicMetadata, ClientError> {
-        let deadline = self.0.machine.clock.now() + self.0.limit;
-        let no_leader = ClientError::of(ErrorCode::LeaderNotAvailable);
-        let mut retries = self.retries();
-        loop {
-            let seen = self.fetch_topic(name, create).await;
-            let problem = match &seen {
-                Ok(topic) if topic.partitions.iter().all(|p| p.leader.is_some()) => return seen,
-                Ok(_) => &no_leader,
-                Err(error) if error.is_retriable() => error,
-                Err(_) => return seen,
-            };
-            if self.0.machine.clock.now() >= deadline {
-                return seen;
-            }
-            if create && problem.code() == Some(ErrorCode::UnknownTopicOrPartition) {
-                let hint = "brokers create it only with auto.create.topics.enable=true and a \
-                            majority of the controllers";
-                retries.failed(&name, &format_args!("{problem}; {hint}"));
-            } else {
-                retries.failed(&name, problem);
-            }
-            tokio::time::sleep(RETRY_BACKOFF).await;
+        let policy = RetryPolicy {
+            subject: Some(name),
+            is_retriable: NotReady::is_retriable,
+            pause: RETRY_BACKOFF,
+            refresh: Refresh::Nothing,
+            limit: RetryLimit::FromStart(self.0.limit),
+        };
+        match self.retry_with(&policy, || self.fetch_ready_topic(name, create)).await {
+            Ok(topic) | Err(NotReady::NoLeader(topic)) => Ok(topic),
+            Err(NotReady::NotCreated(error) | NotReady::Failed(error)) => Err(error),
         }
+    }
+
+    async fn fetch_ready_topic(&self, name: &str, create: bool) -> Result<TopicMetadata, NotReady> {
+        let topic = self.fetch_topic(name, create).await.map_err(|error| match error.code() {
+            Some(ErrorCode::UnknownTopicOrPartition) if create => NotReady::NotCreated(error),
+            _ => NotReady::Failed(error),
+        })?;
+        let has_leaders = topic.partitions.iter().all(|partition| partition.leader.is_some());
+        if has_leaders { Ok(topic) } else { Err(NotReady::NoLeader(topic)) }
     }
 
     /// A partition, and a connection to its leader; [`ErrorCode::LeaderNotAvailable`] if it has none.
@@ -488,14 +506,6 @@ impl ClusterClient {
         if !std::mem::replace(&mut cache.is_counted_stale, true) {
             cache.stale_answers += 1;
         }
-    }
-
-    /// Asks another broker for a topic's metadata, a moment after a retriable error.
-    pub async fn refresh_after_error(&self, topic: &str) {
-        self.note_stale_metadata();
-        tokio::time::sleep(RETRY_BACKOFF).await;
-        // If no broker answers now, the caller's next try fails.
-        let _ = self.refresh(Some(&[topic]), false).await;
     }
 
     /// The newest version of a request that some broker and this client share.

@@ -383,15 +383,12 @@ impl Consumer {
     ) -> Result<(), ClientError> {
         let FetchResult { leader, targets, answer } = fetched;
         self.busy_leaders.remove(&leader);
-        let again = |error: &ClientError| {
-            error.is_retriable() || matches!(error, ClientError::Timeout { .. })
-        };
         let answer = match answer {
             Ok((answer, connection)) => {
                 self.connections.insert(leader, connection);
                 answer
             }
-            Err(error) if again(&error) => {
+            Err(error) if error.is_temporary() => {
                 self.retries.failed(&format_args!("reading from broker {leader}"), &error);
                 stale_topics.extend(targets.0.into_keys());
                 return Ok(());
@@ -399,7 +396,7 @@ impl Consumer {
             Err(error) => return Err(error),
         };
         match ClientError::check(answer.error_code, None) {
-            Err(error) if again(&error) => stale_topics.extend(targets.0.keys().cloned()),
+            Err(error) if error.is_temporary() => stale_topics.extend(targets.0.keys().cloned()),
             checked => checked?,
         }
         for topic in answer.responses {

@@ -5,7 +5,6 @@ use std::fmt;
 use millrace_model::BrokerId;
 use millrace_protocol::messages::find_coordinator_request::FindCoordinatorRequest;
 
-use crate::cluster::RETRY_BACKOFF;
 use crate::{BrokerNode, ClientError, ClusterClient, Connection, KafkaRequest};
 
 /// What a coordinator is responsible for.
@@ -57,18 +56,7 @@ impl ClusterClient {
         &self,
         key: Key<'_>,
     ) -> Result<(BrokerNode, Connection), ClientError> {
-        let deadline = self.machine().clock.now() + self.request_timeout();
-        let mut retries = self.retries();
-        loop {
-            let found = self.find_coordinator(key).await;
-            match found {
-                Err(error) if error.is_retriable() && self.machine().clock.now() < deadline => {
-                    retries.failed(&key, &error);
-                    tokio::time::sleep(RETRY_BACKOFF).await;
-                }
-                found => return found,
-            }
-        }
+        self.retry_with(&self.retry_policy(&key.to_string()), || self.find_coordinator(key)).await
     }
 
     async fn find_coordinator(
@@ -111,23 +99,13 @@ impl ClusterClient {
         max_version: i16,
         code: impl Fn(&R::Response) -> i16,
     ) -> Result<(BrokerNode, R::Response), ClientError> {
-        let deadline = self.machine().clock.now() + self.request_timeout();
-        let mut retries = self.retries();
-        loop {
+        let attempt = || async {
             let (node, connection) = self.wait_for_coordinator(key).await?;
-            let asked =
-                connection.call_up_to_version(request, max_version, self.request_timeout()).await;
-            let outcome = asked.and_then(|answer| {
-                ClientError::check(code(&answer), None)?;
-                Ok(answer)
-            });
-            match outcome {
-                Err(error) if error.is_retriable() && self.machine().clock.now() < deadline => {
-                    retries.failed(&key, &error);
-                    tokio::time::sleep(RETRY_BACKOFF).await;
-                }
-                outcome => return Ok((node, outcome?)),
-            }
-        }
+            let limit = self.request_timeout();
+            let response = connection.call_up_to_version(request, max_version, limit).await?;
+            ClientError::check(code(&response), None)?;
+            Ok((node, response))
+        };
+        self.retry_with(&self.retry_policy(&key.to_string()), attempt).await
     }
 }

@@ -152,6 +152,12 @@ impl ClientError {
             _ => false,
         }
     }
+
+    /// Whether the error is retriable or a timeout. After a timeout the request may have taken
+    /// effect, so only a request that is safe to repeat may be sent again.
+    pub fn is_temporary(&self) -> bool {
+        self.is_retriable() || matches!(self, ClientError::Timeout { .. })
+    }
 }
 
 /// Kafka's `RetriableException`s.

@@ -18,6 +18,7 @@ mod machine;
 mod offsets;
 mod producer;
 mod quorum;
+mod retry;
 mod security;
 mod transactions;
 mod waits;
@@ -40,6 +41,7 @@ pub use producer::{
     Acks, Producer, ProducerOptions, ProducerRecord, RecordMetadata, RequestTotals, SendResult,
 };
 pub use quorum::{BrokerVersions, QuorumInfo, QuorumReplica, known_apis};
+pub use retry::{Refresh, RetryLimit, RetryPolicy};
 pub use security::{Sasl, Security, TokenSource};
 pub use transactions::{OpenTransaction, TransactionDescription};
 pub use waits::Wait;

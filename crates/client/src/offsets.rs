@@ -12,7 +12,7 @@ use millrace_protocol::messages::list_offsets_request::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
 };
 
-use crate::{ClientError, ClusterClient, TopicPartition};
+use crate::{ClientError, ClusterClient, Refresh, RetryPolicy, TopicPartition};
 
 /// In place of a timestamp: the end of a log.
 pub const LATEST: i64 = -1;
@@ -47,17 +47,10 @@ impl ClusterClient {
         timestamp: i64,
         read_committed: bool,
     ) -> Result<Offset, ClientError> {
-        let deadline = self.machine().clock.now() + self.request_timeout();
-        let mut retries = self.retries();
-        loop {
-            match list_offset_once(self, topic, partition, timestamp, read_committed).await {
-                Err(error) if error.is_retriable() && self.machine().clock.now() < deadline => {
-                    retries.failed(&format_args!("{topic}-{partition}"), &error);
-                    self.refresh_after_error(topic).await;
-                }
-                done => return done,
-            }
-        }
+        let subject = format!("{topic}-{partition}");
+        let policy = RetryPolicy { refresh: Refresh::Topic(topic), ..self.retry_policy(&subject) };
+        let attempt = || list_offset_once(self, topic, partition, timestamp, read_committed);
+        self.retry_with(&policy, attempt).await
     }
 
     /// The same for many partitions, with one request for each leader, and with the timestamps of

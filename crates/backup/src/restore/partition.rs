@@ -14,7 +14,7 @@ use millrace_tools::progress::Progress;
 use super::layout::{self, Layout, LogEnd};
 use crate::archive::Archive;
 use crate::leader::Leader;
-use crate::retry::{Retries, cannot, is_temporary};
+use crate::retry::{Stall, cannot};
 
 /// A partition to be restored.
 pub struct TargetLog<'a> {
@@ -75,7 +75,7 @@ impl TargetLog<'_> {
         let mixed = || Failure::new("another client wrote to it; stop that, and delete the topic");
         let mut end = self.position().await?.ok_or_else(mixed)?;
         let mut uncounted = self.layout.saved.files.iter().peekable();
-        let mut retries = Retries::default();
+        let mut stall = Stall::default();
         let (mut log, mut number) = (LogEnd::at(end), self.layout.piece_of(end));
         loop {
             while let Some(file) = uncounted.next_if(|file| file.end <= end) {
@@ -89,13 +89,13 @@ impl TargetLog<'_> {
             let before = end;
             let appended = self.append(&batches, &mut end).await;
             if end > before {
-                retries = Retries::default();
+                stall = Stall::default();
             }
             if let Err(error) = appended {
                 // The log may end with batches whose answer was lost.
                 let may_pass =
-                    is_temporary(&error) || error.code() == Some(ErrorCode::OffsetOutOfRange);
-                if !may_pass || !retries.pause(self.leader.cluster).await {
+                    error.is_temporary() || error.code() == Some(ErrorCode::OffsetOutOfRange);
+                if !may_pass || !stall.pause(self.leader.cluster).await {
                     return Err(error.into());
                 }
                 self.leader.cluster.refresh_after_error(self.leader.topic).await;

@@ -16,7 +16,7 @@ use crate::limits::{
     FILE_BYTES, MAX_CATCH_UPS, MAX_NOTED_GAPS, MAX_RESTARTS, REQUEST_BYTES, RETRY_BACKOFF,
 };
 use crate::manifest::{DataFile, Partition, Topic};
-use crate::retry::{Retries, cannot};
+use crate::retry::{Stall, cannot};
 
 /// What the partitions of one backup share.
 pub struct Run<'a> {
@@ -145,7 +145,7 @@ impl Copier<'_> {
     async fn copy(&mut self) -> Result<bool, Failure> {
         let clock = &self.leader.cluster.machine().clock;
         let (mut goal, mut is_last_look) = (self.cut.end, false);
-        let mut retries = Retries::default();
+        let mut stall = Stall::default();
         while !self.is_complete() {
             let from = self.saved.end;
             if from >= goal {
@@ -160,8 +160,8 @@ impl Copier<'_> {
             let Some(batches) = self.fetch().await? else { return Ok(false) };
             self.take(&batches).map_err(cannot(format!("read behind offset {from}")))?;
             if self.saved.end > from {
-                retries = Retries::default();
-            } else if !retries.pause(self.leader.cluster).await {
+                stall = Stall::default();
+            } else if !stall.pause(self.leader.cluster).await {
                 return Err(Failure::new(format!("its leader sends no batch at offset {from}")));
             }
             if self.buffer.len() >= FILE_BYTES {

@@ -15,7 +15,7 @@ use millrace_protocol::messages::unregister_broker_request::UnregisterBrokerRequ
 use millrace_protocol::messages::unregister_controller_request::UnregisterControllerRequest;
 
 use super::configs::ConfigKind;
-use crate::cluster::{RETRY_BACKOFF, not_in_metadata};
+use crate::cluster::not_in_metadata;
 use crate::{BrokerNode, ClientError, ClusterClient, Connection, KafkaRequest};
 
 /// Values of `EndpointType`.
@@ -136,28 +136,5 @@ impl ClusterClient {
         let nodes = self.describe_cluster(false).await?.nodes;
         self.connect(nodes.iter().find(|node| node.id == id).ok_or_else(|| not_in_metadata(id))?)
             .await
-    }
-
-    /// Repeats an attempt while its error is retriable, at most for the request timeout.
-    pub async fn retry<T, F>(
-        &self,
-        subject: &str,
-        attempt: impl Fn() -> F,
-    ) -> Result<T, ClientError>
-    where
-        F: Future<Output = Result<T, ClientError>>,
-    {
-        let deadline = self.machine().clock.now() + self.request_timeout();
-        let mut retries = self.retries();
-        loop {
-            match attempt().await {
-                Err(error) if error.is_retriable() && self.machine().clock.now() < deadline => {
-                    retries.failed(&subject, &error);
-                }
-                outcome => return outcome,
-            }
-            self.note_stale_metadata();
-            tokio::time::sleep(RETRY_BACKOFF).await;
-        }
     }
 }

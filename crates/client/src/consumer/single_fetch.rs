@@ -9,7 +9,7 @@ use millrace_protocol::batch;
 
 use super::{ConsumerOptions, FetchTargets, fetch_request, malformed_batch, visible};
 use crate::offsets::LEADER_CHANGE_DELAY;
-use crate::{ClientError, ClusterClient};
+use crate::{ClientError, ClusterClient, Refresh, RetryLimit, RetryPolicy};
 
 /// What a fetch with `read_committed` has brought.
 pub struct CommittedBatches {
@@ -44,15 +44,13 @@ impl ClusterClient {
             read_committed: true,
             ..ConsumerOptions::default()
         };
-        let deadline = self.machine().clock.now() + LEADER_CHANGE_DELAY;
-        loop {
-            match fetch_once(self, topic, partition, from, &options).await {
-                Err(error) if error.is_retriable() && self.machine().clock.now() < deadline => {
-                    self.refresh_after_error(topic).await;
-                }
-                done => return done,
-            }
-        }
+        let policy = RetryPolicy {
+            subject: None,
+            refresh: Refresh::Topic(topic),
+            limit: RetryLimit::FromStart(LEADER_CHANGE_DELAY),
+            ..self.retry_policy(topic)
+        };
+        self.retry_with(&policy, || fetch_once(self, topic, partition, from, &options)).await
     }
 }
 

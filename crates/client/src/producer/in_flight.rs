@@ -193,7 +193,7 @@ impl<B> InFlightBatches<B> {
         };
         let entry = &mut self.unsettled[index];
         let is_last_try = matches!(entry.state, BatchState::LastTry(_));
-        let may_pass = error.is_retriable() || matches!(*error, ClientError::Timeout { .. });
+        let may_pass = error.is_temporary();
         // Out of order because of a batch before it, which is sent again first.
         let is_behind = index > 0 && error.code() == Some(ErrorCode::OutOfOrderSequenceNumber);
         let may_retry = now < entry.deadline && entry.retries < self.max_retries;

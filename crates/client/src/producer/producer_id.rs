@@ -5,8 +5,7 @@ use std::time::Duration;
 use millrace_model::{ProducerEpoch, ProducerId};
 use millrace_protocol::messages::init_producer_id_request::InitProducerIdRequest;
 
-use crate::cluster::RETRY_BACKOFF;
-use crate::{ClientError, ClusterClient};
+use crate::{ClientError, ClusterClient, RetryLimit, RetryPolicy};
 
 /// Asks for the identity of an idempotent producer.
 pub(super) async fn init_producer_id(
@@ -20,20 +19,12 @@ pub(super) async fn init_producer_id(
         producer_epoch: -1,
         ..InitProducerIdRequest::default()
     };
-    let deadline = cluster.machine().clock.now() + limit;
-    let mut retries = cluster.retries();
-    loop {
-        let answer = cluster.call(&request).await;
-        let checked = answer.and_then(|answer| {
-            ClientError::check(answer.error_code, None)?;
-            Ok((ProducerId(answer.producer_id), ProducerEpoch(answer.producer_epoch)))
-        });
-        match checked {
-            Err(error) if error.is_retriable() && cluster.machine().clock.now() < deadline => {
-                retries.failed(&"getting a producer id", &error);
-                tokio::time::sleep(RETRY_BACKOFF).await;
-            }
-            checked => return checked,
-        }
-    }
+    let attempt = || async {
+        let response = cluster.call(&request).await?;
+        ClientError::check(response.error_code, None)?;
+        Ok((ProducerId(response.producer_id), ProducerEpoch(response.producer_epoch)))
+    };
+    let limit = RetryLimit::FromStart(limit);
+    let policy = RetryPolicy { limit, ..cluster.retry_policy("getting a producer id") };
+    cluster.retry_with(&policy, attempt).await
 }

@@ -559,5 +559,5 @@ impl Sender {
 
 /// Whether the leader may have changed. A batch that is out of order does not say so.
 fn needs_metadata_refresh(error: &ClientError) -> bool {
-    error.is_retriable() || matches!(error, ClientError::Timeout { .. })
+    error.is_temporary()
 }
