@@ -22,6 +22,7 @@ mod random;
 pub mod task;
 mod time;
 pub mod tls;
+mod token_bucket;
 
 use std::sync::Arc;
 
@@ -33,6 +34,7 @@ pub use network::{BoxListener, BoxStream, Network};
 pub use random::Random;
 pub use task::{Tasks, Worker};
 pub use time::Clock;
+pub use token_bucket::TokenBucket;
 
 /// The broker's view of its machine; cheap to clone.
 #[derive(Clone)]

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use millrace_host::Mutex;
+use millrace_host::{Mutex, TokenBucket};
 use millrace_model::BrokerId;
 use tokio::time::Instant;
 
@@ -49,8 +49,8 @@ pub(crate) struct Throttle(Mutex<Limits>);
 #[derive(Default)]
 struct Limits {
     rates: ThrottleRates,
-    leading: Option<Bucket>,
-    followers: BTreeMap<BrokerId, Bucket>,
+    leading: Option<TokenBucket>,
+    followers: BTreeMap<BrokerId, TokenBucket>,
 }
 
 impl Throttle {
@@ -61,9 +61,9 @@ impl Throttle {
             return false;
         }
         let Limits { leading, followers, .. } = &mut *limits;
-        let keep = |old: Option<Bucket>, rate: u64| match old {
-            Some(old) if old.rate == rate => old,
-            _ => Bucket { rate, balance: 0, at: now },
+        let keep = |old: Option<TokenBucket>, rate: u64| match old {
+            Some(old) if old.bytes_per_second() == rate => old,
+            _ => TokenBucket::new(rate, BURST, now),
         };
         *leading = rates.leading.map(|rate| keep(leading.take(), rate));
         let mut old = std::mem::take(followers);
@@ -79,75 +79,35 @@ impl Throttle {
     /// When to ask again, if none may be.
     pub(crate) fn room(&self, limited: AppliedLimits, now: Instant) -> Result<u64, Instant> {
         let mut limits = self.0.lock();
-        let rooms = limits.buckets(limited).map(|bucket| bucket.room(now)).collect::<Vec<_>>();
+        let rooms = limits.buckets(limited).map(|bucket| room_in(bucket, now)).collect::<Vec<_>>();
         match rooms.iter().filter_map(|room| room.err()).max() {
             Some(until) => Err(until),
             None => Ok(rooms.into_iter().flatten().min().unwrap_or(u64::MAX)),
         }
     }
 
-    /// So many bytes have been sent.
+    /// Counts bytes that were sent.
     pub(crate) fn spend(&self, limited: AppliedLimits, bytes: usize, now: Instant) {
-        self.0.lock().buckets(limited).for_each(|bucket| bucket.spend(bytes, now));
+        for bucket in self.0.lock().buckets(limited) {
+            bucket.spend(bytes as u64, now);
+            bucket.limit_debt(LONGEST_DEBT);
+        }
     }
 }
 
 impl Limits {
-    fn buckets(&mut self, limited: AppliedLimits) -> impl Iterator<Item = &mut Bucket> {
+    fn buckets(&mut self, limited: AppliedLimits) -> impl Iterator<Item = &mut TokenBucket> {
         let leading = self.leading.as_mut().filter(|_| limited.leading);
         let follower = limited.follower.and_then(|id| self.followers.get_mut(&id));
         leading.into_iter().chain(follower)
     }
 }
 
-/// One limit, as a token bucket that may go into debt.
-#[derive(Debug)]
-struct Bucket {
-    /// Bytes a second. Zero counts as one, so that a follower is never stopped for good.
-    rate: u64,
-    /// In bytes times nanoseconds, to avoid rounding.
-    balance: i128,
-    at: Instant,
-}
-
-const SECOND: i128 = 1_000_000_000;
-
-/// Larger numbers are capped to this, so that nothing overflows.
-const LARGE: i128 = i64::MAX as i128;
-
-fn nanoseconds(time: Duration) -> i128 {
-    i128::try_from(time.as_nanos()).map_or(LARGE, |nanos| nanos.min(LARGE))
-}
-
-impl Bucket {
-    /// What this limit allows in that time.
-    fn worth(&self, time: Duration) -> i128 {
-        nanoseconds(time) * i128::from(self.rate.max(1))
-    }
-
-    fn refill(&mut self, now: Instant) {
-        let passed = now.saturating_duration_since(self.at);
-        let full = self.worth(BURST);
-        self.balance = (self.balance + self.worth(passed)).min(full);
-        self.at = now;
-    }
-
-    fn room(&mut self, now: Instant) -> Result<u64, Instant> {
-        self.refill(now);
-        let lacking = self.worth(QUANTUM) - self.balance;
-        if lacking <= 0 {
-            let bytes = self.balance / SECOND;
-            return Ok(u64::try_from(bytes).unwrap_or(u64::MAX).max(1));
-        }
-        let wait = lacking / i128::from(self.rate.max(1));
-        let wait = Duration::from_nanos(u64::try_from(wait).unwrap_or(u64::MAX));
-        Err(now + wait.max(SHORTEST_WAIT))
-    }
-
-    fn spend(&mut self, bytes: usize, now: Instant) {
-        self.refill(now);
-        let cost = i128::try_from(bytes).map_or(LARGE, |bytes| bytes.min(LARGE)) * SECOND;
-        self.balance = (self.balance - cost).max(-self.worth(LONGEST_DEBT));
+/// How many bytes one limit allows now, or when to ask again.
+fn room_in(bucket: &mut TokenBucket, now: Instant) -> Result<u64, Instant> {
+    match bucket.time_to_save(QUANTUM, now) {
+        Some(wait) => Err(now + wait.max(SHORTEST_WAIT)),
+        None => Ok(bucket.available(now).max(1)),
     }
 }
 

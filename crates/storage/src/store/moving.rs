@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use millrace_host::{Mutex, Worker, log_grouped};
+use millrace_host::{Mutex, TokenBucket, Worker, log_grouped};
 use millrace_model::{DirectoryId, PartitionId};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
@@ -41,13 +41,7 @@ pub(crate) struct Moves {
     permits: Semaphore,
     /// Limit for all moves together, in bytes a second; 0 is no limit.
     rate: AtomicU64,
-    debt: Mutex<RateDebt>,
-}
-
-/// Bytes copied beyond the rate.
-struct RateDebt {
-    bytes: f64,
-    at: Instant,
+    bucket: Mutex<TokenBucket>,
 }
 
 /// One move.
@@ -94,8 +88,20 @@ impl Moves {
             known: Mutex::default(),
             permits: Semaphore::new(at_a_time.clamp(1, Semaphore::MAX_PERMITS)),
             rate: AtomicU64::new(0),
-            debt: Mutex::new(RateDebt { bytes: 0.0, at: now }),
+            bucket: Mutex::new(TokenBucket::new(0, Duration::ZERO, now)),
         }
+    }
+
+    /// Counts copied bytes, and returns the wait for all bytes so far at the current rate.
+    fn spend(&self, bytes: u64, now: Instant) -> Duration {
+        let rate = self.rate.load(Ordering::Relaxed);
+        let mut bucket = self.bucket.lock();
+        bucket.set_rate(rate);
+        bucket.spend(bytes, now);
+        if rate == 0 {
+            bucket.limit_debt(Duration::ZERO);
+        }
+        bucket.debt(now)
     }
 
     fn ended(&self, id: PartitionId, moving: &Arc<LogMove>) {
@@ -273,23 +279,13 @@ async fn attempt(inner: &StoreInner, log: &Arc<Log>, moving: &LogMove) -> Result
 
 /// Keeps to `replica.alter.log.dirs.io.max.bytes.per.second`, together with all other moves.
 async fn pause(inner: &StoreInner, moving: &LogMove, bytes: u64) {
-    let mut more = bytes as f64;
+    let mut uncounted = bytes;
     while should_continue(inner, moving) {
-        let rate = inner.moves.rate.load(Ordering::Relaxed) as f64;
         let now = inner.context.host.clock.now();
-        let wait = {
-            let mut debt = inner.moves.debt.lock();
-            let paid = now.saturating_duration_since(debt.at).as_secs_f64() * rate;
-            debt.bytes = (debt.bytes - paid).max(0.0) + std::mem::take(&mut more);
-            debt.at = now;
-            if rate == 0.0 {
-                debt.bytes = 0.0;
-            }
-            debt.bytes / rate.max(1.0)
-        };
-        if wait <= 0.0 {
+        let wait = inner.moves.spend(std::mem::take(&mut uncounted), now);
+        if wait.is_zero() {
             return;
         }
-        tokio::time::sleep(PACE.min(Duration::from_secs_f64(wait))).await;
+        tokio::time::sleep(PACE.min(wait)).await;
     }
 }
