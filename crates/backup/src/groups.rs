@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use millrace_client::{ClientError, ClusterClient};
 use millrace_model::ErrorCode;
+use millrace_model::topic_names::GROUP_OFFSETS;
 use millrace_protocol::messages::offset_commit_request::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
@@ -17,8 +18,6 @@ use crate::retry::{cannot, concurrently, retry};
 
 /// The newest version of OffsetCommit and OffsetFetch that names topics.
 const VERSION: i16 = 9;
-
-const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 /// Positions by group.
 pub type Groups = BTreeMap<String, Vec<Position>>;
@@ -58,7 +57,7 @@ pub async fn restore(cluster: &ClusterClient, groups: &Groups) -> Result<(), Fai
 /// No broker lists a group whose coordinator is absent or moving, so that is an error.
 async fn list(cluster: &ClusterClient) -> Result<Vec<String>, ClientError> {
     let coordinators = || async {
-        let answer = cluster.refresh(Some(&[OFFSETS_TOPIC]), false).await?;
+        let answer = cluster.refresh(Some(&[GROUP_OFFSETS]), false).await?;
         let partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
         let leaders = partitions.map(|it| (it.partition_index, it.leader_id));
         Ok::<_, ClientError>(BTreeMap::from_iter(leaders))
@@ -66,7 +65,7 @@ async fn list(cluster: &ClusterClient) -> Result<Vec<String>, ClientError> {
     let before = coordinators().await?;
     let listed = cluster.list_groups(&[], &[]).await?;
     if before.values().any(|leader| *leader < 0) || before != coordinators().await? {
-        let message = Some(format!("a partition of {OFFSETS_TOPIC} has no leader"));
+        let message = Some(format!("a partition of {GROUP_OFFSETS} has no leader"));
         return Err(ClientError::Broker { code: ErrorCode::LeaderNotAvailable, message });
     }
     Ok(listed.into_iter().map(|group| group.id).collect())

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use millrace_client::{ClientError, ClusterClient, Connection, Refresh};
+use millrace_model::special_timestamps::{EARLIEST, LATEST};
 use millrace_model::{ErrorCode, TopicId};
 use millrace_protocol::batch::{BatchHeader, restored};
 use millrace_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
@@ -14,10 +15,6 @@ use millrace_protocol::messages::produce_request::{
 };
 
 use crate::retry::{self, retry};
-
-/// ListOffsets' names for the two ends of a log.
-const LATEST: i64 = -1;
-const EARLIEST: i64 = -2;
 
 /// The replica id with which a client gets the log as it is stored, empty batches included.
 const DEBUGGING_CONSUMER_ID: i32 = -2;

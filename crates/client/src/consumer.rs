@@ -12,13 +12,13 @@ use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{FuturesUnordered, StreamExt};
 use millrace_model::limits::MAX_DECOMPRESSED_BATCH_BYTES;
+use millrace_model::special_timestamps::{EARLIEST, LATEST};
 use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, Offset, Timestamp, TopicId};
 use millrace_protocol::batch::{self, BatchHeader, Record, TimestampType};
 use millrace_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use millrace_protocol::messages::fetch_response::{FetchResponse, PartitionData};
 
 use crate::cluster::not_in_metadata;
-use crate::offsets::{EARLIEST, LATEST};
 use crate::waits::Retries;
 use crate::{ClientError, ClusterClient, Connection};
 pub use single_fetch::CommittedBatches;

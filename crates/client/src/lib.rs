@@ -36,7 +36,6 @@ pub use group_consumer::{
 pub use groups::{CommittedOffset, GroupDescription, GroupListing, GroupMember, TopicPartition};
 pub use machine::this_machine;
 pub use millrace_protocol::compression::Compression;
-pub use offsets::{EARLIEST, LATEST, MAX_TIMESTAMP};
 pub use producer::{
     Acks, Producer, ProducerOptions, ProducerRecord, RecordMetadata, RequestTotals, SendResult,
 };

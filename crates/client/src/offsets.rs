@@ -4,6 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::future::join_all;
+use millrace_model::special_timestamps::{
+    EARLIEST_LOCAL, EARLIEST_PENDING_UPLOAD, LATEST_TIERED, MAX_TIMESTAMP,
+};
 use millrace_model::{BrokerId, ErrorCode, Offset, Timestamp};
 use millrace_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
@@ -13,13 +16,6 @@ use millrace_protocol::messages::list_offsets_request::{
 };
 
 use crate::{ClientError, ClusterClient, Refresh, RetryPolicy, TopicPartition};
-
-/// In place of a timestamp: the end of a log.
-pub const LATEST: i64 = -1;
-/// In place of a timestamp: the start of a log.
-pub const EARLIEST: i64 = -2;
-/// In place of a timestamp: the record with the largest timestamp (KIP-734).
-pub const MAX_TIMESTAMP: i64 = -3;
 
 /// How long a call that can do without a partition waits for its new leader.
 pub(crate) const LEADER_CHANGE_DELAY: Duration = Duration::from_secs(1);
@@ -169,9 +165,9 @@ async fn list_offset_once(
     // An older broker would take the name for a time, and answer with the first offset.
     let needed = match timestamp {
         MAX_TIMESTAMP => 7,
-        -4 => 8,
-        -5 => 9,
-        -6 => 11,
+        EARLIEST_LOCAL => 8,
+        LATEST_TIERED => 9,
+        EARLIEST_PENDING_UPLOAD => 11,
         _ => 0,
     };
     if connection.version_of::<ListOffsetsRequest>(i16::MAX)? < needed {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use millrace_model::topic_names::CLUSTER_METADATA;
 use millrace_model::{BrokerId, Uuid};
 use millrace_protocol::api::ApiKey;
 use millrace_protocol::messages::add_raft_voter_request::{AddRaftVoterRequest, Listener};
@@ -14,9 +15,6 @@ use millrace_protocol::messages::remove_raft_voter_request::RemoveRaftVoterReque
 use millrace_protocol::messages::remove_raft_voter_response::RemoveRaftVoterResponse;
 
 use crate::{BrokerNode, ClientError, ClusterClient, KafkaRequest};
-
-/// The name of the metadata log in Kafka's protocol.
-const METADATA_TOPIC: &str = "__cluster_metadata";
 
 /// One replica of the metadata log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -114,7 +112,7 @@ impl ClusterClient {
     pub async fn describe_quorum(&self) -> Result<QuorumInfo, ClientError> {
         let cluster = self.describe_cluster(false).await?;
         let topics = vec![TopicData {
-            topic_name: METADATA_TOPIC.to_owned(),
+            topic_name: CLUSTER_METADATA.to_owned(),
             partitions: vec![PartitionData { partition_index: 0, ..Default::default() }],
             ..Default::default()
         }];

@@ -4,14 +4,13 @@
 
 use std::time::Duration;
 
+use millrace_model::topic_names::TRANSACTION_STATE;
 use millrace_model::{BrokerId, ErrorCode, Offset, ProducerId, Timestamp};
 use millrace_protocol::messages::describe_transactions_request::DescribeTransactionsRequest;
 use millrace_protocol::messages::describe_transactions_response::TransactionState;
 use millrace_protocol::messages::list_transactions_request::ListTransactionsRequest;
 
 use crate::{ClientError, ClusterClient, KafkaRequest, TopicPartition};
-
-const STATE_TOPIC: &str = "__transaction_state";
 
 /// A transactional id at its coordinator.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -119,13 +118,14 @@ impl ClusterClient {
         &self,
         request: &R,
     ) -> Result<(Vec<(BrokerId, R::Response)>, Result<(), ClientError>), ClientError> {
-        let metadata = self.refresh(Some(&[STATE_TOPIC]), false).await?;
+        let metadata = self.refresh(Some(&[TRANSACTION_STATE]), false).await?;
         let mut partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
         let mut complete =
             partitions.find(|partition| partition.leader_id < 0).map_or(Ok(()), |offline| {
                 let (index, replicas) = (offline.partition_index, &offline.replica_nodes);
-                let message =
-                    format!("{STATE_TOPIC}-{index} has no leader; start the brokers {replicas:?}");
+                let message = format!(
+                    "{TRANSACTION_STATE}-{index} has no leader; start the brokers {replicas:?}"
+                );
                 ClientError::check(ErrorCode::LeaderNotAvailable.code(), Some(message))
             });
         let asking = self.nodes().into_iter().map(|node| async move {

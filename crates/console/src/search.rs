@@ -14,7 +14,8 @@ use std::collections::{BinaryHeap, VecDeque};
 use std::sync::Arc;
 
 use futures::future::join_all;
-use millrace_client::{ClientError, ClusterClient, EARLIEST};
+use millrace_client::{ClientError, ClusterClient};
+use millrace_model::special_timestamps::EARLIEST;
 use millrace_model::{ErrorCode, Offset};
 use serde_json::Value;
 use tokio::sync::OwnedSemaphorePermit;

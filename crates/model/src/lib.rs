@@ -15,7 +15,9 @@ mod planted;
 mod principal;
 pub mod release;
 mod secret;
+pub mod special_timestamps;
 mod time;
+pub mod topic_names;
 mod uuid;
 
 pub use acl::{CLUSTER_RESOURCE, Operation, PatternKind, Permission, ResourceKind};

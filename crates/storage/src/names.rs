@@ -32,7 +32,7 @@ pub(crate) const HIGH_WATERMARKS: &str = "replication-offset-checkpoint";
 pub(crate) const PARTITION_METADATA: &str = "partition.metadata";
 /// The leader epochs of a partition.
 pub(crate) const LEADER_EPOCHS: &str = "leader-epoch-checkpoint";
-/// The metadata log, which belongs to the quorum.
+/// The folder of Kafka's metadata log, which is no partition.
 pub(crate) const CLUSTER_METADATA: &str = "__cluster_metadata-0";
 /// Suffix of partition directories that are being deleted.
 pub(crate) const DELETED_DIRECTORY: &str = "-delete";

@@ -3,6 +3,9 @@
 
 use clap::Args;
 use millrace_client::{ClientError, ClusterClient, TopicPartition};
+use millrace_model::special_timestamps::{
+    EARLIEST, EARLIEST_LOCAL, EARLIEST_PENDING_UPLOAD, LATEST, LATEST_TIERED, MAX_TIMESTAMP,
+};
 use regex::Regex;
 use serde_json::json;
 
@@ -109,12 +112,12 @@ async fn partitions(
 
 fn parse_time(text: &str) -> Result<i64, Failure> {
     match text {
-        "latest" => Ok(-1),
-        "earliest" => Ok(-2),
-        "max-timestamp" => Ok(-3),
-        "earliest-local" => Ok(-4),
-        "latest-tiered" => Ok(-5),
-        "earliest-pending-upload" => Ok(-6),
+        "latest" => Ok(LATEST),
+        "earliest" => Ok(EARLIEST),
+        "max-timestamp" => Ok(MAX_TIMESTAMP),
+        "earliest-local" => Ok(EARLIEST_LOCAL),
+        "latest-tiered" => Ok(LATEST_TIERED),
+        "earliest-pending-upload" => Ok(EARLIEST_PENDING_UPLOAD),
         number => number.parse().map_err(|_| {
             Failure::new(format!(
                 "Malformed time argument {text}. Please use -1 or latest / -2 or earliest / -3 or \

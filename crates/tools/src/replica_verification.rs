@@ -12,6 +12,7 @@ use futures::future::join_all;
 use millrace_client::{
     ClientError, ClusterClient, Consumer, ConsumerOptions, StartPosition, TopicPartition,
 };
+use millrace_model::special_timestamps::{EARLIEST, LATEST};
 use millrace_model::{BrokerId, Offset, Timestamp};
 use millrace_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use millrace_protocol::messages::fetch_response::FetchResponse;
@@ -122,8 +123,8 @@ async fn find_partitions(
     let refuse = |_| Failure::new(format!("{} is an invalid regex", args.topics_include));
     let filter = TopicFilter::new(&args.topics_include).map_err(refuse)?;
     let start = match args.time {
-        -1 => StartPosition::Latest,
-        -2 => StartPosition::Earliest,
+        LATEST => StartPosition::Latest,
+        EARLIEST => StartPosition::Earliest,
         time => StartPosition::Since(Timestamp(time)),
     };
     let mut consumer = Consumer::new(cluster, ConsumerOptions::default());

@@ -4,11 +4,6 @@ use millrace_model::Timestamp;
 
 use crate::failure::Failure;
 
-/// The timestamp that stands for the end of a log in ListOffsets.
-pub const LATEST: i64 = -1;
-/// The same for its start.
-pub const EARLIEST: i64 = -2;
-
 /// The timestamp that `--to-datetime` or `--by-duration` names. It is not negative, since ListOffsets
 /// gives negative numbers another meaning.
 pub fn moment(at: Option<&str>, ago: Option<&str>, now: Timestamp) -> Result<Option<i64>, Failure> {

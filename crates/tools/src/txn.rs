@@ -5,6 +5,7 @@ pub mod diagnosis;
 
 use clap::{Args, Subcommand};
 use millrace_client::{ClientError, ClusterClient, OpenTransaction, TransactionDescription};
+use millrace_model::special_timestamps::LATEST;
 use millrace_model::{Offset, Timestamp};
 
 use self::diagnosis::{Diagnosis, moment};
@@ -12,9 +13,6 @@ use crate::connect::Bootstrap;
 use crate::explanation::{self, connection_options, say};
 use crate::failure::Failure;
 use crate::output::Output;
-
-/// The end of the log, in ListOffsets.
-const LATEST: i64 = -1;
 
 /// Open transactions of a partition that are looked up. The oldest ones matter.
 const MAX_EXPLAINED: usize = 10;

@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use millrace_client::{ClusterClient, LATEST};
+use millrace_client::ClusterClient;
+use millrace_model::special_timestamps::LATEST;
 use millrace_tools::failure::Failure;
 
 use crate::groups::{self, Groups};

@@ -4,15 +4,13 @@
 use std::collections::BTreeMap;
 
 use millrace_model::ResourceKind;
+use millrace_model::topic_names::INTERNAL;
 use millrace_tools::failure::Failure;
 
 use crate::manifest::Manifest;
 
 /// The code of an ACL's pattern that covers all names with a prefix.
 const PREFIXED: i8 = 4;
-
-/// Brokers create these topics, and read their records as their own state.
-const INTERNAL: [&str; 3] = ["__consumer_offsets", "__transaction_state", "__share_group_state"];
 
 /// The name of a topic in the snapshot, and its name in the cluster.
 #[derive(Clone, Debug)]

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use millrace_client::{ClusterClient, Consumer, ConsumerOptions, StartPosition, TopicMetadata};
 use millrace_model::Offset;
+use millrace_model::special_timestamps::{EARLIEST, LATEST};
 use serde_json::json;
 
 use super::ReportArgs;
@@ -15,10 +16,6 @@ use super::stats::BenchStats;
 use millrace_tools::connect::Bootstrap;
 use millrace_tools::failure::Failure;
 use millrace_tools::stop::Stop;
-
-/// ListOffsets' names for the ends of a partition.
-const LATEST: i64 = -1;
-const EARLIEST: i64 = -2;
 
 /// Read a topic from its beginning, as fast as possible.
 ///

@@ -3,9 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::join_all;
-use millrace_client::{
-    ClusterClient, GroupDescription, GroupListing, GroupMember, LATEST, TopicPartition,
-};
+use millrace_client::{ClusterClient, GroupDescription, GroupListing, GroupMember, TopicPartition};
+use millrace_model::special_timestamps::LATEST;
 use millrace_protocol::messages::consumer_group_describe_request::ConsumerGroupDescribeRequest;
 use millrace_protocol::messages::describe_groups_request::DescribeGroupsRequest;
 use serde_json::{Value, json};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use millrace_client::{EARLIEST, LATEST};
 use millrace_model::Offset;
+use millrace_model::special_timestamps::{EARLIEST, LATEST};
 use serde_json::{Value, json};
 
 use super::groups::find_leaders;

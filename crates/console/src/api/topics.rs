@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use futures::future::join_all;
-use millrace_client::{ClientError, ClusterClient, EARLIEST, LATEST, NewTopic, TopicPartition};
+use millrace_client::{ClientError, ClusterClient, NewTopic, TopicPartition};
+use millrace_model::special_timestamps::{EARLIEST, LATEST};
 use millrace_model::{BrokerId, ErrorCode, Operation};
 use millrace_protocol::messages::describe_log_dirs_request::{
     DescribableLogDirTopic, DescribeLogDirsRequest,

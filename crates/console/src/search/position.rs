@@ -2,8 +2,9 @@
 
 use std::ops::Range;
 
-use millrace_client::{CommittedBatches, EARLIEST, LATEST, MAX_TIMESTAMP, TopicPartition};
+use millrace_client::{CommittedBatches, TopicPartition};
 use millrace_model::TopicId;
+use millrace_model::special_timestamps::{EARLIEST, LATEST, MAX_TIMESTAMP};
 
 use super::Search;
 use crate::limits::{LOOKUPS_AT_ONCE, MAX_FETCH_BYTES, MIN_FETCH_BYTES};

@@ -7,24 +7,16 @@
 use std::collections::BTreeMap;
 
 use millrace_model::limits::{MIN_INTERNAL_MESSAGE_BYTES, MIN_INTERNAL_TIMESTAMP_AGE_MS};
+use millrace_model::topic_names::{GROUP_OFFSETS, INTERNAL, SHARE_GROUP_STATE, TRANSACTION_STATE};
 use millrace_model::{ErrorCode, TopicName};
 
 use super::Refusal;
 
-/// The topic that stores group membership and committed offsets.
-pub const GROUP_OFFSETS: &str = "__consumer_offsets";
-
-/// The topic that stores the state of transactional ids.
-pub const TRANSACTION_STATE: &str = "__transaction_state";
-
-/// The name of Kafka's metadata log, which is not a topic.
-pub const CLUSTER_METADATA: &str = "__cluster_metadata";
-
-/// Each internal topic, and what it holds (Kafka class `org.apache.kafka.common.internals.Topic`).
-const TOPICS: [(&str, &str); 3] = [
+/// Each internal topic, and what it holds.
+const TOPICS: [(&str, &str); INTERNAL.len()] = [
     (GROUP_OFFSETS, "the offsets of consumer groups"),
     (TRANSACTION_STATE, "the state of transactions"),
-    ("__share_group_state", "the state of share groups"),
+    (SHARE_GROUP_STATE, "the state of share groups"),
 ];
 
 const CLEANUP_POLICY: &str = "cleanup.policy";

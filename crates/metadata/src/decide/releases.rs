@@ -4,9 +4,9 @@
 //! only when all brokers and voters have registered as able to read it. The same batch finalizes
 //! [`RECORDS_FEATURE`], and from then on an older node cannot register.
 
+use millrace_model::topic_names::TRANSACTION_STATE;
 use millrace_model::{BrokerId, ErrorCode};
 
-use super::internal_topics::TRANSACTION_STATE;
 use super::{Decision, Draft, Refusal, all_or_nothing, refuse};
 use crate::feature::{
     FeatureRange, KAFKA_4_4_RECORDS, LEVEL_OF_KAFKA_4_3, RECORDS_FEATURE, SECURITY_RECORDS,

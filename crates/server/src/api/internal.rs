@@ -13,9 +13,8 @@ use super::errors::PartitionError;
 use super::metadata::auto_creation;
 use crate::Config;
 
-pub use millrace_metadata::internal_topics::{
-    CLUSTER_METADATA, GROUP_OFFSETS, TRANSACTION_STATE, is_internal,
-};
+pub use millrace_metadata::internal_topics::is_internal;
+pub use millrace_model::topic_names::{CLUSTER_METADATA, GROUP_OFFSETS, TRANSACTION_STATE};
 
 /// The smallest `segment.bytes` that a topic may have.
 const MIN_TOPIC_SEGMENT_BYTES: i64 = 1 << 20;

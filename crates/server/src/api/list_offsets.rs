@@ -10,6 +10,9 @@
 //! earlier one. With `read_committed` the log ends at the last stable offset. As in Kafka, the
 //! debugging replica id (-2) gets the log end at any isolation level. Needs Describe on the topic.
 
+use millrace_model::special_timestamps::{
+    EARLIEST, EARLIEST_LOCAL, EARLIEST_PENDING_UPLOAD, LATEST, LATEST_TIERED, MAX_TIMESTAMP,
+};
 use millrace_model::{ErrorCode, LeaderEpoch, Offset, Operation, ResourceKind, Timestamp};
 use millrace_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest};
 use millrace_protocol::messages::list_offsets_response::{
@@ -26,13 +29,6 @@ pub const VERSIONS: (i16, i16) = (1, 11);
 
 /// The first version with leader epochs.
 const EPOCHS_FROM: i16 = 4;
-
-const LATEST: i64 = -1;
-const EARLIEST: i64 = -2;
-const MAX_TIMESTAMP: i64 = -3;
-const EARLIEST_LOCAL: i64 = -4;
-const LATEST_TIERED: i64 = -5;
-const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
 /// An offset with its timestamp and leader epoch.
 type Found = (Offset, Timestamp, LeaderEpoch);

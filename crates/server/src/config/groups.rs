@@ -20,7 +20,7 @@ pub struct OffsetsTopic {
 
 impl OffsetsTopic {
     /// The name of the topic.
-    pub const NAME: &str = millrace_metadata::internal_topics::GROUP_OFFSETS;
+    pub const NAME: &str = millrace_model::topic_names::GROUP_OFFSETS;
 }
 
 /// The settings of groups: the broker's, and those that single groups have in the image.

@@ -59,7 +59,7 @@ impl CoordinatorKind for TransactionalIds {
     type ClusterSnapshot = Settings;
     type Metrics = TransactionCounts;
 
-    const TOPIC: &str = millrace_metadata::internal_topics::TRANSACTION_STATE;
+    const TOPIC: &str = millrace_model::topic_names::TRANSACTION_STATE;
     const TICKS_AT_ONCE: usize = 128;
 
     fn options(&self) -> DriverOptions {

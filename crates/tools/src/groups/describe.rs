@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use millrace_client::{
     ClusterClient, CommittedOffset, GroupDescription, GroupMember, TopicPartition,
 };
+use millrace_model::special_timestamps::LATEST;
 use serde_json::{Value, json};
 
 use super::{GroupsArgs, MISSING, told, wanted};
@@ -131,7 +132,7 @@ async fn rows(
 
 /// Where a partition ends, if its leader answers.
 async fn end_of(cluster: &ClusterClient, (topic, index): &TopicPartition) -> Option<i64> {
-    let end = cluster.list_offset(topic, *index, -1).await;
+    let end = cluster.list_offset(topic, *index, LATEST).await;
     end.ok().map(|end| end.get())
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use millrace_client::{ClientError, ClusterClient, TopicPartition};
 use millrace_model::Offset;
+use millrace_model::special_timestamps::{EARLIEST, LATEST};
 use serde_json::json;
 
 use super::{GroupsArgs, TOLD, partitions_of, told, wanted};
@@ -11,7 +12,7 @@ use crate::failure::Failure;
 use crate::java;
 use crate::output::Output;
 use crate::plan_file::{self, Plan};
-use crate::time::{self, EARLIEST, LATEST};
+use crate::time;
 
 const SCENARIOS: &str = "[[shift-by], [from-file], [to-datetime], [by-duration], [to-latest], \
                          [to-current], [to-earliest], [to-offset]]";

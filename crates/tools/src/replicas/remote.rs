@@ -4,7 +4,8 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use millrace_client::{ClientError, ClusterClient, Connection, EARLIEST, LATEST};
+use millrace_client::{ClientError, ClusterClient, Connection};
+use millrace_model::special_timestamps::{EARLIEST, LATEST};
 use millrace_model::{BrokerId, ErrorCode, TopicId};
 use millrace_protocol::batch::{self, BatchError};
 use millrace_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};

@@ -5,12 +5,12 @@ use std::path::PathBuf;
 use clap::Args;
 use millrace_client::{ClusterClient, TopicPartition};
 use millrace_model::Offset;
+use millrace_model::special_timestamps::{EARLIEST, LATEST};
 
 use super::StreamsResetArgs;
 use crate::failure::Failure;
 use crate::output::Output;
 use crate::plan_file::{self, Plan};
-use crate::time::{EARLIEST, LATEST};
 use crate::{java, time};
 
 /// Where the offsets of input topics are moved to.

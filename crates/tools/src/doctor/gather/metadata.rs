@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use millrace_client::admin::configs::ConfigKind;
 use millrace_client::{ClientError, TopicPartition};
+use millrace_model::topic_names::CLUSTER_METADATA;
 use millrace_model::{BrokerId, ErrorCode};
 use millrace_protocol::messages::describe_quorum_request::{
     DescribeQuorumRequest, PartitionData, TopicData,
@@ -86,7 +87,7 @@ async fn moves(
 }
 
 async fn quorum(survey: &Survey, source: BrokerId) -> Option<Quorum> {
-    let topics = vec![TopicData::new("__cluster_metadata".to_owned(), vec![PartitionData::new(0)])];
+    let topics = vec![TopicData::new(CLUSTER_METADATA.to_owned(), vec![PartitionData::new(0)])];
     let request = DescribeQuorumRequest { topics, ..Default::default() };
     let connection = survey.connect(source, QUORUM).await?;
     let answer = match connection.call(&request, survey.cluster.request_timeout()).await {

@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use futures::future::join_all;
 use millrace_client::TopicPartition;
 use millrace_model::BrokerId;
+use millrace_model::special_timestamps::{EARLIEST, LATEST};
 use millrace_protocol::messages::list_offsets_request::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
 };
 
 use super::survey::{BATCH, Subject, Survey};
 use crate::doctor::facts::Facts;
-use crate::time::{EARLIEST, LATEST};
 
 const SUBJECT: Subject = Subject { name: "lag, transactions", right: "Describe on some topics" };
 

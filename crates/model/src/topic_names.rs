@@ -1,0 +1,17 @@
+//! The names that Kafka reserves for its own state (Kafka class
+//! `org.apache.kafka.common.internals.Topic`).
+
+/// The topic that stores group membership and committed offsets.
+pub const GROUP_OFFSETS: &str = "__consumer_offsets";
+
+/// The topic that stores the state of transactional ids.
+pub const TRANSACTION_STATE: &str = "__transaction_state";
+
+/// The topic in which Kafka stores the state of share groups.
+pub const SHARE_GROUP_STATE: &str = "__share_group_state";
+
+/// The internal topics. Brokers create them, and read their records as their own state.
+pub const INTERNAL: [&str; 3] = [GROUP_OFFSETS, TRANSACTION_STATE, SHARE_GROUP_STATE];
+
+/// The name of Kafka's metadata log, which is not a topic.
+pub const CLUSTER_METADATA: &str = "__cluster_metadata";
