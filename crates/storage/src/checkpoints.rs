@@ -68,9 +68,11 @@ impl CheckpointKinds {
 
 /// Whether the offsets of a log describe its files in this directory.
 fn is_settled(directory: &Directory, log: &Log, state: &LogState) -> bool {
-    let is_at_rest = matches!(state.mode, LogMode::Open | LogMode::Closed);
-    (is_at_rest || Planted::CheckpointDuringChange.is_here())
-        && std::ptr::eq(&*log.directory(), directory)
+    let mut is_at_rest = matches!(state.mode, LogMode::Open | LogMode::Closed);
+    if Planted::CheckpointDuringChange.is_here() {
+        is_at_rest = true;
+    }
+    is_at_rest && std::ptr::eq(&*log.directory(), directory)
 }
 
 /// Changes the checkpoint of one log, which is named by topic and partition.
@@ -175,9 +177,11 @@ pub(crate) fn write(
     let mut written = directory.checkpoints.lock();
     // A log that moves here is in `kept` until it is in the list, so `kept` is read first.
     let mut present: BTreeSet<LogName> = directory.kept.lock().keys().cloned().collect();
-    if !Planted::CheckpointOfOldList.is_here() {
-        logs = list();
+    let mut current_logs = list();
+    if Planted::CheckpointOfOldList.is_here() {
+        current_logs.clone_from(&logs);
     }
+    logs = current_logs;
     // A log that moves away is in `kept` from before it leaves the list.
     present.extend(directory.kept.lock().keys().cloned());
     let mut next = written.clone();

@@ -266,9 +266,10 @@ impl Log {
         if epoch > state.epochs.last() {
             state.epochs.assign(epoch, log_end);
         }
-        if !Planted::SoftStateKept.is_here() {
-            state.admissions = Admissions::default();
+        if Planted::SoftStateKept.is_here() {
+            return;
         }
+        state.admissions = Admissions::default();
         if Planted::ProducersForgotten.is_here() {
             state.producers.clear();
         }

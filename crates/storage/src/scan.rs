@@ -126,8 +126,11 @@ impl<'a> Scanner<'a> {
         let step = self.next_header()?;
         let Step::Batch(position, header) = &step else { return Ok((step, true)) };
         let bytes = self.bytes(*position, header.size)?;
-        let intact = batch::crc_matches(bytes) || Planted::TornTailKept.is_here();
-        let intact = intact && bytes.len() == header.size;
+        let is_whole = bytes.len() == header.size;
+        if Planted::TornTailKept.is_here() {
+            return Ok((step, is_whole));
+        }
+        let intact = is_whole && batch::crc_matches(bytes);
         Ok((step, intact))
     }
 

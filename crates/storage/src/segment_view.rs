@@ -79,8 +79,10 @@ impl SegmentView {
 impl CompleteSegment {
     /// The view of a segment that `end` follows; `None` until the writer has finished it.
     pub(crate) fn of(segment: &Segment, end: Offset) -> Option<CompleteSegment> {
-        let is_complete = segment.is_complete || Planted::CleansUnwritten.is_here();
-        is_complete.then(|| CompleteSegment(SegmentView::of(segment, end)))
+        if Planted::CleansUnwritten.is_here() {
+            return Some(CompleteSegment(SegmentView::of(segment, end)));
+        }
+        segment.is_complete.then(|| CompleteSegment(SegmentView::of(segment, end)))
     }
 }
 

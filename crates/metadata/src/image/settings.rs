@@ -28,9 +28,11 @@ impl Image {
 
     /// Whether a replica that may lack acknowledged records may lead partitions of the topic.
     pub fn unclean_election_allowed(&self, topic: &TopicName) -> bool {
+        if Planted::UncleanElection.is_here() {
+            return true;
+        }
         let setting = self.topic_setting(topic, names::UNCLEAN_LEADER_ELECTION);
         setting.is_some_and(|text| text.trim().eq_ignore_ascii_case("true"))
-            || Planted::UncleanElection.is_here()
     }
 
     /// The durability configured for a topic, or else for the cluster. Kafka's flush after every

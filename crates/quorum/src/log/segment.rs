@@ -17,6 +17,7 @@ use std::sync::Arc;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use millrace_host::disk::{self, OpenMode};
 use millrace_host::{Disk, DiskFile};
+use millrace_model::Planted;
 
 use crate::wire::invalid_data;
 
@@ -61,6 +62,14 @@ impl Segment {
             self.reserved = end + AHEAD_BYTES;
             let _ = self.file.reserve(self.reserved);
         }
+    }
+
+    /// Makes the written entries durable.
+    pub(super) fn sync(&self) -> io::Result<()> {
+        if Planted::MetadataNotSynced.is_here() {
+            return Ok(());
+        }
+        self.file.sync_data()
     }
 
     /// Durably removes the entry `from`, which begins at `position`, and all that follows it.

@@ -250,9 +250,7 @@ impl Writer {
             }
             active.reserve(end);
             active.file.write_at(&buffers, active.end)?;
-            if !Planted::MetadataNotSynced.is_here() {
-                active.file.sync_data()?;
-            }
+            active.sync()?;
             let taken = locations.len();
             active.end = end;
             active.indexes.end += taken as u64;

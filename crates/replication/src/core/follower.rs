@@ -242,8 +242,10 @@ impl Core {
         let Some((leader, epoch)) = self.following() else {
             return;
         };
-        let LogBounds { durable_end, log_end, .. } = self.bounds;
-        let durable_end = if Planted::AckFromMemory.is_here() { log_end } else { durable_end };
+        let mut durable_end = self.bounds.durable_end;
+        if Planted::AckFromMemory.is_here() {
+            durable_end = self.bounds.log_end;
+        }
         let (synced, log_start) = (log.synced(), log.durable_log_start());
         let is_outdated = |(end, was_synced, start): Acknowledged| {
             end < durable_end || was_synced != synced || start < log_start

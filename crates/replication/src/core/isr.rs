@@ -117,12 +117,16 @@ impl Core {
                 isr.retain(|id| *id != follower.id);
             }
         }
-        let needed = match (self.high_watermark, leader.epoch_start) {
-            _ if Planted::JoinsBehind.is_here() => Offset::ZERO,
-            (_, epoch_start) if Planted::JoinsBelowHighWatermark.is_here() => epoch_start,
-            (high_watermark, _) if Planted::JoinsBelowEpochStart.is_here() => high_watermark,
-            (high_watermark, epoch_start) => high_watermark.max(epoch_start),
-        };
+        let mut needed = self.high_watermark.max(leader.epoch_start);
+        if Planted::JoinsBehind.is_here() {
+            needed = Offset::ZERO;
+        }
+        if Planted::JoinsBelowHighWatermark.is_here() {
+            needed = leader.epoch_start;
+        }
+        if Planted::JoinsBelowEpochStart.is_here() {
+            needed = self.high_watermark;
+        }
         for follower in &leader.followers {
             let caught_up = follower.is_known() && follower.durable_end >= Some(needed);
             let outside = !leader.image.isr.contains(&follower.id);

@@ -30,7 +30,10 @@ pub enum Acks {
 
 impl Acks {
     fn waits_for_isr(self) -> bool {
-        if Planted::AckFromLeaderAlone.is_here() { false } else { self == Acks::All }
+        if Planted::AckFromLeaderAlone.is_here() {
+            return false;
+        }
+        self == Acks::All
     }
 }
 
@@ -256,8 +259,10 @@ impl LockedReplica {
         acks: Acks,
     ) -> Result<bool, AppendFailure> {
         let still_leads = self.tenures.leads_since(epoch);
-        let serves =
-            (still_leads && self.core.serving().is_some()) || Planted::NoEpochCheck.is_here();
+        let mut serves = still_leads && self.core.serving().is_some();
+        if Planted::NoEpochCheck.is_here() {
+            serves = true;
+        }
         match acks {
             Acks::None => Ok(true),
             // The leader prepares its next epoch.

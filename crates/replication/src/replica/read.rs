@@ -105,12 +105,14 @@ impl Replica {
             result.diverging = Some(known);
             return Ok(result);
         }
-        let upper = match request.upper {
-            _ if Planted::ReadsUncommitted.is_here() => Offset(i64::MAX),
+        let mut upper = match request.upper {
             FetchIsolation::HighWatermark => result.high_watermark,
             FetchIsolation::LastStable => result.last_stable,
             FetchIsolation::LogEnd => Offset(i64::MAX),
         };
+        if Planted::ReadsUncommitted.is_here() {
+            upper = Offset(i64::MAX);
+        }
         let ReadRequest { from, max_bytes, at_least_one, .. } = *request;
         result.plan = log
             .read(from, max_bytes, upper, at_least_one)

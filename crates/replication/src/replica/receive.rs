@@ -92,9 +92,12 @@ impl Replica {
                 }
                 let bytes = batches.iter().map(Bytes::len).sum();
                 self.shared.metrics.received.add(bytes, inner.adding.contains(&self.shared.node));
-                if let Some(first) = batches.first().filter(|it| self.log().begins_within(it))
-                    && !Planted::FirstBatchRefused.is_here()
-                {
+                let mut across_start =
+                    batches.first().filter(|batch| self.log().begins_within(batch));
+                if Planted::FirstBatchRefused.is_here() {
+                    across_start = None;
+                }
+                if let Some(first) = across_start {
                     inner.first_batches = Some(first.clone());
                     return inner.core.restart_with_batch(fx);
                 }

@@ -28,10 +28,11 @@ impl Replica {
     /// If that epoch or the transaction has ended, or the coordinator was deposed.
     pub fn join(&self, asked_in: LeaderEpoch, joined: Joined) -> Result<(), AppendFailure> {
         let inner = self.lock();
+        if Planted::JoinedInAnyEpoch.is_here() && inner.core.serving().is_some() {
+            return Ok(self.log().join(joined)?);
+        }
         match inner.core.serving() {
-            Some(epoch) if epoch == asked_in || Planted::JoinedInAnyEpoch.is_here() => {
-                Ok(self.log().join(joined)?)
-            }
+            Some(epoch) if epoch == asked_in => Ok(self.log().join(joined)?),
             _ => Err(inner.not_leading()),
         }
     }
@@ -48,7 +49,11 @@ impl Replica {
     ) -> Result<Appended, AppendFailure> {
         self.act(|inner, log, now, fx| {
             let current = self.may_append(inner, Acks::All)?;
-            if current != epoch && !Planted::EndInAnyEpoch.is_here() {
+            let mut is_other_epoch = current != epoch;
+            if Planted::EndInAnyEpoch.is_here() {
+                is_other_epoch = false;
+            }
+            if is_other_epoch {
                 return Err(AppendFailure::NotLeader);
             }
             let appended = self.log().append_marker(marker, current)?;
@@ -69,7 +74,10 @@ impl Replica {
         epoch: LeaderEpoch,
         deadline: Instant,
     ) -> Result<(), AppendFailure> {
-        let acks = if Planted::EndedBeforeCommit.is_here() { Acks::None } else { Acks::All };
+        let mut acks = Acks::All;
+        if Planted::EndedBeforeCommit.is_here() {
+            acks = Acks::None;
+        }
         self.wait_committed(last, epoch, acks, deadline).await
     }
 

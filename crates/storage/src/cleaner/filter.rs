@@ -54,12 +54,14 @@ pub(crate) fn filter(
     rules: &Rules,
 ) -> Result<FilterResult, String> {
     let is_control = header.is_control();
-    let is_deletable = if is_control {
+    let mut is_deletable = if is_control {
         transactions.on_control_batch(header, control_type(bytes)?)
-            || Planted::MarkerCleanedEarly.is_here()
     } else {
         transactions.on_batch(header)
     };
+    if Planted::MarkerCleanedEarly.is_here() {
+        is_deletable |= is_control;
+    }
     let expired = header.delete_horizon().is_some_and(|at| at <= rules.now);
     let drop_records = is_deletable && (!is_control || (expired && !rules.keeps_markers));
     let keep_empty = rules.is_last_of_producer(header) || header.next_offset() == rules.upper;

@@ -73,8 +73,11 @@ impl Log {
         };
         let mut state = self.state();
         self.check_leader(&state, epoch, Content::Records)?;
-        if header.has_producer_id()
-            && !Planted::NoSequenceCheck.is_here()
+        let mut has_sequence = header.has_producer_id();
+        if Planted::NoSequenceCheck.is_here() {
+            has_sequence = false;
+        }
+        if has_sequence
             && let SequenceCheck::Duplicate { first, last, timestamp } =
                 state.producers.check(&header, self.id(), previous)?
         {

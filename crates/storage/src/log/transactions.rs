@@ -13,7 +13,10 @@ use crate::producers::{Joined, Marker, ProducerInfo};
 impl Log {
     /// Whether a transactional batch of this producer needs [`Log::join`] first.
     pub fn must_join(&self, producer: ProducerId, epoch: ProducerEpoch) -> bool {
-        self.state().producers.would_open(producer, epoch) && !Planted::AppendsWithoutJoin.is_here()
+        if Planted::AppendsWithoutJoin.is_here() {
+            return false;
+        }
+        self.state().producers.would_open(producer, epoch)
     }
 
     /// Accepts the batches of a transaction from now on, until its marker or the next leader epoch.

@@ -100,13 +100,18 @@ impl Admissions {
         let known = producers.by_id.get(&joined.producer);
         if let Some((known, rank)) = known.zip(joined.rank()) {
             known.check_epoch(joined.producer, joined.epoch)?;
-            if Some(rank) <= self.of(joined.producer).ended && !Planted::JoinedAfterMarker.is_here()
-            {
+            let mut is_after_marker = Some(rank) <= self.of(joined.producer).ended;
+            if Planted::JoinedAfterMarker.is_here() {
+                is_after_marker = false;
+            }
+            if is_after_marker {
                 return Err(has_ended(joined.producer));
             }
-            if !Planted::JoinedByOldCoordinator.is_here() {
-                known.check_coordinator(joined.producer, joined.coordinator_epoch)?;
+            let mut checked = known.check_coordinator(joined.producer, joined.coordinator_epoch);
+            if Planted::JoinedByOldCoordinator.is_here() {
+                checked = Ok(());
             }
+            checked?;
         }
         if known.and_then(ProducerState::open_epoch).is_none() {
             let admission = self.0.entry(joined.producer).or_default();
@@ -131,8 +136,10 @@ impl Admissions {
         match known.and_then(ProducerState::open_epoch) {
             Some(open) if open == epoch => return Ok(()),
             Some(_) => return Err(AppendError::MarkerMissing),
-            None if Planted::AppendsWithoutJoin.is_here() => return Ok(()),
             None => {}
+        }
+        if Planted::AppendsWithoutJoin.is_here() {
+            return Ok(());
         }
         let admission = self.of(id);
         let Some(joined) = admission.joined.filter(|joined| joined.epoch == epoch) else {
@@ -159,17 +166,18 @@ impl Admissions {
         let known = producers.by_id.get(&marker.producer);
         let mut admission = self.of(marker.producer);
         let open = known.and_then(ProducerState::open_epoch);
-        if open.is_none() && Planted::NoMarkerWithoutRecords.is_here() {
+        if Planted::NoMarkerWithoutRecords.is_here() && open.is_none() {
             return Ok(false);
         }
         if let MarkerSource::Coordinator { started, new_client } = marker.source {
             let rank = Some((marker.epoch, started));
-            let is_repeated = rank <= admission.ended
+            let mut is_repeated = rank <= admission.ended
                 || rank < admission.joined.and_then(|joined| joined.rank())
                 || (new_client && open == Some(marker.epoch));
-            if known.is_some_and(|known| known.epoch > marker.epoch)
-                || (is_repeated && !Planted::EndOfAnyTransaction.is_here())
-            {
+            if Planted::EndOfAnyTransaction.is_here() {
+                is_repeated = false;
+            }
+            if known.is_some_and(|known| known.epoch > marker.epoch) || is_repeated {
                 return Ok(false);
             }
             admission.ended = rank;

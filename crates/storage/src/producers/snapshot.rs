@@ -42,7 +42,11 @@ pub(crate) fn encode(producers: &ProducerStates) -> Bytes {
         out.put_i32(producer.coordinator_epoch);
         out.put_i64(producer.transaction_start.map_or(-1, Offset::get));
     }
-    if more > 0 && !Planted::SnapshotOfTheNewest.is_here() {
+    let mut has_older_batches = more > 0;
+    if Planted::SnapshotOfTheNewest.is_here() {
+        has_older_batches = false;
+    }
+    if has_older_batches {
         for producer in producers.by_id.values() {
             out.put_u8(u8::try_from(older(producer).len()).expect("few batches are remembered"));
             older(producer).iter().for_each(|batch| encode_batch(batch, &mut out));

@@ -23,7 +23,10 @@ impl UnstableTransactions {
 
     pub(super) fn end(&mut self, first: Offset, marker: Offset) {
         self.open.remove(&first);
-        if marker >= self.high_watermark && !Planted::StableBeforeCommit.is_here() {
+        if Planted::StableBeforeCommit.is_here() {
+            return;
+        }
+        if marker >= self.high_watermark {
             while self.ended.pop_back_if(|(other, _)| *other > first).is_some() {}
             self.ended.push_back((first, marker));
         }

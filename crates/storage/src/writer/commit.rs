@@ -331,7 +331,10 @@ impl Writer {
             }
             let own = self.dirty.range(dirty_keys(&done.log));
             files.extend(own.map(|(key, file)| (*key, file.clone())));
-            if done.unsynced_dir_entries && !Planted::NamesNotSynced.is_here() {
+            if Planted::NamesNotSynced.is_here() {
+                continue;
+            }
+            if done.unsynced_dir_entries {
                 directories.push(done.log.folder());
             }
         }

@@ -67,8 +67,10 @@ impl Replacement {
         let first = state.place_of(&self.replaced.first()?.files)?;
         let places = first..first + self.replaced.len();
         let is_same = |(segment, read): (&Segment, &CompleteSegment)| {
-            segment.files.number == read.files.number
-                && (segment.size == read.size || Planted::CleansUnwritten.is_here())
+            if Planted::CleansUnwritten.is_here() {
+                return segment.files.number == read.files.number;
+            }
+            segment.files.number == read.files.number && segment.size == read.size
         };
         let segments = state.segments.get(places.clone())?;
         segments.iter().zip(&self.replaced).all(is_same).then_some(places)
