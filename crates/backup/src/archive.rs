@@ -40,7 +40,7 @@ fn manifest_key(snapshot: u32) -> String {
 impl Archive {
     /// The archive at a path or at `s3://BUCKET/PREFIX`.
     pub fn open(place: &str) -> Result<Archive, Failure> {
-        Ok(Archive { store: Store::open(&millrace_client::this_machine(), place)? })
+        Ok(Archive { store: Store::open(&millrace_client::this_host(), place)? })
     }
 
     /// The numbers of all snapshots, rising.

@@ -142,7 +142,7 @@ impl Leader<'_> {
 
 /// Checks that every live broker takes restored batches from this client. It writes nothing.
 pub async fn check_brokers(cluster: &ClusterClient) -> Result<(), ClientError> {
-    let id = TopicId(cluster.machine().random.uuid());
+    let id = TopicId(cluster.host().random.uuid());
     let unknown = Leader { cluster, topic: "", id, index: 0 };
     retry(cluster, || async {
         cluster.refresh(Some(&[]), false).await?;

@@ -16,7 +16,7 @@ pub struct Stall(Option<Instant>);
 impl Stall {
     /// Pauses before the next try. False if the time is over.
     pub async fn pause(&mut self, cluster: &ClusterClient) -> bool {
-        let now = cluster.machine().clock.now();
+        let now = cluster.host().clock.now();
         tokio::time::sleep(RETRY_BACKOFF).await;
         now - *self.0.get_or_insert(now) < cluster.request_timeout()
     }

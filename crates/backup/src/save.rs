@@ -101,7 +101,7 @@ pub fn run(args: &BackupArgs) -> Result<(), Failure> {
 
 async fn save(args: &BackupArgs, archive: &Archive) -> Result<(), Failure> {
     let cluster = &args.bootstrap.cluster("backup")?;
-    let began_ms = cluster.machine().clock.wall().get();
+    let began_ms = cluster.host().clock.wall().get();
     let cluster_id = cluster.refresh(Some(&[]), false).await?.cluster_id.unwrap_or_default();
     let _lock = archive.store.lock()?;
     let snapshots = archive.snapshots().await?;
@@ -119,7 +119,7 @@ async fn save(args: &BackupArgs, archive: &Archive) -> Result<(), Failure> {
     let run = Run {
         archive,
         snapshot,
-        id: cluster.machine().random.u64(),
+        id: cluster.host().random.u64(),
         files: Cell::new(0),
         bytes: Cell::new(0),
         transaction_wait: Duration::from_millis(args.transaction_wait_ms.into()),

@@ -158,7 +158,7 @@ fn cluster_id(directory: &Path, nodes: u16) -> Result<String, Failure> {
         }
         return Ok(id.to_owned());
     }
-    let id = millrace_client::this_machine().random.uuid().to_string();
+    let id = millrace_client::this_host().random.uuid().to_string();
     std::fs::write(&file, format!("{id} {nodes}\n")).map_err(|e| at(&file, &e))?;
     Ok(id)
 }

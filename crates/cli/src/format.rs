@@ -66,7 +66,7 @@ pub fn run(FormatArgs { options: args, output }: FormatArgs) -> Result<(), Failu
         release_version: args.release_version,
         add_scram: args.add_scram,
     };
-    let lines = format(&config, &options, &millrace_client::this_machine())
+    let lines = format(&config, &options, &millrace_client::this_host())
         .map_err(|error| Failure::new(error.to_string()))?;
     let report =
         json!({"clusterId": options.cluster_id, "nodeId": config.node_id.get(), "messages": lines});

@@ -68,7 +68,7 @@ pub fn sources(file: Option<&Path>, overrides: &[String]) -> Result<Sources, Fai
             run_commands(&mut variables)?;
             let environment = environment::read(variables.into_iter());
             Sources { file: file.unwrap_or_default(), environment, overrides, ..Sources::default() }
-                .in_container(Path::new("/"), &millrace_client::this_machine())
+                .in_container(Path::new("/"), &millrace_client::this_host())
                 .map_err(refuse)?
         }
     })

@@ -6,7 +6,7 @@ use serde_json::json;
 
 /// Runs the command.
 pub fn run(output: Output) -> Result<(), Failure> {
-    let id = millrace_client::this_machine().random.uuid().to_string();
+    let id = millrace_client::this_host().random.uuid().to_string();
     output.print(&id, &json!({"uuid": id}));
     Ok(())
 }

@@ -90,7 +90,7 @@ impl TopicMetadata {
 pub struct ClusterClient(Arc<ClusterState>);
 
 struct ClusterState {
-    machine: Host,
+    host: Host,
     bootstrap: Vec<BrokerNode>,
     client_id: String,
     security: Security,
@@ -143,12 +143,12 @@ impl ClusterClient {
     /// # Errors
     /// If an address is malformed.
     pub fn new(
-        machine: &Host,
+        host: &Host,
         bootstrap: &str,
         client_id: &str,
         limit: Duration,
     ) -> Result<ClusterClient, ClientError> {
-        ClusterClient::secured(machine, bootstrap, client_id, limit, Security::default())
+        ClusterClient::secured(host, bootstrap, client_id, limit, Security::default())
     }
 
     /// The same with TLS or a login on every connection.
@@ -156,7 +156,7 @@ impl ClusterClient {
     /// # Errors
     /// If an address is malformed.
     pub fn secured(
-        machine: &Host,
+        host: &Host,
         bootstrap: &str,
         client_id: &str,
         limit: Duration,
@@ -172,11 +172,11 @@ impl ClusterClient {
             return Err(ClientError::Codec("no bootstrap server was given".to_owned()));
         }
         let client_id = client_id.to_owned();
-        let machine = machine.clone();
-        let waits = Waits::new(machine.clock.clone());
+        let host = host.clone();
+        let waits = Waits::new(host.clock.clone());
         let cache = Mutex::default();
         let state = ClusterState {
-            machine,
+            host,
             bootstrap,
             client_id,
             security,
@@ -194,13 +194,13 @@ impl ClusterClient {
     pub fn with_own_connections(&self) -> ClusterClient {
         let state = &self.0;
         ClusterClient(Arc::new(ClusterState {
-            machine: state.machine.clone(),
+            host: state.host.clone(),
             bootstrap: state.bootstrap.clone(),
             client_id: state.client_id.clone(),
             security: state.security.clone(),
             limit: state.limit,
             cache: Mutex::default(),
-            waits: Waits::new(state.machine.clock.clone()),
+            waits: Waits::new(state.host.clock.clone()),
             waits_for_brokers: AtomicBool::new(false),
         }))
     }
@@ -210,8 +210,8 @@ impl ClusterClient {
     }
 
     /// The machine this client runs on.
-    pub fn machine(&self) -> &Host {
-        &self.0.machine
+    pub fn host(&self) -> &Host {
+        &self.0.host
     }
 
     /// The `client.id` of its requests.
@@ -273,8 +273,8 @@ impl ClusterClient {
     ) -> Result<Connection, ClientError> {
         let state = &self.0;
         let dialer = Dialer {
-            machine: state.machine.clone(),
-            host: node.host.clone(),
+            host: state.host.clone(),
+            host_name: node.host.clone(),
             port: node.port,
             client_id: state.client_id.clone(),
             security: state.security.clone(),

@@ -91,7 +91,7 @@ impl Connection {
     async fn connect(dialer: Dialer, waits: &Waits) -> Result<Connection, ClientError> {
         let (mut stream, versions) = dialer.connect().await?;
         let session = Session::begin(&dialer, &versions, &mut stream).await?;
-        let tasks = dialer.machine.tasks.clone();
+        let tasks = dialer.host.tasks.clone();
         let (reader, writer) = tokio::io::split(stream);
         let (outgoing, frames) = mpsc::unbounded_channel();
         let state = Arc::new(ConnectionState {

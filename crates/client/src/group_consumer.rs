@@ -88,12 +88,12 @@ impl GroupConsumer {
         options: GroupOptions,
         reading: ConsumerOptions,
     ) -> GroupConsumer {
-        let now = cluster.machine().clock.now();
+        let now = cluster.host().clock.now();
         let max_wait = reading.max_wait.min(MAX_FETCH_WAIT);
         GroupConsumer {
             id: match options.protocol {
                 GroupProtocol::Classic(_) => String::new(),
-                GroupProtocol::Consumer { .. } => cluster.machine().random.uuid().to_string(),
+                GroupProtocol::Consumer { .. } => cluster.host().random.uuid().to_string(),
             },
             cluster: cluster.clone(),
             idle_wait: max_wait.min(MAX_IDLE_WAIT),
@@ -159,7 +159,7 @@ impl GroupConsumer {
     }
 
     fn now(&self) -> Instant {
-        self.cluster.machine().clock.now()
+        self.cluster.host().clock.now()
     }
 
     fn note_skipped(&mut self, records: &[ConsumerRecord]) {

@@ -14,7 +14,7 @@ mod coordinator;
 mod error;
 mod group_consumer;
 mod groups;
-mod machine;
+mod host;
 mod offsets;
 mod producer;
 mod quorum;
@@ -34,7 +34,7 @@ pub use group_consumer::{
     Assignor, ClassicOptions, GroupConsumer, GroupOptions, GroupProtocol, Rebalance,
 };
 pub use groups::{CommittedOffset, GroupDescription, GroupListing, GroupMember, TopicPartition};
-pub use machine::this_machine;
+pub use host::this_host;
 pub use millrace_protocol::compression::Compression;
 pub use producer::{
     Acks, Producer, ProducerOptions, ProducerRecord, RecordMetadata, RequestTotals, SendResult,

@@ -58,7 +58,7 @@ impl ClusterClient {
         timestamp: i64,
         read_committed: bool,
     ) -> BTreeMap<TopicPartition, (Offset, Timestamp)> {
-        let deadline = self.machine().clock.now() + LEADER_CHANGE_DELAY;
+        let deadline = self.host().clock.now() + LEADER_CHANGE_DELAY;
         let (mut found, mut open) = (BTreeMap::new(), BTreeSet::from_iter(partitions));
         loop {
             let calls = by_leader(self, &mut open, timestamp).into_iter().map(
@@ -84,7 +84,7 @@ impl ClusterClient {
                 }
             }
             open.retain(|key| !found.contains_key(*key));
-            if open.is_empty() || self.machine().clock.now() >= deadline {
+            if open.is_empty() || self.host().clock.now() >= deadline {
                 return found;
             }
             self.note_stale_metadata();
@@ -104,7 +104,7 @@ impl ClusterClient {
         partition: i32,
         offset: Offset,
     ) -> Result<Offset, ClientError> {
-        let began = self.machine().clock.now();
+        let began = self.host().clock.now();
         let mut retries = self.retries();
         loop {
             let error = match delete_records_once(self, topic, partition, offset).await {
@@ -116,7 +116,7 @@ impl ClusterClient {
                 Some(ErrorCode::KafkaStorageError) => return Err(error),
                 _ => self.request_timeout(),
             };
-            if self.machine().clock.now() - began >= limit {
+            if self.host().clock.now() - began >= limit {
                 return Err(error);
             }
             retries.failed(&format_args!("{topic}-{partition}"), &error);

@@ -186,12 +186,12 @@ impl Producer {
         options: ProducerOptions,
         transactions: Option<Transactions>,
     ) -> Producer {
-        let machine = cluster.machine();
+        let host = cluster.host();
         let options = ProducerOptions {
             memory_bytes: options.memory_bytes.clamp(1, Semaphore::MAX_PERMITS.min(1 << 31)),
             ..options
         };
-        let first_sticky_partition = machine.random.u64() as usize & 0xffff;
+        let first_sticky_partition = host.random.u64() as usize & 0xffff;
         let accumulator = Accumulator::new(options, transactions.is_some(), first_sticky_partition);
         let state = Arc::new(ProducerState {
             cluster: cluster.clone(),
@@ -204,7 +204,7 @@ impl Producer {
             transactions,
             totals: Mutex::default(),
         });
-        machine.tasks.spawn(Sender::new(state.clone()).run());
+        host.tasks.spawn(Sender::new(state.clone()).run());
         Producer(Arc::new(CloseOnDrop(state)))
     }
 
@@ -267,7 +267,7 @@ impl Producer {
         }
         let cost = (bytes + PENDING_RECORD_OVERHEAD_BYTES).min(state.options.memory_bytes);
         state.reserve(cost).await;
-        let clock = &state.cluster.machine().clock;
+        let clock = &state.cluster.host().clock;
         let done = Box::new(done);
         let has_new_work = state.accumulator().append(topic, target, &record, cost, done, clock);
         if has_new_work {

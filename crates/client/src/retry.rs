@@ -67,7 +67,7 @@ impl ClusterClient {
     where
         F: Future<Output = Result<T, E>>,
     {
-        let clock = &self.machine().clock;
+        let clock = &self.host().clock;
         let (limit, mut since) = match policy.limit {
             RetryLimit::FromStart(limit) => (limit, Some(clock.now())),
             RetryLimit::FromFirstFailure(limit) => (limit, None),
@@ -135,7 +135,7 @@ mod tests {
     /// Fails every attempt after two seconds. Returns the number of attempts and their total time.
     async fn fail_with(code: ErrorCode, limit: RetryLimit) -> (u32, Duration) {
         // The attempts make no request, so the client never connects.
-        let cluster = ClusterClient::new(&crate::this_machine(), "unused:1", "", SECOND).unwrap();
+        let cluster = ClusterClient::new(&crate::this_host(), "unused:1", "", SECOND).unwrap();
         let policy = RetryPolicy { pause: SECOND, limit, ..cluster.retry_policy("orders") };
         let attempts = Cell::new(0);
         let attempt = || async {

@@ -66,7 +66,7 @@ impl Security {
     /// # Errors
     /// Names the property that cannot be honoured.
     pub fn read(
-        machine: &Host,
+        host: &Host,
         lookup: Lookup<'_>,
         jaas_file: Option<&str>,
     ) -> Result<Security, SettingError> {
@@ -82,9 +82,9 @@ impl Security {
                 return Err(invalid("security.protocol", problem));
             }
         };
-        let tls = has_tls.then(|| Tls::load(lookup, &*machine.disk)).transpose();
+        let tls = has_tls.then(|| Tls::load(lookup, &*host.disk)).transpose();
         let tls = tls.map_err(|error| SettingError(error.0))?;
-        let sasl = has_sasl.then(|| Sasl::read(machine, lookup, jaas_file)).transpose()?;
+        let sasl = has_sasl.then(|| Sasl::read(host, lookup, jaas_file)).transpose()?;
         Ok(Security { tls: tls.map(Arc::new), sasl: sasl.map(Arc::new) })
     }
 
@@ -120,7 +120,7 @@ impl Sasl {
     }
 
     fn read(
-        machine: &Host,
+        host: &Host,
         lookup: Lookup<'_>,
         jaas_file: Option<&str>,
     ) -> Result<Sasl, SettingError> {
@@ -134,7 +134,7 @@ impl Sasl {
         let entry = match (lookup(JAAS), jaas_file) {
             (Some(text), _) => Some(JaasEntry::parse(text).map_err(|why| invalid(JAAS, why))?),
             (None, Some(path)) => {
-                entry_in_file(machine, path, mechanism).map_err(|why| invalid(path, why))?
+                entry_in_file(host, path, mechanism).map_err(|why| invalid(path, why))?
             }
             (None, None) => None,
         };
@@ -151,7 +151,7 @@ impl Sasl {
             }
             (Mechanism::Gssapi, _) => Sasl::kerberos(lookup, &entry),
             (Mechanism::OAuthBearer, Some(url)) => {
-                TokenSource::new(machine, url, lookup, &entry).map(Sasl::Tokens)
+                TokenSource::new(host, url, lookup, &entry).map(Sasl::Tokens)
             }
             (Mechanism::OAuthBearer, None) if entry.option("clientId").is_some() => {
                 Err(invalid(JAAS, format!("clientId needs {}", tokens::URL)))
@@ -192,11 +192,11 @@ fn check_classes(lookup: Lookup<'_>) -> Result<(), SettingError> {
 }
 
 fn entry_in_file(
-    machine: &Host,
+    host: &Host,
     path: &str,
     mechanism: Mechanism,
 ) -> Result<Option<JaasEntry>, Box<dyn std::error::Error>> {
-    let bytes = disk::read_file(&*machine.disk, Path::new(path), MAX_PROPERTIES_FILE_BYTES)?;
+    let bytes = disk::read_file(&*host.disk, Path::new(path), MAX_PROPERTIES_FILE_BYTES)?;
     Ok(JaasFile::parse(str::from_utf8(&bytes)?)?.client_entry(mechanism.login_module())?)
 }
 

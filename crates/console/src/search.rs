@@ -65,7 +65,7 @@ impl Found {
 impl Search<'_> {
     /// Finds up to `limit` records, and moves `position` behind them.
     pub async fn run(mut self, position: &mut Position, limit: usize) -> Result<Found> {
-        let clock = &self.client.machine().clock;
+        let clock = &self.client.host().clock;
         let deadline = clock.now() + SEARCH_TIME;
         while !position.logs.is_empty() {
             self.look_up(position).await;
@@ -153,7 +153,7 @@ impl Search<'_> {
 
     /// Scans again as long as that brings schemas which the last scan lacked.
     async fn scan_with_schemas(&mut self, scan: Arc<Scan>) -> Scanned {
-        let host = self.client.machine();
+        let host = self.client.host();
         loop {
             let (scan, filter) = (scan.clone(), self.filter.clone());
             let (clock, turn) = (host.clock.clone(), self.turn.clone());

@@ -76,7 +76,7 @@ enum Types {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Answer {
+struct Response {
     schema: String,
     subject: Option<String>,
     schema_type: Option<String>,
@@ -117,7 +117,7 @@ impl Sources {
     /// # Errors
     /// If that is no schema, or exceeds a limit.
     pub fn new(answer: &[u8]) -> Result<Sources, DecodeError> {
-        let Answer { schema, subject, schema_type, references } = parse_answer(answer, 0)?;
+        let Response { schema, subject, schema_type, references } = parse_response(answer, 0)?;
         let mut sources = Sources {
             kind: schema_type.unwrap_or_else(|| "AVRO".to_owned()),
             text: schema,
@@ -142,7 +142,7 @@ impl Sources {
     /// # Errors
     /// If that is no schema, or the references become too many or too large.
     pub fn add(&mut self, reference: Reference, answer: &[u8]) -> Result<(), DecodeError> {
-        let Answer { schema, references, .. } = parse_answer(answer, self.answer_bytes)?;
+        let Response { schema, references, .. } = parse_response(answer, self.answer_bytes)?;
         self.answer_bytes += answer.len();
         let subject = reference.subject.clone();
         self.references.insert(reference, Some(schema));
@@ -186,7 +186,7 @@ impl Sources {
     }
 }
 
-fn parse_answer(answer: &[u8], earlier_bytes: usize) -> Result<Answer, DecodeError> {
+fn parse_response(answer: &[u8], earlier_bytes: usize) -> Result<Response, DecodeError> {
     if earlier_bytes + answer.len() > MAX_ANSWER_BYTES {
         return Err(DecodeError::schema(format!("it has over {MAX_ANSWER_BYTES} bytes")));
     }

@@ -96,7 +96,7 @@ fn check(args: &ClientMetricsArgs) -> Result<(), Failure> {
 }
 
 async fn alter(cluster: &ClusterClient, args: &ClientMetricsArgs) -> Result<(), ClientError> {
-    let name = args.name.clone().unwrap_or_else(|| cluster.machine().random.uuid().to_string());
+    let name = args.name.clone().unwrap_or_else(|| cluster.host().random.uuid().to_string());
     let listed = |items: &[String]| join(items.iter().filter(|item| !item.is_empty()), ",");
     let given = [
         ("interval.ms", args.interval.clone()),

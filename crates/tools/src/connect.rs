@@ -74,7 +74,7 @@ impl Bootstrap {
         let waits = WAITS_FOR_BROKERS.load(Ordering::Relaxed);
         let default_limit = if waits { JAVA_CALL_LIMIT } else { CALL_LIMIT };
         let limit = limit.or(call_limit).or(request_limit).unwrap_or(default_limit);
-        let machine = millrace_client::this_machine();
+        let machine = millrace_client::this_host();
         let security = read_security(&machine, properties)?;
         let cluster = ClusterClient::secured(&machine, &server, &client_id, limit, security)?;
         if waits {
@@ -163,7 +163,7 @@ mod tests {
     fn check(lines: &[&str]) -> Result<GivenProperties, String> {
         let lines: Vec<String> = lines.iter().map(|line| (*line).to_owned()).collect();
         let mut properties = GivenProperties::default().with_arguments(&lines);
-        match read_security(&millrace_client::this_machine(), &mut properties) {
+        match read_security(&millrace_client::this_host(), &mut properties) {
             Ok(_) => Ok(properties),
             Err(failure) => Err(failure.message),
         }

@@ -155,7 +155,7 @@ fn connect(args: &ConsumeArgs) -> Result<(ClusterClient, Settings), Failure> {
     let mut properties = file.with_arguments(&args.consumer_property);
     properties.resolve_providers()?;
     let group = properties.take("group.id").or(group);
-    let now = millrace_client::this_machine().clock.wall();
+    let now = millrace_client::this_host().clock.wall();
     let settings = Settings::new(args, group, &mut properties, now)?;
     let cluster = args.bootstrap.cluster_with("console-consumer", &mut properties, None)?;
     properties.warn_of_unused();

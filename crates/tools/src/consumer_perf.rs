@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use millrace_client::{ClientError, Rebalance, this_machine};
+use millrace_client::{ClientError, Rebalance, this_host};
 use millrace_host::Mutex;
 use millrace_model::Timestamp;
 use tokio::time::timeout;
@@ -161,7 +161,7 @@ fn connect(args: &ConsumerPerfArgs) -> Result<Reader, Failure> {
         given.set("max.partition.fetch.bytes", bytes);
     }
     // As in Kafka, `group.id` is not used: a test must not move the offsets of an application.
-    let random = || format!("perf-consumer-{}", this_machine().random.range(0..100_000));
+    let random = || format!("perf-consumer-{}", this_host().random.range(0..100_000));
     let group = args.group.clone().unwrap_or_else(random);
     Reader::connect(&args.bootstrap, "consumer-perf-test", given, &group)
 }
@@ -192,7 +192,7 @@ struct Counter {
 
 impl Counter {
     fn new(reader: &mut Reader) -> Counter {
-        let began = (Instant::now(), reader.cluster.machine().clock.wall());
+        let began = (Instant::now(), reader.cluster.host().clock.wall());
         let rebalancing = Arc::new(Mutex::new(Duration::ZERO));
         let (sum, mut since, mut owned) = (rebalancing.clone(), began.0, 0);
         reader.member.on_rebalance(move |change| {

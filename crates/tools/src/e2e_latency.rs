@@ -7,7 +7,7 @@ use bytes::Bytes;
 use clap::Args;
 use millrace_client::{
     ClientError, ClusterClient, Consumer, ConsumerRecord, NewTopic, Producer, ProducerRecord,
-    StartPosition, this_machine,
+    StartPosition, this_host,
 };
 use serde_json::json;
 
@@ -209,7 +209,7 @@ async fn connect(
     impose(&mut given, "acks", &plan.acks);
     impose(&mut given, "linger.ms", 0);
     impose(&mut given, "fetch.min.bytes", 1);
-    let reading = consumer_options(&mut given, this_machine().clock.wall())?;
+    let reading = consumer_options(&mut given, this_host().clock.wall())?;
     let (cluster, writing) = connect_producer(bootstrap, "e2e-latency", given)?;
     create_if_missing(&cluster, &plan.topic, output).await?;
     let mut consumer = Consumer::new(&cluster, reading);

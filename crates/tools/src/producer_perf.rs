@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use millrace_client::{ClientError, ClusterClient, Producer, this_machine};
+use millrace_client::{ClientError, ClusterClient, Producer, this_host};
 use millrace_host::Mutex;
 
 use crate::client_options::span;
@@ -164,7 +164,7 @@ async fn connect(
 ) -> Result<(ClusterClient, Producer, Option<Duration>), Failure> {
     let mut given = args.properties()?;
     let configured = given.take("transactional.id");
-    let random = |_| format!("performance-producer-{}", this_machine().random.uuid());
+    let random = |_| format!("performance-producer-{}", this_host().random.uuid());
     let id = args
         .transactional_id
         .clone()

@@ -62,7 +62,7 @@ async fn describe(args: &QuorumArgs, describe: &DescribeArgs) -> Result<(), Fail
     let cluster = args.bootstrap.cluster("quorum")?;
     let quorum =
         cluster.describe_quorum().await.map_err(|error| Failure::new(java::exception(&error)))?;
-    let now = cluster.machine().clock.wall().get();
+    let now = cluster.host().clock.wall().get();
     if args.output.is_json() {
         args.output.json(&document(&quorum));
     } else if describe.status {

@@ -295,7 +295,7 @@ impl Verifier {
     }
 
     fn print(&self, text: &str, mut document: Value) {
-        let now = self.cluster.machine().clock.wall();
+        let now = self.cluster.host().clock.wall();
         document["timestamp"] = now.get().into();
         let line = format!("{}: {text}", self.dates.format(now));
         self.progress.suspend(|| self.args.output.print(line, &document));

@@ -138,7 +138,7 @@ async fn describe(cluster: &ClusterClient, id: &str, output: Output) -> Result<(
             &format!("{request} failed because the ID could not be found"),
         ));
     };
-    let now = cluster.machine().clock.wall();
+    let now = cluster.host().clock.wall();
     let mut partitions = found.partitions;
     java::sort_as_hash_map(&mut partitions, |(topic, index)| java::partition_hash(topic, *index));
     let header = [

@@ -188,7 +188,7 @@ impl Explainer {
     }
 
     fn now(&self) -> Timestamp {
-        self.cluster.machine().clock.wall()
+        self.cluster.host().clock.wall()
     }
 }
 

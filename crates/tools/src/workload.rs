@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use millrace_client::{
     ClientError, ClusterClient, ConsumerRecord, GroupConsumer, Producer, ProducerOptions,
-    ProducerRecord, SendResult, this_machine,
+    ProducerRecord, SendResult, this_host,
 };
 use millrace_model::ErrorCode;
 
@@ -114,7 +114,7 @@ impl Reader {
         mut given: GivenProperties,
         group: &str,
     ) -> Result<Reader, Failure> {
-        let reading = consumer_options(&mut given, this_machine().clock.wall())?;
+        let reading = consumer_options(&mut given, this_host().clock.wall())?;
         let membership = group_options(&mut given, group, Vec::new(), reading.out_of_range)?;
         let creates_topics = boolean(&mut given, "allow.auto.create.topics")?.unwrap_or(true);
         let cluster = bootstrap.cluster_with(command, &mut given, None)?;

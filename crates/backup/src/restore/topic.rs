@@ -64,7 +64,7 @@ impl Target<'_> {
         if open > 0 {
             eprintln!("Note: open transactions in {open} partition(s) of {name} are aborted.");
         }
-        let now = self.cluster.machine().clock.wall().get();
+        let now = self.cluster.host().clock.wall().get();
         let mut times = partitions.iter().flat_map(|it| &it.files).filter_map(|it| it.oldest_ms);
         if self.saved.value("cleanup.policy").contains("delete")
             && let Ok(retention_ms @ 0..) = self.saved.value("retention.ms").parse::<i64>()

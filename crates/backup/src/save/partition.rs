@@ -143,7 +143,7 @@ impl Copier<'_> {
 
     /// Copies up to the cut. False if the log lost the next batch meanwhile.
     async fn copy(&mut self) -> Result<bool, Failure> {
-        let clock = &self.leader.cluster.machine().clock;
+        let clock = &self.leader.cluster.host().clock;
         let (mut goal, mut is_last_look) = (self.cut.end, false);
         let mut stall = Stall::default();
         while !self.is_complete() {

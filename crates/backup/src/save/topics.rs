@@ -99,7 +99,7 @@ async fn save_stage(
         sources[place].unless_deleted(cluster, end)
     });
     let ends = concurrently(ends).await?;
-    let deadline = cluster.machine().clock.now() + run.transaction_wait;
+    let deadline = cluster.host().clock.now() + run.transaction_wait;
     let copies = leaders.iter().zip(ends).map(|(&(place, leader), end)| {
         let topic = &topics[place];
         sources[place].unless_deleted(cluster, async move {
@@ -131,7 +131,7 @@ async fn base(
     let Some(before) = previous.manifest.topics.get(leader.topic) else { return Ok(None) };
     let Some(saved) = before.partitions.get(leader.index as usize) else { return Ok(None) };
     if let Some(faults) = &previous.faults {
-        let now_ms = leader.cluster.machine().clock.wall().get();
+        let now_ms = leader.cluster.host().clock.wall().get();
         let age_ms = now_ms.saturating_sub(previous.manifest.began_ms);
         match obstacle(topic, before, saved, faults, age_ms) {
             None => return Ok(Some(saved.clone())),

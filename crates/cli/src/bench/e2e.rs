@@ -70,7 +70,7 @@ pub async fn run(args: E2eArgs) -> Result<(), Failure> {
     let window = args.load.window()?;
     let (acked, arrived) = (BenchStats::new(window, producers), BenchStats::new(window, consumers));
     let run = Arc::new(Run {
-        id: cluster.machine().random.u64(),
+        id: cluster.host().random.u64(),
         epoch: Instant::now(),
         seen: Mutex::default(),
         acked: Mutex::default(),

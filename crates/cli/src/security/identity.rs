@@ -222,7 +222,7 @@ impl Listener<'_> {
             }
             ClientCredential::Bearer { token, .. } => self.of_token(token).await,
             ClientCredential::UnsecuredBearer(login) => {
-                self.of_token(&login.token(cluster.machine().clock.wall())).await
+                self.of_token(&login.token(cluster.host().clock.wall())).await
             }
             ClientCredential::Node { .. } => Err(self.refuses("MILLRACE-NODE is only for nodes")),
         }
@@ -244,7 +244,7 @@ impl Listener<'_> {
             };
         say("Certificate", format!("{subject}, issued by {issuer}, ends {}", not_after.to_utc()));
         if *is_from_file {
-            inspect::check_certificate(config, self.name, cluster.machine(), chain)
+            inspect::check_certificate(config, self.name, cluster.host(), chain)
                 .map_err(|why| self.refuses(why))?;
         }
         let (rules, property) = (SslRules::parse(settings.text(RULES))?, settings.spelling(RULES));
@@ -260,7 +260,7 @@ impl Listener<'_> {
         let settings =
             config.settings.of_listener(self.name).of_mechanism(Mechanism::OAuthBearer.name());
         let verdict = if *is_from_file {
-            inspect::check_token(&config.settings, self.name, cluster.machine(), token.expose())
+            inspect::check_token(&config.settings, self.name, cluster.host(), token.expose())
                 .await
                 .map_err(|error| Failure::new(error.to_string()))?
         } else {

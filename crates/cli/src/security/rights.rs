@@ -118,7 +118,7 @@ pub async fn explain(
         None => (own_address(broker).await?, "this machine; --host names another"),
     };
     say("Address", format!("{address} ({origin})"));
-    let judge = Judge::new(config, cluster.machine(), listener, principal.clone(), address)
+    let judge = Judge::new(config, cluster.host(), listener, principal.clone(), address)
         .await
         .map_err(|error| Failure::new(error.to_string()))?;
     let mut acls = if judge.uses_acls() { broker.acls().await? } else { Vec::new() };

@@ -3,7 +3,7 @@
 mod records;
 mod rights;
 
-use millrace_client::{ClusterClient, this_machine};
+use millrace_client::{ClusterClient, this_host};
 use millrace_host::tls::Tls;
 use millrace_testkit::ports;
 use serde_json::{Value, json};
@@ -40,7 +40,7 @@ impl Browser {
 
     /// `line` is a method and a path.
     async fn send(&self, line: &str, body: &str) -> Answer {
-        let mut stream = this_machine().network.connect("127.0.0.1", self.port).await.unwrap();
+        let mut stream = this_host().network.connect("127.0.0.1", self.port).await.unwrap();
         if let Some(tls) = &self.tls {
             stream = tls.connect(stream, "127.0.0.1").await.unwrap();
         }
@@ -96,7 +96,7 @@ fn start(properties: &str) -> (Node, Browser) {
 
 fn client(node: &Node) -> ClusterClient {
     let address = format!("127.0.0.1:{}", node.client_port);
-    ClusterClient::new(&this_machine(), &address, "test", MINUTE).unwrap()
+    ClusterClient::new(&this_host(), &address, "test", MINUTE).unwrap()
 }
 
 #[tokio::test]

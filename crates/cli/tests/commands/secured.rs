@@ -5,7 +5,7 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpListener;
 use std::time::Duration;
 
-use millrace_client::{ClusterClient, Security, this_machine};
+use millrace_client::{ClusterClient, Security, this_host};
 use millrace_model::{Operation, PatternKind, Permission, ResourceKind};
 use millrace_protocol::messages::create_acls_request::{AclCreation, CreateAclsRequest};
 use millrace_protocol::messages::metadata_request::MetadataRequest;
@@ -84,7 +84,7 @@ fn token() -> String {
 
 fn client(node: &Node, file: &str) -> ClusterClient {
     let given = millrace_host::properties::read_file(&node.folder.path().join(file)).unwrap();
-    let machine = this_machine();
+    let machine = this_host();
     let security = Security::read(&machine, &|name| given.get(name).map(String::as_str), None);
     ClusterClient::secured(&machine, &given["bootstrap.servers"], file, MINUTE, security.unwrap())
         .unwrap()

@@ -1,7 +1,7 @@
 //! `txn explain` and `consume --isolation-level`, beside producers with open transactions.
 
 use millrace_client::{
-    ClusterClient, Consumer, ConsumerOptions, KafkaRequest, StartPosition, this_machine,
+    ClusterClient, Consumer, ConsumerOptions, KafkaRequest, StartPosition, this_host,
 };
 use millrace_model::{Offset, ProducerEpoch, ProducerId, Sequence};
 use millrace_protocol::batch::{BatchBuilder, BatchOptions};
@@ -49,7 +49,7 @@ async fn begin(cluster: &ClusterClient, id: &str) -> EndTxnRequest {
     let (producer_id, producer_epoch) = (producer.producer_id, producer.producer_epoch);
     let mut batch = BatchBuilder::new(BatchOptions { transactional: true, ..Default::default() });
     batch.number(ProducerId(producer_id), ProducerEpoch(producer_epoch), Sequence(0));
-    batch.push(cluster.machine().clock.wall(), None, Some(id.as_bytes()), &[]);
+    batch.push(cluster.host().clock.wall(), None, Some(id.as_bytes()), &[]);
     let batch = batch.build().unwrap();
     let records = Some(&batch[..]);
     let topic = TopicProduceData {
@@ -80,7 +80,7 @@ async fn open_transactions_are_explained_and_aborted_ones_are_not_read() {
     assert_eq!(node.expect("millrace topics --bootstrap-server $SERVER --list"), "my-topic\n");
 
     let server = format!("127.0.0.1:{}", node.client_port);
-    let cluster = ClusterClient::new(&this_machine(), &server, "test", MINUTE).unwrap();
+    let cluster = ClusterClient::new(&this_host(), &server, "test", MINUTE).unwrap();
     let (first, second) = (begin(&cluster, "app-1").await, begin(&cluster, "app-2").await);
     node.check(
         &explain("my-topic-0"),

@@ -59,7 +59,7 @@ impl ClusterClient {
         let deletions =
             delete.iter().map(|hash| ScramCredentialDeletion::new(user.to_owned(), hash.code()));
         let upsertions = set.iter().map(|new| {
-            let salt = self.machine().random.uuid().to_string().into_bytes();
+            let salt = self.host().random.uuid().to_string().into_bytes();
             let salted = new.hash.salted_password(&new.password, &salt, new.iterations);
             ScramCredentialUpsertion {
                 name: user.to_owned(),

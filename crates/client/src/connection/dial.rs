@@ -18,8 +18,8 @@ pub(super) type Versions = BTreeMap<i16, (i16, i16)>;
 
 /// All that is needed to reach one broker.
 pub(crate) struct Dialer {
-    pub(crate) machine: Host,
-    pub(crate) host: String,
+    pub(crate) host: Host,
+    pub(crate) host_name: String,
     pub(crate) port: u16,
     pub(crate) client_id: String,
     pub(crate) security: Security,
@@ -27,17 +27,20 @@ pub(crate) struct Dialer {
 
 impl Dialer {
     pub(super) fn address(&self) -> String {
-        format!("{}:{}", self.host, self.port)
+        format!("{}:{}", self.host_name, self.port)
     }
 
     /// A stream that is ready for the login.
     pub(super) async fn connect(&self) -> Result<(BoxStream, Versions), ClientError> {
         let broken = |error| self.broken(error);
         let mut stream =
-            self.machine.network.connect(&self.host, self.port).await.map_err(broken)?;
+            self.host.network.connect(&self.host_name, self.port).await.map_err(broken)?;
         if let Some(tls) = self.security.tls() {
-            stream =
-                tls.connect(stream, &self.host).await.map_err(explain_handshake).map_err(broken)?;
+            stream = tls
+                .connect(stream, &self.host_name)
+                .await
+                .map_err(explain_handshake)
+                .map_err(broken)?;
         }
         // Version 3 is the first with a name. Kafka before 2.4 refuses it in the form of version 0,
         // and keeps the connection.

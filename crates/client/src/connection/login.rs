@@ -83,7 +83,7 @@ impl Session {
                 login.prove(&credential).await?;
             }
             Sasl::Kerberos { initiator, service, .. } => {
-                login.show_ticket(initiator.begin(service, &dialer.host)).await?
+                login.show_ticket(initiator.begin(service, &dialer.host_name)).await?
             }
         }
         Ok(login.session)
@@ -91,7 +91,7 @@ impl Session {
 
     /// Whether the next request needs a new login first.
     pub(super) fn is_due(&self, dialer: &Dialer) -> bool {
-        self.renew_at.is_some_and(|at| dialer.machine.clock.now() >= at)
+        self.renew_at.is_some_and(|at| dialer.host.clock.now() >= at)
     }
 }
 
@@ -130,15 +130,14 @@ impl Login<'_> {
 
     async fn prove(&mut self, credential: &ClientCredential) -> Result<(), ClientError> {
         let dialer = self.dialer;
-        let machine = &dialer.machine;
-        let random = std::array::from_fn(|_| machine.random.u64() as u8);
-        let (mut login, first) = ClientLogin::start(credential, random, machine.clock.wall());
+        let host = &dialer.host;
+        let random = std::array::from_fn(|_| host.random.u64() as u8);
+        let (mut login, first) = ClientLogin::start(credential, random, host.clock.wall());
         let mut next = Some(first);
         while let Some(message) = next {
             let answer = self.authenticate(message).await?;
             // Salting a password takes milliseconds.
-            let step =
-                machine.tasks.blocking(move || login.step(&answer).map(|next| (login, next)));
+            let step = host.tasks.blocking(move || login.step(&answer).map(|next| (login, next)));
             (login, next) = step.await.map_err(|why| dialer.login_failed(why))?;
         }
         Ok(())
@@ -148,7 +147,7 @@ impl Login<'_> {
         let (dialer, mut challenge) = (self.dialer, Bytes::new());
         while !login.is_done() {
             let step = move || login.step(&challenge).map(|message| (login, message));
-            let stepped = dialer.machine.tasks.blocking(step).await;
+            let stepped = dialer.host.tasks.blocking(step).await;
             let (next, message) = stepped.map_err(|why| dialer.login_failed(why))?;
             (login, challenge) = (next, self.authenticate(message).await?);
         }
@@ -168,7 +167,7 @@ impl Login<'_> {
         self.session.renew_at = lifetime_ms.and_then(|ms| {
             // The rest is for requests that are on their way. Kafka's client leaves as much.
             let usable = Duration::from_millis(ms).mul_f64(0.85).max(MIN_RENEWAL_INTERVAL);
-            self.dialer.machine.clock.now().checked_add(usable)
+            self.dialer.host.clock.now().checked_add(usable)
         });
         Ok(answer.auth_bytes)
     }

@@ -120,7 +120,7 @@ impl Sender {
     }
 
     fn now(&self) -> Instant {
-        self.state.cluster.machine().clock.now()
+        self.state.cluster.host().clock.now()
     }
 
     fn is_idle(&self) -> bool {

@@ -21,7 +21,7 @@ type Problem = Box<dyn std::error::Error + Send + Sync>;
 
 /// What `sasl.oauthbearer.token.endpoint.url` names.
 pub struct TokenSource {
-    machine: Host,
+    host: Host,
     origin: Origin,
     extensions: Vec<(String, String)>,
 }
@@ -45,7 +45,7 @@ struct Provider {
 
 impl TokenSource {
     pub(super) fn new(
-        machine: &Host,
+        host: &Host,
         url: &str,
         lookup: Lookup<'_>,
         entry: &JaasEntry,
@@ -53,11 +53,11 @@ impl TokenSource {
         let origin = match url.strip_prefix("file://").or_else(|| url.strip_prefix("file:")) {
             Some(path) => Origin::File(path.into()),
             None => Origin::Provider(Box::new(
-                Provider::new(machine, url, lookup, entry).map_err(unusable)?,
+                Provider::new(host, url, lookup, entry).map_err(unusable)?,
             )),
         };
         let extensions = bearer_extensions(entry, "extension_")?;
-        Ok(TokenSource { machine: machine.clone(), origin, extensions })
+        Ok(TokenSource { host: host.clone(), origin, extensions })
     }
 
     /// The token for a login now.
@@ -66,14 +66,14 @@ impl TokenSource {
     /// If the file cannot be read, or the provider gives no token.
     pub async fn token(&self) -> Result<Secret, SettingError> {
         let token = match &self.origin {
-            Origin::Provider(provider) => provider.token(&self.machine.clock).await,
+            Origin::Provider(provider) => provider.token(&self.host.clock).await,
             Origin::File(path) => {
-                let (disk, path) = (self.machine.disk.clone(), path.clone());
+                let (disk, path) = (self.host.disk.clone(), path.clone());
                 let read = move || -> Result<Secret, Problem> {
                     let bytes = disk::read_file(&*disk, &path, MAX_ANSWER_BYTES as u64)?;
                     Ok(str::from_utf8(&bytes)?.trim_start_matches('\u{feff}').trim().into())
                 };
-                self.machine.tasks.blocking(read).await
+                self.host.tasks.blocking(read).await
             }
         };
         token.map_err(unusable)
@@ -89,7 +89,7 @@ impl TokenSource {
 
 impl Provider {
     fn new(
-        machine: &Host,
+        host: &Host,
         url: &str,
         lookup: Lookup<'_>,
         entry: &JaasEntry,
@@ -109,9 +109,8 @@ impl Provider {
         };
         // As in Kafka, `ssl.*` options of the JAAS entry say how to trust the provider.
         let has_stores = entry.options().any(|(name, _)| name.starts_with("ssl."));
-        let tls = has_stores.then(|| Tls::load(&|name| entry.option(name), &*machine.disk));
-        let client =
-            HttpClient::new(machine, url, tls.transpose()?, ANSWER_LIMIT, MAX_ANSWER_BYTES)?;
+        let tls = has_stores.then(|| Tls::load(&|name| entry.option(name), &*host.disk));
+        let client = HttpClient::new(host, url, tls.transpose()?, ANSWER_LIMIT, MAX_ANSWER_BYTES)?;
         let millis = |property: &str, default| {
             let value = lookup(property).map_or(Ok(default), |value| value.trim().parse::<u32>());
             let value = value.map_err(|_| format!("{property} must be a number of milliseconds"));

@@ -23,7 +23,7 @@ pub async fn facts(cluster: ClusterClient, max_delay_ms: i64) -> Result<Facts, F
     let mut survey = Survey::new(cluster);
     let mut facts = Facts { max_delay_ms, ..Facts::default() };
     let source = Box::pin(brokers::gather(&mut survey, &mut facts)).await?;
-    let own_time = survey.cluster.machine().clock.wall();
+    let own_time = survey.cluster.host().clock.wall();
     facts.now = Timestamp(own_time.get().saturating_add(facts.median_clock().ahead_ms));
     Box::pin(metadata::gather(&survey, source, &mut facts)).await;
     // Before the groups, so that a group that keeps up is at or beyond these offsets.

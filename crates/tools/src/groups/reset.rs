@@ -141,7 +141,7 @@ async fn plan(cluster: &ClusterClient, args: &GroupsArgs, group: &str) -> Result
         }
     };
     check_partitions(cluster, partitions.iter()).await?;
-    let now = cluster.machine().clock.wall();
+    let now = cluster.host().clock.wall();
     let timestamp = time::moment(reset.to_datetime.as_deref(), reset.by_duration.as_deref(), now)?;
     let mut plan = Plan::new();
     for partition in partitions {

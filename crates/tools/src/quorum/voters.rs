@@ -99,8 +99,8 @@ fn read_configuration(at: &AnyBootstrap) -> Result<(Candidate, ClusterClient), F
 
 impl Candidate {
     async fn observing(cluster: &ClusterClient, id: BrokerId) -> Result<Candidate, Failure> {
-        let deadline = cluster.machine().clock.now() + JOIN_LIMIT;
-        while cluster.machine().clock.now() < deadline {
+        let deadline = cluster.host().clock.now() + JOIN_LIMIT;
+        while cluster.host().clock.now() < deadline {
             let quorum = cluster.describe_quorum().await.map_err(|error| failed(&error))?;
             let member = quorum.observers.iter().chain(&quorum.voters).find(|node| node.id == id);
             if let Some((member, endpoints)) = member.zip(quorum.endpoints.get(&id)) {

@@ -191,7 +191,7 @@ async fn move_logs(
     timeout: Duration,
     output: Output,
 ) -> Result<(), AdminError> {
-    let clock = &cluster.machine().clock;
+    let clock = &cluster.host().clock;
     let began = clock.now();
     let progress = Progress::new("replicas", Some(pending.len() as u64));
     loop {

@@ -163,7 +163,7 @@ impl Examiner {
         let number =
             |name: &str| settings.get(name).and_then(|it| it.parse().ok()).unwrap_or(0_i64);
         let policy = settings.get("cleanup.policy").map_or("", String::as_str);
-        let now_ms = self.cluster.machine().clock.wall().get();
+        let now_ms = self.cluster.host().clock.wall().get();
         let expired_before_ms = match number("retention.ms") {
             _ if !policy.contains("delete") => i64::MIN,
             retention_ms @ 0.. => (now_ms + CLOCK_MARGIN_MS).saturating_sub(retention_ms),

@@ -93,7 +93,7 @@ async fn plan_input(
     partitions: &[TopicPartition],
 ) -> Result<Plan, Failure> {
     let (output, group, target) = (args.output, &args.application_id, &args.target);
-    let now = cluster.machine().clock.wall();
+    let now = cluster.host().clock.wall();
     let timestamp =
         time::moment(target.to_datetime.as_deref(), target.by_duration.as_deref(), now)?;
     let from_file =

@@ -61,7 +61,7 @@ pub async fn run(
         "The --partition argument requires --topic to be provided",
     )?;
     let partitions = scope(cluster, args).await?;
-    let now_ms = cluster.machine().clock.wall().get();
+    let now_ms = cluster.host().clock.wall().get();
     let idle_since_ms = now_ms - i64::from(args.max_transaction_timeout) * MINUTE_MS;
     let hanging = search(cluster, &partitions, args.broker_id.map(BrokerId), idle_since_ms).await;
     let action = format!("describe producers for {} partitions", partitions.len());

@@ -59,7 +59,7 @@ pub struct Classic {
 
 impl Classic {
     pub fn new(cluster: &ClusterClient, group: &Group, options: ConsumerOptions) -> Classic {
-        let now = cluster.machine().clock.now();
+        let now = cluster.host().clock.now();
         Classic {
             cluster: cluster.clone(),
             group: group.name,
@@ -128,7 +128,7 @@ impl Classic {
     }
 
     fn now(&self) -> Instant {
-        self.cluster.machine().clock.now()
+        self.cluster.host().clock.now()
     }
 
     async fn call<R: KafkaRequest>(

@@ -1,6 +1,6 @@
 //! A person has the same rights in the console as at the brokers, or fewer.
 
-use millrace_client::this_machine;
+use millrace_client::this_host;
 use millrace_host::tls::Tls;
 use millrace_security::LoginModule;
 use millrace_testkit::{ports, wait};
@@ -51,7 +51,7 @@ fn start_with_https(listener: &str) -> (Node, Browser) {
         "ssl.truststore.location" => Some(authority.as_str()),
         _ => None,
     };
-    let tls = Tls::load(&trust, &*this_machine().disk).unwrap();
+    let tls = Tls::load(&trust, &*this_host().disk).unwrap();
     (node, Browser { tls: Some(tls), ..Browser::new(port) })
 }
 

@@ -88,9 +88,9 @@ async fn visit(client: &ClusterClient, node: &BrokerNode) -> Result<Visit, Clien
         unknown_tagged_fields: report::question(),
         ..Default::default()
     };
-    let asked_ms = client.machine().clock.wall().get();
+    let asked_ms = client.host().clock.wall().get();
     let cluster = connection.call(&request, limit).await?;
-    let uncertainty_ms = (client.machine().clock.wall().get() - asked_ms) / 2;
+    let uncertainty_ms = (client.host().clock.wall().get() - asked_ms) / 2;
     ClientError::check(cluster.error_code, cluster.error_message.clone())?;
     let report: Option<NodeReport> = report::read(&cluster.unknown_tagged_fields);
     let ahead = report.as_ref().map(|it| it.wall_ms.saturating_sub(asked_ms + uncertainty_ms));

@@ -7,7 +7,7 @@ use tokio::runtime::Handle;
 ///
 /// # Panics
 /// Outside a tokio runtime.
-pub fn this_machine() -> Host {
+pub fn this_host() -> Host {
     let tasks = Tasks::on(Handle::current());
     Host::real(tasks.clone(), tasks)
 }
