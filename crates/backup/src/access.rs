@@ -47,7 +47,8 @@ pub async fn restore_acls(cluster: &ClusterClient, acls: &[Acl]) -> Result<(), F
         let request = CreateAclsRequest { creations: creations.collect(), ..Default::default() };
         let create = || async {
             let mut results = cluster.call(&request).await?.results.into_iter();
-            results.try_for_each(|it| ClientError::check(it.error_code, it.error_message))
+            results
+                .try_for_each(|result| ClientError::check(result.error_code, result.error_message))
         };
         retry(cluster, create).await.map_err(cannot("restore the ACLs"))?;
     }
@@ -62,8 +63,8 @@ pub async fn quotas(cluster: &ClusterClient) -> Result<Vec<Quota>, Failure> {
     };
     let entries = retry(cluster, read).await.map_err(cannot("read the quotas"))?;
     let quotas = entries.into_iter().flatten().map(|entry| Quota {
-        entity: entry.entity.into_iter().map(|it| (it.entity_type, it.entity_name)).collect(),
-        values: entry.values.into_iter().map(|it| (it.key, it.value)).collect(),
+        entity: entry.entity.into_iter().map(|part| (part.entity_type, part.entity_name)).collect(),
+        values: entry.values.into_iter().map(|quota| (quota.key, quota.value)).collect(),
     });
     Ok(quotas.collect())
 }

@@ -59,7 +59,7 @@ async fn list(cluster: &ClusterClient) -> Result<Vec<String>, ClientError> {
     let coordinators = || async {
         let answer = cluster.refresh(Some(&[GROUP_OFFSETS]), false).await?;
         let partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
-        let leaders = partitions.map(|it| (it.partition_index, it.leader_id));
+        let leaders = partitions.map(|partition| (partition.partition_index, partition.leader_id));
         Ok::<_, ClientError>(BTreeMap::from_iter(leaders))
     };
     let before = coordinators().await?;
@@ -119,7 +119,7 @@ async fn commit(
         };
         let asked = cluster.call_coordinator(id, &request, VERSION, |answer| {
             let partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
-            partitions.map(|it| it.error_code).find(|code| *code != 0).unwrap_or(0)
+            partitions.map(|partition| partition.error_code).find(|code| *code != 0).unwrap_or(0)
         });
         asked.await?;
     }

@@ -49,7 +49,8 @@ pub async fn describe(archive: &Archive, snapshot: u32, output: Output) -> Resul
             "topic": topic, "partition": index, "start": saved.start, "end": saved.end,
             "bytes": bytes,
         }));
-        let numbers = [index.into(), saved.start, saved.end, bytes].map(|it| it.to_string());
+        let numbers =
+            [index.into(), saved.start, saved.end, bytes].map(|number| number.to_string());
         table.row([topic.to_owned()].into_iter().chain(numbers));
     }
     output.line(table.spaced(&[]).trim_end());

@@ -83,7 +83,8 @@ impl fmt::Display for Loss {
 /// snapshots are not among `snapshots` any more.
 pub fn settle(losses: &mut Vec<Loss>, newest: &Manifest, snapshots: &[u32], days: u32) {
     losses.retain_mut(|loss| {
-        loss.topics.retain(|name, lost| !newest.topics.get(name).is_some_and(|it| lost.is_in(it)));
+        loss.topics
+            .retain(|name, lost| !newest.topics.get(name).is_some_and(|topic| lost.is_in(topic)));
         loss.parts.retain(|part| !newest.has(*part));
         let is_over = newest.began_ms.saturating_sub(loss.since_ms) >= i64::from(days) * DAY_MS;
         !loss.is_empty() && (loss.is_lasting || !is_over) && snapshots.contains(&loss.snapshot)
@@ -99,7 +100,11 @@ pub async fn standing(
     manifest: &Manifest,
 ) -> Result<Vec<Loss>, Failure> {
     if let Some(noted) = &manifest.losses {
-        return Ok(noted.iter().filter(|it| snapshots.contains(&it.snapshot)).cloned().collect());
+        return Ok(noted
+            .iter()
+            .filter(|loss| snapshots.contains(&loss.snapshot))
+            .cloned()
+            .collect());
     }
     let (mut losses, mut newer) = (Vec::new(), None);
     for &snapshot in snapshots.iter().rev().filter(|snapshot| **snapshot < number) {
@@ -121,7 +126,7 @@ pub async fn standing(
 /// the newest before it. `snapshots` rise.
 pub fn kept(snapshots: &[u32], count: usize, losses: &[Loss]) -> BTreeSet<u32> {
     let lasts = losses.iter().map(|loss| loss.snapshot).chain([u32::MAX]);
-    let up_to = |last| snapshots.iter().rev().filter(move |it| **it <= last).take(count);
+    let up_to = |last| snapshots.iter().rev().filter(move |number| **number <= last).take(count);
     lasts.flat_map(up_to).copied().collect()
 }
 

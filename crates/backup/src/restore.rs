@@ -153,11 +153,12 @@ fn narrow(manifest: &mut Manifest, args: &RestoreArgs) -> Result<(), Failure> {
         }
     }
     if let Some(unused) =
-        args.group.iter().find(|it| !manifest.groups.keys().any(|id| it.matches(id)))
+        args.group.iter().find(|pattern| !manifest.groups.keys().any(|id| pattern.matches(id)))
     {
         return Err(Failure::new(format!("--group {unused} matches no group of the snapshot")));
     }
-    let is_chosen = |id: &str| args.group.is_empty() || args.group.iter().any(|it| it.matches(id));
+    let is_chosen =
+        |id: &str| args.group.is_empty() || args.group.iter().any(|pattern| pattern.matches(id));
     manifest.groups.retain(|id, _| args.wants(Part::Groups) && is_chosen(id));
     groups::retain(&mut manifest.groups, &|topic, _| manifest.topics.contains_key(topic));
     manifest.settings.retain(|_, _| args.wants(Part::Settings));
@@ -191,7 +192,8 @@ async fn prepare(
     manifest: &mut Manifest,
 ) -> Result<BTreeSet<String>, Failure> {
     let listed = cluster.list_topics().await?.into_iter();
-    let existing = BTreeSet::from_iter(listed.filter(|(_, internal)| !internal).map(|it| it.0));
+    let existing =
+        BTreeSet::from_iter(listed.filter(|(_, internal)| !internal).map(|(name, _)| name));
     if args.groups_only {
         positions::fit_to_logs(cluster, manifest, &existing).await?;
         positions::check_idle(cluster, &manifest.groups).await?;
@@ -221,7 +223,9 @@ async fn check_files(
         inventory.faults(manifest)
     };
     for (topic, index, saved) in manifest.partitions() {
-        if let Some((key, why)) = saved.files.iter().find_map(|it| faults.get_key_value(&it.key)) {
+        if let Some((key, why)) =
+            saved.files.iter().find_map(|file| faults.get_key_value(&file.key))
+        {
             let why = format!("of {topic}-{index} {why}; use --exclude or --snapshot");
             return Err(archive.fault(key, &why));
         }

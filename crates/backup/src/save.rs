@@ -131,7 +131,7 @@ async fn save(args: &BackupArgs, archive: &Archive) -> Result<(), Failure> {
     let (new_bytes, truncated) = (run.bytes.get(), run.truncated.take());
     drop(run);
     groups::retain(&mut manifest.groups, &|topic, index| {
-        manifest.topics.get(topic).is_some_and(|it| (index as usize) < it.partitions.len())
+        manifest.topics.get(topic).is_some_and(|saved| (index as usize) < saved.partitions.len())
     });
     let mut latest = Loss::between(built_on, &previous.manifest, &manifest, &truncated);
     latest.is_lasting |= latest.is_caused_by(&args.selection);
@@ -187,7 +187,7 @@ async fn check_files(
         return Err(archive.fault(&key, &format!("{why} at the end of the backup; {advice}")));
     }
     let (earlier, now_ms) =
-        (BTreeSet::from_iter(previous.files().map(|it| &it.key)), manifest.began_ms);
+        (BTreeSet::from_iter(previous.files().map(|file| &file.key)), manifest.began_ms);
     let new = manifest.files_mut().filter(|file| !earlier.contains(&file.key));
     new.for_each(|file| inventory.note_intact(file, now_ms));
     Ok(())

@@ -83,7 +83,7 @@ impl Selection {
 
     /// Whether this topic is chosen.
     pub fn has_topic(&self, name: &str) -> bool {
-        let matches = |patterns: &[Pattern]| patterns.iter().any(|it| it.matches(name));
+        let matches = |patterns: &[Pattern]| patterns.iter().any(|pattern| pattern.matches(name));
         (self.topic.is_empty() || matches(&self.topic)) && !matches(&self.exclude)
     }
 
@@ -94,8 +94,10 @@ impl Selection {
 
     /// Refuses a `--topic` that matches none of the names in `place`.
     pub fn check(&self, names: &[&str], place: &str) -> Result<(), Failure> {
-        match self.topic.iter().find(|it| !names.iter().any(|name| it.matches(name))) {
-            Some(it) => Err(Failure::new(format!("--topic {it} matches no topic of {place}"))),
+        match self.topic.iter().find(|pattern| !names.iter().any(|name| pattern.matches(name))) {
+            Some(pattern) => {
+                Err(Failure::new(format!("--topic {pattern} matches no topic of {place}")))
+            }
             None => Ok(()),
         }
     }

@@ -66,7 +66,9 @@ pub async fn of_topic(cluster: &ClusterClient, name: &str) -> Result<Topic, Fail
 /// The broker's setting that applies if a topic has no value of its own, as `NAME=VALUE`.
 pub fn origin(entry: &ConfigEntry) -> String {
     let found = entry.synonyms.iter().find(|synonym| synonym.source != OF_TOPIC);
-    found.map(|it| format!("{}={}", it.name, it.value.as_deref().unwrap_or(""))).unwrap_or_default()
+    found
+        .map(|entry| format!("{}={}", entry.name, entry.value.as_deref().unwrap_or("")))
+        .unwrap_or_default()
 }
 
 /// Adds the settings of the cluster, of groups and of client metrics to a manifest.
@@ -127,7 +129,8 @@ pub async fn restore(cluster: &ClusterClient, manifest: &Manifest) -> Result<(),
     }
     for (kind, label, _) in KINDS {
         for (name, saved) in manifest.settings.get(label).into_iter().flatten() {
-            let mut changes = Vec::from_iter(saved.iter().map(|(key, it)| (&**key, Some(&**it))));
+            let mut changes =
+                Vec::from_iter(saved.iter().map(|(key, value)| (&**key, Some(&**value))));
             changes.retain(|(key, _)| kind != ConfigKind::Broker || differing.contains(key));
             if !changes.is_empty() {
                 alter(cluster, kind, name, &changes).await?;

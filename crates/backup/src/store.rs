@@ -42,7 +42,8 @@ impl Store {
         let kind = match place.split_once("://") {
             None => Folder::new(host, place).map(Kind::Folder).map_err(Failure::from),
             Some(("s3", path)) => {
-                let variable = |name: &str| std::env::var(name).ok().filter(|it| !it.is_empty());
+                let variable =
+                    |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
                 S3::new(host, path, &variable).map(|s3| Kind::S3(Box::new(s3)))
             }
             Some(_) => Err(Failure::new("backups lie in a folder or at s3://BUCKET/PREFIX")),

@@ -146,7 +146,7 @@ fn description(coordinator: BrokerId, state: TransactionState) -> TransactionDes
     let partitions = state
         .topics
         .iter()
-        .flat_map(|of| of.partitions.iter().map(|index| (of.topic.clone(), *index)));
+        .flat_map(|topic| topic.partitions.iter().map(|index| (topic.topic.clone(), *index)));
     let mut partitions = Vec::from_iter(partitions);
     partitions.sort_unstable();
     TransactionDescription {

@@ -70,7 +70,8 @@ pub fn decimal(unscaled: &[u8], scale: i64) -> Option<String> {
 fn multiply_add(digits: &mut Vec<u32>, factor: u32, mut carry: u32) {
     for digit in digits.iter_mut() {
         carry += *digit * factor;
-        (*digit, carry) = (carry % 10, carry / 10);
+        *digit = carry % 10;
+        carry /= 10;
     }
     while carry > 0 {
         digits.push(carry % 10);

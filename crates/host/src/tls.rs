@@ -106,7 +106,9 @@ impl Tls {
         let trust = &self.verifier.trust;
         let named = trust.subjects.iter().zip(&trust.certificates);
         let issuers = named.filter(|(subject, _)| subject.as_ref() == issuer);
-        issuers.filter_map(|(_, der)| Certificate::from_der(der).ok()).max_by_key(|it| it.not_after)
+        issuers
+            .filter_map(|(_, der)| Certificate::from_der(der).ok())
+            .max_by_key(|issuer| issuer.not_after)
     }
 
     /// Completes the handshake as the server. Returns the subject of the client's certificate too,

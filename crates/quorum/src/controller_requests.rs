@@ -231,7 +231,8 @@ impl QuorumInner {
         let mut reply = R::Reply::default();
         let refused = answer.map(|answer| reply = answer).err();
         let (version, refusal) = R::outcome(&mut reply);
-        (*version, *refusal) = (at.get(), refused.as_ref().map(control_wire::encode_refusal));
+        *version = at.get();
+        *refusal = refused.as_ref().map(control_wire::encode_refusal);
         Ok(reply)
     }
 

@@ -169,7 +169,8 @@ impl HeartbeatTimer {
 
     fn note_sent(&mut self, now: Instant) {
         self.last_sent_at = now;
-        (self.next, self.early) = (None, None);
+        self.next = None;
+        self.early = None;
     }
 
     fn send_early(&mut self, delay: Duration) {

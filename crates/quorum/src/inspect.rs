@@ -118,7 +118,8 @@ impl StoredImage {
         if entry.index != self.end {
             return Err(invalid_data(format!("entry {} of the metadata log is missing", self.end)));
         }
-        (self.end, self.term) = (entry.index + 1, entry.term);
+        self.end = entry.index + 1;
+        self.term = entry.term;
         if let Content::Batch(batch) = &entry.content {
             match self.image.apply(batch, ImageVersion(self.end)) {
                 Ok(image) => self.image = image,

@@ -114,7 +114,8 @@ impl PendingDecision for Measured {
         let began = self.clock.now();
         self.metrics.queued.observe(began - self.since);
         let records = self.pending.decide(image, sessions, now);
-        (self.since, self.has_records) = (self.clock.now(), !records.is_empty());
+        self.since = self.clock.now();
+        self.has_records = !records.is_empty();
         self.metrics.deciding.observe(self.since - began);
         records
     }

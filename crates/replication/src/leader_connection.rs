@@ -103,8 +103,8 @@ impl LeaderConnection {
     fn take(&self, stream: StreamId) -> proto::FollowerMessage {
         let pending = std::mem::take(&mut *self.pending.lock());
         let joins = pending.joins.iter().filter(|(_, join)| join.header.stream == stream);
-        let acks = pending.acks.iter().filter(|(_, (of, _))| *of == stream);
-        let refusals = pending.refusals.iter().filter(|(_, (of, _))| *of == stream);
+        let acks = pending.acks.iter().filter(|(_, (sent_on, _))| *sent_on == stream);
+        let refusals = pending.refusals.iter().filter(|(_, (sent_on, _))| *sent_on == stream);
         proto::FollowerMessage {
             joins: joins.map(|(id, join)| wire::from_join(*id, join)).collect(),
             acks: acks.map(|(id, (_, ack))| wire::from_ack(*id, ack)).collect(),

@@ -128,7 +128,8 @@ pub(crate) fn random_text(random: &[u8]) -> String {
         let mut remainder = 0;
         for byte in &mut number {
             let part = remainder * 256 + u32::from(*byte);
-            (*byte, remainder) = ((part / 36) as u8, part % 36);
+            *byte = (part / 36) as u8;
+            remainder = part % 36;
         }
         digits.extend(char::from_digit(remainder, 36));
     }

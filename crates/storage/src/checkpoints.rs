@@ -36,7 +36,8 @@ impl CheckpointKinds {
     /// Removes the offsets of a log from these files.
     fn clear(self, entry: &mut LogCheckpoint) {
         if self.recovery_points {
-            (entry.recovery_point, entry.cleaned) = (None, None);
+            entry.recovery_point = None;
+            entry.cleaned = None;
         }
         if self.log_starts {
             entry.log_start = None;
@@ -125,7 +126,8 @@ pub(crate) fn restart_at(log: &Log, at: Offset, base: Offset) -> Result<(), Stor
         // For a new replica the name of the segment is enough.
         let lowered = entry.log_start.map(|start| start.min(at));
         entry.log_start = if base < at || has_offsets_to_keep { Some(at) } else { lowered };
-        (entry.recovery_point, entry.cleaned) = (None, None);
+        entry.recovery_point = None;
+        entry.cleaned = None;
         // A crash may leave a part of the old segments. The rest is not lost then.
         entry.high_watermark = None;
     })

@@ -62,7 +62,8 @@ impl DamagedRanges {
         self.0.extend(found);
         self.0.sort_by_key(|range| range.from);
         if let Some([kept, .., last]) = self.0.get_mut(MAX_RANGES - 1..) {
-            (kept.to, kept.resume) = (last.to, last.resume);
+            kept.to = last.to;
+            kept.resume = last.resume;
         }
         self.0.truncate(MAX_RANGES);
         is_new

@@ -38,7 +38,8 @@ impl LogCopy {
 
     /// Bytes of batches in these segments that are not copied yet.
     pub(crate) fn missing_bytes(&self, segments: &[SegmentView]) -> u64 {
-        let missing = |it: &SegmentView| it.size - self.copied_bytes(&it.files, FileKind::Log);
+        let missing =
+            |segment: &SegmentView| segment.size - self.copied_bytes(&segment.files, FileKind::Log);
         segments.iter().map(missing).sum()
     }
 

@@ -251,7 +251,8 @@ impl LogLoader<'_> {
                 None => return self.rebuild_loaded(base, size),
             }
         } else {
-            (segment.size, segment.written) = (size, size);
+            segment.size = size;
+            segment.written = size;
             segment.index.written_offsets = ALL_IN_FILE;
             segment.index.written_times = ALL_IN_FILE;
             segment.max_timestamp = None;

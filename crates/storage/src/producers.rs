@@ -198,7 +198,8 @@ pub(crate) struct ProducerStates {
 impl ProducerStates {
     /// The last offset and the epoch of each producer.
     pub(crate) fn last_batches(&self) -> BTreeMap<ProducerId, (Option<Offset>, ProducerEpoch)> {
-        let last = |producer: &ProducerState| producer.batches().last().map(|it| it.last_offset);
+        let last =
+            |producer: &ProducerState| producer.batches().last().map(|batch| batch.last_offset);
         self.by_id.iter().map(|(id, producer)| (*id, (last(producer), producer.epoch))).collect()
     }
 

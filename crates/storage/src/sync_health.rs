@@ -64,7 +64,8 @@ impl SyncHealth {
     /// The median of the latest waits. Old and missing ones count as short, so that a few long
     /// waits of an idle directory mean nothing.
     pub(crate) fn median_wait(&self, now: Instant) -> Option<Duration> {
-        let mut waits = self.recent.map(|it| it.filter(|(_, end)| now < *end + RECENT_SYNC_AGE));
+        let mut waits =
+            self.recent.map(|sync| sync.filter(|(_, end)| now < *end + RECENT_SYNC_AGE));
         waits.sort_unstable();
         waits[RECENT_SYNCS / 2].map(|(wait, _)| wait)
     }

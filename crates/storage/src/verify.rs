@@ -197,7 +197,8 @@ impl SegmentVerifier {
         );
         self.add(BatchPosition { offset, position }, to, at);
         self.open = false;
-        (self.at, self.expected) = (at, to.max(offset));
+        self.at = at;
+        self.expected = to.max(offset);
         Ok(())
     }
 
@@ -211,7 +212,8 @@ impl SegmentVerifier {
             return Ok(Some(found));
         }
         let files = &self.segment.files;
-        let unwritten = self.log.state().segment_of(files).map(|it| it.index.offsets.clone());
+        let unwritten =
+            self.log.state().segment_of(files).map(|segment| segment.index.offsets.clone());
         if let Ok(index) = files.open_uncached(FileKind::Index, OpenMode::Read) {
             let index = index.as_ref();
             let entries = index.len()? / OffsetEntry::BYTES;

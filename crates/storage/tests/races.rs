@@ -260,7 +260,10 @@ async fn readers_go_on_at_every_step_of_a_compaction_or_a_move() {
         let meanwhile = async |machine: &Machine, log: &Log, context: &str| {
             for from in (0..END).rev().chain(0..END) {
                 let found = read(log, &machine.host.tasks, from).await;
-                assert!(found.as_ref().is_ok_and(|it| !it.is_empty()), "{found:?}: {context}");
+                assert!(
+                    found.as_ref().is_ok_and(|batches| !batches.is_empty()),
+                    "{found:?}: {context}"
+                );
             }
             let found = log.offset_for_timestamp(Timestamp(NOW.0 + 5)).await.unwrap();
             assert_eq!(found.unwrap().0, Offset(5), "{context}");

@@ -71,7 +71,9 @@ impl Machine {
         for folder in DIRECTORIES.map(|directory| Path::new(directory).join("t-0")) {
             let entries = self.sim.mount().list(&folder).unwrap_or_default().into_iter();
             files.extend(
-                entries.filter(|it| it.name.ends_with(suffix)).map(|it| folder.join(it.name)),
+                entries
+                    .filter(|entry| entry.name.ends_with(suffix))
+                    .map(|entry| folder.join(entry.name)),
             );
         }
         files
@@ -98,8 +100,9 @@ impl Machine {
 
     /// Appends the next record of a producer, in its open transaction or a new one.
     fn write(&self, producer: i64, key: u8) {
-        let known = self.log.producers().into_iter().find(|it| it.id.0 == producer);
-        let (epoch, sequence) = known.map_or((0, 0), |it| (it.epoch.0, it.last_sequence.0 + 1));
+        let known = self.log.producers().into_iter().find(|info| info.id.0 == producer);
+        let (epoch, sequence) =
+            known.map_or((0, 0), |info| (info.epoch.0, info.last_sequence.0 + 1));
         let joined =
             Joined { producer: ProducerId(producer), started: None, ..joined(epoch, 0, 0) };
         self.log.join(joined).unwrap();
@@ -108,8 +111,9 @@ impl Machine {
 
     /// Appends a marker. Odd producers get a new epoch by it.
     fn end(&self, producer: i64, commit: bool) {
-        let known = self.log.producers().into_iter().find(|it| it.id.0 == producer);
-        let epoch = ProducerEpoch(known.map_or(0, |it| it.epoch.0) + i16::from(producer % 2 == 1));
+        let known = self.log.producers().into_iter().find(|info| info.id.0 == producer);
+        let epoch =
+            ProducerEpoch(known.map_or(0, |info| info.epoch.0) + i16::from(producer % 2 == 1));
         let (producer, source) = (ProducerId(producer), MarkerSource::Tool);
         let marker = Marker { producer, epoch, coordinator_epoch: 0, commit, source };
         self.log.append_marker(marker, self.epoch()).unwrap();
@@ -138,8 +142,11 @@ impl Machine {
             for batch in parts.iter().flat_map(|part| batches(part)) {
                 let header = batch.unwrap().header().unwrap();
                 let (offset, producer) = (header.base_offset, header.producer_id);
-                skipped
-                    .extend(aborted.extract_if(.., |it| it.first <= offset).map(|it| it.producer));
+                skipped.extend(
+                    aborted
+                        .extract_if(.., |transaction| transaction.first <= offset)
+                        .map(|transaction| transaction.producer),
+                );
                 if header.record_count > 0 && header.is_control() {
                     skipped.remove(&producer);
                     markers.push(offset.0);
@@ -177,9 +184,13 @@ fn check(script: &str) {
                     commit: true,
                     source,
                 };
-                machine.log.append_marker(marker, machine.epoch()).map(|it| it.duplicate)
+                machine
+                    .log
+                    .append_marker(marker, machine.epoch())
+                    .map(|appended| appended.duplicate)
             };
-            let put = |key| machine.put(1, epoch, second.into(), key).map(|it| it.duplicate);
+            let put =
+                |key| machine.put(1, epoch, second.into(), key).map(|appended| appended.duplicate);
             let started = Timestamp(second.into());
             let result = match words[0] {
                 "join" => machine.log.join(joined(epoch, started.0, third.into())).map(|()| false),
@@ -263,7 +274,9 @@ async fn compare(machine: &Machine, model: &[(i64, Entry)], seed: u64) {
 
 /// Removes or damages some of the files that describe transactions.
 fn harm(machine: &Machine, random: &Random) {
-    for path in [".txnindex", ".txncrc", ".snapshot"].iter().flat_map(|it| machine.files(it)) {
+    for path in
+        [".txnindex", ".txncrc", ".snapshot"].iter().flat_map(|suffix| machine.files(suffix))
+    {
         match random.range(0..8) {
             0 => machine.sim.mount().remove_file(&path).unwrap(),
             // The file may be shorter.
@@ -328,12 +341,15 @@ fn an_intact_index_is_used_and_none_is_made_from_damaged_batches() {
         machine.commit_up_to(Offset(2)).await;
         assert_eq!(machine.files(".txnindex").len(), 1, "written with the marker");
         let in_marker = machine.log.size_bytes() - 2;
-        let damage = |it: &Machine| it.sim.flip_bit(&it.files(".log")[0], in_marker).unwrap();
+        let damage =
+            |machine: &Machine| machine.sim.flip_bit(&machine.files(".log")[0], in_marker).unwrap();
         let first =
             async |log: &Log| log.load_with_aborted(log.read(Offset(0), 1, Offset(1), true)?).await;
         let machine = machine.restart(true, damage).await;
         assert_eq!(first(&machine.log).await.unwrap().1.len(), 1);
-        let lose = |it: &Machine| it.sim.mount().remove_file(&it.files(".txnindex")[0]).unwrap();
+        let lose = |machine: &Machine| {
+            machine.sim.mount().remove_file(&machine.files(".txnindex")[0]).unwrap()
+        };
         let machine = machine.restart(true, lose).await;
         assert!(matches!(first(&machine.log).await, Err(ReadError::Damaged { .. })));
 
@@ -372,7 +388,8 @@ fn a_compacted_log_that_is_damaged_within_a_transaction_is_fetched_anew() {
         machine.end(0, true);
         machine.commit_up_to(Offset(2)).await;
         let in_marker = machine.log.size_bytes() - 2;
-        let damage = |it: &Machine| it.sim.flip_bit(&it.files(".log")[0], in_marker).unwrap();
+        let damage =
+            |machine: &Machine| machine.sim.flip_bit(&machine.files(".log")[0], in_marker).unwrap();
         let machine = machine.restart(true, damage).await;
         assert!(matches!(machine.consume(Offset(0)).await, Err(ReadError::Damaged { .. })));
         machine.log.truncate_to(Offset(1)).await.unwrap();

@@ -148,7 +148,8 @@ pub fn next_request(piece: &[u8], from: i64) -> Option<(&[u8], i64)> {
         if next <= from {
             skipped += header.size;
         } else if size == 0 || (size + header.size <= REQUEST_BYTES && next - from <= MAX_SPAN) {
-            (size, end) = (size + header.size, next);
+            size += header.size;
+            end = next;
         } else {
             break;
         }
@@ -255,7 +256,7 @@ mod tests {
             let valid = RestoredBatches::validate(batches.into()).unwrap();
             assert_eq!(valid.first_offset().get(), std::mem::replace(&mut end, next));
             let filled = headers(batches).filter(|header| header.record_count > 0);
-            seen.extend(filled.map(|it| (it.base_offset.get(), it.producer_id.get())));
+            seen.extend(filled.map(|header| (header.base_offset.get(), header.producer_id.get())));
         }
         let id = (1 << 62) + 7;
         assert_eq!(seen, [(FAR + 2, -1), (2 * FAR, id), (2 * FAR + 2, id)]);

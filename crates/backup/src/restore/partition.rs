@@ -100,7 +100,8 @@ impl TargetLog<'_> {
                 }
                 self.leader.cluster.refresh_after_error(self.leader.topic).await;
                 end = self.position().await?.ok_or_else(mixed)?;
-                (log, number) = (LogEnd::at(end), self.layout.piece_of(end));
+                log = LogEnd::at(end);
+                number = self.layout.piece_of(end);
             }
         }
     }

@@ -63,13 +63,17 @@ pub async fn drop_present(
     saved: &mut Groups,
     complete: &BTreeSet<String>,
 ) -> Result<(), Failure> {
-    let concerned =
-        saved.iter_mut().filter(|(_, all)| all.iter().any(|it| complete.contains(&it.topic)));
+    let concerned = saved
+        .iter_mut()
+        .filter(|(_, all)| all.iter().any(|position| complete.contains(&position.topic)));
     let looks = concerned.map(async |(id, positions)| {
         let present = groups::positions(cluster, id).await?;
-        let present = present.iter().filter(|it| it.offset >= 0 && complete.contains(&it.topic));
-        let present = BTreeSet::from_iter(present.map(|it| (&it.topic, it.partition)));
-        positions.retain(|it| !present.contains(&(&it.topic, it.partition)));
+        let present = present
+            .iter()
+            .filter(|position| position.offset >= 0 && complete.contains(&position.topic));
+        let present =
+            BTreeSet::from_iter(present.map(|position| (&position.topic, position.partition)));
+        positions.retain(|position| !present.contains(&(&position.topic, position.partition)));
         Ok(())
     });
     concurrently(looks).await?;

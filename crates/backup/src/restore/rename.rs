@@ -67,7 +67,7 @@ pub fn apply(manifest: &mut Manifest, renames: &[Rename]) -> Result<(), Failure>
             )));
         }
     }
-    let names = BTreeMap::from_iter(renames.iter().map(|it| (&it.old, &it.new)));
+    let names = BTreeMap::from_iter(renames.iter().map(|rename| (&rename.old, &rename.new)));
     for position in manifest.groups.values_mut().flatten() {
         if let Some(new) = names.get(&position.topic) {
             position.topic.clone_from(new);

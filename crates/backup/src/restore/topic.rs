@@ -60,12 +60,16 @@ impl Target<'_> {
     /// Tells the operator how the topic will differ from the snapshot.
     pub fn warn(&self) {
         let (name, partitions) = (self.name, &self.saved.partitions);
-        let open = partitions.iter().filter(|it| !it.open_transactions.is_empty()).count();
+        let open =
+            partitions.iter().filter(|partition| !partition.open_transactions.is_empty()).count();
         if open > 0 {
             eprintln!("Note: open transactions in {open} partition(s) of {name} are aborted.");
         }
         let now = self.cluster.host().clock.wall().get();
-        let mut times = partitions.iter().flat_map(|it| &it.files).filter_map(|it| it.oldest_ms);
+        let mut times = partitions
+            .iter()
+            .flat_map(|partition| &partition.files)
+            .filter_map(|file| file.oldest_ms);
         if self.saved.value("cleanup.policy").contains("delete")
             && let Ok(retention_ms @ 0..) = self.saved.value("retention.ms").parse::<i64>()
             && times.any(|time| time < now - retention_ms)

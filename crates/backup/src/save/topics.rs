@@ -67,14 +67,19 @@ pub async fn save(
                 sources.push(Source { metadata, is_deleted: Cell::new(false) });
             }
         }
-        let new =
-            Vec::from_iter(sources.iter().filter(|it| !waiting.contains_key(&it.metadata.id)));
-        let described = new.iter().map(|it| it.unless_deleted(cluster, it.describe(cluster)));
-        waiting.extend(new.iter().map(|it| it.metadata.id).zip(concurrently(described).await?));
+        let new = Vec::from_iter(
+            sources.iter().filter(|source| !waiting.contains_key(&source.metadata.id)),
+        );
+        let described =
+            new.iter().map(|source| source.unless_deleted(cluster, source.describe(cluster)));
+        waiting.extend(
+            new.iter().map(|source| source.metadata.id).zip(concurrently(described).await?),
+        );
         sources.retain(|Source { metadata, is_deleted }| {
             !is_deleted.get() && stage.takes(stages.of(&metadata.name, &waiting[&metadata.id]))
         });
-        let topics = sources.iter().filter_map(|it| waiting.remove(&it.metadata.id)).collect();
+        let topics =
+            sources.iter().filter_map(|source| waiting.remove(&source.metadata.id)).collect();
         saved.extend(Box::pin(save_stage(cluster, run, &sources, topics, previous)).await?);
     }
     Ok(saved)
@@ -170,7 +175,8 @@ fn obstacle(
 impl Source {
     async fn describe(&self, cluster: &ClusterClient) -> Result<Topic, Failure> {
         // A partition has more replicas while it moves.
-        let replicas = self.metadata.partitions.iter().map(|it| it.replicas.len()).min();
+        let replicas =
+            self.metadata.partitions.iter().map(|partition| partition.replicas.len()).min();
         Ok(Topic {
             id: self.metadata.id.to_string(),
             replication_factor: replicas.and_then(|count| count.try_into().ok()).unwrap_or(1),

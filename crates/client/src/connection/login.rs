@@ -149,7 +149,8 @@ impl Login<'_> {
             let step = move || login.step(&challenge).map(|message| (login, message));
             let stepped = dialer.host.tasks.blocking(step).await;
             let (next, message) = stepped.map_err(|why| dialer.login_failed(why))?;
-            (login, challenge) = (next, self.authenticate(message).await?);
+            login = next;
+            challenge = self.authenticate(message).await?;
         }
         Ok(())
     }

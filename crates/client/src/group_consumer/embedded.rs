@@ -44,7 +44,10 @@ pub(super) fn decode_subscription(
     let sticky = read.user_data.filter(|_| assignor == Assignor::Sticky);
     let (owned, generation) = sticky.and_then(|bytes| decode_sticky(&bytes)).unwrap_or_else(|| {
         let topics = read.owned_partitions.into_iter();
-        (topics.flat_map(|of| pairs(of.topic, of.partitions)).collect(), read.generation_id)
+        (
+            topics.flat_map(|topic| pairs(topic.topic, topic.partitions)).collect(),
+            read.generation_id,
+        )
     });
     Ok(Subscription { topics: read.topics.into_iter().collect(), owned, generation })
 }
@@ -61,7 +64,7 @@ pub(super) fn decode_assignment(bytes: &[u8]) -> Result<Vec<TopicPartition>, Cli
         return Ok(Vec::new());
     }
     let topics = decode::<ConsumerProtocolAssignment>(bytes)?.assigned_partitions.into_iter();
-    Ok(topics.flat_map(|of| pairs(of.topic, of.partitions)).collect())
+    Ok(topics.flat_map(|topic| pairs(topic.topic, topic.partitions)).collect())
 }
 
 /// Sorted partitions as the wire has them: each topic with its numbers.

@@ -122,7 +122,8 @@ pub(super) fn check_host(
     may_use_common_name: bool,
 ) -> Result<(), TlsError> {
     let names = alternative_names(certificate);
-    let mut patterns: Vec<&str> = names.iter().filter_map(|of| of.strip_prefix("DNS:")).collect();
+    let mut patterns: Vec<&str> =
+        names.iter().filter_map(|name| name.strip_prefix("DNS:")).collect();
     if patterns.is_empty() && may_use_common_name {
         let common_name = certificate.subject().iter_common_name().last();
         patterns.extend(common_name.and_then(|name| name.as_str().ok()));
@@ -141,7 +142,8 @@ pub(super) fn check_host(
 
 /// A `*` stands for a part of the first label.
 pub(super) fn matches_host(pattern: &str, host: &str) -> bool {
-    let [pattern, host] = [pattern, host].map(|of| of.trim_end_matches('.').to_ascii_lowercase());
+    let pattern = pattern.trim_end_matches('.').to_ascii_lowercase();
+    let host = host.trim_end_matches('.').to_ascii_lowercase();
     let Some((before, after)) = pattern.split_once('*') else { return pattern == host };
     let wild = host.strip_prefix(before).and_then(|rest| rest.strip_suffix(after));
     !before.contains('.') && after.contains('.') && wild.is_some_and(|wild| !wild.contains('.'))

@@ -69,7 +69,8 @@ fn names<'a>(
     let mut names = match certificate.subject_alternative_name().ok()? {
         Some(extension) => extension.value.general_names.clone(),
         None => {
-            let emails = subject.iter_email().map(|of| of.as_str().map(GeneralName::RFC822Name));
+            let emails =
+                subject.iter_email().map(|email| email.as_str().map(GeneralName::RFC822Name));
             emails.collect::<Result<_, _>>().ok()?
         }
     };
@@ -129,7 +130,8 @@ fn may_mean(name: &GeneralName<'_>, base: &GeneralName<'_>) -> bool {
 
 /// Whether `host` is `base`, or is below a `base` that begins with a dot.
 fn is_at(host: &str, base: &str) -> bool {
-    let [host, base] = [host, base].map(|name| name.trim_end_matches('.').to_ascii_lowercase());
+    let host = host.trim_end_matches('.').to_ascii_lowercase();
+    let base = base.trim_end_matches('.').to_ascii_lowercase();
     if base.starts_with('.') { host.ends_with(&base) } else { host == base }
 }
 

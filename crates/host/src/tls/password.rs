@@ -78,7 +78,8 @@ pub(super) fn check_mac(mac: &Any<'_>, content: &[u8], password: &str) -> Result
         "2.16.840.1.101.3.4.2.6" => Derivation::has_mac::<sha2::Sha512_256>,
         _ => return Err(Fault::Algorithm(hash)),
     };
-    let fits = encodings(password).iter().any(|it| has_mac(&derivation, it, content, &expected));
+    let fits =
+        encodings(password).iter().any(|encoded| has_mac(&derivation, encoded, content, &expected));
     if fits { Ok(()) } else { Err(Fault::WrongPassword) }
 }
 

@@ -118,7 +118,7 @@ pub(super) fn may_issue(certificate: &X509Certificate<'_>) -> bool {
     let usage = certificate.key_usage();
     certificate.version() == X509Version::V3
         && certificate.is_ca()
-        && usage.is_ok_and(|usage| usage.is_none_or(|of| of.value.key_cert_sign()))
+        && usage.is_ok_and(|usage| usage.is_none_or(|usage| usage.value.key_cert_sign()))
 }
 
 pub(super) fn check_dates(
@@ -156,7 +156,7 @@ fn check_issuer(issuer: Link<'_>, below: &[Link<'_>]) -> Result<(), TlsError> {
     }
     let constraints = issuer.basic_constraints().ok().flatten();
     let authorities = below[1..].iter().filter(|link| !is_self_issued(link)).count();
-    if let Some(most) = constraints.and_then(|of| of.value.path_len_constraint)
+    if let Some(most) = constraints.and_then(|extension| extension.value.path_len_constraint)
         && authorities > most as usize
     {
         return blame(issuer, &format!("allows {most} authorities below it, not {authorities}"));
@@ -186,9 +186,12 @@ fn check_extensions(certificate: Link<'_>) -> Result<(), TlsError> {
             | ParsedExtension::NameConstraints(_)
             | ParsedExtension::PolicyMappings(_)
             | ParsedExtension::SubjectAlternativeName(_) => true,
-            ParsedExtension::PolicyConstraints(of) => of.require_explicit_policy.is_none(),
+            ParsedExtension::PolicyConstraints(constraints) => {
+                constraints.require_explicit_policy.is_none()
+            }
             ParsedExtension::CertificatePolicies(policies) => {
-                !extension.critical || policies.iter().all(|of| of.policy_qualifiers.is_none())
+                !extension.critical
+                    || policies.iter().all(|policy| policy.policy_qualifiers.is_none())
             }
             _ => !extension.critical && !LIMITING.contains(&extension.oid),
         };

@@ -130,7 +130,8 @@ impl<'a> Store<'a> {
         key_password: Option<&str>,
         warnings: &mut Vec<String>,
     ) -> Result<(PrivateKeyDer<'static>, Chain), TlsError> {
-        let mut keys = self.entries()?.into_iter().filter_map(|of| Some((of.key?, of.chain)));
+        let mut keys =
+            self.entries()?.into_iter().filter_map(|entry| Some((entry.key?, entry.chain)));
         let Some((key, chain)) = keys.next() else {
             return refuse("it has no private key with a certificate; it may be a trust store");
         };

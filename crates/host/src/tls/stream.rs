@@ -102,13 +102,15 @@ impl AsyncRead for ReadAhead {
             }
             let mut buffer = Vec::with_capacity(TLS_BUFFER_BYTES);
             let read = ready!(pin!(self.inner.read_buf(&mut buffer)).poll(cx))?;
-            (self.buffer, self.is_busy) = (buffer, read >= buf.remaining());
+            self.buffer = buffer;
+            self.is_busy = read >= buf.remaining();
         }
         let count = buf.remaining().min(self.buffer.len() - self.taken);
         buf.put_slice(&self.buffer[self.taken..][..count]);
         self.taken += count;
         if self.taken == self.buffer.len() {
-            (self.buffer, self.taken) = (Vec::new(), 0);
+            self.buffer = Vec::new();
+            self.taken = 0;
         }
         Poll::Ready(Ok(()))
     }

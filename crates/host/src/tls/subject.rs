@@ -25,10 +25,10 @@ pub(super) fn print(name: &X509Name<'_>) -> String {
 }
 
 /// An attribute as names are compared: without differences of letter case, blanks and string types.
-pub(super) fn canonical(of: &AttributeTypeAndValue<'_>) -> String {
-    let Some(text) = text(of.attr_value()) else { return attribute(of) };
+pub(super) fn canonical(part: &AttributeTypeAndValue<'_>) -> String {
+    let Some(text) = text(part.attr_value()) else { return attribute(part) };
     let words = Vec::from_iter(text.split_whitespace());
-    format!("{} {}", of.attr_type(), words.join(" ").to_lowercase())
+    format!("{} {}", part.attr_type(), words.join(" ").to_lowercase())
 }
 
 fn attribute(attribute: &AttributeTypeAndValue<'_>) -> String {

@@ -40,7 +40,9 @@ impl Suites {
         let versions = [("TLSv1.2".to_owned(), &TLS12), ("TLSv1.3".to_owned(), &TLS13)];
         let is_old = |name: &str| OLD_PROTOCOLS.contains(&name);
         let mut accepted = choose(settings, "ssl.enabled.protocols", &versions, is_old, warnings)?;
-        accepted.retain(|of| provider.cipher_suites.iter().any(|suite| suite.version() == *of));
+        accepted.retain(|version| {
+            provider.cipher_suites.iter().any(|suite| suite.version() == *version)
+        });
         if accepted.is_empty() {
             return refuse("ssl.cipher.suites has no suite for ssl.enabled.protocols: add one");
         }

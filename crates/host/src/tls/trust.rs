@@ -141,7 +141,7 @@ fn is_authority(certificate: &X509Certificate<'_>) -> bool {
 
 fn check_usage(certificate: &X509Certificate<'_>, role: Role) -> Result<(), TlsError> {
     let usage = certificate.key_usage();
-    if !usage.is_ok_and(|usage| usage.is_none_or(|of| of.value.digital_signature())) {
+    if !usage.is_ok_and(|usage| usage.is_none_or(|usage| usage.value.digital_signature())) {
         return blame(certificate, "lacks digitalSignature in its key usage");
     }
     check_purpose(certificate, role)

@@ -44,7 +44,8 @@ pub fn alter_scram_users(
 impl<T> Decision<T> {
     /// Adds [`Image::decoy_key`] if this decision stores a SCRAM user and `image` has no key yet.
     pub fn with_decoy_key(mut self, image: &Image, random: impl FnOnce() -> Uuid) -> Decision<T> {
-        let is_user = |of: &Record| matches!(of, Record::Security(SecurityRecord::ScramUser(_)));
+        let is_user =
+            |record: &Record| matches!(record, Record::Security(SecurityRecord::ScramUser(_)));
         if image.decoy_key().is_none() && self.records.iter().any(is_user) {
             let key = random().0.to_vec().into();
             self.records.push(Record::Security(SecurityRecord::DecoyKey(key)));

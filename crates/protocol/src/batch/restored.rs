@@ -46,7 +46,8 @@ impl RestoredBatches {
                 let message = format!("cannot restore the batch at offset {next}: {why}");
                 Refusal::new(ErrorCode::InvalidRecord, message)
             })?;
-            (at, next) = (at + header.size, header.next_offset());
+            at += header.size;
+            next = header.next_offset();
             record_count = header.record_count.saturating_add(record_count);
             if at == bytes.len() {
                 return Ok(RestoredBatches { bytes, first, record_count });

@@ -440,8 +440,8 @@ impl Cluster {
     }
 
     /// Whether `of` is fenced, as node `seen_by` knows it.
-    pub fn is_fenced(&self, seen_by: i32, of: i32) -> Option<bool> {
-        self.quorum(seen_by).image().broker(BrokerId(of)).map(|broker| broker.fenced)
+    pub fn is_fenced(&self, seen_by: i32, id: i32) -> Option<bool> {
+        self.quorum(seen_by).image().broker(BrokerId(id)).map(|broker| broker.fenced)
     }
 
     /// Waits until every running node's image holds the registration of this session, unfenced.
@@ -455,9 +455,9 @@ impl Cluster {
         }
     }
 
-    pub fn wait_for_fenced(&self, seen_by: i32, of: i32, fenced: bool) {
-        until(&format!("broker {of} fenced: {fenced}"), || {
-            (self.is_fenced(seen_by, of) == Some(fenced)).then_some(())
+    pub fn wait_for_fenced(&self, seen_by: i32, id: i32, fenced: bool) {
+        until(&format!("broker {id} fenced: {fenced}"), || {
+            (self.is_fenced(seen_by, id) == Some(fenced)).then_some(())
         });
     }
 }

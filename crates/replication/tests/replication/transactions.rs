@@ -73,7 +73,10 @@ fn a_transaction_stays_open_until_a_marker_is_committed() {
             until("the marker to be committed", is_stable).await;
             let plan = replica.read(&FIRST_BATCH).unwrap().plan;
             let (_, aborted) = replica.log().load_with_aborted(plan).await.unwrap();
-            let named: Vec<_> = aborted.iter().map(|it| (it.producer, it.first)).collect();
+            let named: Vec<_> = aborted
+                .iter()
+                .map(|transaction| (transaction.producer, transaction.first))
+                .collect();
             assert_eq!(named, [(PRODUCER, Offset(0))]);
         }
     });

@@ -97,7 +97,8 @@ impl CustomRule {
         let (mut filter, mut substitution, mut replace_all) = (None, None, false);
         if let Some(after) = rest.strip_prefix('(') {
             let (pattern, after) = after.split_once(')').ok_or(FORM)?;
-            (filter, rest) = (Some(Pattern::new(pattern)?), after);
+            filter = Some(Pattern::new(pattern)?);
+            rest = after;
         }
         if let Some(after) = rest.strip_prefix("s/") {
             let (pattern, after) = after.split_once('/').ok_or(FORM)?;

@@ -38,8 +38,11 @@ fn parse(argument: &str, random: &[u8]) -> Result<ScramUser, &'static str> {
     let (mechanism, list) = argument.trim().split_once("=[").ok_or(FORM)?;
     let hash = ScramHash::parse(mechanism).ok_or(FORM)?;
     let mut fields = list.strip_suffix(']').and_then(split_fields).ok_or(FORM)?;
-    let [name, password, salted, salt, iterations] =
-        ["name", "password", "saltedpassword", "salt", "iterations"].map(|key| fields.remove(key));
+    let name = fields.remove("name");
+    let password = fields.remove("password");
+    let salted = fields.remove("saltedpassword");
+    let salt = fields.remove("salt");
+    let iterations = fields.remove("iterations");
     if !fields.is_empty() {
         return Err(
             "unknown key; the keys are name, password, saltedpassword, salt and iterations",

@@ -180,7 +180,8 @@ impl LogState {
     /// Drops the oldest indexes of closed segments beyond the limit, except that of `keep`.
     fn evict_txn_indexes(&mut self, keep: Offset) {
         let mut entries = 0;
-        for segment in self.segments.iter_mut().rev().skip(1).filter(|it| it.base != keep) {
+        for segment in self.segments.iter_mut().rev().skip(1).filter(|segment| segment.base != keep)
+        {
             let index = &mut segment.txn_index;
             entries += index.aborted.len();
             if entries > MAX_ABORTED && index.sealed_bytes == segment.size {
@@ -192,7 +193,8 @@ impl LogState {
 
 /// The offsets from the first transactional batch to behind the last one.
 fn transactional_range(parts: &[Bytes]) -> Option<(Offset, Offset)> {
-    let headers = parts.iter().flat_map(|part| batch::whole_batches(part)).map(|(_, it)| it);
+    let headers =
+        parts.iter().flat_map(|part| batch::whole_batches(part)).map(|(_, header)| header);
     let mut transactional = headers.filter(|header| header.is_transactional());
     let first = transactional.next()?;
     Some((first.base_offset, transactional.last().unwrap_or(first).next_offset()))

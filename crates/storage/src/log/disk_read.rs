@@ -108,7 +108,8 @@ impl DiskRead {
     pub(crate) fn is_intact(&self, bytes: &Bytes) -> bool {
         let mut state = self.log.state();
         let is_compacted = state.settings.compact;
-        let was_compacted = state.segment_of(&self.search.segment.files).is_ok_and(|it| it.sparse);
+        let was_compacted =
+            state.segment_of(&self.search.segment.files).is_ok_and(|segment| segment.sparse);
         drop(state);
         self.log.is_intact(self.from(), bytes, !is_compacted && !was_compacted)
     }

@@ -251,7 +251,8 @@ impl LogState {
     /// changes them.
     pub(crate) fn retire_from(&mut self, place: usize) -> Vec<Arc<SegmentFiles>> {
         self.generation += 1;
-        let retired: Vec<_> = self.segments[place..].iter().map(|it| it.files.clone()).collect();
+        let retired: Vec<_> =
+            self.segments[place..].iter().map(|segment| segment.files.clone()).collect();
         retired.iter().for_each(|files| files.retire());
         retired
     }

@@ -132,7 +132,9 @@ impl LogLoader<'_> {
         };
         let file = self.folder.reader(*base, FileKind::Log)?;
         let first = file.read(|file: &dyn DiskFile| segment::first_header(file, file.len()?))?;
-        Ok(first.is_some_and(|it| it.base_offset < *start && it.leader_epoch != LeaderEpoch::NONE))
+        Ok(first.is_some_and(|header| {
+            header.base_offset < *start && header.leader_epoch != LeaderEpoch::NONE
+        }))
     }
 
     /// Whether the segment at `base` is empty, and the one at `before` reaches beyond it.

@@ -40,7 +40,8 @@ impl RecoveryProgress {
     /// Begins a scan of `bytes` bytes.
     pub(crate) fn begin(&self, bytes: u64) {
         let mut counts = self.counts.lock();
-        (counts.bytes, counts.remaining_bytes) = (bytes, bytes);
+        counts.bytes = bytes;
+        counts.remaining_bytes = bytes;
         tracing::info!(
             directory = %self.directory.display(), logs = self.logs, bytes,
             "loading logs after an unclean stop"

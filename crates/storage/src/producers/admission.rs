@@ -119,7 +119,8 @@ impl Admissions {
             if ranks.is_some_and(|(admitted, this)| admitted > this) {
                 return Err(has_ended(joined.producer));
             }
-            (admission.joined, admission.joined_at) = (Some(joined), now);
+            admission.joined = Some(joined);
+            admission.joined_at = now;
         }
         Ok(())
     }

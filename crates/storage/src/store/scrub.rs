@@ -239,7 +239,8 @@ impl DirectoryScrub {
                 _ => Offset::ZERO,
             };
             let found = log.upgrade().and_then(|log| {
-                let next = log.state().complete_segments(from).find(|it| it.base() >= from)?;
+                let next =
+                    log.state().complete_segments(from).find(|segment| segment.base() >= from)?;
                 Some((log, next))
             });
             let Some((log, segment)) = found else {

@@ -358,7 +358,8 @@ impl Writer {
     pub(super) fn evict(&mut self) {
         let old = self.context.host.clock.now() - TAIL_AGE;
         let (used, budget) = (&self.context.tail_bytes, self.context.options.tail_budget_bytes);
-        let is_due = |it: &mut Evictable| it.since <= old || used.load(Ordering::Relaxed) > budget;
+        let is_due =
+            |oldest: &mut Evictable| oldest.since <= old || used.load(Ordering::Relaxed) > budget;
         while let Some(Evictable { log, end, .. }) = self.evictable.pop_front_if(is_due) {
             if let Some(log) = log.upgrade() {
                 self.evict_from(&log, end);

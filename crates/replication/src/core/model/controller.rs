@@ -80,11 +80,11 @@ impl Image {
             return;
         }
         let replicas = self.replicas();
-        let of = |set: &[BrokerId]| {
+        let first_alive = |set: &[BrokerId]| {
             replicas.iter().copied().find(|id| set.contains(id) && self.lives(*id))
         };
-        let leader = of(&self.isr);
-        let revived = if leader.is_none() { of(&self.elr) } else { None };
+        let leader = first_alive(&self.isr);
+        let revived = if leader.is_none() { first_alive(&self.elr) } else { None };
         if let Some(revived) = revived {
             let former = std::mem::replace(&mut self.isr, vec![revived]);
             self.elr.extend(former);

@@ -120,8 +120,8 @@ impl NetworkState {
         let (from, to) = (self.machine_id(from), self.machine_id(to));
         let mut count = 0;
         for connection in self.connections.values_mut() {
-            let [a, b] = [connection.endpoints[0].machine, connection.endpoints[1].machine];
-            if (a, b) != (from, to) && (a, b) != (to, from) {
+            let ends = (connection.endpoints[0].machine, connection.endpoints[1].machine);
+            if ends != (from, to) && ends != (to, from) {
                 continue;
             }
             count += 1;
