@@ -71,7 +71,8 @@ impl Archive {
         self.manifest_or_damage(snapshot).await?
     }
 
-    /// The same, with an inner error for a manifest that no later try and no version can read.
+    /// Like [`Archive::manifest`], with an inner error for a manifest that no later try and no
+    /// version can read.
     pub async fn manifest_or_damage(
         &self,
         snapshot: u32,
@@ -89,8 +90,8 @@ impl Archive {
         self.batches_or_damage(file).await?.map_err(|why| self.fault(&file.key, &why))
     }
 
-    /// The same, with an inner error if the store answers and the file is wrong. That error
-    /// continues a sentence that begins with the file's name.
+    /// Like [`Archive::batches`], with an inner error if the store answers and the file is wrong.
+    /// That error continues a sentence that begins with the file's name.
     pub async fn batches_or_damage(
         &self,
         file: &DataFile,
@@ -126,7 +127,7 @@ impl Archive {
     /// others do not name. Returns how many snapshots it deleted.
     pub async fn prune(&self, newest: u32, spared: &BTreeSet<u32>) -> Result<usize, Failure> {
         let all = self.snapshots().await?;
-        // A later run knows losses that this one does not, and prunes by itself.
+        // A later backup run knows losses that this run does not, and does its own pruning.
         if all.last() != Some(&newest) {
             return Ok(0);
         }

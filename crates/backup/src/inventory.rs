@@ -35,7 +35,8 @@ impl Inventory {
         manifest.files().filter_map(|file| Some((file.key.clone(), fault(file)?))).collect()
     }
 
-    /// The same, and the files that are read and found wrong. Notes which files were intact at `now_ms`.
+    /// The faults of [`Inventory::faults`], and the files that are read and found wrong. Notes
+    /// which files were intact at `now_ms`.
     pub async fn examine(
         &self,
         archive: &Archive,
@@ -52,7 +53,7 @@ impl Inventory {
                     return Ok(None);
                 }
                 Ok(Err(why)) => why,
-                // A restore could not read it either.
+                // A restore could not read this file either.
                 Err(failure) => format!("is unreadable ({failure})"),
             };
             Ok(Some((file.key.clone(), why)))

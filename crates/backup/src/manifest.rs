@@ -24,7 +24,7 @@ pub struct Manifest {
     pub began_ms: i64,
     pub topics: BTreeMap<String, Topic>,
     pub groups: BTreeMap<String, Vec<Position>>,
-    /// By the kind and the name of their resource.
+    /// Settings by the kind and the name of their resource.
     pub settings: BTreeMap<String, BTreeMap<String, Settings>>,
     pub quotas: Vec<Quota>,
     pub acls: Vec<Acl>,
@@ -40,7 +40,7 @@ pub struct Manifest {
 pub struct Loss {
     /// The fuller snapshot.
     pub snapshot: u32,
-    /// When the first backup without it began, in milliseconds since 1970.
+    /// When the first backup without the lost state began, in milliseconds since 1970.
     pub since_ms: i64,
     /// Whether only the operator can end this loss: more than half of the topics went at once, or
     /// the backup's options left something out.
@@ -110,7 +110,7 @@ pub struct DataFile {
     pub oldest_ms: Option<i64>,
     pub bytes: u32,
     pub crc32c: u32,
-    /// Earlier versions did not write this field.
+    /// When a backup last wrote or read the file. Earlier versions did not write this field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub seen: Option<Seen>,
 }
@@ -118,9 +118,9 @@ pub struct DataFile {
 /// The last time that a backup wrote or read a file.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Seen {
-    /// When that backup began, in milliseconds since 1970.
+    /// When the backup that last wrote or read the file began, in milliseconds since 1970.
     pub at_ms: i64,
-    /// The file's stamp in the listing then.
+    /// The file's stamp in the listing of the backup that last wrote or read it.
     pub stamp: Option<String>,
 }
 
@@ -206,7 +206,7 @@ impl Manifest {
         self.partitions().flat_map(|(_, _, saved)| &saved.files)
     }
 
-    /// The same, to be changed.
+    /// The files of all partitions, to be changed.
     pub fn files_mut(&mut self) -> impl Iterator<Item = &mut DataFile> {
         let partitions = self.topics.values_mut().flat_map(|topic| &mut topic.partitions);
         partitions.flat_map(|saved| &mut saved.files)

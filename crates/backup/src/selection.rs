@@ -39,7 +39,7 @@ impl Part {
     /// All kinds.
     pub const ALL: [Part; 4] = [Part::Groups, Part::Settings, Part::Quotas, Part::Acls];
 
-    /// Its name in a sentence.
+    /// The part's name in a sentence.
     pub fn name(self) -> &'static str {
         match self {
             Part::Groups => "groups",

@@ -42,13 +42,13 @@ const MAX_PARTITIONS_PER_RESPONSE: i32 = 2000;
 /// A topic to be created; what is not given, the cluster's defaults decide.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NewTopic {
-    /// Its name.
+    /// The topic's name.
     pub name: String,
     /// How many partitions.
     pub partitions: Option<i32>,
-    /// How many replicas of each.
+    /// How many replicas each partition has.
     pub replication_factor: Option<i16>,
-    /// The replicas of each partition, in place of the two numbers.
+    /// The replicas of each partition, in place of `partitions` and `replication_factor`.
     pub assignment: Vec<Vec<BrokerId>>,
     /// Configuration that differs from the cluster's.
     pub configs: BTreeMap<String, String>,
@@ -57,7 +57,7 @@ pub struct NewTopic {
 /// One partition in full.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionDescription {
-    /// Its number.
+    /// The partition's number.
     pub index: i32,
     /// The leader, if there is one.
     pub leader: Option<BrokerId>,
@@ -69,20 +69,20 @@ pub struct PartitionDescription {
     pub isr: Vec<BrokerId>,
     /// Replicas that may lead although they are not in sync (KIP-966); `None` if the broker does not say.
     pub eligible: Option<Vec<BrokerId>>,
-    /// The last of them that were known.
+    /// The last known eligible leader replicas (KIP-966).
     pub last_known_eligible: Option<Vec<BrokerId>>,
 }
 
 /// One topic in full.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicDescription {
-    /// Its name.
+    /// The topic's name.
     pub name: String,
-    /// Its identity.
+    /// The topic's id.
     pub id: TopicId,
-    /// Whether it is an internal topic.
+    /// Whether the topic is an internal topic.
     pub is_internal: bool,
-    /// Its partitions by number.
+    /// The topic's partitions by number.
     pub partitions: Vec<PartitionDescription>,
 }
 
@@ -94,7 +94,7 @@ impl ClusterClient {
     /// Creates a topic; returns once the cluster says that it exists.
     pub async fn create_topic(&self, new: &NewTopic) -> Result<(), ClientError> {
         let lacks_number = new.partitions.is_none() || new.replication_factor.is_none();
-        // KIP-464.
+        // Brokers take defaults for these numbers only from version 4 on (KIP-464).
         if lacks_number
             && new.assignment.is_empty()
             && self.version_of::<CreateTopicsRequest>().await? < 4
@@ -188,7 +188,7 @@ impl ClusterClient {
         self.describe_topics_in_pages(names, MAX_PARTITIONS_PER_RESPONSE).await
     }
 
-    /// The same with at most so many partitions in each response.
+    /// Like [`ClusterClient::describe_topics`], with a limit on the partitions in each response.
     pub async fn describe_topics_in_pages(
         &self,
         names: &[String],

@@ -25,20 +25,20 @@ const RECONNECT_BACKOFF: Duration = Duration::from_millis(100);
 /// A broker's address.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct BrokerNode {
-    /// Its number; [`BrokerId::NONE`] for a bootstrap address.
+    /// The broker's number; [`BrokerId::NONE`] for a bootstrap address.
     pub id: BrokerId,
-    /// Where it says clients reach it.
+    /// The host that the broker advertises to clients.
     pub host: String,
-    /// The port there.
+    /// The port that the broker advertises to clients.
     pub port: u16,
-    /// Its rack, if it has one.
+    /// The broker's rack, if it has one.
     pub rack: Option<String>,
 }
 
 /// One partition, from Metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionMetadata {
-    /// Its number.
+    /// The partition's number.
     pub index: i32,
     /// The leader, if there is one.
     pub leader: Option<BrokerId>,
@@ -53,13 +53,13 @@ pub struct PartitionMetadata {
 /// One topic, from Metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicMetadata {
-    /// Its name.
+    /// The topic's name.
     pub name: String,
-    /// Its identity; zero from old brokers.
+    /// The topic's id; zero from old brokers.
     pub id: TopicId,
-    /// Whether it is an internal topic.
+    /// Whether the topic is an internal topic.
     pub is_internal: bool,
-    /// Its partitions by number.
+    /// The topic's partitions by number.
     pub partitions: Vec<PartitionMetadata>,
 }
 
@@ -106,10 +106,10 @@ struct MetadataCache {
     controller: Option<BrokerId>,
     topics: BTreeMap<String, Arc<TopicMetadata>>,
     connections: BTreeMap<BrokerNode, Connection>,
-    /// How often the metadata of a broker were wrong: the next question goes to another broker.
+    /// How often the metadata of a broker were wrong: the next request goes to another broker.
     stale_answers: usize,
-    /// Whether the last question is counted there. Several partitions may report the same stale answer,
-    /// and counting each could lead back to the same broker.
+    /// Whether the last request is counted in `stale_answers`. Several partitions may report the
+    /// same stale answer, and counting each could lead back to the same broker.
     is_counted_stale: bool,
 }
 
@@ -151,7 +151,7 @@ impl ClusterClient {
         ClusterClient::secured(host, bootstrap, client_id, limit, Security::default())
     }
 
-    /// The same with TLS or a login on every connection.
+    /// Like [`ClusterClient::new`], with TLS or a login on every connection.
     ///
     /// # Errors
     /// If an address is malformed.
@@ -234,7 +234,7 @@ impl ClusterClient {
         self.0.waits.longest()
     }
 
-    /// For a call that is tried again when it fails.
+    /// Shows the retries of one call in [`ClusterClient::longest_wait`].
     pub(crate) fn retries(&self) -> Retries {
         Retries::new(&self.0.waits)
     }
@@ -388,7 +388,7 @@ impl ClusterClient {
         self.refresh_by(&request).await
     }
 
-    /// The same with a request of the caller's.
+    /// Sends the caller's Metadata request, and keeps the response as the client's metadata.
     pub async fn refresh_by(
         &self,
         request: &MetadataRequest,
@@ -499,8 +499,8 @@ impl ClusterClient {
         Ok((found, connection))
     }
 
-    /// Notes that a broker's metadata were wrong, for instance because it is cut off from the cluster:
-    /// the next question goes to another broker.
+    /// Notes that a broker's metadata were wrong, for instance because it is cut off from the
+    /// cluster: the next request goes to another broker.
     pub(crate) fn note_stale_metadata(&self) {
         let mut cache = self.cache();
         if !std::mem::replace(&mut cache.is_counted_stale, true) {

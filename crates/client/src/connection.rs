@@ -31,7 +31,7 @@ use crate::waits::Waits;
 #[derive(Clone)]
 pub struct Connection(Arc<CloseOnDrop>);
 
-/// What every clone holds, so that the connection ends with the last of them.
+/// Shared by all clones of a [`Connection`]. Ends the connection when the last clone is dropped.
 struct CloseOnDrop(Arc<ConnectionState>);
 
 struct ConnectionState {
@@ -54,7 +54,8 @@ struct InFlightRequests {
 }
 
 struct OpenConnection {
-    /// To the task that writes. Unbounded, since callers bound it: each waits for its answer.
+    /// Takes frames to the task that writes them. Unbounded, since callers bound it: each waits for
+    /// its answer.
     outgoing: mpsc::UnboundedSender<OutgoingFrame>,
     callers: VecDeque<(i32, oneshot::Sender<Bytes>)>,
     /// Waits for the answer to a step of a re-authentication.
@@ -63,7 +64,7 @@ struct OpenConnection {
 
 struct OutgoingFrame {
     frame: Bytes,
-    /// Told once the frame is written, for requests without an answer.
+    /// Notified once the frame is written, for requests without an answer.
     written: Option<oneshot::Sender<()>>,
 }
 
@@ -169,7 +170,7 @@ impl Connection {
         self.call_up_to_version(request, i16::MAX, limit).await
     }
 
-    /// The same in no version above `max_version`.
+    /// Like [`Connection::call`], in no version above `max_version`.
     pub async fn call_up_to_version<R: KafkaRequest>(
         &self,
         request: &R,
@@ -227,7 +228,7 @@ impl Connection {
         })
     }
 
-    /// The same for a request that gets no answer (Produce with acks=0); the future ends when it is
+    /// Queues a request that gets no answer (Produce with acks=0); the future ends when it is
     /// written.
     pub(crate) fn send_without_response<R: Message>(
         &self,

@@ -32,7 +32,7 @@ pub enum StartPosition {
     Latest,
     /// At this offset.
     At(Offset),
-    /// At the first record as new as this.
+    /// At the first record with this timestamp or a later one.
     Since(Timestamp),
 }
 
@@ -76,17 +76,17 @@ pub struct ConsumerRecord {
     pub partition: i32,
     /// The record's offset.
     pub offset: Offset,
-    /// When it was made, or appended.
+    /// When the record was made, or appended.
     pub timestamp: Timestamp,
     /// Whether the timestamp is that of the append.
     pub is_append_time: bool,
     /// The leader epoch it was appended in.
     pub leader_epoch: LeaderEpoch,
-    /// Its key.
+    /// The record's key.
     pub key: Option<Bytes>,
-    /// Its value.
+    /// The record's value.
     pub value: Option<Bytes>,
-    /// Its headers in order.
+    /// The record's headers in order.
     pub headers: Vec<(String, Option<Bytes>)>,
 }
 
@@ -97,7 +97,7 @@ pub struct FetchedBatches {
     pub topic: Arc<str>,
     /// The partition's number.
     pub partition: i32,
-    /// What was asked for: records before this offset are in the first batch by chance.
+    /// The offset that was asked for. The first batch may also hold earlier records.
     pub from: Offset,
     /// Batches one after the other, all whole.
     pub batches: Bytes,
@@ -161,7 +161,7 @@ struct FetchResult {
 }
 
 impl Consumer {
-    /// A consumer of nothing yet.
+    /// A consumer without partitions.
     pub fn new(cluster: &ClusterClient, options: ConsumerOptions) -> Consumer {
         Consumer {
             cluster: cluster.clone(),
@@ -177,7 +177,7 @@ impl Consumer {
         }
     }
 
-    /// Also reads this partition, from `start` on.
+    /// Adds a partition to those that are read, from `start` on.
     pub async fn assign(
         &mut self,
         topic: &str,
@@ -192,7 +192,7 @@ impl Consumer {
             StartPosition::Latest => offset_at(LATEST).await?,
             StartPosition::Since(time) => {
                 let found = offset_at(time.get()).await?;
-                // Nothing that new: what comes next is.
+                // If no record is that new, reading begins at the end of the log.
                 if found.get() >= 0 { found } else { offset_at(LATEST).await? }
             }
         };
@@ -243,7 +243,7 @@ impl Consumer {
         self.poll_up_to(usize::MAX).await
     }
 
-    /// The same as whole batches, for callers that only count records.
+    /// Like [`Consumer::poll`], but returns whole batches, for callers that only count records.
     pub async fn poll_batches(&mut self) -> Result<Vec<FetchedBatches>, ClientError> {
         if self.fetched_batches.is_empty() {
             self.fetch_batches().await?;
@@ -251,7 +251,7 @@ impl Consumer {
         Ok(self.fetched_batches.drain(..).collect())
     }
 
-    /// Records beyond the first `most` stay for the next call.
+    /// Returns at most `most` records. Further records stay for the next call.
     pub(crate) async fn poll_up_to(
         &mut self,
         most: usize,
@@ -441,7 +441,7 @@ impl Consumer {
         let Some(position) = positions.and_then(|positions| positions.get_mut(&index)) else {
             return Ok(());
         };
-        // It was assigned anew meanwhile.
+        // The partition was assigned anew while the fetch was in flight.
         if position.next != from {
             return Ok(());
         }

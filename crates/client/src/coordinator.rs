@@ -41,7 +41,8 @@ impl ClusterClient {
         self.call_by_key(Key::Group(group), request, max_version, code).await
     }
 
-    /// The same for a transactional id. Brokers create `__transaction_state` if it is missing.
+    /// Like [`ClusterClient::call_coordinator`], for a transactional id. Brokers create
+    /// `__transaction_state` if it is missing.
     pub async fn call_transaction_coordinator<R: KafkaRequest>(
         &self,
         id: &str,

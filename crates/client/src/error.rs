@@ -120,7 +120,7 @@ impl ClientError {
         }
     }
 
-    /// A broker's error without words of its own.
+    /// A broker's error that has only a code and no message.
     pub(crate) fn of(code: ErrorCode) -> ClientError {
         ClientError::Broker { code, message: None }
     }
@@ -146,7 +146,8 @@ impl ClientError {
     /// Whether the same call may succeed later, after a look at fresh metadata.
     pub fn is_retriable(&self) -> bool {
         match self {
-            // What sent something else than an answer is no broker.
+            // A peer that sent something other than a Kafka response is no broker, so no retry
+            // helps.
             ClientError::Network { error, .. } => error.kind() != io::ErrorKind::InvalidData,
             ClientError::Broker { code, .. } => is_retriable(*code),
             _ => false,

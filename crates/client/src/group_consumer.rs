@@ -177,7 +177,7 @@ impl GroupConsumer {
         }
     }
 
-    /// The epoch it is in and what it reads there; nothing while it is no member.
+    /// The member's epoch and its partitions; no partitions while it is no member.
     pub fn assignment(&self) -> (i32, &[TopicPartition]) {
         if self.epoch > JOIN_EPOCH { (self.epoch, &self.assignment) } else { (self.epoch, &[]) }
     }
@@ -252,7 +252,7 @@ impl GroupConsumer {
         Ok(())
     }
 
-    /// `kept` is sorted.
+    /// Gives up all partitions except `kept`, which must be sorted.
     fn revoke_all_but(&mut self, kept: &[TopicPartition]) {
         let is_kept = |partition: &TopicPartition| kept.binary_search(partition).is_ok();
         let revoked = Vec::from_iter(self.assignment.extract_if(.., |owned| !is_kept(owned)));

@@ -33,11 +33,11 @@ pub type TopicPartition = (String, i32);
 /// One group, in short.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupListing {
-    /// Its id.
+    /// The group's id.
     pub id: String,
     /// `consumer` for consumers; empty for a group that only has offsets.
     pub protocol_type: String,
-    /// Its state, in Kafka's words.
+    /// The group's state, in Kafka's words.
     pub state: String,
     /// `classic`, `consumer`, ...
     pub kind: String,
@@ -46,39 +46,38 @@ pub struct GroupListing {
 /// One group in full.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupDescription {
-    /// Its id.
+    /// The group's id.
     pub id: String,
-    /// Whether it is one of the consumer protocol (KIP-848).
+    /// Whether the group uses the consumer protocol (KIP-848).
     pub is_consumer_protocol: bool,
-    /// Its state, in Kafka's words.
+    /// The group's state, in Kafka's words.
     pub state: String,
-    /// Its coordinator.
+    /// The group's coordinator.
     pub coordinator: BrokerNode,
     /// The assignor; empty for a group without members.
     pub assignor: String,
     /// The epoch of the group, and that of its target; only by the consumer protocol.
     pub epochs: Option<(i32, i32)>,
-    /// Its members.
+    /// The group's members.
     pub members: Vec<GroupMember>,
 }
 
 /// One member of a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupMember {
-    /// Its id.
+    /// The member's id.
     pub id: String,
-    /// Its instance id; empty where it has none.
+    /// The member's instance id; empty where it has none.
     pub instance: String,
-    /// Where it is.
+    /// The host from which the member connects.
     pub host: String,
     /// The client id it gave.
     pub client_id: String,
-    /// Whether it uses the classic protocol, also in a group of the consumer protocol.
+    /// Whether the member uses the classic protocol, also in a group of the consumer protocol.
     pub is_classic: bool,
-    /// What it owns, by topic.
+    /// What the member owns, by topic.
     pub assignment: BTreeMap<String, Vec<i32>>,
-    /// Its epoch, and what it shall own by when it has taken over the target; only by the consumer
-    /// protocol.
+    /// The member's epoch and its target assignment; only in the consumer protocol.
     pub target_assignment: Option<(i32, BTreeMap<String, Vec<i32>>)>,
 }
 
@@ -87,7 +86,7 @@ pub struct GroupMember {
 pub struct CommittedOffset {
     /// The next record to be read.
     pub offset: Offset,
-    /// The epoch of the record before it.
+    /// The leader epoch of the record before `offset`.
     pub leader_epoch: LeaderEpoch,
 }
 
@@ -379,8 +378,8 @@ fn classic_group_description(group: DescribedGroup, coordinator: BrokerNode) -> 
     }
 }
 
-/// What the leader of a classic group gave to a member; nothing where that cannot be read, since any
-/// program may use the protocol for ends of its own.
+/// The partitions that the leader of a classic group gave to a member. Empty if the assignment
+/// cannot be read, since other programs than consumers use the protocol with formats of their own.
 fn classic_member_assignment(assignment: &Bytes) -> BTreeMap<String, Vec<i32>> {
     let mut reader = Reader::new(assignment);
     let Ok(version) = reader.i16() else {

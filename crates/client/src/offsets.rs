@@ -24,8 +24,8 @@ pub(crate) const LEADER_CHANGE_DELAY: Duration = Duration::from_secs(1);
 const NEW_TOPIC_DELAY: Duration = Duration::from_secs(1);
 
 impl ClusterClient {
-    /// The offset of a partition at a timestamp, or at one of ListOffsets' negative names; -1 if no record
-    /// is that new.
+    /// The offset of a partition at a timestamp, or at one of the
+    /// [`millrace_model::special_timestamps`]; -1 if no record is that new.
     pub async fn list_offset(
         &self,
         topic: &str,
@@ -35,7 +35,8 @@ impl ClusterClient {
         self.list_visible_offset(topic, partition, timestamp, false).await
     }
 
-    /// The same for a consumer. With `read_committed` the log ends at the last stable offset.
+    /// Like [`ClusterClient::list_offset`], for a consumer. With `read_committed` the log ends at
+    /// the last stable offset.
     pub async fn list_visible_offset(
         &self,
         topic: &str,
@@ -49,9 +50,10 @@ impl ClusterClient {
         self.retry_with(&policy, attempt).await
     }
 
-    /// The same for many partitions, with one request for each leader, and with the timestamps of
-    /// the records. It uses the metadata of the last [`ClusterClient::refresh`]. A partition without
-    /// a leader there, or whose leader gives no offset, is left out.
+    /// The offsets of many partitions at a timestamp, with the timestamps of their records. It
+    /// sends one request to each leader. It uses the metadata of the last
+    /// [`ClusterClient::refresh`]. A partition without a leader there, or whose leader gives no
+    /// offset, is left out.
     pub async fn list_offsets(
         &self,
         partitions: &[TopicPartition],
@@ -162,7 +164,7 @@ async fn list_offset_once(
     read_committed: bool,
 ) -> Result<Offset, ClientError> {
     let (view, connection) = cluster.partition_leader(topic, partition).await?;
-    // An older broker would take the name for a time, and answer with the first offset.
+    // An older broker would take a special timestamp for a time, and answer with the first offset.
     let needed = match timestamp {
         MAX_TIMESTAMP => 7,
         EARLIEST_LOCAL => 8,

@@ -30,7 +30,7 @@ use accumulator::{Accumulator, PartitionChoice, record_bytes};
 use sender::Sender;
 use transaction::Transactions;
 
-/// Memory a record takes while it waits, beside its bytes: whom to tell, and its place in a batch.
+/// Memory a record takes while it waits, beside its bytes: its callback, and its place in a batch.
 const PENDING_RECORD_OVERHEAD_BYTES: usize = 64;
 /// Largest record that is taken at all; a batch's size is a 32-bit number.
 const MAX_RECORD_BYTES: usize = 1 << 30;
@@ -65,7 +65,7 @@ pub struct ProducerOptions {
     pub max_in_flight: usize,
     /// Bytes that records not acknowledged yet may take; beyond it [`Producer::send`] waits.
     pub memory_bytes: usize,
-    /// A record not acknowledged by then has failed; whether it was written is unknown.
+    /// A record not acknowledged within this time has failed; whether it was written is unknown.
     pub delivery_timeout: Duration,
     /// A broker waits this long for the in-sync replicas.
     pub request_timeout: Duration,
@@ -105,7 +105,7 @@ pub struct ProducerRecord {
     pub value: Option<Bytes>,
     /// Headers in order.
     pub headers: Vec<(String, Option<Bytes>)>,
-    /// When it was made; now where none is given.
+    /// When the record was made; now where none is given.
     pub timestamp: Option<Timestamp>,
 }
 
@@ -114,7 +114,7 @@ pub struct ProducerRecord {
 pub struct RecordMetadata {
     /// The partition.
     pub partition: i32,
-    /// Its offset; -1 with [`Acks::None`].
+    /// The record's offset; -1 with [`Acks::None`].
     pub offset: Offset,
 }
 
@@ -125,9 +125,9 @@ pub struct RequestTotals {
     pub requests: u64,
     /// The time from sending to the answer.
     pub latency: Duration,
-    /// The batches in them.
+    /// The batches in the requests.
     pub batches: u64,
-    /// The bytes of these batches, after compression.
+    /// The bytes of the batches in the requests, after compression.
     pub batch_bytes: u64,
 }
 
@@ -142,7 +142,7 @@ type Callback = Box<dyn FnOnce(SendResult) + Send>;
 #[derive(Clone)]
 pub struct Producer(Arc<CloseOnDrop>);
 
-/// What every clone holds, so that the sender ends with the last of them.
+/// Shared by all clones of a [`Producer`]. Ends the sender when the last clone is dropped.
 struct CloseOnDrop(Arc<ProducerState>);
 
 struct ProducerState {
@@ -225,8 +225,8 @@ impl Producer {
         Ok(receiver)
     }
 
-    /// The same with `done` called when its fate is known. It runs in the task that sends, so it
-    /// must be short and must not block.
+    /// Like [`Producer::send`], but calls `done` with the outcome. `done` runs in the task that
+    /// sends, so it must be short and must not block.
     ///
     /// # Errors
     /// As [`Producer::send`]; `done` is not called then.
@@ -354,7 +354,7 @@ impl ProducerState {
         self.accumulator.lock()
     }
 
-    /// Takes so many bytes of memory, waiting for them; batches are sent without lingering
+    /// Waits for `cost` bytes of memory and takes them; batches are sent without lingering
     /// meanwhile.
     async fn reserve(&self, cost: usize) {
         let permits = u32::try_from(cost).expect("a record's size is bounded");

@@ -19,32 +19,32 @@ use crate::{BrokerNode, ClientError, ClusterClient, KafkaRequest};
 /// One replica of the metadata log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuorumReplica {
-    /// Its node.
+    /// The replica's node.
     pub id: BrokerId,
-    /// Its directory.
+    /// The replica's directory.
     pub directory_id: Uuid,
-    /// How far its log goes.
+    /// How far the replica's log goes.
     pub log_end_offset: i64,
     /// When the leader last heard from it, in milliseconds since 1970; -1 where unknown.
     pub last_fetch_ms: i64,
-    /// As of when it had everything, in milliseconds since 1970; -1 where unknown.
+    /// When the replica last had the whole log, in milliseconds since 1970; -1 where unknown.
     pub last_caught_up_ms: i64,
 }
 
 /// The metadata quorum.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuorumInfo {
-    /// Names the cluster.
+    /// The cluster id.
     pub cluster_id: String,
     /// The active controller.
     pub leader: BrokerId,
-    /// Its term.
+    /// The leader's term.
     pub leader_epoch: i32,
     /// How far the log is committed.
     pub high_watermark: i64,
-    /// Those who vote.
+    /// The replicas that vote.
     pub voters: Vec<QuorumReplica>,
-    /// Those who only listen.
+    /// The replicas that copy the log and do not vote.
     pub observers: Vec<QuorumReplica>,
     /// Where controllers listen: node to `NAME://host:port`.
     pub endpoints: BTreeMap<BrokerId, Vec<String>>,

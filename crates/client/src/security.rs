@@ -39,7 +39,7 @@ pub struct Security {
 
 /// Where each login gets its credential.
 pub enum Sasl {
-    /// From the JAAS entry, or from a person.
+    /// A fixed credential, from the JAAS entry or from a person.
     Fixed(ClientCredential),
     /// From an identity provider or a file.
     Tokens(TokenSource),

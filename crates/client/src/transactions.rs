@@ -23,7 +23,7 @@ pub struct TransactionDescription {
     pub state: String,
     /// The producer that has the id now.
     pub producer_id: ProducerId,
-    /// That producer's epoch.
+    /// The epoch of the producer that has the id now.
     pub producer_epoch: i32,
     /// When the last transaction began, if there was one.
     pub started: Option<Timestamp>,
@@ -38,7 +38,7 @@ pub struct TransactionDescription {
 pub struct OpenTransaction {
     /// The producer of the records.
     pub producer_id: ProducerId,
-    /// Its epoch.
+    /// The producer's epoch.
     pub producer_epoch: i32,
     /// The offset of the first record.
     pub first_offset: Offset,

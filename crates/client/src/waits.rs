@@ -7,7 +7,7 @@ use std::sync::{Arc, MutexGuard};
 use millrace_host::{Clock, Mutex};
 use tokio::time::Instant;
 
-/// Something that has not happened yet.
+/// Something that a call of the client is waiting for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Wait {
     /// When the wait began.
@@ -61,13 +61,13 @@ impl Waits {
 }
 
 impl Waiting {
-    /// Ends the wait; what was being done.
+    /// Ends the wait, and returns its description.
     pub(crate) fn into_doing(self) -> String {
         let ended = self.waits.list().waits.remove(&self.id);
         ended.map(|wait| wait.doing).unwrap_or_default()
     }
 
-    /// Changes the words, not the beginning.
+    /// Changes the description of the wait, and keeps its start time.
     fn describe(&self, doing: String) {
         if let Some(wait) = self.waits.list().waits.get_mut(&self.id) {
             wait.doing = doing;

@@ -8,7 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use crate::error::{DecodeError, Step, Stop};
 use crate::limits::MAX_OUTPUT_BYTES;
 
-/// As what bytes are read.
+/// The format in which bytes are read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
     /// UTF-8.
@@ -24,7 +24,7 @@ pub enum Format {
 }
 
 impl Format {
-    /// Its name in lower case.
+    /// The format's name in lower case.
     pub fn name(self) -> &'static str {
         match self {
             Format::Text => "text",
@@ -39,9 +39,9 @@ impl Format {
 /// A key or value for people to read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Decoded {
-    /// As what the bytes were read.
+    /// The format in which the bytes were read.
     pub format: Format,
-    /// What they say.
+    /// The decoded text.
     pub text: String,
     /// Whether `text` is only the beginning, and so no valid JSON.
     pub truncated: bool,

@@ -21,7 +21,8 @@ pub fn decode(schema: &Schema, body: &[u8], max_bytes: usize) -> Result<Decoded,
     decoder.output.finish(Format::Protobuf, outcome)
 }
 
-/// Decodes a message whose indexes stand in a header of its record. None stand for the first message.
+/// Decodes a message whose indexes stand in a header of its record. No indexes mean the first
+/// message.
 pub fn decode_apart(
     schema: &Schema,
     indexes: &[u8],

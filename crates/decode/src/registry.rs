@@ -46,9 +46,10 @@ impl fmt::Display for SchemaId {
 pub struct Reference {
     /// The name of the type or the imported file.
     pub name: String,
-    /// Its subject in the registry. It may have any character, so a URL must encode it.
+    /// The referenced schema's subject in the registry. It may have any character, so a URL must
+    /// encode it.
     pub subject: String,
-    /// Its version under that subject.
+    /// The referenced schema's version under its subject.
     pub version: i32,
 }
 
@@ -209,7 +210,8 @@ impl Schema {
         }
     }
 
-    /// The same for a record that may name its schema in `header`, see [`SchemaId::of`].
+    /// Like [`Schema::decode`], for a record that may name its schema in `header`, see
+    /// [`SchemaId::of`].
     ///
     /// # Errors
     /// As [`Schema::decode`].

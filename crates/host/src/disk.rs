@@ -38,7 +38,7 @@ pub enum OpenMode {
 pub struct DirectoryEntry {
     /// The name within the directory.
     pub name: String,
-    /// Whether it is a directory itself.
+    /// Whether the entry is a directory itself.
     pub is_directory: bool,
 }
 

@@ -29,7 +29,7 @@ struct Group {
     is_quiet: bool,
 }
 
-/// By the place in the code.
+/// The open groups, by their place in the code.
 #[derive(Default)]
 struct Groups(BTreeMap<&'static str, Group>);
 

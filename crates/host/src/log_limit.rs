@@ -19,7 +19,7 @@ struct Line {
     left_out: u64,
 }
 
-/// By the place in the code and the subject.
+/// The remembered lines, by their place in the code and their subject.
 type Lines = BTreeMap<(&'static str, String), Line>;
 
 static LINES: Mutex<Lines> = Mutex::new(Lines::new());

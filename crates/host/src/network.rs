@@ -31,7 +31,7 @@ pub type BoxStream = Box<dyn Stream>;
 pub trait Listener: Send + Sync + 'static {
     /// The next connection. Cancelling loses none.
     fn accept(&mut self) -> BoxFuture<'_, io::Result<BoxStream>>;
-    /// Where it listens, with the port the system chose if none was asked for.
+    /// The listener's address, with the port the system chose if none was asked for.
     fn local_address(&self) -> io::Result<SocketAddr>;
 }
 

@@ -47,7 +47,7 @@ pub enum PropertiesFileError {
 pub struct PropertiesError {
     /// Counted from 1.
     pub line: usize,
-    /// What is wrong there, and how to mend it.
+    /// What is wrong in that line, and how to mend it.
     pub reason: &'static str,
 }
 

@@ -193,7 +193,7 @@ fn both_sides(
         .with_protocol_versions(&suites.accepted)?
         .with_client_cert_verifier(verifier.clone())
         .with_cert_resolver(key.clone());
-    // Both as in Java.
+    // As in Java, the server chooses the suite and sends one session ticket.
     server.ignore_client_order = true;
     server.send_tls13_tickets = 1;
     Ok((Some(Arc::new(server).into()), Arc::new(client.with_client_cert_resolver(key)).into()))

@@ -40,7 +40,7 @@ pub struct Acl {
     pub host: String,
     /// The operation that is allowed or denied.
     pub operation: Operation,
-    /// Whether it is allowed or denied.
+    /// Whether the operation is allowed or denied.
     pub permission: Permission,
 }
 

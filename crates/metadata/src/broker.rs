@@ -35,11 +35,11 @@ pub struct Broker {
     pub node_listener: Option<String>,
     /// `broker.rack`.
     pub rack: Option<String>,
-    /// What it can run, sorted by name.
+    /// What the broker can run, sorted by name.
     pub features: Vec<FeatureRange>,
     /// The log directories that are online.
     pub directories: Vec<DirectoryId>,
-    /// Those of them that are degraded.
+    /// The online log directories that are degraded.
     pub degraded: DegradedDirectories,
     /// A fenced broker leads nothing, joins no ISR and is shown to no client.
     pub fenced: bool,
@@ -53,7 +53,7 @@ pub struct Broker {
 }
 
 impl Broker {
-    /// Whether it may be given leaderships and places in an ISR.
+    /// Whether the broker may be given leaderships and places in an ISR.
     pub fn is_active(&self) -> bool {
         !self.fenced && !self.shutting_down
     }
@@ -83,7 +83,7 @@ impl Broker {
         }
     }
 
-    /// Whether it can run this level of a feature.
+    /// Whether the broker can run this level of a feature.
     pub fn supports(&self, feature: &str, level: i16) -> bool {
         feature::supports(&self.features, feature, level)
     }
@@ -98,9 +98,10 @@ impl Broker {
 /// both causes. A degraded replica does not lead while a healthy member of the ISR can.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DegradedDirectories {
-    /// Low on space. They take no records from producers.
+    /// The directories that are low on space. They take no records from producers.
     pub low_space: Vec<DirectoryId>,
-    /// Slow to sync. Their replicas also leave the ISR if enough other members remain.
+    /// The directories that are slow to sync. Their replicas also leave the ISR if enough other
+    /// members remain.
     pub slow_sync: Vec<DirectoryId>,
 }
 
@@ -140,7 +141,7 @@ pub struct ControllerRegistration {
     pub incarnation: Incarnation,
     /// Where tools reach it.
     pub listeners: Vec<Listener>,
-    /// What it can run, sorted by name.
+    /// What the controller can run, sorted by name.
     pub features: Vec<FeatureRange>,
     /// What a newer release wrote and this build does not understand.
     pub unknown: UnknownFields,

@@ -48,7 +48,7 @@ impl ResourceKind {
 pub struct Resource {
     /// What kind of thing.
     pub kind: ResourceKind,
-    /// Its name.
+    /// The resource's name.
     pub name: String,
 }
 

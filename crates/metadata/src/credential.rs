@@ -71,7 +71,7 @@ pub struct DelegationToken {
     pub requester: Principal,
     /// Further principals that may renew, expire and describe it.
     pub renewers: Vec<Principal>,
-    /// When it was created.
+    /// When the token was created.
     pub issued_at: Timestamp,
     /// The last moment at which it is valid.
     pub expires_at: Timestamp,

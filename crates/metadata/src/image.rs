@@ -34,11 +34,11 @@ type PartitionEntry<'a> = (PartitionId, &'a Arc<Partition>);
 /// A topic, without its partitions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Topic {
-    /// Its identity.
+    /// The topic's id.
     pub id: TopicId,
-    /// Its name.
+    /// The topic's name.
     pub name: TopicName,
-    /// How many partitions it has; they are numbered from 0.
+    /// How many partitions the topic has; they are numbered from 0.
     pub partitions: i32,
     /// What a newer release wrote and this build does not understand.
     pub unknown: UnknownFields,

@@ -98,9 +98,10 @@ impl Partition {
 pub struct PartitionChange {
     /// Which partition.
     pub id: PartitionId,
-    /// The epoch after the change: always one more than before.
+    /// The partition epoch after the change: always one more than before.
     pub partition_epoch: PartitionEpoch,
-    /// The epoch after the change: one more than before if `leader` is given, else as before.
+    /// The leader epoch after the change: one more than before if `leader` is given, else as
+    /// before.
     pub leader_epoch: LeaderEpoch,
     /// The leader; given also when the same broker leads on under a new epoch.
     pub leader: Option<Option<BrokerId>>,

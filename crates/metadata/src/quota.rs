@@ -93,7 +93,7 @@ impl EntityKind {
 pub struct QuotaEntity(pub BTreeMap<EntityKind, Option<String>>);
 
 impl QuotaEntity {
-    /// Whether it has this part, with a name or as the default.
+    /// Whether the entity has this part, with a name or as the default.
     pub fn has(&self, kind: EntityKind) -> bool {
         self.0.contains_key(&kind)
     }

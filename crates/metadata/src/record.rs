@@ -37,7 +37,7 @@ pub enum Record {
     FeatureLevel {
         /// The feature's name.
         name: String,
-        /// Its finalized version.
+        /// The feature's finalized version.
         level: i16,
     },
     /// A broker registered, replacing its former registration.
@@ -46,37 +46,37 @@ pub enum Record {
     UnregisterBroker {
         /// Which broker.
         id: BrokerId,
-        /// Under which registration.
+        /// The epoch of the broker's registration.
         epoch: BrokerEpoch,
     },
     /// A broker's session is over.
     FenceBroker {
         /// Which broker.
         id: BrokerId,
-        /// Under which registration.
+        /// The epoch of the broker's registration.
         epoch: BrokerEpoch,
     },
     /// A broker may lead partitions and join ISRs.
     UnfenceBroker {
         /// Which broker.
         id: BrokerId,
-        /// Under which registration.
+        /// The epoch of the broker's registration.
         epoch: BrokerEpoch,
     },
     /// A broker begins a controlled shutdown.
     ShutDownBroker {
         /// Which broker.
         id: BrokerId,
-        /// Under which registration.
+        /// The epoch of the broker's registration.
         epoch: BrokerEpoch,
     },
     /// These are the directories of a broker that are online now.
     BrokerDirectories {
         /// Which broker.
         id: BrokerId,
-        /// Under which registration.
+        /// The epoch of the broker's registration.
         epoch: BrokerEpoch,
-        /// All that are online.
+        /// All directories of the broker that are online.
         directories: Vec<DirectoryId>,
     },
     /// A controller registered.
@@ -88,23 +88,23 @@ pub enum Record {
     },
     /// A topic exists.
     Topic {
-        /// Its identity.
+        /// The topic's id.
         id: TopicId,
-        /// Its name.
+        /// The topic's name.
         name: TopicName,
         /// What a newer release wrote and this build does not understand.
         unknown: UnknownFields,
     },
     /// A topic is gone, with its partitions and its configuration.
     RemoveTopic {
-        /// Its identity.
+        /// The topic's id.
         id: TopicId,
     },
     /// A partition exists, in this state.
     Partition {
         /// Which partition.
         id: PartitionId,
-        /// Its whole registration.
+        /// The partition's whole registration.
         partition: Partition,
     },
     /// A partition changed.
@@ -115,7 +115,7 @@ pub enum Record {
         resource: Resource,
         /// The setting's name.
         name: String,
-        /// Its value; `None` removes it.
+        /// The setting's value; `None` removes it.
         value: Option<String>,
     },
     /// Producer ids below `next` are allocated.
@@ -124,7 +124,7 @@ pub enum Record {
         next: ProducerId,
         /// The broker that got the last block.
         broker: BrokerId,
-        /// Under which registration.
+        /// The epoch of the broker's registration.
         broker_epoch: BrokerEpoch,
     },
     /// An ACL, credential or quota changed.
@@ -145,7 +145,7 @@ pub enum SecurityRecord {
     RemoveScramUser {
         /// Which user.
         name: String,
-        /// Which of its credentials.
+        /// The mechanism of the credential that is gone.
         mechanism: ScramMechanism,
     },
     /// The random key from which all nodes make up the salts of unknown SCRAM users.
@@ -161,9 +161,9 @@ pub enum SecurityRecord {
     Quota {
         /// Whose quota.
         entity: QuotaEntity,
-        /// What it limits.
+        /// What the quota limits.
         kind: QuotaKind,
-        /// Its value; `None` removes it.
+        /// The quota's value; `None` removes it.
         value: Option<QuotaValue>,
     },
 }

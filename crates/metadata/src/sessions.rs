@@ -54,7 +54,7 @@ pub struct Sessions {
     brokers: BTreeMap<BrokerId, BrokerSession>,
     /// The controller's contact with a majority of the voters.
     majority: Contact<Duration>,
-    /// Until then missing heartbeats do not count, since the controller was cut off or paused.
+    /// Until this time missing heartbeats do not count, since the controller was cut off or paused.
     grace_until: Duration,
 }
 
@@ -71,7 +71,7 @@ impl Sessions {
         }
     }
 
-    /// The same in a quorum with other times than the default ones.
+    /// Uses the times of a quorum in place of the default ones.
     pub fn with_times(self, times: QuorumTimes) -> Sessions {
         Sessions { times, ..self }
     }

@@ -132,7 +132,7 @@ coded! {
 }
 
 impl Operation {
-    /// Its bit among the authorized operations of a response (KIP-430).
+    /// The operation's bit among the authorized operations of a response (KIP-430).
     pub const fn bit(self) -> i32 {
         1 << self.code()
     }

@@ -10,7 +10,7 @@ use crate::limits::MAX_TOPIC_NAME_LENGTH;
 /// One partition of one incarnation of a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PartitionId {
-    /// The topic's identity, which outlives no deletion.
+    /// The topic's id. A topic that is deleted and created again has another id.
     pub topic: TopicId,
     /// The partition's number within the topic, from 0.
     pub index: i32,

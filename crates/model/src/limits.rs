@@ -60,8 +60,8 @@ pub const MAX_PEER_MESSAGE_BYTES: usize = 64 * 1024 * 1024;
 /// of a file, so that they can read whatever was once written.
 pub const MAX_METADATA_BATCH_BYTES: usize = 16 * 1024 * 1024;
 
-/// Largest record in such a batch. A record of a snapshot may hold what several of them brought, and
-/// older releases read none above 16 MiB.
+/// Largest record in a batch of metadata. A record of a snapshot may hold what several of them
+/// brought, and older releases read none above 16 MiB.
 pub const MAX_METADATA_RECORD_BYTES: usize = 1024 * 1024;
 
 /// Entries of the metadata log that are sent to a node at once, unless a single one is larger: a node
@@ -129,8 +129,8 @@ pub const RECORDS_PIECE_BYTES: usize = 256 * 1024;
 /// Bytes of empty batches that one Fetch request reads to find the next records: a million batches.
 pub const MAX_SKIPPED_BYTES: usize = 64 * 1024 * 1024;
 
-/// Each such read asks for this many bytes at least, and counts as many. So one request passes at most
-/// 4,096 segments without records.
+/// Each read that skips empty batches asks for at least this many bytes, and counts as many towards
+/// [`MAX_SKIPPED_BYTES`]. So one request passes at most 4,096 segments without records.
 pub const MIN_SKIPPED_BYTES: usize = 16 * 1024;
 
 /// Bytes that an answer keeps for a client that takes nothing. The client is back once the socket
@@ -148,20 +148,21 @@ pub const MAX_CONNECTIONS: usize = 50_000;
 /// side. A client can finish sending the largest frame in that time.
 pub const CLOSE_WAIT: std::time::Duration = std::time::Duration::from_secs(5);
 
-/// Refused connections of one listener that wait so. They do not count for `max.connections`. Further
-/// ones are dropped at once.
+/// Refused connections of one listener that wait for [`CLOSE_WAIT`]. They do not count for
+/// `max.connections`. Further ones are dropped at once.
 pub const MAX_CLOSING_CONNECTIONS: usize = 128;
 
 /// Bytes of a refused frame in which the broker looks for the API and the client id.
 pub const REFUSED_HEADER_BYTES: usize = 512;
 
-/// How long it waits for those bytes. Clients send a header together with its length.
+/// How long the broker waits for the [`REFUSED_HEADER_BYTES`] of a refused frame. Clients send a
+/// header together with its length.
 pub const REFUSED_HEADER_WAIT: std::time::Duration = std::time::Duration::from_millis(100);
 
 /// Log lines a minute about refused clients, for each reason.
 pub const REFUSAL_LINES_PER_REASON: u8 = 16;
 
-/// Characters of a client id in such a line.
+/// Characters of a client id in a log line about a refused client.
 pub const MAX_LOGGED_CLIENT_ID_CHARS: usize = 256;
 
 /// Connections to the HTTP listener: a metrics scraper and some probes need few.
@@ -194,7 +195,7 @@ pub const MAX_GROUP_SUBSCRIPTION_BYTES: usize = 16 * 1024 * 1024;
 /// the steps.
 pub const MAX_SWEEP_RECORDS: usize = 1_000;
 
-/// Offsets that one such step examines.
+/// Offsets that one step of the removal of expired or deleted offsets examines.
 pub const MAX_SWEEP_OFFSETS: usize = 20_000;
 
 /// Size of an offset's record in a batch without its texts: numbers, lengths, versions.
@@ -238,7 +239,7 @@ pub const MIN_HEALTHY_ISR: usize = 2;
 /// against the ACLs on each request.
 pub const MAX_PERMITTED_TOPICS: usize = 1_024;
 
-/// Questions that one node has open at the policy service.
+/// Requests that one node has open at the policy service.
 pub const MAX_POLICY_QUESTIONS: usize = 32;
 
 /// Size of one answer of the policy service. A verdict needs some tens of bytes.
@@ -259,13 +260,16 @@ pub const MAX_AUDIT_TEXT_BYTES: usize = 2_048;
 /// ACLs of a cluster. Every node holds them in memory, and one response lists them all.
 pub const MAX_ACLS: usize = 500_000;
 
-/// SCRAM credentials of a cluster, for the same reason.
+/// SCRAM credentials of a cluster. Every node holds them in memory, and one response lists them
+/// all.
 pub const MAX_SCRAM_CREDENTIALS: usize = 200_000;
 
-/// Users, client ids and addresses that have quotas of their own, for the same reason.
+/// Users, client ids and addresses that have quotas of their own. Every node holds them in memory,
+/// and one response lists them all.
 pub const MAX_QUOTA_ENTITIES: usize = 200_000;
 
-/// Delegation tokens of a cluster, for the same reason.
+/// Delegation tokens of a cluster. Every node holds them in memory, and one response lists them
+/// all.
 pub const MAX_DELEGATION_TOKENS: usize = 50_000;
 
 /// Delegation tokens that one principal has requested. A user needs no ACL to request a token, and
@@ -308,10 +312,11 @@ pub const MAX_REVERSE_CONNECTIONS: usize = 4096;
 /// for each broker that it writes to.
 pub const MAX_TRANSACTION_WAITERS: usize = 256;
 
-/// Unanswered questions about transactions from one broker to another. Further ones are retried.
+/// Unanswered requests about transactions from one broker to another. Further ones are retried.
 pub const MAX_TRANSACTION_QUESTIONS: usize = 16_384;
 
-/// Size of such a question or its answer. A partition takes about 30 bytes.
+/// Size of a request about transactions between brokers, or of its response. A partition takes
+/// about 30 bytes.
 pub const MAX_TRANSACTION_MESSAGE_BYTES: usize = 16 << 20;
 
 /// Transactional producers whose newest connection one coordinator partition remembers. Beyond it,
@@ -350,7 +355,7 @@ pub const MAX_PUSHING_CLIENTS: usize = 16_384;
 /// Names and labels of all client metrics on `/metrics`. This bounds the number of series too.
 pub const MAX_PUSHED_BYTES: usize = 16 << 20;
 
-/// The same for one client. Its further series are left out.
+/// Names and labels of one client's metrics on `/metrics`. Its further series are left out.
 pub const MAX_PUSHED_BYTES_PER_CLIENT: usize = 512 << 10;
 
 /// Labels that a client may give one series.
@@ -368,14 +373,14 @@ pub const MAX_PLAN_FILE_BYTES: u64 = 256 << 20;
 /// Group commits of which a log directory reports the median wait.
 pub const RECENT_SYNCS: usize = 31;
 
-/// Older group commits do not count for that median.
+/// Group commits older than this do not count for the median wait of a log directory.
 pub const RECENT_SYNC_AGE: std::time::Duration = std::time::Duration::from_secs(60);
 
 /// Groups of one partition of `__consumer_offsets` whose rebalances are counted.
 pub const MAX_REBALANCE_STREAKS: usize = 64;
 
-/// After this long without a rebalance the count begins anew: three times the default of
-/// `max.poll.interval.ms`, which is the period of the most common loop.
+/// After this long without a rebalance a group's count of rebalances begins anew: three times the
+/// default of `max.poll.interval.ms`, which is the period of the most common loop.
 pub const REBALANCE_STREAK_PAUSE: std::time::Duration = std::time::Duration::from_secs(900);
 
 /// A topic or partition without traffic for this long has no series of its own on `/metrics`.

@@ -35,10 +35,11 @@ pub const PRE_VOTE_PROBE_TIMEOUT: Duration = Duration::from_millis(60);
 /// The active controller checks the sessions at least this often.
 pub const SWEEP_INTERVAL: Duration = Duration::from_millis(125);
 
-/// Of a gap between two of these checks, at most this much counts against a broker.
+/// Of a gap between two checks of the sessions, at most this much counts against a broker.
 pub const LONGEST_SWEEP_GAP: Duration = Duration::from_millis(200);
 
-/// A longer gap means that the controller's process was paused.
+/// A gap longer than this between two checks of the sessions means that the controller's process
+/// was paused.
 pub const PAUSE_GAP: Duration = Duration::from_millis(400);
 
 /// A session lasts at least this many heartbeat intervals.
@@ -145,7 +146,8 @@ impl QuorumTimes {
         self.fetch + Duration::from_millis(700)
     }
 
-    /// How often such a leader steps aside. In between it tries to reach the voters again.
+    /// How often a leader without a majority steps aside. In between it tries to reach the voters
+    /// again.
     pub fn step_aside_interval(self) -> Duration {
         self.step_aside_time() + self.lease().max(Duration::from_secs(1))
     }

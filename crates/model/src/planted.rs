@@ -184,7 +184,7 @@ impl Planted {
         result
     }
 
-    /// Whether it is planted on this thread; never in production.
+    /// Whether the bug is planted on this thread; never in production.
     #[inline]
     pub fn is_here(self) -> bool {
         #[cfg(feature = "planted")]

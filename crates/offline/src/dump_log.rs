@@ -55,7 +55,7 @@ pub struct DumpLogArgs {
 /// One run of the command.
 struct Dump<'a> {
     args: &'a DumpLogArgs,
-    /// Without one, keys and values are not printed.
+    /// Without a decoder, keys and values are not printed.
     decoder: Option<Decoder>,
     out: Printer,
     findings: Findings,

@@ -11,7 +11,7 @@ pub trait Message: WriteWire + Sized {
     const NAME: &'static str;
     /// The API key of a request or response, the type number of a record; -1 where there is none.
     const API_KEY: i16;
-    /// Whether it is a request. The elements of a whole request are limited.
+    /// Whether the message is a request. The elements of a whole request are limited.
     const IS_REQUEST: bool;
     /// Lowest and highest version.
     const VERSIONS: (i16, i16);

@@ -6,7 +6,7 @@
 
 use crate::{DecodeError, EncodeError, ReadWire, Reader, TaggedFields, WriteWire, Writer};
 
-/// Far above the tags of Kafka, which count from 0.
+/// The tag of a report. It is far above the tags of Kafka, which count from 0.
 const TAG: u32 = 10_000;
 
 macro_rules! reports {
@@ -37,29 +37,29 @@ macro_rules! reports {
 reports! {
     /// The answering node, in a response to DescribeCluster. Needs Describe on the cluster.
     NodeReport {
-        /// Its wall clock, in milliseconds since 1970.
+        /// The node's wall clock, in milliseconds since 1970.
         wall_ms: i64,
-        /// Whether it has lost contact with the active controller.
+        /// Whether the node has lost contact with the active controller.
         lacks_controller: bool,
         /// The topics of the cluster, also those that the client may not describe.
         topic_count: u32,
-        /// Its replicas with damaged batches.
+        /// The node's replicas with damaged batches.
         damaged_replicas: u32,
-        /// Its log directories.
+        /// The node's log directories.
         directories: Vec<DirectoryReport>,
-        /// Its listeners with a certificate.
+        /// The node's listeners with a certificate.
         certificates: Vec<CertificateReport>,
     }
 
     /// A log directory.
     DirectoryReport {
-        /// Its path, as in DescribeLogDirs.
+        /// The directory's path, as in DescribeLogDirs.
         path: String,
-        /// Why it is offline.
+        /// Why the directory is offline.
         failure: Option<String>,
-        /// Whether it refuses records for lack of space.
+        /// Whether the directory refuses records for lack of space.
         is_full: bool,
-        /// Whether it is so slow that other brokers lead in its place.
+        /// Whether the directory is so slow that other brokers lead in its place.
         is_slow: bool,
         /// The median of its recent waits for a sync; 0 if there were too few.
         sync_ms: u32,
@@ -71,7 +71,7 @@ reports! {
         listener: String,
         /// The distinguished name of the certificate's owner.
         subject: String,
-        /// When it expires, in milliseconds since 1970.
+        /// When the certificate expires, in milliseconds since 1970.
         not_after_ms: i64,
         /// Whether the listener refuses the stores that its settings name now.
         is_renewal_refused: bool,
@@ -79,13 +79,13 @@ reports! {
 
     /// A group's latest rebalances that had no long pause between them, in a response to ListGroups.
     RebalanceReport {
-        /// Their number.
+        /// The number of rebalances.
         count: u32,
-        /// The time since the first began.
+        /// The time since the first rebalance began.
         since_first_ms: i64,
-        /// The time since the last began.
+        /// The time since the last rebalance began.
         since_last_ms: i64,
-        /// The most members that the group had in them.
+        /// The most members that the group had in these rebalances.
         most_members: u32,
     }
 }

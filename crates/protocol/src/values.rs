@@ -59,7 +59,7 @@ impl Value {
         fields.iter().find(|field| field.0 == name).map_or(&Value::Null, |field| &field.1)
     }
 
-    /// The same, to change it.
+    /// A field of an object, to be changed; `None` if there is none.
     pub fn get_mut(&mut self, name: &str) -> Option<&mut Value> {
         let Value::Object(fields) = self else { return None };
         fields.iter_mut().find(|field| field.0 == name).map(|field| &mut field.1)

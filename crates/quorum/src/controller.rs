@@ -74,7 +74,7 @@ pub(crate) struct ControllerTask {
     member: Member,
     applied: watch::Receiver<AppliedState>,
     events: mpsc::Receiver<ControllerEvent>,
-    /// For the results of probes.
+    /// Probes send their results to the task through this.
     inbox: mpsc::WeakSender<ControllerEvent>,
     active: watch::Sender<Option<u64>>,
 }

@@ -10,7 +10,7 @@ use crate::member::Member;
 /// How often a node without a controller looks for one.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Runs until openraft stops.
+/// Reports when this node has no active controller. Runs until openraft stops.
 pub(crate) async fn report(Member { peers, mut status, .. }: Member) {
     let mut is_lost = false;
     loop {

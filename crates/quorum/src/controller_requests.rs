@@ -43,13 +43,13 @@ type Decide<T> = Box<dyn FnMut(&Image) -> Decision<Result<T, Refusal>> + Send>;
 
 /// A message that the active controller answers by a decision.
 pub(crate) trait ControllerRequest: Clone + Send + Sync + 'static {
-    /// The message that answers it.
+    /// The message that answers the request.
     type Reply: Default + Send + 'static;
 
     /// The decision that the node `from` asks for.
     fn decision(self, from: PeerIdentity) -> Result<Decide<Self::Reply>, Status>;
 
-    /// Sends it to the controller on another node.
+    /// Sends the request to the controller on another node.
     fn send(
         self,
         client: &mut Client,

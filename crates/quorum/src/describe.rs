@@ -24,17 +24,17 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 pub struct ReplicaProgress {
     /// `node.id`.
     pub id: BrokerId,
-    /// Its metadata directory.
+    /// The member's metadata directory.
     pub directory: DirectoryId,
-    /// Where it listens for the quorum.
+    /// Where the member listens for the quorum.
     pub place: NodeAddress,
     /// A voter, or an observer.
     pub voter: bool,
-    /// Its log end offset, -1 while it is not known.
+    /// The member's log end offset, -1 while it is not known.
     pub log_end: i64,
-    /// When it last answered; [`Timestamp::NONE`] if it never did.
+    /// When the member last answered; [`Timestamp::NONE`] if it never did.
     pub last_fetch: Timestamp,
-    /// When it last had everything the leader had.
+    /// When the member last had everything the leader had.
     pub last_caught_up: Timestamp,
 }
 
@@ -43,7 +43,7 @@ pub struct ReplicaProgress {
 pub struct QuorumDescription {
     /// The leader; -1 where there is none.
     pub leader: BrokerId,
-    /// Its term.
+    /// The leader's term.
     pub epoch: i32,
     /// Entries below this offset are committed.
     pub high_watermark: i64,
@@ -104,7 +104,7 @@ impl MemberContacts {
     }
 }
 
-/// The wall's time that long ago.
+/// The wall-clock time that lies `ago` before `wall`.
 fn wall_time_of(ago: Duration, wall: Timestamp) -> Timestamp {
     Timestamp(wall.get() - i64::try_from(ago.as_millis()).unwrap_or(i64::MAX))
 }

@@ -30,13 +30,13 @@ pub enum DecideError {
         /// The active controller, if it is known.
         leader: Option<BrokerId>,
     },
-    /// It was proposed, and whether it was or will be done is not known.
+    /// The decision was proposed, and whether it was or will be done is not known.
     #[error("the decision was not confirmed in time")]
     Unconfirmed,
-    /// The deadline passed before it was proposed.
+    /// The deadline passed before the decision was proposed.
     #[error("the deadline passed before the decision was taken")]
     TimedOut,
-    /// Its records are more than fit one entry of the metadata log; nothing was done.
+    /// The decision's records do not fit one entry of the metadata log; nothing was done.
     #[error("the change is too large: {0}")]
     TooLarge(TooLarge),
     /// The decision does not fit the image; a bug.
@@ -63,13 +63,13 @@ pub enum ForwardError {
     /// No controller was active before the deadline; nothing was done.
     #[error("no controller is active")]
     NoController,
-    /// Whether it was done is not known.
+    /// Whether the request was carried out is not known.
     #[error("the controller did not answer: {0}")]
     Unconfirmed(String),
     /// The request is larger than a message between brokers; nothing was done.
     #[error("the request has {0} bytes, more than a broker can hand to the controller")]
     TooLarge(usize),
-    /// It cannot be answered there.
+    /// The controller cannot answer this request.
     #[error("the controller cannot answer: {0}")]
     Unsupported(String),
 }

@@ -29,7 +29,8 @@ const PAUSE_MS: std::ops::Range<u64> = 20..60;
 /// How often a member that the leader does not call searches for it.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The same for a voter at a new address, which the others learn only from its search.
+/// How often a voter at a new address searches for the leader. The other nodes learn the address
+/// only from its search.
 const MOVED_SEARCH_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(crate) struct Formation {
@@ -93,7 +94,7 @@ impl Formation {
         if self.member.options.is_controller
             && voters.any(|voter| voter.node == me.node && voter != me)
         {
-            // Its place among the voters is still that of its old directory.
+            // This node's place among the voters still belongs to its old directory.
             return false;
         }
         // A learner's address may have changed while it was away.

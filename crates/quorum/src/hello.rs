@@ -23,14 +23,15 @@ pub(crate) struct Hello {
     pub(crate) id: RaftId,
     /// This run of its process.
     pub(crate) incarnation: Incarnation,
-    /// Its metadata log has no entries.
+    /// The node's metadata log has no entries.
     pub(crate) empty: bool,
-    /// It has not voted either.
+    /// The node's metadata log has no entries, and the node has not voted.
     pub(crate) pristine: bool,
     pub(crate) leader: Option<(RaftId, NodeAddress)>,
     term: u64,
     pub(crate) can_become_voter: bool,
-    /// Its address and the members in its log. Only [`announce`] gets them, and not from older releases.
+    /// The node's address and the members in its log. Only [`announce`] gets them, and not from
+    /// older releases.
     pub(crate) place: Option<NodeAddress>,
     pub(crate) members: Vec<RaftId>,
 }
@@ -85,7 +86,7 @@ async fn ask(channel: PeerChannel, limit: Duration) -> Result<Hello, ConnectionF
     send(channel, HelloRequest::default(), limit).await
 }
 
-/// It retries, since the first call may only reveal that the connection broke.
+/// Retries, since the first call may only reveal that the connection broke.
 async fn send(
     channel: PeerChannel,
     request: HelloRequest,

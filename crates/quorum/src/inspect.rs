@@ -19,7 +19,7 @@ use crate::wire::{self, invalid_data};
 
 /// An entry of the metadata log.
 pub struct StoredEntry {
-    /// Its place in the log.
+    /// The entry's place in the log.
     pub index: u64,
     /// The term of the leader that wrote it.
     pub term: u64,
@@ -27,7 +27,7 @@ pub struct StoredEntry {
     pub position: u64,
     /// Bytes of its frame.
     pub size: usize,
-    /// What it holds.
+    /// What the entry holds.
     pub content: Content,
 }
 
@@ -44,9 +44,9 @@ pub enum Content {
 /// The cluster's state as of an entry.
 #[derive(Default)]
 pub struct StoredImage {
-    /// The index after that entry.
+    /// The index after the last entry that the state includes.
     pub end: u64,
-    /// The term of that entry.
+    /// The term of the last entry that the state includes.
     pub term: u64,
     /// The state.
     pub image: Image,

@@ -211,7 +211,8 @@ impl Quorum {
         self.0.member.peers.liveness.time_since_majority()
     }
 
-    /// Whether this node has heard from such a controller within [`limits::CONTROLLER_LOST_AFTER`].
+    /// Whether this node has heard from an active controller with a majority within
+    /// [`limits::CONTROLLER_LOST_AFTER`].
     pub fn has_controller(&self) -> bool {
         self.time_since_controller() < limits::CONTROLLER_LOST_AFTER
     }

@@ -34,7 +34,7 @@ pub(crate) struct Liveness {
 struct QuorumEvidence {
     /// The last other node that led.
     leader: Option<(RaftId, Contact<Instant>)>,
-    /// Any controller that had a majority. It begins with the start of this node.
+    /// The contact with any controller that had a majority. It counts from the start of this node.
     majority: Contact<Instant>,
     /// A leader that reported the loss of its majority, and until when that is remembered.
     isolated: Option<(RaftId, Instant)>,
@@ -114,7 +114,7 @@ impl Liveness {
         self.quorum.lock().leader
     }
 
-    /// That node, unless it is dead.
+    /// The last known leader, if it is another node and is alive.
     pub(crate) fn live_leader(&self) -> Option<RaftId> {
         let (leader, contact) = self.last_leader()?;
         (!contact.is_dead(self.times.lease(), self.clock.now())).then_some(leader)

@@ -15,12 +15,12 @@ use crate::member::Member;
 use crate::types::{NodeAddress, RaftId, StoredMembership};
 use crate::{QuorumInner, elections, hello};
 
-/// Between two attempts to finish a change of the voters.
+/// The pause between two attempts to finish a change of the voters.
 const FINISH_PAUSE: Duration = Duration::from_millis(100);
 
 pub(crate) type Step = ChangeMembers<RaftId, NodeAddress>;
 
-/// The right to change the membership; other changes wait until it is dropped.
+/// Permission to change the membership. Other changes wait until it is dropped.
 pub(crate) struct MembershipChange {
     member: Member,
     /// The committed membership, which has one set of voters.

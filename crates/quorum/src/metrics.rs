@@ -24,7 +24,7 @@ pub struct QuorumMetrics {
     pub vote: BrokerId,
     /// Members that vote.
     pub voters: usize,
-    /// Members that do not.
+    /// Members that do not vote.
     pub observers: usize,
     /// The end of this node's metadata log.
     pub log_end: u64,
@@ -34,7 +34,7 @@ pub struct QuorumMetrics {
     pub applied: u64,
     /// The newest checkpoint covers the entries below this offset.
     pub checkpoint_end: u64,
-    /// The size of that checkpoint.
+    /// The size of the newest checkpoint.
     pub checkpoint_bytes: u64,
     /// Checkpoints that were loaded, at the start or from the leader.
     pub checkpoints_loaded: u64,

@@ -168,7 +168,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
                 *newest = (term, last).max(*newest);
                 Ok(AppendEntriesResponse::Success)
             }
-            // Passed on, this conflict would stop openraft on the leader.
+            // If this conflict were passed on, it would stop openraft on the leader.
             Some(Outcome::Conflict(_)) if acknowledged >= rpc.prev_log_id => {
                 let node = self.target.node;
                 log_limited!(

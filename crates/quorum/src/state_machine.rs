@@ -43,7 +43,7 @@ pub(crate) struct Published {
     pub(crate) checkpoints: Arc<CheckpointCounts>,
 }
 
-/// For metrics.
+/// Counts of checkpoints, for metrics.
 #[derive(Default)]
 pub(crate) struct CheckpointCounts {
     /// The size of the newest checkpoint.
@@ -64,7 +64,6 @@ pub(crate) struct Machine {
     published: Published,
 }
 
-/// The checkpoint files.
 #[derive(Clone)]
 struct Files {
     disk: Arc<dyn Disk>,

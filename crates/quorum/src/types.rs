@@ -13,7 +13,7 @@ use openraft::vote::RaftLeaderId;
 pub struct RaftId {
     /// The node's number.
     pub node: BrokerId,
-    /// Its metadata directory.
+    /// The member's metadata directory.
     pub directory: DirectoryId,
 }
 
@@ -57,7 +57,7 @@ impl fmt::Display for Proposal {
 /// The result of applying an entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Applied {
-    /// The version of the image after it.
+    /// The version of the image after the entry.
     pub(crate) version: ImageVersion,
     /// False where the batch was based on an older image and changed nothing.
     pub(crate) accepted: bool,

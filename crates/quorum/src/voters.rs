@@ -21,7 +21,7 @@ use crate::{Quorum, QuorumInner, elections, hello};
 /// How long a change waits for a node that has just started.
 const READY_LIMIT: Duration = Duration::from_secs(5);
 
-/// How often it checks that node meanwhile.
+/// How often a change checks a node that has just started, until [`READY_LIMIT`].
 const READY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A change of one voter.

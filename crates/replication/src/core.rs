@@ -63,7 +63,7 @@ pub struct LogBounds {
 
 /// A log, as the core reads it.
 pub trait LogView {
-    /// Its bounds.
+    /// The log's bounds.
     fn bounds(&self) -> LogBounds;
     /// The epoch of its last record; `NONE` if it is empty.
     fn last_epoch(&self) -> LeaderEpoch;
@@ -87,11 +87,11 @@ pub trait LogView {
 /// A broker as the image shows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerView {
-    /// Its broker epoch.
+    /// The broker epoch.
     pub epoch: BrokerEpoch,
     /// Whether the controller has fenced it.
     pub fenced: bool,
-    /// Whether it is in a controlled shutdown.
+    /// Whether the broker is in a controlled shutdown.
     pub shutting_down: bool,
     /// Whether one of its disks is slow. It joins an ISR only if that has too few members.
     pub slow: bool,
@@ -178,13 +178,13 @@ pub struct Following {
 #[derive(Debug)]
 #[cfg_attr(test, derive(Clone))]
 pub(crate) enum RoleState {
-    /// It has no assignment.
+    /// The replica has no assignment.
     Idle,
-    /// It leads, or is about to.
+    /// The replica leads, or is about to.
     Leader(Box<Leader>),
-    /// It follows.
+    /// The replica follows.
     Follower(Follower),
-    /// Its log directory has failed. Only a restart of the process ends that.
+    /// The replica's log directory has failed. Only a restart of the process ends that.
     Offline,
 }
 

@@ -81,7 +81,7 @@ pub enum ReadFailure {
     Damaged {
         /// The first offset that cannot be read.
         from: Offset,
-        /// The first offset behind them that can.
+        /// The first offset behind the damage that can be read.
         to: Offset,
     },
     /// The log cannot be read (KAFKA_STORAGE_ERROR).

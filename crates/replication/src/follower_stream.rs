@@ -74,10 +74,10 @@ struct QueuedReplicas {
 #[derive(Default)]
 struct ThrottledReplicas {
     replicas: VecDeque<Arc<Replica>>,
-    /// When to ask them again.
+    /// When to check the throttled replicas again.
     retry_at: Option<Instant>,
-    /// How many were asked since then and must still wait, and the earliest time at which one may
-    /// send.
+    /// How many replicas were checked in this round and must still wait, and the earliest time at
+    /// which one may send.
     checked: usize,
     earliest: Option<Instant>,
 }
@@ -242,7 +242,7 @@ impl FollowerStream {
                 let mut queued = self.live.queue.lock();
                 queued.advances.push_back(replica);
                 if queued.due.is_some() {
-                    // The sender waits for that time already.
+                    // The sender waits for the due time of an earlier advance already.
                     return;
                 }
                 let delay = self.shared.settings.advance_delay;

@@ -225,7 +225,7 @@ impl ConnectionTask {
         loop {
             self.connection.needs_check.notified().await;
             if self.needed_in() != Some(own_epoch) {
-                // So that the run loop does not pause.
+                // The notification keeps the run loop from pausing.
                 return self.connection.needs_check.notify_one();
             }
         }

@@ -21,9 +21,9 @@ pub struct ReplicationMetrics {
 /// Bytes of batches in one direction.
 #[derive(Debug, Default)]
 pub struct ReplicatedBytes {
-    /// All of them (ReplicationBytesInPerSec, ReplicationBytesOutPerSec).
+    /// The bytes of all batches (ReplicationBytesInPerSec, ReplicationBytesOutPerSec).
     pub all: AtomicU64,
-    /// Those for replicas that a reassignment adds (KIP-352).
+    /// The bytes for replicas that a reassignment adds (KIP-352).
     pub reassignment: AtomicU64,
 }
 

@@ -111,7 +111,7 @@ pub struct AssignedReplica {
     pub throttled: ThrottledTraffic,
     /// The replicas that a reassignment adds. Metrics show their traffic apart.
     pub adding: Vec<BrokerId>,
-    /// Whether it leads or follows.
+    /// Whether the replica leads or follows.
     pub assignment: Assignment,
 }
 

@@ -75,7 +75,7 @@ pub(crate) struct LockedReplica {
     failed_joins: u32,
     /// The leader's batches in which the log begins, until the job that restarts it takes them.
     first_batches: Option<Bytes>,
-    /// Whether it gets regular ticks.
+    /// Whether the replica gets regular ticks.
     in_tick_list: bool,
     /// Whether a task repairs its damaged log.
     repairing: bool,
@@ -187,7 +187,7 @@ impl Replica {
         self.log.get().expect("a replica in use has its log open")
     }
 
-    /// Its state.
+    /// The replica's state.
     pub fn state(&self) -> ReplicaState {
         let now = self.shared.clock.now();
         self.lock().core.snapshot(now, self.first_unstable())

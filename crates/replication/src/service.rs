@@ -37,7 +37,7 @@ async fn read_hello(call: &mut IncomingCall) -> Result<(BrokerEpoch, StreamId), 
     Ok((BrokerEpoch(hello.broker_epoch), StreamId(hello.stream)))
 }
 
-/// Limits the time that a call with one question may take to ask it.
+/// Limits the time that a call with a single request may take to send it.
 async fn in_time(
     answer: impl Future<Output = Result<OutgoingMessages, Status>>,
 ) -> Result<OutgoingMessages, Status> {

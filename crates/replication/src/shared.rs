@@ -29,7 +29,7 @@ const ISR_BACKOFF: Duration = Duration::from_millis(100);
 /// each other.
 const SHARDS: usize = 64;
 
-/// The shared state.
+/// The state that all replicas of a broker share.
 pub(crate) struct ReplicationContext {
     pub(crate) node: BrokerId,
     pub(crate) host: Host,
@@ -56,7 +56,7 @@ pub(crate) struct ReplicationContext {
     pub(crate) next_stream: AtomicU64,
     /// Takes requests to the controller. A leadership has one at a time.
     pub(crate) isr_changes: mpsc::UnboundedSender<(Arc<Replica>, IsrChange)>,
-    /// Takes questions to successors. A tenure has at most one.
+    /// Takes requests to successors. A tenure has at most one.
     pub(crate) inquiries: mpsc::UnboundedSender<Inquiry>,
     deleting: watch::Sender<BTreeSet<PartitionId>>,
     /// The number of tasks that make the log of each partition.

@@ -19,8 +19,8 @@ const BURST: Duration = Duration::from_millis(250);
 /// Throttled traffic waits until it may send the bytes of this much time, to save wake-ups.
 const QUANTUM: Duration = Duration::from_millis(50);
 
-/// A batch is sent whole, however small the limit. The wait for that is no longer than this: ten of
-/// the one-second windows over which Kafka averages.
+/// A batch is sent whole, however small the limit. The wait that follows is at most this long: ten
+/// of the one-second windows over which Kafka averages.
 const LONGEST_DEBT: Duration = Duration::from_secs(10);
 
 /// No wait is shorter than this.

@@ -28,7 +28,7 @@ pub struct TopicTraffic {
 pub struct TrafficTotals {
     /// Bytes of batches from producers.
     pub produced_bytes: u64,
-    /// Records in them.
+    /// Records in the batches from producers.
     pub produced_records: u64,
     /// Bytes of batches for consumers.
     pub fetched_bytes: u64,

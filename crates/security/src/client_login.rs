@@ -16,7 +16,7 @@ pub enum ClientCredential {
     Plain {
         /// The name without `User:`.
         user: String,
-        /// It crosses the network as it is.
+        /// The password. It crosses the network as it is.
         password: Secret,
     },
     /// For SCRAM.
@@ -27,7 +27,7 @@ pub enum ClientCredential {
         user: String,
         /// A user's password, or a token's HMAC in base64.
         password: Secret,
-        /// Whether these belong to a delegation token.
+        /// Whether user and password belong to a delegation token.
         delegation_token: bool,
     },
     /// For `MILLRACE-NODE`.
@@ -41,7 +41,7 @@ pub enum ClientCredential {
     Bearer {
         /// The token in its compact form.
         token: Secret,
-        /// Pairs that go with it (KIP-342).
+        /// Pairs that go with the token (KIP-342).
         extensions: Vec<(String, String)>,
     },
     /// For OAUTHBEARER in development: each login makes its own unsigned token.

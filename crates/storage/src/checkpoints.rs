@@ -107,8 +107,8 @@ pub(crate) fn note_cleaned(log: &Log, end: Offset, generation: u64) -> Result<()
     result
 }
 
-/// Lowers the recovery point of a log to `to`, before it is truncated. So it does with the high
-/// watermark, or a start would take what was cut off for lost records.
+/// Lowers the recovery point of a log to `to`, before it is truncated. It lowers the high watermark
+/// too, or a start would take what was cut off for lost records.
 pub(crate) fn lower_recovery_point(log: &Log, to: Offset) -> Result<(), StorageError> {
     change(&log.directory(), log.name(), |entry| {
         entry.recovery_point = entry.recovery_point.map(|point| point.min(to));

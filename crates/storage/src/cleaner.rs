@@ -56,11 +56,12 @@ pub(crate) struct LogCleaner {
 pub struct CleanerMetrics {
     /// When a task last looked for a log to compact.
     pub searched_at: Option<Instant>,
-    /// The largest share of dirty bytes that it saw.
+    /// The largest share of dirty bytes that the last search for a log saw.
     pub max_dirty_ratio: f64,
     /// How long the last compaction took.
     pub last_duration: Duration,
-    /// The share of its task's `log.cleaner.dedupe.buffer.size` that its keys took.
+    /// The share of one task's `log.cleaner.dedupe.buffer.size` that the keys of the last
+    /// compaction took.
     pub last_buffer_ratio: f64,
     /// Logs that cannot be compacted.
     pub uncleanable: usize,
@@ -83,7 +84,6 @@ impl LogCleaner {
         self.oversized.lock().remove(&log.number);
     }
 
-    /// Applies other options.
     pub(crate) fn set(&self, options: CleanerOptions) {
         *self.options.lock() = Arc::new(options);
         self.changed.notify_waiters();

@@ -45,7 +45,7 @@ impl DamagedRanges {
         self.0.iter().rfind(before).map_or(0, |range| range.resume)
     }
 
-    /// Whether the segment with this base has damage.
+    /// Whether the segment with this base offset has damage.
     pub(crate) fn is_in(&self, segment: Offset) -> bool {
         self.0.iter().any(|range| range.segment == segment)
     }

@@ -88,11 +88,11 @@ pub enum DirectoryHealth {
 /// Why a log on disk is not open in its directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Closed {
-    /// Its files are damaged.
+    /// The log's files are damaged.
     Damaged,
-    /// Opening it needs to write, and the disk was full.
+    /// Opening the log needs to write, and the disk was full.
     NoSpace,
-    /// It is in the last step of a move from or to this directory.
+    /// The log is in the last step of a move from or to this directory.
     Moving,
 }
 
@@ -174,7 +174,7 @@ impl Directory {
         }
     }
 
-    /// Why it is offline.
+    /// Why the directory is offline.
     pub(crate) fn reason(&self) -> String {
         self.offline.get().cloned().unwrap_or_default()
     }

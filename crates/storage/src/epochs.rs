@@ -108,7 +108,6 @@ impl Epochs {
         }
     }
 
-    /// Removes all epochs.
     pub(crate) fn clear(&mut self) {
         self.changes += u64::from(!self.entries.is_empty());
         self.entries.clear();

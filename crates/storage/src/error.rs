@@ -31,7 +31,7 @@ pub enum StorageError {
     Occupied {
         /// The directory.
         path: PathBuf,
-        /// Why it cannot be used.
+        /// Why the directory cannot be used.
         why: String,
     },
     /// Another truncation or restart of the log is under way.
@@ -152,7 +152,7 @@ pub enum ReadError {
     Damaged {
         /// The first offset that cannot be read.
         from: Offset,
-        /// The first readable offset after them.
+        /// The first readable offset after the damage.
         to: Offset,
     },
     /// The segment was compacted, truncated or moved during the read. The caller asks again.

@@ -150,7 +150,6 @@ pub(crate) fn encode<E: IndexEntry>(entries: &[E]) -> Bytes {
     bytes.freeze()
 }
 
-/// Reads one entry.
 pub(crate) fn entry<E: IndexEntry>(file: &dyn DiskFile, place: u64) -> io::Result<E> {
     // Time entries are the larger ones.
     let bytes = &mut [0; TimeEntry::BYTES as usize][..E::BYTES as usize];

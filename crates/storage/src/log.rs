@@ -80,19 +80,20 @@ pub struct Log {
     first_unstable: AtomicI64,
     /// Held while an index of aborted transactions is read or made.
     txn_index_loading: tokio::sync::Mutex<()>,
-    /// Whether it is in [`StoreContext::changed_logs`].
+    /// Whether the log is in [`StoreContext::changed_logs`].
     pub(crate) has_changed: AtomicBool,
     pub(crate) end_when_opened: Offset,
     me: Weak<Log>,
 }
 
-/// Where the files of a log are, and their writer. It changes when the log moves to another
+/// Where the files of a log are, and their writer. They change when the log moves to another
 /// directory; no write is pending then.
 pub(crate) struct LogLocation {
     pub(crate) directory: Arc<Directory>,
     pub(crate) writer: Worker<Job>,
     pub(crate) folder: Arc<Folder>,
-    /// The leader epoch file in this folder has the epochs as they were after so many changes.
+    /// The leader epoch file in this folder has the epochs as they were after this number of
+    /// changes.
     pub(crate) written_epoch_changes: AtomicU64,
 }
 
@@ -301,8 +302,8 @@ impl Log {
         self.state().missing_records_end
     }
 
-    /// Accepts the loss of these records: no other replica has them, or no replica needs them from
-    /// this log.
+    /// Accepts the loss of the records before [`Log::missing_records_end`]: no other replica has
+    /// them, or no replica needs them from this log.
     pub fn accept_missing_records(&self) {
         self.state().missing_records_end = None;
         self.directory().mark_high_watermarks_changed();

@@ -54,7 +54,7 @@ pub(crate) struct LoadParams {
 }
 
 impl LoadParams {
-    /// For opening this number of logs.
+    /// The parameters for one directory and its number of logs.
     pub(crate) fn new(directory: Arc<Directory>, clean: bool, logs: usize) -> LoadParams {
         let settings = Arc::new(directory.context.options.default_settings.clone());
         let progress = RecoveryProgress::new(&directory.context.host, &directory.path, logs);
@@ -62,7 +62,6 @@ impl LoadParams {
     }
 }
 
-/// A log that was opened.
 pub(crate) struct LoadedLog {
     pub(crate) state: LogState,
     /// Number of scanned segments.
@@ -184,7 +183,7 @@ impl LogLoader<'_> {
             }
             None if bases.is_empty() => {}
             other => {
-                // The batches have the epochs too.
+                // The batches have the epochs too, so a damaged file is no error.
                 if let Some(Err(why)) = other {
                     tracing::warn!(path = %path.display(), why, "leader epoch file is damaged; reading the epochs from the batches");
                 }

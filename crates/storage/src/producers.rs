@@ -41,7 +41,7 @@ pub(crate) struct BatchMetadata {
     /// Last offset minus first offset.
     pub(crate) offset_delta: i32,
     pub(crate) timestamp: Timestamp,
-    /// Its checksum in the log; `None` if it was read from a snapshot.
+    /// The batch's checksum in the log; `None` if it was read from a snapshot.
     pub(crate) crc: Option<u32>,
 }
 
@@ -146,9 +146,9 @@ impl ProducerState {
 pub struct ProducerInfo {
     /// The producer.
     pub id: ProducerId,
-    /// Its newest epoch.
+    /// The producer's newest epoch.
     pub epoch: ProducerEpoch,
-    /// Its newest sequence, -1 if none is known.
+    /// The producer's newest sequence, -1 if none is known.
     pub last_sequence: Sequence,
     /// The largest timestamp of its newest batch.
     pub last_timestamp: Timestamp,
@@ -161,10 +161,11 @@ pub struct ProducerInfo {
 /// What the caller knows of the batch that a producer sent before the one it appends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PreviousBatch {
-    /// Nothing. A log that does not know the producer then takes any sequence, as Kafka's does.
+    /// The caller knows nothing. A log that does not know the producer then takes any sequence, as
+    /// Kafka's does.
     Unknown,
-    /// The producer has sent it to this broker. If the log does not have it, it was refused or
-    /// truncated. The producer will send it again, and it must be appended first.
+    /// The producer has sent the previous batch to this broker. If the log does not have it, it was
+    /// refused or truncated. The producer will send it again, and it must be appended first.
     Sent,
     /// The batch is a coordinator's. Those have no sequences.
     Unnumbered,
@@ -177,11 +178,11 @@ pub(crate) enum SequenceCheck {
     Append,
     /// The log has a batch with these sequences.
     Duplicate {
-        /// Its first offset.
+        /// The batch's first offset.
         first: Offset,
-        /// Its last offset.
+        /// The batch's last offset.
         last: Offset,
-        /// Its largest timestamp, or the time of its append.
+        /// The batch's largest timestamp, or the time of its append.
         timestamp: Timestamp,
     },
 }

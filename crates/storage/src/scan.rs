@@ -32,7 +32,6 @@ pub(crate) struct ReadBuffer {
     position: u64,
 }
 
-/// A scan of one file.
 pub(crate) struct Scanner<'a> {
     file: &'a dyn DiskFile,
     position: u64,

@@ -79,7 +79,7 @@ impl Segment {
         Segment::new(files, host.clock.wall(), settings.jitter_ms(&host.random))
     }
 
-    /// Its files, and the bytes of its batches.
+    /// The segment's files, and the bytes of its batches.
     pub(crate) fn extent(&self) -> Extent {
         (self.files.clone(), self.size)
     }
@@ -272,7 +272,6 @@ pub(crate) struct RebuiltSegment {
     pub(crate) damaged: Vec<DamagedRange>,
 }
 
-/// The arguments of [`rebuild`].
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct RebuildParams {
     pub(crate) base: Offset,
@@ -323,7 +322,7 @@ impl RebuiltSegment {
                 position,
                 resume: position + header.size as u64,
             });
-            // Its timestamp may be wrong too.
+            // The timestamp of a damaged batch may be wrong too, so the batch counts as empty.
             header.record_count = 0;
         }
         self.end = header.next_offset();

@@ -168,7 +168,7 @@ impl Default for LogSettings {
 /// One of `log.dirs`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogDirectory {
-    /// Its path.
+    /// The directory's path.
     pub path: PathBuf,
     /// `directory.id` of its `meta.properties`.
     pub id: DirectoryId,

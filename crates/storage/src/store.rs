@@ -111,9 +111,9 @@ pub struct RecoveryReport {
 pub struct DirectoryState {
     /// The directory id; all zeros if it could not be read.
     pub id: DirectoryId,
-    /// Its path.
+    /// The directory's path.
     pub path: PathBuf,
-    /// Its condition.
+    /// The directory's condition.
     pub health: DirectoryHealth,
     /// Free bytes of its file system at the last measurement.
     pub free_bytes: u64,
@@ -187,7 +187,7 @@ impl Store {
         open.directory.sync_health.lock().median_wait(self.0.context.host.clock.now())
     }
 
-    /// Space on a directory's file system; may wait for the disk.
+    /// Free and total bytes of a directory's file system; may wait for the disk.
     pub async fn space(&self, id: DirectoryId) -> Result<Space, StorageError> {
         let open = self.0.directories.iter().find(|open| open.directory.id == id);
         let open = open.ok_or_else(|| StorageError::Offline(format!("{id} is unknown")))?;

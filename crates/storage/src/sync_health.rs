@@ -37,7 +37,7 @@ struct Stuck {
     checked_at: Instant,
     /// The number of completed group commits.
     ended: u64,
-    /// The counted time since the first check with that number.
+    /// The counted time since the first check that saw this value of `ended`.
     lasted: Duration,
 }
 

@@ -104,7 +104,7 @@ impl Tail {
 /// A run of whole batches.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Cut {
-    /// Their place in the buffer.
+    /// The place of the batches in the buffer.
     pub(crate) range: std::ops::Range<usize>,
     /// The offset that follows its last batch.
     pub(crate) end: Offset,

@@ -26,21 +26,19 @@ pub(crate) enum Kind {
     Directory,
 }
 
-/// One thing to remove.
 pub(crate) type TrashItem = (PathBuf, Kind);
 
 impl Trash {
-    /// Whether there is room for more.
+    /// Whether the trash has room for another item.
     pub(crate) fn takes_more(&self) -> bool {
         self.waiting.len() < MAX_WAITING
     }
 
-    /// When the first one must be removed.
+    /// When the oldest item must be removed.
     pub(crate) fn next_due(&self) -> Option<Instant> {
         self.waiting.first_key_value().map(|((due, _), _)| *due)
     }
 
-    /// Adds a file or directory.
     pub(crate) fn add(&mut self, due: Instant, path: PathBuf, kind: Kind) {
         self.waiting.insert((due, path), kind);
     }

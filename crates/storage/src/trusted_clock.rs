@@ -16,7 +16,6 @@ const TOLERATED: Duration = Duration::from_secs(60);
 /// How long a clock must keep to a jump ahead before it is trusted.
 const PROBATION: Duration = Duration::from_secs(24 * 3600);
 
-/// The trusted time.
 #[derive(Debug, Default)]
 pub(crate) struct TrustedClock {
     /// The largest trusted time, and when it was read.

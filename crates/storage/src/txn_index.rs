@@ -26,7 +26,7 @@ pub(crate) const MAX_ABORTED: usize = 1 << 16;
 /// A transaction that was aborted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AbortedTransaction {
-    /// Its producer.
+    /// The transaction's producer.
     pub producer: ProducerId,
     /// The offset of its first record.
     pub first: Offset,
@@ -41,7 +41,7 @@ pub struct AbortedTransaction {
 pub(crate) struct TxnIndex {
     /// The entries for this many bytes at the start of the segment are not in memory.
     pub(crate) unread_bytes: u64,
-    /// The other entries, by rising marker.
+    /// The entries that are in memory, by rising marker.
     pub(crate) aborted: Vec<AbortedTransaction>,
     /// The first offset of the oldest transaction that is open at the end of the segment. Known in a
     /// closed segment without unread bytes.

@@ -28,9 +28,9 @@ const STEP_BYTES: u64 = 4 << 20;
 /// The result of one step.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum VerifyProgress {
-    /// So many bytes were read. There are more.
+    /// This many bytes were read, and the segment has more.
     More(u64),
-    /// So many bytes were read. The segment is done, or it was replaced or deleted.
+    /// This many bytes were read. The segment is done, or it was replaced or deleted.
     Done(u64),
 }
 
@@ -61,7 +61,7 @@ impl SegmentVerifier {
         SegmentVerifier { log, segment, at: 0, expected, gap: None, found: Vec::new(), open: false }
     }
 
-    /// Reads about so many bytes; may wait for the disk. Damage is recorded in the log when the
+    /// Reads about `bytes` bytes; may wait for the disk. Damage is recorded in the log when the
     /// segment is done.
     pub(crate) fn step(&mut self, bytes: u64) -> Result<VerifyProgress, StorageError> {
         let from = self.at;

@@ -42,7 +42,6 @@ const SPACE_INTERVAL: Duration = Duration::from_millis(100);
 /// Receives the result of a job.
 pub(crate) type Reply<T> = oneshot::Sender<Result<T, StorageError>>;
 
-/// A job for the writer.
 pub(crate) enum Job {
     /// Write the pending batches of this log.
     Write(Arc<Log>),
@@ -85,7 +84,6 @@ impl Job {
     }
 }
 
-/// The state of the writer.
 pub(crate) struct Writer {
     context: Arc<StoreContext>,
     directory: Arc<Directory>,
@@ -109,7 +107,7 @@ pub(crate) struct Writer {
 /// Batches that may leave a log's tail.
 struct Evictable {
     log: Weak<Log>,
-    /// The offset that follows them.
+    /// The offset that follows the batches.
     end: Offset,
     since: Instant,
 }

@@ -210,7 +210,7 @@ pub fn append_as_leader(
     log.append_as_leader(batch, epoch, now, PreviousBatch::Unknown)
 }
 
-/// The same for a producer whose previous batch the caller may know of.
+/// Appends as the leader, with what the caller knows of the producer's previous batch.
 pub fn append_after(
     log: &Log,
     bytes: BytesMut,

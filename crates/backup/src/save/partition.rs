@@ -45,8 +45,8 @@ impl Run<'_> {
 pub struct Cut {
     /// The high watermark at the start of the topic's stage.
     pub end: i64,
-    /// Until then, the copy goes beyond `end` for the markers of earlier transactions. A producer
-    /// learns of its commit before the markers are written.
+    /// Until this time, the copy goes beyond `end` for the markers of earlier transactions. A
+    /// producer learns of its commit before the markers are written.
     pub deadline: Instant,
 }
 
@@ -54,11 +54,11 @@ struct Copier<'a> {
     run: &'a Run<'a>,
     leader: Leader<'a>,
     cut: Cut,
-    /// Includes the batches of `buffer`, but for their file.
+    /// The copy so far. It counts the batches of `buffer`, but has no file for them yet.
     saved: Partition,
     buffer: Vec<u8>,
     oldest_ms: Option<i64>,
-    /// Gaps are expected.
+    /// Whether the topic is compacted, so that gaps are expected.
     is_compacted: bool,
 }
 

@@ -26,7 +26,8 @@ pub struct Stages {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
     Positions,
-    /// Other compacted topics. They may hold positions under a name that does not show it.
+    /// Compacted topics without a stage of their own. They may hold positions under a name that
+    /// does not show it.
     Compacted,
     Plain,
     Schemas,

@@ -21,12 +21,13 @@ use crate::settings;
 #[derive(Default)]
 pub struct Previous {
     pub manifest: Manifest,
-    /// Its damaged files; `None` if no file of it is to be used.
+    /// The damaged files of the previous snapshot; `None` if none of its files is to be used.
     pub faults: Option<Faults>,
 }
 
 impl Previous {
-    /// Whether it has records that are missing in the middle of the new copy of a partition.
+    /// Whether the previous snapshot has records that are missing in the middle of the new copy of
+    /// a partition.
     fn has_more_than(&self, saved: &Partition, leader: Leader<'_>, topic: &Topic) -> bool {
         let before = self.manifest.topics.get(leader.topic);
         let before = before.filter(|before| before.id == topic.id && !before.is_compacted());

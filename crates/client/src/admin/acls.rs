@@ -45,7 +45,7 @@ pub struct AclEntry {
     pub host: String,
     /// What is allowed or denied.
     pub operation: Operation,
-    /// Whether it is allowed or denied.
+    /// Whether the operation is allowed or denied.
     pub permission: Permission,
 }
 

@@ -13,7 +13,7 @@ use crate::{ClientError, ClusterClient};
 /// A feature that a node supports.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Feature {
-    /// Its name.
+    /// The feature's name.
     pub name: String,
     /// The lowest level that the node can run.
     pub min: i16,
@@ -28,11 +28,11 @@ pub struct Feature {
 /// In which direction levels may change (`FeatureUpdate.UpgradeType`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UpgradeType {
-    /// Up.
+    /// To a higher level.
     Upgrade = 1,
-    /// Down, if no metadata are lost.
+    /// To a lower level, if no metadata are lost.
     SafeDowngrade = 2,
-    /// Down, also if metadata are lost.
+    /// To a lower level, even if metadata are lost.
     UnsafeDowngrade = 3,
 }
 

@@ -15,15 +15,15 @@ use crate::{ClientError, ClusterClient, TopicPartition};
 /// One log directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogDir {
-    /// Its absolute path.
+    /// The directory's absolute path.
     pub path: String,
-    /// Why it is offline, if it is.
+    /// Why the directory is offline, if it is.
     pub error: Option<ErrorCode>,
     /// The size of its volume; -1 if that is unknown.
     pub total_bytes: i64,
     /// What is free on its volume; -1 if that is unknown.
     pub usable_bytes: i64,
-    /// Whether it takes no new replicas (KIP-1066).
+    /// Whether the directory takes no new replicas (KIP-1066).
     pub is_cordoned: bool,
     /// The logs in it.
     pub replicas: BTreeMap<TopicPartition, ReplicaLog>,
@@ -34,9 +34,9 @@ pub struct LogDir {
 pub struct ReplicaLog {
     /// The size of its segments.
     pub size_bytes: i64,
-    /// How far it is behind the high watermark, or a future log behind the current log.
+    /// How far the log is behind the high watermark, or a future log behind the current log.
     pub offset_lag: i64,
-    /// Whether it is a copy that will replace the log in another directory.
+    /// Whether the log is a copy that will replace the log in another directory.
     pub is_future: bool,
 }
 

@@ -31,7 +31,7 @@ pub type Producers = BTreeMap<TopicPartition, Vec<ProducerState>>;
 pub struct AbortMarker {
     /// The producer of the transaction.
     pub producer_id: ProducerId,
-    /// Its epoch.
+    /// The producer's epoch.
     pub producer_epoch: ProducerEpoch,
     /// At least the coordinator epoch of the producer's last marker in the partition.
     pub coordinator_epoch: i32,

@@ -15,19 +15,19 @@ use crate::{ClientError, ClusterClient};
 /// A delegation token.
 #[derive(Debug)]
 pub struct DelegationToken {
-    /// The user name of a login with it.
+    /// The user name of a login with this token.
     pub id: String,
-    /// In base64, the password of a login with it.
+    /// The password of a login with this token, once it is encoded in base64.
     pub hmac: Secret<Vec<u8>>,
-    /// The principal of such a login.
+    /// The principal that a login with this token gets.
     pub owner: Principal,
     /// The principal that created it.
     pub requester: Principal,
     /// Further principals that may renew and expire it.
     pub renewers: Vec<Principal>,
-    /// When it was created.
+    /// When the token was created.
     pub issued: Timestamp,
-    /// When it expires unless it is renewed.
+    /// When the token expires unless it is renewed.
     pub expires: Timestamp,
     /// The latest expiry that a renewal can set.
     pub max_expiry: Timestamp,

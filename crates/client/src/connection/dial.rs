@@ -42,8 +42,8 @@ impl Dialer {
                 .map_err(explain_handshake)
                 .map_err(broken)?;
         }
-        // Version 3 is the first with a name. Kafka before 2.4 refuses it in the form of version 0,
-        // and keeps the connection.
+        // Version 3 of ApiVersions is the first with the client software's name. Kafka before 2.4
+        // refuses it in the form of version 0, and keeps the connection.
         let mut version = 3;
         let mut answer = self.ask_versions(&mut stream, version).await?;
         if answer.get(4..6) == Some(&ErrorCode::UnsupportedVersion.code().to_be_bytes()) {

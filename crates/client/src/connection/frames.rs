@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::ClientError;
 
-/// Largest answer this client accepts: a fetch of the largest size a broker allows, and some.
+/// Largest answer this client accepts: the largest fetch that a broker allows, plus a margin.
 const MAX_RESPONSE_BYTES: usize = 256 * 1024 * 1024;
 
 pub(super) fn encode<R: Message>(
@@ -63,7 +63,7 @@ pub(super) async fn read_frame(stream: &mut (impl AsyncReadExt + Unpin)) -> io::
     })?;
     let mut frame = BytesMut::new();
     while frame.len() < len {
-        // Reserved as it arrives, so that an announced length alone costs nothing.
+        // Memory is reserved as the frame arrives, so an announced length alone costs nothing.
         frame.reserve((len - frame.len()).min(1 << 20));
         let mut limited = stream.take((len - frame.len()) as u64);
         if limited.read_buf(&mut frame).await? == 0 {
@@ -73,7 +73,7 @@ pub(super) async fn read_frame(stream: &mut (impl AsyncReadExt + Unpin)) -> io::
     Ok(frame.freeze())
 }
 
-/// What sent an answer that begins with this number, where Kafka's protocol has the length.
+/// Guesses which kind of server sent `announced` where Kafka's protocol has a frame's length.
 fn describe_foreign_answer(announced: i32) -> String {
     match announced.to_be_bytes() {
         [b'H', b'T', b'T', b'P'] => "this is an HTTP port, where metrics or a web page may be; \

@@ -22,8 +22,8 @@ use crate::{ClientError, Sasl};
 /// Marks the frames of a login. Those of other requests are never negative.
 pub(super) const LOGIN_CORRELATION_ID: i32 = -2;
 
-/// Of both requests. It is the first that tells the lifetime of a session. Kafka 2.1 has only
-/// version 0 of SaslAuthenticate.
+/// The version of SaslHandshake and SaslAuthenticate. It is the first that tells the lifetime of a
+/// session. Kafka 2.1 has only version 0 of SaslAuthenticate.
 const VERSION: i16 = 1;
 
 /// Brokers close a connection that logs in more often.
@@ -166,7 +166,8 @@ impl Login<'_> {
         }
         let lifetime_ms = u64::try_from(answer.session_lifetime_ms).ok().filter(|ms| *ms > 0);
         self.session.renew_at = lifetime_ms.and_then(|ms| {
-            // The rest is for requests that are on their way. Kafka's client leaves as much.
+            // The rest of the session's lifetime is for requests that are on their way. Kafka's
+            // client leaves as much.
             let usable = Duration::from_millis(ms).mul_f64(0.85).max(MIN_RENEWAL_INTERVAL);
             self.dialer.host.clock.now().checked_add(usable)
         });

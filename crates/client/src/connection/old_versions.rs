@@ -139,7 +139,7 @@ impl KafkaRequest for OffsetFetchRequest {
     }
 }
 
-/// Kafka has it from 2.8 on.
+/// Kafka has DescribeCluster from 2.8 on.
 impl KafkaRequest for DescribeClusterRequest {
     type Response = DescribeClusterResponse;
 
@@ -149,7 +149,7 @@ impl KafkaRequest for DescribeClusterRequest {
     }
 }
 
-/// Kafka has it from 3.8 on.
+/// Kafka has DescribeTopicPartitions from 3.8 on.
 impl KafkaRequest for DescribeTopicPartitionsRequest {
     type Response = DescribeTopicPartitionsResponse;
 

@@ -16,7 +16,7 @@ pub enum Assignor {
     RoundRobin,
     /// Members keep their partitions as far as balance allows (KIP-54).
     Sticky,
-    /// The same, and a member gives up only the partitions that move (KIP-429).
+    /// Like `Sticky`, and in a rebalance a member gives up only the partitions that move (KIP-429).
     CooperativeSticky,
 }
 

@@ -16,7 +16,7 @@ use crate::{ClientError, TopicPartition};
 
 /// The epoch with which a member leaves.
 const LEAVE_EPOCH: i32 = -1;
-/// The same for a static member, whose partitions wait for its return.
+/// The epoch with which a static member leaves. Its partitions wait for its return.
 const STATIC_LEAVE_EPOCH: i32 = -2;
 
 impl GroupConsumer {
@@ -24,7 +24,7 @@ impl GroupConsumer {
         let answer = match self.send_heartbeat(assignor).await {
             Ok(answer) => answer,
             Err(error) if is_membership_error(&error) => {
-                // Its session expired: it joins again without partitions.
+                // The member's session has expired, so it joins again without partitions.
                 self.lose_membership();
                 return Ok(());
             }
@@ -53,7 +53,8 @@ impl GroupConsumer {
             // A full heartbeat is answered with the full assignment, which mostly has not changed.
             if assignment_changed(&mut partitions, &self.assignment) || has_joined {
                 self.take_assignment(partitions).await?;
-                // What was given up is free for others once the coordinator knows.
+                // The coordinator can reassign the revoked partitions only after the next
+                // heartbeat.
                 self.next_heartbeat_at = self.now();
             }
         }

@@ -10,7 +10,7 @@ use crate::StartPosition;
 pub enum GroupProtocol {
     /// One member assigns the partitions (JoinGroup and SyncGroup).
     Classic(ClassicOptions),
-    /// The coordinator assigns them (KIP-848).
+    /// The coordinator assigns the partitions (KIP-848).
     Consumer {
         /// The name of one of the coordinator's assignors; `None` for its default.
         assignor: Option<String>,

@@ -19,25 +19,26 @@ use crate::TopicMetadata;
 /// What a record takes in a batch beside its key, value and headers, at most.
 const RECORD_OVERHEAD_BYTES: usize = 32;
 
-/// A partition that was ever written to, by the order in which they came up.
+/// The number of a partition in the accumulator. Partitions are numbered as they are first written
+/// to.
 pub(super) type PartitionSlot = usize;
 
 /// Where a record goes.
 pub(super) enum PartitionChoice<'a> {
-    /// Into this partition.
+    /// The record goes into this partition.
     Partition(i32),
-    /// Into any of this topic's; batches stay whole, so the partition changes now and then.
+    /// The record may go into any partition of this topic. The choice changes about once a batch.
     Any(&'a TopicMetadata),
 }
 
-/// When a partition's oldest batch may go.
+/// When a partition's oldest batch may be sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Readiness {
-    /// There is none.
+    /// The partition has no batch.
     Empty,
-    /// Now.
+    /// The batch may be sent now.
     Ready,
-    /// Then, unless it fills up before.
+    /// The batch is sent at this time, or earlier if it fills up.
     At(Instant),
 }
 
@@ -55,7 +56,8 @@ pub(super) struct Accumulator {
 struct TopicQueues {
     name: Arc<str>,
     slots: BTreeMap<i32, PartitionSlot>,
-    /// The place of the partition that takes records without a key, and bytes it has got.
+    /// The place of the partition that takes records without a key. `sticky_bytes` counts its
+    /// bytes.
     sticky_partition: usize,
     sticky_bytes: usize,
 }
@@ -142,7 +144,7 @@ impl Accumulator {
         fresh || open.builder.size() >= batch_bytes
     }
 
-    /// The partition that takes the next record, which has so many bytes.
+    /// Chooses the partition for the next record, and counts the record's bytes.
     pub(super) fn choose_partition(
         &mut self,
         topic: &str,
@@ -192,7 +194,7 @@ impl Accumulator {
         (&queue.topic, queue.partition)
     }
 
-    /// When a partition's oldest batch may go; at once when there is a `skip_linger`.
+    /// When a partition's oldest batch may be sent. With `skip_linger` it does not linger.
     pub(super) fn readiness(
         &self,
         slot: PartitionSlot,
@@ -272,17 +274,17 @@ impl PendingBatch {
         self.builder.push(timestamp, key, value, &headers);
     }
 
-    /// How many records it has.
     pub(super) fn count(&self) -> i32 {
         i32::try_from(self.callbacks.len()).expect("memory bounds the records of a batch")
     }
 
-    /// When it is given up.
+    /// When the batch is given up.
     pub(super) fn deadline(&self, delivery_timeout: Duration) -> Instant {
         self.since + delivery_timeout
     }
 
-    /// The batch with this sequence; an error has the callbacks to be called.
+    /// Encodes the batch with this sequence. An error carries the callbacks that must still be
+    /// called.
     pub(super) fn build(
         mut self,
         sequence: Option<BatchSequence>,
@@ -298,7 +300,7 @@ impl PendingBatch {
         }
     }
 
-    /// Its callbacks and memory, for a batch that was never sent.
+    /// The callbacks and the memory of a batch that was never sent.
     pub(super) fn into_unsent(self) -> EncodedBatch {
         EncodedBatch { bytes: Bytes::new(), callbacks: self.callbacks, cost: self.cost }
     }

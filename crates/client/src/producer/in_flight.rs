@@ -20,7 +20,7 @@ use tokio::time::Instant;
 
 use crate::ClientError;
 
-/// Who wrote a batch and where in the order it belongs.
+/// The producer id, the epoch and the sequence of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct BatchSequence {
     pub(super) id: ProducerId,
@@ -28,7 +28,7 @@ pub(super) struct BatchSequence {
     pub(super) base: Sequence,
 }
 
-/// Which sending of which batch an answer belongs to.
+/// Identifies one attempt to send a batch, so that its answer finds it.
 pub(super) type SendId = u64;
 
 /// What may be sent next.
@@ -46,7 +46,7 @@ pub(super) enum NextSend {
 #[derive(Debug)]
 pub(super) struct CompletedBatch<B> {
     pub(super) batch: B,
-    /// Its first offset; -1 where the broker does not say.
+    /// The batch's first offset; -1 where the broker does not say.
     pub(super) outcome: Result<Offset, Arc<ClientError>>,
 }
 
@@ -90,7 +90,8 @@ impl BatchState {
 }
 
 impl<B> InFlightBatches<B> {
-    /// No batches yet, of which so many may be in flight; idempotent if there is a producer id.
+    /// An empty list with a limit on the batches in flight. It is idempotent if there is a producer
+    /// id.
     pub(super) fn new(
         producer_id: Option<(ProducerId, ProducerEpoch)>,
         max_in_flight: usize,
@@ -150,7 +151,7 @@ impl<B> InFlightBatches<B> {
         self.next_sequence
     }
 
-    /// Takes a new batch of so many records that is about to be sent with the next sequence.
+    /// Takes a new batch of `count` records that is about to be sent with the next sequence.
     pub(super) fn start_new(&mut self, batch: B, count: i32, deadline: Instant) -> SendId {
         debug_assert_eq!(self.next_send(), NextSend::New);
         if let Some(next) = &mut self.next_sequence {
@@ -194,7 +195,8 @@ impl<B> InFlightBatches<B> {
         let entry = &mut self.unsettled[index];
         let is_last_try = matches!(entry.state, BatchState::LastTry(_));
         let may_pass = error.is_temporary();
-        // Out of order because of a batch before it, which is sent again first.
+        // The batch is out of order because an earlier batch failed. That batch is sent again
+        // first.
         let is_behind = index > 0 && error.code() == Some(ErrorCode::OutOfOrderSequenceNumber);
         let may_retry = now < entry.deadline && entry.retries < self.max_retries;
         if !is_last_try && (is_behind || may_pass && may_retry) {
@@ -233,8 +235,8 @@ impl<B> InFlightBatches<B> {
         completed
     }
 
-    /// Gives up failed batches whose time is over, unless others are in flight: these have an end of
-    /// their own.
+    /// Gives up failed batches whose time is over, unless others are in flight: their requests have
+    /// a timeout of their own.
     pub(super) fn expire(&mut self, now: Instant) -> Vec<CompletedBatch<B>> {
         let mut completed = Vec::new();
         while self.in_flight() == 0

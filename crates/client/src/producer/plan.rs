@@ -16,7 +16,7 @@ const DEFAULT_REQUEST_BYTES: usize = 1 << 20;
 /// What could be sent to one leader.
 #[derive(Default)]
 pub(super) struct RequestPlan {
-    /// Whether a batch of it may not wait any longer; the others go along.
+    /// Whether one of the batches may not wait any longer. The other batches are sent with it.
     pub(super) is_due: bool,
     /// A batch of each partition that has one, by slot.
     pub(super) batches: Vec<PlannedBatch>,
@@ -25,24 +25,24 @@ pub(super) struct RequestPlan {
 /// A partition's next batch.
 pub(super) struct PlannedBatch {
     pub(super) slot: PartitionSlot,
-    /// Whether it was sent before.
+    /// Whether the batch was sent before.
     pub(super) is_retry: bool,
     pub(super) topic: Arc<str>,
     pub(super) topic_id: TopicId,
     pub(super) partition: i32,
 }
 
-/// What a look at all partitions found.
+/// What can be sent now, of all partitions.
 #[derive(Default)]
 pub(super) struct SendPlan {
     pub(super) requests: BTreeMap<BrokerId, RequestPlan>,
-    /// Topics whose metadata name no leader for what waits.
+    /// Topics with waiting batches for which the metadata name no leader.
     pub(super) leaderless: BTreeSet<Arc<str>>,
-    /// When to look again, though nothing happens.
+    /// When to plan again if no event arrives earlier.
     pub(super) wake_at: Option<Instant>,
 }
 
-/// What there is to look at.
+/// The state of the sender from which a [`SendPlan`] is made.
 pub(super) struct SendPlanner<'a> {
     pub(super) accumulator: &'a Accumulator,
     pub(super) cluster: &'a ClusterClient,
@@ -56,7 +56,7 @@ pub(super) struct SendPlanner<'a> {
 }
 
 impl SendPlan {
-    /// Looks again then, at the latest.
+    /// Makes the sender plan again at `then` or earlier.
     pub(super) fn wake_at(&mut self, then: Instant) {
         self.wake_at = Some(self.wake_at.map_or(then, |other| other.min(then)));
     }
@@ -88,7 +88,8 @@ impl SendPlanner<'_> {
         let (topic, partition) = self.accumulator.topic_partition(slot);
         let in_flight = self.in_flight.get(&slot);
         let next_send = in_flight.map_or(NextSend::New, InFlightBatches::next_send);
-        // What is in flight has an end of its own; only then a late batch can be given up.
+        // A request in flight has its own timeout. A late batch is given up only after the request
+        // ends.
         let expiry =
             in_flight.filter(|_| next_send == NextSend::Retry).and_then(InFlightBatches::deadline);
         let deadlines = [self.accumulator.deadline(slot), expiry];
@@ -97,7 +98,7 @@ impl SendPlanner<'_> {
         }
         let is_retry = match next_send {
             NextSend::Wait => return,
-            // What failed is worth another try only with fresh metadata.
+            // A failed batch is sent again only with fresh metadata.
             NextSend::Retry if self.refreshing.contains(topic) => return,
             NextSend::Retry => true,
             NextSend::New => false,
@@ -131,7 +132,7 @@ impl SendPlanner<'_> {
     }
 }
 
-/// As many picks as one request takes, from the slot `first` on.
+/// As many of `batches` as fit into one request, beginning with the slot `first`.
 pub(super) fn fit_into_request(
     mut batches: Vec<PlannedBatch>,
     first: PartitionSlot,

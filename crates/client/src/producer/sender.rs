@@ -31,7 +31,7 @@ pub(super) struct Sender {
     producer_id: ProducerIdState,
     /// Topics whose metadata are being looked up.
     refreshing: BTreeSet<Arc<str>>,
-    /// Topics whose metadata were ever looked up: a further look waits a moment.
+    /// Topics whose metadata were ever looked up: a further lookup begins with a pause.
     refreshed_before: BTreeSet<Arc<str>>,
     work: FuturesUnordered<BoxFuture<'static, SenderEvent>>,
     last_connection: u64,
@@ -50,7 +50,7 @@ enum ProducerIdState {
 enum BrokerState {
     Connecting,
     Connected(BrokerConnection),
-    /// Not to be tried before then.
+    /// No connection to the broker is tried before this time.
     BackingOff(Instant),
 }
 
@@ -112,7 +112,7 @@ impl Sender {
             }
             let event = self.next(wake_at).await;
             self.handle(event);
-            // What else came meanwhile costs no further look at all partitions.
+            // Handles all events that are ready, so that they share one pass over the partitions.
             while let Some(Some(event)) = self.work.next().now_or_never() {
                 self.handle(event);
             }
@@ -187,7 +187,7 @@ impl Sender {
         }
     }
 
-    /// Sends until nothing more can go; when to look again.
+    /// Sends all that can be sent now. Returns when to plan again.
     fn send_all(&mut self, now: Instant) -> Option<Instant> {
         if !self.has_producer_id() {
             return None;
@@ -241,7 +241,7 @@ impl Sender {
         planner.plan()
     }
 
-    /// Sends one request to a leader, if it can take one; whether that was so.
+    /// Sends one request to a leader, if the leader can take one. Returns whether it did.
     fn send_request(
         &mut self,
         broker: BrokerId,

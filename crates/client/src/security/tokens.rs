@@ -27,7 +27,7 @@ pub struct TokenSource {
 }
 
 enum Origin {
-    /// Read at each login, since another program replaces it.
+    /// A file with the token. It is read at each login, since another program replaces it.
     File(PathBuf),
     Provider(Box<Provider>),
 }
@@ -132,7 +132,8 @@ impl Provider {
             return Ok(token.clone());
         }
         let token = ClientGrant::token_of(&self.ask(clock).await?)?;
-        // After four fifths of its life, which is before a session with it is renewed.
+        // A token is replaced after four fifths of its life, before a session that uses it is
+        // renewed.
         let end = unverified_identity(token.expose(), "sub").ok().and_then(|claims| claims.expires);
         *last =
             end.map(|end| (token.clone(), Timestamp(now.get() + (end.get() - now.get()) / 5 * 4)));

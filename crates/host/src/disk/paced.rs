@@ -182,7 +182,7 @@ const PAUSES_ONCE_IN: [u32; 4] = [12, 50, 200, 800];
 const YIELDS_ONCE_IN: u32 = 4;
 /// A pause lasts up to 2 to the power of this, in milliseconds.
 const PAUSE_POWERS: std::ops::RangeInclusive<u32> = 0..=4;
-/// The same for a stall: 16 ms to 4 s.
+/// A stall lasts 2 to the power of one of these, in milliseconds: 16 ms to 4 s.
 const STALL_POWERS: std::ops::RangeInclusive<u32> = 4..=12;
 /// A seed has one of these as the longest time between two stalls, in milliseconds.
 const STALL_GAPS_MS: [u64; 3] = [200, 800, 3000];
@@ -255,7 +255,7 @@ impl Pauses {
 /// The environment variable with the seed of a real process's pauses. Only a build with the feature
 /// `delayed-disk` reads it.
 pub const DELAY_SEED_VARIABLE: &str = "MILLRACE_TEST_DISK_DELAY_SEED";
-/// What such a process logs.
+/// What a process with delayed disk calls logs.
 pub const DELAY_NOTICE: &str = "disk calls are delayed for a test";
 
 /// `disk`, with sleeping callers if the environment names a seed.

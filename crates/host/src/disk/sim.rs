@@ -44,9 +44,9 @@ pub struct DiskFault {
     pub operation: DiskOperation,
     /// Only files whose path contained this when they were opened.
     pub path_contains: String,
-    /// How many operations succeed before.
+    /// How many operations succeed before the first failure.
     pub after: u32,
-    /// How many fail.
+    /// How many operations fail.
     pub times: u32,
     /// The error number; `EIO` is 5.
     pub errno: i32,
@@ -375,7 +375,6 @@ impl Disk for MountedDisk {
     }
 }
 
-/// A lock that is held.
 struct HeldLock {
     state: Arc<Mutex<DiskState>>,
     incarnation: u64,

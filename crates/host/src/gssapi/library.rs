@@ -160,7 +160,7 @@ impl Library {
         let (major, output) = self.with_output(|output| call(&mut minor, output));
         let (status, kind) = match major {
             _ if major == expected => return Ok(output),
-            // These say little; the reason is in the minor status.
+            // These major statuses say little; the reason is in the minor status.
             FAILURE | CONTINUE_NEEDED | NO_CREDENTIALS if minor != 0 => (minor, MECHANISM_STATUS),
             _ => (major, GENERAL_STATUS),
         };

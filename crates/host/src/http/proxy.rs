@@ -12,7 +12,7 @@ use crate::{BoxStream, Host};
 /// The head of a proxy's answer has a few lines.
 const MAX_HEAD_BYTES: usize = 16 * 1024;
 
-/// A proxy would take these for its own machine.
+/// Hosts that bypass every proxy: a proxy would take them for its own machine.
 const THIS_MACHINE: &str = "localhost,127.0.0.0/8,::1";
 
 /// The rules in the variables of an environment. The names count in lower case too.

@@ -24,11 +24,11 @@ pub struct Certificate {
     pub subject: String,
     /// The distinguished name of its signer, as Java prints it.
     pub issuer: String,
-    /// Its subject alternative names, such as `DNS:localhost` and `IP:127.0.0.1`.
+    /// The certificate's subject alternative names, such as `DNS:localhost` and `IP:127.0.0.1`.
     pub alternative_names: Vec<String>,
-    /// When it becomes valid.
+    /// When the certificate becomes valid.
     pub not_before: Timestamp,
-    /// When it expires.
+    /// When the certificate expires.
     pub not_after: Timestamp,
     pub(super) der: CertificateDer<'static>,
 }

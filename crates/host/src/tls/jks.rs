@@ -19,7 +19,7 @@ const HASH_PHRASE: &[u8] = b"Mighty Aphrodite";
 
 /// A trusted certificate, or a key with its chain.
 pub(super) struct Entry {
-    /// In JKS it is still encrypted.
+    /// The private key. In JKS it is still encrypted.
     pub key: Option<zeroize::Zeroizing<Vec<u8>>>,
     pub chain: Vec<CertificateDer<'static>>,
 }

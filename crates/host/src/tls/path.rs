@@ -148,7 +148,7 @@ pub(super) fn check_purpose(certificate: &X509Certificate<'_>, role: Role) -> Re
     }
 }
 
-/// `below` begins with the peer's certificate.
+/// Checks that `issuer` may sign the certificates `below`, which begin with the peer's certificate.
 fn check_issuer(issuer: Link<'_>, below: &[Link<'_>]) -> Result<(), TlsError> {
     if !may_issue(issuer) {
         let fault = "has signed another, but is no authority: it needs CA:TRUE and keyCertSign";

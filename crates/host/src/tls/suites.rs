@@ -22,7 +22,7 @@ const CIPHERS: &str = "AES_128_GCM_SHA256 AES_256_GCM_SHA384 CHACHA20_POLY1305_S
 
 /// What a handshake may agree on.
 pub(super) struct Suites {
-    /// With the suites in the order of `ssl.cipher.suites`.
+    /// The cryptography, with the suites in the order of `ssl.cipher.suites`.
     pub provider: Arc<CryptoProvider>,
     /// The versions of a server.
     pub accepted: Vec<Version>,

@@ -133,7 +133,8 @@ impl Trust {
     }
 }
 
-/// Version 1 has no way to say it, so there a root is an authority.
+/// Whether a certificate is an authority. Version 1 cannot say so, so a root of version 1 counts as
+/// one.
 fn is_authority(certificate: &X509Certificate<'_>) -> bool {
     may_issue(certificate)
         || (certificate.version() == X509Version::V1 && is_self_issued(certificate))

@@ -42,7 +42,7 @@ pub struct IsrChange {
 pub struct IsrRequest {
     /// The leader.
     pub broker: BrokerId,
-    /// Under which registration.
+    /// The epoch of the leader's registration.
     pub broker_epoch: BrokerEpoch,
     /// Each is granted or refused on its own.
     pub changes: Vec<IsrChange>,
@@ -53,7 +53,7 @@ pub struct IsrRequest {
 pub struct PartitionState {
     /// The leader.
     pub leader: Option<BrokerId>,
-    /// Under which epoch.
+    /// The leader epoch.
     pub leader_epoch: LeaderEpoch,
     /// The epoch of this state.
     pub partition_epoch: PartitionEpoch,

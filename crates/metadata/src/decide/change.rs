@@ -20,7 +20,6 @@ pub(super) enum Election {
     Unclean,
 }
 
-/// A change in progress.
 pub(super) struct Change<'a> {
     image: &'a Image,
     id: PartitionId,

@@ -19,15 +19,15 @@ pub(super) const MAX_PARTITIONS_AT_ONCE: usize = 10_000;
 /// A topic to create.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NewTopic {
-    /// Its name, unchecked.
+    /// The topic's name, unchecked.
     pub name: String,
-    /// How many partitions; -1 for the default, and with `assignments`.
+    /// How many partitions; -1 for the default, and if `assignments` is given.
     pub partitions: i32,
-    /// How many replicas each; -1 for the default, and with `assignments`.
+    /// How many replicas each partition has; -1 for the default, and if `assignments` is given.
     pub replication_factor: i16,
     /// The replicas of each partition by its number, for a manual assignment.
     pub assignments: Vec<(i32, Vec<BrokerId>)>,
-    /// Its settings; a value of `None` is refused.
+    /// The topic's settings; a value of `None` is refused.
     pub configs: Vec<(String, Option<String>)>,
 }
 
@@ -36,20 +36,20 @@ pub struct NewTopic {
 pub struct TopicDefaults {
     /// How many partitions.
     pub partitions: i32,
-    /// How many replicas each.
+    /// How many replicas each partition has.
     pub replication_factor: i16,
 }
 
 /// A topic that was created, or would be.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CreatedTopic {
-    /// Its identity.
+    /// The topic's id.
     pub id: TopicId,
-    /// Its name.
+    /// The topic's name.
     pub name: TopicName,
-    /// How many partitions it has.
+    /// How many partitions the topic has.
     pub partitions: i32,
-    /// How many replicas each.
+    /// How many replicas each partition has.
     pub replication_factor: i16,
 }
 

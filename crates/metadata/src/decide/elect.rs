@@ -9,7 +9,7 @@ use crate::image::Image;
 /// Which leaders an operator wants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ElectionKind {
-    /// The preferred ones.
+    /// The preferred leaders.
     Preferred,
     /// Any live replica, for partitions that have no leader; records may be lost.
     Unclean,

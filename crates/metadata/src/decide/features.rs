@@ -27,7 +27,7 @@ pub enum UpgradeKind {
 pub struct FeatureUpdate {
     /// The feature's name.
     pub name: String,
-    /// Its new version; 0 switches it off.
+    /// The feature's new version; 0 switches it off.
     pub level: i16,
     /// The direction that the operator allows.
     pub kind: UpgradeKind,

@@ -15,32 +15,32 @@ use crate::sessions::Sessions;
 pub struct Heartbeat {
     /// Which broker.
     pub id: BrokerId,
-    /// Under which registration.
+    /// The epoch of the broker's registration.
     pub epoch: BrokerEpoch,
     /// The version of the image it has applied.
     pub image_version: ImageVersion,
     /// The time between its heartbeats.
     pub interval: Duration,
-    /// It wants to be fenced, or is not ready to be unfenced.
+    /// The broker wants to be fenced, or is not ready to be unfenced.
     pub wants_fence: bool,
-    /// It wants to stop.
+    /// The broker wants to stop.
     pub wants_shutdown: bool,
-    /// Its directories that have failed.
+    /// The broker's directories that have failed.
     pub offline_directories: Vec<DirectoryId>,
-    /// Its directories that are degraded.
+    /// The broker's directories that are degraded.
     pub degraded: DegradedDirectories,
 }
 
 /// The broker's state after its heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HeartbeatReply {
-    /// Whether its image holds its own registration.
+    /// Whether the broker's image holds its own registration.
     pub caught_up: bool,
-    /// Whether it is fenced.
+    /// Whether the broker is fenced.
     pub fenced: bool,
-    /// Whether it is in controlled shutdown.
+    /// Whether the broker is in controlled shutdown.
     pub shutting_down: bool,
-    /// It may stop: it leads nothing any more.
+    /// The broker may stop: it leads nothing any more.
     pub should_stop: bool,
 }
 

@@ -49,7 +49,7 @@ pub const GUARDED_SETTINGS: [GuardedSetting; 4] = [
 /// A topic setting, and the values that an internal topic may have for it.
 #[derive(Clone, Copy, Debug)]
 pub struct GuardedSetting {
-    /// Its name.
+    /// The setting's name.
     pub name: &'static str,
     /// The smallest value; `None` for the cleanup policy, which must be `compact`.
     minimum: Option<i64>,

@@ -27,12 +27,12 @@ struct Candidate<'a> {
     id: BrokerId,
     rack: Option<&'a str>,
     fenced: bool,
-    /// Of this topic.
+    /// The broker's replicas of the topic that is being placed.
     replicas: usize,
     preferred: usize,
     /// For each leader, how often this broker is the second replica and so its successor.
     second_behind: BTreeMap<BrokerId, usize>,
-    /// Of all topics.
+    /// The broker's replicas of all topics.
     all_replicas: usize,
     all_preferred: usize,
 }

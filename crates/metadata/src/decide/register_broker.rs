@@ -21,18 +21,18 @@ pub struct Registration {
     pub cluster_id: String,
     /// This run of its process.
     pub incarnation: Incarnation,
-    /// Where it is reached.
+    /// Where the broker is reached.
     pub listeners: Vec<Listener>,
     /// The name of the listener on which it serves other nodes; an older release sends none.
     pub node_listener: Option<String>,
     /// `broker.rack`.
     pub rack: Option<String>,
-    /// What it can run.
+    /// What the broker can run.
     pub features: Vec<FeatureRange>,
-    /// Its log directories that are online.
+    /// The broker's log directories that are online.
     pub directories: Vec<DirectoryId>,
-    /// Whether it has log directories that it cannot read. If so, a recorded directory that is not
-    /// in `directories` may come back. Otherwise that directory and its data are gone.
+    /// Whether the broker has log directories that it cannot read. If so, a recorded directory that
+    /// is not in `directories` may come back. Otherwise that directory and its data are gone.
     pub has_offline_directories: bool,
     /// The epoch under which it stopped, if it stopped cleanly.
     pub clean_shutdown_epoch: Option<BrokerEpoch>,

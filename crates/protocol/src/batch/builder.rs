@@ -23,13 +23,13 @@ pub struct BatchOptions {
     pub leader_epoch: LeaderEpoch,
     /// The idempotent producer.
     pub producer_id: ProducerId,
-    /// Its epoch.
+    /// The producer's epoch.
     pub producer_epoch: ProducerEpoch,
     /// The sequence of the first record.
     pub base_sequence: Sequence,
     /// Whether the batch belongs to a transaction.
     pub transactional: bool,
-    /// Whether its records are control records.
+    /// Whether the batch's records are control records.
     pub control: bool,
 }
 

@@ -55,7 +55,7 @@ pub struct BatchHeader {
     pub max_timestamp: Timestamp,
     /// The idempotent producer.
     pub producer_id: ProducerId,
-    /// Its epoch.
+    /// The producer's epoch.
     pub producer_epoch: ProducerEpoch,
     /// The sequence of the first record.
     pub base_sequence: Sequence,
@@ -177,7 +177,7 @@ impl BatchHeader {
         self.attributes & TRANSACTIONAL != 0
     }
 
-    /// Whether its records are for brokers and consumers, not for applications.
+    /// Whether the batch's records are for brokers and consumers, not for applications.
     pub fn is_control(&self) -> bool {
         self.attributes & CONTROL != 0
     }

@@ -13,7 +13,7 @@ const MIN_COUNTED_BYTES: i32 = 14;
 pub struct RawBatch<'a> {
     /// All its bytes.
     pub bytes: &'a [u8],
-    /// Its format.
+    /// The batch's format.
     pub magic: i8,
 }
 
@@ -72,7 +72,7 @@ impl<'a> RawBatch<'a> {
         BatchHeader::parse(self.bytes)
     }
 
-    /// Whether it has no record, like a batch that compaction has emptied.
+    /// Whether the batch has no record, like a batch that compaction has emptied.
     #[inline]
     pub fn is_empty(&self) -> bool {
         // The number of records ends the header.

@@ -13,11 +13,11 @@ use crate::{DecodeError, Reader};
 /// One record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Record<'a> {
-    /// Its place in the log.
+    /// The record's place in the log.
     pub offset: Offset,
-    /// When it was made or appended; none in magic 0.
+    /// When the record was made or appended; none in magic 0.
     pub timestamp: Timestamp,
-    /// Its sequence, if the producer is idempotent.
+    /// The record's sequence, if the producer is idempotent.
     pub sequence: Sequence,
     /// The key.
     pub key: Option<&'a [u8]>,
@@ -32,9 +32,9 @@ pub struct Record<'a> {
 /// One header of a record (KIP-82).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordHeader<'a> {
-    /// Its key: UTF-8 if the producer keeps to the rules.
+    /// The header's key: UTF-8 if the producer keeps to the rules.
     pub key: &'a [u8],
-    /// Its value.
+    /// The header's value.
     pub value: Option<&'a [u8]>,
 }
 

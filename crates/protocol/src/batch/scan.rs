@@ -162,7 +162,7 @@ impl<R: BufRead> RecordScanner<R> {
 
     #[inline(always)]
     fn varint(&mut self) -> Result<i32, ScanError> {
-        // Kafka drops the bits that do not fit.
+        // Kafka drops the bits of a varint that do not fit in 32.
         Ok(unzigzag(self.unsigned(VARINT_BYTES)? & u64::from(u32::MAX)) as i32)
     }
 }

@@ -111,7 +111,7 @@ impl OutOfRangeTimestamp {
 /// An invalid record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordValidationError {
-    /// Its place in the batch.
+    /// The record's place in the batch.
     pub index: i32,
     /// The rule that the record breaks.
     pub message: String,
@@ -164,7 +164,7 @@ impl UnvalidatedBatch {
         Ok(UnvalidatedBatch { bytes, header, origin })
     }
 
-    /// Its header, as its producer wrote it.
+    /// The batch's header, as its producer wrote it.
     pub fn header(&self) -> &BatchHeader {
         &self.header
     }
@@ -204,7 +204,7 @@ impl UnvalidatedBatch {
 }
 
 impl ValidBatch {
-    /// Its header, as it stands now.
+    /// The batch's header, as it stands now.
     pub fn header(&self) -> &BatchHeader {
         &self.header
     }

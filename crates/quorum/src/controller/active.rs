@@ -197,7 +197,8 @@ impl<'a> ActiveController<'a> {
                 }
                 continue;
             }
-            // Twice, since the broker may die after the first probe and before it opens a stream.
+            // The broker is probed twice, since it may die after the first probe and before it
+            // opens a stream.
             for delay in [Duration::ZERO, self.member.options.times.reconnect_grace()] {
                 self.probe(broker.id, broker.epoch, Probe::NoStream { delay });
             }
@@ -358,7 +359,7 @@ impl<'a> ActiveController<'a> {
                 };
                 if let Err(error) = batch.add(&records) {
                     if batch.record_count() > 0 {
-                        // It may fit the next batch, and is decided again for it.
+                        // The request may fit the next batch, and is decided again for that batch.
                         self.queue.push_front(pending);
                         break;
                     }

@@ -72,7 +72,7 @@ pub(super) struct ReadGuard {
 }
 
 impl Reads {
-    /// Waits until all of them have ended.
+    /// Waits until all of these reads have ended.
     pub(super) async fn ended(self) {
         self.0.closed().await;
     }

@@ -217,11 +217,11 @@ async fn what_a_failed_sync_left_in_the_cache_is_not_believed() {
     // The sync of an entry.
     let first = [entry(1, 0, 100)];
     assert_eq!(after_a_failed_sync(0, &first, vote).await, (vec![0], None));
-    // That of the new vote's name, behind those of the entry and of the vote itself: it may count, and
+    // The sync of the new vote's name follows those of the entry and of the vote. It may count, and
     // counts for good then.
     let after = after_a_failed_sync(2, &first, vote).await;
     assert_eq!(after, (vec![0, 1], Some(vote)));
-    // That of the first segment's name.
+    // The sync of the first segment's name.
     assert_eq!(after_a_failed_sync(0, &[], vote).await, (vec![], None));
 }
 
@@ -353,7 +353,7 @@ async fn a_snapshot_beyond_the_log_takes_its_place() {
     drop(log);
     let mut log = open(directory.path()).await.unwrap();
     assert_eq!(indexes(&mut log).await, [91]);
-    // The same, with the power lost between noting the purge and removing the files.
+    // The power is lost between noting the purge and removing the files.
     let kept = segment_files(directory.path());
     let copy = tempfile::tempdir().unwrap();
     let held = std::fs::read(&kept[0]).unwrap();

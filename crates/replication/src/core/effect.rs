@@ -53,7 +53,7 @@ pub struct Effects {
     pub job: Option<Job>,
     /// Note in the log that this leader epoch begins at the log end.
     pub start_epoch: Option<LeaderEpoch>,
-    /// To the controller.
+    /// A request to the controller to change the ISR.
     pub isr: Option<IsrChange>,
     /// The high watermark has moved. Wakes acks=all producers and waiting fetches.
     pub high_watermark_moved: bool,

@@ -16,15 +16,17 @@ pub(crate) type Acknowledged = (Offset, bool, Offset);
 pub(crate) enum Stage {
     /// There is no stream to the leader.
     Detached,
-    /// It has joined and waits for the answer. Until then it acknowledges nothing (rule 8).
+    /// The follower has joined and waits for the answer. Until then it acknowledges nothing (rule
+    /// 8).
     Joining {
         stream: StreamId,
-        /// What it has acknowledged on this stream before it joined again.
+        /// What the follower has acknowledged on this stream before it joined again.
         acked: Option<Acknowledged>,
     },
     /// The logs match.
     Following { stream: StreamId, acked: Option<Acknowledged> },
-    /// A job truncates the log. Then it joins again by this stream, if that is still open.
+    /// A job truncates the log. Then the follower joins again by this stream, if that is still
+    /// open.
     Truncating { stream: StreamId },
 }
 
@@ -34,7 +36,7 @@ pub(crate) enum Stage {
 pub(crate) struct Follower {
     /// The leadership as the newest image shows it.
     pub(crate) image: Following,
-    /// Whether it has joined in this leader epoch, so that the leader knows its log.
+    /// Whether the follower has joined in this leader epoch, so that the leader knows its log.
     pub(crate) joined: bool,
     pub(crate) stage: Stage,
 }
@@ -80,7 +82,7 @@ impl Core {
         }
         self.repair(log, fx);
         if self.job.is_some() {
-            // It joins when the job has ended.
+            // The follower joins when the job has ended.
             self.set_stage(Stage::Truncating { stream });
         } else {
             self.send_join(stream, None, log, fx);
@@ -190,7 +192,7 @@ impl Core {
         if let Stage::Following { stream, acked } | Stage::Joining { stream, acked } = self.stage()
         {
             self.set_stage(Stage::Joining { stream, acked });
-            // This drops answers to the join before.
+            // A new round makes the follower drop answers to its earlier join.
             self.rounds += 1;
             fx.retry_join = true;
         }

@@ -11,9 +11,9 @@ use super::{ActiveTime, Core, Effects, IsrChange, Progress, RoleState};
 pub(crate) enum Request {
     /// No request is in flight. The next one may be sent from this time on.
     None(ActiveTime),
-    /// Sent and not answered.
+    /// A request is sent and not answered.
     InFlight,
-    /// Accepted. The image with the result has not arrived yet.
+    /// The controller has accepted the request. The image with the result has not arrived yet.
     Accepted,
 }
 

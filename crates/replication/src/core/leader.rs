@@ -21,7 +21,6 @@ pub(crate) enum Phase {
     Serving,
 }
 
-/// A leadership.
 #[derive(Debug)]
 #[cfg_attr(test, derive(Clone))]
 pub(crate) struct Leader {

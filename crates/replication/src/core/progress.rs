@@ -24,18 +24,19 @@ pub(crate) enum LogMatch {
     },
 }
 
-/// One follower.
+/// The leader's knowledge of one follower.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Progress {
     pub(crate) id: BrokerId,
-    /// Its broker epoch in the leader's image.
+    /// The follower's broker epoch in the leader's image.
     pub(crate) broker_epoch: Option<BrokerEpoch>,
-    /// Whether it is neither fenced nor shutting down, by the leader's image.
+    /// Whether the follower is neither fenced nor shutting down, by the leader's image.
     pub(crate) may_join: bool,
     /// Whether one of its disks is slow.
     pub(crate) is_slow: bool,
     pub(crate) state: LogMatch,
-    /// What it has acknowledged. Survives the end of a stream, but not a new broker epoch.
+    /// What the follower has acknowledged. Survives the end of a stream, but not a new broker
+    /// epoch.
     pub(crate) durable_end: Option<Offset>,
     /// Whether the acknowledged records are synced to its disk.
     pub(crate) synced: bool,
@@ -47,14 +48,14 @@ pub(crate) struct Progress {
     pub(crate) last_sent: Option<LeaderOffsets>,
     /// Whether the replica waits in the follower's send queue already.
     pub(crate) queued: bool,
-    /// Whether an advance waits there already.
+    /// Whether an advance waits in the follower's send queue already.
     pub(crate) advance_queued: bool,
     /// The last time at which it had the whole log, as it was then (rule 5).
     pub(crate) caught_up: ActiveTime,
     /// The leader's log end at an earlier time. When the follower reaches it, it had caught up
     /// then.
     mark: (Offset, ActiveTime),
-    /// When its durable end moved last, or when it began to lack records.
+    /// When the follower's durable end moved last, or when it began to lack records.
     moved: ActiveTime,
 }
 
@@ -120,7 +121,7 @@ impl Progress {
         }
     }
 
-    /// Whether it should leave the ISR (rule 5).
+    /// Whether the follower should leave the ISR (rule 5).
     pub(crate) fn lags(&self, log_end: Offset, hw: Offset, now: ActiveTime, rules: &Rules) -> bool {
         if self.durable_end == Some(log_end) {
             return false;

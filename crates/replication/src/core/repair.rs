@@ -65,7 +65,7 @@ impl Assignment {
         matches!(self, Assignment::Lead(lead) if !lead.has_possible_successor(me))
     }
 
-    /// Its leader epoch.
+    /// The assignment's leader epoch.
     pub fn epoch(&self) -> LeaderEpoch {
         self.epochs().0
     }

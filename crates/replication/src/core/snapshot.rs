@@ -7,16 +7,16 @@ use super::{ActiveTime, Core, LogBounds, Progress, RoleState};
 /// The role of a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// It has no assignment, or cannot take it up yet.
+    /// The replica has no assignment, or cannot take it up yet.
     Idle,
-    /// It leads.
+    /// The replica leads.
     Leader {
-        /// Whether it takes requests.
+        /// Whether the replica takes requests.
         serving: bool,
     },
-    /// It follows this broker; `None` while there is no leader.
+    /// The replica follows this broker; `None` while there is no leader.
     Follower(Option<BrokerId>),
-    /// Its log directory has failed.
+    /// The replica's log directory has failed.
     Offline,
 }
 
@@ -31,14 +31,14 @@ pub struct FollowerState {
     pub lag: i64,
     /// How long it has lacked records.
     pub behind_for: ActiveTime,
-    /// Whether it is in the committed ISR.
+    /// Whether the follower is in the committed ISR.
     pub in_sync: bool,
 }
 
 /// The state of one replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicaState {
-    /// Its role.
+    /// The replica's role.
     pub role: Role,
     /// The leader epoch; `NONE` without an assignment.
     pub leader_epoch: LeaderEpoch,
@@ -97,7 +97,7 @@ impl Core {
         }
     }
 
-    /// Its role.
+    /// The replica's role.
     pub fn role(&self) -> Role {
         match &self.state {
             RoleState::Idle => Role::Idle,

@@ -20,11 +20,11 @@ const LEAST_WAIT: Duration = Duration::from_millis(10);
 /// The acknowledgement that a producer waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Acks {
-    /// Nothing.
+    /// The producer waits for no acknowledgement.
     None,
     /// The leader has made the batch durable.
     Leader,
-    /// Every ISR member has.
+    /// Every ISR member has made the batch durable.
     All,
 }
 

@@ -19,12 +19,13 @@ use crate::wire;
 /// The call by which a follower gets batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum StreamKind {
-    /// `Follow`: everything that it lacks is in memory.
+    /// `Follow`: everything that the follower lacks is in memory.
     Live,
-    /// `CatchUp`: some of it must be read from the disk.
+    /// `CatchUp`: some of what the follower lacks must be read from the disk.
     CatchUp,
-    /// Everything that it lacks is in memory again. It changes to `Follow` when it has acknowledged
-    /// what was sent, so that batches of the two calls cannot overtake each other.
+    /// Everything that the follower lacks is in memory again. The route changes to `Follow` when
+    /// the follower has acknowledged what was sent, so that batches of the two calls cannot
+    /// overtake each other.
     Draining,
 }
 
@@ -36,7 +37,7 @@ pub(crate) struct FollowerRoute {
 
 /// What to send to a follower next.
 pub(crate) enum NextMessage {
-    /// Batches, but a limit holds them back until then at least.
+    /// There are batches, but a limit holds them back at least until this time.
     Throttled(Instant),
     Advance(proto::Advance),
     /// Batches, and whether there is more to send.

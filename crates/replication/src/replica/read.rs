@@ -18,7 +18,7 @@ pub enum FetchIsolation {
     LogEnd,
 }
 
-/// A read.
+/// What a reader asks of a replica.
 #[derive(Clone, Copy, Debug)]
 pub struct ReadRequest {
     /// The first offset wanted.

@@ -10,7 +10,7 @@ use crate::core::Role;
 use crate::waiting::Waiter;
 
 impl Replica {
-    /// Whether it leads and takes requests.
+    /// Whether the replica leads and takes requests.
     pub fn serves(&self) -> bool {
         self.lock().core.serving().is_some()
     }

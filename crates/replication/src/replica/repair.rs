@@ -15,7 +15,8 @@ use crate::core::{Assignment, Role};
 pub(super) const FIRST_PAUSE: Duration = Duration::from_millis(500);
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 
-/// The longest such delay for a replica that neither leads nor follows meanwhile.
+/// The longest delay between two reports of damage, for a replica that neither leads nor follows
+/// meanwhile.
 const LONGEST_IDLE_PAUSE: Duration = Duration::from_secs(2);
 
 impl Replica {

@@ -25,7 +25,7 @@ use crate::wire;
 /// The method's name in `proto/`.
 pub(crate) const METHOD: &str = "Succession";
 
-/// How long producers wait for the successor's word. A successor needs one round of replication;
+/// How long producers wait for the successor's answer. A successor needs one round of replication;
 /// the time is for slow disks.
 const SUCCESSION_WAIT: Duration = Duration::from_secs(2);
 
@@ -40,7 +40,7 @@ pub(crate) struct Inheritance {
     pub(crate) last_epoch: LeaderEpoch,
 }
 
-/// The question of a replica that stopped leading with uncommitted records.
+/// The request to its successor of a replica that stopped leading with uncommitted records.
 pub(crate) struct Inquiry {
     pub(crate) id: PartitionId,
     /// The leader epochs in which it led, without another leader between them.

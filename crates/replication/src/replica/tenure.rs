@@ -14,15 +14,15 @@ use crate::waiting::Waiter;
 #[derive(Default)]
 pub(super) struct Tenures {
     current: Option<RangeInclusive<LeaderEpoch>>,
-    /// The last one that has ended.
+    /// The last tenure that has ended.
     ended: Option<EndedTenure>,
 }
 
 struct EndedTenure {
     epochs: RangeInclusive<LeaderEpoch>,
-    /// The high watermark at its end.
+    /// The high watermark at the end of the tenure.
     committed: Offset,
-    /// The successor's word, if the log went beyond that high watermark.
+    /// The successor's answer, if the log went beyond `committed`.
     inherited: Option<watch::Receiver<Offset>>,
 }
 
@@ -34,7 +34,7 @@ impl Tenures {
 }
 
 impl Replica {
-    /// Notes a change of the role. Returns a question for the successor if a tenure has ended with
+    /// Notes a change of the role. Returns a request to the successor if a tenure has ended with
     /// uncommitted records.
     pub(super) fn note_tenure(&self, inner: &mut LockedReplica) -> Option<Inquiry> {
         let LockedReplica { core, tenures, .. } = inner;

@@ -41,7 +41,7 @@ impl SslRules {
         self.explain(distinguished_name).map(|(name, _)| name)
     }
 
-    /// The same, with the text of the rule that gave the name.
+    /// Like [`SslRules::apply`], with the text of the rule that gave the name.
     pub fn explain(&self, subject: &str) -> Option<(String, &str)> {
         let rule = self.0.iter().find(|rule| {
             rule.change.as_ref().is_none_or(|(change, _)| change.pattern.matches(subject))

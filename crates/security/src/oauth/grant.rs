@@ -10,9 +10,9 @@ use crate::error::shown;
 /// A client's account at an identity provider.
 #[derive(Clone, Debug)]
 pub struct ClientGrant {
-    /// The client's id there.
+    /// The client's id at the identity provider.
     pub client_id: String,
-    /// The client's password there.
+    /// The client's password at the identity provider.
     pub client_secret: Secret,
     /// The scopes to ask for, with spaces between them.
     pub scope: Option<String>,

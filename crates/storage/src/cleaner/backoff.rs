@@ -18,7 +18,7 @@ const STEP_BYTES: u64 = 128 << 10;
 /// The length of a pause, as a multiple of the work before it.
 const PAUSE: u32 = 3;
 
-/// Shorter pauses are added up.
+/// Pauses shorter than this are added up.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(1);
 
 /// Longest pause, also after a piece of work that took long because the disk was stuck.

@@ -41,7 +41,7 @@ const MAX_MARKER_BYTES: usize = 96;
 
 /// The result of a step.
 pub(crate) enum Step {
-    /// So many bytes were read and written. There is more to do.
+    /// This many bytes were read and written. There is more to do.
     Moved(u64),
     /// The writer must replace segments by a compacted one.
     Replace(Box<Replacement>),
@@ -67,7 +67,6 @@ pub(crate) struct Stats {
     pub(crate) keys: usize,
 }
 
-/// One compaction.
 pub(crate) struct Cleaning {
     log: Arc<Log>,
     range: Range,
@@ -411,7 +410,7 @@ impl Cleaning {
             && !self.log.state().unsynced_closed_segments.contains(&source.base())
             && let Ok(file) = source.files.open(FileKind::Log)
         {
-            // A hint, so errors are ignored.
+            // Releasing pages is only a hint, so errors are ignored.
             let _ = file.drop_cache_range(from, until - from);
         }
     }

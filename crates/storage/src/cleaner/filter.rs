@@ -31,9 +31,9 @@ pub(crate) struct Rules {
 pub(crate) enum FilterResult {
     /// The whole batch.
     Whole,
-    /// These bytes.
+    /// These bytes remain in place of the batch.
     Part(Bytes),
-    /// Nothing is left of it.
+    /// Nothing is left of the batch.
     Nothing,
 }
 

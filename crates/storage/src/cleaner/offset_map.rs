@@ -8,7 +8,6 @@ use std::hash::Hasher;
 use millrace_model::Offset;
 use siphasher::sip128::{Hasher128, SipHasher24};
 
-/// Bytes of an entry.
 pub(super) const ENTRY_BYTES: u64 = 24;
 
 /// The smallest map holds the keys of a few batches.
@@ -87,7 +86,6 @@ impl OffsetMap {
         Some(Offset(offset.cast_signed()))
     }
 
-    /// Number of keys.
     pub(crate) fn len(&self) -> usize {
         self.len
     }

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use crate::settings::CleanerOptions;
 
-/// Shorter pauses are added up.
+/// Pauses shorter than this are added up.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(1);
 
 /// The throughput that all tasks have used.

@@ -16,7 +16,6 @@ use crate::producers::{PreviousBatch, RememberedBatch, SequenceCheck};
 use crate::segment_files::SegmentFiles;
 use crate::settings::TimestampType;
 
-/// What is appended.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Content {
     Records,

@@ -84,7 +84,7 @@ impl Log {
                 Err(error) => Err(error),
             };
             match found {
-                // Deleted meanwhile: the search continues behind that.
+                // The offset was deleted meanwhile, so the search continues at the new log start.
                 Err(ReadError::OutOfRange { log_start, .. }) if log_start > from => {}
                 Err(ReadError::Changed) if self.view_at(from).is_ok() => {}
                 found => return found,

@@ -13,7 +13,7 @@ use crate::open_files::SegmentNumber;
 use crate::segment_view::SegmentView;
 use crate::writer::Job;
 
-/// The result of a check.
+/// The result of a retention check.
 enum RetentionScan {
     /// The segments before this place can be deleted.
     Old(usize),

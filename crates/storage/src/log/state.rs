@@ -108,7 +108,6 @@ pub(crate) struct ReadHint {
     pub(crate) position: u64,
 }
 
-/// The state of a log.
 #[derive(Default)]
 pub(crate) struct LogState {
     pub(crate) settings: Arc<LogSettings>,

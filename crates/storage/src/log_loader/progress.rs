@@ -6,7 +6,7 @@ use std::time::Duration;
 use millrace_host::{Clock, Host, Mutex};
 use tokio::time::Instant;
 
-/// Time between two messages.
+/// Time between two log lines about the progress.
 const INTERVAL: Duration = Duration::from_secs(2);
 
 /// The progress of one directory.

@@ -14,7 +14,8 @@ use super::{PreviousBatch, ProducerState, ProducerStates};
 use crate::batch::Header;
 use crate::error::AppendError;
 
-/// How long a confirmation is kept at least if no batch follows it. Its batch follows at once.
+/// How long a confirmation is kept at least if no batch follows it. Usually its batch follows at
+/// once.
 const UNUSED_ADMISSION_SPAN: Duration = Duration::from_secs(60);
 
 /// A coordinator's confirmation that a partition belongs to an open transaction.

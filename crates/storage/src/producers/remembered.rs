@@ -22,18 +22,18 @@ pub struct RememberedBatch {
     pub first: Offset,
     /// Offset of its last record.
     pub last: Offset,
-    /// Its largest timestamp, or the time of its append.
+    /// The batch's largest timestamp, or the time of its append.
     pub timestamp: Timestamp,
-    /// Its checksum in the log; `None` if the batch is known from a snapshot only.
+    /// The batch's checksum in the log; `None` if the batch is known from a snapshot only.
     pub crc: Option<u32>,
-    /// Whether it is among the producer's last five batches, which Kafka remembers too.
+    /// Whether the batch is among the producer's last five batches, which Kafka remembers too.
     pub is_recent: bool,
 }
 
 /// Batches of a producer before its last five, oldest first. Snapshots do not hold them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct OlderBatches {
-    /// Those right before the last five.
+    /// The batches right before the producer's last five.
     preceding: VecDeque<BatchMetadata>,
     /// The last batches that earlier leaders appended. The producer may still wait for their answers.
     of_earlier_leaders: VecDeque<BatchMetadata>,

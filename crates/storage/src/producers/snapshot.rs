@@ -116,7 +116,7 @@ pub(crate) fn decode(content: &[u8]) -> Result<ProducerStates, String> {
     }
 }
 
-/// The input must have enough bytes.
+/// Reads one remembered batch. `input` must have enough bytes.
 fn decode_batch(input: &mut &[u8]) -> BatchMetadata {
     BatchMetadata {
         last_sequence: Sequence(input.get_i32()),

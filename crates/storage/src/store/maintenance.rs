@@ -115,7 +115,8 @@ async fn tick(inner: &Arc<StoreInner>, work: DueTasks, now: Instant) {
     }
     for open in &inner.directories {
         if open.directory.is_offline() && open.directory.full.load(Ordering::Relaxed) {
-            // Its writer still holds logs that wait for space. Their callers must get the error.
+            // The directory's writer still holds logs that wait for space. Their callers must get
+            // the error.
             open.writer.submit(Job::Retry);
         }
     }

@@ -28,9 +28,9 @@ pub struct StoreMetrics {
     pub open_transactions: BTreeMap<PartitionId, Timestamp>,
     /// The directories that work.
     pub directories: Vec<DirectoryMetrics>,
-    /// The search for damage.
+    /// The counters of the scrub, which searches for damage.
     pub scrubbed: ScrubStats,
-    /// Compaction.
+    /// The state of compaction.
     pub cleaner: CleanerMetrics,
 }
 
@@ -48,17 +48,17 @@ pub struct LogSize {
 
 /// One log directory.
 pub struct DirectoryMetrics {
-    /// Its path.
+    /// The directory's path.
     pub path: PathBuf,
     /// The size of its file system; 0 before the first measurement.
     pub total_bytes: u64,
-    /// The free part of that.
+    /// The free bytes of the directory's file system.
     pub free_bytes: u64,
     /// For each group commit with a sync, the wait of its first batch.
     pub sync_waits: Arc<Histogram>,
 }
 
-/// Each log as it was measured last, and the sums of that.
+/// Each log as it was measured last, and the sums over all logs.
 #[derive(Default)]
 pub(super) struct Ledger {
     logs: BTreeMap<PartitionId, (LogSize, Offset)>,
@@ -115,7 +115,7 @@ impl Store {
 }
 
 impl Log {
-    /// What it holds.
+    /// The bytes, segments and producers that the log holds.
     pub fn size(&self) -> LogSize {
         let state = self.state();
         LogSize {

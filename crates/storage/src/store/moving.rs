@@ -34,7 +34,6 @@ const RETRY: Duration = Duration::from_millis(500);
 /// Longest pause, so that a new rate takes effect soon.
 const PACE: Duration = Duration::from_millis(100);
 
-/// The moves of a store.
 pub(crate) struct Moves {
     known: Mutex<BTreeMap<PartitionId, Arc<LogMove>>>,
     /// Limits the number of moves that copy at once.
@@ -44,7 +43,6 @@ pub(crate) struct Moves {
     bucket: Mutex<TokenBucket>,
 }
 
-/// One move.
 struct LogMove {
     to: Arc<Directory>,
     writer: Worker<Job>,

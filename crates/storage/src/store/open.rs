@@ -102,7 +102,7 @@ pub(super) async fn store(options: StoreOptions) -> Result<(Store, RecoveryRepor
     Ok((Store(inner), report))
 }
 
-/// The shared state, before there are logs.
+/// Makes the state that the logs will share.
 fn context(options: &StoreOptions) -> Arc<StoreContext> {
     Arc::new(StoreContext {
         host: options.host.clone(),

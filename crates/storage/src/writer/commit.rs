@@ -204,7 +204,7 @@ impl Writer {
             }
             let settings = log.settings();
             if settings.preallocate {
-                // If that is not possible, the file grows with each batch.
+                // If the space cannot be reserved, the file grows with each batch.
                 let _ = file.handle.reserve(settings.segment_bytes);
             }
             log.state().unsynced_dir_entries = true;

@@ -192,7 +192,7 @@ impl Writer {
 
     /// Replaces all files of a log by an empty segment at `base`.
     fn begin_anew(&mut self, log: &Log, base: Offset, wanted: Restart) -> Result<(), StorageError> {
-        // After a crash the log ends there at least, by its checkpoint.
+        // After a crash the log ends at `wanted.at` at least, by its checkpoint.
         log.state().lower_durable_end(wanted.at);
         let retired = self.drop_segments(log);
         remove_files(log, |_, _| true)?;
@@ -246,7 +246,7 @@ impl Writer {
 fn find_truncation_point(log: &Log, to: Offset) -> Result<TruncationPoint, StorageError> {
     let state = log.state();
     if let Some(damaged) = state.damages.holding(to) {
-        // The file cannot be searched there.
+        // The file cannot be searched within damage, so the cut is where the damage begins.
         let DamagedRange { segment, position, from: end, .. } = *damaged;
         return Ok(TruncationPoint { segment, position, end });
     }

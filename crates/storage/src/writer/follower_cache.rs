@@ -19,7 +19,7 @@ const MAX_BEGUN: usize = 16_384;
 /// Only whole pages can be released.
 const PAGE_BYTES: u64 = 4096;
 
-/// A segment of a log.
+/// A segment, by the number of its log and its base offset.
 type Key = (u64, Offset);
 
 /// The replicated bytes that are still cached.

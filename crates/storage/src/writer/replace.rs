@@ -25,7 +25,7 @@ use crate::segment_view::CompleteSegment;
 /// The files of a compacted segment.
 const CLEANED_KINDS: [FileKind; 3] = [FileKind::Index, FileKind::TimeIndex, FileKind::Log];
 
-/// The request of compaction.
+/// Compaction's request to replace segments by a compacted one.
 pub(crate) struct Replacement {
     pub(crate) log: Arc<Log>,
     pub(crate) segment: Segment,

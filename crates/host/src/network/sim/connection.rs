@@ -42,7 +42,6 @@ pub(super) enum Handshake {
     Refused,
 }
 
-/// A segment.
 #[derive(Clone, Debug)]
 pub(super) enum Segment {
     /// Bytes of the stream.
@@ -76,7 +75,7 @@ pub(super) struct Endpoint {
 pub(super) struct SendBuffer {
     /// Segments that have not arrived yet, in order.
     pub(super) queue: VecDeque<Segment>,
-    /// How many of them, from the front, are in flight. The rest wait to be sent again.
+    /// How many segments at the front of `queue` are in flight. The rest wait to be sent again.
     pub(super) in_flight: usize,
     /// Raised when all segments in flight are lost: arrivals of older rounds are ignored.
     pub(super) generation: u32,
@@ -131,7 +130,6 @@ impl SendBuffer {
     }
 }
 
-/// Both sides.
 pub(super) struct Connection {
     pub(super) endpoints: [Endpoint; 2],
     pub(super) handshake: Handshake,

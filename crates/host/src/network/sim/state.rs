@@ -44,7 +44,7 @@ enum NetworkEvent {
     Retransmit(ConnectionId, u8, u32),
     /// The first message of a handshake arrives; `attempt` counts the earlier ones.
     Syn(ConnectionId, u32),
-    /// The answer to it arrives.
+    /// The answer to a `Syn` arrives.
     SynReply(ConnectionId, bool),
     /// No answer arrived in time.
     RetrySyn(ConnectionId, u32),
@@ -69,7 +69,6 @@ struct AcceptQueue {
     accept_waker: Option<Waker>,
 }
 
-/// The whole network.
 pub(super) struct NetworkState {
     now: Duration,
     rng: StdRng,
@@ -366,7 +365,7 @@ impl NetworkState {
             return;
         }
         if self.is_cut(from, to) {
-            // All segments behind it are lost with it.
+            // The link is cut, so this segment and all segments behind it are lost.
             let send_buffer = self.send_buffer(id, sender);
             send_buffer.in_flight = 0;
             send_buffer.generation += 1;
@@ -401,7 +400,7 @@ impl NetworkState {
         let (from, to) = if side == Side::Client { (b, a) } else { (a, b) };
         match self.arrival_time(from, to, 0) {
             Some(at) => self.schedule(at, NetworkEvent::Reset(id, side as u8)),
-            // The next send finds out again.
+            // The reset is lost. The side's next send provokes another.
             None => {
                 let send_buffer = self.send_buffer(id, side);
                 send_buffer.queue.push_front(Segment::Data(Bytes::new()));

@@ -65,7 +65,7 @@ impl Action {
         }
     }
 
-    /// Whether it happens to one node.
+    /// Whether the action happens to one node.
     pub(super) fn is_of_a_node(self) -> bool {
         !matches!(self, Action::Produce | Action::Deliver | Action::SetMinIsr)
     }
