@@ -1,5 +1,7 @@
 //! The cluster as a client sees it: its brokers, its topics, and who leads what.
 
+mod retry;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,7 +16,9 @@ use millrace_protocol::messages::metadata_response::{MetadataResponse, MetadataR
 
 use crate::connection::Dialer;
 use crate::waits::{Retries, Wait, Waits};
-use crate::{ClientError, Connection, KafkaRequest, Refresh, RetryLimit, RetryPolicy, Security};
+use crate::{ClientError, Connection, KafkaRequest, Security};
+
+pub use retry::{Refresh, RetryLimit, RetryPolicy};
 
 /// The pause before a failed call is tried again.
 pub(crate) const RETRY_BACKOFF: Duration = Duration::from_millis(20);

@@ -18,13 +18,14 @@ mod host;
 mod offsets;
 mod producer;
 mod quorum;
-mod retry;
 mod security;
 mod transactions;
 mod waits;
 
 pub use admin::{NewTopic, PartitionDescription, TopicDescription};
-pub use cluster::{BrokerNode, ClusterClient, PartitionMetadata, TopicMetadata};
+pub use cluster::{
+    BrokerNode, ClusterClient, PartitionMetadata, Refresh, RetryLimit, RetryPolicy, TopicMetadata,
+};
 pub use connection::{Connection, KafkaRequest};
 pub use consumer::{
     CommittedBatches, Consumer, ConsumerOptions, ConsumerRecord, FetchedBatches, StartPosition,
@@ -40,7 +41,6 @@ pub use producer::{
     Acks, Producer, ProducerOptions, ProducerRecord, RecordMetadata, RequestTotals, SendResult,
 };
 pub use quorum::{BrokerVersions, QuorumInfo, QuorumReplica, known_apis};
-pub use retry::{Refresh, RetryLimit, RetryPolicy};
 pub use security::{Sasl, Security, TokenSource};
 pub use transactions::{OpenTransaction, TransactionDescription};
 pub use waits::Wait;

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 
-use crate::cluster::RETRY_BACKOFF;
-use crate::{ClientError, ClusterClient};
+use super::{ClusterClient, RETRY_BACKOFF};
+use crate::ClientError;
 
 /// After which errors, how soon and for how long [`ClusterClient::retry_with`] tries again.
 pub struct RetryPolicy<'a, E = ClientError> {
