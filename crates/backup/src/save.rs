@@ -101,7 +101,7 @@ pub fn run(args: &BackupArgs) -> Result<(), Failure> {
 
 async fn save(args: &BackupArgs, archive: &Archive) -> Result<(), Failure> {
     let cluster = &args.bootstrap.cluster("backup")?;
-    let began_ms = cluster.machine().clock.wall().get();
+    let began_ms = cluster.host().clock.wall().get();
     let cluster_id = cluster.refresh(Some(&[]), false).await?.cluster_id.unwrap_or_default();
     let _lock = archive.store.lock()?;
     let snapshots = archive.snapshots().await?;
@@ -119,7 +119,7 @@ async fn save(args: &BackupArgs, archive: &Archive) -> Result<(), Failure> {
     let run = Run {
         archive,
         snapshot,
-        id: cluster.machine().random.u64(),
+        id: cluster.host().random.u64(),
         files: Cell::new(0),
         bytes: Cell::new(0),
         transaction_wait: Duration::from_millis(args.transaction_wait_ms.into()),
@@ -131,7 +131,7 @@ async fn save(args: &BackupArgs, archive: &Archive) -> Result<(), Failure> {
     let (new_bytes, truncated) = (run.bytes.get(), run.truncated.take());
     drop(run);
     groups::retain(&mut manifest.groups, &|topic, index| {
-        manifest.topics.get(topic).is_some_and(|it| (index as usize) < it.partitions.len())
+        manifest.topics.get(topic).is_some_and(|saved| (index as usize) < saved.partitions.len())
     });
     let mut latest = Loss::between(built_on, &previous.manifest, &manifest, &truncated);
     latest.is_lasting |= latest.is_caused_by(&args.selection);
@@ -187,7 +187,7 @@ async fn check_files(
         return Err(archive.fault(&key, &format!("{why} at the end of the backup; {advice}")));
     }
     let (earlier, now_ms) =
-        (BTreeSet::from_iter(previous.files().map(|it| &it.key)), manifest.began_ms);
+        (BTreeSet::from_iter(previous.files().map(|file| &file.key)), manifest.began_ms);
     let new = manifest.files_mut().filter(|file| !earlier.contains(&file.key));
     new.for_each(|file| inventory.note_intact(file, now_ms));
     Ok(())

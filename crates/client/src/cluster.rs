@@ -1,5 +1,7 @@
 //! The cluster as a client sees it: its brokers, its topics, and who leads what.
 
+mod retry;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,6 +18,8 @@ use crate::connection::Dialer;
 use crate::waits::{Retries, Wait, Waits};
 use crate::{ClientError, Connection, KafkaRequest, Security};
 
+pub use retry::{Refresh, RetryLimit, RetryPolicy};
+
 /// The pause before a failed call is tried again.
 pub(crate) const RETRY_BACKOFF: Duration = Duration::from_millis(20);
 
@@ -25,20 +29,20 @@ const RECONNECT_BACKOFF: Duration = Duration::from_millis(100);
 /// A broker's address.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct BrokerNode {
-    /// Its number; [`BrokerId::NONE`] for a bootstrap address.
+    /// The broker's number; [`BrokerId::NONE`] for a bootstrap address.
     pub id: BrokerId,
-    /// Where it says clients reach it.
+    /// The host that the broker advertises to clients.
     pub host: String,
-    /// The port there.
+    /// The port that the broker advertises to clients.
     pub port: u16,
-    /// Its rack, if it has one.
+    /// The broker's rack, if it has one.
     pub rack: Option<String>,
 }
 
 /// One partition, from Metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionMetadata {
-    /// Its number.
+    /// The partition's number.
     pub index: i32,
     /// The leader, if there is one.
     pub leader: Option<BrokerId>,
@@ -53,13 +57,13 @@ pub struct PartitionMetadata {
 /// One topic, from Metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicMetadata {
-    /// Its name.
+    /// The topic's name.
     pub name: String,
-    /// Its identity; zero from old brokers.
+    /// The topic's id; zero from old brokers.
     pub id: TopicId,
-    /// Whether it is an internal topic.
+    /// Whether the topic is an internal topic.
     pub is_internal: bool,
-    /// Its partitions by number.
+    /// The topic's partitions by number.
     pub partitions: Vec<PartitionMetadata>,
 }
 
@@ -90,7 +94,7 @@ impl TopicMetadata {
 pub struct ClusterClient(Arc<ClusterState>);
 
 struct ClusterState {
-    machine: Host,
+    host: Host,
     bootstrap: Vec<BrokerNode>,
     client_id: String,
     security: Security,
@@ -106,11 +110,34 @@ struct MetadataCache {
     controller: Option<BrokerId>,
     topics: BTreeMap<String, Arc<TopicMetadata>>,
     connections: BTreeMap<BrokerNode, Connection>,
-    /// How often the metadata of a broker were wrong: the next question goes to another broker.
+    /// How often the metadata of a broker were wrong: the next request goes to another broker.
     stale_answers: usize,
-    /// Whether the last question is counted there. Several partitions may report the same stale answer,
-    /// and counting each could lead back to the same broker.
+    /// Whether the last request is counted in `stale_answers`. Several partitions may report the
+    /// same stale answer, and counting each could lead back to the same broker.
     is_counted_stale: bool,
+}
+
+/// Why a topic cannot be used yet.
+#[derive(Debug, thiserror::Error)]
+enum NotReady {
+    #[error("{}", ClientError::of(ErrorCode::LeaderNotAvailable))]
+    NoLeader(TopicMetadata),
+    #[error(
+        "{0}; brokers create it only with auto.create.topics.enable=true and a majority of the \
+         controllers"
+    )]
+    NotCreated(ClientError),
+    #[error("{0}")]
+    Failed(ClientError),
+}
+
+impl NotReady {
+    fn is_retriable(&self) -> bool {
+        match self {
+            NotReady::NoLeader(_) => true,
+            NotReady::NotCreated(error) | NotReady::Failed(error) => error.is_retriable(),
+        }
+    }
 }
 
 impl ClusterClient {
@@ -120,20 +147,20 @@ impl ClusterClient {
     /// # Errors
     /// If an address is malformed.
     pub fn new(
-        machine: &Host,
+        host: &Host,
         bootstrap: &str,
         client_id: &str,
         limit: Duration,
     ) -> Result<ClusterClient, ClientError> {
-        ClusterClient::secured(machine, bootstrap, client_id, limit, Security::default())
+        ClusterClient::secured(host, bootstrap, client_id, limit, Security::default())
     }
 
-    /// The same with TLS or a login on every connection.
+    /// Like [`ClusterClient::new`], with TLS or a login on every connection.
     ///
     /// # Errors
     /// If an address is malformed.
     pub fn secured(
-        machine: &Host,
+        host: &Host,
         bootstrap: &str,
         client_id: &str,
         limit: Duration,
@@ -149,11 +176,11 @@ impl ClusterClient {
             return Err(ClientError::Codec("no bootstrap server was given".to_owned()));
         }
         let client_id = client_id.to_owned();
-        let machine = machine.clone();
-        let waits = Waits::new(machine.clock.clone());
+        let host = host.clone();
+        let waits = Waits::new(host.clock.clone());
         let cache = Mutex::default();
         let state = ClusterState {
-            machine,
+            host,
             bootstrap,
             client_id,
             security,
@@ -171,13 +198,13 @@ impl ClusterClient {
     pub fn with_own_connections(&self) -> ClusterClient {
         let state = &self.0;
         ClusterClient(Arc::new(ClusterState {
-            machine: state.machine.clone(),
+            host: state.host.clone(),
             bootstrap: state.bootstrap.clone(),
             client_id: state.client_id.clone(),
             security: state.security.clone(),
             limit: state.limit,
             cache: Mutex::default(),
-            waits: Waits::new(state.machine.clock.clone()),
+            waits: Waits::new(state.host.clock.clone()),
             waits_for_brokers: AtomicBool::new(false),
         }))
     }
@@ -187,8 +214,8 @@ impl ClusterClient {
     }
 
     /// The machine this client runs on.
-    pub fn machine(&self) -> &Host {
-        &self.0.machine
+    pub fn host(&self) -> &Host {
+        &self.0.host
     }
 
     /// The `client.id` of its requests.
@@ -211,7 +238,7 @@ impl ClusterClient {
         self.0.waits.longest()
     }
 
-    /// For a call that is tried again when it fails.
+    /// Shows the retries of one call in [`ClusterClient::longest_wait`].
     pub(crate) fn retries(&self) -> Retries {
         Retries::new(&self.0.waits)
     }
@@ -250,8 +277,8 @@ impl ClusterClient {
     ) -> Result<Connection, ClientError> {
         let state = &self.0;
         let dialer = Dialer {
-            machine: state.machine.clone(),
-            host: node.host.clone(),
+            host: state.host.clone(),
+            host_name: node.host.clone(),
             port: node.port,
             client_id: state.client_id.clone(),
             security: state.security.clone(),
@@ -273,20 +300,17 @@ impl ClusterClient {
 
     /// A connection to any broker that answers: those in the metadata first, then the bootstrap list.
     pub async fn any_broker(&self) -> Result<Connection, ClientError> {
-        let waits = self.0.waits_for_brokers.load(Ordering::Relaxed);
-        let deadline = self.0.machine.clock.now() + self.0.limit;
-        let mut retries = self.retries();
-        loop {
-            let error = match self.connect_to_any().await {
-                Err(error) if waits && error.is_retriable() => error,
-                outcome => return outcome,
-            };
-            if self.0.machine.clock.now() >= deadline {
+        if !self.0.waits_for_brokers.load(Ordering::Relaxed) {
+            return self.connect_to_any().await;
+        }
+        let policy =
+            RetryPolicy { pause: RECONNECT_BACKOFF, ..self.retry_policy("the connection") };
+        match self.retry_with(&policy, || self.connect_to_any()).await {
+            Err(error) if error.is_retriable() => {
                 let doing = format!("waiting for a broker: {error}");
-                return Err(ClientError::Timeout { limit_ms: self.0.limit.as_millis(), doing });
+                Err(ClientError::Timeout { limit_ms: self.0.limit.as_millis(), doing })
             }
-            retries.failed(&"the connection", &error);
-            tokio::time::sleep(RECONNECT_BACKOFF).await;
+            outcome => outcome,
         }
     }
 
@@ -368,7 +392,7 @@ impl ClusterClient {
         self.refresh_by(&request).await
     }
 
-    /// The same with a request of the caller's.
+    /// Sends the caller's Metadata request, and keeps the response as the client's metadata.
     pub async fn refresh_by(
         &self,
         request: &MetadataRequest,
@@ -436,35 +460,33 @@ impl ClusterClient {
         Ok(topic_metadata(name, topic))
     }
 
-    /// Waits until a topic exists and every partition has a leader.
+    /// Waits until a topic exists and every partition has a leader. After the request timeout it
+    /// returns an existing topic even if leaders are missing.
     pub async fn wait_topic_ready(
         &self,
         name: &str,
         create: bool,
     ) -> Result<TopicMetadata, ClientError> {
-        let deadline = self.0.machine.clock.now() + self.0.limit;
-        let no_leader = ClientError::of(ErrorCode::LeaderNotAvailable);
-        let mut retries = self.retries();
-        loop {
-            let seen = self.fetch_topic(name, create).await;
-            let problem = match &seen {
-                Ok(topic) if topic.partitions.iter().all(|p| p.leader.is_some()) => return seen,
-                Ok(_) => &no_leader,
-                Err(error) if error.is_retriable() => error,
-                Err(_) => return seen,
-            };
-            if self.0.machine.clock.now() >= deadline {
-                return seen;
-            }
-            if create && problem.code() == Some(ErrorCode::UnknownTopicOrPartition) {
-                let hint = "brokers create it only with auto.create.topics.enable=true and a \
-                            majority of the controllers";
-                retries.failed(&name, &format_args!("{problem}; {hint}"));
-            } else {
-                retries.failed(&name, problem);
-            }
-            tokio::time::sleep(RETRY_BACKOFF).await;
+        let policy = RetryPolicy {
+            subject: Some(name),
+            is_retriable: NotReady::is_retriable,
+            pause: RETRY_BACKOFF,
+            refresh: Refresh::Nothing,
+            limit: RetryLimit::FromStart(self.0.limit),
+        };
+        match self.retry_with(&policy, || self.fetch_ready_topic(name, create)).await {
+            Ok(topic) | Err(NotReady::NoLeader(topic)) => Ok(topic),
+            Err(NotReady::NotCreated(error) | NotReady::Failed(error)) => Err(error),
         }
+    }
+
+    async fn fetch_ready_topic(&self, name: &str, create: bool) -> Result<TopicMetadata, NotReady> {
+        let topic = self.fetch_topic(name, create).await.map_err(|error| match error.code() {
+            Some(ErrorCode::UnknownTopicOrPartition) if create => NotReady::NotCreated(error),
+            _ => NotReady::Failed(error),
+        })?;
+        let has_leaders = topic.partitions.iter().all(|partition| partition.leader.is_some());
+        if has_leaders { Ok(topic) } else { Err(NotReady::NoLeader(topic)) }
     }
 
     /// A partition, and a connection to its leader; [`ErrorCode::LeaderNotAvailable`] if it has none.
@@ -481,21 +503,13 @@ impl ClusterClient {
         Ok((found, connection))
     }
 
-    /// Notes that a broker's metadata were wrong, for instance because it is cut off from the cluster:
-    /// the next question goes to another broker.
+    /// Notes that a broker's metadata were wrong, for instance because it is cut off from the
+    /// cluster: the next request goes to another broker.
     pub(crate) fn note_stale_metadata(&self) {
         let mut cache = self.cache();
         if !std::mem::replace(&mut cache.is_counted_stale, true) {
             cache.stale_answers += 1;
         }
-    }
-
-    /// Asks another broker for a topic's metadata, a moment after a retriable error.
-    pub async fn refresh_after_error(&self, topic: &str) {
-        self.note_stale_metadata();
-        tokio::time::sleep(RETRY_BACKOFF).await;
-        // If no broker answers now, the caller's next try fails.
-        let _ = self.refresh(Some(&[topic]), false).await;
     }
 
     /// The newest version of a request that some broker and this client share.

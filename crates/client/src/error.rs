@@ -120,7 +120,7 @@ impl ClientError {
         }
     }
 
-    /// A broker's error without words of its own.
+    /// A broker's error that has only a code and no message.
     pub(crate) fn of(code: ErrorCode) -> ClientError {
         ClientError::Broker { code, message: None }
     }
@@ -146,11 +146,18 @@ impl ClientError {
     /// Whether the same call may succeed later, after a look at fresh metadata.
     pub fn is_retriable(&self) -> bool {
         match self {
-            // What sent something else than an answer is no broker.
+            // A peer that sent something other than a Kafka response is no broker, so no retry
+            // helps.
             ClientError::Network { error, .. } => error.kind() != io::ErrorKind::InvalidData,
             ClientError::Broker { code, .. } => is_retriable(*code),
             _ => false,
         }
+    }
+
+    /// Whether the error is retriable or a timeout. After a timeout the request may have taken
+    /// effect, so only a request that is safe to repeat may be sent again.
+    pub fn is_temporary(&self) -> bool {
+        self.is_retriable() || matches!(self, ClientError::Timeout { .. })
     }
 }
 

@@ -88,12 +88,12 @@ impl GroupConsumer {
         options: GroupOptions,
         reading: ConsumerOptions,
     ) -> GroupConsumer {
-        let now = cluster.machine().clock.now();
+        let now = cluster.host().clock.now();
         let max_wait = reading.max_wait.min(MAX_FETCH_WAIT);
         GroupConsumer {
             id: match options.protocol {
                 GroupProtocol::Classic(_) => String::new(),
-                GroupProtocol::Consumer { .. } => cluster.machine().random.uuid().to_string(),
+                GroupProtocol::Consumer { .. } => cluster.host().random.uuid().to_string(),
             },
             cluster: cluster.clone(),
             idle_wait: max_wait.min(MAX_IDLE_WAIT),
@@ -159,7 +159,7 @@ impl GroupConsumer {
     }
 
     fn now(&self) -> Instant {
-        self.cluster.machine().clock.now()
+        self.cluster.host().clock.now()
     }
 
     fn note_skipped(&mut self, records: &[ConsumerRecord]) {
@@ -177,7 +177,7 @@ impl GroupConsumer {
         }
     }
 
-    /// The epoch it is in and what it reads there; nothing while it is no member.
+    /// The member's epoch and its partitions; no partitions while it is no member.
     pub fn assignment(&self) -> (i32, &[TopicPartition]) {
         if self.epoch > JOIN_EPOCH { (self.epoch, &self.assignment) } else { (self.epoch, &[]) }
     }
@@ -252,7 +252,7 @@ impl GroupConsumer {
         Ok(())
     }
 
-    /// `kept` is sorted.
+    /// Gives up all partitions except `kept`, which must be sorted.
     fn revoke_all_but(&mut self, kept: &[TopicPartition]) {
         let is_kept = |partition: &TopicPartition| kept.binary_search(partition).is_ok();
         let revoked = Vec::from_iter(self.assignment.extract_if(.., |owned| !is_kept(owned)));

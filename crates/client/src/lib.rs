@@ -14,7 +14,7 @@ mod coordinator;
 mod error;
 mod group_consumer;
 mod groups;
-mod machine;
+mod host;
 mod offsets;
 mod producer;
 mod quorum;
@@ -23,7 +23,9 @@ mod transactions;
 mod waits;
 
 pub use admin::{NewTopic, PartitionDescription, TopicDescription};
-pub use cluster::{BrokerNode, ClusterClient, PartitionMetadata, TopicMetadata};
+pub use cluster::{
+    BrokerNode, ClusterClient, PartitionMetadata, Refresh, RetryLimit, RetryPolicy, TopicMetadata,
+};
 pub use connection::{Connection, KafkaRequest};
 pub use consumer::{
     CommittedBatches, Consumer, ConsumerOptions, ConsumerRecord, FetchedBatches, StartPosition,
@@ -33,9 +35,8 @@ pub use group_consumer::{
     Assignor, ClassicOptions, GroupConsumer, GroupOptions, GroupProtocol, Rebalance,
 };
 pub use groups::{CommittedOffset, GroupDescription, GroupListing, GroupMember, TopicPartition};
-pub use machine::this_machine;
+pub use host::this_host;
 pub use millrace_protocol::compression::Compression;
-pub use offsets::{EARLIEST, LATEST, MAX_TIMESTAMP};
 pub use producer::{
     Acks, Producer, ProducerOptions, ProducerRecord, RecordMetadata, RequestTotals, SendResult,
 };

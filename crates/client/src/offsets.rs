@@ -4,6 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::future::join_all;
+use millrace_model::special_timestamps::{
+    EARLIEST_LOCAL, EARLIEST_PENDING_UPLOAD, LATEST_TIERED, MAX_TIMESTAMP,
+};
 use millrace_model::{BrokerId, ErrorCode, Offset, Timestamp};
 use millrace_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
@@ -12,14 +15,7 @@ use millrace_protocol::messages::list_offsets_request::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
 };
 
-use crate::{ClientError, ClusterClient, TopicPartition};
-
-/// In place of a timestamp: the end of a log.
-pub const LATEST: i64 = -1;
-/// In place of a timestamp: the start of a log.
-pub const EARLIEST: i64 = -2;
-/// In place of a timestamp: the record with the largest timestamp (KIP-734).
-pub const MAX_TIMESTAMP: i64 = -3;
+use crate::{ClientError, ClusterClient, Refresh, RetryPolicy, TopicPartition};
 
 /// How long a call that can do without a partition waits for its new leader.
 pub(crate) const LEADER_CHANGE_DELAY: Duration = Duration::from_secs(1);
@@ -28,8 +24,8 @@ pub(crate) const LEADER_CHANGE_DELAY: Duration = Duration::from_secs(1);
 const NEW_TOPIC_DELAY: Duration = Duration::from_secs(1);
 
 impl ClusterClient {
-    /// The offset of a partition at a timestamp, or at one of ListOffsets' negative names; -1 if no record
-    /// is that new.
+    /// The offset of a partition at a timestamp, or at one of the
+    /// [`millrace_model::special_timestamps`]; -1 if no record is that new.
     pub async fn list_offset(
         &self,
         topic: &str,
@@ -39,7 +35,8 @@ impl ClusterClient {
         self.list_visible_offset(topic, partition, timestamp, false).await
     }
 
-    /// The same for a consumer. With `read_committed` the log ends at the last stable offset.
+    /// Like [`ClusterClient::list_offset`], for a consumer. With `read_committed` the log ends at
+    /// the last stable offset.
     pub async fn list_visible_offset(
         &self,
         topic: &str,
@@ -47,29 +44,23 @@ impl ClusterClient {
         timestamp: i64,
         read_committed: bool,
     ) -> Result<Offset, ClientError> {
-        let deadline = self.machine().clock.now() + self.request_timeout();
-        let mut retries = self.retries();
-        loop {
-            match list_offset_once(self, topic, partition, timestamp, read_committed).await {
-                Err(error) if error.is_retriable() && self.machine().clock.now() < deadline => {
-                    retries.failed(&format_args!("{topic}-{partition}"), &error);
-                    self.refresh_after_error(topic).await;
-                }
-                done => return done,
-            }
-        }
+        let subject = format!("{topic}-{partition}");
+        let policy = RetryPolicy { refresh: Refresh::Topic(topic), ..self.retry_policy(&subject) };
+        let attempt = || list_offset_once(self, topic, partition, timestamp, read_committed);
+        self.retry_with(&policy, attempt).await
     }
 
-    /// The same for many partitions, with one request for each leader, and with the timestamps of
-    /// the records. It uses the metadata of the last [`ClusterClient::refresh`]. A partition without
-    /// a leader there, or whose leader gives no offset, is left out.
+    /// The offsets of many partitions at a timestamp, with the timestamps of their records. It
+    /// sends one request to each leader. It uses the metadata of the last
+    /// [`ClusterClient::refresh`]. A partition without a leader there, or whose leader gives no
+    /// offset, is left out.
     pub async fn list_offsets(
         &self,
         partitions: &[TopicPartition],
         timestamp: i64,
         read_committed: bool,
     ) -> BTreeMap<TopicPartition, (Offset, Timestamp)> {
-        let deadline = self.machine().clock.now() + LEADER_CHANGE_DELAY;
+        let deadline = self.host().clock.now() + LEADER_CHANGE_DELAY;
         let (mut found, mut open) = (BTreeMap::new(), BTreeSet::from_iter(partitions));
         loop {
             let calls = by_leader(self, &mut open, timestamp).into_iter().map(
@@ -95,7 +86,7 @@ impl ClusterClient {
                 }
             }
             open.retain(|key| !found.contains_key(*key));
-            if open.is_empty() || self.machine().clock.now() >= deadline {
+            if open.is_empty() || self.host().clock.now() >= deadline {
                 return found;
             }
             self.note_stale_metadata();
@@ -115,7 +106,7 @@ impl ClusterClient {
         partition: i32,
         offset: Offset,
     ) -> Result<Offset, ClientError> {
-        let began = self.machine().clock.now();
+        let began = self.host().clock.now();
         let mut retries = self.retries();
         loop {
             let error = match delete_records_once(self, topic, partition, offset).await {
@@ -127,7 +118,7 @@ impl ClusterClient {
                 Some(ErrorCode::KafkaStorageError) => return Err(error),
                 _ => self.request_timeout(),
             };
-            if self.machine().clock.now() - began >= limit {
+            if self.host().clock.now() - began >= limit {
                 return Err(error);
             }
             retries.failed(&format_args!("{topic}-{partition}"), &error);
@@ -173,12 +164,12 @@ async fn list_offset_once(
     read_committed: bool,
 ) -> Result<Offset, ClientError> {
     let (view, connection) = cluster.partition_leader(topic, partition).await?;
-    // An older broker would take the name for a time, and answer with the first offset.
+    // An older broker would take a special timestamp for a time, and answer with the first offset.
     let needed = match timestamp {
         MAX_TIMESTAMP => 7,
-        -4 => 8,
-        -5 => 9,
-        -6 => 11,
+        EARLIEST_LOCAL => 8,
+        LATEST_TIERED => 9,
+        EARLIEST_PENDING_UPLOAD => 11,
         _ => 0,
     };
     if connection.version_of::<ListOffsetsRequest>(i16::MAX)? < needed {

@@ -30,7 +30,7 @@ use accumulator::{Accumulator, PartitionChoice, record_bytes};
 use sender::Sender;
 use transaction::Transactions;
 
-/// Memory a record takes while it waits, beside its bytes: whom to tell, and its place in a batch.
+/// Memory a record takes while it waits, beside its bytes: its callback, and its place in a batch.
 const PENDING_RECORD_OVERHEAD_BYTES: usize = 64;
 /// Largest record that is taken at all; a batch's size is a 32-bit number.
 const MAX_RECORD_BYTES: usize = 1 << 30;
@@ -65,7 +65,7 @@ pub struct ProducerOptions {
     pub max_in_flight: usize,
     /// Bytes that records not acknowledged yet may take; beyond it [`Producer::send`] waits.
     pub memory_bytes: usize,
-    /// A record not acknowledged by then has failed; whether it was written is unknown.
+    /// A record not acknowledged within this time has failed; whether it was written is unknown.
     pub delivery_timeout: Duration,
     /// A broker waits this long for the in-sync replicas.
     pub request_timeout: Duration,
@@ -105,7 +105,7 @@ pub struct ProducerRecord {
     pub value: Option<Bytes>,
     /// Headers in order.
     pub headers: Vec<(String, Option<Bytes>)>,
-    /// When it was made; now where none is given.
+    /// When the record was made; now where none is given.
     pub timestamp: Option<Timestamp>,
 }
 
@@ -114,7 +114,7 @@ pub struct ProducerRecord {
 pub struct RecordMetadata {
     /// The partition.
     pub partition: i32,
-    /// Its offset; -1 with [`Acks::None`].
+    /// The record's offset; -1 with [`Acks::None`].
     pub offset: Offset,
 }
 
@@ -125,9 +125,9 @@ pub struct RequestTotals {
     pub requests: u64,
     /// The time from sending to the answer.
     pub latency: Duration,
-    /// The batches in them.
+    /// The batches in the requests.
     pub batches: u64,
-    /// The bytes of these batches, after compression.
+    /// The bytes of the batches in the requests, after compression.
     pub batch_bytes: u64,
 }
 
@@ -142,7 +142,7 @@ type Callback = Box<dyn FnOnce(SendResult) + Send>;
 #[derive(Clone)]
 pub struct Producer(Arc<CloseOnDrop>);
 
-/// What every clone holds, so that the sender ends with the last of them.
+/// Shared by all clones of a [`Producer`]. Ends the sender when the last clone is dropped.
 struct CloseOnDrop(Arc<ProducerState>);
 
 struct ProducerState {
@@ -186,12 +186,12 @@ impl Producer {
         options: ProducerOptions,
         transactions: Option<Transactions>,
     ) -> Producer {
-        let machine = cluster.machine();
+        let host = cluster.host();
         let options = ProducerOptions {
             memory_bytes: options.memory_bytes.clamp(1, Semaphore::MAX_PERMITS.min(1 << 31)),
             ..options
         };
-        let first_sticky_partition = machine.random.u64() as usize & 0xffff;
+        let first_sticky_partition = host.random.u64() as usize & 0xffff;
         let accumulator = Accumulator::new(options, transactions.is_some(), first_sticky_partition);
         let state = Arc::new(ProducerState {
             cluster: cluster.clone(),
@@ -204,7 +204,7 @@ impl Producer {
             transactions,
             totals: Mutex::default(),
         });
-        machine.tasks.spawn(Sender::new(state.clone()).run());
+        host.tasks.spawn(Sender::new(state.clone()).run());
         Producer(Arc::new(CloseOnDrop(state)))
     }
 
@@ -225,8 +225,8 @@ impl Producer {
         Ok(receiver)
     }
 
-    /// The same with `done` called when its fate is known. It runs in the task that sends, so it
-    /// must be short and must not block.
+    /// Like [`Producer::send`], but calls `done` with the outcome. `done` runs in the task that
+    /// sends, so it must be short and must not block.
     ///
     /// # Errors
     /// As [`Producer::send`]; `done` is not called then.
@@ -267,7 +267,7 @@ impl Producer {
         }
         let cost = (bytes + PENDING_RECORD_OVERHEAD_BYTES).min(state.options.memory_bytes);
         state.reserve(cost).await;
-        let clock = &state.cluster.machine().clock;
+        let clock = &state.cluster.host().clock;
         let done = Box::new(done);
         let has_new_work = state.accumulator().append(topic, target, &record, cost, done, clock);
         if has_new_work {
@@ -354,7 +354,7 @@ impl ProducerState {
         self.accumulator.lock()
     }
 
-    /// Takes so many bytes of memory, waiting for them; batches are sent without lingering
+    /// Waits for `cost` bytes of memory and takes them; batches are sent without lingering
     /// meanwhile.
     async fn reserve(&self, cost: usize) {
         let permits = u32::try_from(cost).expect("a record's size is bounded");

@@ -4,14 +4,13 @@
 
 use std::time::Duration;
 
+use millrace_model::topic_names::TRANSACTION_STATE;
 use millrace_model::{BrokerId, ErrorCode, Offset, ProducerId, Timestamp};
 use millrace_protocol::messages::describe_transactions_request::DescribeTransactionsRequest;
 use millrace_protocol::messages::describe_transactions_response::TransactionState;
 use millrace_protocol::messages::list_transactions_request::ListTransactionsRequest;
 
 use crate::{ClientError, ClusterClient, KafkaRequest, TopicPartition};
-
-const STATE_TOPIC: &str = "__transaction_state";
 
 /// A transactional id at its coordinator.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,7 +23,7 @@ pub struct TransactionDescription {
     pub state: String,
     /// The producer that has the id now.
     pub producer_id: ProducerId,
-    /// That producer's epoch.
+    /// The epoch of the producer that has the id now.
     pub producer_epoch: i32,
     /// When the last transaction began, if there was one.
     pub started: Option<Timestamp>,
@@ -39,7 +38,7 @@ pub struct TransactionDescription {
 pub struct OpenTransaction {
     /// The producer of the records.
     pub producer_id: ProducerId,
-    /// Its epoch.
+    /// The producer's epoch.
     pub producer_epoch: i32,
     /// The offset of the first record.
     pub first_offset: Offset,
@@ -119,13 +118,14 @@ impl ClusterClient {
         &self,
         request: &R,
     ) -> Result<(Vec<(BrokerId, R::Response)>, Result<(), ClientError>), ClientError> {
-        let metadata = self.refresh(Some(&[STATE_TOPIC]), false).await?;
+        let metadata = self.refresh(Some(&[TRANSACTION_STATE]), false).await?;
         let mut partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
         let mut complete =
             partitions.find(|partition| partition.leader_id < 0).map_or(Ok(()), |offline| {
                 let (index, replicas) = (offline.partition_index, &offline.replica_nodes);
-                let message =
-                    format!("{STATE_TOPIC}-{index} has no leader; start the brokers {replicas:?}");
+                let message = format!(
+                    "{TRANSACTION_STATE}-{index} has no leader; start the brokers {replicas:?}"
+                );
                 ClientError::check(ErrorCode::LeaderNotAvailable.code(), Some(message))
             });
         let asking = self.nodes().into_iter().map(|node| async move {
@@ -146,7 +146,7 @@ fn description(coordinator: BrokerId, state: TransactionState) -> TransactionDes
     let partitions = state
         .topics
         .iter()
-        .flat_map(|of| of.partitions.iter().map(|index| (of.topic.clone(), *index)));
+        .flat_map(|topic| topic.partitions.iter().map(|index| (topic.topic.clone(), *index)));
     let mut partitions = Vec::from_iter(partitions);
     partitions.sort_unstable();
     TransactionDescription {

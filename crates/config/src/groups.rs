@@ -18,7 +18,7 @@ pub struct OffsetsTopic {
 
 impl OffsetsTopic {
     /// The name of the topic.
-    pub const NAME: &str = millrace_metadata::internal_topics::GROUP_OFFSETS;
+    pub const NAME: &str = millrace_model::topic_names::GROUP_OFFSETS;
 }
 
 /// A setting of consumer groups with its bounds. A group may have its own value within them.

@@ -46,9 +46,10 @@ impl fmt::Display for SchemaId {
 pub struct Reference {
     /// The name of the type or the imported file.
     pub name: String,
-    /// Its subject in the registry. It may have any character, so a URL must encode it.
+    /// The referenced schema's subject in the registry. It may have any character, so a URL must
+    /// encode it.
     pub subject: String,
-    /// Its version under that subject.
+    /// The referenced schema's version under its subject.
     pub version: i32,
 }
 
@@ -76,7 +77,7 @@ enum Types {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Answer {
+struct Response {
     schema: String,
     subject: Option<String>,
     schema_type: Option<String>,
@@ -117,7 +118,7 @@ impl Sources {
     /// # Errors
     /// If that is no schema, or exceeds a limit.
     pub fn new(answer: &[u8]) -> Result<Sources, DecodeError> {
-        let Answer { schema, subject, schema_type, references } = parse_answer(answer, 0)?;
+        let Response { schema, subject, schema_type, references } = parse_response(answer, 0)?;
         let mut sources = Sources {
             kind: schema_type.unwrap_or_else(|| "AVRO".to_owned()),
             text: schema,
@@ -142,7 +143,7 @@ impl Sources {
     /// # Errors
     /// If that is no schema, or the references become too many or too large.
     pub fn add(&mut self, reference: Reference, answer: &[u8]) -> Result<(), DecodeError> {
-        let Answer { schema, references, .. } = parse_answer(answer, self.answer_bytes)?;
+        let Response { schema, references, .. } = parse_response(answer, self.answer_bytes)?;
         self.answer_bytes += answer.len();
         let subject = reference.subject.clone();
         self.references.insert(reference, Some(schema));
@@ -186,7 +187,7 @@ impl Sources {
     }
 }
 
-fn parse_answer(answer: &[u8], earlier_bytes: usize) -> Result<Answer, DecodeError> {
+fn parse_response(answer: &[u8], earlier_bytes: usize) -> Result<Response, DecodeError> {
     if earlier_bytes + answer.len() > MAX_ANSWER_BYTES {
         return Err(DecodeError::schema(format!("it has over {MAX_ANSWER_BYTES} bytes")));
     }
@@ -209,7 +210,8 @@ impl Schema {
         }
     }
 
-    /// The same for a record that may name its schema in `header`, see [`SchemaId::of`].
+    /// Like [`Schema::decode`], for a record that may name its schema in `header`, see
+    /// [`SchemaId::of`].
     ///
     /// # Errors
     /// As [`Schema::decode`].

@@ -106,7 +106,9 @@ impl Tls {
         let trust = &self.verifier.trust;
         let named = trust.subjects.iter().zip(&trust.certificates);
         let issuers = named.filter(|(subject, _)| subject.as_ref() == issuer);
-        issuers.filter_map(|(_, der)| Certificate::from_der(der).ok()).max_by_key(|it| it.not_after)
+        issuers
+            .filter_map(|(_, der)| Certificate::from_der(der).ok())
+            .max_by_key(|issuer| issuer.not_after)
     }
 
     /// Completes the handshake as the server. Returns the subject of the client's certificate too,
@@ -191,7 +193,7 @@ fn both_sides(
         .with_protocol_versions(&suites.accepted)?
         .with_client_cert_verifier(verifier.clone())
         .with_cert_resolver(key.clone());
-    // Both as in Java.
+    // As in Java, the server chooses the suite and sends one session ticket.
     server.ignore_client_order = true;
     server.send_tls13_tickets = 1;
     Ok((Some(Arc::new(server).into()), Arc::new(client.with_client_cert_resolver(key)).into()))

@@ -43,13 +43,13 @@ type Decide<T> = Box<dyn FnMut(&Image) -> Decision<Result<T, Refusal>> + Send>;
 
 /// A message that the active controller answers by a decision.
 pub(crate) trait ControllerRequest: Clone + Send + Sync + 'static {
-    /// The message that answers it.
+    /// The message that answers the request.
     type Reply: Default + Send + 'static;
 
     /// The decision that the node `from` asks for.
     fn decision(self, from: PeerIdentity) -> Result<Decide<Self::Reply>, Status>;
 
-    /// Sends it to the controller on another node.
+    /// Sends the request to the controller on another node.
     fn send(
         self,
         client: &mut Client,
@@ -231,7 +231,8 @@ impl QuorumInner {
         let mut reply = R::Reply::default();
         let refused = answer.map(|answer| reply = answer).err();
         let (version, refusal) = R::outcome(&mut reply);
-        (*version, *refusal) = (at.get(), refused.as_ref().map(control_wire::encode_refusal));
+        *version = at.get();
+        *refusal = refused.as_ref().map(control_wire::encode_refusal);
         Ok(reply)
     }
 

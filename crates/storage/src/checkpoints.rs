@@ -36,7 +36,8 @@ impl CheckpointKinds {
     /// Removes the offsets of a log from these files.
     fn clear(self, entry: &mut LogCheckpoint) {
         if self.recovery_points {
-            (entry.recovery_point, entry.cleaned) = (None, None);
+            entry.recovery_point = None;
+            entry.cleaned = None;
         }
         if self.log_starts {
             entry.log_start = None;
@@ -68,9 +69,11 @@ impl CheckpointKinds {
 
 /// Whether the offsets of a log describe its files in this directory.
 fn is_settled(directory: &Directory, log: &Log, state: &LogState) -> bool {
-    let is_at_rest = matches!(state.mode, LogMode::Open | LogMode::Closed);
-    (is_at_rest || Planted::CheckpointDuringChange.is_here())
-        && std::ptr::eq(&*log.directory(), directory)
+    let mut is_at_rest = matches!(state.mode, LogMode::Open | LogMode::Closed);
+    if Planted::CheckpointDuringChange.is_here() {
+        is_at_rest = true;
+    }
+    is_at_rest && std::ptr::eq(&*log.directory(), directory)
 }
 
 /// Changes the checkpoint of one log, which is named by topic and partition.
@@ -104,8 +107,8 @@ pub(crate) fn note_cleaned(log: &Log, end: Offset, generation: u64) -> Result<()
     result
 }
 
-/// Lowers the recovery point of a log to `to`, before it is truncated. So it does with the high
-/// watermark, or a start would take what was cut off for lost records.
+/// Lowers the recovery point of a log to `to`, before it is truncated. It lowers the high watermark
+/// too, or a start would take what was cut off for lost records.
 pub(crate) fn lower_recovery_point(log: &Log, to: Offset) -> Result<(), StorageError> {
     change(&log.directory(), log.name(), |entry| {
         entry.recovery_point = entry.recovery_point.map(|point| point.min(to));
@@ -123,7 +126,8 @@ pub(crate) fn restart_at(log: &Log, at: Offset, base: Offset) -> Result<(), Stor
         // For a new replica the name of the segment is enough.
         let lowered = entry.log_start.map(|start| start.min(at));
         entry.log_start = if base < at || has_offsets_to_keep { Some(at) } else { lowered };
-        (entry.recovery_point, entry.cleaned) = (None, None);
+        entry.recovery_point = None;
+        entry.cleaned = None;
         // A crash may leave a part of the old segments. The rest is not lost then.
         entry.high_watermark = None;
     })
@@ -175,9 +179,11 @@ pub(crate) fn write(
     let mut written = directory.checkpoints.lock();
     // A log that moves here is in `kept` until it is in the list, so `kept` is read first.
     let mut present: BTreeSet<LogName> = directory.kept.lock().keys().cloned().collect();
-    if !Planted::CheckpointOfOldList.is_here() {
-        logs = list();
+    let mut current_logs = list();
+    if Planted::CheckpointOfOldList.is_here() {
+        current_logs.clone_from(&logs);
     }
+    logs = current_logs;
     // A log that moves away is in `kept` from before it leaves the list.
     present.extend(directory.kept.lock().keys().cloned());
     let mut next = written.clone();

@@ -16,7 +16,7 @@ use crate::limits::{
     FILE_BYTES, MAX_CATCH_UPS, MAX_NOTED_GAPS, MAX_RESTARTS, REQUEST_BYTES, RETRY_BACKOFF,
 };
 use crate::manifest::{DataFile, Partition, Topic};
-use crate::retry::{Retries, cannot};
+use crate::retry::{Stall, cannot};
 
 /// What the partitions of one backup share.
 pub struct Run<'a> {
@@ -45,8 +45,8 @@ impl Run<'_> {
 pub struct Cut {
     /// The high watermark at the start of the topic's stage.
     pub end: i64,
-    /// Until then, the copy goes beyond `end` for the markers of earlier transactions. A producer
-    /// learns of its commit before the markers are written.
+    /// Until this time, the copy goes beyond `end` for the markers of earlier transactions. A
+    /// producer learns of its commit before the markers are written.
     pub deadline: Instant,
 }
 
@@ -54,11 +54,11 @@ struct Copier<'a> {
     run: &'a Run<'a>,
     leader: Leader<'a>,
     cut: Cut,
-    /// Includes the batches of `buffer`, but for their file.
+    /// The copy so far. It counts the batches of `buffer`, but has no file for them yet.
     saved: Partition,
     buffer: Vec<u8>,
     oldest_ms: Option<i64>,
-    /// Gaps are expected.
+    /// Whether the topic is compacted, so that gaps are expected.
     is_compacted: bool,
 }
 
@@ -143,9 +143,9 @@ impl Copier<'_> {
 
     /// Copies up to the cut. False if the log lost the next batch meanwhile.
     async fn copy(&mut self) -> Result<bool, Failure> {
-        let clock = &self.leader.cluster.machine().clock;
+        let clock = &self.leader.cluster.host().clock;
         let (mut goal, mut is_last_look) = (self.cut.end, false);
-        let mut retries = Retries::default();
+        let mut stall = Stall::default();
         while !self.is_complete() {
             let from = self.saved.end;
             if from >= goal {
@@ -160,8 +160,8 @@ impl Copier<'_> {
             let Some(batches) = self.fetch().await? else { return Ok(false) };
             self.take(&batches).map_err(cannot(format!("read behind offset {from}")))?;
             if self.saved.end > from {
-                retries = Retries::default();
-            } else if !retries.pause(self.leader.cluster).await {
+                stall = Stall::default();
+            } else if !stall.pause(self.leader.cluster).await {
                 return Err(Failure::new(format!("its leader sends no batch at offset {from}")));
             }
             if self.buffer.len() >= FILE_BYTES {

@@ -21,12 +21,13 @@ use crate::settings;
 #[derive(Default)]
 pub struct Previous {
     pub manifest: Manifest,
-    /// Its damaged files; `None` if no file of it is to be used.
+    /// The damaged files of the previous snapshot; `None` if none of its files is to be used.
     pub faults: Option<Faults>,
 }
 
 impl Previous {
-    /// Whether it has records that are missing in the middle of the new copy of a partition.
+    /// Whether the previous snapshot has records that are missing in the middle of the new copy of
+    /// a partition.
     fn has_more_than(&self, saved: &Partition, leader: Leader<'_>, topic: &Topic) -> bool {
         let before = self.manifest.topics.get(leader.topic);
         let before = before.filter(|before| before.id == topic.id && !before.is_compacted());
@@ -67,14 +68,19 @@ pub async fn save(
                 sources.push(Source { metadata, is_deleted: Cell::new(false) });
             }
         }
-        let new =
-            Vec::from_iter(sources.iter().filter(|it| !waiting.contains_key(&it.metadata.id)));
-        let described = new.iter().map(|it| it.unless_deleted(cluster, it.describe(cluster)));
-        waiting.extend(new.iter().map(|it| it.metadata.id).zip(concurrently(described).await?));
+        let new = Vec::from_iter(
+            sources.iter().filter(|source| !waiting.contains_key(&source.metadata.id)),
+        );
+        let described =
+            new.iter().map(|source| source.unless_deleted(cluster, source.describe(cluster)));
+        waiting.extend(
+            new.iter().map(|source| source.metadata.id).zip(concurrently(described).await?),
+        );
         sources.retain(|Source { metadata, is_deleted }| {
             !is_deleted.get() && stage.takes(stages.of(&metadata.name, &waiting[&metadata.id]))
         });
-        let topics = sources.iter().filter_map(|it| waiting.remove(&it.metadata.id)).collect();
+        let topics =
+            sources.iter().filter_map(|source| waiting.remove(&source.metadata.id)).collect();
         saved.extend(Box::pin(save_stage(cluster, run, &sources, topics, previous)).await?);
     }
     Ok(saved)
@@ -99,7 +105,7 @@ async fn save_stage(
         sources[place].unless_deleted(cluster, end)
     });
     let ends = concurrently(ends).await?;
-    let deadline = cluster.machine().clock.now() + run.transaction_wait;
+    let deadline = cluster.host().clock.now() + run.transaction_wait;
     let copies = leaders.iter().zip(ends).map(|(&(place, leader), end)| {
         let topic = &topics[place];
         sources[place].unless_deleted(cluster, async move {
@@ -131,7 +137,7 @@ async fn base(
     let Some(before) = previous.manifest.topics.get(leader.topic) else { return Ok(None) };
     let Some(saved) = before.partitions.get(leader.index as usize) else { return Ok(None) };
     if let Some(faults) = &previous.faults {
-        let now_ms = leader.cluster.machine().clock.wall().get();
+        let now_ms = leader.cluster.host().clock.wall().get();
         let age_ms = now_ms.saturating_sub(previous.manifest.began_ms);
         match obstacle(topic, before, saved, faults, age_ms) {
             None => return Ok(Some(saved.clone())),
@@ -170,7 +176,8 @@ fn obstacle(
 impl Source {
     async fn describe(&self, cluster: &ClusterClient) -> Result<Topic, Failure> {
         // A partition has more replicas while it moves.
-        let replicas = self.metadata.partitions.iter().map(|it| it.replicas.len()).min();
+        let replicas =
+            self.metadata.partitions.iter().map(|partition| partition.replicas.len()).min();
         Ok(Topic {
             id: self.metadata.id.to_string(),
             replication_factor: replicas.and_then(|count| count.try_into().ok()).unwrap_or(1),

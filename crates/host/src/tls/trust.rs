@@ -133,7 +133,8 @@ impl Trust {
     }
 }
 
-/// Version 1 has no way to say it, so there a root is an authority.
+/// Whether a certificate is an authority. Version 1 cannot say so, so a root of version 1 counts as
+/// one.
 fn is_authority(certificate: &X509Certificate<'_>) -> bool {
     may_issue(certificate)
         || (certificate.version() == X509Version::V1 && is_self_issued(certificate))
@@ -141,7 +142,7 @@ fn is_authority(certificate: &X509Certificate<'_>) -> bool {
 
 fn check_usage(certificate: &X509Certificate<'_>, role: Role) -> Result<(), TlsError> {
     let usage = certificate.key_usage();
-    if !usage.is_ok_and(|usage| usage.is_none_or(|of| of.value.digital_signature())) {
+    if !usage.is_ok_and(|usage| usage.is_none_or(|usage| usage.value.digital_signature())) {
         return blame(certificate, "lacks digitalSignature in its key usage");
     }
     check_purpose(certificate, role)

@@ -20,17 +20,20 @@ const LEAST_WAIT: Duration = Duration::from_millis(10);
 /// The acknowledgement that a producer waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Acks {
-    /// Nothing.
+    /// The producer waits for no acknowledgement.
     None,
     /// The leader has made the batch durable.
     Leader,
-    /// Every ISR member has.
+    /// Every ISR member has made the batch durable.
     All,
 }
 
 impl Acks {
     fn waits_for_isr(self) -> bool {
-        if Planted::AckFromLeaderAlone.is_here() { false } else { self == Acks::All }
+        if Planted::AckFromLeaderAlone.is_here() {
+            return false;
+        }
+        self == Acks::All
     }
 }
 
@@ -256,8 +259,10 @@ impl LockedReplica {
         acks: Acks,
     ) -> Result<bool, AppendFailure> {
         let still_leads = self.tenures.leads_since(epoch);
-        let serves =
-            (still_leads && self.core.serving().is_some()) || Planted::NoEpochCheck.is_here();
+        let mut serves = still_leads && self.core.serving().is_some();
+        if Planted::NoEpochCheck.is_here() {
+            serves = true;
+        }
         match acks {
             Acks::None => Ok(true),
             // The leader prepares its next epoch.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use millrace_host::{Clock, Host, Mutex};
 use tokio::time::Instant;
 
-/// Time between two messages.
+/// Time between two log lines about the progress.
 const INTERVAL: Duration = Duration::from_secs(2);
 
 /// The progress of one directory.
@@ -40,7 +40,8 @@ impl RecoveryProgress {
     /// Begins a scan of `bytes` bytes.
     pub(crate) fn begin(&self, bytes: u64) {
         let mut counts = self.counts.lock();
-        (counts.bytes, counts.remaining_bytes) = (bytes, bytes);
+        counts.bytes = bytes;
+        counts.remaining_bytes = bytes;
         tracing::info!(
             directory = %self.directory.display(), logs = self.logs, bytes,
             "loading logs after an unclean stop"

@@ -204,7 +204,7 @@ impl Writer {
             }
             let settings = log.settings();
             if settings.preallocate {
-                // If that is not possible, the file grows with each batch.
+                // If the space cannot be reserved, the file grows with each batch.
                 let _ = file.handle.reserve(settings.segment_bytes);
             }
             log.state().unsynced_dir_entries = true;
@@ -331,7 +331,10 @@ impl Writer {
             }
             let own = self.dirty.range(dirty_keys(&done.log));
             files.extend(own.map(|(key, file)| (*key, file.clone())));
-            if done.unsynced_dir_entries && !Planted::NamesNotSynced.is_here() {
+            if Planted::NamesNotSynced.is_here() {
+                continue;
+            }
+            if done.unsynced_dir_entries {
                 directories.push(done.log.folder());
             }
         }
@@ -355,7 +358,8 @@ impl Writer {
     pub(super) fn evict(&mut self) {
         let old = self.context.host.clock.now() - TAIL_AGE;
         let (used, budget) = (&self.context.tail_bytes, self.context.options.tail_budget_bytes);
-        let is_due = |it: &mut Evictable| it.since <= old || used.load(Ordering::Relaxed) > budget;
+        let is_due =
+            |oldest: &mut Evictable| oldest.since <= old || used.load(Ordering::Relaxed) > budget;
         while let Some(Evictable { log, end, .. }) = self.evictable.pop_front_if(is_due) {
             if let Some(log) = log.upgrade() {
                 self.evict_from(&log, end);

@@ -25,7 +25,7 @@ use crate::segment_view::CompleteSegment;
 /// The files of a compacted segment.
 const CLEANED_KINDS: [FileKind; 3] = [FileKind::Index, FileKind::TimeIndex, FileKind::Log];
 
-/// The request of compaction.
+/// Compaction's request to replace segments by a compacted one.
 pub(crate) struct Replacement {
     pub(crate) log: Arc<Log>,
     pub(crate) segment: Segment,
@@ -67,8 +67,10 @@ impl Replacement {
         let first = state.place_of(&self.replaced.first()?.files)?;
         let places = first..first + self.replaced.len();
         let is_same = |(segment, read): (&Segment, &CompleteSegment)| {
-            segment.files.number == read.files.number
-                && (segment.size == read.size || Planted::CleansUnwritten.is_here())
+            if Planted::CleansUnwritten.is_here() {
+                return segment.files.number == read.files.number;
+            }
+            segment.files.number == read.files.number && segment.size == read.size
         };
         let segments = state.segments.get(places.clone())?;
         segments.iter().zip(&self.replaced).all(is_same).then_some(places)

@@ -5,12 +5,12 @@ use std::path::PathBuf;
 use clap::Args;
 use millrace_client::{ClusterClient, TopicPartition};
 use millrace_model::Offset;
+use millrace_model::special_timestamps::{EARLIEST, LATEST};
 
 use super::StreamsResetArgs;
 use crate::failure::Failure;
 use crate::output::Output;
 use crate::plan_file::{self, Plan};
-use crate::time::{EARLIEST, LATEST};
 use crate::{java, time};
 
 /// Where the offsets of input topics are moved to.
@@ -93,7 +93,7 @@ async fn plan_input(
     partitions: &[TopicPartition],
 ) -> Result<Plan, Failure> {
     let (output, group, target) = (args.output, &args.application_id, &args.target);
-    let now = cluster.machine().clock.wall();
+    let now = cluster.host().clock.wall();
     let timestamp =
         time::moment(target.to_datetime.as_deref(), target.by_duration.as_deref(), now)?;
     let from_file =
