@@ -28,7 +28,8 @@ pub fn data_key(snapshot: u32, run: u64, count: u64) -> String {
 fn snapshot_of(key: &str) -> Option<u32> {
     let key = key.strip_suffix(".tmp").unwrap_or(key);
     let (snapshot, rest) = key.strip_prefix("data/")?.strip_suffix(".log")?.split_once('-')?;
-    let (snapshot, (run, count)) = (snapshot.parse().ok()?, rest.split_once('/')?);
+    let snapshot = snapshot.parse().ok()?;
+    let (run, count) = rest.split_once('/')?;
     let again = data_key(snapshot, u64::from_str_radix(run, 16).ok()?, count.parse().ok()?);
     (again == key).then_some(snapshot)
 }
@@ -55,7 +56,8 @@ impl Archive {
 
     /// The wanted snapshot, or all; at least one.
     pub async fn choose(&self, wanted: Option<u32>) -> Result<Vec<u32>, Failure> {
-        let (all, place) = (self.snapshots().await?, self.store.name(""));
+        let all = self.snapshots().await?;
+        let place = self.store.name("");
         match wanted {
             _ if all.is_empty() => Err(Failure::new(format!("{place} holds no finished backup"))),
             None => Ok(all),

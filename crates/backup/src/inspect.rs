@@ -16,7 +16,8 @@ use crate::retry::concurrently;
 /// Prints a row for each snapshot.
 pub async fn list(archive: &Archive, output: Output) -> Result<(), Failure> {
     let mut table = Table::new(&["SNAPSHOT", "BEGAN", "CLUSTER", "TOPICS", "GROUPS", "BYTES"]);
-    let (mut verdict, mut notes) = (Ok(()), Vec::new());
+    let mut verdict = Ok(());
+    let mut notes = Vec::new();
     for number in archive.choose(None).await? {
         let Ok(saved) = archive.manifest(number).await.inspect_err(|why| eprintln!("{why}")) else {
             verdict = Err(Failure::silent(1));
@@ -24,7 +25,9 @@ pub async fn list(archive: &Archive, output: Output) -> Result<(), Failure> {
         };
         let began = Timestamp(saved.began_ms).to_utc();
         let lacks = Vec::from_iter(saved.losses.iter().flatten().map(Loss::to_string));
-        let (topics, groups, bytes) = (saved.topics.len(), saved.groups.len(), saved.bytes());
+        let topics = saved.topics.len();
+        let groups = saved.groups.len();
+        let bytes = saved.bytes();
         output.json(&json!({
             "snapshot": number, "began": began, "cluster_id": saved.cluster_id,
             "topics": topics, "groups": groups, "bytes": bytes, "not_saved": saved.not_saved,
@@ -59,7 +62,8 @@ pub async fn describe(archive: &Archive, snapshot: u32, output: Output) -> Resul
 
 /// Reads every file of one snapshot or of all, and names each file that is missing or damaged.
 pub async fn verify(archive: &Archive, wanted: Option<u32>, output: Output) -> Result<(), Failure> {
-    let (mut files, mut faults) = (BTreeMap::new(), Vec::new());
+    let mut files = BTreeMap::new();
+    let mut faults = Vec::new();
     let snapshots = archive.choose(wanted).await?;
     for &number in &snapshots {
         let manifest = archive.manifest(number).await;
@@ -81,7 +85,8 @@ pub async fn verify(archive: &Archive, wanted: Option<u32>, output: Output) -> R
     });
     faults.extend(concurrently(checks).await?.into_iter().flatten());
     drop(progress);
-    let (snapshots, files) = (snapshots.len(), files.len());
+    let snapshots = snapshots.len();
+    let files = files.len();
     output
         .json(&json!({ "snapshots": snapshots, "files": files, "bytes": bytes, "faults": faults }));
     if faults.is_empty() {

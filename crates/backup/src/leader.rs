@@ -85,7 +85,9 @@ impl Leader<'_> {
     async fn fetch_once(&self, mut wanted: FetchPartition) -> Result<Option<Bytes>, ClientError> {
         let (view, connection) = self.cluster.partition_leader(self.topic, self.index).await?;
         wanted.current_leader_epoch = view.leader_epoch.get();
-        let (topic, topic_id, partitions) = (self.topic, self.id.0, vec![wanted]);
+        let topic = self.topic;
+        let topic_id = self.id.0;
+        let partitions = vec![wanted];
         let topics = vec![FetchTopic { topic, topic_id, partitions, ..Default::default() }];
         let request =
             FetchRequest { replica_id: DEBUGGING_CONSUMER_ID, topics, ..Default::default() };
@@ -112,7 +114,8 @@ impl Leader<'_> {
     }
 
     async fn append_at(&self, broker: &Connection, batches: &[u8]) -> Result<(), ClientError> {
-        let (index, limit) = (self.index, self.cluster.request_timeout());
+        let index = self.index;
+        let limit = self.cluster.request_timeout();
         let data = PartitionProduceData { index, records: Some(batches), ..Default::default() };
         let request = ProduceRequest {
             acks: restored::ACKS,

@@ -106,7 +106,8 @@ pub async fn standing(
             .cloned()
             .collect());
     }
-    let (mut losses, mut newer) = (Vec::new(), None);
+    let mut losses = Vec::new();
+    let mut newer = None;
     for &snapshot in snapshots.iter().rev().filter(|snapshot| **snapshot < number) {
         let Ok(mut older) = archive.manifest_or_damage(snapshot).await? else { continue };
         let next = newer.as_ref().unwrap_or(manifest);
@@ -147,7 +148,9 @@ mod tests {
 
     /// Backs up once a day with `--keep 2 --keep-lost-days 3`.
     fn check(days: &[&str], expected: &[u32]) {
-        let (mut snapshots, mut losses, mut previous) = (vec![], vec![], Manifest::default());
+        let mut snapshots = vec![];
+        let mut losses = vec![];
+        let mut previous = Manifest::default();
         for (topics, number) in days.iter().zip(1..) {
             let new = manifest(number.into(), topics);
             losses.push(Loss::between(number - 1, &previous, &new, &BTreeSet::new()));
@@ -160,7 +163,8 @@ mod tests {
 
     #[test]
     fn fuller_snapshots_stay_until_the_loss_ends() {
-        let (all, less) = ("aa5 bb5 cc5", "aa5 bb5");
+        let all = "aa5 bb5 cc5";
+        let less = "aa5 bb5";
         check(&[all, all, all, "aa6 bb5 cc5 dd1"], &[3, 4]);
         // One topic is deleted, made anew, or truncated.
         for poorer in [less, "aa5 bb5 cx9", "aa5 bb5 cc4"] {

@@ -102,8 +102,10 @@ async fn restore(args: &RestoreArgs) -> Result<(), Failure> {
         })?;
     }
     manifest.not_saved.iter().for_each(|what| eprintln!("Not in the backup: {what}."));
-    let (topics, groups) = (manifest.topics.len(), manifest.groups.len());
-    let (acls, bytes) = (manifest.acls.len(), manifest.bytes());
+    let topics = manifest.topics.len();
+    let groups = manifest.groups.len();
+    let acls = manifest.acls.len();
+    let bytes = manifest.bytes();
     let verb = if args.dry_run { "Would restore" } else { "Restored" };
     args.output.print(
         format!("{verb} {topics} topic(s), {groups} group(s), {acls} ACL(s), {bytes} bytes."),

@@ -128,7 +128,8 @@ async fn save(args: &BackupArgs, archive: &Archive) -> Result<(), Failure> {
     };
     let topics = topics::save(cluster, &run, &args.selection, &args.stages, &previous);
     manifest.topics = Box::pin(topics).await?;
-    let (new_bytes, truncated) = (run.bytes.get(), run.truncated.take());
+    let new_bytes = run.bytes.get();
+    let truncated = run.truncated.take();
     drop(run);
     groups::retain(&mut manifest.groups, &|topic, index| {
         manifest.topics.get(topic).is_some_and(|saved| (index as usize) < saved.partitions.len())
@@ -186,8 +187,8 @@ async fn check_files(
         let advice = "check the store, and that no other backup runs";
         return Err(archive.fault(&key, &format!("{why} at the end of the backup; {advice}")));
     }
-    let (earlier, now_ms) =
-        (BTreeSet::from_iter(previous.files().map(|file| &file.key)), manifest.began_ms);
+    let earlier = BTreeSet::from_iter(previous.files().map(|file| &file.key));
+    let now_ms = manifest.began_ms;
     let new = manifest.files_mut().filter(|file| !earlier.contains(&file.key));
     new.for_each(|file| inventory.note_intact(file, now_ms));
     Ok(())
@@ -203,8 +204,10 @@ fn report(args: &BackupArgs, snapshot: u32, manifest: &Manifest, new_bytes: u64,
         };
         eprintln!("WARN: snapshot {snapshot} lacks {loss}; --keep spares that one {until}.");
     }
-    let (topics, groups) = (manifest.topics.len(), manifest.groups.len());
-    let (acls, bytes) = (manifest.acls.len(), manifest.bytes());
+    let topics = manifest.topics.len();
+    let groups = manifest.groups.len();
+    let acls = manifest.acls.len();
+    let bytes = manifest.bytes();
     args.output.print(
         format!(
             "Saved snapshot {snapshot}: {topics} topic(s), {groups} group(s), {acls} ACL(s), \

@@ -25,7 +25,8 @@ struct OwnBroker(Arc<ConsoleListener>);
 
 /// Starts the console, if the node's settings turn it on.
 pub async fn start(broker: &Broker) -> Result<Threads, Failure> {
-    let (node, config) = (broker.node(), broker.node().config());
+    let node = broker.node();
+    let config = broker.node().config();
     let is_set =
         |name: &str| config.settings.given_by_name(name).is_some_and(|value| !value.is_empty());
     if !is_set(LISTENER) || !config.is_broker {

@@ -148,7 +148,8 @@ fn cluster_id(directory: &Path, nodes: u16) -> Result<String, Failure> {
     let file = directory.join("cluster-id");
     if let Ok(known) = std::fs::read_to_string(&file) {
         let mut words = known.split_whitespace();
-        let (id, count) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
+        let id = words.next().unwrap_or_default();
+        let count = words.next().unwrap_or_default();
         if count != nodes.to_string() {
             return Err(Failure::new(format!(
                 "{} holds a cluster of {count} broker(s), not {nodes}: use --fresh to replace it, or \

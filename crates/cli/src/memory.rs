@@ -67,8 +67,14 @@ impl Rest {
 
 /// Processor time of this process so far.
 fn processor_ms() -> usize {
-    let (mut elapsed, mut user, mut system) = (0, 0, 0);
-    let (mut rss, mut peak_rss, mut commit, mut peak_commit, mut faults) = (0, 0, 0, 0, 0);
+    let mut elapsed = 0;
+    let mut user = 0;
+    let mut system = 0;
+    let mut rss = 0;
+    let mut peak_rss = 0;
+    let mut commit = 0;
+    let mut peak_commit = 0;
+    let mut faults = 0;
     // SAFETY: each pointer is to a number of the right size that lives until the call returns.
     unsafe {
         libmimalloc_sys::mi_process_info(

@@ -54,7 +54,8 @@ pub fn run(args: &StartArgs) -> Result<(), Failure> {
 async fn serve(config: Config, host: Host) -> Result<(), Failure> {
     let mut interrupted = signal(SignalKind::interrupt())?;
     let mut terminated = signal(SignalKind::terminate())?;
-    let (node, is_broker) = (config.node_id, config.is_broker);
+    let node = config.node_id;
+    let is_broker = config.is_broker;
     let broker =
         Broker::start(config, host).await.map_err(|error| Failure::new(error.to_string()))?;
     let _console = match crate::console::start(&broker).await {

@@ -257,7 +257,8 @@ impl Connection {
 impl<A: for<'a> Decode<'a>> PendingResponse<A> {
     /// Waits for the answer at most `limit`.
     pub(crate) async fn receive(self, limit: Duration) -> Result<A, ClientError> {
-        let (api, address) = (self.api.name(), self.connection.address());
+        let api = self.api.name();
+        let address = self.connection.address();
         let mut doing = format!("waiting for the answer to {api} from {address}");
         if self.api.is_forwardable() || self.api == ApiKey::InitProducerId {
             doing += ", which the active controller gives: does a majority of the controllers run?";

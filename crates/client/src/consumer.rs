@@ -184,7 +184,8 @@ impl Consumer {
         partition: i32,
         start: StartPosition,
     ) -> Result<Offset, ClientError> {
-        let (cluster, read_committed) = (&self.cluster, self.options.read_committed);
+        let cluster = &self.cluster;
+        let read_committed = self.options.read_committed;
         let offset_at = |time| cluster.list_visible_offset(topic, partition, time, read_committed);
         let next = match start {
             StartPosition::At(offset) => offset,
@@ -527,7 +528,8 @@ fn decode_records(
     fetched: &FetchedBatches,
     records: &mut VecDeque<ConsumerRecord>,
 ) -> Result<(), ClientError> {
-    let (topic, partition) = (&fetched.topic, fetched.partition);
+    let topic = &fetched.topic;
+    let partition = fetched.partition;
     let broken = |error: &dyn std::fmt::Display| malformed_batch(topic, partition, error);
     for batch in batch::batches(&fetched.batches).map_while(Result::ok) {
         let header = batch.header().map_err(|e| broken(&e))?;

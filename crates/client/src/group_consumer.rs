@@ -202,7 +202,8 @@ impl GroupConsumer {
         for ((topic, index), at) in &self.processed {
             offsets.entry(topic).or_default().push((*index, *at));
         }
-        let (group, instance) = (&self.options.group, self.options.instance_id.as_deref());
+        let group = &self.options.group;
+        let instance = self.options.instance_id.as_deref();
         self.cluster.commit_member_offsets(group, &self.id, instance, self.epoch, offsets).await?;
         self.committed = self.processed.clone();
         Ok(())

@@ -61,7 +61,8 @@ impl ClusterClient {
         read_committed: bool,
     ) -> BTreeMap<TopicPartition, (Offset, Timestamp)> {
         let deadline = self.host().clock.now() + LEADER_CHANGE_DELAY;
-        let (mut found, mut open) = (BTreeMap::new(), BTreeSet::from_iter(partitions));
+        let mut found = BTreeMap::new();
+        let mut open = BTreeSet::from_iter(partitions);
         loop {
             let calls = by_leader(self, &mut open, timestamp).into_iter().map(
                 |(leader, topics)| async move {

@@ -122,7 +122,8 @@ impl ClusterClient {
         let mut partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
         let mut complete =
             partitions.find(|partition| partition.leader_id < 0).map_or(Ok(()), |offline| {
-                let (index, replicas) = (offline.partition_index, &offline.replica_nodes);
+                let index = offline.partition_index;
+                let replicas = &offline.replica_nodes;
                 let message = format!(
                     "{TRANSACTION_STATE}-{index} has no leader; start the brokers {replicas:?}"
                 );

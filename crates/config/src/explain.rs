@@ -138,7 +138,8 @@ impl Setting {
                 let value = sources.value_in(source, name)?;
                 // `Sources::with_file` copies the image's defaults into the file.
                 let is_copy = place == file && defaults.get(name) == Some(value);
-                let (value, place) = (Some(value.trim().to_owned()), format!("in {place}"));
+                let value = Some(value.trim().to_owned());
+                let place = format!("in {place}");
                 (!is_copy).then(|| Origin { name: name.to_owned(), value, place })
             });
             origins.collect()

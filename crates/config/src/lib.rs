@@ -229,7 +229,8 @@ impl Config {
     /// If the values contradict each other.
     pub fn from_settings(settings: Settings) -> Result<Config, ConfigError> {
         let has_role = |role| settings.get::<Vec<&str>>(broker::PROCESS_ROLES).contains(&role);
-        let (is_broker, is_controller) = (has_role("broker"), has_role("controller"));
+        let is_broker = has_role("broker");
+        let is_controller = has_role("controller");
         let node_id = node_id(&settings)?;
         let quorum_voters = voters(&settings, is_controller, node_id)?;
         let listeners = listeners::read(&settings)?;

@@ -99,7 +99,8 @@ impl Sources {
 
     /// The setting that an unknown `name` was probably meant to be, in the style of its source.
     pub(super) fn suggestion(&self, name: &str) -> Option<String> {
-        let (nearest, written) = (suggestion::nearest(name)?, self.spelling(name));
+        let nearest = suggestion::nearest(name)?;
+        let written = self.spelling(name);
         Some(if written == name { nearest } else { environment::variable_like(written, &nearest) })
     }
 

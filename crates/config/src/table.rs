@@ -117,7 +117,8 @@ impl Property {
         if self.effect == Effect::Enforced || self.is_default(value) {
             return Ok(());
         }
-        let (name, default) = (self.name, self.default.unwrap_or("null"));
+        let name = self.name;
+        let default = self.default.unwrap_or("null");
         Err(format!(
             "The {what} {name}={value} has no effect in Millrace yet; only its default {default} \
              is accepted."

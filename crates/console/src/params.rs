@@ -139,7 +139,9 @@ pub fn invalid(name: &str, problem: &str) -> Error {
 
 /// Counts brackets and commas outside of strings.
 fn count_entries(json: &[u8]) -> usize {
-    let (mut bytes, mut in_string, mut entries) = (json.iter(), false, 0);
+    let mut bytes = json.iter();
+    let mut in_string = false;
+    let mut entries = 0;
     while let Some(byte) = bytes.next() {
         match byte {
             b'\\' => _ = bytes.next(),

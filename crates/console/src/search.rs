@@ -73,14 +73,16 @@ impl Search<'_> {
                 return Ok(self.found);
             }
         }
-        let (order, partitions) = (position.order, &mut position.partitions);
+        let order = position.order;
+        let partitions = &mut position.partitions;
         let mut matches = Vec::from_iter(partitions.iter().map(|_| VecDeque::<Match>::new()));
         let mut due: BinaryHeap<(i64, usize)> =
             partitions.iter().map(|unread| order.rank(unread.time)).zip(0..).collect();
         while self.found.items.len() < limit
             && let Some((_, index)) = due.pop()
         {
-            let (unread, waiting) = (&mut partitions[index], &mut matches[index]);
+            let unread = &mut partitions[index];
+            let waiting = &mut matches[index];
             if let Some(next) = waiting.pop_front() {
                 self.found.items.push(next.shown);
             } else if clock.now() >= deadline
@@ -155,8 +157,10 @@ impl Search<'_> {
     async fn scan_with_schemas(&mut self, scan: Arc<Scan>) -> Scanned {
         let host = self.client.host();
         loop {
-            let (scan, filter) = (scan.clone(), self.filter.clone());
-            let (clock, turn) = (host.clock.clone(), self.turn.clone());
+            let scan = scan.clone();
+            let filter = self.filter.clone();
+            let clock = host.clock.clone();
+            let turn = self.turn.clone();
             let (scanned, _) = host.tasks.blocking(move || (scan.run(&filter, &clock), turn)).await;
             let allowed = MAX_SCHEMA_LOOKUPS - self.found.schema_lookups;
             let ids = Vec::from_iter(scanned.notes.missing_schemas.iter().take(allowed).cloned());

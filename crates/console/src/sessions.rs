@@ -114,7 +114,8 @@ mod tests {
 
     #[test]
     fn a_session_ends_when_idle_or_old() {
-        let (mut sessions, began) = (Sessions::default(), Instant::now());
+        let mut sessions = Sessions::default();
+        let began = Instant::now();
         assert!(
             add(&mut sessions, "idle", "ann", began) && add(&mut sessions, "busy", "ann", began)
         );
@@ -128,7 +129,8 @@ mod tests {
 
     #[test]
     fn logins_end_no_session_of_another_user() {
-        let (mut sessions, now) = (Sessions::default(), Instant::now());
+        let mut sessions = Sessions::default();
+        let now = Instant::now();
         assert!(add(&mut sessions, "first", "ann", now));
         assert!((0..1000).all(|n| add(&mut sessions, &n.to_string(), "bob", now)));
         assert_eq!(sessions.0.len(), 1 + MAX_SESSIONS_PER_USER);

@@ -94,8 +94,8 @@ impl State {
             Some(trust) => Some(trust.current().await),
             None => None,
         };
-        let (address, security) =
-            (format!("{host}:{port}"), Security::new(tls, session.login.clone()));
+        let address = format!("{host}:{port}");
+        let security = Security::new(tls, session.login.clone());
         let client =
             ClusterClient::secured(&self.host, &address, CLIENT_ID, BROKER_TIMEOUT, security)?;
         client.refresh(Some(&[]), false).await?;

@@ -221,7 +221,8 @@ impl<K: CoordinatorKind, L: CoordinatorLog> Driver<K, L> {
     pub(super) fn append_marker(&mut self, marker: Marker) -> Result<Offset, AppendFailure> {
         debug_assert!(self.pending.is_empty(), "earlier decisions have been appended");
         if let Some(offset) = self.log.end_transaction(marker)? {
-            let (producer, committed) = (marker.producer, marker.commit);
+            let producer = marker.producer;
+            let committed = marker.commit;
             self.shard.replay_marker(TransactionMarker { producer, committed });
             self.log_end = offset.next();
         }

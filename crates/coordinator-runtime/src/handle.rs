@@ -49,7 +49,8 @@ impl<K: CoordinatorKind, L: CoordinatorLog> ShardHandle<K, L> {
             requests: request_sender,
             commands: command_sender,
         });
-        let (log, stopping) = (driver.log.clone(), CancellationToken::new());
+        let log = driver.log.clone();
+        let stopping = CancellationToken::new();
         let guard = stopping.clone().drop_guard();
         let task = DriverTask { handle: handle.clone(), log, requests, commands, stopping };
         (handle, task.run(driver), guard)
@@ -120,7 +121,8 @@ impl<K: CoordinatorKind, L: CoordinatorLog> DriverTask<K, L> {
             return;
         }
         driver.decide_exclusively(Input::Loaded);
-        let (topic, partition) = (K::TOPIC, driver.partition);
+        let topic = K::TOPIC;
+        let partition = driver.partition;
         // Only this task sets it.
         let _ = self.handle.driver.set(Mutex::new(driver));
         let mut inbox = Vec::new();

@@ -62,8 +62,14 @@ struct PartitionDriver<K: CoordinatorKind> {
 impl<K: CoordinatorKind> Coordinator<K> {
     /// A coordinator without partitions.
     pub fn new(kind: K, host: Host, replicas: Replicas) -> Coordinator<K> {
-        let (drivers, stopped, times) = Default::default();
-        Coordinator { kind: Arc::new(kind), host, replicas, drivers, stopped, times }
+        Coordinator {
+            kind: Arc::new(kind),
+            host,
+            replicas,
+            drivers: Default::default(),
+            stopped: Default::default(),
+            times: Default::default(),
+        }
     }
 
     /// Starts and ends drivers for a new image. Call it after the replicas have been updated.

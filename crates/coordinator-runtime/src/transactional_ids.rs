@@ -63,7 +63,8 @@ impl CoordinatorKind for TransactionalIds {
     const TICKS_AT_ONCE: usize = 128;
 
     fn options(&self) -> DriverOptions {
-        let (compression, load_bytes) = (Compression::None, self.load_bytes);
+        let compression = Compression::None;
+        let load_bytes = self.load_bytes;
         DriverOptions { commit_timeout: COMMIT_TIMEOUT, compression, load_bytes }
     }
 

@@ -134,7 +134,9 @@ fn bytes_notation(bytes: &[u8], meaning: BytesMeaning) -> Option<String> {
         BytesMeaning::Uuid => Some(notation::uuid(u128::from_be_bytes(input.array().ok()?))),
         BytesMeaning::Duration => {
             let mut next = || input.array().ok().map(u32::from_le_bytes);
-            let (months, days, millis) = (next()?, next()?, next()?);
+            let months = next()?;
+            let days = next()?;
+            let millis = next()?;
             Some(format!("P{months}M{days}DT{}.{:03}S", millis / 1_000, millis % 1_000))
         }
     }

@@ -16,7 +16,8 @@ use crate::output::{Decoded, Format};
 
 /// Decodes what follows the registry's header: the indexes of a message, and the message.
 pub fn decode(schema: &Schema, body: &[u8], max_bytes: usize) -> Result<Decoded, DecodeError> {
-    let (mut input, mut decoder) = (Input(body), Decoder::new(schema, max_bytes));
+    let mut input = Input(body);
+    let mut decoder = Decoder::new(schema, max_bytes);
     let outcome = select(schema, &mut input).and_then(|message| decoder.whole(message, input.0));
     decoder.output.finish(Format::Protobuf, outcome)
 }

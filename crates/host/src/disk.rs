@@ -346,7 +346,8 @@ fn kernel_is_at_least(major: u32, minor: u32) -> bool {
     let uname = rustix::system::uname();
     let release = uname.release().to_string_lossy();
     let mut numbers = release.split(['.', '-']).map_while(|part| part.parse::<u32>().ok());
-    let (found_major, found_minor) = (numbers.next(), numbers.next());
+    let found_major = numbers.next();
+    let found_minor = numbers.next();
     (found_major, found_minor) >= (Some(major), Some(minor))
 }
 

@@ -116,7 +116,8 @@ mod tests {
         let rw_lock = RwLock::new(1);
         std::thread::scope(|scope| {
             let panicked = scope.spawn(|| {
-                let (_mutex, _rw_lock) = (mutex.lock(), rw_lock.write());
+                let _mutex = mutex.lock();
+                let _rw_lock = rw_lock.write();
                 panic!("while both locks are held");
             });
             assert!(panicked.join().is_err());

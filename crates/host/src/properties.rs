@@ -332,8 +332,8 @@ mod tests {
         let text = "a=é 😀\r\nb=2\r\n";
         let expected = [("a", "é 😀"), ("b", "2")];
         let utf_16 = |bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect();
-        let (little, big): (Vec<u8>, Vec<u8>) =
-            (utf_16(u16::to_le_bytes), utf_16(u16::to_be_bytes));
+        let little: Vec<u8> = utf_16(u16::to_le_bytes);
+        let big: Vec<u8> = utf_16(u16::to_be_bytes);
         check(text.as_bytes(), &expected);
         check(&[b"\xef\xbb\xbf", text.as_bytes()].concat(), &expected);
         check(&[b"\xff\xfe", little.as_slice()].concat(), &expected);

@@ -79,7 +79,8 @@ impl Tasks {
                 work()
             }
             Executor::Simulated { disk_latency, runner: Some(runner) } => {
-                let (latency, runner) = (disk_latency(), runner.clone());
+                let latency = disk_latency();
+                let runner = runner.clone();
                 // A task of its own: as on a thread, the job runs on if its caller is dropped.
                 let job = tokio::spawn(async move {
                     tokio::time::sleep(latency).await;
@@ -138,7 +139,8 @@ impl Tasks {
                 Worker(JobSender::Thread(sender))
             }
             Executor::Simulated { disk_latency, runner } => {
-                let (disk_latency, runner) = (disk_latency.clone(), runner.clone());
+                let disk_latency = disk_latency.clone();
+                let runner = runner.clone();
                 let (sender, mut receiver) = async_mpsc::unbounded_channel::<J>();
                 tokio::spawn(async move {
                     while let Some(first) = receiver.recv().await {
@@ -277,7 +279,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_job_of_a_runner_runs_on_without_its_caller() {
-        let (tasks, (done, is_done)) = (with_runner(), oneshot::channel());
+        let tasks = with_runner();
+        let (done, is_done) = oneshot::channel();
         let job = tasks.blocking(move || done.send(()));
         assert!(tokio::time::timeout(Duration::from_millis(1), job).await.is_err());
         is_done.await.unwrap();

@@ -158,7 +158,8 @@ impl Sessions {
         let Some(session) = self.brokers.get(&id) else {
             return true;
         };
-        let (contact, timeout) = (session.contact, self.timeout_of(session));
+        let contact = session.contact;
+        let timeout = self.timeout_of(session);
         let answered_for = self.majority.confirmed_at.saturating_sub(contact.confirmed_at);
         let counts = contact.ends_at.is_some() || answered_for >= timeout / 2;
         counts && now >= self.grace_until && contact.is_dead(timeout, now)
@@ -171,7 +172,8 @@ impl Sessions {
         image: &Image,
         now: Duration,
     ) -> Vec<(BrokerId, Vec<DirectoryId>)> {
-        let (mut reports, mut is_due) = (Vec::new(), false);
+        let mut reports = Vec::new();
+        let mut is_due = false;
         for (id, session) in &self.brokers {
             let broker = image.broker(*id).filter(|broker| broker.epoch == session.epoch);
             let Some((broker, (reported, since))) = broker.zip(session.slow_report.as_ref()) else {

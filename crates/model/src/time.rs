@@ -26,9 +26,12 @@ impl Timestamp {
     /// For people: `2026-12-21T06:30:00Z`, to the second.
     pub fn to_utc(self) -> String {
         let seconds = self.0.div_euclid(1_000);
-        let (days, second) = (seconds.div_euclid(86_400), seconds.rem_euclid(86_400));
+        let days = seconds.div_euclid(86_400);
+        let second = seconds.rem_euclid(86_400);
         let (year, month, day) = date_of(days);
-        let (hour, minute, second) = (second / 3_600, second / 60 % 60, second % 60);
+        let hour = second / 3_600;
+        let minute = second / 60 % 60;
+        let second = second % 60;
         format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}Z")
     }
 }
@@ -39,7 +42,8 @@ impl Timestamp {
 fn date_of(days: i64) -> (i64, i64, i64) {
     const ERA_DAYS: i64 = 146_097;
     let days = days + 719_468;
-    let (era, day) = (days.div_euclid(ERA_DAYS), days.rem_euclid(ERA_DAYS));
+    let era = days.div_euclid(ERA_DAYS);
+    let day = days.rem_euclid(ERA_DAYS);
     let year = (day - day / 1_460 + day / 36_524 - day / 146_096) / 365;
     let day = day - (365 * year + year / 4 - year / 100);
     let month = (5 * day + 2) / 153;

@@ -68,7 +68,8 @@ struct Dump<'a> {
 /// # Errors
 /// At the first file that cannot be read.
 pub fn run(args: &DumpLogArgs) -> Result<(), Failure> {
-    let (decoder, out) = (args.decoder.chosen()?, Printer::new(args.output));
+    let decoder = args.decoder.chosen()?;
+    let out = Printer::new(args.output);
     let mut dump = Dump { args, decoder, out, findings: Findings::default(), progress: None };
     for file in args.files.iter().filter(|file| !file.is_empty()) {
         dump.file(&PathBuf::from_iter(Path::new(file).components()))?;

@@ -54,7 +54,9 @@ pub fn run(args: &ShellArgs) -> Result<(), Failure> {
 
 /// Splits a line at blanks that are neither quoted nor escaped.
 fn words(line: &str) -> Vec<String> {
-    let (mut words, mut word, mut quote) = (Vec::new(), String::new(), None);
+    let mut words = Vec::new();
+    let mut word = String::new();
+    let mut quote = None;
     let mut characters = line.trim().chars();
     while let Some(character) = characters.next() {
         match character {

@@ -24,7 +24,8 @@ pub fn table(tsv: &str) -> String {
 
 fn facts(row: &[&str]) -> String {
     let or_never = |text: &str| text.parse().unwrap_or(i16::MAX);
-    let (flexible_from, response_from) = (or_never(row[5]), or_never(row[10]));
+    let flexible_from = or_never(row[5]);
+    let response_from = or_never(row[10]);
     let listener = |name: &str| row[2].split(',').any(|word| word == name);
     format!(
         "ApiFacts {{ name: \"{}\", valid: {}, stable: {}, flexible_from: {flexible_from}, \

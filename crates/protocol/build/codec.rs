@@ -57,7 +57,8 @@ fn read_tags(message: &Message, structure: &Struct) -> String {
                     let (tag, mut field) = r.tagged_field()?;\nmatch tag {\n"
         .to_owned();
     for field in tagged {
-        let (tag, name) = (field.tag.expect("only tagged ones"), field_name(&field.name));
+        let tag = field.tag.expect("only tagged ones");
+        let name = field_name(&field.name);
         let guard = match condition(message, field.versions) {
             Some(condition) => format!(" if {condition}"),
             None => String::new(),
@@ -113,7 +114,8 @@ fn with_refusal(message: &Message, field: &Field, write: &str) -> String {
     if field.ignorable {
         return guarded(Some(condition), write);
     }
-    let (differs, name) = (differs(message, field), &field.name);
+    let differs = differs(message, field);
+    let name = &field.name;
     format!(
         "if {condition} {{\n{write}}} else if {differs} {{\n\
          return Err(absent::<Self>(\"{name}\", v));\n}}\n"
@@ -124,7 +126,8 @@ fn refuse_tagged(message: &Message, structure: &Struct) -> String {
     let mut text = String::new();
     for field in tagged(structure).into_iter().filter(|field| !field.ignorable) {
         if let Some(condition) = condition(message, field.versions) {
-            let (differs, name) = (differs(message, field), &field.name);
+            let differs = differs(message, field);
+            let name = &field.name;
             text += &format!(
                 "if !({condition}) && {differs} {{ return Err(absent::<Self>(\"{name}\", v)); }}\n"
             );
@@ -152,7 +155,8 @@ fn write_tags(message: &Message, structure: &Struct) -> String {
     }
     text += &format!("self.unknown_tagged_fields.write_count(w, {});\n", sum.join(" + "));
     for field in &tagged {
-        let (tag, name) = (field.tag.expect("only tagged ones"), field_name(&field.name));
+        let tag = field.tag.expect("only tagged ones");
+        let name = field_name(&field.name);
         let write = if is_nullable_struct(field) {
             format!("write_tagged_struct(&self.{name}, w, v)?;")
         } else {

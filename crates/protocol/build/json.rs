@@ -58,7 +58,8 @@ pub fn conversions(messages: &[Message]) -> String {
     text += "/// The values of the message of this name, and its bytes encoded again.\n\
              fn values_of(name: &str, version: i16, input: &[u8]) -> Outcome {\nmatch name {\n";
     for message in messages {
-        let (name, module) = (&message.name, snake(&message.name));
+        let name = &message.name;
+        let module = snake(&message.name);
         text += &format!("\"{name}\" => outcome::<messages::{module}::{name}>(version, input),\n");
     }
     text += "_ => panic!(\"no message {name}\"),\n}\n}\n";

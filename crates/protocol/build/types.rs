@@ -56,7 +56,8 @@ fn module(message: &Message) -> String {
 /// `new` for a small nested struct. Its fields must differ in type, so that swapped arguments do not
 /// compile.
 fn constructor(message: &Message, structure: &Struct) -> String {
-    let (name, fields) = (&structure.name, &structure.fields);
+    let name = &structure.name;
+    let fields = &structure.fields;
     let types: BTreeSet<String> = fields.iter().map(|field| rust_type(message, field)).collect();
     let is_small = fields.len() <= MAX_CONSTRUCTOR_FIELDS && types.len() == fields.len();
     if !is_small || *name == message.name || borrows(message, structure) {
@@ -250,7 +251,8 @@ fn reencode(messages: &[Message]) -> String {
                     -> Option<Result<Bytes, CodecError>> {\n    Some(match name {\n"
         .to_owned();
     for message in messages {
-        let (name, module) = (&message.name, snake(&message.name));
+        let name = &message.name;
+        let module = snake(&message.name);
         text += &format!("\"{name}\" => reencode_as::<{module}::{name}>(version, input),\n");
     }
     text + "_ => return None,\n})\n}\n"

@@ -105,7 +105,8 @@ pub fn is_asked(fields: &TaggedFields) -> bool {
 /// The tagged fields of a response with this report. They are empty if one of its texts is too long
 /// for the wire.
 pub fn answer(report: &impl WriteWire) -> TaggedFields {
-    let (mut fields, mut writer) = (TaggedFields::default(), Writer::new());
+    let mut fields = TaggedFields::default();
+    let mut writer = Writer::new();
     if report.write(&mut writer, 0, true).is_ok() {
         fields.push(TAG, &writer.into_bytes());
     }

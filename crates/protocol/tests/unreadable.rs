@@ -80,7 +80,8 @@ fn malformed_records_are_refused_in_every_codec() {
     let good = record(0, &varint(0));
     let two = [good.clone(), record(1, &varint(0))].concat();
     let header = |key: &[u8], value: &[u8]| [&varint(1), key, value].concat();
-    let (null, empty) = (varint(-1), varint(0));
+    let null = varint(-1);
+    let empty = varint(0);
     let readable = [
         ("one record", 1, good.clone()),
         ("two records", 2, two.clone()),

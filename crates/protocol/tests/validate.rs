@@ -276,7 +276,8 @@ fn the_broker_itself_writes_control_records() {
 /// Length field, magic and how many bytes are there in all: what stock Kafka answers.
 #[test]
 fn what_is_no_whole_batch_is_told_as_kafka_does() {
-    let (none, corrupt) = (ErrorCode::InvalidRecord, ErrorCode::CorruptMessage);
+    let none = ErrorCode::InvalidRecord;
+    let corrupt = ErrorCode::CorruptMessage;
     for (length, magic, bytes, expected) in [
         (100, 2, 0, none),
         (100, 2, 11, none),

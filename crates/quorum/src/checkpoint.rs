@@ -50,7 +50,8 @@ pub(crate) fn save(
 ) -> io::Result<()> {
     let image = &checkpoint.snapshot;
     let meta = Some(wire::encode_meta(&checkpoint.meta));
-    let (length, checksum) = (image.len() as u64, crc32c::crc32c(image));
+    let length = image.len() as u64;
+    let checksum = crc32c::crc32c(image);
     let header = raft::CheckpointHeader { meta, length, checksum }.encode_to_vec();
     let mut content = BytesMut::with_capacity(PREFIX_BYTES + header.len() + image.len());
     content.put_u32(MAGIC);
@@ -58,7 +59,8 @@ pub(crate) fn save(
     content.put_u32(crc32c::crc32c(&header));
     content.put_slice(&header);
     content.put_slice(image);
-    let (path, content) = (path(directory, &checkpoint.meta), content.freeze());
+    let path = path(directory, &checkpoint.meta);
+    let content = content.freeze();
     disk::replace_file(disk, &path, content.clone())?;
     if source == Source::Leader {
         disk::replace_file(disk, &path.with_extension(format!("copy{SUFFIX}")), content)?;
@@ -94,7 +96,8 @@ pub(crate) fn read(disk: &dyn Disk, path: &Path) -> io::Result<Snapshot> {
     if rest.len() < PREFIX_BYTES || rest.get_u32() != MAGIC {
         return Err(invalid_data("it does not begin like a checkpoint"));
     }
-    let (length, checksum) = (rest.get_u32() as usize, rest.get_u32());
+    let length = rest.get_u32() as usize;
+    let checksum = rest.get_u32();
     if rest.get(..length).map(crc32c::crc32c) != Some(checksum) {
         return Err(invalid_data("its header is cut off or fails its checksum"));
     }

@@ -40,7 +40,8 @@ impl Control for ControlService {
     async fn hello(&self, request: Request<wire::HelloRequest>) -> Reply<wire::HelloReply> {
         let inner = &self.0;
         let status = inner.member.status.borrow().clone();
-        let (peers, from) = (&inner.member.peers, caller(&request)?);
+        let peers = &inner.member.peers;
+        let from = caller(&request)?;
         let announced = decode_place(request.get_ref().place.as_ref()).ok();
         let searches = announced.is_some();
         if let Some(place) = announced
@@ -93,7 +94,8 @@ impl Control for ControlService {
         &self,
         request: Request<wire::UpdateVoterRequest>,
     ) -> Reply<wire::UpdateVoterReply> {
-        let (quorum, from) = (Quorum(self.0.clone()), caller(&request)?);
+        let quorum = Quorum(self.0.clone());
+        let from = caller(&request)?;
         own_voter::answer(&quorum, from, request.get_ref()).await.map(Response::new)
     }
 

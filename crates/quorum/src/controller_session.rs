@@ -59,7 +59,8 @@ impl Quorum {
     /// Registers this broker and keeps its session with the active controller. The registration's
     /// incarnation must be that of the channels' identity.
     pub fn start_session(&self, registration: Registration) -> ControllerSession {
-        let (inner, member) = (self.0.clone(), self.0.member.clone());
+        let inner = self.0.clone();
+        let member = self.0.member.clone();
         member.peers.liveness.begin_session();
         let interval = member.options.heartbeat_interval;
         let interval_ms = u32::try_from(interval.as_millis()).unwrap_or(u32::MAX);
@@ -247,10 +248,12 @@ impl SessionTask {
     }
 
     async fn run_stream(&mut self, member: &Member, leader: RaftId) -> Result<(), Status> {
-        let (clock, liveness) = (&member.host.clock, &member.peers.liveness);
+        let clock = &member.host.clock;
+        let liveness = &member.peers.liveness;
         let ended = || Status::unavailable("the stream ended");
         let timed_out = || Status::deadline_exceeded("the controller does not answer");
-        let (interval, timeouts) = (member.options.heartbeat_interval, liveness.session_timeouts);
+        let interval = member.options.heartbeat_interval;
+        let timeouts = liveness.session_timeouts;
         let (up, heartbeats) = mpsc::channel(STREAM_DEPTH);
         let mut sent_at = clock.now();
         let opening = tokio::time::timeout(timeouts.dead_after, self.open(leader, heartbeats));

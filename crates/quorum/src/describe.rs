@@ -71,7 +71,8 @@ impl MemberContacts {
     /// The members that have not answered this leader within the observer timeout.
     pub(crate) fn silent(&self, member: &Member) -> BTreeSet<RaftId> {
         self.refresh(member);
-        let (now, timeout) = (member.host.clock.now(), member.options.timing.observer_timeout);
+        let now = member.host.clock.now();
+        let timeout = member.options.timing.observer_timeout;
         let contacts = self.0.lock();
         let silent = contacts.iter().filter(|(_, contact)| contact.silent_since + timeout < now);
         silent.map(|(id, _)| *id).collect()
@@ -86,7 +87,8 @@ impl MemberContacts {
             contacts.clear();
             return;
         };
-        let (now, wall) = (member.host.clock.now(), member.host.clock.wall());
+        let now = member.host.clock.now();
+        let wall = member.host.clock.wall();
         contacts.retain(|id, _| heartbeat.contains_key(id));
         for (id, answered) in heartbeat {
             let never = Timestamp::NONE;

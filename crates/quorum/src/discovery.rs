@@ -103,7 +103,8 @@ fn is_of_another_quorum(hello: &Hello, me: RaftId, own: &StoredMembership) -> bo
 /// addresses to the configured ones. Runs until openraft stops.
 pub(crate) async fn follow_addresses(mut member: Member) {
     let peers = member.peers.clone();
-    let (mut announced, mut images) = (peers.announced.subscribe(), member.images.clone());
+    let mut announced = peers.announced.subscribe();
+    let mut images = member.images.clone();
     while let Some(status) = member.running_status() {
         let new = peers.announced.send_replace([].into());
         announced.mark_unchanged();

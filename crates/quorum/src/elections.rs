@@ -170,7 +170,8 @@ impl Elections {
     async fn find_leader(&mut self, status: &QuorumStatus) -> Option<()> {
         let voters: Vec<RaftId> = status.membership.voter_ids().collect();
         let others = voters.iter().filter(|id| **id != status.me).map(|id| id.node);
-        let (times, asked_at) = (self.member.peers.times, self.member.host.clock.now());
+        let times = self.member.peers.times;
+        let asked_at = self.member.host.clock.now();
         let answers =
             hello::ask_all(&self.member.peers, others, times.leader_probe_timeout()).await;
         // A voter that names this node as the leader means its process before a restart.
@@ -272,7 +273,8 @@ pub(crate) fn step_aside(member: &Member) {
 /// If this node leads, it transfers the leadership to the one of `voters` that answers and has the
 /// longest log.
 pub(crate) async fn hand_over(member: &Member, voters: &BTreeSet<RaftId>) {
-    let (me, mut status) = (member.peers.me, member.status.clone());
+    let me = member.peers.me;
+    let mut status = member.status.clone();
     if status.borrow().leads().is_none() {
         return;
     }

@@ -55,7 +55,8 @@ struct SessionEvidence {
 
 impl SessionEvidence {
     fn new(now: Instant) -> SessionEvidence {
-        let (controller, metadata) = (Contact::new(now), Contact::new(now));
+        let controller = Contact::new(now);
+        let metadata = Contact::new(now);
         SessionEvidence { controller, metadata, awaited: None }
     }
 }
@@ -214,7 +215,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_reply_counts_once_the_image_has_its_version() {
-        let (liveness, began) = (liveness(), Instant::now());
+        let liveness = liveness();
+        let began = Instant::now();
         let reply = |sent, version, own| {
             liveness.confirm_controller(began + ms(sent + 5), began + ms(sent), version);
             liveness.note_image(own);

@@ -60,7 +60,8 @@ impl LogStore {
         owner: Owner,
         segment_bytes: u64,
     ) -> io::Result<LogStore> {
-        let (disk, directory) = (host.disk.clone(), directory.to_owned());
+        let disk = host.disk.clone();
+        let directory = directory.to_owned();
         let stalled = Arc::new(Notify::new());
         let on_stall = stalled.clone();
         let open = move || Writer::open(disk, directory, owner, segment_bytes, on_stall);

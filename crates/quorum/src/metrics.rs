@@ -95,7 +95,8 @@ impl DecisionMetrics {
         pending: Box<dyn PendingDecision>,
         clock: &Clock,
     ) -> Box<dyn PendingDecision> {
-        let (metrics, clock) = (self.clone(), clock.clone());
+        let metrics = self.clone();
+        let clock = clock.clone();
         Box::new(Measured { pending, metrics, since: clock.now(), clock, has_records: false })
     }
 }

@@ -51,7 +51,8 @@ pub(crate) async fn run(inner: Weak<QuorumInner>, mut member: Member) {
 }
 
 fn is_registered(member: &Member) -> bool {
-    let (me, image) = (member.peers.channels.identity(), member.images.borrow());
+    let me = member.peers.channels.identity();
+    let image = member.images.borrow();
     image.controller(me.node).is_some_and(|known| known.incarnation == me.incarnation)
 }
 
@@ -69,7 +70,8 @@ pub(crate) async fn answer(
     from: RaftId,
     request: &UpdateVoterRequest,
 ) -> Result<UpdateVoterReply, Status> {
-    let (member, place) = (&quorum.0.member, wire::decode_place(request.place.as_ref())?);
+    let member = &quorum.0.member;
+    let place = wire::decode_place(request.place.as_ref())?;
     let change = if request.join { VoterChange::Add } else { VoterChange::Move };
     let deadline = member.host.clock.now() + REQUEST_LIMIT;
     match quorum.change_voters(change(from, place), deadline).await.err() {

@@ -45,7 +45,8 @@ struct AddressBook {
 
 impl Peers {
     pub(crate) fn new(options: &QuorumOptions) -> Peers {
-        let (channels, identity) = (options.channels.clone(), options.channels.identity());
+        let channels = options.channels.clone();
+        let identity = options.channels.identity();
         let timeouts = Timeouts::of_session(options.heartbeat_interval, options.session_timeout);
         let voters = BTreeSet::from_iter(options.voters.iter().map(|voter| voter.id));
         let peers = Peers {

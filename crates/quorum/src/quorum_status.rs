@@ -57,7 +57,8 @@ pub(crate) fn follow(raft: &Raft, host: &Host) -> watch::Receiver<QuorumStatus> 
     let (sender, receiver) = watch::channel(QuorumStatus::of(raft));
     let raft = raft.clone();
     host.spawn_essential(&host.control, "quorum status", async move {
-        let (mut server, mut data) = (raft.server_metrics(), raft.data_metrics());
+        let mut server = raft.server_metrics();
+        let mut data = raft.data_metrics();
         loop {
             let now = QuorumStatus::of(&raft);
             sender.send_if_modified(|status| std::mem::replace(status, now.clone()) != now);

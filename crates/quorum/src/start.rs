@@ -78,7 +78,8 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
     if options.voters.is_empty() && options.bootstrap_servers.is_empty() {
         return Err(QuorumError::Options("neither voters nor bootstrap servers".to_owned()));
     }
-    let (host, peers) = (options.host.clone(), Peers::new(&options));
+    let host = options.host.clone();
+    let peers = Peers::new(&options);
     let cluster_id = &options.channels.identity().cluster_id;
     let directory = options.metadata_dir.join(METADATA_FOLDER);
     let owner = Owner { cluster_id: cluster_id.to_string(), id: peers.me };
@@ -111,7 +112,8 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
     member.spawn("quorum elections", Elections::new(member.clone()).run());
     member.spawn("quorum addresses", discovery::follow_addresses(member.clone()));
     if is_controller {
-        let (weak, timeout) = (Arc::downgrade(&inner), member.options.timing.observer_timeout);
+        let weak = Arc::downgrade(&inner);
+        let timeout = member.options.timing.observer_timeout;
         member.spawn("own voter", own_voter::run(weak.clone(), member.clone()));
         member.spawn("silent observers", membership::forget_silent_observers(weak, timeout));
         member.spawn("quorum heartbeats", tick_control::run(member.clone()));

@@ -83,7 +83,8 @@ impl Machine {
         purged: Option<LogId>,
         published: Published,
     ) -> io::Result<Machine> {
-        let (disk, tasks) = (host.disk.clone(), host.control.clone());
+        let disk = host.disk.clone();
+        let tasks = host.control.clone();
         let counts = published.checkpoints.clone();
         let files = Files { disk, directory, tasks, any: Arc::default(), counts };
         let mut machine =
@@ -143,7 +144,8 @@ impl Machine {
 
 impl Files {
     async fn read(&self) -> io::Result<Option<Snapshot>> {
-        let (disk, directory) = (self.disk.clone(), self.directory.clone());
+        let disk = self.disk.clone();
+        let directory = self.directory.clone();
         self.tasks.blocking(move || checkpoint::newest(&*disk, &directory)).await
     }
 
@@ -151,7 +153,8 @@ impl Files {
     async fn save(&self, checkpoint: &Snapshot, source: Source) -> io::Result<()> {
         self.counts.bytes.store(checkpoint.snapshot.len() as u64, Ordering::Relaxed);
         loop {
-            let (disk, directory) = (self.disk.clone(), self.directory.clone());
+            let disk = self.disk.clone();
+            let directory = self.directory.clone();
             let saved = checkpoint.clone();
             let saving =
                 self.tasks.blocking(move || checkpoint::save(&*disk, &directory, &saved, source));

@@ -186,7 +186,8 @@ async fn prepare(
     voters: &BTreeSet<RaftId>,
     deadline: Instant,
 ) -> Result<BTreeSet<RaftId>, Refusal> {
-    let (peers, nodes) = (&inner.member.peers, Vec::from_iter(voters.iter().map(|id| id.node)));
+    let peers = &inner.member.peers;
+    let nodes = Vec::from_iter(voters.iter().map(|id| id.node));
     let others = Vec::from_iter(nodes.iter().copied().filter(|node| *node != peers.me.node));
     let answers = hello::ask_all(peers, others.into_iter(), peers.times.slow_probe_timeout()).await;
     let live = voters & &answers.iter().map(|hello| hello.id).chain([peers.me]).collect();

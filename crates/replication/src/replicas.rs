@@ -112,7 +112,8 @@ impl Replicas {
         if events.0.set(Arc::downgrade(&shared)).is_err() {
             tracing::error!("the events of the store belong to other replicas already");
         }
-        let (host, stopping) = (&shared.host, || shared.stopping.clone());
+        let host = &shared.host;
+        let stopping = || shared.stopping.clone();
         let asking = stopping().run_until_cancelled_owned(alter_isrs(shared.clone(), requested));
         host.spawn_essential(&host.tasks, "ISR requests", asking);
         let ticking = stopping().run_until_cancelled_owned(tick(shared.clone(), beat, added));

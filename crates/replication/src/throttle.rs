@@ -126,7 +126,8 @@ mod tests {
     }
 
     fn throttle(leading: Option<u64>, follower: Option<u64>) -> (Throttle, Instant) {
-        let (throttle, now) = (Throttle::default(), Instant::now());
+        let throttle = Throttle::default();
+        let now = Instant::now();
         let rates = ThrottleRates {
             leading,
             followers: follower.map(|rate| (FOLLOWER, rate)).into_iter().collect(),
@@ -144,7 +145,8 @@ mod tests {
         span: Duration,
     ) -> u64 {
         const BATCH: u64 = 1000;
-        let (mut sent, mut now) = (0, begin);
+        let mut sent = 0;
+        let mut now = begin;
         while now < begin + span {
             match throttle.room(limited, now) {
                 Ok(room) => {

@@ -81,9 +81,13 @@ impl Traffic {
     pub(crate) fn add_replica(&mut self, topic: TopicId, name: &TopicName) -> Arc<TopicTraffic> {
         let (mark, topics) = self.by_mark.entry(mark_of(topic)).or_default();
         let entry = topics.entry(topic).or_insert_with(|| {
-            let (produced_bytes, produced_records, fetched_bytes) = Default::default();
             let mark = mark.clone();
-            let counters = TopicTraffic { produced_bytes, produced_records, fetched_bytes, mark };
+            let counters = TopicTraffic {
+                produced_bytes: Default::default(),
+                produced_records: Default::default(),
+                fetched_bytes: Default::default(),
+                mark,
+            };
             let seen = TrafficTotals::default();
             Entry { name: name.clone(), replicas: 0, counters: Arc::new(counters), seen }
         });
@@ -124,7 +128,8 @@ mod tests {
 
     #[test]
     fn a_topic_is_shown_while_it_has_traffic_and_keeps_its_totals() {
-        let (mut traffic, start) = (Traffic::default(), Instant::now());
+        let mut traffic = Traffic::default();
+        let start = Instant::now();
         // Both have the same mark.
         let [busy, idle] = [1u128, 2].map(|id| TopicId(Uuid(id.to_le_bytes())));
         let name = |name| TopicName::new(name).unwrap();

@@ -194,7 +194,8 @@ impl ChannelInner {
         place: &str,
     ) -> Result<BoxStream, ConnectionFailure> {
         let ChannelOptions { network, dial, node, listener, .. } = &self.options;
-        let (host, port) = (&*address.host, address.port);
+        let host = &*address.host;
+        let port = address.port;
         let slow = |_| ConnectionFailure::Unreachable(place.into(), "no answer in time".into());
         let connected = timeout(CONNECT_TIMEOUT, network.connect(host, port)).await;
         let stream = connected.map_err(slow)?.map_err(|error| match error.kind() {

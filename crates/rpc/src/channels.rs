@@ -104,7 +104,8 @@ impl PeerChannels {
     }
 
     fn options(&self, node: Option<BrokerId>, purpose: ChannelPurpose) -> ChannelOptions {
-        let (host, listener) = (&self.0.host, purpose.listener());
+        let host = &self.0.host;
+        let listener = purpose.listener();
         ChannelOptions {
             network: host.network.clone(),
             dial: self.0.dial.clone(),

@@ -83,7 +83,8 @@ async fn start(
     let serving = server.clone();
     let accepting = tokio::spawn(async move {
         while let Ok(stream) = listener.accept().await {
-            let (server, tasks) = (serving.clone(), host.control.clone());
+            let server = serving.clone();
+            let tasks = host.control.clone();
             tokio::spawn(async move { server.serve(stream, &tasks).await });
         }
     });
@@ -189,7 +190,8 @@ async fn calls_must_name_the_node_that_has_logged_in() {
             PeerChannels::with_dial(identity("c", 2), host(), std::sync::Arc::new(LogsInAs(login)));
         let call = tokio::spawn(append(channels.channel_to_address("127.0.0.1", port), 1));
         let mut stream = listener.accept().await.unwrap();
-        let (proven, server) = (BrokerId(stream.read_i32().await.unwrap()), server.clone());
+        let proven = BrokerId(stream.read_i32().await.unwrap());
+        let server = server.clone();
         let never = Box::pin(std::future::pending());
         tokio::spawn(async move {
             server.serve_until(stream, &host().control, Some(proven), never).await

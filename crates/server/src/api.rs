@@ -234,7 +234,8 @@ impl Context {
 
     /// Reports a refusal of which the answer tells the client.
     fn report_refusal(&self, refusal: &ClientRefusal) {
-        let (metrics, address) = (&self.node.metrics, self.caller.address);
+        let metrics = &self.node.metrics;
+        let address = self.caller.address;
         refusal.report(metrics, self.listener(), address, &self.request_name());
     }
 

@@ -126,7 +126,8 @@ impl BoundListener {
         (address, port): (&str, u16),
     ) -> Result<BoundListener, String> {
         let cannot = |why| format!("cannot listen at {address}:{port} for listener {name}: {why}");
-        let (network, address) = (host.network.clone(), address.to_owned());
+        let network = host.network.clone();
+        let address = address.to_owned();
         let bound = tasks.spawn(async move { network.listen(&address, port).await }).await;
         let socket = bound.map_err(|error| error.to_string())?.map_err(cannot)?;
         let port = socket.local_address().map_err(cannot)?.port();
@@ -261,7 +262,8 @@ impl Acceptor {
     }
 
     async fn serve_client(&self, client: Admitted, handle: ConnectionHandle) -> CloseReason {
-        let (limits, closing) = (self.limits.clone(), self.node.lifecycle.closing.clone());
+        let limits = self.limits.clone();
+        let closing = self.node.lifecycle.closing.clone();
         if closing.run_until_cancelled(self.until_serving()).await.is_none() {
             return CloseReason::Stopping;
         }
@@ -314,7 +316,8 @@ mod tests {
     fn connections_are_counted_in_all_and_by_address() {
         let limits = parse("max.connections=3\nmax.connections.per.ip=2\n");
         let quotas = Arc::new(ConnectionQuotas::default());
-        let (one, other): (IpAddr, IpAddr) = ([10, 0, 0, 1].into(), [10, 0, 0, 2].into());
+        let one: IpAddr = [10, 0, 0, 1].into();
+        let other: IpAddr = [10, 0, 0, 2].into();
         let first = quotas.try_acquire(one, &limits).unwrap();
         let _second = quotas.try_acquire(one, &limits).unwrap();
         assert_eq!(quotas.try_acquire(one, &limits).err(), Some(("max.connections.per.ip", 2)));

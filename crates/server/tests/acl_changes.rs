@@ -79,7 +79,8 @@ fn reader(user: &str, topic: &str) -> AclCreation {
 
 #[tokio::test]
 async fn acls_change_in_every_version_and_outlast_a_restart() {
-    let (ok, invalid) = (ErrorCode::None, ErrorCode::InvalidRequest);
+    let ok = ErrorCode::None;
+    let invalid = ErrorCode::InvalidRequest;
     let node = TestNode::start(AUTHORIZER).await;
     let mut wire = node.connect().await;
     for version in 1..=3 {

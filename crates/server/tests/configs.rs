@@ -258,7 +258,8 @@ async fn the_older_request_deletes_what_it_does_not_name() {
 async fn log_levels_change_beside_other_settings() {
     let node = TestNode::start("").await;
     let mut wire = node.connect_to("CONTROLLER").await;
-    let (parent, child) = ("millrace_storage", "millrace_storage.cleaner");
+    let parent = "millrace_storage";
+    let child = "millrace_storage.cleaner";
     let debug = (parent, SET, Some("DEBUG"));
     let levels: Change<'_> = (LOGGER, "1", &[debug]);
     for (id, change, expected) in [

@@ -190,7 +190,8 @@ async fn expire(wire: &mut Wire, hmac: &Bytes, expiry_time_period_ms: i64) -> Er
 #[tokio::test]
 async fn a_token_is_renewed_and_removed_after_its_expiry() {
     let node = TestNode::start(&[LOGINS, TOKENS, AUTHORIZER].concat()).await;
-    let (mut owner, mut renewer) = (log_in(&node, "owner").await, log_in(&node, "renewer").await);
+    let mut owner = log_in(&node, "owner").await;
+    let mut renewer = log_in(&node, "renewer").await;
     for version in 1..=3 {
         let token = create(&mut owner, version, "User").await;
         let ends = [token.expiry_timestamp_ms, token.max_timestamp_ms];
@@ -219,7 +220,8 @@ async fn a_token_is_renewed_and_removed_after_its_expiry() {
 #[tokio::test]
 async fn the_tokens_of_another_user_need_rights() {
     let node = TestNode::start(&[LOGINS, TOKENS, AUTHORIZER].concat()).await;
-    let (mut admin, mut other) = (log_in(&node, "admin").await, log_in(&node, "other").await);
+    let mut admin = log_in(&node, "admin").await;
+    let mut other = log_in(&node, "other").await;
     let token = create(&mut admin, 3, "User").await;
     create(&mut admin, 3, "User").await;
     assert!(visible(&mut other, 3, None).await.is_empty());

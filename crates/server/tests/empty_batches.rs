@@ -29,10 +29,12 @@ const KEEP: &str = "log.retention.ms=-1\n";
 /// One batch: `r` a record, `e` none, `t` a record of a transaction, `a` its abort marker, `m` an
 /// emptied marker.
 fn batch(letter: char, offset: i64, value_bytes: usize) -> Vec<u8> {
-    let (transactional, control) = ("tam".contains(letter), "am".contains(letter));
+    let transactional = "tam".contains(letter);
+    let control = "am".contains(letter);
     let mut options = BatchOptions { base_offset: Offset(offset), ..BatchOptions::default() };
     if transactional {
-        let (producer_id, producer_epoch) = (ProducerId(1 << 62), ProducerEpoch(0));
+        let producer_id = ProducerId(1 << 62);
+        let producer_epoch = ProducerEpoch(0);
         options = BatchOptions { transactional, control, producer_id, producer_epoch, ..options };
     }
     let mut builder = BatchBuilder::new(options);
@@ -107,7 +109,8 @@ async fn only_the_last_empty_batch_reaches_a_consumer_from_memory_or_disk() {
     }
 
     // A waiting consumer gets the last empty batch only if no record comes.
-    let (mut consumer, mut producer) = (node.connect().await, node.connect().await);
+    let mut consumer = node.connect().await;
+    let mut producer = node.connect().await;
     let brief = FetchRequest { max_wait_ms: 20, ..at(9, 1 << 20) };
     assert_eq!(offsets(&ask(&mut consumer, &brief).await), [10]);
     let sent = consumer.send(VERSION, &FetchRequest { max_wait_ms: 60_000, ..brief }).await;

@@ -206,7 +206,8 @@ async fn replicas_move_between_directories() {
     }
     let before = on.partitions_in("b").await;
     let partition = *before.first().unwrap();
-    let (a, b) = (on.path("a"), on.path("b"));
+    let a = on.path("a");
+    let b = on.path("b");
     let nowhere = on.path("c");
     // The same place by another name, which Kafka refuses too.
     let named_otherwise = PathBuf::from(format!("{}/", b.display()));

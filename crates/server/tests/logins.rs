@@ -95,6 +95,7 @@ fn plain(user: &str) -> ClientCredential {
 }
 
 fn scram(user: &str, password: &str) -> ClientCredential {
-    let (user, password) = (user.to_owned(), password.into());
+    let user = user.to_owned();
+    let password = password.into();
     ClientCredential::Scram { hash: ScramHash::Sha256, user, password, delegation_token: false }
 }

@@ -143,7 +143,8 @@ async fn the_last_broker_is_listed_while_it_is_fenced() {
     };
     let node = TestNode::start_on(PacedDisk::new(Arc::new(RealDisk), Arc::new(pace)), "").await;
     let mut wire = node.connect().await;
-    let (id, quorum) = (node.broker.node().id, &node.broker.node().quorum);
+    let id = node.broker.node().id;
+    let quorum = &node.broker.node().quorum;
     *watched.lock().unwrap() = Some(quorum.clone());
     let deadline = tokio::time::Instant::now() + Duration::from_secs(30);
     quorum.decide(deadline, move |image, _, _| decide::fence(image, &[id])).await.unwrap();

@@ -22,7 +22,8 @@ const BY_NAME: i16 = 12;
 fn batch(producer: i64, sequence: i32) -> Vec<u8> {
     let mut batch = BatchBuilder::compressed(Compression::None);
     batch.push(Timestamp(1_000), None, Some(b"value"), &[]);
-    let (id, epoch) = (ProducerId(producer), ProducerEpoch(0));
+    let id = ProducerId(producer);
+    let epoch = ProducerEpoch(0);
     batch.number(id, epoch, Sequence(sequence));
     batch.build().unwrap().to_vec()
 }

@@ -97,7 +97,8 @@ async fn a_slow_write_fails_no_request_that_has_time_left() {
     };
     let node = TestNode::start_on(PacedDisk::new(Arc::new(RealDisk), Arc::new(pace)), "").await;
     let shared = node.broker.node();
-    let (id, epoch) = (shared.id, shared.image().broker(shared.id).unwrap().epoch);
+    let id = shared.id;
+    let epoch = shared.image().broker(shared.id).unwrap().epoch;
     let began = Instant::now();
     stalls.store(true, Ordering::Relaxed);
     let deadline = (began + 10 * STALL).into();

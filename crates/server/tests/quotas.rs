@@ -163,7 +163,8 @@ async fn request_time_shows_in_responses_of_every_shape() {
 async fn mutations_above_the_quota_are_refused_unless_the_client_is_old() {
     let node = TestNode::start("").await;
     set(&node, &[CLIENT], "controller_mutation_rate", 0.01).await;
-    let (ok, exceeded) = (ErrorCode::None, ErrorCode::ThrottlingQuotaExceeded);
+    let ok = ErrorCode::None;
+    let exceeded = ErrorCode::ThrottlingQuotaExceeded;
     for (version, expected, throttle_ms) in [
         (6, [ok, exceeded], 50_000..=89_000),
         (7, [ErrorCode::TopicAlreadyExists, exceeded], 50_000..=89_000),

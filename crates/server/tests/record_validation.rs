@@ -133,7 +133,8 @@ async fn a_broker_whose_clock_is_days_off_says_so_once() {
     let mut wire = node.connect().await;
     create(&mut wire, "orders", 1).await;
     let now = Clock::real().wall();
-    let (behind, ahead) = (now.get() - 3 * 86_400_000, now.get() + 3 * 86_400_000);
+    let behind = now.get() - 3 * 86_400_000;
+    let ahead = now.get() + 3 * 86_400_000;
     for first in [ahead, ahead, behind, behind, ahead] {
         let (code, _) = produce(&mut wire, "orders", &batch(Compression::None, first)).await;
         assert_eq!(code, ErrorCode::InvalidTimestamp.code());

@@ -232,7 +232,8 @@ async fn topics_are_deleted_by_name_and_by_id() {
         let expected = [("named", ErrorCode::None), ("none", ErrorCode::UnknownTopicOrPartition)];
         assert_eq!(got, expected);
     }
-    let (one, two) = (create(&mut wire, "one", 1).await, create(&mut wire, "two", 1).await);
+    let one = create(&mut wire, "one", 1).await;
+    let two = create(&mut wire, "two", 1).await;
     create(&mut wire, "three", 1).await;
     let state = |name: Option<&str>, id: Uuid| DeleteTopicState {
         name: name.map(str::to_owned),

@@ -100,7 +100,8 @@ async fn refusals_have_the_code_of_their_version() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn late_requests_on_older_connections_are_not_decided() {
     let (node, mut producer) = start("").await;
-    let (mut late_end, mut late_offset) = (node.connect().await, node.connect().await);
+    let mut late_end = node.connect().await;
+    let mut late_offset = node.connect().await;
     find(&mut late_end, NAME).await;
     find(&mut late_offset, NAME).await;
     producer.wire = node.connect().await;
@@ -145,7 +146,8 @@ async fn an_open_transaction_is_shown_and_outlives_a_restart_and_a_deleted_topic
     assert_eq!(listed.transaction_states[0].producer_id, producer.id);
     a_second_old.await;
     let scrape = || http_get(node.broker.http_port().unwrap(), "/metrics");
-    let (metrics, none_open) = (scrape().await, "millrace_oldest_open_transaction_seconds 0\n");
+    let metrics = scrape().await;
+    let none_open = "millrace_oldest_open_transaction_seconds 0\n";
     assert!(metrics.contains("millrace_transactional_ids{state=\"Ongoing\"} 1\n"), "{metrics}");
     assert!(!metrics.contains(none_open));
 

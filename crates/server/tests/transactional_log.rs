@@ -97,8 +97,8 @@ async fn abort_by_tool(
     producer_epoch: i16,
     coordinator_epoch: i32,
 ) -> ErrorCode {
-    let (producer_id, topics) =
-        (producer.id, vec![WritableTxnMarkerTopic::new(NAME.into(), vec![0])]);
+    let producer_id = producer.id;
+    let topics = vec![WritableTxnMarkerTopic::new(NAME.into(), vec![0])];
     let markers = vec![WritableTxnMarker {
         producer_id,
         producer_epoch,
@@ -114,7 +114,9 @@ async fn abort_by_tool(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn batches_are_verified_and_read_when_their_transaction_has_ended() {
     let (node, mut producer) = start("").await;
-    let (producer, reader, id) = (&mut producer, &mut node.connect().await, Some(NAME));
+    let producer = &mut producer;
+    let reader = &mut node.connect().await;
+    let id = Some(NAME);
     assert_eq!(write(producer, 12, None, 0).await, ErrorCode::TransactionalIdAuthorizationFailed);
     assert_eq!(write(producer, 12, Some("other"), 0).await, ErrorCode::InvalidProducerIdMapping);
     assert_eq!(write(producer, 10, id, 0).await, InvalidTxnState);
@@ -141,7 +143,8 @@ async fn batches_are_verified_and_read_when_their_transaction_has_ended() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_aborted_batch_does_not_stand_for_one_of_the_next_transaction() {
     let (_node, mut producer) = start("").await;
-    let (producer, id) = (&mut producer, Some(NAME));
+    let producer = &mut producer;
+    let id = Some(NAME);
     assert_eq!(producer.add(3, NAME, &[0]).await, [OK]);
     assert_eq!(write(producer, 11, id, 0).await, OK);
     assert_eq!(write(producer, 11, id, 0).await, OK, "a duplicate in the open transaction");

@@ -57,7 +57,8 @@ impl BatchPlace {
 
     /// Checks the offsets of a batch. The error says why they do not fit.
     pub(crate) fn check(&self, header: &Header) -> Result<(), String> {
-        let (base, expected) = (header.base_offset, self.expected);
+        let base = header.base_offset;
+        let expected = self.expected;
         if base < expected || (self.dense && base > expected) {
             return Err(format!("a batch begins at offset {base} where {expected} is next"));
         }

@@ -147,7 +147,8 @@ impl RecoveredEpochs {
 
     /// Adds a batch. Batches come in the order of their offsets.
     pub(crate) fn claim(&mut self, header: &Header) {
-        let (epoch, offset) = (header.leader_epoch, header.base_offset);
+        let epoch = header.leader_epoch;
+        let offset = header.base_offset;
         let agrees = self.in_file.agree(offset, epoch);
         if let Some((claimed, start)) = self.doubtful.take() {
             let epoch = if agrees { self.in_file.epoch_at(start) } else { claimed };

@@ -194,7 +194,8 @@ pub(crate) fn floor<E: IndexEntry>(
     entries: u64,
     before: impl Fn(E) -> bool,
 ) -> io::Result<(u64, Option<E>)> {
-    let (mut low, mut high) = (0, entries.min(file.len()? / E::BYTES));
+    let mut low = 0;
+    let mut high = entries.min(file.len()? / E::BYTES);
     let mut found = None;
     while low < high {
         let middle = low + (high - low) / 2;

@@ -112,7 +112,8 @@ impl Log {
         let place = LogLocation { directory, writer, folder, written_epoch_changes };
         let place = RwLock::new(Arc::new(place));
         let first_unstable = state.producers.unstable.first().map_or(-1, Offset::get).into();
-        let (end_when_opened, state) = (state.log_end, Mutex::new(state));
+        let end_when_opened = state.log_end;
+        let state = Mutex::new(state);
         Arc::new_cyclic(|me| Log {
             id,
             topic,
@@ -344,7 +345,8 @@ impl Log {
             LogMode::Open | LogMode::Changing | LogMode::Moving => {}
         }
         if from < state.log_start || from > state.log_end {
-            let (log_start, log_end) = (state.log_start, state.log_end);
+            let log_start = state.log_start;
+            let log_end = state.log_end;
             return Err(ReadError::OutOfRange { from, log_start, log_end });
         }
         let upper = upper.min(state.log_end);

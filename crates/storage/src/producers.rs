@@ -240,7 +240,8 @@ impl ProducerStates {
             let RememberedBatch { first, last, timestamp, .. } = batch;
             return Ok(SequenceCheck::Duplicate { first, last, timestamp });
         }
-        let (id, epoch) = (header.producer_id, header.producer_epoch);
+        let id = header.producer_id;
+        let epoch = header.producer_epoch;
         if epoch < producer.epoch {
             return Err(AppendError::InvalidProducerEpoch(format!(
                 "Epoch of producer {id} in {partition} is {epoch}, which is smaller than the \
@@ -255,7 +256,8 @@ impl ProducerStates {
             )));
         }
         let first = header.base_sequence;
-        let (last, current) = (producer.last_sequence(), producer.epoch);
+        let last = producer.last_sequence();
+        let current = producer.epoch;
         let is_next = if epoch > current {
             first == Sequence(0) || current == ProducerEpoch::NONE
         } else {
@@ -301,7 +303,8 @@ impl ProducerStates {
                 producer.last_timestamp = header.max_timestamp;
             }
             // A marker that compaction has emptied ends its transaction too.
-            let (first, last) = (producer.transaction_start.take()?, header.base_offset);
+            let first = producer.transaction_start.take()?;
+            let last = header.base_offset;
             self.unstable.end(first, last);
             let stable = self.unstable.first_open().unwrap_or_else(|| last.next());
             let aborted = AbortedTransaction { producer: header.producer_id, first, last, stable };

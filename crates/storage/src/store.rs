@@ -245,7 +245,8 @@ impl Store {
         let Some(path) = self.retire(id, DELETED_DIRECTORY).await? else { return Ok(()) };
         // A log that waited for space was not open. It is removed at once.
         if let Some(log) = log {
-            let (directory, delay) = (log.directory(), log.settings().file_delete_delay());
+            let directory = log.directory();
+            let delay = log.settings().file_delete_delay();
             let mut trash = directory.trash.lock();
             if !delay.is_zero() && !directory.is_full() && trash.takes_more() {
                 trash.add(self.0.context.host.clock.now() + delay, path, trash::Kind::Directory);
@@ -374,7 +375,8 @@ impl StoreInner {
     }
 
     fn create(&self, job: &CreateLog) -> Result<Arc<Log>, StorageError> {
-        let (id, topic) = (job.id, job.topic.clone());
+        let id = job.id;
+        let topic = job.topic.clone();
         if let Some(log) = self.logs.read().get(&id) {
             return Ok(log.clone());
         }

@@ -100,7 +100,8 @@ mod tests {
     /// Simulates waits of these lengths in milliseconds. Returns whether the directory is slow
     /// then.
     fn after(waits: &[u64]) -> bool {
-        let (mut sync_health, mut now) = (SyncHealth::default(), Instant::now());
+        let mut sync_health = SyncHealth::default();
+        let mut now = Instant::now();
         for wait in waits {
             let since = now;
             now += Duration::from_millis(*wait);
@@ -123,7 +124,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_pause_of_the_process_is_no_slow_disk() {
-        let (mut sync_health, before) = (SyncHealth::default(), Instant::now());
+        let mut sync_health = SyncHealth::default();
+        let before = Instant::now();
         let resumed = before + Duration::from_secs(60);
         sync_health.check(true, before);
         sync_health.check(true, resumed);
@@ -135,7 +137,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_median_needs_enough_recent_waits() {
-        let (mut sync_health, now) = (SyncHealth::default(), Instant::now());
+        let mut sync_health = SyncHealth::default();
+        let now = Instant::now();
         sync_health.synced(now, now + SLOW_SYNC);
         assert_eq!(sync_health.median_wait(now), None);
         (1..RECENT_SYNCS).for_each(|_| sync_health.synced(now, now + GAP));
@@ -154,7 +157,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_directory_that_writes_nothing_any_more_is_slow() {
-        let (mut sync_health, now) = (SyncHealth::default(), Instant::now());
+        let mut sync_health = SyncHealth::default();
+        let now = Instant::now();
         sync_health.check(true, now);
         sync_health.synced(now, now + GAP);
         sync_health.check(true, now + GAP);

@@ -78,7 +78,8 @@ impl Tail {
         max_bytes: usize,
         at_least_one: bool,
     ) -> Vec<Bytes> {
-        let (mut parts, mut len) = (Vec::new(), 0);
+        let mut parts = Vec::new();
+        let mut len = 0;
         let first = self.entries.partition_point(|entry| entry.end <= from);
         for entry in self.entries.range(first..).take_while(|entry| entry.base < upper) {
             let room = max_bytes - len.min(max_bytes);

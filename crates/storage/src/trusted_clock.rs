@@ -75,7 +75,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_jump_ahead_is_not_believed_for_a_day() {
-        let (mut clock, start) = (TrustedClock::default(), Instant::now());
+        let mut clock = TrustedClock::default();
+        let start = Instant::now();
         assert_eq!(read(&mut clock, start, 0, 1_000), 1_000);
         assert_eq!(read(&mut clock, start, 500, 1_600), 1_600);
         assert_eq!(read(&mut clock, start, 1_500, 2_600 + HOUR), 2_600);
@@ -87,7 +88,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_clock_that_goes_back_and_returns_is_followed() {
-        let (mut clock, start) = (TrustedClock::default(), Instant::now());
+        let mut clock = TrustedClock::default();
+        let start = Instant::now();
         assert_eq!(read(&mut clock, start, 0, 2 * HOUR), 2 * HOUR);
         assert_eq!(read(&mut clock, start, 1_000, HOUR), HOUR);
         assert_eq!(read(&mut clock, start, 2_000, 2 * HOUR + 2_000), 2 * HOUR + 2_000);

@@ -151,7 +151,8 @@ impl SegmentVerifier {
     }
 
     fn pass(&mut self, position: u64, header: &Header) {
-        let (offset, begins) = (self.expected, header.base_offset);
+        let offset = self.expected;
+        let begins = header.base_offset;
         self.gap = (begins > offset).then_some(BatchPosition { offset, position });
         self.close(begins, position);
         self.expected = header.next_offset();
@@ -188,7 +189,8 @@ impl SegmentVerifier {
 
     /// Continues at the next intact batch, behind bytes that are no valid batch.
     fn skip(&mut self, file: &dyn DiskFile, why: &str) -> io::Result<()> {
-        let (offset, position) = (self.expected, self.at);
+        let offset = self.expected;
+        let position = self.at;
         self.gap = None;
         let (at, to) = self.next_intact(file)?.unwrap_or((self.segment.size, self.segment.end));
         log_limited!(

@@ -115,18 +115,17 @@ struct Evictable {
 impl Writer {
     pub(crate) fn new(directory: Arc<Directory>) -> Writer {
         let context = directory.context.clone();
-        let (dirty, stalled, unremoved, evictable) = Default::default();
         let follower_cache = FollowerCacheTrimmer::new(context.options.followed_cache_bytes);
         Writer {
             context,
             directory,
-            dirty,
-            stalled,
-            unremoved,
+            dirty: Default::default(),
+            stalled: Default::default(),
+            unremoved: Default::default(),
             busy: false,
             checked_space_at: None,
             follower_cache,
-            evictable,
+            evictable: Default::default(),
         }
     }
 

@@ -138,8 +138,10 @@ impl Machine {
 
     /// Reads the whole log; `None` if the disk has failed.
     async fn read(&self) -> Option<Model> {
-        let (mut from, end) = (self.log.bounds().log_start, self.log.bounds().log_end);
-        let (mut model, mut last) = (Model::new(), -1);
+        let mut from = self.log.bounds().log_start;
+        let end = self.log.bounds().log_end;
+        let mut model = Model::new();
+        let mut last = -1;
         while from < end {
             let plan = self.log.read(from, 900, end, true).ok()?;
             let loaded = plan.load(&self.host.tasks).await.ok()?;
@@ -201,7 +203,8 @@ async fn pass(millis: u64) {
 fn the_newest_of_each_key_stays() {
     for seed in millrace_testkit::cases::seeds(40) {
         simulate(async {
-            let (random, sim) = (Random::from_seed(seed), SimDisk::new(seed));
+            let random = Random::from_seed(seed);
+            let sim = SimDisk::new(seed);
             let tune = |options: &mut StoreOptions| {
                 options.cleaner.threads = 1 + (seed % 3) as usize;
                 if seed % 2 == 1 {
@@ -241,7 +244,8 @@ fn a_power_cut_during_compaction_leaves_one_valid_state() {
         for changes in 0.. {
             let mut crashed = false;
             simulate(async {
-                let (random, sim) = (Random::from_seed(seed), SimDisk::new(seed * 1_000 + changes));
+                let random = Random::from_seed(seed);
+                let sim = SimDisk::new(seed * 1_000 + changes);
                 sim.set_syncfs_reports_errors(seed != 1);
                 let machine = Machine::start(&sim, |_| {}).await.unwrap();
                 let mut model = Model::new();
@@ -283,7 +287,8 @@ fn a_power_cut_during_compaction_leaves_one_valid_state() {
 #[test]
 fn tombstones_are_removed_after_delete_retention() {
     simulate(async {
-        let (random, sim) = (Random::from_seed(3), SimDisk::new(3));
+        let random = Random::from_seed(3);
+        let sim = SimDisk::new(3);
         let machine = Machine::start(&sim, |_| {}).await.unwrap();
         let mut model = Model::new();
         machine.fill(&random, 60, &mut model).await;
@@ -305,7 +310,8 @@ fn tombstones_are_removed_after_delete_retention() {
         machine.fill(&random, 10, &mut model).await;
         pass(3_000).await;
         let end = machine.active_base();
-        let (most, least) = (compacted(&model, end, true), compacted(&model, end, false));
+        let most = compacted(&model, end, true);
+        let least = compacted(&model, end, false);
         let found = machine.read().await.unwrap();
         assert!(least.iter().all(|entry| found.contains(entry)));
         assert!(found.iter().all(|entry| most.contains(entry)));
@@ -317,7 +323,8 @@ fn tombstones_are_removed_after_delete_retention() {
 #[test]
 fn young_and_uncommitted_records_are_not_compacted() {
     simulate(async {
-        let (random, sim) = (Random::from_seed(4), SimDisk::new(4));
+        let random = Random::from_seed(4);
+        let sim = SimDisk::new(4);
         let machine = Machine::start(&sim, |_| {}).await.unwrap();
         let mut model = Model::new();
         machine.fill(&random, 40, &mut model).await;
@@ -352,7 +359,8 @@ fn young_and_uncommitted_records_are_not_compacted() {
 fn compaction_ends_when_the_log_is_truncated_or_deleted() {
     for seed in 0..20 {
         simulate(async {
-            let (random, sim) = (Random::from_seed(seed), SimDisk::new(seed));
+            let random = Random::from_seed(seed);
+            let sim = SimDisk::new(seed);
             let machine = Machine::start(&sim, |_| {}).await.unwrap();
             let mut model = Model::new();
             machine.fill(&random, 40, &mut model).await;
@@ -387,7 +395,8 @@ fn a_full_or_failing_disk_during_compaction_loses_no_record() {
     {
         for after in 0..12 {
             simulate(async {
-                let (random, sim) = (Random::from_seed(9), SimDisk::new(after));
+                let random = Random::from_seed(9);
+                let sim = SimDisk::new(after);
                 let machine = Machine::start(&sim, |_| {}).await.unwrap();
                 let mut model = Model::new();
                 machine.fill(&random, 30, &mut model).await;
@@ -450,7 +459,8 @@ fn marker(producer: i64, base: i64, kind: ControlType) -> BytesMut {
 #[test]
 fn aborted_records_are_removed_before_their_markers() {
     simulate(async {
-        let (random, sim) = (Random::from_seed(6), SimDisk::new(6));
+        let random = Random::from_seed(6);
+        let sim = SimDisk::new(6);
         let machine = Machine::start(&sim, |_| {}).await.unwrap();
         let log = &machine.log;
         let put = |batch: BytesMut| {
@@ -513,7 +523,8 @@ async fn check_producers_without_snapshots(sim: &SimDisk, machine: Machine) {
     };
     machine.store.close(BrokerEpoch(1)).await.unwrap();
     let before = known(&machine.log);
-    let (mount, folder) = (sim.mount(), Path::new("/data/t-0"));
+    let mount = sim.mount();
+    let folder = Path::new("/data/t-0");
     for entry in mount.list(folder).unwrap() {
         if entry.name.ends_with(".snapshot") {
             mount.remove_file(&folder.join(entry.name)).unwrap();
@@ -528,7 +539,8 @@ async fn check_producers_without_snapshots(sim: &SimDisk, machine: Machine) {
 #[test]
 fn compaction_keeps_to_its_throttle() {
     simulate(async {
-        let (random, sim) = (Random::from_seed(8), SimDisk::new(8));
+        let random = Random::from_seed(8);
+        let sim = SimDisk::new(8);
         let tune = |options: &mut StoreOptions| options.cleaner.max_bytes_per_second = 1_000.0;
         let machine = Machine::start(&sim, tune).await.unwrap();
         let mut model = Model::new();

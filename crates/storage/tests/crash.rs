@@ -43,7 +43,8 @@ impl StoreEvents for Watch {
 /// `None` if it has no file.
 fn kept_end(sim: &SimDisk, index: usize) -> Option<i64> {
     let sim = sim.synced_copy();
-    let (disk, path) = (sim.mount(), format!("/data/t-{index}"));
+    let disk = sim.mount();
+    let path = format!("/data/t-{index}");
     disk.list(Path::new("/data")).ok()?;
     let mut end = None;
     for entry in disk.list(Path::new(&path)).ok()? {
@@ -63,7 +64,8 @@ fn kept_end(sim: &SimDisk, index: usize) -> Option<i64> {
 
 /// The offset that follows the last whole batch.
 fn whole_end(content: &[u8], base: i64) -> i64 {
-    let (mut rest, mut end) = (content, base);
+    let mut rest = content;
+    let mut end = base;
     while rest.len() > 61 {
         let size = i32::from_be_bytes(rest[8..12].try_into().unwrap()) as usize + 12;
         let crc = u32::from_be_bytes(rest[17..21].try_into().unwrap());
@@ -175,7 +177,8 @@ impl Run {
     }
 
     fn options(&self, host: Host, told: Arc<Told>) -> StoreOptions {
-        let (sim, synced) = (self.sim.clone(), self.durability == Durability::Fsync);
+        let sim = self.sim.clone();
+        let synced = self.durability == Durability::Fsync;
         let mut options = options(Path::new("/data"), host, told.clone());
         options.events = Arc::new(Watch { sim, told, synced });
         options.default_settings = self.settings();
@@ -195,7 +198,8 @@ impl Run {
             if self.chance(4) {
                 self.sim.crash_after(self.random.range(0..60));
             }
-            let (host, told) = (sim_host(&self.sim, self.seed), Arc::new(Told::default()));
+            let host = sim_host(&self.sim, self.seed);
+            let told = Arc::new(Told::default());
             let opened = Store::open(self.options(host.clone(), told.clone())).await;
             let opened = match opened {
                 Ok((store, report)) => self.look(store, report, &host, told.clone(), crashes).await,
@@ -263,7 +267,8 @@ impl Run {
     /// Takes over the surviving batches, after checking them. Returns false if the power failed.
     async fn check_recovered(&mut self, index: usize, log: &Log, host: &Host) -> bool {
         let bounds = log.bounds();
-        let (start, end) = (bounds.log_start.0, bounds.log_end.0);
+        let start = bounds.log_start.0;
+        let end = bounds.log_end.0;
         let explain = self.explain();
         let model = &mut self.models[index];
         let context = format!("log {index}: {bounds:?}, promised {} ({explain})", model.promised);
@@ -345,14 +350,16 @@ impl Run {
             seed: self.random.range(0..250) as u8,
         };
         self.epoch += i32::from(self.chance(15));
-        let (epoch, base) = (self.epoch, model.end());
+        let epoch = self.epoch;
+        let base = model.end();
         let result = append_as_leader(&life.logs[index], batch.bytes(), LeaderEpoch(epoch), NOW);
         self.trace.push(format!("append {index} {base}+{} -> {result:?}", batch.count));
         match result {
             Ok(appended) => {
                 assert!(!appended.duplicate, "{}", self.explain());
                 assert_eq!(appended.first, Offset(base), "{}", self.explain());
-                let (end, bytes) = (base + i64::from(batch.count), batch.stored(base, epoch));
+                let end = base + i64::from(batch.count);
+                let bytes = batch.stored(base, epoch);
                 self.models[index].entries.push(Entry { base, end, epoch, batch, bytes });
             }
             Err(AppendError::Offline | AppendError::NoSpace) => {}
@@ -482,7 +489,9 @@ impl Run {
 
     async fn read(&mut self, life: &Life, index: usize) {
         let model = &self.models[index];
-        let (log, start, end) = (&life.logs[index], model.start, model.end());
+        let log = &life.logs[index];
+        let start = model.start;
+        let end = model.end();
         if start == end || told_offline(&life.told) {
             return;
         }
@@ -556,7 +565,8 @@ fn told_offline(told: &Told) -> bool {
 
 /// Reads a range; `None` if the disk has failed.
 async fn try_read(log: &Log, host: &Host, from: i64, end: i64) -> Option<Vec<u8>> {
-    let (mut all, mut from) = (Vec::new(), Offset(from));
+    let mut all = Vec::new();
+    let mut from = Offset(from);
     while from < Offset(end) {
         let plan = log.read(from, 300, Offset(end), true).ok()?;
         let loaded = plan.load(&host.tasks).await.ok()?;

@@ -84,7 +84,8 @@ impl Machine {
 
     /// A log of ten durable batches.
     async fn make_log(&self) -> Arc<Log> {
-        let (id, name) = (partition(1, 0), topic("t"));
+        let id = partition(1, 0);
+        let name = topic("t");
         let log = self.store.create(id, &name, settings()).await.unwrap();
         for n in 0..BATCHES {
             let epoch = LeaderEpoch(epoch_of(n));
@@ -139,7 +140,8 @@ impl Machine {
 
     /// Reads all batches from one to another, verified.
     async fn read(&self, from: i64, to: i64) -> Vec<u8> {
-        let (mut all, mut at) = (Vec::new(), from * RECORDS);
+        let mut all = Vec::new();
+        let mut at = from * RECORDS;
         while at < to * RECORDS {
             let loaded = self.load(at, true).await.unwrap();
             assert!(!loaded.is_empty(), "nothing at {at}");
@@ -384,7 +386,8 @@ fn a_damaged_durable_batch_costs_no_other_batch() {
         assert_eq!(before.len() as u64, size);
         let machine = Machine::start(sim, |_| {}).await;
         assert!(machine.log.is_none());
-        let (id, name) = (partition(1, 0), topic("t"));
+        let id = partition(1, 0);
+        let name = topic("t");
         assert_eq!(machine.store.unusable(&name, 0), Some(OpenFailure::Damaged));
         assert_eq!(machine.store.failed_partitions(), [(name.clone(), 0)]);
         let again = machine.store.create(id, &name, settings());

@@ -27,7 +27,8 @@ struct Broker {
 
 impl Broker {
     async fn start(sim: &SimDisk) -> Broker {
-        let (host, told) = (sim_host(sim, 1), Arc::new(Told::default()));
+        let host = sim_host(sim, 1);
+        let told = Arc::new(Told::default());
         let mut options = options(Path::new("/data"), host.clone(), told.clone());
         options.default_settings = settings();
         let (store, report) = Store::open(options).await.unwrap();
@@ -36,7 +37,8 @@ impl Broker {
     }
 
     async fn log(&self, index: i32) -> Arc<Log> {
-        let (id, name) = (partition(1, index), topic("t"));
+        let id = partition(1, index);
+        let name = topic("t");
         self.store.create(id, &name, settings()).await.unwrap()
     }
 
@@ -166,7 +168,8 @@ async fn a_group_of_appends_shares_its_syncs() {
     }
     pause().await;
     for (busy, most) in [(1, 1), (3, 3), (12, 1)] {
-        let (syncs, commits) = (sim.syncs(), *broker.told.commits.lock().unwrap());
+        let syncs = sim.syncs();
+        let commits = *broker.told.commits.lock().unwrap();
         for log in &logs[..busy] {
             for seed in 0..100 {
                 append(log, batch(seed));
@@ -206,7 +209,8 @@ async fn many_logs_are_written_and_closed_with_few_files_open() {
     for syncfs_reports_errors in [true, false] {
         let sim = SimDisk::new(1);
         sim.set_syncfs_reports_errors(syncfs_reports_errors);
-        let (host, told) = (sim_host(&sim, 1), Arc::new(Told::default()));
+        let host = sim_host(&sim, 1);
+        let told = Arc::new(Told::default());
         let mut options = options(Path::new("/data"), host, told.clone());
         options.max_open_files = 10;
         let (store, _) = Store::open(options.clone()).await.unwrap();
@@ -256,7 +260,8 @@ async fn idle_logs_hold_no_files_and_change_nothing() {
 async fn appends_leave_a_reserve_for_retention() {
     let sim = SimDisk::new(1);
     sim.set_capacity(20_000);
-    let (host, told) = (sim_host(&sim, 1), Arc::new(Told::default()));
+    let host = sim_host(&sim, 1);
+    let told = Arc::new(Told::default());
     let mut options = options(Path::new("/data"), host.clone(), told.clone());
     options.reserve_bytes = Some(5_000);
     let (store, _) = Store::open(options).await.unwrap();
@@ -343,7 +348,8 @@ async fn a_transaction_ends_on_leader_and_follower_below_the_reserve() {
 
 /// Two directories, `/a` and `/b`.
 fn two_directories(sim: &SimDisk) -> (StoreOptions, Host, Arc<Told>) {
-    let (host, told) = (sim_host(sim, 1), Arc::new(Told::default()));
+    let host = sim_host(sim, 1);
+    let told = Arc::new(Told::default());
     let mut options = options(Path::new("/a"), host.clone(), told.clone());
     options.directories.push(LogDirectory { path: "/b".into(), id: DirectoryId(Uuid([8; 16])) });
     (options, host, told)
@@ -521,7 +527,8 @@ async fn a_directory_that_takes_no_new_log_goes_offline() {
         times: 1,
         ..DiskFault::permanent(DiskOperation::Write, "partition.metadata")
     });
-    let (id, name) = (partition(1, 1), topic("t"));
+    let id = partition(1, 1);
+    let name = topic("t");
     let refused = broker.store.create(id, &name, settings()).await.err();
     assert!(matches!(refused, Some(StorageError::Io { .. })), "{refused:?}");
     assert!(log.is_offline(), "as every other failure of a disk");

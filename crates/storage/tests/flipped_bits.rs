@@ -210,7 +210,8 @@ fn a_partition_identity_with_a_flipped_bit_is_named_by_the_start() {
 #[test]
 fn a_directory_identity_with_a_flipped_bit_is_named_by_the_start() {
     let sim = SimDisk::new(1);
-    let (disk, directory) = (sim.mount(), Path::new("/data"));
+    let disk = sim.mount();
+    let directory = Path::new("/data");
     disk.create_directories(directory).unwrap();
     let identity = MetaProperties {
         cluster_id: "AAAAAAAAAAAAAAAAAAAAAQ".to_owned(),

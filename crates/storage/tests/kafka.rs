@@ -176,7 +176,8 @@ async fn the_same_batches_make_the_same_files() {
         wanted.retain(|file| file.starts_with(&partition));
         for file in &wanted {
             let made = fs::read(dir.path().join(file)).unwrap_or_default();
-            let (made, kafka) = (sorted(file, &made), sorted(file, &files[*file]));
+            let made = sorted(file, &made);
+            let kafka = sorted(file, &files[*file]);
             assert_eq!(made, kafka, "{file}");
         }
         let made = fs::read_dir(dir.path().join(&partition)).unwrap().map(Result::unwrap);
@@ -228,7 +229,8 @@ async fn compaction_leaves_the_records_that_kafka_leaves() {
         tokio::time::sleep(std::time::Duration::from_millis(10)).await;
     }
     let ours = read_all(&log, &options.host, Offset(0), end, 1_000).await;
-    let (ours, kafkas) = (records(&ours), records(&kafkas));
+    let ours = records(&ours);
+    let kafkas = records(&kafkas);
     let offsets = |records: &[String]| {
         let offsets = records.iter().map(|r| r.split(' ').next().unwrap().to_owned());
         offsets.collect::<Vec<_>>().join(" ")

@@ -103,7 +103,8 @@ async fn compaction_keeps_to_its_memory_limit() {
     let log = log.unwrap();
     fill(&log).await;
     let path = directory.path().join("t-0");
-    let (before, whole) = (peak(), log_bytes(&path));
+    let before = peak();
+    let whole = log_bytes(&path);
     log.reconfigure(LogSettings { compact: true, delete: false, ..settings });
     // One of seven records is the newest of its key. The active segment is not compacted.
     let began = Instant::now();

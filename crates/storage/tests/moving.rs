@@ -17,7 +17,8 @@ const A: &str = "/a";
 const B: &str = "/b";
 
 fn two(sim: &SimDisk) -> (StoreOptions, Host, Arc<Told>) {
-    let (host, told) = (sim_host(sim, 1), Arc::new(Told::default()));
+    let host = sim_host(sim, 1);
+    let told = Arc::new(Told::default());
     let mut options = options(Path::new(A), host.clone(), told.clone());
     options.directories.push(LogDirectory { path: B.into(), id: DirectoryId(Uuid([8; 16])) });
     (options, host, told)
@@ -106,7 +107,8 @@ async fn a_log_moves_while_it_is_appended_to_and_read() {
 
 #[tokio::test(start_paused = true)]
 async fn a_power_cut_at_any_step_of_a_move_loses_nothing() {
-    let (mut places, mut in_both) = ([0, 0], 0);
+    let mut places = [0, 0];
+    let mut in_both = 0;
     for changes in 1..400 {
         let sim = SimDisk::new(changes);
         let (options, _, _) = two(&sim);

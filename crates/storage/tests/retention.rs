@@ -290,9 +290,12 @@ async fn reads_during_deletion_return_batches_or_out_of_range() {
     log.make_durable().await.unwrap();
     log.note_high_watermark(Offset(LAST));
     let reader = |step: i64| {
-        let (log, host) = (log.clone(), host.clone());
+        let log = log.clone();
+        let host = host.clone();
         tokio::spawn(async move {
-            let (mut got, mut gone, mut n) = (0, 0, 0);
+            let mut got = 0;
+            let mut gone = 0;
+            let mut n = 0;
             while log.bounds().log_start < Offset(LAST - 3) {
                 n = (n + step) % (LAST / 3);
                 let start = log.bounds().log_start;

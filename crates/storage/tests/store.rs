@@ -27,7 +27,8 @@ async fn check_times(log: &Log) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn appended_batches_are_read_from_memory_and_from_files() {
     let dir = tempfile::tempdir().unwrap();
-    let (told, host) = (Arc::new(Told::default()), real_host());
+    let told = Arc::new(Told::default());
+    let host = real_host();
     let mut options = options(dir.path(), host.clone(), told.clone());
     options.tail_budget_bytes = 500;
     let (store, report) = Store::open(options.clone()).await.unwrap();
@@ -147,7 +148,8 @@ async fn a_restart_of_the_log_behind_its_end_truncates_no_producer() {
     let dir = tempfile::tempdir().unwrap();
     let options = options(dir.path(), real_host(), Arc::new(Told::default()));
     let (store, _) = Store::open(options).await.unwrap();
-    let (id, name) = (partition(1, 0), topic("t"));
+    let id = partition(1, 0);
+    let name = topic("t");
     let log = store.create(id, &name, small()).await.unwrap();
     let sent = |first| Batch { producer: (7, 0, first), ..Batch::default() };
     append(&log, sent(0));
@@ -158,7 +160,8 @@ async fn a_restart_of_the_log_behind_its_end_truncates_no_producer() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_store_that_was_not_closed_is_recovered() {
     let dir = tempfile::tempdir().unwrap();
-    let (told, host) = (Arc::new(Told::default()), real_host());
+    let told = Arc::new(Told::default());
+    let host = real_host();
     let options = options(dir.path(), host.clone(), told.clone());
     let (store, _) = Store::open(options.clone()).await.unwrap();
     let log = store.create(partition(1, 0), &topic("t"), small()).await.unwrap();
@@ -186,7 +189,8 @@ async fn a_store_that_was_not_closed_is_recovered() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn records_in_compressed_batches_are_found_by_timestamp() {
     let dir = tempfile::tempdir().unwrap();
-    let (told, host) = (Arc::new(Told::default()), real_host());
+    let told = Arc::new(Told::default());
+    let host = real_host();
     let (store, _) = Store::open(options(dir.path(), host, told)).await.unwrap();
     let id = partition(1, 0);
     let log = store.create(id, &topic("t"), small()).await.unwrap();

@@ -90,7 +90,8 @@ pub fn sim_host(sim: &SimDisk, seed: u64) -> Host {
 /// A simulated machine whose wall clock moves with the simulated time. The test can make it jump.
 pub fn host_with_clock(sim: &SimDisk, seed: u64) -> (Host, Arc<AtomicI64>) {
     let jumped = Arc::new(AtomicI64::new(0));
-    let (start, ahead) = (tokio::time::Instant::now(), jumped.clone());
+    let start = tokio::time::Instant::now();
+    let ahead = jumped.clone();
     let wall = move || {
         let passed = start.elapsed().as_millis() as i64;
         Timestamp(NOW.0 + passed + ahead.load(Ordering::Relaxed))
@@ -217,7 +218,8 @@ pub fn append_after(
     epoch: LeaderEpoch,
     previous: PreviousBatch,
 ) -> Result<millrace_storage::Appended, AppendError> {
-    let (now, origin) = (Timestamp(2_000), Origin::Client { produce_version: 13 });
+    let now = Timestamp(2_000);
+    let origin = Origin::Client { produce_version: 13 };
     let batch = log.validate(UnvalidatedBatch::of(bytes, origin)?, now)?;
     log.append_as_leader(batch, epoch, now, previous)
 }
@@ -242,7 +244,8 @@ pub async fn reopen(options: &StoreOptions) -> (Store, RecoveryReport) {
 
 /// The offset that follows the batches in `bytes`.
 pub fn next_offset(bytes: &[u8]) -> Offset {
-    let (mut rest, mut next) = (bytes, Offset(0));
+    let mut rest = bytes;
+    let mut next = Offset(0);
     while !rest.is_empty() {
         let size = i32::from_be_bytes(rest[8..12].try_into().unwrap()) as usize + 12;
         let base = i64::from_be_bytes(rest[..8].try_into().unwrap());

@@ -98,7 +98,8 @@ async fn flaw(identity: Option<&str>, committed: bool) -> Option<OpenFailure> {
     written(&log_before).await;
     log_before.note_high_watermark(Offset(if committed { 3 } else { 0 }));
     tokio::time::sleep(Duration::from_secs(10)).await;
-    let (disk, path) = (sim.mount(), Path::new("/data/t-0"));
+    let disk = sim.mount();
+    let path = Path::new("/data/t-0");
     drop((first, log_before));
     tokio::time::sleep(Duration::from_secs(5)).await;
     let file = path.join("partition.metadata");
@@ -109,7 +110,8 @@ async fn flaw(identity: Option<&str>, committed: bool) -> Option<OpenFailure> {
         file.write_at(&[content], 0).unwrap();
     }
     let second = store(&sim).await;
-    let (name, flaw) = (topic("t"), second.unusable(&topic("t"), 0));
+    let name = topic("t");
+    let flaw = second.unusable(&topic("t"), 0);
     assert!(disk.exists(path), "nothing is done without being asked for");
     // No log of this name can be made until the directory is renamed.
     let id = partition(1, 0);

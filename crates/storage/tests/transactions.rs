@@ -114,7 +114,8 @@ impl Machine {
         let known = self.log.producers().into_iter().find(|info| info.id.0 == producer);
         let epoch =
             ProducerEpoch(known.map_or(0, |info| info.epoch.0) + i16::from(producer % 2 == 1));
-        let (producer, source) = (ProducerId(producer), MarkerSource::Tool);
+        let producer = ProducerId(producer);
+        let source = MarkerSource::Tool;
         let marker = Marker { producer, epoch, coordinator_epoch: 0, commit, source };
         self.log.append_marker(marker, self.epoch()).unwrap();
     }
@@ -131,7 +132,8 @@ impl Machine {
 
     /// The offsets of the records that a consumer keeps, and those of the markers.
     async fn consume(&self, mut from: Offset) -> Result<(Vec<i64>, Vec<i64>), ReadError> {
-        let (mut kept, mut markers) = (Vec::new(), Vec::new());
+        let mut kept = Vec::new();
+        let mut markers = Vec::new();
         while from < self.last_stable() {
             let plan = self.log.read(from, 300, self.last_stable(), true)?;
             let (parts, mut aborted) = match self.log.load_with_aborted(plan).await {
@@ -141,7 +143,8 @@ impl Machine {
             let mut skipped = BTreeSet::new();
             for batch in parts.iter().flat_map(|part| batches(part)) {
                 let header = batch.unwrap().header().unwrap();
-                let (offset, producer) = (header.base_offset, header.producer_id);
+                let offset = header.base_offset;
+                let producer = header.producer_id;
                 skipped.extend(
                     aborted
                         .extract_if(.., |transaction| transaction.first <= offset)
@@ -161,7 +164,8 @@ impl Machine {
 }
 
 fn joined(epoch: i16, started: i64, coordinator_epoch: i32) -> Joined {
-    let (epoch, started) = (ProducerEpoch(epoch), Some(Timestamp(started)));
+    let epoch = ProducerEpoch(epoch);
+    let started = Some(Timestamp(started));
     Joined { producer: ProducerId(1), epoch, started, coordinator_epoch, new_client: true }
 }
 
@@ -176,7 +180,8 @@ fn check(script: &str) {
             let [epoch, second, third] =
                 [1, 2, 3].map(|at| words.get(at).map_or(0_i16, |word| word.parse().unwrap()));
             let end = |source| {
-                let (producer, epoch) = (ProducerId(1), ProducerEpoch(epoch));
+                let producer = ProducerId(1);
+                let epoch = ProducerEpoch(epoch);
                 let marker = Marker {
                     producer,
                     epoch,
@@ -249,9 +254,10 @@ enum Entry {
 
 /// Compares the log with the entries of all its offsets.
 async fn compare(machine: &Machine, model: &[(i64, Entry)], seed: u64) {
-    let (start, committed) =
-        (machine.log.bounds().log_start, machine.log.high_watermark_checkpoint());
-    let (mut open, mut visible) = (BTreeMap::<i64, Vec<(i64, u8)>>::new(), BTreeMap::new());
+    let start = machine.log.bounds().log_start;
+    let committed = machine.log.high_watermark_checkpoint();
+    let mut open = BTreeMap::<i64, Vec<(i64, u8)>>::new();
+    let mut visible = BTreeMap::new();
     for (offset, (producer, entry)) in (0..committed.0).zip(model) {
         match entry {
             Entry::Record { key } => open.entry(*producer).or_default().push((offset, *key)),
@@ -289,7 +295,8 @@ fn harm(machine: &Machine, random: &Random) {
 async fn walk(seed: u64) {
     let random = Random::from_seed(seed);
     let mut machine = Machine::start(&SimDisk::new(seed), settings(seed % 2 == 1)).await;
-    let (mut model, mut committed) = (Vec::new(), Offset::ZERO);
+    let mut model = Vec::new();
+    let mut committed = Offset::ZERO;
     for _ in 0..300 {
         let producer = random.range(0..4) as i64;
         let uncommitted = Offset(random.range(committed.0 as u64..model.len() as u64 + 1) as i64);

@@ -44,7 +44,9 @@ impl DateFormat {
     /// # Errors
     /// For an open quote, an unknown letter, and the letters of weeks.
     pub fn new(pattern: &str) -> Result<DateFormat, Failure> {
-        let (mut chars, mut parts, mut quoted) = (pattern.chars().peekable(), Vec::new(), false);
+        let mut chars = pattern.chars().peekable();
+        let mut parts = Vec::new();
+        let mut quoted = false;
         while let Some(char) = chars.next() {
             if char == '\'' && chars.next_if_eq(&char).is_none() {
                 quoted = !quoted;

@@ -35,7 +35,8 @@ impl Stop {
         for kind in kinds {
             // Without a handler the signal still ends the process.
             let Ok(mut signals) = signal(*kind) else { continue };
-            let (stop, exit_code) = (stop.clone(), SIGNAL_EXIT_BASE + kind.as_raw_value() as u8);
+            let stop = stop.clone();
+            let exit_code = SIGNAL_EXIT_BASE + kind.as_raw_value() as u8;
             tokio::spawn(async move {
                 signals.recv().await;
                 stop.send_replace(Some(exit_code));

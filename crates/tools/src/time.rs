@@ -75,7 +75,10 @@ fn offset_ms(zone: &str) -> Option<i64> {
 pub fn duration_ms(text: &str) -> Result<i64, Failure> {
     let refuse = || Failure::new(format!("Text cannot be parsed to a Duration: {text}"));
     let rest = text.strip_prefix(['P', 'p']).ok_or_else(refuse)?;
-    let (mut ms, mut number, mut in_time, mut found) = (0.0_f64, String::new(), false, false);
+    let mut ms = 0.0_f64;
+    let mut number = String::new();
+    let mut in_time = false;
+    let mut found = false;
     for char in rest.chars() {
         let unit = match (char.to_ascii_uppercase(), in_time) {
             ('T', false) if number.is_empty() => {

@@ -85,7 +85,8 @@ impl Writer {
             return true;
         };
         if error.is_retriable() || matches!(error, ClientError::Timeout { .. }) {
-            let (topic, ms) = (&self.topic, self.max_block.as_millis());
+            let topic = &self.topic;
+            let ms = self.max_block.as_millis();
             eprintln!("WARN: {topic}: {error}");
             let message = Some(format!("Topic {topic} not present in metadata after {ms} ms."));
             error = ClientError::Broker { code: ErrorCode::RequestTimedOut, message };

@@ -64,7 +64,8 @@ impl Layout<'_> {
 
     /// The piece of a file with this content; `None` if the content does not fit its place.
     pub fn piece(&self, number: usize, content: &[u8]) -> Option<Bytes> {
-        let (mut next, end) = (self.start_of(number), self.start_of(number + 1));
+        let mut next = self.start_of(number);
+        let end = self.start_of(number + 1);
         let mut piece = BytesMut::with_capacity(content.len());
         for batch in batch::batches(content) {
             let bytes = batch.ok()?.bytes;
@@ -142,7 +143,9 @@ pub fn is_filler(header: &BatchHeader) -> bool {
 
 /// The batches of a continuation from an offset on that fit one request, and the offset behind them.
 pub fn next_request(piece: &[u8], from: i64) -> Option<(&[u8], i64)> {
-    let (mut skipped, mut size, mut end) = (0, 0, from);
+    let mut skipped = 0;
+    let mut size = 0;
+    let mut end = from;
     for header in headers(piece) {
         let next = header.next_offset().get();
         if next <= from {
@@ -168,7 +171,8 @@ mod tests {
 
     /// Two records of producer 7.
     fn pair(offset: i64, transactional: bool, value_bytes: usize) -> Vec<u8> {
-        let (base_offset, producer_id) = (Offset(offset), ProducerId(7));
+        let base_offset = Offset(offset);
+        let producer_id = ProducerId(7);
         let options =
             BatchOptions { base_offset, producer_id, transactional, ..Default::default() };
         let mut batch = BatchBuilder::new(options);
@@ -192,7 +196,8 @@ mod tests {
     /// Each letter of `files` takes two offsets: `r` records, `t` those of a transaction, `e` an empty
     /// batch, `m` an emptied marker, `.` a gap. `expected` has `-` for a filler.
     fn check(files: &str, end: i64, expected: &str) {
-        let (mut saved, mut contents) = (Partition::default(), Vec::new());
+        let mut saved = Partition::default();
+        let mut contents = Vec::new();
         for file in files.split(' ') {
             let mut content = Vec::new();
             for letter in file.chars() {
@@ -251,7 +256,8 @@ mod tests {
         };
         let layout = Layout { saved: &saved, time: Timestamp(9) };
         let pieces = continuations(&layout, &[content.concat()], 0);
-        let (mut end, mut seen) = (0, Vec::new());
+        let mut end = 0;
+        let mut seen = Vec::new();
         while let Some((batches, next)) = next_request(&pieces[layout.piece_of(end)], end) {
             let valid = RestoredBatches::validate(batches.into()).unwrap();
             assert_eq!(valid.first_offset().get(), std::mem::replace(&mut end, next));

@@ -42,7 +42,8 @@ impl TargetLog<'_> {
 
     /// Whether the backup has no record at the offsets of `filler`, and a restore would end it there.
     async fn is_gap(&self, filler: &BatchHeader) -> Result<bool, Failure> {
-        let (from, to) = (filler.base_offset, filler.next_offset());
+        let from = filler.base_offset;
+        let to = filler.next_offset();
         let has_records = |own: BatchHeader| {
             own.record_count > 0 && own.base_offset < to && from < own.next_offset()
         };
@@ -76,7 +77,8 @@ impl TargetLog<'_> {
         let mut end = self.position().await?.ok_or_else(mixed)?;
         let mut uncounted = self.layout.saved.files.iter().peekable();
         let mut stall = Stall::default();
-        let (mut log, mut number) = (LogEnd::at(end), self.layout.piece_of(end));
+        let mut log = LogEnd::at(end);
+        let mut number = self.layout.piece_of(end);
         loop {
             while let Some(file) = uncounted.next_if(|file| file.end <= end) {
                 progress.advance(file.bytes.into());

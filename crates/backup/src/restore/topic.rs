@@ -59,7 +59,8 @@ impl Target<'_> {
 
     /// Tells the operator how the topic will differ from the snapshot.
     pub fn warn(&self) {
-        let (name, partitions) = (self.name, &self.saved.partitions);
+        let name = self.name;
+        let partitions = &self.saved.partitions;
         let open =
             partitions.iter().filter(|partition| !partition.open_transactions.is_empty()).count();
         if open > 0 {
@@ -105,7 +106,8 @@ impl Target<'_> {
     /// Ends the hold. Where this cluster's defaults would delete other records than those of the
     /// saved cluster, the topic gets the old value as its own.
     pub async fn release(&self) -> Result<(), Failure> {
-        let (name, hold) = (self.name, self.hold());
+        let name = self.name;
+        let hold = self.hold();
         let entries = settings::describe(self.cluster, ConfigKind::Topic, name).await?;
         let mut changes = Vec::new();
         for entry in &entries {

@@ -86,7 +86,8 @@ pub async fn save(
             copier.close_file().await?;
             return Ok(copier.saved);
         }
-        let (start, end) = (leader.start().await?, copier.saved.end);
+        let start = leader.start().await?;
+        let end = copier.saved.end;
         let why = if start > end {
             format!("offsets {end} to {} were deleted before a backup had them", start - 1)
         } else {
@@ -144,7 +145,8 @@ impl Copier<'_> {
     /// Copies up to the cut. False if the log lost the next batch meanwhile.
     async fn copy(&mut self) -> Result<bool, Failure> {
         let clock = &self.leader.cluster.host().clock;
-        let (mut goal, mut is_last_look) = (self.cut.end, false);
+        let mut goal = self.cut.end;
+        let mut is_last_look = false;
         let mut stall = Stall::default();
         while !self.is_complete() {
             let from = self.saved.end;
@@ -204,7 +206,8 @@ impl Copier<'_> {
         if let time @ 0.. = header.max_timestamp.get() {
             self.oldest_ms = Some(self.oldest_ms.map_or(time, |oldest| oldest.min(time)));
         }
-        let (open, producer) = (&mut self.saved.open_transactions, header.producer_id.get());
+        let open = &mut self.saved.open_transactions;
+        let producer = header.producer_id.get();
         if header.is_control() {
             open.remove(&producer);
         } else if header.is_transactional() {
@@ -214,7 +217,8 @@ impl Copier<'_> {
     }
 
     async fn close_file(&mut self) -> Result<(), Failure> {
-        let (run, content) = (self.run, Bytes::from(std::mem::take(&mut self.buffer)));
+        let run = self.run;
+        let content = Bytes::from(std::mem::take(&mut self.buffer));
         if content.is_empty() {
             return Ok(());
         }

@@ -96,7 +96,8 @@ async fn save_stage(
 ) -> Result<BTreeMap<String, Topic>, Failure> {
     let mut leaders = Vec::new();
     for (place, Source { metadata, .. }) in sources.iter().enumerate() {
-        let (topic, id) = (&*metadata.name, metadata.id);
+        let topic = &*metadata.name;
+        let id = metadata.id;
         let indexes = metadata.partitions.iter().map(|partition| partition.index);
         leaders.extend(indexes.map(|index| (place, Leader { cluster, topic, id, index })));
     }
@@ -194,7 +195,8 @@ impl Source {
         if self.is_deleted.get() {
             return Ok(T::default());
         }
-        let (name, outcome) = (&self.metadata.name, work.await);
+        let name = &self.metadata.name;
+        let outcome = work.await;
         let Err(failure) = outcome else { return outcome };
         match cluster.fetch_topic(name, false).await {
             Ok(now) if now.id != self.metadata.id => {}

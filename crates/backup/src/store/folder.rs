@@ -41,7 +41,8 @@ impl Folder {
         key: &str,
         work: impl FnOnce(&dyn Disk, &Path) -> io::Result<T> + Send + 'static,
     ) -> Result<T, Failure> {
-        let (disk, path) = (self.host.disk.clone(), self.root.join(key));
+        let disk = self.host.disk.clone();
+        let path = self.root.join(key);
         Ok(self.host.tasks.blocking(move || work(&*disk, &path)).await?)
     }
 }

@@ -44,7 +44,8 @@ impl S3 {
         let required = |name| {
             variable(name).ok_or_else(|| Failure::new(format!("S3 needs the variable {name}")))
         };
-        let (id, secret) = (required("AWS_ACCESS_KEY_ID")?, required("AWS_SECRET_ACCESS_KEY")?);
+        let id = required("AWS_ACCESS_KEY_ID")?;
+        let secret = required("AWS_SECRET_ACCESS_KEY")?;
         let credentials = match variable("AWS_SESSION_TOKEN") {
             Some(token) => Credentials::new_with_token(id, secret, token),
             None => Credentials::new(id, secret),
@@ -81,7 +82,9 @@ impl S3 {
     pub async fn list(&self, prefix: &str) -> Result<Listing, Failure> {
         let mut action = self.bucket.list_objects_v2(Some(&self.credentials));
         action.with_prefix(format!("{}{prefix}", self.prefix));
-        let (mut listing, mut next, mut count) = (Listing::new(), action.clone(), 0);
+        let mut listing = Listing::new();
+        let mut next = action.clone();
+        let mut count = 0;
         while count < MAX_OBJECTS {
             let page = accepted(self.send(next, &[], Bytes::new()).await?)?;
             let page = ListObjectsV2::parse_response(&String::from_utf8_lossy(&page))

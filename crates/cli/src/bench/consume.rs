@@ -107,7 +107,8 @@ fn window(args: &ConsumeArgs) -> Result<Window, Failure> {
         let span = Duration::try_from_secs_f64(seconds);
         span.map_err(|_| Failure::new(format!("{seconds} is no span of time")))
     };
-    let (now, warm_up) = (Instant::now(), span(args.warm_up)?);
+    let now = Instant::now();
+    let warm_up = span(args.warm_up)?;
     Ok(match args.duration {
         Some(duration) => Window::timed(now, warm_up, span(duration)?),
         None => Window::open(now, warm_up),

@@ -64,11 +64,13 @@ pub async fn run(args: E2eArgs) -> Result<(), Failure> {
     let options = args.producer.options()?;
     let cluster = args.bootstrap.cluster("bench-e2e")?;
     let topic = args.topic.ready(&cluster).await?;
-    let (producers, consumers) = (args.producer.producers.into(), args.consumers.into());
+    let producers = args.producer.producers.into();
+    let consumers = args.consumers.into();
     let tails = tails(&args, &cluster, &topic.partitions, consumers).await?;
     let stop = Stop::on_interrupt();
     let window = args.load.window()?;
-    let (acked, arrived) = (BenchStats::new(window, producers), BenchStats::new(window, consumers));
+    let acked = BenchStats::new(window, producers);
+    let arrived = BenchStats::new(window, consumers);
     let run = Arc::new(Run {
         id: cluster.host().random.u64(),
         epoch: Instant::now(),
@@ -80,7 +82,8 @@ pub async fn run(args: E2eArgs) -> Result<(), Failure> {
     let live = Live::show(&args.report_args, &arrived);
     let mut tasks = Vec::new();
     for (index, consumer) in tails.into_iter().enumerate() {
-        let (run, arrived) = (run.clone(), arrived.clone());
+        let run = run.clone();
+        let arrived = arrived.clone();
         tasks.push(tokio::spawn(async move { run.read(consumer, index, &arrived).await }));
     }
     let load = Load {
@@ -245,8 +248,10 @@ impl Run {
 
     /// How many records were acknowledged and never read, and how many read more than once.
     fn compare(&self) -> (u64, u64) {
-        let (seen, acked) = (locked(&self.seen), locked(&self.acked));
-        let (mut lost, mut twice) = (0, 0);
+        let seen = locked(&self.seen);
+        let acked = locked(&self.acked);
+        let mut lost = 0;
+        let mut twice = 0;
         for (producer, counts) in acked.0.iter().enumerate() {
             let unread =
                 |(place, acked): &(usize, &u8)| **acked > 0 && seen.count(producer, *place) == 0;
@@ -275,7 +280,8 @@ mod tests {
 
     #[test]
     fn a_record_is_recognised_by_its_own_run_only() {
-        let (ours, other) = (run(7), run(8));
+        let ours = run(7);
+        let other = run(8);
         let due = ours.epoch + Duration::from_micros(1234);
         let value = ours.clone().mark(100)(3, 99, due);
         assert_eq!(value.len(), 100);

@@ -146,7 +146,8 @@ impl Worker {
         let value = (self.mark)(self.index, number, intended);
         let bytes = value.len() as u64;
         let record = ProducerRecord { value: Some(value), ..ProducerRecord::default() };
-        let (stats, index) = (self.load.stats.clone(), self.index);
+        let stats = self.load.stats.clone();
+        let index = self.index;
         let acknowledged = self.acknowledged.clone();
         stats.sent();
         let done = move |outcome: millrace_client::SendResult| match outcome {

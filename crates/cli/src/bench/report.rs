@@ -42,7 +42,8 @@ impl Report {
         let totals = stats.totals();
         let seconds = stats.window().length(totals.last, Instant::now());
         let seconds = seconds.as_secs_f64().max(1e-6);
-        let (records, failed) = (totals.records, totals.failed);
+        let records = totals.records;
+        let failed = totals.failed;
         let rate = records as f64 / seconds;
         let megabytes = totals.bytes as f64 / 1e6 / seconds;
         self.line(
@@ -74,7 +75,8 @@ impl Report {
             text += &format!("{name} {ms:.2} ms  ");
             fields.insert(name.to_owned(), rounded(ms));
         }
-        let (max, mean) = (latencies.max_ms(), latencies.mean_ms());
+        let max = latencies.max_ms();
+        let mean = latencies.mean_ms();
         text += &format!("max {max:.2} ms  mean {mean:.2} ms");
         fields.insert("max".to_owned(), rounded(max));
         fields.insert("mean".to_owned(), rounded(mean));

@@ -68,7 +68,9 @@ impl Proposal<'_> {
     }
 
     fn say_restart(&self) {
-        let (name, variable, value) = (&self.setting.name, self.setting.variable(), self.shown());
+        let name = &self.setting.name;
+        let variable = self.setting.variable();
+        let value = self.shown();
         let step = format!("set {name}={value} in the node's properties, or {variable}");
         say("Steps", format!("{step}; restart one node at a time"));
     }
@@ -77,8 +79,8 @@ impl Proposal<'_> {
         let value = self.shown();
         // Commas outside brackets separate the settings of `--add-config`.
         let (open, close) = if value.contains(',') { ("[", "]") } else { ("", "") };
-        let (connection, pair) =
-            (&self.connection, quoted(&format!("{name}={open}{value}{close}")));
+        let connection = &self.connection;
+        let pair = quoted(&format!("{name}={open}{value}{close}"));
         say(
             "Command",
             format!("millrace configs {connection} --alter {entity} --add-config {pair}"),

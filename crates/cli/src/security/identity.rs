@@ -187,8 +187,8 @@ type Found = Result<(Principal, String), Failure>;
 
 impl Listener<'_> {
     async fn of_client(&self, client: &ClusterClient, is_connected: bool) -> Found {
-        let (security, protocol) =
-            (client.security(), self.broker.config.protocol(self.name).name());
+        let security = client.security();
+        let protocol = self.broker.config.protocol(self.name).name();
         if !is_connected && security.protocol() != protocol {
             return Err(self.refuses(format!("set security.protocol={protocol}")));
         }
@@ -250,7 +250,8 @@ impl Listener<'_> {
             inspect::check_certificate(config, self.name, cluster.host(), chain)
                 .map_err(|why| self.refuses(why))?;
         }
-        let (rules, property) = (SslRules::parse(settings.text(RULES))?, settings.spelling(RULES));
+        let rules = SslRules::parse(settings.text(RULES))?;
+        let property = settings.spelling(RULES);
         let unmatched = || {
             self.refuses(format!("no rule of {property} matches; add one, or DEFAULT at the end"))
         };

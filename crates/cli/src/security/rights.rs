@@ -202,7 +202,8 @@ async fn allow(
 }
 
 fn options_of(acl: &Acl) -> String {
-    let (permission, name) = (acl.permission.name().to_lowercase(), quoted(&acl.name));
+    let permission = acl.permission.name().to_lowercase();
+    let name = quoted(&acl.name);
     let mut options = vec![format!("--{permission}-principal {}", quoted(&acl.principal))];
     options.extend((acl.host != "*").then(|| format!("--{permission}-host {}", quoted(&acl.host))));
     options.push(format!("--operation {}", acl.operation.name()));

@@ -44,7 +44,8 @@ impl Browser {
         if let Some(tls) = &self.tls {
             stream = tls.connect(stream, "127.0.0.1").await.unwrap();
         }
-        let (headers, length) = (&self.headers, body.len());
+        let headers = &self.headers;
+        let length = body.len();
         let request = format!(
             "{line} HTTP/1.1\r\n{headers}connection: close\r\ncontent-length: {length}\r\n\r\n{body}"
         );

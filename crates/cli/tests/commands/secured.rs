@@ -148,7 +148,8 @@ async fn commands_log_in_by_the_usual_properties() {
 
     // One connection outlives its first session, with requests on their way all the time.
     let connection = client(&node, "scram").any_broker().await.unwrap();
-    let (began, request) = (std::time::Instant::now(), MetadataRequest::default());
+    let began = std::time::Instant::now();
+    let request = MetadataRequest::default();
     let keep_asking = || async {
         while began.elapsed() < SESSION.mul_f32(1.2) {
             connection.call(&request, MINUTE).await.unwrap();

@@ -46,7 +46,8 @@ async fn begin(cluster: &ClusterClient, id: &str) -> EndTxnRequest {
         ..Default::default()
     };
     let producer = call(cluster, init, |answer| answer.error_code).await;
-    let (producer_id, producer_epoch) = (producer.producer_id, producer.producer_epoch);
+    let producer_id = producer.producer_id;
+    let producer_epoch = producer.producer_epoch;
     let mut batch = BatchBuilder::new(BatchOptions { transactional: true, ..Default::default() });
     batch.number(ProducerId(producer_id), ProducerEpoch(producer_epoch), Sequence(0));
     batch.push(cluster.host().clock.wall(), None, Some(id.as_bytes()), &[]);
@@ -81,7 +82,8 @@ async fn open_transactions_are_explained_and_aborted_ones_are_not_read() {
 
     let server = format!("127.0.0.1:{}", node.client_port);
     let cluster = ClusterClient::new(&this_host(), &server, "test", MINUTE).unwrap();
-    let (first, second) = (begin(&cluster, "app-1").await, begin(&cluster, "app-2").await);
+    let first = begin(&cluster, "app-1").await;
+    let second = begin(&cluster, "app-2").await;
     node.check(
         &explain("my-topic-0"),
         0,

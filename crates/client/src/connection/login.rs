@@ -144,7 +144,8 @@ impl Login<'_> {
     }
 
     async fn show_ticket(&mut self, mut login: Initiating) -> Result<(), ClientError> {
-        let (dialer, mut challenge) = (self.dialer, Bytes::new());
+        let dialer = self.dialer;
+        let mut challenge = Bytes::new();
         while !login.is_done() {
             let step = move || login.step(&challenge).map(|message| (login, message));
             let stepped = dialer.host.tasks.blocking(step).await;

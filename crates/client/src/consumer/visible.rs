@@ -28,9 +28,11 @@ pub(super) fn select(
         aborted.iter().map(|a| (Offset(a.first_offset), a.producer_id)).collect();
     let mut ahead = ahead.into_iter().peekable();
     let mut aborting = BTreeSet::new();
-    let (mut visible, mut end) = (Visible { runs: Vec::new(), next_offset: Offset::ZERO }, 0);
+    let mut visible = Visible { runs: Vec::new(), next_offset: Offset::ZERO };
+    let mut end = 0;
     for batch in batch::batches(batches).map_while(Result::ok) {
-        let (header, start) = (batch.header()?, end);
+        let header = batch.header()?;
+        let start = end;
         end += batch.bytes.len();
         visible.next_offset = header.next_offset();
         while let Some((_, producer)) = ahead.next_if(|(first, _)| *first <= header.last_offset()) {

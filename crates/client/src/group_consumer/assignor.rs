@@ -58,7 +58,8 @@ impl Assignor {
             Assignor::Sticky => sticky(members, counts),
             Assignor::CooperativeSticky => {
                 // A partition that moves has no owner until its old owner has joined without it.
-                let (mut owners, before) = (sticky(members, counts), claims(members));
+                let mut owners = sticky(members, counts);
+                let before = claims(members);
                 owners.retain(|partition, owner| {
                     before.get(partition).is_none_or(|old| old == owner)
                 });

@@ -91,7 +91,8 @@ fn encode_sticky(subscription: &Subscription) -> Result<Bytes, EncodeError> {
 }
 
 fn decode_sticky(bytes: &[u8]) -> Option<(Vec<TopicPartition>, i32)> {
-    let (mut reader, mut owned) = (Reader::new(bytes), Vec::new());
+    let mut reader = Reader::new(bytes);
+    let mut owned = Vec::new();
     for _ in 0..reader.i32().ok()? {
         let topic = reader.text(false).ok()??;
         for _ in 0..reader.i32().ok()? {

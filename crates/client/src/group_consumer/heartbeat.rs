@@ -107,7 +107,8 @@ impl GroupConsumer {
 
     /// `None` for a topic that is deleted, or that the member no longer subscribes to.
     async fn topic_name(&mut self, id: TopicId) -> Result<Option<String>, ClientError> {
-        let (cluster, topics) = (&self.cluster, &self.options.topics);
+        let cluster = &self.cluster;
+        let topics = &self.options.topics;
         let has_id = |name: &&String| cluster.cached_topic(name).is_some_and(|seen| seen.id == id);
         if !topics.iter().any(|name| has_id(&name)) {
             cluster

@@ -270,7 +270,8 @@ impl PendingBatch {
             .iter()
             .map(|(key, value)| RecordHeader { key: key.as_bytes(), value: value.as_deref() })
             .collect();
-        let (key, value) = (record.key.as_deref(), record.value.as_deref());
+        let key = record.key.as_deref();
+        let value = record.value.as_deref();
         self.builder.push(timestamp, key, value, &headers);
     }
 
@@ -292,7 +293,8 @@ impl PendingBatch {
         if let Some(sequence) = sequence {
             self.builder.number(sequence.id, sequence.epoch, sequence.base);
         }
-        let (callbacks, cost) = (self.callbacks, self.cost);
+        let callbacks = self.callbacks;
+        let cost = self.cost;
         let built = |bytes| EncodedBatch { bytes, callbacks, cost };
         match self.builder.build() {
             Ok(bytes) => Ok(built(bytes.freeze())),

@@ -31,7 +31,8 @@ pub(super) fn submit(
     connection: &Connection,
     sent: &[SentBatch],
 ) -> BoxFuture<'static, Result<Option<ProduceResponse>, ClientError>> {
-    let (mut request, mut max_version) = (request(sent, &state.options), i16::MAX);
+    let mut request = request(sent, &state.options);
+    let mut max_version = i16::MAX;
     if let Some(transactions) = &state.transactions {
         request.transactional_id = Some(&transactions.id);
         max_version = transactions.max_produce_version();

@@ -273,11 +273,9 @@ impl Sender {
         if broker_connection.in_flight >= most {
             return false;
         }
-        let (connection, number, first) = (
-            broker_connection.connection.clone(),
-            broker_connection.number,
-            broker_connection.next_slot,
-        );
+        let connection = broker_connection.connection.clone();
+        let number = broker_connection.number;
+        let first = broker_connection.next_slot;
         let limit = self.state.options.max_request_bytes;
         let batches = fit_into_request(planned.batches, first, &self.state.accumulator(), limit);
         let last = batches.last().map(|planned| planned.slot);
@@ -329,7 +327,8 @@ impl Sender {
             (send_id, bytes)
         } else {
             let pending = self.state.accumulator().take(slot)?;
-            let (count, deadline) = (pending.count(), pending.deadline(options.delivery_timeout));
+            let count = pending.count();
+            let deadline = pending.deadline(options.delivery_timeout);
             match pending.build(in_flight.next_sequence()) {
                 Ok(built) => {
                     let bytes = built.bytes.clone();

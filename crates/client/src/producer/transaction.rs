@@ -93,7 +93,8 @@ impl Transactions {
                 }],
                 ..Default::default()
             };
-            let (cluster, version) = (&self.cluster, OLD_ADD_PARTITIONS_VERSION);
+            let cluster = &self.cluster;
+            let version = OLD_ADD_PARTITIONS_VERSION;
             let asked =
                 cluster.call_transaction_coordinator(&self.id, &request, version, |answer| {
                     let topic = answer.results_by_topic_v3_and_below.first();

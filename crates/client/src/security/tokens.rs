@@ -68,7 +68,8 @@ impl TokenSource {
         let token = match &self.origin {
             Origin::Provider(provider) => provider.token(&self.host.clock).await,
             Origin::File(path) => {
-                let (disk, path) = (self.host.disk.clone(), path.clone());
+                let disk = self.host.disk.clone();
+                let path = path.clone();
                 let read = move || -> Result<Secret, Problem> {
                     let bytes = disk::read_file(&*disk, &path, MAX_ANSWER_BYTES as u64)?;
                     Ok(str::from_utf8(&bytes)?.trim_start_matches('\u{feff}').trim().into())
@@ -148,7 +149,8 @@ impl Provider {
             ("accept", "application/json"),
             ("content-type", "application/x-www-form-urlencoded"),
         ];
-        let (deadline, mut pause) = (clock.now() + self.retry_limit, self.first_backoff);
+        let deadline = clock.now() + self.retry_limit;
+        let mut pause = self.first_backoff;
         loop {
             match self.client.post(&headers, self.grant.form().into()).await {
                 Err(error) if error.is_retriable() && clock.now() + pause < deadline => {}

@@ -75,7 +75,9 @@ impl Broker {
     async fn answer(&self, frame: &Bytes, behind: usize) -> Option<Bytes> {
         let mut reader = Reader::of_frame(frame);
         let header = decode_request_header(&mut reader).unwrap();
-        let (key, version, id) = (header.api_key, header.api_version, header.correlation_id);
+        let key = header.api_key;
+        let version = header.api_version;
+        let id = header.correlation_id;
         Some(match key {
             ApiKey::Produce => {
                 let request = ProduceRequest::decode(&mut reader, version).unwrap();

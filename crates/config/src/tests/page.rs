@@ -54,7 +54,9 @@ fn own_properties() -> String {
     );
     for row in rows().filter(|row| row.name.starts_with("millrace.")) {
         let Row { name, kind, documentation, .. } = row;
-        let (default, valid, changes) = (code(row.default), code(row.valid), changes(&row));
+        let default = code(row.default);
+        let valid = code(row.valid);
+        let changes = changes(&row);
         writeln!(text, "| `{name}` | {kind} | {default} | {valid} | {changes} | {documentation} |")
             .expect("a string");
     }

@@ -14,7 +14,8 @@ pub const FIELDS: &str = "resource_type name pattern principal host operation pe
 
 /// A page of the rules whose resource or principal contains `q`.
 pub async fn list(Call { client, params, .. }: Call) -> Result<Value> {
-    let (is_wanted, acls) = (params.filter()?, client.describe_acls(None).await?);
+    let is_wanted = params.filter()?;
+    let acls = client.describe_acls(None).await?;
     let rules =
         acls.iter().flat_map(|(resource, entries)| entries.iter().map(move |e| (resource, e)));
     let rules =

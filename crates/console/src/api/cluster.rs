@@ -26,8 +26,8 @@ pub async fn describe(Call { state, client, .. }: Call) -> Result<Value> {
         controller = quorum.ok().and_then(|quorum| Some(quorum.ok()?.leader.get()));
     }
     let partitions = || topics.iter().flat_map(|topic| &topic.partitions);
-    let (mut leaders, mut replicas) =
-        (BTreeMap::<i32, usize>::new(), BTreeMap::<i32, usize>::new());
+    let mut leaders = BTreeMap::<i32, usize>::new();
+    let mut replicas = BTreeMap::<i32, usize>::new();
     for partition in partitions() {
         *leaders.entry(partition.leader_id).or_default() += 1;
         partition.replica_nodes.iter().for_each(|id| *replicas.entry(*id).or_default() += 1);

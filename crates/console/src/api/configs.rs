@@ -25,7 +25,8 @@ pub async fn describe(Call { client, params, .. }: Call) -> Result<Value> {
 
 /// Changes settings, all or none. Null removes a setting.
 pub async fn alter(Call { client, params, .. }: Call) -> Result<Value> {
-    let ((kind, name), changes) = (resource(&params)?, params.pairs("changes")?);
+    let (kind, name) = resource(&params)?;
+    let changes = params.pairs("changes")?;
     let before = client.describe_configs(kind, name).await?;
     client.alter_configs(kind, name, &changes).await?;
     // A broker may spell a value in its own way, so any difference counts.

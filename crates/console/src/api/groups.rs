@@ -30,7 +30,8 @@ struct Ends(BTreeMap<TopicPartition, Option<i64>>);
 
 /// A page of groups. With `topic`, those that have committed on it, each with its lag there.
 pub async fn list(Call { client, params, .. }: Call) -> Result<Value> {
-    let (is_wanted, topic) = (params.filter()?, params.optional_text("topic")?);
+    let is_wanted = params.filter()?;
+    let topic = params.optional_text("topic")?;
     let states = Vec::from_iter(params.optional_text("state")?.map(str::to_owned));
     let mut groups = client.list_groups(&states, &[]).await?;
     groups.retain(|group| is_wanted(&group.id));
@@ -72,7 +73,8 @@ async fn with_lags(
             "The console compares at most {MAX_COMPARED_GROUPS} groups; filter them by name."
         )));
     }
-    let (mut rows, mut ends) = (Vec::new(), Ends::default());
+    let mut rows = Vec::new();
+    let mut ends = Ends::default();
     for groups in groups.chunks(GROUPS_AT_ONCE) {
         let commits =
             join_all(groups.iter().map(|group| client.committed_offsets(&group.id))).await;
@@ -170,7 +172,8 @@ impl Ends {
 
 /// The bits of the person's operations on a group.
 async fn rights(client: &ClusterClient, group: &GroupDescription) -> Result<Option<i32>> {
-    let (coordinator, ids) = (client.connect(&group.coordinator).await?, vec![group.id.clone()]);
+    let coordinator = client.connect(&group.coordinator).await?;
+    let ids = vec![group.id.clone()];
     Ok(if group.is_consumer_protocol {
         let request = ConsumerGroupDescribeRequest {
             group_ids: ids,

@@ -28,7 +28,8 @@ const VIEWS: [(&str, View); 5] = [
 /// The next records of a search. Until `cursor` is null, the same query with it brings more.
 pub async fn search(Call { state, client, params }: Call) -> Result<Value> {
     let order = params.choice("order", &[("newest", Order::Newest), ("oldest", Order::Oldest)])?;
-    let (start, limit) = (start(&params)?, params.limit()?);
+    let start = start(&params)?;
+    let limit = params.limit()?;
     let filter = Arc::new(Filter {
         key: params.optional_text("key")?.map(str::to_owned),
         text: params.optional_text("text")?.filter(|text| !text.is_empty()).map(str::to_lowercase),

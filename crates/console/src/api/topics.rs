@@ -34,7 +34,8 @@ type Figures = BTreeMap<TopicPartition, i64>;
 
 /// A page of the topics that the person may describe.
 pub async fn list(Call { client, params, .. }: Call) -> Result<Value> {
-    let (internal, unhealthy) = (params.flag("internal")?, params.flag("unhealthy")?);
+    let internal = params.flag("internal")?;
+    let unhealthy = params.flag("unhealthy")?;
     let is_wanted = params.filter()?;
     let mut topics = client.refresh(None, false).await?.topics;
     topics.retain(|topic| {
@@ -124,7 +125,8 @@ pub async fn delete(Call { client, params, .. }: Call) -> Result<Value> {
 
 /// Raises the number of a topic's partitions to `partitions`.
 pub async fn add_partitions(Call { client, params, .. }: Call) -> Result<Value> {
-    let (topic, count) = (params.text("topic")?, params.number("partitions")?);
+    let topic = params.text("topic")?;
+    let count = params.number("partitions")?;
     client.create_partitions(topic, count, &[]).await?;
     once_shown(|| async { Ok(partition_count(&client, topic).await? >= count as usize) }).await
 }

@@ -11,7 +11,8 @@ use crate::params::{Params, invalid};
 
 /// A page of the users with their mechanisms.
 pub async fn list(Call { client, params, .. }: Call) -> Result<Value> {
-    let (is_wanted, users) = (params.filter()?, client.describe_credentials(None).await?);
+    let is_wanted = params.filter()?;
+    let users = client.describe_credentials(None).await?;
     let (total, users) = params.page(users.iter().filter(|(user, _)| is_wanted(user)).collect())?;
     let items = users.into_iter().map(|(user, credentials)| {
         let credentials = credentials.iter().map(|(hash, iterations)| {

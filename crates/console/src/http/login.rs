@@ -45,13 +45,15 @@ impl Visit {
     }
 
     pub(super) async fn log_in(&self, params: &Params) -> Result<Response> {
-        let (state, address) = (&self.state, self.peer);
+        let state = &self.state;
+        let address = self.peer;
         let (user, credential) = self.credential(params)?;
         let session = Session::new(Principal::user(&user), Some(Sasl::Fixed(credential)));
         let turn = state.logins.take().await?;
         // A browser that hangs up must not skip the delay with which brokers answer a wrong guess.
         let attempt = state.host.tasks.spawn({
-            let (state, session) = (state.clone(), session.clone());
+            let state = state.clone();
+            let session = session.clone();
             async move {
                 let _turn = turn;
                 state.client(&session).await.inspect_err(|error| {
@@ -115,7 +117,8 @@ impl Visit {
             return Ok((identity.name, credential));
         }
         let name = part("user")?;
-        let (user, password) = (name.to_owned(), part("password")?.into());
+        let user = name.to_owned();
+        let password = part("password")?.into();
         let credential = match mechanism {
             Mechanism::Scram(hash) => {
                 ClientCredential::Scram { hash, user, password, delegation_token: false }
@@ -134,7 +137,8 @@ impl Visit {
     fn with_cookie(&self, mut response: Response, value: &str) -> Response {
         let origin = header(&self.head.headers, "origin").unwrap_or_default();
         let is_https = self.state.key.is_some() || origin.starts_with("https:");
-        let (name, secure) = (self.cookie_name(), if is_https { "; Secure" } else { "" });
+        let name = self.cookie_name();
+        let secure = if is_https { "; Secure" } else { "" };
         let cookie = format!("{name}={value}; Path=/; HttpOnly; SameSite=Strict{secure}");
         response.headers_mut().insert(SET_COOKIE, cookie.parse().expect("the cookie is ASCII"));
         response

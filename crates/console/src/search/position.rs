@@ -172,7 +172,8 @@ impl Unread {
     /// A log is only fetched forwards, so a backward search guesses how many offsets fit in a fetch.
     /// If the fetch ends too early, it is dropped and the guess shrinks. One offset always fits.
     pub fn accept(&mut self, order: Order, fetched: &CommittedBatches) -> Option<Range<i64>> {
-        let (first, next) = (fetched.offsets.start.get(), fetched.offsets.end.get());
+        let first = fetched.offsets.start.get();
+        let next = fetched.offsets.end.get();
         let offsets = first.max(self.offsets.start)..next.min(self.offsets.end);
         self.fetch_bytes = (2 * self.fetch_bytes).min(MAX_FETCH_BYTES);
         let offsets_per_byte = (next - first) as f64 / fetched.size.max(1) as f64;

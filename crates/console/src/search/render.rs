@@ -115,7 +115,8 @@ impl Filter {
 
     /// A record as the API shows it.
     pub(super) fn show(&self, partition: i32, record: &Record<'_>, notes: &mut Notes) -> Value {
-        let (count, offset) = (record.headers().count(), record.offset);
+        let count = record.headers().count();
+        let offset = record.offset;
         if count > MAX_SHOWN_HEADERS {
             notes.warn(format!(
                 "Offset {offset} of partition {partition} shows {MAX_SHOWN_HEADERS} of {count} headers."

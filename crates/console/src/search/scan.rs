@@ -53,14 +53,16 @@ impl Scan {
             let set = batch.records(MAX_BATCH_BYTES);
             let records = set.as_ref().map_err(BatchError::clone).and_then(|set| self.records(set));
             let records = records.unwrap_or_else(|why| {
-                let (offset, partition) = (batch.base_offset(), self.partition);
+                let offset = batch.base_offset();
+                let partition = self.partition;
                 scanned.notes.warn(format!(
                     "The batch at offset {offset} of partition {partition} is left out: {why}."
                 ));
                 VecDeque::new()
             });
             for (record, count) in records.iter().zip(1..) {
-                let (offset, time) = (record.offset.get(), record.timestamp.get());
+                let offset = record.offset.get();
+                let time = record.timestamp.get();
                 if filter.passes(record, &mut scanned.notes) {
                     let shown = filter.show(self.partition, record, &mut scanned.notes);
                     scanned.matches.push_back(Match { offset, time, shown });

@@ -19,20 +19,24 @@ const PROPERTIES: &str = "process.roles=broker,controller\nnode.id=1\n\
 
 #[tokio::test(start_paused = true)]
 async fn markers_wait_for_a_late_commit_and_connections_end_with_the_shard() {
-    let (log, (sender, mut decided)) = (FakeLog::leading(), mpsc::unbounded_channel());
+    let log = FakeLog::leading();
+    let (sender, mut decided) = mpsc::unbounded_channel();
     log.hold_commits();
     let kind = Arc::new(TransactionalIds::new(&Config::parse(PROPERTIES).unwrap(), sender));
     let driver = Driver::new(kind, 0, log.clone(), Clock::with_wall_clock(|| Timestamp(0)));
     let (handle, task, running) = ShardHandle::new(driver);
     let task = tokio::spawn(task);
-    let (producer, client) = (Producer::new(7, 0), ConnectionHandle::new(1));
-    let (fresh_id, partitions) = (Some(producer.id), vec![("a".into(), 0)]);
+    let producer = Producer::new(7, 0);
+    let client = ConnectionHandle::new(1);
+    let fresh_id = Some(producer.id);
+    let partitions = vec![("a".into(), 0)];
     for change in [
         Change::InitProducerId(InitProducerId { timeout_ms: 60_000, producer: None, fresh_id }),
         Change::AddPartitions(AddPartitions { producer, partitions, verify_only: false }),
         Change::End(End { producer, outcome: Outcome::Commit, new_client: false, fresh_id: None }),
     ] {
-        let (request, (reply, answer)) = (Request::Change("t".into(), change), oneshot::channel());
+        let request = Request::Change("t".into(), change);
+        let (reply, answer) = oneshot::channel();
         let connection =
             Some(ProducerConnection::new("t", producer, client.clone(), Some("librdkafka")));
         assert!(handle.requests.try_send(QueuedRequest { request, connection, reply }).is_ok());

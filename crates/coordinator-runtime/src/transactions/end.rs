@@ -170,7 +170,8 @@ impl Ending {
 
     fn confirm(&self, partitions: Vec<TopicPartition>) {
         if !partitions.is_empty() {
-            let (id, started) = (self.markers.id.clone(), self.markers.transaction.started);
+            let id = self.markers.id.clone();
+            let started = self.markers.transaction.started;
             self.transactions.coordinator.notify(self.shard, Confirmed { id, started, partitions });
         }
     }
@@ -196,7 +197,8 @@ fn by_leader(
     image: &Image,
     partitions: Vec<TopicPartition>,
 ) -> (BTreeMap<Option<BrokerId>, Led>, Vec<TopicPartition>) {
-    let (mut by_leader, mut deleted) = (BTreeMap::<_, Led>::new(), Vec::new());
+    let mut by_leader = BTreeMap::<_, Led>::new();
+    let mut deleted = Vec::new();
     for (name, index) in partitions {
         let id = image.topic_named(&name).map(|topic| PartitionId { topic: topic.id, index });
         match id.and_then(|id| Some((id, image.partition(id)?))) {

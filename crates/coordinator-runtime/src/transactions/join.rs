@@ -39,7 +39,8 @@ impl Transactions {
     ) -> Vec<Result<(), ErrorCode>> {
         let TransactionalWriter { producer, epoch, new_client, .. } = writer;
         let mut results = vec![Ok(()); partitions.len()];
-        let (mut replicas, mut asked) = (Vec::new(), Vec::new());
+        let mut replicas = Vec::new();
+        let mut asked = Vec::new();
         for (id, result) in partitions.iter().zip(&mut results) {
             let Some(replica) = self.replicas.get(*id) else {
                 *result = Err(ErrorCode::NotLeaderOrFollower);
@@ -87,7 +88,8 @@ impl Transactions {
         let image = self.quorum.image();
         let id = partition_of(&image, writer.transactional_id)?;
         let shard = image.partition(id)?;
-        let (coordinator, leadership) = (shard.leader?, [(id, shard.leader_epoch)]);
+        let coordinator = shard.leader?;
+        let leadership = [(id, shard.leader_epoch)];
         let producer = Producer { id: writer.producer, epoch: writer.epoch };
         let transactional_id = writer.transactional_id.to_owned();
         let join = Kind::Join(Join { transactional_id, verify_only: !writer.new_client });

@@ -204,7 +204,8 @@ mod tests {
         host.tasks
             .spawn(async move { server.serve(listener.accept().await.unwrap(), &tasks).await });
         let channels = PeerChannels::new(identity(2), host.clone());
-        let ((queue, asked), (reply, answer)) = (mpsc::channel(1), oneshot::channel());
+        let (queue, asked) = mpsc::channel(1);
+        let (reply, answer) = oneshot::channel();
         queue.try_send((Question::default(), reply)).unwrap();
 
         let exchanging = exchange(channels.channel_to_address("127.0.0.1", port), asked);

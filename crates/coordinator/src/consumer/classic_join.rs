@@ -30,7 +30,8 @@ pub(crate) fn join(
     let is_unknown = request.member_id.is_empty();
     let member_id =
         if is_unknown { client.fresh_id.to_string() } else { request.member_id.clone() };
-    let (id, instance) = (member_id.as_str(), request.group_instance_id.as_deref());
+    let id = member_id.as_str();
+    let instance = request.group_instance_id.as_deref();
     let mut draft = GroupDraft::new(shard, &request.group_id, Some(state));
     check(&draft, id, request)?;
     if is_unknown && instance.is_none() && client.version >= 4 {
@@ -64,7 +65,8 @@ pub(crate) fn join(
     if downgrades {
         downgrade::downgrade(draft, &BTreeSet::new(), !up_to_date);
     } else {
-        let (id, now) = (lookup::member_id(&draft.state, id), draft.context.now);
+        let id = lookup::member_id(&draft.state, id);
+        let now = draft.context.now;
         let timers = &mut draft.soft.group(draft.id).timers;
         timers.cancel_rebalance(&id);
         timers.start(Timer::Session(id.clone()), now, request.session_timeout_ms);

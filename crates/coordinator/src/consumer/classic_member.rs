@@ -19,10 +19,12 @@ pub(crate) fn heartbeat(
     state: &ConsumerGroup,
     request: &HeartbeatRequest,
 ) -> Outcome<HeartbeatResponse> {
-    let (group, instance) = (request.group_id.as_str(), request.group_instance_id.as_deref());
+    let group = request.group_id.as_str();
+    let instance = request.group_instance_id.as_deref();
     let (id, member) = lookup::find_existing(state, group, &request.member_id, instance)?;
     let classic = classic_info(member, request.generation_id)?;
-    let (timers, now) = (&mut shard.soft.group(group).timers, shard.context.now);
+    let timers = &mut shard.soft.group(group).timers;
+    let now = shard.context.now;
     timers.start(Timer::Session(id.clone()), now, classic.session_timeout_ms);
     if must_rejoin(state, id, member) {
         timers.start_if_unset(Timer::ClassicJoin(id.clone()), now, member.rebalance_timeout_ms);
@@ -52,20 +54,23 @@ pub(crate) fn sync(
     state: &ConsumerGroup,
     request: &SyncGroupRequest,
 ) -> Outcome<SyncGroupResponse> {
-    let (group, instance) = (request.group_id.as_str(), request.group_instance_id.as_deref());
+    let group = request.group_id.as_str();
+    let instance = request.group_instance_id.as_deref();
     let (id, member) = lookup::find_existing(state, group, &request.member_id, instance)?;
     let classic = classic_info(member, request.generation_id)?;
     let (name, subscription) = classic.protocols.0.first().ok_or(ErrorCode::UnknownMemberId)?;
     check_protocol(request.protocol_type.as_deref(), Some(CONSUMER_PROTOCOL_TYPE))?;
     check_protocol(request.protocol_name.as_deref(), Some(name))?;
-    let (timers, now) = (&mut shard.soft.group(group).timers, shard.context.now);
+    let timers = &mut shard.soft.group(group).timers;
+    let now = shard.context.now;
     if state.assignment_epoch > member.epoch && member.state != MemberState::UnrevokedPartitions {
         timers.start_if_unset(Timer::ClassicJoin(id.clone()), now, member.rebalance_timeout_ms);
         return Err(ErrorCode::RebalanceInProgress);
     }
     timers.cancel(&Timer::ClassicSync(id.clone()));
     timers.start(Timer::Session(id.clone()), now, classic.session_timeout_ms);
-    let (assigned, topics) = (member.assigned.by_topic(), shard.context.topics);
+    let assigned = member.assigned.by_topic();
+    let topics = shard.context.topics;
     Ok(Some(SyncGroupResponse {
         protocol_type: request.protocol_type.clone(),
         protocol_name: request.protocol_name.clone(),

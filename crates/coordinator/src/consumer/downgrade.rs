@@ -24,7 +24,8 @@ pub(super) fn is_due_without(draft: &GroupDraft<'_>, leaving: &BTreeSet<MemberId
 /// Whether the group becomes a classic one when a member of the classic protocol has replaced this
 /// static member.
 pub(super) fn is_due_after_replacing(draft: &GroupDraft<'_>, old: &ConsumerGroupMember) -> bool {
-    let (members, classic) = (draft.state.members.len(), draft.state.indexes.classic_members);
+    let members = draft.state.members.len();
+    let classic = draft.state.indexes.classic_members;
     !old.is_classic() && classic + 1 == members && is_allowed(draft.context, members)
 }
 
@@ -41,7 +42,8 @@ pub(super) fn downgrade(draft: GroupDraft<'_>, leaving: &BTreeSet<MemberId>, reb
     effects.records.extend(state.tombstones(id));
     effects.records.push(group.to_record(id, |member| member.assignment.clone()));
     let soft = soft.group(id);
-    let (group, timers) = (soft.classic.insert(group), &mut soft.timers);
+    let group = soft.classic.insert(group);
+    let timers = &mut soft.timers;
     for member in group.members.values() {
         timers.cancel_rebalance(&member.id);
         member.renew_session(timers, context.now);

@@ -51,7 +51,9 @@ impl<'a> GroupDraft<'a> {
     /// Starts a decision about a group; without `state`, about a new one.
     pub fn new(shard: &'a mut Decision<'_>, id: &'a str, state: Option<&'a ConsumerGroup>) -> Self {
         let state = state.map_or_else(Cow::default, Cow::Borrowed);
-        let (context, soft, effects) = (shard.context, &mut *shard.soft, &mut shard.effects);
+        let context = shard.context;
+        let soft = &mut *shard.soft;
+        let effects = &mut shard.effects;
         GroupDraft { id, state, records: Vec::new(), context, soft, effects, is_atomic: false }
     }
 

@@ -32,7 +32,8 @@ pub(crate) fn expire(shard: &mut Decision<'_>, group: &str, state: &ConsumerGrou
 /// Starts the timers of all members after the shard was loaded.
 pub(crate) fn start_timers(shard: &mut Decision<'_>, group: &str, state: &ConsumerGroup) {
     let session_ms = shard.context.settings.consumer_session_timeout_ms(group);
-    let (timers, now) = (&mut shard.soft.group(group).timers, shard.context.now);
+    let timers = &mut shard.soft.group(group).timers;
+    let now = shard.context.now;
     for (id, member) in &state.members {
         let classic = member.classic.as_ref();
         let session_ms = classic.map_or(session_ms, |classic| classic.session_timeout_ms);

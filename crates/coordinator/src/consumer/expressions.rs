@@ -44,7 +44,8 @@ pub(super) fn resolve(draft: &mut GroupDraft<'_>, visible: &VisibleTopics) -> bo
     }
     let version = draft.context.topics.version();
     let now = draft.context.wall;
-    let (mut changed, mut undecided) = (false, false);
+    let mut changed = false;
+    let mut undecided = false;
     for (expression, mut topics) in wanted.iter().zip(matching(draft, &wanted)) {
         let known = draft.state.expressions.get(expression);
         topics.retain(|name| {

@@ -123,7 +123,8 @@ fn join_or_continue(
     client: &ClientInfo,
     request: &ConsumerGroupHeartbeatRequest,
 ) -> Result<ConsumerGroupHeartbeatResponse, ApiError> {
-    let (group, is_joining) = (request.group_id.as_str(), request.member_epoch == JOIN_EPOCH);
+    let group = request.group_id.as_str();
+    let is_joining = request.member_epoch == JOIN_EPOCH;
     let mut draft = match shard.replicated.consumer(group) {
         Some(state) => GroupDraft::new(shard, group, Some(state)),
         None if is_joining => upgrade::create_or_upgrade(shard, group)?,

@@ -24,7 +24,8 @@ pub(super) fn leave_by_heartbeat(
     shard: &mut Decision<'_>,
     request: &ConsumerGroupHeartbeatRequest,
 ) -> Result<ConsumerGroupHeartbeatResponse, ApiError> {
-    let (group, instance) = (request.group_id.as_str(), request.instance_id.as_deref());
+    let group = request.group_id.as_str();
+    let instance = request.instance_id.as_deref();
     let Some(state) = shard.replicated.consumer(group) else {
         return lookup::group_not_found(shard, group);
     };
@@ -41,7 +42,8 @@ pub(super) fn leave_by_heartbeat(
     } else {
         fence_members(GroupDraft::new(shard, group, Some(state)), &BTreeSet::from([id.clone()]));
     }
-    let (member_id, member_epoch) = (Some(request.member_id.clone()), request.member_epoch);
+    let member_id = Some(request.member_id.clone());
+    let member_epoch = request.member_epoch;
     Ok(ConsumerGroupHeartbeatResponse { member_id, member_epoch, ..Default::default() })
 }
 

@@ -42,7 +42,8 @@ pub(super) fn find_or_create(
     let Some((instance, (id, member))) = claim.instance.zip(known) else {
         return Ok(state.members.get(claim.member).cloned().unwrap_or_default());
     };
-    let (id, member) = (id.clone(), member.clone());
+    let id = id.clone();
+    let member = member.clone();
     if claim.epoch.is_some() && !member.is_classic() && member.epoch != STATIC_LEAVE_EPOCH {
         let new = claim.member;
         if *id == *new {

@@ -174,7 +174,8 @@ impl OwnedPartitions {
         let default = default.max(0);
         let mut held = OwnedPartitions::default();
         for topic in recorded {
-            let (id, partitions) = (TopicId(topic.topic_id), topic.partitions.iter().copied());
+            let id = TopicId(topic.topic_id);
+            let partitions = topic.partitions.iter().copied();
             match topic.assignment_epochs.as_ref().filter(|all| all.len() == partitions.len()) {
                 Some(epochs) => held.add(id, partitions.zip(epochs.iter().copied())),
                 None => held.add(id, partitions.map(|partition| (partition, default))),

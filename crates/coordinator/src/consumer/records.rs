@@ -113,7 +113,9 @@ pub(super) fn member_tombstones(group: &str, id: &str) -> [Record; 3] {
 impl ConsumerGroup {
     /// The tombstones of the group, members first.
     pub fn tombstones(&self, group: &str) -> Vec<Record> {
-        let (mut records, mut targets, mut members) = (Vec::new(), Vec::new(), Vec::new());
+        let mut records = Vec::new();
+        let mut targets = Vec::new();
+        let mut members = Vec::new();
         for id in self.members.keys() {
             let [current, target, member] = member_tombstones(group, id);
             records.push(current);

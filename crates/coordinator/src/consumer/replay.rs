@@ -129,7 +129,8 @@ impl ConsumerGroup {
         value: Option<&wire::ConsumerGroupCurrentMemberAssignmentValue>,
     ) {
         if value.is_some() && !self.members.contains_key(id) {
-            let (id, member) = (MemberId::from(id), ConsumerGroupMember::default());
+            let id = MemberId::from(id);
+            let member = ConsumerGroupMember::default();
             self.indexes.add_member(&id, &member);
             self.members.insert(id, Arc::new(member));
         }

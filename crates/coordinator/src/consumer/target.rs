@@ -39,7 +39,8 @@ pub(super) fn update(draft: &mut GroupDraft<'_>) {
 fn is_assignment_due(draft: &GroupDraft<'_>) -> bool {
     let interval = draft.context.settings.consumer_assignment_interval_ms(draft.id);
     let interval = Duration::from_millis(u64::try_from(interval).unwrap_or(0));
-    let (last, now) = (draft.state.assignment_time, draft.context.wall);
+    let last = draft.state.assignment_time;
+    let now = draft.context.wall;
     // If the clock was ahead, here or on a previous coordinator, the group must not wait for it.
     last.get() == 0 || now >= last.after(interval) || now < last
 }

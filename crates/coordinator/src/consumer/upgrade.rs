@@ -81,7 +81,8 @@ fn check_upgrade(group: &ClassicGroup, context: Context<'_>) -> Result<(), Obsta
 
 /// Adds the members with their partitions; the classic generation becomes their epoch.
 fn convert(draft: &mut GroupDraft<'_>, group: &ClassicGroup) -> Result<(), Obstacle> {
-    let (id, Context { topics, .. }) = (draft.id, draft.context);
+    let id = draft.id;
+    let Context { topics, .. } = draft.context;
     // Generation 0 has never been given to a member, and epoch 0 means that a member joins.
     let epoch = group.generation.max(1);
     let mut members = Vec::new();

@@ -235,7 +235,8 @@ fn record_offsets<'a>(
     expire_timestamp: i64,
     offsets: impl Iterator<Item = (PartitionOffset<'a>, &'a mut i16)>,
 ) -> Result<(), ErrorCode> {
-    let (known, settings) = (&shard.replicated.offsets, shard.context.settings);
+    let known = &shard.replicated.offsets;
+    let settings = shard.context.settings;
     let mut room = MAX_GROUP_OFFSETS.saturating_sub(known.count_of(group));
     let mut records = Vec::new();
     let mut bytes = 0_usize;

@@ -37,7 +37,8 @@ impl Decision<'_> {
     /// The classic group with this id, if it has soft state.
     pub(crate) fn active_classic<'s>(&'s mut self, id: &'s str) -> Option<ActiveGroup<'s>> {
         let soft = self.soft.groups.get_mut(id)?;
-        let (group, timers) = (soft.classic.as_mut()?, &mut soft.timers);
+        let group = soft.classic.as_mut()?;
+        let timers = &mut soft.timers;
         Some(ActiveGroup { id, group, timers, context: self.context, effects: &mut self.effects })
     }
 

@@ -49,7 +49,8 @@ impl GroupRequest for OffsetDeleteRequest {
         if self.group_id.is_empty() {
             return Err(ErrorCode::InvalidGroupId);
         }
-        let (id, known) = (self.group_id.as_str(), &shard.replicated.offsets);
+        let id = self.group_id.as_str();
+        let known = &shard.replicated.offsets;
         let group = shard.find(id).ok_or(ErrorCode::GroupIdNotFound)?;
         if let GroupView::Classic(view) = group
             && !view.is_empty()
@@ -92,7 +93,8 @@ fn delete_group(shard: &mut Decision<'_>, id: &str) -> ErrorCode {
         Some(_) => return ErrorCode::NonEmptyGroup,
         None => return ErrorCode::GroupIdNotFound,
     };
-    let (known, records) = (&shard.replicated.offsets, &mut shard.effects.records);
+    let known = &shard.replicated.offsets;
+    let records = &mut shard.effects.records;
     let before = records.len();
     for (topic, partitions) in known.committed_of(id).into_iter().flatten() {
         records.extend(partitions.keys().map(|index| offsets::tombstone(id, topic, *index)));

@@ -154,7 +154,8 @@ impl OffsetSweeper {
 
     /// Runs one slice, if one is due.
     pub fn step(&mut self, shard: &mut Decision<'_>) {
-        let (replicated, now) = (shard.replicated, shard.context.now);
+        let replicated = shard.replicated;
+        let now = shard.context.now;
         let mut slice = SweepSlice::default();
         if let Some((name, id, from)) = self.deleted_topics.pop_front() {
             let from = slice.sweep(replicated, from, |group, slice| {
@@ -204,7 +205,8 @@ fn expire_group(shard: &mut Decision<'_>, id: &str, slice: &mut SweepSlice) {
 /// Deletes a group's offsets of topics that were deleted while no shard was running. A recent offset
 /// stays, since its topic may be newer than this shard's view of the cluster.
 fn delete_orphaned_offsets(shard: &Decision<'_>, id: &str, slice: &mut SweepSlice) {
-    let (known, context) = (&shard.replicated.offsets, shard.context);
+    let known = &shard.replicated.offsets;
+    let context = shard.context;
     let is_orphaned = |committed: &CommittedOffset| {
         let age_ms = context.wall.get().saturating_sub(committed.committed_at.get());
         age_ms >= context.settings.offsets_retention_check_interval_ms

@@ -47,8 +47,10 @@ impl GroupRequest for FetchOffsets {
     }
 
     fn handle(&self, shard: &mut Decision<'_>, _: &Caller) -> Outcome<Self::Response> {
-        let (request, require_stable) = (&self.group, self.require_stable);
-        let (group, offsets) = (request.group_id.as_str(), &shard.replicated.offsets);
+        let request = &self.group;
+        let require_stable = self.require_stable;
+        let group = request.group_id.as_str();
+        let offsets = &shard.replicated.offsets;
         let view = shard.find(group);
         if let Some(GroupView::Consumer(state)) = view {
             state.validate_fetch(request.member_id.as_deref(), request.member_epoch)?;

@@ -144,7 +144,8 @@ impl ClassicJoin<'_> {
     }
 
     fn new_member(&mut self, instance: Option<&str>) -> Outcome<JoinGroupResponse> {
-        let (group, client) = (&mut *self.active.group, &self.caller.client);
+        let group = &mut *self.active.group;
+        let client = &self.caller.client;
         let id = fresh_member_id(instance.unwrap_or(&client.client_id), client.fresh_id);
         if let Some(old) = instance.and_then(|name| group.static_members.get(name)).cloned() {
             return self.replace_static_member(old, &id);

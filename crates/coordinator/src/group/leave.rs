@@ -71,7 +71,8 @@ fn leave(shard: &mut Decision<'_>, id: &str, members: &[MemberIdentity]) -> Vec<
 }
 
 fn leave_classic(active: &mut ActiveGroup<'_>, member: &MemberIdentity) -> Result<(), ErrorCode> {
-    let (mut id, instance) = (member.member_id.clone(), member.group_instance_id.as_deref());
+    let mut id = member.member_id.clone();
+    let instance = member.group_instance_id.as_deref();
     if id.is_empty() {
         let known = instance.and_then(|instance| active.group.static_members.get(instance));
         id = known.ok_or(ErrorCode::UnknownMemberId)?.to_string();

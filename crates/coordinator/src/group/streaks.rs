@@ -71,7 +71,8 @@ mod tests {
 
     #[test]
     fn a_streak_counts_generations_outlasts_new_groups_and_ends_with_a_pause() {
-        let (mut streaks, now) = (Streaks::default(), Timestamp(50));
+        let mut streaks = Streaks::default();
+        let now = Timestamp(50);
         for (generation, members, at) in [(1, 1, 10), (1, 3, 20), (2, 2, 30), (2, 2, 40)] {
             streaks.note("g", generation, members, Timestamp(at));
         }

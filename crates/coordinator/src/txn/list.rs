@@ -41,7 +41,8 @@ impl Filter {
         transaction: &Transaction,
         now: Timestamp,
     ) -> Option<TransactionState> {
-        let (state, producer_id) = (transaction.state, transaction.producer.id.get());
+        let state = transaction.state;
+        let producer_id = transaction.producer.id.get();
         let age_ms = now.get().saturating_sub(transaction.started.get());
         let passes = (self.states.is_empty() || self.states.contains(state.name()))
             && (self.producer_ids.is_empty() || self.producer_ids.contains(&producer_id))

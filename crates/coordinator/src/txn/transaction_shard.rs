@@ -123,7 +123,8 @@ impl TransactionShard {
         let (now, settings) = self.context.expect("every input sets it");
         let (applied, soft) = self.take(id).map(|entry| (entry.transaction, entry.soft)).unzip();
         let mut soft = soft.unwrap_or_default();
-        let (current, effects) = (applied.clone(), Effects::default());
+        let current = applied.clone();
+        let effects = Effects::default();
         let mut decision = Decision { id, current, soft: &mut soft, now, settings, effects };
         verb(&mut decision);
         let effects = decision.effects;

@@ -208,7 +208,8 @@ pub fn record(record: &Record, names: &Names) -> String {
 
 fn generation(value: &GroupMetadataValue, names: &Names) -> String {
     let members = value.members.iter().map(|member| {
-        let (subscription, assignment) = (text(&member.subscription), text(&member.assignment));
+        let subscription = text(&member.subscription);
+        let assignment = text(&member.assignment);
         format!(" {}:{subscription}={assignment}", names.of(&member.member_id))
     });
     format!(

@@ -73,7 +73,8 @@ struct Words<'a> {
 
 impl<'a> Words<'a> {
     fn new(command: &'a str) -> Words<'a> {
-        let (mut words, mut options) = (Vec::new(), BTreeMap::new());
+        let mut words = Vec::new();
+        let mut options = BTreeMap::new();
         for word in command.split_whitespace() {
             match word.split_once('=') {
                 Some((name, value)) if !name.contains('-') => {

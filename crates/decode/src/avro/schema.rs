@@ -73,7 +73,8 @@ impl Schema {
     pub fn parse(text: &str, references: &[&str]) -> Result<Schema, DecodeError> {
         let documents = references.iter().chain([&text]).map(|text| text.parse());
         let documents: Vec<Value> = Result::from_iter(documents).map_err(DecodeError::schema)?;
-        let (mut parser, mut root) = (Parser::default(), 0);
+        let mut parser = Parser::default();
+        let mut root = 0;
         for document in &documents {
             root = parser.add(document, "")?;
         }

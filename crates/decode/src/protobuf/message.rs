@@ -38,7 +38,8 @@ impl<'a> Decoder<'a> {
     }
 
     fn message(&mut self, message: &Message, parts: &[Item], depth: usize) -> Step {
-        let (items, depth) = (self.splitter.split(parts)?, deeper(depth)?);
+        let items = self.splitter.split(parts)?;
+        let depth = deeper(depth)?;
         self.well_known(message, &items, depth)
             .unwrap_or_else(|| self.object(message, items, depth))
     }

@@ -155,7 +155,8 @@ impl Linker {
         for declared in messages {
             let full_name = full_name(scope, declared.name())?;
             let nested = self.add_types(&full_name, declared.nested_type, declared.enum_type)?;
-            let (id, options) = (self.schema.messages.len(), declared.options.unwrap_or_default());
+            let id = self.schema.messages.len();
+            let options = declared.options.unwrap_or_default();
             // The parser makes an entry for each `map<K, V>`, which the registry's indexes do not
             // count. A registry may also write such an entry out, with its option.
             let mut option_names = options.uninterpreted_option.iter().flat_map(|set| &set.name);

@@ -8,7 +8,9 @@ use crate::limits::{MAX_BLOCK_HEAD_BYTES, MAX_PROTO_FILE_BYTES};
 
 /// The file in ASCII, without comments and brackets, and with single spaces.
 pub fn simplify(mut rest: &str) -> Result<String, DecodeError> {
-    let (mut text, mut statement_start, mut open_brackets) = (String::new(), 0, 0_usize);
+    let mut text = String::new();
+    let mut statement_start = 0;
+    let mut open_brackets = 0_usize;
     while let Some((length, kept)) = next_piece(rest) {
         rest = &rest[length..];
         match kept {

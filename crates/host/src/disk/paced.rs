@@ -289,19 +289,23 @@ mod tests {
 
     #[test]
     fn the_pace_is_called_before_and_after_each_call() {
-        let (sim, path) = (SimDisk::new(1), Path::new("/file"));
+        let sim = SimDisk::new(1);
+        let path = Path::new("/file");
         let seen = Arc::new(Mutex::new(Vec::new()));
-        let (noted, plain) = (seen.clone(), sim.mount());
+        let noted = seen.clone();
+        let plain = sim.mount();
         let pace = move |call| noted.lock().push((call, plain.exists(path)));
         let disk = PacedDisk::new(sim.mount(), Arc::new(pace));
         disk.open(path, OpenMode::Create).unwrap().sync_data().unwrap();
-        let (open, sync) = (DiskCall::Open, DiskCall::Sync);
+        let open = DiskCall::Open;
+        let sync = DiskCall::Sync;
         assert_eq!(*seen.lock(), [(open, false), (open, true), (sync, true), (sync, true)]);
     }
 
     #[test]
     fn stalls_reach_seconds_and_spare_reads_of_the_page_cache() {
-        let (mut pauses, start) = (Pauses::new(1), Instant::now());
+        let mut pauses = Pauses::new(1);
+        let start = Instant::now();
         let mut longest = Duration::ZERO;
         for millis in 0..1_000_000 {
             let now = start + Duration::from_millis(millis);

@@ -97,7 +97,8 @@ impl SimDisk {
 
     /// The disk as processes see it until the next crash; after that everything through it fails.
     pub fn mount(&self) -> Arc<dyn Disk> {
-        let (state, incarnation) = (self.0.clone(), self.state().incarnation);
+        let state = self.0.clone();
+        let incarnation = self.state().incarnation;
         Arc::new(MountedDisk { state, incarnation })
     }
 
@@ -370,7 +371,8 @@ impl Disk for MountedDisk {
             state.tree.create_file(path)?;
         }
         state.locks.push(path.to_owned());
-        let (state, incarnation) = (self.state.clone(), self.incarnation);
+        let state = self.state.clone();
+        let incarnation = self.incarnation;
         Ok(Box::new(HeldLock { state, incarnation, path: path.to_owned() }))
     }
 }
@@ -526,11 +528,13 @@ mod tests {
 
     #[test]
     fn what_was_synced_survives_a_crash() {
-        let (mut kept, mut lost) = (0, 0);
+        let mut kept = 0;
+        let mut lost = 0;
         for seed in millrace_testkit::cases::seeds(50) {
             let sim = SimDisk::new(seed);
             let disk = sim.mount();
-            let (dir, path) = (Path::new("/a/b"), Path::new("/a/b/file"));
+            let dir = Path::new("/a/b");
+            let path = Path::new("/a/b/file");
             disk.create_directories(dir).unwrap();
             let file = write(disk.as_ref(), path, b"synced", 0);
             file.sync_data().unwrap();

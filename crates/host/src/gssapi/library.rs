@@ -122,7 +122,8 @@ pub(super) fn require() -> Result<(), GssError> {
 /// `default_realm` of krb5.conf; `None` without one, or without the library.
 pub fn default_realm() -> Option<String> {
     let library = Library::get().ok()?;
-    let (mut context, mut name) = (null_mut(), null_mut());
+    let mut context = null_mut();
+    let mut name = null_mut();
     // SAFETY: see the module. An output is used only after its call has succeeded.
     unsafe {
         if (library.krb5_init_context)(&mut context) != 0 {

@@ -55,8 +55,10 @@ fn resolve(client: &HttpClient, location: &str) -> Result<(Url, bool), &'static 
 }
 
 async fn client_at(first: &HttpClient, url: Url) -> Result<HttpClient, HttpError> {
-    let (host, tls) = (first.host.clone(), first.tls.clone());
-    let (timeout, max_body_bytes) = (first.timeout, first.max_body_bytes);
+    let host = first.host.clone();
+    let tls = first.tls.clone();
+    let timeout = first.timeout;
+    let max_body_bytes = first.max_body_bytes;
     // This may read the system's authorities.
     let open = move || HttpClient::new(&host, url.as_str(), tls, timeout, max_body_bytes);
     let client = first.host.tasks.blocking(open).await?;

@@ -90,8 +90,8 @@ impl<'a> Objects<'a> {
             self.variable(name)
                 .ok_or_else(|| format!("{name} is not set; use this provider in a pod"))
         };
-        let (host, port) =
-            (required("KUBERNETES_SERVICE_HOST")?, required("KUBERNETES_SERVICE_PORT")?);
+        let host = required("KUBERNETES_SERVICE_HOST")?;
+        let port = required("KUBERNETES_SERVICE_PORT")?;
         let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
         let (namespace, name) = match (path.split_once('/'), self.variable("KUBERNETES_NAMESPACE"))
         {

@@ -69,7 +69,8 @@ fn hash(password: &str, parts: &[&[u8]]) -> Digest {
 
 fn entry(rest: &mut &[u8]) -> Option<Entry> {
     let kind = rest.try_get_u32().ok()?;
-    let (_alias, _created) = (name(rest)?, rest.try_get_u64().ok()?);
+    let _alias = name(rest)?;
+    let _created = rest.try_get_u64().ok()?;
     match kind {
         KEY_ENTRY => {
             Some(Entry { key: Some(bytes(rest)?.into()), chain: counted(rest, certificate)? })

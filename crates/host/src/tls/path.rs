@@ -126,7 +126,8 @@ pub(super) fn check_dates(
     now: UnixTime,
 ) -> Result<(), TlsError> {
     let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
-    let (from, until) = (certificate.validity().not_before, certificate.validity().not_after);
+    let from = certificate.validity().not_before;
+    let until = certificate.validity().not_after;
     if now > until.timestamp() {
         return blame(certificate, &format!("expired on {until}: renew it"));
     }

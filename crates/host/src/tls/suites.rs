@@ -67,7 +67,8 @@ fn choose<T: Copy>(
     let (names, all): (Vec<&str>, Vec<T>) =
         supported.iter().map(|(name, item)| (name.as_str(), *item)).unzip();
     let advice = format!("choose from {}", names.join(", "));
-    let (mut chosen, mut lacking) = (Vec::new(), Vec::new());
+    let mut chosen = Vec::new();
+    let mut lacking = Vec::new();
     for name in settings.list(setting) {
         match names.iter().position(|supported| *supported == name) {
             Some(index) => chosen.push(all[index]),

@@ -37,7 +37,8 @@ fn inline(names: &str, ending: &str) -> String {
 }
 
 fn owning(key: &str, chain: &str) -> String {
-    let (key, chain) = (inline(key, "key"), inline(chain, "pem"));
+    let key = inline(key, "key");
+    let chain = inline(chain, "pem");
     format!("keystore.type=PEM;keystore.key={key};keystore.certificate.chain={chain};")
 }
 
@@ -308,7 +309,8 @@ async fn a_client_without_tls_is_recognized() {
 
 #[tokio::test]
 async fn much_data_arrives_whole_in_large_reads_and_a_bare_close_ends_it() {
-    let (tls, (accepted, dialled)) = (node(""), sockets().await);
+    let tls = node("");
+    let (accepted, dialled) = sockets().await;
     let ((mut server, _), mut client) =
         tokio::try_join!(tls.accept(accepted), tls.connect(dialled, "127.0.0.1")).unwrap();
     assert!(server.raw_fd().is_none() && server.is_write_vectored());
@@ -318,7 +320,8 @@ async fn much_data_arrives_whole_in_large_reads_and_a_bare_close_ends_it() {
         server.flush().await.unwrap();
         drop(server);
     };
-    let (mut received, mut largest) = (Vec::new(), 0);
+    let mut received = Vec::new();
+    let mut largest = 0;
     let receive = async {
         while let read @ 1.. = client.read_buf(&mut received).await.unwrap() {
             largest = largest.max(read);

@@ -41,7 +41,8 @@ impl Trust {
         provider: &Arc<CryptoProvider>,
         strength: Strength,
     ) -> Trust {
-        let (mut certificates, mut subjects) = (Vec::new(), Vec::new());
+        let mut certificates = Vec::new();
+        let mut subjects = Vec::new();
         let mut authorities = RootCertStore::empty();
         for der in &trusted {
             let Ok(parsed) = parse(der) else { continue };

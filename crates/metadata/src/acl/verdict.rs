@@ -124,7 +124,8 @@ impl Acl {
     /// Whether the rule holds for a client at this address. Compares addresses and not texts, so
     /// that `::1` means the same as Java's `0:0:0:0:0:0:0:1`.
     pub fn is_at(&self, address: IpAddr) -> bool {
-        let (host, address): (&str, _) = (&self.host, address.to_canonical());
+        let host: &str = &self.host;
+        let address = address.to_canonical();
         host == WILDCARD
             || host.parse().is_ok_and(|ip: IpAddr| ip.to_canonical() == address)
             || AddressRange::parse(host).is_ok_and(|range| range.contains(address))

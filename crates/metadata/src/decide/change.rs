@@ -251,7 +251,8 @@ impl<'a> Change<'a> {
     }
 
     fn difference(self) -> Option<PartitionChange> {
-        let (before, next) = (self.before, self.next);
+        let before = self.before;
+        let next = self.next;
         let lost_replica = before.replicas.iter().any(|r| !next.replicas.contains(r));
         let reelected = next.leader.is_some() && (self.new_epoch || lost_replica);
         let mut change = PartitionChange::between(self.id, before, &next);

@@ -61,7 +61,8 @@ impl Draft {
         self.check_assignment(target, None)?;
         let mut change = Change::of(&self.image, id);
         let present = change.next.replicas.clone();
-        let (before, after) = (present.len() - change.next.removing.len(), target.len());
+        let before = present.len() - change.next.removing.len();
+        let after = target.len();
         if !may_change_factor && before != after {
             let why = format!("The replication factor is changed from {before} to {after}");
             return refuse(ErrorCode::InvalidReplicationFactor, why);

@@ -130,7 +130,8 @@ impl Image {
                 known.ok_or_else(|| format!("controller {id} is not registered"))?;
             }
             Record::Topic { id, name, unknown } => {
-                let (name, unknown) = (name.clone(), unknown.clone());
+                let name = name.clone();
+                let unknown = unknown.clone();
                 self.add_topic(Topic { id: *id, name, partitions: 0, unknown })?;
             }
             Record::RemoveTopic { id } => self.remove_topic(*id)?,

@@ -27,8 +27,8 @@ fn verdict(acls: &Arc<Acls>, question: &str, allow_if_no_acl: bool) -> Verdict {
     let [kind, name, principal, host, operation] =
         Vec::from_iter(question.split(' ')).try_into().unwrap();
     let rights = Rights::new(acls, &Principal::parse(principal).unwrap(), host.parse().unwrap());
-    let (operation, kind) =
-        (Operation::parse(operation).unwrap(), ResourceKind::parse(kind).unwrap());
+    let operation = Operation::parse(operation).unwrap();
+    let kind = ResourceKind::parse(kind).unwrap();
     match name {
         "?" => rights.verdict_by_kind(operation, kind, allow_if_no_acl),
         _ => rights.verdict(operation, kind, name),
@@ -71,7 +71,8 @@ fn check_history(target: usize, steps: &[(usize, bool)]) {
     let neighbours =
         rules.iter().map(|acl| Acl { host: "*".into(), operation: Operation::All, ..acl.clone() });
     let pool: Vec<_> = neighbours.chain(rules.clone()).collect();
-    let (mut image, mut plain) = (cluster(&[1]), BTreeSet::new());
+    let mut image = cluster(&[1]);
+    let mut plain = BTreeSet::new();
     for (choice, snapshot) in steps {
         let acl = pool[choice % pool.len()].clone();
         let records = if plain.remove(&acl) {
@@ -184,7 +185,8 @@ fn a_bad_rule_is_refused_alone() {
         (Acl { host: String::new(), ..good.clone() }, "Host pattern cannot be null or empty"),
         (Acl { host: "h".repeat(5000), ..good.clone() }, "5007 bytes, and 4096 are allowed"),
     ] {
-        let (mut image, rules) = (cluster(&[1]), [bad, good.clone(), good.clone()]);
+        let mut image = cluster(&[1]);
+        let rules = [bad, good.clone(), good.clone()];
         let outcomes = commit(&mut image, |image| create_acls(image, &[], &rules)).unwrap();
         assert!(outcomes[0].as_ref().unwrap_err().to_string().contains(why), "{outcomes:?}");
         assert_eq!((&outcomes[1..], image.acls().len()), (&[Ok(()), Ok(())][..], 1));

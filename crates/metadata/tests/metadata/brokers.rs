@@ -175,7 +175,8 @@ fn deaf_until(hears_again: u64, dead: Option<i32>) -> Vec<At<i32>> {
     sessions.activate(&image, NOW);
     let mut expired = Vec::new();
     for step in 0..300 {
-        let (at, now) = (step * 10, NOW + Duration::from_millis(step * 10));
+        let at = step * 10;
+        let now = NOW + Duration::from_millis(step * 10);
         let hears = at == 0 || at >= hears_again;
         if hears && at % 100 == 0 {
             sessions.majority_answered(now, now);
@@ -283,7 +284,8 @@ fn features_change_as_far_as_all_nodes_can() {
         }
     };
     let name = "metadata.version";
-    let (up, down) = (UpgradeKind::Upgrade, UpgradeKind::SafeDowngrade);
+    let up = UpgradeKind::Upgrade;
+    let down = UpgradeKind::SafeDowngrade;
     check(name, 30, up, "");
     check(name, 34, up, "Local controller 9 only supports versions 7-33");
     check(name, 28, up, "Can't downgrade the version of this feature without");

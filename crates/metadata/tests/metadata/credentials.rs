@@ -39,7 +39,8 @@ fn a_token_is_renewed_within_its_lifetime() {
         (102, "owner", None, Ok(102)),
         (103, "owner", None, Err(ErrorCode::DelegationTokenNotFound)),
     ] {
-        let (caller, period) = (Principal::user(caller), period_ms.map(Duration::from_millis));
+        let caller = Principal::user(caller);
+        let period = period_ms.map(Duration::from_millis);
         let reply = commit(&mut image, |image| {
             set_token_expiry(image, "t", &caller, period, Timestamp(now))
         });

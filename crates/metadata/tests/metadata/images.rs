@@ -47,7 +47,8 @@ fn a_record_that_does_not_fit_is_no_change() {
         assert!(!refusal.is_harmless());
         assert!(refusal.to_string().contains(why), "{refusal}");
     };
-    let (id, epoch) = (b(1), BrokerEpoch(40));
+    let id = b(1);
+    let epoch = BrokerEpoch(40);
     check(Record::FenceBroker { id, epoch }, "fenced or gone, but leads 1");
     check(Record::FenceBroker { id: b(9), epoch }, "broker 9 is not registered");
     check(Record::FenceBroker { id, epoch: BrokerEpoch(0) }, "broker 1 has epoch 40, not 0");

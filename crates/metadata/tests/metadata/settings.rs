@@ -35,7 +35,8 @@ fn values_are_set_deleted_added_and_taken() {
         }
         assert_eq!(image.config(&topic(), "cleanup.policy"), value, "{ops:?}");
     };
-    let (append, subtract) = (ConfigOp::Append("b,c".into()), ConfigOp::Subtract("a,b".into()));
+    let append = ConfigOp::Append("b,c".into());
+    let subtract = ConfigOp::Subtract("a,b".into());
     check(&[set("a")], Some("a"));
     check(&[set("a"), ConfigOp::Delete], None);
     check(&[set("a,b"), append.clone()], Some("a,b,c"));

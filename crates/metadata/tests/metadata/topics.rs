@@ -149,7 +149,8 @@ fn topics_of_one_request_see_each_other() {
     wanted[0].configs.push(("cleanup.policy".into(), Some("compact".into())));
     let decision = create(&image, &wanted);
     let replies: Vec<_> = decision.reply.iter().map(|r| r.as_ref().err().map(|e| e.code)).collect();
-    let (collides, few) = (ErrorCode::InvalidTopicException, ErrorCode::InvalidReplicationFactor);
+    let collides = ErrorCode::InvalidTopicException;
+    let few = ErrorCode::InvalidReplicationFactor;
     assert_eq!(replies, [None, Some(collides), Some(few), None]);
     let created = decision.reply[0].clone().unwrap();
     assert_eq!((created.partitions, created.replication_factor), (2, 1));

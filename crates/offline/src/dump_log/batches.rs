@@ -39,7 +39,8 @@ impl Dump<'_> {
     fn batches(&mut self, path: &Path) -> Result<(), Failure> {
         let mut segment = self.open_segment(path)?;
         // As in Kafka's tool, a first offset above 0 counts as a gap.
-        let (mut position, mut previous) = (0, -1_i64);
+        let mut position = 0;
+        let mut previous = -1_i64;
         while let Some(batch) = segment.batch(position, self.args.max_bytes.unwrap_or(u64::MAX))? {
             let broken = |error| cannot_read(path, format!("batch at byte {position}: {error}"));
             let clock = self.add_header(batch, position).map_err(broken)?;

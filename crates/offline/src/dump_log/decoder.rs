@@ -63,7 +63,8 @@ pub enum Coordinator {
 
 impl DecoderArgs {
     pub fn chosen(&self) -> Result<Option<Decoder>, Failure> {
-        let (key, value) = (self.key_decoder_class.as_deref(), self.value_decoder_class.as_deref());
+        let key = self.key_decoder_class.as_deref();
+        let value = self.value_decoder_class.as_deref();
         Ok(Some(if self.offsets_decoder {
             Decoder::Coordinator(Coordinator::Group)
         } else if self.transaction_log_decoder {

@@ -25,7 +25,8 @@ pub struct Findings(BTreeMap<Finding, Vec<OfFile>>);
 
 impl Findings {
     pub fn add(&mut self, finding: Finding, path: &Path, first: i64, second: i64) {
-        let (files, path) = (self.0.entry(finding).or_default(), absolute(path));
+        let files = self.0.entry(finding).or_default();
+        let path = absolute(path);
         match files.last_mut() {
             Some((last, pairs)) if *last == path => pairs.push((first, second)),
             _ => files.push((path, vec![(first, second)])),

@@ -31,7 +31,8 @@ impl Dump<'_> {
             return self.check_size("Index", path, content.len(), OFFSET_ENTRY_BYTES);
         }
         for entry in used(&entries, |entry| entry.offset) {
-            let (indexed, position) = (offset(base, entry.offset), u64::from(entry.position));
+            let indexed = offset(base, entry.offset);
+            let position = u64::from(entry.position);
             let limit = self.args.max_message_size;
             let batch = segment.batch(position, position.saturating_add(limit))?;
             let Some(Ok(found)) = batch.map(|batch| batch.last_offset()) else {
@@ -61,7 +62,8 @@ impl Dump<'_> {
         }
         let mut previous = -1;
         for entry in used(&entries, |entry| entry.offset) {
-            let (indexed, time) = (offset(base, entry.offset), entry.timestamp.get());
+            let indexed = offset(base, entry.offset);
+            let time = entry.timestamp.get();
             let before = &positions[..positions.partition_point(|at| at.offset <= entry.offset)];
             let position = before.last().map_or(0, |at| at.position.into());
             let (found, latest) = find(&mut segment, &log, position, indexed)?.unwrap_or((-1, -1));

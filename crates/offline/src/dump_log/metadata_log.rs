@@ -35,7 +35,8 @@ impl Dump<'_> {
     }
 
     fn own_entry(&mut self, entry: &StoredEntry) -> Result<(), Failure> {
-        let (offset, term) = (entry.index.cast_signed(), entry.term.cast_signed());
+        let offset = entry.index.cast_signed();
+        let term = entry.term.cast_signed();
         let batch = if let Content::Batch(batch) = &entry.content { Some(batch) } else { None };
         self.out.add(object! {
             "baseOffset": offset,

@@ -46,7 +46,8 @@ fn decode(content: &[u8]) -> Result<ProducerSnapshot, String> {
     let mut input = Reader::new(content);
     let version = input.i16().map_err(invalid)?;
     let snapshot = ProducerSnapshot::decode(&mut input, version).map_err(invalid)?;
-    let (stored, computed) = (snapshot.crc, crc32c::crc32c(&content[CHECKED_FROM..]));
+    let stored = snapshot.crc;
+    let computed = crc32c::crc32c(&content[CHECKED_FROM..]);
     if stored != computed {
         return Err(format!(
             "Snapshot is corrupt (CRC is no longer valid). Stored crc: {stored}. Computed crc: \

@@ -45,7 +45,8 @@ impl Layout {
     }
 
     pub fn add(&mut self, record: &MetadataRecord) {
-        let (image, data) = (&mut self.image, &record.data);
+        let image = &mut self.image;
+        let data = &record.data;
         let text = |name| data.get(name).unquoted();
         let mut describe =
             |path: &[&str], how: fn(&Value) -> String| image.at(path).describe(how(data), data);
@@ -150,7 +151,8 @@ fn listeners_and_features(data: &Value) -> String {
         items.sort();
         items.join(", ")
     };
-    let (listeners, features) = (sorted("endPoints", listener), sorted("features", feature));
+    let listeners = sorted("endPoints", listener);
+    let features = sorted("features", feature);
     format!(", listeners=[{listeners}], supportedFeatures={{{features}}}")
 }
 
@@ -164,7 +166,8 @@ fn listener(data: &Value) -> String {
 }
 
 fn feature(data: &Value) -> String {
-    let (min, max) = (data.get("minSupportedVersion"), data.get("maxSupportedVersion"));
+    let min = data.get("minSupportedVersion");
+    let max = data.get("maxSupportedVersion");
     let name = data.get("name").unquoted();
     if min == max { format!("{name}: {min}") } else { format!("{name}: {min}-{max}") }
 }

@@ -38,7 +38,9 @@ fn of_kafka(path: &Path) -> Result<Node, Failure> {
         ));
     }
     let broken = |error| cannot_read(path, error);
-    let (mut layout, mut position, mut last) = (Layout::new(), 0, None);
+    let mut layout = Layout::new();
+    let mut position = 0;
+    let mut last = None;
     while let Some(batch) = segment.batch(position, u64::MAX)? {
         position += batch.bytes.len() as u64;
         let header = batch.check().and_then(|()| batch.header()).map_err(broken)?;

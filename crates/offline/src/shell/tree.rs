@@ -70,7 +70,8 @@ pub fn join(directory: &str, name: &str) -> String {
 /// `None` if this part of a path has no wildcard or is no valid pattern; it is a name then.
 fn glob(part: &str) -> Option<Regex> {
     part.find(['*', '?', '{'])?;
-    let (mut expression, mut in_group) = (String::new(), false);
+    let mut expression = String::new();
+    let mut in_group = false;
     let mut characters = part.chars();
     while let Some(character) = characters.next() {
         match (character, in_group) {

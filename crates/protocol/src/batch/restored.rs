@@ -40,7 +40,9 @@ impl RestoredBatches {
     /// INVALID_RECORD, with the offset of the first batch at fault.
     pub fn validate(bytes: BytesMut) -> Result<RestoredBatches, Refusal> {
         let first = BatchHeader::parse(&bytes).map_or(Offset::ZERO, |header| header.base_offset);
-        let (mut at, mut next, mut record_count) = (0, first, 0);
+        let mut at = 0;
+        let mut next = first;
+        let mut record_count = 0;
         loop {
             let header = check(&bytes[at..], first, next).map_err(|why| {
                 let message = format!("cannot restore the batch at offset {next}: {why}");

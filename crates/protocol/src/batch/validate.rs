@@ -252,7 +252,9 @@ fn check_whole(
     origin: Origin,
     rules: &Rules<'_>,
 ) -> Result<(), Refusal> {
-    let (size, max, partition) = (batch.len(), rules.max_message_bytes, rules.partition);
+    let size = batch.len();
+    let max = rules.max_message_bytes;
+    let partition = rules.partition;
     if origin != Origin::Coordinator && header.base_offset.get() != 0 {
         return Err(Refusal::invalid(format!(
             "The baseOffset of the record batch in the append to {partition} should be 0, but it \
@@ -277,8 +279,11 @@ fn check_header(header: &BatchHeader, origin: Origin, rules: &Rules<'_>) -> Resu
     if origin == Origin::Coordinator {
         return Ok(());
     }
-    let (first, last, count) = (header.base_offset, header.last_offset(), header.record_count);
-    let (producer, sequence) = (header.producer_id, header.base_sequence);
+    let first = header.base_offset;
+    let last = header.last_offset();
+    let count = header.record_count;
+    let producer = header.producer_id;
+    let sequence = header.base_sequence;
     let from_offsets = i64::from(header.last_offset_delta) + 1;
     let fault = if from_offsets <= 0 {
         format!("Batch has an invalid offset range: [{first}, {last}]")

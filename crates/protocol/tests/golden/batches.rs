@@ -176,7 +176,8 @@ fn broken_ones_fail_where_kafka_fails() {
 
 /// Batches and records read before the first failure, and the step that failed.
 fn read_all(bytes: &[u8]) -> (u64, u64, Option<&'static str>) {
-    let (mut read, mut count) = (0, 0);
+    let mut read = 0;
+    let mut count = 0;
     for batch in batches(bytes) {
         let Ok(batch) = batch else {
             return (read, count, Some("split"));

@@ -55,7 +55,8 @@ fn unframed(frame: &[u8]) -> &[u8] {
 }
 
 fn request(line: &Value, frame: &[u8]) {
-    let (key, version) = (key_of(line), version(line));
+    let key = key_of(line);
+    let version = version(line);
     let mut reader = Reader::new(unframed(frame));
     let header = decode_request_header(&mut reader).expect("a header");
     let expected = &line["json"]["header"];
@@ -77,7 +78,8 @@ fn request(line: &Value, frame: &[u8]) {
 }
 
 fn response(line: &Value, frame: &[u8]) {
-    let (key, version) = (key_of(line), version(line));
+    let key = key_of(line);
+    let version = version(line);
     let header_version = key.response_header_version(version);
     assert_eq!(i64::from(header_version), line["json"]["headerVersion"], "{}", key.name());
     let mut reader = Reader::new(unframed(frame));

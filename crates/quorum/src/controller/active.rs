@@ -135,7 +135,8 @@ impl<'a> ActiveController<'a> {
     /// dead, another node may be the controller, so this one must not confirm any broker's session.
     fn majority(&self) -> PeerState {
         let Member { options, host, .. } = &self.member;
-        let (suspect_after, dead_after) = (options.times.lease(), options.session_timeout);
+        let suspect_after = options.times.lease();
+        let dead_after = options.session_timeout;
         self.member.majority().state(Timeouts { suspect_after, dead_after }, host.clock.now())
     }
 
@@ -160,7 +161,8 @@ impl<'a> ActiveController<'a> {
     fn sweep(&mut self) {
         self.clock.beat();
         let was_paused = self.member.host.clock.now() > self.last_sweep + PAUSE_GAP;
-        let (now, answered_at) = (self.clock.now(), self.member.majority().confirmed_at);
+        let now = self.clock.now();
+        let answered_at = self.member.majority().confirmed_at;
         let lease = self.member.options.times.lease();
         let had_majority = self.last_sweep < answered_at + lease;
         self.last_sweep = self.member.host.clock.now();
@@ -250,8 +252,10 @@ impl<'a> ActiveController<'a> {
         let image = self.controller.image();
         let registered = image.broker(id).filter(|broker| broker.epoch == epoch);
         let Some((broker, inbox)) = registered.zip(self.controller.inbox.upgrade()) else { return };
-        let (incarnation, peers) = (broker.incarnation, self.member.peers.clone());
-        let (clock, times) = (&self.member.host.clock, self.member.options.times);
+        let incarnation = broker.incarnation;
+        let peers = self.member.peers.clone();
+        let clock = &self.member.host.clock;
+        let times = self.member.options.times;
         let (delay, limit) = match why {
             Probe::NoStream { delay } => (delay, times.reconnect_grace()),
             Probe::PreviousLeader { session_end } => {
@@ -338,8 +342,10 @@ impl<'a> ActiveController<'a> {
     fn propose(&mut self) {
         let base = self.controller.image();
         let mut image = Arc::clone(&base);
-        let (mut batch, mut decisions) = (BatchWriter::new(base.version()), Vec::new());
-        let (now, instant) = (self.clock.now(), self.member.host.clock.now());
+        let mut batch = BatchWriter::new(base.version());
+        let mut decisions = Vec::new();
+        let now = self.clock.now();
+        let instant = self.member.host.clock.now();
         while batch.record_count() < MAX_RECORDS
             && let Some(mut pending) = self.queue.pop_front()
         {
@@ -409,7 +415,8 @@ impl<'a> ActiveController<'a> {
 /// No heartbeat leaves while the controller decides. If the lease ran out meanwhile, openraft would refuse
 /// the batch, and again after each retry. So a slow batch waits for the majority's next answer.
 async fn renew_lease_if_slow(member: &Member, began: Instant) {
-    let (clock, times) = (&member.host.clock, member.options.times);
+    let clock = &member.host.clock;
+    let times = member.options.times;
     let ended = clock.now();
     while ended > began + RAFT_HEARTBEAT_INTERVAL
         && member.majority().confirmed_at < ended

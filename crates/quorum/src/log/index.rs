@@ -102,7 +102,8 @@ impl Index {
         assert_eq!(id.index, self.end(), "the log has no holes");
         let ticket = self.next_ticket;
         self.next_ticket += 1;
-        let (term, length) = (id.leader_id.term, entry.len());
+        let term = id.leader_id.term;
+        let length = entry.len();
         self.cached_bytes += length;
         self.slots.push_back(Slot { term, ticket, length, location: None, entry: Some(entry) });
         ticket
@@ -111,7 +112,8 @@ impl Index {
     /// Adds an entry that recovery found on disk.
     pub(super) fn push_stored(&mut self, id: LogId, length: usize, location: Location) {
         assert_eq!(id.index, self.end(), "the log has no holes");
-        let (term, location) = (id.leader_id.term, Some(location));
+        let term = id.leader_id.term;
+        let location = Some(location);
         self.slots.push_back(Slot { term, ticket: u64::MAX, length, location, entry: None });
         self.cached_from = self.end();
     }

@@ -137,7 +137,8 @@ fn decode(content: &Bytes, position: usize) -> Option<Frame> {
         return None;
     }
     let entry = content.slice_ref(rest.get(..fields.get_u32() as usize)?);
-    let (index, durable) = (fields.get_u64(), fields.get_u64());
+    let index = fields.get_u64();
+    let durable = fields.get_u64();
     let intact = fields.get_u32() == checksum(&header[..HEADER_BYTES - 4], &entry);
     intact.then_some(Frame { index, position: position as u64, durable, entry })
 }

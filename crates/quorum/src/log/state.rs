@@ -35,7 +35,9 @@ impl QuorumState {
     pub(super) fn load(disk: &dyn Disk, directory: &Path, owner: Owner) -> io::Result<QuorumState> {
         let path = directory.join(NAME);
         if !disk.exists(&path) {
-            let (vote, purged, log_reached) = (None, None, None);
+            let vote = None;
+            let purged = None;
+            let log_reached = None;
             return Ok(QuorumState { owner, vote, purged, log_reached, is_saved: true });
         }
         let damaged = |why: &str| invalid_data(format!("{} is damaged: {why}", path.display()));

@@ -198,7 +198,8 @@ async fn after_a_failed_sync(
     sim.kill();
     let mut log = open().await;
     // What it shows now it may have told others.
-    let (told, vote) = (indexes(&mut log).await, log.read_vote().await.unwrap());
+    let told = indexes(&mut log).await;
+    let vote = log.read_vote().await.unwrap();
     let next = told.len() as u64;
     append(&mut log, [entry(2, next, 100)]).await;
     append(&mut log, [entry(2, next + 1, 100)]).await;

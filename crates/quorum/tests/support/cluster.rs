@@ -183,7 +183,8 @@ impl Cluster {
             let tasks = host.control.clone();
             tokio::spawn(async move {
                 while let Ok(stream) = listener.accept().await {
-                    let (server, serving) = (server.clone(), tasks.clone());
+                    let server = server.clone();
+                    let serving = tasks.clone();
                     tasks.spawn(async move { server.serve(stream, &serving).await });
                 }
             });
@@ -391,7 +392,9 @@ impl Cluster {
     }
 
     pub fn set(&self, id: i32, name: &str, value: &str) -> Result<ImageVersion, DecideError> {
-        let (quorum, name, value) = (self.quorum(id).clone(), name.to_owned(), value.to_owned());
+        let quorum = self.quorum(id).clone();
+        let name = name.to_owned();
+        let value = value.to_owned();
         self.on(id, async move { set(&quorum, &name, &value).await })
     }
 

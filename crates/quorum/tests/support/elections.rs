@@ -84,7 +84,8 @@ fn requests_find_the_controller_from_any_node() {
         };
         // A connection that breaks while a request is on it leaves its outcome open.
         let answer = until("an answer", || {
-            let (quorum, request) = (cluster.quorum(id).clone(), request.clone());
+            let quorum = cluster.quorum(id).clone();
+            let request = request.clone();
             match cluster.on(id, async move { quorum.forward(request).await }) {
                 Err(ForwardError::Unconfirmed(_)) => None,
                 answer => Some(answer.unwrap()),

@@ -151,7 +151,8 @@ fn a_broker_whose_heartbeats_are_rarer_than_the_controllers_session_stays() {
     cluster.start_all();
     let session = cluster.register(2);
     cluster.wait_for_serving(2, &session);
-    let (version, since) = (cluster.quorum(1).image().version(), session.last_controller_contact());
+    let version = cluster.quorum(1).image().version();
+    let since = session.last_controller_contact();
     until("a heartbeat after more than the controller's session timeout", || {
         (session.last_controller_contact() > since + Duration::from_millis(1200)).then_some(())
     });

@@ -130,7 +130,8 @@ fn wipe_and_wait(cluster: &mut Cluster, wiped: i32) {
     cluster.wait_for_setting("kept", "yes");
     until("the wiped voter votes again", || {
         let active = cluster.running().find(|node| node.quorum.is_active())?;
-        let (at, quorum) = (active.id, active.quorum.clone());
+        let at = active.id;
+        let quorum = active.quorum.clone();
         let described = cluster.on(at, async move { quorum.describe().await }).ok()?;
         let mut of_it = described.replicas.iter().filter(|r| r.id == BrokerId(wiped));
         let back = of_it.next()?;

@@ -57,7 +57,8 @@ impl Cluster {
     }
 
     fn begin(&self, at: i32, change: &VoterChange) -> JoinHandle<Result<(), Refusal>> {
-        let (quorum, change) = (self.quorum(at).clone(), change.clone());
+        let quorum = self.quorum(at).clone();
+        let change = change.clone();
         let deadline = tokio::time::Instant::now() + Duration::from_secs(1);
         let runtime = self.node(at).runtime.as_ref().unwrap();
         runtime.spawn(async move { quorum.change_voters(change, deadline).await })

@@ -248,7 +248,8 @@ impl Core {
         if Planted::AckFromMemory.is_here() {
             durable_end = self.bounds.log_end;
         }
-        let (synced, log_start) = (log.synced(), log.durable_log_start());
+        let synced = log.synced();
+        let log_start = log.durable_log_start();
         let is_outdated = |(end, was_synced, start): Acknowledged| {
             end < durable_end || was_synced != synced || start < log_start
         };
@@ -272,7 +273,8 @@ impl Core {
         let common = common_end(&truncate, log);
         let keeps = common.unwrap_or_else(|| restart_offset(&truncate, self.bounds.log_start));
         if let Some((acked, ..)) = acked.filter(|(acked, ..)| keeps < *acked) {
-            let (id, epoch) = (self.id, self.epoch());
+            let id = self.id;
+            let epoch = self.epoch();
             fx.fatal = Some(format!(
                 "{id}: the leader demands to truncate the log to {keeps}, but {acked} was acknowledged in epoch {epoch}"
             ));
@@ -357,7 +359,8 @@ mod tests {
         };
         let id = PartitionId { topic: TopicId(Uuid([1; 16])), index: 0 };
         let mut core = Core::new(id, BrokerId(1), Rules::default(), Arc::new(view));
-        let (now, mut fx) = (Duration::ZERO, Effects::default());
+        let now = Duration::ZERO;
+        let mut fx = Effects::default();
         core.opened(&Empty, Offset::ZERO, now, &mut fx);
         let follow = Following {
             leader: Some(BrokerId(2)),

@@ -264,7 +264,9 @@ impl Core {
     /// stream: a restarted follower counts from the beginning, and may connect before this leader's
     /// image shows its new broker epoch.
     pub fn next_for(&mut self, to: BrokerId, by: (BrokerEpoch, StreamId)) -> Option<Outgoing> {
-        let (epoch, offsets, upper) = (self.epoch(), self.offsets(), self.bounds.log_end);
+        let epoch = self.epoch();
+        let offsets = self.offsets();
+        let upper = self.bounds.log_end;
         let follower = self.state.progress(epoch, to)?;
         let broker_epoch = follower.broker_epoch?;
         let LogMatch::Known { stream, round, sent_end, ref mut answered } = follower.state else {
@@ -425,7 +427,9 @@ mod tests {
         };
         let id = PartitionId { topic: TopicId(Uuid([1; 16])), index: 0 };
         let mut core = Core::new(id, BrokerId(1), Rules::default(), Arc::new(view));
-        let (log, now, mut fx) = (Records(0), ActiveTime::ZERO, Effects::default());
+        let log = Records(0);
+        let now = ActiveTime::ZERO;
+        let mut fx = Effects::default();
         core.opened(&log, Offset::ZERO, now, &mut fx);
         let lead = Leadership {
             epoch: LeaderEpoch(3),
@@ -477,7 +481,8 @@ mod tests {
     fn no_acknowledgement_is_awaited_from_a_follower_whose_join_is_not_answered() {
         let mut core = leader();
         core.log_moved(&Records(3), LATER, &mut Effects::default());
-        let (stream, broker_epoch) = (StreamId(7), BrokerEpoch(12));
+        let stream = StreamId(7);
+        let broker_epoch = BrokerEpoch(12);
         let header = MessageHeader { stream, broker_epoch, epoch: LeaderEpoch(3), round: 2 };
         let join =
             Join { header, log_start: Offset::ZERO, log_end: Offset(2), last_epoch: header.epoch };
@@ -501,7 +506,8 @@ mod tests {
     fn ticks_are_needed_until_a_refused_request_is_repeated() {
         let mut core = leader();
         core.log_moved(&Records(1), LATER, &mut Effects::default());
-        let (late, mut fx) = (LATER * 100, Effects::default());
+        let late = LATER * 100;
+        let mut fx = Effects::default();
         core.ask_for_isr(late, &mut fx);
         let request = fx.isr.expect("the silent follower should leave the ISR");
         acknowledge(&mut core, 1);

@@ -99,7 +99,8 @@ fn every_short_run_of_three_replicas_is_safe() {
 /// steps.
 #[test]
 fn a_search_of_all_short_runs_finds_what_is_left_out() {
-    let (core, controller) = (|planted| (Some(planted), None), |lapse| (None, Some(lapse)));
+    let core = |planted| (Some(planted), None);
+    let controller = |lapse| (None, Some(lapse));
     for ((planted, lapse), min_isr, depth) in [
         (core(Planted::LeaderNotCounted), 1, 3),
         (core(Planted::KeepsAcksAfterRestart), 1, 4),

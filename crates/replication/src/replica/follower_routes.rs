@@ -206,7 +206,8 @@ impl Replica {
         error: &ReadError,
         fx: &mut Effects,
     ) {
-        let (partition, follower) = (self.id, to.peer);
+        let partition = self.id;
+        let follower = to.peer;
         if matches!(error, ReadError::Damaged { .. }) {
             log_limited!(warn, partition, %partition, %follower, %error, "cannot send damaged records to a follower; check this broker's disk");
         } else {

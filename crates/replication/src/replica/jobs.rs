@@ -46,7 +46,8 @@ impl Replica {
     /// until it is set aside as stray, if the topic was deleted while this broker was down.
     async fn make_log(self: &Arc<Self>) -> Result<Option<Arc<Log>>, StorageError> {
         let settings = self.lock().settings.clone();
-        let (mut is_logged, mut pause) = (false, super::repair::FIRST_PAUSE);
+        let mut is_logged = false;
+        let mut pause = super::repair::FIRST_PAUSE;
         while self.is_current() {
             let store = &self.shared.store;
             let made = store.create_in(self.id, &self.topic, settings.clone(), self.directory);
@@ -88,7 +89,8 @@ impl Replica {
         if *log.settings() != settings {
             log.reconfigure(settings);
         }
-        let (offline, directory) = (log.is_offline(), log.directory_id());
+        let offline = log.is_offline();
+        let directory = log.directory_id();
         if self.log.set(log).is_err() {
             return;
         }

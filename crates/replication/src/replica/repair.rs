@@ -109,7 +109,8 @@ impl Replica {
         let (Some(committed), end) = (log.missing_records_end(), log.bounds().log_end) else {
             return;
         };
-        let (partition, mut pause) = (self.id, FIRST_PAUSE);
+        let partition = self.id;
+        let mut pause = FIRST_PAUSE;
         tracing::error!(
             %partition, %end, %committed,
             "records that were committed are missing at the end of this log; it stays out of \

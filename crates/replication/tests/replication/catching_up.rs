@@ -45,7 +45,8 @@ impl Producer {
     fn start(leader: Arc<Replica>, first: usize) -> Producer {
         let committed = Arc::new(AtomicUsize::new(first));
         let stop = Arc::new(AtomicBool::new(false));
-        let (counting, stopping) = (committed.clone(), stop.clone());
+        let counting = committed.clone();
+        let stopping = stop.clone();
         let task = tokio::spawn(async move {
             while !stopping.load(Ordering::Relaxed) {
                 let value = value(counting.load(Ordering::Relaxed));

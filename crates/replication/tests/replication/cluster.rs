@@ -108,7 +108,8 @@ impl Cluster {
 
     /// Starts a broker whose log directory has content.
     pub async fn start_in(&mut self, id: i32, folder: TempDir) {
-        let (wires, syncs) = (Arc::<Wires>::default(), Arc::<Syncs>::default());
+        let wires = Arc::<Wires>::default();
+        let syncs = Arc::<Syncs>::default();
         let host = Host {
             network: Arc::new(GatedNetwork(wires.clone())),
             disk: Arc::new(HeldDisk(syncs.clone())),
@@ -145,7 +146,8 @@ impl Cluster {
         let tasks = host.tasks.clone();
         host.tasks.spawn(async move {
             while let Ok(stream) = listener.accept().await {
-                let (server, serving) = (server.clone(), tasks.clone());
+                let server = server.clone();
+                let serving = tasks.clone();
                 tasks.spawn(async move { server.serve(stream, &serving).await });
             }
         });
@@ -260,7 +262,8 @@ impl Cluster {
         let replica = self.replica(broker, index);
         let log = replica.log();
         let end = log.bounds().log_end;
-        let (mut all, mut from) = (Vec::new(), log.bounds().log_start);
+        let mut all = Vec::new();
+        let mut from = log.bounds().log_start;
         while from < end {
             let plan = log.read(from, 1 << 20, end, true).unwrap();
             for part in plan.load(&self.broker(broker).host.tasks).await.unwrap() {

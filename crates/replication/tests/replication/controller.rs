@@ -70,7 +70,8 @@ impl Partition {
 
     fn assignment(&self, id: PartitionId, to: BrokerId) -> Option<AssignedReplica> {
         self.replicas.contains(&to).then_some(())?;
-        let (epoch, partition_epoch) = (self.leader_epoch, self.partition_epoch);
+        let epoch = self.leader_epoch;
+        let partition_epoch = self.partition_epoch;
         let assignment = if self.leader == to {
             Assignment::Lead(Leadership {
                 epoch,
@@ -82,7 +83,8 @@ impl Partition {
                 confirm_fsync: false,
             })
         } else {
-            let (leader, in_isr_or_elr) = (Some(self.leader), self.isr.contains(&to));
+            let leader = Some(self.leader);
+            let in_isr_or_elr = self.isr.contains(&to);
             Assignment::Follow(Following { leader, epoch, partition_epoch, in_isr_or_elr })
         };
         Some(AssignedReplica {
@@ -245,7 +247,8 @@ pub struct Link(pub Arc<Controller>, pub BrokerId);
 
 impl ControllerLink for Link {
     fn alter_partitions(&self, changes: Vec<IsrChange>) -> BoxFuture<'static, Vec<bool>> {
-        let (controller, from) = (self.0.clone(), self.1);
+        let controller = self.0.clone();
+        let from = self.1;
         Box::pin(async move {
             let mut granted = Vec::new();
             controller.change(|image| {

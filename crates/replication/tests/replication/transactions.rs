@@ -47,7 +47,8 @@ fn a_transaction_stays_open_until_a_marker_is_committed() {
     run(async {
         let cluster = Cluster::started(Setup::default(), 3).await;
         cluster.create(0, &[1, 2, 3], &[1, 2, 3], 2).await;
-        let (old, new) = (cluster.replica(1, 0), cluster.replica(2, 0));
+        let old = cluster.replica(1, 0);
+        let new = cluster.replica(2, 0);
         let asked_in = old.must_join(PRODUCER, EPOCH).unwrap();
         old.join(asked_in, JOINED).unwrap();
         cluster.produce(1, 0, transactional(), Acks::All).await.unwrap();

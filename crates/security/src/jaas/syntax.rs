@@ -116,7 +116,8 @@ fn skip_blank(mut text: &str) -> &str {
 
 /// The string up to the closing quote, and what follows it. `None` if the line ends first.
 fn unquote(text: &str, quote: char) -> Option<(String, &str)> {
-    let (mut value, mut characters) = (String::new(), text.chars());
+    let mut value = String::new();
+    let mut characters = text.chars();
     loop {
         match characters.next()? {
             '\n' | '\r' => return None,

@@ -62,7 +62,8 @@ impl Pattern {
 impl Substitution {
     pub(super) fn new(pattern: &str, replacement: &str) -> Result<Substitution, String> {
         let pattern = Pattern::new(pattern)?;
-        let (mut pieces, mut characters) = (Vec::new(), replacement.chars());
+        let mut pieces = Vec::new();
+        let mut characters = replacement.chars();
         while let Some(character) = characters.next() {
             let rest = characters.as_str();
             pieces.push(match (character, pattern.group(rest)) {
@@ -85,7 +86,9 @@ impl Substitution {
 
     /// `Matcher.replaceAll`, or `replaceFirst`. `None` if a match ends inside a character.
     pub(super) fn apply(&self, text: &str, all: bool) -> Option<String> {
-        let (mut result, mut copied, mut from) = (String::new(), 0, 0);
+        let mut result = String::new();
+        let mut copied = 0;
+        let mut from = 0;
         // Unlike the crate's iterator, Java finds an empty match directly after another match.
         while let Some(groups) = self.pattern.anywhere.captures_at(text.as_bytes(), from) {
             let found = groups.get(0)?;
@@ -118,7 +121,8 @@ impl Substitution {
 fn translate(java: &str) -> Result<String, String> {
     // One UTF-8 character that ends no line: not \n, \r, U+0085, U+2028 or U+2029.
     const DOT: &str = r"(?u-i:[^\n\r\x{85}\x{2028}\x{2029}])";
-    let (mut pattern, mut characters) = (String::new(), java.chars());
+    let mut pattern = String::new();
+    let mut characters = java.chars();
     let mut open_classes = Vec::new();
     while let Some(character) = characters.next() {
         match character {

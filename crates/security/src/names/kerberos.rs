@@ -94,7 +94,9 @@ impl CustomRule {
         if fill(format, &vec![""; components + 1]).is_none() {
             return Err(format!("the format may use only $0 to ${components}"));
         }
-        let (mut filter, mut substitution, mut replace_all) = (None, None, false);
+        let mut filter = None;
+        let mut substitution = None;
+        let mut replace_all = false;
         if let Some(after) = rest.strip_prefix('(') {
             let (pattern, after) = after.split_once(')').ok_or(FORM)?;
             filter = Some(Pattern::new(pattern)?);

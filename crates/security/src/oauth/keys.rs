@@ -135,7 +135,8 @@ impl Key {
 
     /// Whether the signature is this key's; `None` if the key is not for the token's algorithm.
     fn verifies(&self, token: &Jwt<'_>) -> Option<bool> {
-        let (algorithm, signed) = (token.algorithm(), token.signed.as_bytes());
+        let algorithm = token.algorithm();
+        let signed = token.signed.as_bytes();
         if self.algorithm.as_ref().is_some_and(|only| only != algorithm) {
             return None;
         }

@@ -140,7 +140,8 @@ impl Challenged {
         token_salt: &[u8],
         now: Timestamp,
     ) -> Result<(Identity, ScramCredential), String> {
-        let (hash, name) = (self.hash, shown(&self.name));
+        let hash = self.hash;
+        let name = shown(&self.name);
         match self.subject {
             Subject::User => {
                 let unknown =

@@ -94,7 +94,8 @@ fn tokens_of_another_library_pass_in_every_algorithm() {
 #[test]
 fn the_key_set_decides_how_a_token_is_signed() {
     let same = json!({});
-    let (good, set) = (token(&same, &same), keys(&same).unwrap());
+    let good = token(&same, &same);
+    let set = keys(&same).unwrap();
     for (header, expected) in [
         (json!({"kid": null}), "is alice"),
         (json!({"alg": "none"}), "algorithm 'none'"),
@@ -169,7 +170,8 @@ fn unsigned_tokens_pass_only_where_they_are_asked_for() {
         let entry = entry(&format!("unsecuredValidatorRequiredScope={scope}"));
         TokenValidator::Unsecured(UnsecuredTokens::from_jaas(&entry).unwrap())
     };
-    let (message, end) = (start().1, Timestamp(1_005_000));
+    let message = start().1;
+    let end = Timestamp(1_005_000);
     let bob = Identity { expires: Some(end), ..Identity::named("bob") };
     let done = server().step(&message, &needing("b"), NOW);
     assert!(matches!(done, Ok(ServerStep::Done { identity, .. }) if identity == bob));

@@ -181,7 +181,8 @@ mod tests {
     #[test]
     fn a_forwarded_request_keeps_its_caller() {
         let principal = Principal::user("alice").with_token(true);
-        let (address, protocol) = ("[::1]:7".parse().unwrap(), SecurityProtocol::SaslSsl);
+        let address = "[::1]:7".parse().unwrap();
+        let protocol = SecurityProtocol::SaslSsl;
         let session =
             Session::new(principal, address, "OUT".into(), ListenerKind::Broker, protocol);
         let caller = Caller { client_id: None, session: Arc::new(session) };

@@ -26,7 +26,8 @@ pub async fn handle(context: &Context, request: AddOffsetsToTxnRequest) -> AddOf
 }
 
 async fn add(context: &Context, request: &AddOffsetsToTxnRequest) -> Result<(), ErrorCode> {
-    let (id, group) = (&request.transactional_id, &request.group_id);
+    let id = &request.transactional_id;
+    let group = &request.group_id;
     authorize_writer(context, id).await?;
     context.authorize(Operation::Read, ResourceKind::Group, group).await?;
     // Clients look for the group's coordinator only after this request.

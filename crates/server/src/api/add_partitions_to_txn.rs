@@ -74,7 +74,8 @@ async fn add(
     transaction: &AddPartitionsToTxnTransaction,
     may_write: impl Fn(&str) -> bool,
 ) -> Results {
-    let (id, topics) = (&transaction.transactional_id, &transaction.topics);
+    let id = &transaction.transactional_id;
+    let topics = &transaction.topics;
     let image = context.node.image();
     let refusal = |(topic, index): &TopicPartition| match may_write(topic) {
         true => find_partition(&image, topic, *index).err(),

@@ -34,6 +34,7 @@ pub async fn handle(
 
 /// The response to a request that failed.
 pub fn refuse(_request: &AddRaftVoterRequest, why: Refusal) -> AddRaftVoterResponse {
-    let (error_code, error_message) = (why.code.code(), why.message);
+    let error_code = why.code.code();
+    let error_message = why.message;
     AddRaftVoterResponse { error_code, error_message, ..Default::default() }
 }

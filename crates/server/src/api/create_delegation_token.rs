@@ -29,7 +29,9 @@ pub async fn handle(
 ) -> Result<CreateDelegationTokenResponse, Refusal> {
     let key = tokens::secret_key(context)?;
     let token = new_token(context, request);
-    let (operation, kind, owner) = (Operation::CreateTokens, ResourceKind::User, &token.owner);
+    let operation = Operation::CreateTokens;
+    let kind = ResourceKind::User;
+    let owner = &token.owner;
     if *owner != token.requester
         && context.authorize(operation, kind, owner.as_str()).await.is_err()
     {

@@ -33,14 +33,16 @@ pub async fn handle(
     let check = |name: &str| grants.get(name).map(drop).map_err(Refusal::from);
     let (allowed, refused): (Vec<_>, Vec<_>) = unique.partition(|topic| check(&topic.name).is_ok());
     let topics = allowed.iter().copied().map(wanted).collect();
-    let (random, validate_only) = (context.node.host.random.clone(), request.validate_only);
+    let random = context.node.host.random.clone();
+    let validate_only = request.validate_only;
     let grow = move |image: &_, topics: &[_]| {
         create_partitions(image, topics, validate_only, &mut || random.u64())
     };
     let cost = |image: &Image, more: &MorePartitions, (): &()| {
         image.topic_named(&more.topic).map_or(0, |topic| more.count - topic.partitions)
     };
-    let (timeout_ms, refuses) = (request.timeout_ms, context.api_version >= 3);
+    let timeout_ms = request.timeout_ms;
+    let refuses = context.api_version >= 3;
     let (grown, throttle_time_ms) =
         mutations::decide(context, timeout_ms, refuses, topics, grow, cost).await?;
     let duplicate = Refusal::new(ErrorCode::InvalidRequest, "Duplicate topic name.");

@@ -46,13 +46,15 @@ pub async fn handle(
         replication_factor: config.default_replication_factor,
     };
     let settings = config.settings.clone();
-    let (random, validate_only) = (context.node.host.random.clone(), request.validate_only);
+    let random = context.node.host.random.clone();
+    let validate_only = request.validate_only;
     let create = move |image: &_, topics: &[NewTopic]| {
         let rules = TableRules { settings: &config.settings };
         create_topics(image, &rules, topics, defaults, validate_only, &mut || random.u64())
     };
     let cost = |_: &_, _: &_, created: &CreatedTopic| created.partitions;
-    let (timeout_ms, refuses) = (request.timeout_ms, context.api_version >= 6);
+    let timeout_ms = request.timeout_ms;
+    let refuses = context.api_version >= 6;
     let (results, throttle_time_ms) =
         mutations::decide(context, timeout_ms, refuses, wanted.clone(), create, cost).await?;
     let decided = wanted.iter().zip(results).map(|(topic, result)| {
@@ -76,7 +78,8 @@ pub fn refuse(request: &CreateTopicsRequest, why: Refusal) -> CreateTopicsRespon
 }
 
 fn refusal(name: &str, why: Refusal) -> CreatableTopicResult {
-    let (error_code, error_message) = (why.code.code(), why.message);
+    let error_code = why.code.code();
+    let error_message = why.message;
     CreatableTopicResult { name: name.to_owned(), error_code, error_message, ..Default::default() }
 }
 
@@ -101,7 +104,8 @@ fn split_invalid(asked: &[CreatableTopic]) -> (Vec<NewTopic>, Vec<CreatableTopic
 }
 
 fn wanted(topic: &CreatableTopic) -> NewTopic {
-    let (assignments, configs) = (topic.assignments.iter(), topic.configs.iter());
+    let assignments = topic.assignments.iter();
+    let configs = topic.configs.iter();
     NewTopic {
         name: topic.name.clone(),
         partitions: topic.num_partitions,
@@ -112,7 +116,8 @@ fn wanted(topic: &CreatableTopic) -> NewTopic {
 }
 
 fn audit(context: &Context, name: &str, created: &CreatedTopic) {
-    let (partitions, replicas) = (created.partitions, created.replication_factor);
+    let partitions = created.partitions;
+    let replicas = created.replication_factor;
     let change = format_args!("created the topic: partitions {partitions}, replicas {replicas}");
     context.audit_change(Operation::Create, ResourceKind::Topic, name, change);
 }

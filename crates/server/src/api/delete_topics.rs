@@ -98,7 +98,9 @@ struct Deletions {
 
 impl Deletions {
     fn of(request: &DeleteTopicsRequest) -> Deletions {
-        let (mut names, mut ids, mut refused) = (Vec::new(), Vec::new(), Vec::new());
+        let mut names = Vec::new();
+        let mut ids = Vec::new();
+        let mut refused = Vec::new();
         let mut refuse = |name, id, why| refused.push(invalid(name, id, why));
         for (name, id) in requested(request) {
             match (name, id.is_zero()) {

@@ -42,7 +42,8 @@ pub async fn handle(context: &Context, request: DescribeQuorumRequest) -> Descri
 
 /// The response to a request that failed as a whole.
 pub fn refuse(_request: &DescribeQuorumRequest, why: Refusal) -> DescribeQuorumResponse {
-    let (error_code, error_message) = (why.code.code(), why.message);
+    let error_code = why.code.code();
+    let error_message = why.message;
     DescribeQuorumResponse { error_code, error_message, ..Default::default() }
 }
 
@@ -96,7 +97,8 @@ fn state(replica: &ReplicaProgress, with_directory: bool) -> ReplicaState {
 /// The listeners of the voters. A voter without a registration, and a controller that only observes,
 /// are listed with their quorum address.
 fn nodes(context: &Context, description: &QuorumDescription) -> Vec<Node> {
-    let (config, image) = (context.node.config(), context.node.image());
+    let config = context.node.config();
+    let image = context.node.image();
     let listener = |name, host, port| Listener { name, host, port, ..Default::default() };
     let mut listed = BTreeSet::new();
     let controllers = description.replicas.iter().filter(|replica| {

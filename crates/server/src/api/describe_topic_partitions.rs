@@ -39,7 +39,8 @@ pub async fn handle(
     let left = asked.min(context.node.config().limits.request_partitions).max(1);
     let image = context.node.image();
     let mut page = Page { image: &image, listener: context.listener(), left, topics: Vec::new() };
-    let (operation, kind) = (Operation::Describe, ResourceKind::Topic);
+    let operation = Operation::Describe;
+    let kind = ResourceKind::Topic;
     let begin = cursor.unwrap_or_default();
     let (wanted, grants): (Vec<&str>, _) = if names.is_empty() {
         let all = image.topics().map(|topic| topic.name.as_str());
@@ -63,7 +64,8 @@ pub async fn handle(
 }
 
 fn refused(name: &str, error: ErrorCode) -> DescribeTopicPartitionsResponseTopic {
-    let (error_code, name) = (error.code(), Some(name.to_owned()));
+    let error_code = error.code();
+    let name = Some(name.to_owned());
     DescribeTopicPartitionsResponseTopic { error_code, name, ..Default::default() }
 }
 

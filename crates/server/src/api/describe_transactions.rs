@@ -23,7 +23,8 @@ pub async fn handle(
     context: &Context,
     request: DescribeTransactionsRequest,
 ) -> DescribeTransactionsResponse {
-    let (mut transaction_states, mut seen) = (Vec::new(), BTreeSet::new());
+    let mut transaction_states = Vec::new();
+    let mut seen = BTreeSet::new();
     for id in &request.transactional_ids {
         if seen.insert(id) {
             let described = describe(context, id).await.unwrap_or_else(|error| TransactionState {

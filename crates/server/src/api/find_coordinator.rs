@@ -93,11 +93,15 @@ fn coordinator(context: &Context, image: &Image, topic: &str, key: &str) -> Opti
     let index = partition_for_group(key, topic.partitions);
     let leader = image.partition(PartitionId { topic: topic.id, index })?.leader?;
     let (_, listener) = endpoint(image, leader, context.listener())?;
-    let (key, host, port) = (key.to_owned(), listener.host.clone(), i32::from(listener.port));
+    let key = key.to_owned();
+    let host = listener.host.clone();
+    let port = i32::from(listener.port);
     Some(Coordinator { key, node_id: leader.get(), host, port, ..Default::default() })
 }
 
 fn refused(key: &str, error: ErrorCode, message: Option<&str>) -> Coordinator {
-    let (key, error_code, error_message) = (key.to_owned(), error.code(), message.map(Into::into));
+    let key = key.to_owned();
+    let error_code = error.code();
+    let error_message = message.map(Into::into);
     Coordinator { key, node_id: -1, port: -1, error_code, error_message, ..Default::default() }
 }

@@ -21,7 +21,8 @@ pub async fn handle(
     context: &Context,
     request: GetTelemetrySubscriptionsRequest,
 ) -> GetTelemetrySubscriptionsResponse {
-    let (node, known) = (&context.node, request.client_instance_id);
+    let node = &context.node;
+    let known = request.client_instance_id;
     let instance = if known.is_zero() { node.host.random.uuid() } else { known };
     let requested = node.client_metrics.requested(&node.image(), &context.caller.client(instance));
     GetTelemetrySubscriptionsResponse {

@@ -75,7 +75,8 @@ fn operation(config: &AlterableConfig) -> Result<ConfigOp, Refusal> {
 }
 
 fn audited(config: &AlterableConfig) -> (&'static str, &str, Option<&str>) {
-    let (name, value) = (config.name.as_str(), config.value.as_deref());
+    let name = config.name.as_str();
+    let value = config.value.as_deref();
     match config.config_operation {
         DELETE => ("delete", name, None),
         APPEND => ("append", name, value),

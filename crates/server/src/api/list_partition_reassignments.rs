@@ -35,7 +35,8 @@ pub fn refuse(
     _request: &ListPartitionReassignmentsRequest,
     why: Refusal,
 ) -> ListPartitionReassignmentsResponse {
-    let (error_code, error_message) = (why.code.code(), why.message);
+    let error_code = why.code.code();
+    let error_message = why.message;
     ListPartitionReassignmentsResponse { error_code, error_message, ..Default::default() }
 }
 

@@ -109,7 +109,8 @@ impl Selection<'_> {
 
     /// The selected topics that the client may describe.
     async fn authorize(&self, context: &Context, image: &Image) -> Grants {
-        let (operation, kind) = (Operation::Describe, ResourceKind::Topic);
+        let operation = Operation::Describe;
+        let kind = ResourceKind::Topic;
         let grants = match self {
             Selection::All => {
                 context.filter(operation, kind, image.topics().map(|topic| topic.name.as_str()))
@@ -203,8 +204,8 @@ impl View<'_> {
 
     fn named(&self, name: &str) -> MetadataResponseTopic {
         if !self.grants.allows(name) || self.not_creatable.contains(name) {
-            let (error_code, name) =
-                (ErrorCode::TopicAuthorizationFailed.code(), Some(name.into()));
+            let error_code = ErrorCode::TopicAuthorizationFailed.code();
+            let name = Some(name.into());
             return MetadataResponseTopic { error_code, name, ..Default::default() };
         }
         match self.image.topic_named(name) {

@@ -32,7 +32,8 @@ pub async fn handle(context: &Context, mut request: OffsetCommitRequest) -> Offs
     if let Err(error) = group {
         return request.refuse(error);
     }
-    let (image, version) = (context.node.image(), context.api_version);
+    let image = context.node.image();
+    let version = context.api_version;
     let names = request.topics.iter().filter_map(|topic| match version {
         BY_ID.. => Some(find_topic(&image, topic, version)?.name.as_str()),
         _ => Some(topic.name.as_str()),

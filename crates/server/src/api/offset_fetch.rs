@@ -59,7 +59,8 @@ async fn fetch(
     let granted =
         context.authorize(Operation::Describe, ResourceKind::Group, &group.group_id).await;
     if let Err(error) = granted {
-        let (group_id, error_code) = (group.group_id, error.code());
+        let group_id = group.group_id;
+        let error_code = error.code();
         return OffsetFetchResponseGroup { group_id, error_code, ..Default::default() };
     }
     let Some(topics) = &mut group.topics else {

@@ -28,7 +28,8 @@ pub async fn handle(
     request: OffsetForLeaderEpochRequest,
 ) -> OffsetForLeaderEpochResponse {
     let names = Vec::from_iter(request.topics.iter().map(|topic| topic.topic.as_str()));
-    let (on_cluster, on_topic) = (Operation::ClusterAction, Operation::Describe);
+    let on_cluster = Operation::ClusterAction;
+    let on_topic = Operation::Describe;
     let grants = context.authorize_cluster_or_topics(on_cluster, on_topic, &names).await;
     let topics = request.topics.iter().map(|topic| {
         let granted = grants.get(&topic.topic);

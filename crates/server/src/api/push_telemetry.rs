@@ -22,7 +22,8 @@ async fn push(context: &Context, request: PushTelemetryRequest) -> Result<(), Er
     if [Uuid::ZERO, Uuid::ONE].contains(&request.client_instance_id) {
         return Err(ErrorCode::InvalidRequest);
     }
-    let (node, client) = (&context.node, context.caller.client(request.client_instance_id));
+    let node = &context.node;
+    let client = context.caller.client(request.client_instance_id);
     let requested = node.client_metrics.requested(&node.image(), &client);
     node.client_metrics.push(client, requested, request).await
 }

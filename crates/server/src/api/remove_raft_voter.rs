@@ -28,6 +28,7 @@ pub async fn handle(
 
 /// The response to a request that failed.
 pub fn refuse(_request: &RemoveRaftVoterRequest, why: Refusal) -> RemoveRaftVoterResponse {
-    let (error_code, error_message) = (why.code.code(), why.message);
+    let error_code = why.code.code();
+    let error_message = why.message;
     RemoveRaftVoterResponse { error_code, error_message, ..Default::default() }
 }

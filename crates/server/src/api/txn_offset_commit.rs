@@ -33,7 +33,8 @@ pub async fn handle(
     if let Err(error) = authorize(context, &request).await {
         return request.refuse(error);
     }
-    let (image, by_id) = (context.node.image(), context.api_version >= TOPIC_IDS_SINCE);
+    let image = context.node.image();
+    let by_id = context.api_version >= TOPIC_IDS_SINCE;
     for topic in request.topics.iter_mut().filter(|_| by_id) {
         if let Some(known) = image.topic(TopicId(topic.topic_id)) {
             topic.name = known.name.as_str().to_owned();
@@ -86,8 +87,9 @@ async fn commit(
     context: &Context,
     request: TxnOffsetCommitRequest,
 ) -> Result<TxnOffsetCommitResponse, ErrorCode> {
-    let (broker, image, version) =
-        (context.node.broker(), context.node.image(), context.api_version);
+    let broker = context.node.broker();
+    let image = context.node.image();
+    let version = context.api_version;
     let index = groups::partition_of(context, &image, &request.group_id);
     let partition = find_partition(&image, GROUP_OFFSETS, index);
     let partition = partition.map_err(|_| ErrorCode::NotCoordinator)?;

@@ -29,6 +29,7 @@ pub async fn handle(
 
 /// The response to a request that failed.
 pub fn refuse(_request: &UnregisterBrokerRequest, why: Refusal) -> UnregisterBrokerResponse {
-    let (error_code, error_message) = (why.code.code(), why.message);
+    let error_code = why.code.code();
+    let error_message = why.message;
     UnregisterBrokerResponse { error_code, error_message, ..Default::default() }
 }

@@ -23,7 +23,8 @@ pub async fn handle(
     request: &UnregisterControllerRequest,
 ) -> Result<UnregisterControllerResponse, Refusal> {
     let id = BrokerId(request.controller_id);
-    let (voters, local) = (readers_of_kafka_4_4(context).await?, context.node.id);
+    let voters = readers_of_kafka_4_4(context).await?;
+    let local = context.node.id;
     let unregister = move |image: &_| unregister_controller(image, &voters, local, id);
     decide(context, TIMEOUT_MS, unregister).await??;
     context.audit_cluster_change(Operation::Alter, format_args!("unregistered controller {id}"));
@@ -35,6 +36,7 @@ pub fn refuse(
     _request: &UnregisterControllerRequest,
     why: Refusal,
 ) -> UnregisterControllerResponse {
-    let (error_code, error_message) = (why.code.code(), why.message);
+    let error_code = why.code.code();
+    let error_message = why.message;
     UnregisterControllerResponse { error_code, error_message, ..Default::default() }
 }

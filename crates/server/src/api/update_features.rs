@@ -28,7 +28,8 @@ pub async fn handle(
     request: &UpdateFeaturesRequest,
 ) -> Result<UpdateFeaturesResponse, Refusal> {
     let updates = read(request, context.api_version)?;
-    let (controller, validate_only) = (context.node.id, request.validate_only);
+    let controller = context.node.id;
+    let validate_only = request.validate_only;
     let update = move |image: &_| update_features(image, controller, &updates, validate_only);
     if let Err(why) = decide(context, request.timeout_ms, update).await? {
         let message = format!(
@@ -49,7 +50,8 @@ pub async fn handle(
 
 /// The response to a request that failed.
 pub fn refuse(_request: &UpdateFeaturesRequest, why: Refusal) -> UpdateFeaturesResponse {
-    let (error_code, error_message) = (why.code.code(), why.message);
+    let error_code = why.code.code();
+    let error_message = why.message;
     UpdateFeaturesResponse { error_code, error_message, ..Default::default() }
 }
 

@@ -45,8 +45,8 @@ async fn update(context: &Context, request: &UpdateRaftVoterRequest) -> Result<(
         context,
         request.listeners.iter().map(|at| (&*at.name, &*at.host, at.port)),
     )?;
-    let (range, level) =
-        (&request.kraft_version_feature, quorum.image().feature(feature_names::KRAFT));
+    let range = &request.kraft_version_feature;
+    let level = quorum.image().feature(feature_names::KRAFT);
     if !(0..=level).contains(&range.min_supported_version) || range.max_supported_version < level {
         return Err(ErrorCode::InvalidRequest.into());
     }
@@ -57,7 +57,8 @@ async fn update(context: &Context, request: &UpdateRaftVoterRequest) -> Result<(
 }
 
 fn current_leader(quorum: &Quorum) -> CurrentLeader {
-    let (leader, voters) = (quorum.leader(), quorum.voters());
+    let leader = quorum.leader();
+    let voters = quorum.voters();
     let place = leader.and_then(|id| voters.borrow().get(&id).cloned()).unwrap_or_default();
     CurrentLeader {
         leader_id: leader.map_or(-1, |id| id.get()),

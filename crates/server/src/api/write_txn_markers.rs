@@ -69,7 +69,8 @@ async fn write(
         source: MarkerSource::Tool,
     };
     context.node.broker().transactions.write_marker(id, leader_epoch, marker).await?;
-    let (verb, producer) = (if marker.commit { "committed" } else { "aborted" }, marker.producer);
+    let verb = if marker.commit { "committed" } else { "aborted" };
+    let producer = marker.producer;
     let what = format_args!("{verb} the transaction of producer {producer} in {name}-{index}");
     context.audit_cluster_change(right, what);
     Ok(())

@@ -34,7 +34,8 @@ pub(super) async fn log_changes(node: Arc<Node>) {
 
 /// Returns whether there was something to log.
 fn log_difference(own: BrokerId, old: &Image, new: &Image) -> bool {
-    let (mut counts, mut topics) = ([0_usize; 6], BTreeSet::new());
+    let mut counts = [0_usize; 6];
+    let mut topics = BTreeSet::new();
     for change in Delta::between(old, new).partitions {
         let happened = events(own, change.before.as_deref(), change.after.as_deref());
         for (count, _) in counts.iter_mut().zip(happened).filter(|(_, happened)| *happened) {

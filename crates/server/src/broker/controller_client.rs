@@ -34,7 +34,8 @@ pub(super) struct ControllerClient {
 
 impl ControllerLink for ControllerClient {
     fn alter_partitions(&self, changes: Vec<IsrChange>) -> BoxFuture<'static, Vec<bool>> {
-        let (id, quorum) = (self.id, self.quorum.clone());
+        let id = self.id;
+        let quorum = self.quorum.clone();
         let epoch = self.session.get().and_then(|session| session.epoch());
         Box::pin(async move {
             let count = changes.len();

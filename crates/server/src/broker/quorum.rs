@@ -23,7 +23,8 @@ pub(super) fn options(
     resources: &NodeResources,
     forward: Arc<dyn ForwardHandler>,
 ) -> QuorumOptions {
-    let (config, settings) = (&resources.config, &resources.config.settings);
+    let config = &resources.config;
+    let settings = &resources.config.settings;
     let given = |name: &str| Some((name.to_owned(), settings.given_by_name(name)?.to_owned()));
     let entries_per_checkpoint = settings.get(broker::MILLRACE_METADATA_ENTRIES_BETWEEN_SNAPSHOTS);
     let listeners = advertised(resources, |name| {

@@ -70,7 +70,8 @@ impl Reconciler {
 
     fn apply(&self, delta: &Delta, image: &Arc<Image>, own_epoch: Option<BrokerEpoch>) {
         apply_dynamic_settings(&self.node, delta, image);
-        let (broker, config) = (self.node.broker(), self.node.config());
+        let broker = self.node.broker();
+        let config = self.node.config();
         for peer in delta.brokers.iter().filter_map(|change| change.after.as_ref()) {
             let name = peer.node_listener.as_ref().unwrap_or(&config.inter_broker_listener);
             if let Some(at) = peer.listener(name) {
@@ -98,7 +99,8 @@ impl Reconciler {
         let assigned =
             changed.filter(|id| seen.insert(*id)).filter_map(|id| self.assignment(image, id));
         let removed = delta.partitions.iter().filter(|change| {
-            let (before, after) = (change.before.as_ref(), change.after.as_ref());
+            let before = change.before.as_ref();
+            let after = change.after.as_ref();
             (self.has_replica(before) && !self.has_replica(after))
                 || after.is_some_and(|after| self.must_copy_anew(image, change.id, before, after))
         });
@@ -164,7 +166,8 @@ impl Reconciler {
         }
         let directory = partition.directory(self.node.id);
         let directory = directory.filter(|id| *id != UNASSIGNED_DIRECTORY);
-        let (epoch, partition_epoch) = (partition.leader_epoch, partition.partition_epoch);
+        let epoch = partition.leader_epoch;
+        let partition_epoch = partition.partition_epoch;
         let assignment = if partition.leader == Some(self.node.id) {
             let fsync = settings.durability == Durability::Fsync;
             Assignment::Lead(Leadership {
@@ -186,7 +189,8 @@ impl Reconciler {
             })
         };
         let throttled = throttles::throttled_replicas(&own, self.node.id, id.index, partition);
-        let (topic, adding) = (topic.clone(), partition.adding.clone());
+        let topic = topic.clone();
+        let adding = partition.adding.clone();
         Some(AssignedReplica { id, topic, directory, settings, throttled, adding, assignment })
     }
 

@@ -153,7 +153,8 @@ async fn bind(
 
 /// Starts the metadata quorum and builds the node around it.
 async fn join_quorum(resources: &NodeResources) -> Result<Arc<Node>, StartError> {
-    let (settings, host) = (&resources.config.settings, &resources.host);
+    let settings = &resources.config.settings;
+    let host = &resources.host;
     let audit = Audit::start(settings, host).await.map_err(|error| StartError(error.0))?;
     let authorizer = Authorizer::new(settings, host, audit.clone()).await;
     let authorizer = authorizer.map_err(|error| StartError(error.0))?;

@@ -43,7 +43,8 @@ impl ConsoleListener {
         let config = node.config();
         let endpoint = select(&config)?;
         let name = &endpoint.name;
-        let (settings, protocol) = (config.settings.of_listener(name), config.protocol(name));
+        let settings = config.settings.of_listener(name);
+        let protocol = config.protocol(name);
         let oauth = settings.of_mechanism(Mechanism::OAuthBearer.name());
         let enabled = settings
             .get::<Vec<&str>>(broker::SASL_ENABLED_MECHANISMS)

@@ -36,7 +36,8 @@ impl Acceptor {
         address: SocketAddr,
     ) -> Result<Admitted, CloseReason> {
         let policy = self.authenticator.policy();
-        let (protocol, principal) = (policy.protocol, Principal::anonymous());
+        let protocol = policy.protocol;
+        let principal = Principal::anonymous();
         let mut client =
             Admitted { stream, address, protocol, principal, login: None, first: [0; 4] };
         if protocol != SecurityProtocol::Plaintext || policy.has_optional_tls {

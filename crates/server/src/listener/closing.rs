@@ -86,7 +86,8 @@ impl Acceptor {
         refusal: ClientRefusal,
         request: RefusedRequest,
     ) {
-        let (node, listener) = (self.node.clone(), self.name.clone());
+        let node = self.node.clone();
+        let listener = self.name.clone();
         self.close_after(stream, request, move |name| {
             refusal.report(&node.metrics, &listener, address, name);
         });

@@ -253,7 +253,8 @@ impl<S: RequestService> Connection<S> {
                 idle.as_mut().reset(time);
             }
             let may_read = !is_muted && self.pending.len() < MAX_REQUESTS_IN_FLIGHT;
-            let (stream, reader) = (&mut self.stream, &mut self.reader);
+            let stream = &mut self.stream;
+            let reader = &mut self.reader;
             let pending = &mut self.pending;
             tokio::select! {
                 biased;

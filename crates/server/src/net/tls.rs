@@ -46,7 +46,8 @@ impl NodeTls {
         for (name, has_sasl) in listeners {
             let purpose = Purpose::new(config, name, *has_sasl);
             let handshakes = if purpose.for_controllers { &of_controllers } else { &of_brokers };
-            let (machine, settings) = (host.clone(), config.settings.clone());
+            let machine = host.clone();
+            let settings = config.settings.clone();
             let stores = host.tasks.blocking(move || Stores::open(machine, purpose, &settings));
             let stores = reasons.keep(stores.await);
             loaded.extend(stores.map(|stores| (Arc::new(stores), handshakes.clone())));
@@ -83,7 +84,8 @@ impl NodeTls {
     /// Why a listener would keep its old stores.
     pub async fn check(&self, proposed: &Settings) -> Result<(), ConfigError> {
         for (stores, _) in &self.listeners {
-            let (stores, proposed) = (stores.clone(), proposed.clone());
+            let stores = stores.clone();
+            let proposed = proposed.clone();
             self.host.tasks.blocking(move || stores.check(&proposed)).await?;
         }
         self.reload_now.notify_one();
@@ -118,7 +120,8 @@ impl NodeTls {
 
     async fn reload(&self, settings: &Settings, metrics: &Metrics) {
         for (stores, _) in &self.listeners {
-            let (reloading, settings) = (stores.clone(), settings.clone());
+            let reloading = stores.clone();
+            let settings = settings.clone();
             let reloaded = self.host.tasks.blocking(move || reloading.reload(&settings)).await;
             if let Err(why) = &reloaded {
                 log_limited!(error, why, "{why}; the listener keeps its old TLS stores");

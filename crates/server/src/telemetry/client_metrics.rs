@@ -43,9 +43,15 @@ pub struct ClientMetrics {
 impl ClientMetrics {
     /// The state before the first push.
     pub fn new(host: Host, is_shown: bool, max_bytes: i32) -> ClientMetrics {
-        let (subscriptions, latest) = Default::default();
         let unpacking = Arc::new(Semaphore::new(1));
-        ClientMetrics { host, is_shown, max_bytes, subscriptions, latest, unpacking }
+        ClientMetrics {
+            host,
+            is_shown,
+            max_bytes,
+            subscriptions: Default::default(),
+            latest: Default::default(),
+            unpacking,
+        }
     }
 
     /// Whether ApiVersions lists an API. Without a subscription, clients send no request of KIP-714.

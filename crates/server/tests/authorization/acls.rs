@@ -43,7 +43,8 @@ async fn rights_on_a_topic_make_neither_a_follower_nor_a_transaction() {
     // CVE-2018-1288: a client fetched as a follower.
     assert!(!request("Fetch", "follower", 12, id).by(alice).await.fails(29).shows("value"));
     // CVE-2018-17196: the header of a request hid a transactional batch.
-    let (plain, transactional) = (batch(false), batch(true));
+    let plain = batch(false);
+    let transactional = batch(true);
     for header in [None, Some("foreign")] {
         let produce = call!(Produce 11; transactional_id: header, acks: -1, topic_data[name: TOPIC,
             partition_data[records: Some(&plain)],

@@ -48,7 +48,8 @@ enum Denial {
 fn the_walk_has_every_api_and_every_right_of_the_matrix() {
     let cases = cases();
     for api in API_TABLE {
-        let (name, mut listed) = (api.key.name(), matrix(api));
+        let name = api.key.name();
+        let mut listed = matrix(api);
         for version in api.versions.0..=api.versions.1 {
             let tries = |case: &Case| case.api.key == api.key && case.versions.contains(&version);
             assert!(cases.iter().any(tries), "matrix.txt lacks {name} {version}");
@@ -71,7 +72,8 @@ fn the_walk_has_every_api_and_every_right_of_the_matrix() {
 async fn every_api_needs_exactly_the_rights_of_the_matrix() {
     let mut bench = Bench::start("").await;
     let id = prepare(&mut bench).await;
-    let (cases, mut findings) = (cases(), Vec::new());
+    let cases = cases();
+    let mut findings = Vec::new();
     let [_, without_rights, with_rights, lacking_one @ ..] = USERS;
     for case in &cases {
         let needed: BTreeSet<Right> = case.needs.iter().map(|(right, _)| *right).collect();

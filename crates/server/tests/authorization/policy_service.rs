@@ -55,7 +55,8 @@ async fn start(properties: &str) -> (Bench, Arc<Mutex<Agent>>, Uuid) {
 async fn the_service_gets_the_input_of_its_plug_in_once_for_each_verdict() {
     let (bench, agent, id) = start("millrace.opa.timeout.ms=20000").await;
     let produce = request("Produce", "", 13, id);
-    let (alice, again) = (&mut bench.login("alice").await, &mut bench.login("alice").await);
+    let alice = &mut bench.login("alice").await;
+    let again = &mut bench.login("alice").await;
     let (first, second) = tokio::join!(produce.by(alice), produce.by(again));
     first.succeeds();
     second.succeeds();
@@ -100,7 +101,8 @@ async fn without_a_cache_each_request_asks_and_expressions_still_resolve() {
     until(&[], request("FindCoordinator", "", 4, id), alice).await;
     let join = call!(ConsumerGroupHeartbeat 1; group_id = CONSUMERS, member_id = "m",
         rebalance_timeout_ms: 1, subscribed_topic_regex = "t.*", topic_partitions: Some(Vec::new()));
-    let (began, mut answer) = (Instant::now(), until(&[], join, alice).await);
+    let began = Instant::now();
+    let mut answer = until(&[], join, alice).await;
     while !answer.shows("topic_id") {
         pause(began, &answer.0).await;
         let beat = call!(ConsumerGroupHeartbeat 1; group_id = CONSUMERS, member_id = "m",

@@ -10,7 +10,8 @@ use super::requests::request;
 async fn requests_about_voters_are_checked_as_in_kafka() {
     let mut bench = Bench::start("").await;
     let controller = &mut bench.node.connect_to("CONTROLLER").await;
-    let (admin, id) = (&mut bench.admin, Uuid([7; 16]));
+    let admin = &mut bench.admin;
+    let id = Uuid([7; 16]);
     let add = |directory, listener| {
         call!(AddRaftVoter 1; cluster_id: None, voter_id: 1, voter_directory_id: directory,
             listeners[name = listener])

@@ -74,7 +74,8 @@ async fn a_failure_is_delayed_and_does_not_show_which_users_exist() {
         assert!(challenge.ends_with(b",i=4100"), "{user}: {challenge:?}");
         let plain = ClientCredential::Plain { user: user.to_owned(), password: "wrong".into() };
         for (credential, message) in [(plain, of_plain), (scram(user, "wrong"), of_scram)] {
-            let (mut client, began) = (node.connect().await, Instant::now());
+            let mut client = node.connect().await;
+            let began = Instant::now();
             assert_eq!(client.log_in(&credential).await.unwrap_err(), message);
             assert!(began.elapsed() >= Duration::from_millis(50));
             assert!(!client.is_served().await);
@@ -99,7 +100,8 @@ async fn cve_2017_12610_another_authorization_id_is_refused() {
 async fn cve_2024_56128_the_last_message_of_another_login_is_refused() {
     let node = node("").await;
     let (mut login, first) = begin(&scram("alice", "alice-secret"));
-    let (mut own, mut other) = (node.connect().await, node.connect().await);
+    let mut own = node.connect().await;
+    let mut other = node.connect().await;
     own.handshake(1, "SCRAM-SHA-256").await;
     other.handshake(1, "SCRAM-SHA-256").await;
     other.token(first.clone()).await.unwrap();
@@ -179,7 +181,8 @@ async fn a_delegation_token_gives_a_limited_session() {
     let request = CreateDelegationTokenRequest { max_lifetime_ms: 60_000, ..Default::default() };
     let token = node.log_in(&plain("bob")).await.unwrap().ask(2, &request).await.unwrap();
     assert_eq!((token.error_code, token.principal_name.as_str()), (0, "bob"));
-    let (user, password) = (token.token_id, BASE64_STANDARD.encode(&token.hmac).into());
+    let user = token.token_id;
+    let password = BASE64_STANDARD.encode(&token.hmac).into();
     let token =
         ClientCredential::Scram { hash: ScramHash::Sha256, user, password, delegation_token: true };
     let mut client = node.connect().await;

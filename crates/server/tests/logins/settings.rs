@@ -26,7 +26,8 @@ async fn with_file(text: &str, properties: &str) -> Result<SecuredNode, String> 
 
 /// Changes a setting of the running broker; returns the error's message.
 async fn set(client: &mut Client, name: &str, value: &str) -> Result<(), String> {
-    let (name, value) = (name.to_owned(), Some(value.to_owned()));
+    let name = name.to_owned();
+    let value = Some(value.to_owned());
     let configs = vec![AlterableConfig { name, value, ..Default::default() }];
     let resource = AlterConfigsResource {
         resource_type: BROKER,

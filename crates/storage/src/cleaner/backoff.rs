@@ -66,9 +66,11 @@ mod tests {
 
     #[test]
     fn compaction_pauses_only_during_appends() {
-        let (mut backoff, start) = (CleanerBackoff::default(), Instant::now());
+        let mut backoff = CleanerBackoff::default();
+        let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
-        let (short, long) = (Duration::from_micros(200), Duration::from_millis(2));
+        let short = Duration::from_micros(200);
+        let long = Duration::from_millis(2);
         assert_eq!(backoff.pause(long, 0, at(0)), None);
         assert_eq!(backoff.step_bytes(1 << 20, at(0)), 1 << 20);
         assert_eq!(backoff.pause(long, 1, at(1)), Some(long * 3));

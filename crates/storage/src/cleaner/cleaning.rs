@@ -202,7 +202,8 @@ impl Cleaning {
 
     fn map_keys(&mut self, limit: u64) -> Result<Step, StorageError> {
         let Some(source) = self.unmapped.front().cloned() else { return self.begin_rewriting() };
-        let (mut start, first_dirty) = (self.at, self.range.first_dirty);
+        let mut start = self.at;
+        let first_dirty = self.range.first_dirty;
         if start == 0 && source.base() < first_dirty {
             // If the search fails, the walk from the beginning finds out why.
             start = source.seek(first_dirty).ok().flatten().map_or(0, |(position, _)| position);
@@ -365,7 +366,8 @@ impl Cleaning {
             work.done = 0;
             return self.finish(output, replaced);
         };
-        let (output, rules) = (work.output.insert(output), &work.rules);
+        let output = work.output.insert(output);
+        let rules = &work.rules;
         let mut written = 0;
         let walked = self.walk(source, (self.at, limit), |this, bytes, header| {
             let kept = filter::filter(bytes, header, &this.map, &mut this.transactions, rules);

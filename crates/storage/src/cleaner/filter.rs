@@ -69,7 +69,9 @@ pub(crate) fn filter(
         return Ok(FilterResult::Nothing);
     }
     let records = batch::records(bytes)?;
-    let (mut kept, mut all, mut tombstones) = (Vec::new(), true, false);
+    let mut kept = Vec::new();
+    let mut all = true;
+    let mut tombstones = false;
     for record in records.iter() {
         let record = record.map_err(|error| error.to_string())?;
         let keep = !drop_records && (is_control || rules.keeps(&record, header, map));

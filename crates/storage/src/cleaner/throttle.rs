@@ -50,7 +50,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn tasks_share_the_rate() {
-        let (throttle, start) = (Throttle::default(), Instant::now());
+        let throttle = Throttle::default();
+        let start = Instant::now();
         let options = CleanerOptions { max_bytes_per_second: 1_000.0, ..CleanerOptions::default() };
         for _ in 0..10 {
             throttle.pause(500, &options, Instant::now()).await;

@@ -50,7 +50,8 @@ impl Log {
         aborted: Option<AbortedTransaction>,
     ) {
         let active = state.active_mut();
-        let (base, index) = (active.base, &mut active.txn_index);
+        let base = active.base;
+        let index = &mut active.txn_index;
         index.aborted.extend(aborted);
         if !std::mem::replace(&mut index.is_used, true) && index.unread_bytes > 0 {
             // New entries are written behind the old ones. After an error the next reader tries again.

@@ -80,7 +80,8 @@ impl Log {
             && let SequenceCheck::Duplicate { first, last, timestamp } =
                 state.producers.check(&header, self.id(), previous)?
         {
-            let (append_time, log_start) = (append_time(timestamp), state.log_start);
+            let append_time = append_time(timestamp);
+            let log_start = state.log_start;
             return Ok(Appended { first, last, append_time, log_start, duplicate: true });
         }
         if header.is_transactional() {
@@ -113,7 +114,8 @@ impl Log {
         batches: RestoredBatches,
         epoch: LeaderEpoch,
     ) -> Result<Appended, AppendError> {
-        let (first, now) = (batches.first_offset(), self.context.host.clock.wall());
+        let first = batches.first_offset();
+        let now = self.context.host.clock.wall();
         let bytes = batches.stamped(epoch).freeze();
         let mut state = self.state();
         self.check_leader(&state, epoch, Content::Records)?;
@@ -122,7 +124,8 @@ impl Log {
             return Err(Refusal::new(ErrorCode::OffsetOutOfRange, message).into());
         }
         self.append_batches(&mut state, bytes, now, false);
-        let (last, log_start) = (state.log_end.plus(-1), state.log_start);
+        let last = state.log_end.plus(-1);
+        let log_start = state.log_start;
         Ok(Appended { first, last, append_time: Timestamp::NONE, log_start, duplicate: false })
     }
 
@@ -200,7 +203,8 @@ impl Log {
             let placed_at = state.place(&header, now, &self.context.host);
             let active = state.active().base;
             if let Some((segment, position)) = run.take_if(|(segment, _)| segment.base != active) {
-                let (end, bytes) = (state.log_end, batches.slice(start..at));
+                let end = state.log_end;
+                let bytes = batches.slice(start..at);
                 state.pending.chunks.push(PendingWrite { segment, position, end, bytes, followed });
                 start = at;
             }
@@ -216,7 +220,8 @@ impl Log {
             state.log_end = header.next_offset();
         }
         let Some((segment, position)) = run else { return };
-        let (end, bytes) = (state.log_end, batches.slice(start..));
+        let end = state.log_end;
+        let bytes = batches.slice(start..);
         state.pending.chunks.push(PendingWrite { segment, position, end, bytes, followed });
         self.context.tail_bytes.fetch_add(batches.len(), Ordering::Relaxed);
         self.directory().queued_bytes.fetch_add(batches.len(), Ordering::Relaxed);

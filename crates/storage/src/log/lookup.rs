@@ -25,7 +25,8 @@ impl Log {
         &self,
         timestamp: Timestamp,
     ) -> Result<Option<TimestampLookup>, ReadError> {
-        let (log, tasks) = (self.arc(), &self.context.host.tasks);
+        let log = self.arc();
+        let tasks = &self.context.host.tasks;
         let Some(mut from) = tasks.blocking(move || log.time_floor(timestamp)).await? else {
             return Ok(None);
         };
@@ -101,7 +102,8 @@ impl Log {
         timestamp: Timestamp,
     ) -> Result<Option<TimestampLookup>, ReadError> {
         let log_start = self.bounds().log_start;
-        let (header, limit) = (*header, self.settings().max_decompressed_message_bytes);
+        let header = *header;
+        let limit = self.settings().max_decompressed_message_bytes;
         let times = move || {
             check_record_sizes(&whole, &header, limit).map(|()| batch::record_times(&whole))
         };

@@ -12,7 +12,8 @@ pub(super) fn packed(batch: ValidBatch, settings: &LogSettings) -> Result<ValidB
     let Some(wanted) = settings.compression else { return Ok(batch) };
     let packed = batch.packed(wanted.codec, wanted.level);
     let packed = packed.map_err(|error| Refusal::new(error.code(), error.to_string()))?;
-    let (size, limit) = (packed.header().size, settings.max_message_bytes);
+    let size = packed.header().size;
+    let limit = settings.max_message_bytes;
     if size > limit {
         let message = format!(
             "the record batch size is {size} bytes when packed as the topic asks, which exceeds the \

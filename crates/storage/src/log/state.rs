@@ -318,7 +318,8 @@ impl LogState {
     /// Whether a batch can have been written in its leader epoch. Epochs before the log start are
     /// not known.
     pub(crate) fn knows_epoch(&self, header: &Header) -> bool {
-        let (offset, epoch) = (header.base_offset, header.leader_epoch);
+        let offset = header.base_offset;
+        let epoch = header.leader_epoch;
         offset < self.log_start || self.epochs.agree(offset, epoch)
     }
 

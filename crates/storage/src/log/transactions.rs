@@ -63,7 +63,8 @@ impl Log {
             let batch = batch.build().expect("only compression can fail");
             self.append_batches(state, batch.freeze(), now, false);
         }
-        let (last, log_start) = (state.log_end.plus(-1), state.log_start);
+        let last = state.log_end.plus(-1);
+        let log_start = state.log_start;
         let append_time = Timestamp::NONE;
         Ok(Appended { first: last, last, append_time, log_start, duplicate: !is_new })
     }

@@ -27,7 +27,8 @@ struct Counts {
 
 impl RecoveryProgress {
     pub(crate) fn new(host: &Host, directory: &Path, logs: usize) -> RecoveryProgress {
-        let (clock, logged_at) = (host.clock.clone(), host.clock.now());
+        let clock = host.clock.clone();
+        let logged_at = host.clock.now();
         let counts = Counts { remaining_logs: logs, bytes: 0, remaining_bytes: 0, logged_at };
         RecoveryProgress {
             clock,
@@ -50,13 +51,15 @@ impl RecoveryProgress {
 
     /// Counts logs that were opened or failed to open, and scanned bytes.
     pub(crate) fn advance(&self, logs: usize, scanned_bytes: u64) {
-        let (mut counts, now) = (self.counts.lock(), self.clock.now());
+        let mut counts = self.counts.lock();
+        let now = self.clock.now();
         counts.remaining_logs = counts.remaining_logs.saturating_sub(logs);
         counts.remaining_bytes = counts.remaining_bytes.saturating_sub(scanned_bytes);
         let Counts { remaining_logs, bytes, remaining_bytes, logged_at } = *counts;
         if (remaining_logs == 0 && bytes > 0) || now >= logged_at + INTERVAL {
             counts.logged_at = now;
-            let (directory, logs) = (self.directory.display(), self.logs);
+            let directory = self.directory.display();
+            let logs = self.logs;
             tracing::info!(%directory, remaining_logs, remaining_bytes, logs, bytes, "loading logs");
         }
     }

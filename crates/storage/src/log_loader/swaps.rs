@@ -48,7 +48,8 @@ impl LogLoader<'_> {
             |(old, kind)| (base..end).contains(&old) && (old > base || kind != FileKind::Snapshot);
         self.remove_where(|name| names::parse_file(name).is_some_and(is_replaced))?;
         for kind in [FileKind::Log, FileKind::Index, FileKind::TimeIndex, FileKind::TxnIndex] {
-            let (swap, name) = (names::suffixed(base, kind, SWAP), names::file(base, kind));
+            let swap = names::suffixed(base, kind, SWAP);
+            let name = names::file(base, kind);
             if self.names.remove(&swap) {
                 self.folder.rename(&swap, &name)?;
                 self.names.insert(name);

@@ -133,7 +133,8 @@ impl Admissions {
         producers: &ProducerStates,
         previous: PreviousBatch,
     ) -> Result<(), AppendError> {
-        let (id, epoch) = (header.producer_id, header.producer_epoch);
+        let id = header.producer_id;
+        let epoch = header.producer_epoch;
         let known = producers.by_id.get(&id);
         match known.and_then(ProducerState::open_epoch) {
             Some(open) if open == epoch => return Ok(()),

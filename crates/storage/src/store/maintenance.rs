@@ -55,7 +55,8 @@ struct DueTasks {
 /// Runs until the store is closed or dropped.
 pub(super) async fn run(store: Weak<StoreInner>) {
     let Some(context) = store.upgrade().map(|store| store.context.clone()) else { return };
-    let (options, start) = (&context.options, context.host.clock.now());
+    let options = &context.options;
+    let start = context.host.clock.now();
     let every = |interval| Timer { next: start + interval, interval };
     let mut recovery_points = every(options.recovery_checkpoint_interval);
     let mut high_watermarks = every(options.high_watermark_checkpoint_interval);
@@ -70,7 +71,8 @@ pub(super) async fn run(store: Weak<StoreInner>) {
         }
         let Some(inner) = StoreInner::if_open(&store) else { return };
         let now = context.host.clock.now();
-        let (points, marks) = (recovery_points.fires(now), high_watermarks.fires(now));
+        let points = recovery_points.fires(now);
+        let marks = high_watermarks.fires(now);
         let which =
             CheckpointKinds { recovery_points: points, log_starts: points, high_watermarks: marks };
         // The trusted clock is read at every tick, so that it notices a jump.
@@ -103,7 +105,8 @@ async fn tick(inner: &Arc<StoreInner>, work: DueTasks, now: Instant) {
         }
         let due = open.directory.trash.lock().take_due(now, open.directory.is_full());
         if !due.is_empty() {
-            let (directory, disk) = (open.directory.clone(), inner.context.host.disk.clone());
+            let directory = open.directory.clone();
+            let disk = inner.context.host.disk.clone();
             inner.blocking(move |_| directory.fail_on_error(trash::remove(&*disk, &due))).await;
         }
         if open.directory.is_full() {

@@ -72,7 +72,8 @@ pub(super) struct Ledger {
 impl Store {
     /// Measures the logs that have changed since the last call. Waits for no disk.
     pub fn metrics(&self) -> StoreMetrics {
-        let (context, mut ledger) = (&self.0.context, self.0.ledger.lock());
+        let context = &self.0.context;
+        let mut ledger = self.0.ledger.lock();
         let now = context.host.clock.now();
         let changed = std::mem::take(&mut *context.changed_logs.lock());
         for log in changed.into_iter().filter_map(|id| self.log(id)) {
@@ -129,7 +130,9 @@ impl Log {
 
 impl Ledger {
     fn measure(&mut self, log: &Log, now: Instant) {
-        let (id, size, end) = (log.id(), log.size(), log.bounds().log_end);
+        let id = log.id();
+        let size = log.size();
+        let end = log.bounds().log_end;
         let old = self.logs.insert(id, (size, end));
         if end != old.map_or(log.end_when_opened, |(_, end)| end) {
             self.written_at.insert(id, now);

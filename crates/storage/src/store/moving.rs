@@ -188,7 +188,8 @@ impl Store {
 }
 
 async fn run(inner: Arc<StoreInner>, log: Arc<Log>, moving: Arc<LogMove>) {
-    let (id, to) = (log.id(), moving.to.path.display().to_string());
+    let id = log.id();
+    let to = moving.to.path.display().to_string();
     log_grouped!(info, id, "moving a log to another directory", to);
     let permit = inner.moves.permits.acquire().await;
     let outcome = loop {

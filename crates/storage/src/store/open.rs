@@ -48,7 +48,9 @@ pub(super) async fn store(options: StoreOptions) -> Result<(Store, RecoveryRepor
     let mut opening = Opening::default();
     let mut recovering = Vec::new();
     for wanted in &options.directories {
-        let (path, id, shared) = (wanted.path.clone(), wanted.id, context.clone());
+        let path = wanted.path.clone();
+        let id = wanted.id;
+        let shared = context.clone();
         match context.host.tasks.blocking(move || lock_directory(shared, &path, id)).await {
             Ok(found) => {
                 opening.clean.push(found.clean.flatten());
@@ -144,7 +146,8 @@ impl Opening {
             directory.unlock();
             return self.add_offline(directory.id, &directory.path, &directory.reason());
         }
-        let (context, mut writer) = (&directory.context, Writer::new(directory.clone()));
+        let context = &directory.context;
+        let mut writer = Writer::new(directory.clone());
         let writer = context.host.tasks.worker("log-writer", move |jobs| writer.handle(jobs));
         self.report.failed.extend(recovered.failed);
         for (id, topic, loaded) in recovered.logs {
@@ -170,14 +173,16 @@ impl Opening {
     async fn choose(&mut self, context: &StoreContext, one: Arc<Log>, two: Arc<Log>) -> Arc<Log> {
         let reach = |log: &Log| (log.last_epoch(), log.bounds().log_end);
         let (kept, other) = if reach(&two) > reach(&one) { (two, one) } else { (one, two) };
-        let (directory, from) = (other.directory(), other.path());
+        let directory = other.directory();
+        let from = other.path();
         let aside = directory.retired_path(&other.name(), STRAY_DIRECTORY);
         tracing::warn!(kept = %kept.path().display(), aside = %aside.display(), "found a partition in two directories; renamed the shorter log");
         if let Err(error) =
             context.host.tasks.blocking(move || directory.rename(&from, aside)).await
         {
             other.directory().kept.lock().insert(other.name(), Closed::Damaged);
-            let (id, path) = (Some(other.id()), other.path());
+            let id = Some(other.id());
+            let path = other.path();
             self.report.failed.push(FailedLog { id, path, flaw: None, why: error.to_string() });
         }
         kept

@@ -36,18 +36,21 @@ struct Recovery {
 /// Opens all logs of a directory.
 pub(super) async fn all(found: LockedDirectory) -> (Arc<Directory>, RecoveredLogs) {
     let LockedDirectory { directory, clean, partitions } = found;
-    let (directory, total) = (Arc::new(directory), partitions.len());
+    let directory = Arc::new(directory);
+    let total = partitions.len();
     let params = LoadParams::new(directory.clone(), clean.is_some(), total);
     let left = Mutex::new(VecDeque::from(partitions));
     let work = Arc::new(Recovery { params, left, recovered: Mutex::default() });
-    let (tasks, options) = (&directory.context.host.tasks, &directory.context.options);
+    let tasks = &directory.context.host.tasks;
+    let options = &directory.context.options;
     if clean.is_none() && total > 0 {
         let work = work.clone();
         tasks.blocking(move || work.measure()).await;
     }
     let mut threads = Vec::new();
     for _ in 0..options.recovery_threads.clamp(1, total.max(1)) {
-        let (work, own) = (work.clone(), tasks.clone());
+        let work = work.clone();
+        let own = tasks.clone();
         let thread = async move { own.blocking(move || work.open_each()).await };
         threads.push(tasks.spawn(thread));
     }
@@ -138,7 +141,8 @@ impl Recovery {
     }
 
     fn note_failure(&self, named: PartitionDirectory, Failure { id, flaw, error }: Failure) {
-        let (path, why) = (named.folder.path.clone(), error.to_string());
+        let path = named.folder.path.clone();
+        let why = error.to_string();
         tracing::error!(path = %path.display(), why, "cannot open a partition; its directory stays as it is until another replica has the data");
         let no_space = matches!(error, StorageError::NoSpace);
         let closed = if no_space { Closed::NoSpace } else { Closed::Damaged };

@@ -98,7 +98,8 @@ struct DirectoryScrub {
 /// Runs until the store is closed or dropped.
 pub(super) async fn run(store: Weak<StoreInner>) {
     let Some(inner) = store.upgrade() else { return };
-    let (context, delay) = (inner.context.clone(), inner.context.options.initial_task_delay);
+    let context = inner.context.clone();
+    let delay = inner.context.options.initial_task_delay;
     let directories = inner.directories.iter();
     let paths: Vec<_> = directories.map(|open| open.directory.path.clone()).collect();
     drop(inner);
@@ -260,7 +261,8 @@ impl DirectoryScrub {
         if directory.is_offline() || directory.is_full() {
             return;
         }
-        let (path, text) = (directory.path.join(SCRUB), self.position.encode());
+        let path = directory.path.join(SCRUB);
+        let text = self.position.encode();
         let disk = context.host.disk.clone();
         // If this fails, a later pass begins earlier than necessary.
         let _ = context.host.tasks.blocking(move || text_files::replace(&*disk, &path, text)).await;

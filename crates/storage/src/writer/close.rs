@@ -45,7 +45,9 @@ impl Writer {
     fn complete(&self, log: &Arc<Log>) -> Result<(), StorageError> {
         let mut state = log.state();
         state.active_mut().add_time();
-        let (base, index, end) = (state.active().base, &state.active().index, state.log_end);
+        let base = state.active().base;
+        let index = &state.active().index;
+        let end = state.log_end;
         let needs_snapshot = state.snapshot_end < end && end > Offset::ZERO;
         let snapshot = needs_snapshot.then(|| producers::encode(&state.producers));
         let needs_index = needs_snapshot || !index.offsets.is_empty() || !index.times.is_empty();

@@ -255,7 +255,8 @@ impl Writer {
                 Err(error) => self.directory.fail(error),
             }
         }
-        let (waiters, since) = (work.waiters, work.since);
+        let waiters = work.waiters;
+        let since = work.since;
         let followed = work.chunks.last().is_some_and(|chunk| chunk.followed);
         WrittenLog {
             log,
@@ -357,7 +358,8 @@ impl Writer {
     /// Evicts batches from the tails: those beyond the budget, and those that are old enough.
     pub(super) fn evict(&mut self) {
         let old = self.context.host.clock.now() - TAIL_AGE;
-        let (used, budget) = (&self.context.tail_bytes, self.context.options.tail_budget_bytes);
+        let used = &self.context.tail_bytes;
+        let budget = self.context.options.tail_budget_bytes;
         let is_due =
             |oldest: &mut Evictable| oldest.since <= old || used.load(Ordering::Relaxed) > budget;
         while let Some(Evictable { log, end, .. }) = self.evictable.pop_front_if(is_due) {

@@ -169,7 +169,8 @@ impl Writer {
             return Ok(segment);
         }
         // The indexes contradict the batches, so they are made anew.
-        let (interval_bytes, now) = (log.settings().index_interval_bytes, segment.created);
+        let interval_bytes = log.settings().index_interval_bytes;
+        let now = segment.created;
         let params = RebuildParams { base, size, interval_bytes, now, ..RebuildParams::default() };
         let mut rebuilt = file.read(|file| segment::rebuild(files, file, &params, |_| {}))?;
         rebuilt.segment.write_index()?;

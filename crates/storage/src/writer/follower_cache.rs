@@ -132,7 +132,8 @@ mod tests {
             trimmer.release();
         }
         let calls = noting.0.lock().unwrap().clone();
-        let (mut begun, mut left) = (Vec::new(), Vec::new());
+        let mut begun = Vec::new();
+        let mut left = Vec::new();
         for call in calls {
             if begun.contains(&call) { left.push(call) } else { begun.push(call) }
         }

@@ -147,12 +147,14 @@ fn print_current(acls: &Acls, output: Output) {
 }
 
 fn pattern_text(ResourcePattern { kind, name, pattern }: &ResourcePattern) -> String {
-    let (kind, pattern) = (kind.constant(), pattern_name(*pattern));
+    let kind = kind.constant();
+    let pattern = pattern_name(*pattern);
     format!("ResourcePattern(resourceType={kind}, name={name}, patternType={pattern})")
 }
 
 fn entry_text(AclEntry { principal, host, operation, permission }: &AclEntry) -> String {
-    let (operation, permission) = (operation.constant(), permission.constant());
+    let operation = operation.constant();
+    let permission = permission.constant();
     format!(
         "(principal={principal}, host={host}, operation={operation}, permissionType={permission})"
     )

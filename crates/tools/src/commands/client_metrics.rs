@@ -51,7 +51,8 @@ pub struct ClientMetricsArgs {
 /// Runs the command.
 pub async fn run(args: ClientMetricsArgs) -> Result<(), Failure> {
     check(&args)?;
-    let (cluster, output) = (args.bootstrap.cluster("client-metrics")?, args.output);
+    let cluster = args.bootstrap.cluster("client-metrics")?;
+    let output = args.output;
     let done = match args.name.as_deref() {
         _ if args.alter => alter(&cluster, &args).await,
         Some(name) if args.delete => delete(&cluster, name, output).await,

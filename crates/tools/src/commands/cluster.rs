@@ -64,7 +64,8 @@ enum Verb {
 
 /// Runs the command.
 pub async fn run(args: ClusterArgs) -> Result<(), Failure> {
-    let (cluster, output) = (connect(&args)?, args.output);
+    let cluster = connect(&args)?;
+    let output = args.output;
     match args.verb {
         Verb::ClusterId => {
             let id = cluster.describe_cluster(false).await.map_err(thrown)?.id;

@@ -77,7 +77,8 @@ async fn alter(args: &ConfigsArgs) -> Result<(), AdminError> {
         "An entity name must be specified for every entity type",
     )?;
     let cluster = args.bootstrap.cluster("configs")?;
-    let (first, name) = (entity.first_type(), &entity.names[0]);
+    let first = entity.first_type();
+    let name = &entity.names[0];
     match first.resource() {
         Some(kind) => resources::alter(&cluster, kind, name, &changes).await?,
         None => clients::alter(&cluster, &entity, &changes).await?,

@@ -194,7 +194,9 @@ impl Counter {
     fn new(reader: &mut Reader) -> Counter {
         let began = (Instant::now(), reader.cluster.host().clock.wall());
         let rebalancing = Arc::new(Mutex::new(Duration::ZERO));
-        let (sum, mut since, mut owned) = (rebalancing.clone(), began.0, 0);
+        let sum = rebalancing.clone();
+        let mut since = began.0;
+        let mut owned = 0;
         reader.member.on_rebalance(move |change| {
             match change {
                 Rebalance::Revoked(partitions) => owned -= partitions.len(),
@@ -227,7 +229,8 @@ impl Counter {
         report: &Report,
     ) -> Result<(), Failure> {
         let progress = Progress::new("records read", Some(wanted));
-        let (limit, mut reported) = (Duration::from_millis(args.timeout), self.sample());
+        let limit = Duration::from_millis(args.timeout);
+        let mut reported = self.sample();
         let Ok(subscribed) = timeout(limit, subscribe(reader, args)).await else { return Ok(()) };
         subscribed?;
         while self.records < wanted {

@@ -79,7 +79,8 @@ struct Plan {
 /// Runs the command until the last record has come back.
 pub async fn run(mut args: E2eLatencyArgs) -> Result<(), Failure> {
     args.read_positions()?;
-    let (plan, output) = (Plan::new(&args)?, args.output);
+    let plan = Plan::new(&args)?;
+    let output = args.output;
     let (producer, mut consumer) = connect(&args.bootstrap, &plan, output).await?;
     let pool = Pool::new(
         plan.value.max(plan.key).max(plan.header_name).max(plan.header_value.unwrap_or(0)),

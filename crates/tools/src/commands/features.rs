@@ -212,7 +212,8 @@ async fn update(
     }
     let outcome = cluster.update_features(&levels, direction, dry_run).await;
     let (success, refusal) = if dry_run { ("can be", "Can not") } else { ("was", "Could not") };
-    let (mut failed, mut results) = (0, Vec::new());
+    let mut failed = 0;
+    let mut results = Vec::new();
     for (name, level) in &levels {
         let error =
             outcome.as_ref().map_or_else(Some, |errors| errors.get(name)).map(java::message);

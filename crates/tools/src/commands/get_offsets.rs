@@ -185,7 +185,9 @@ impl Rule {
         let text = |place: usize| parts.get(place).map(|m| m.as_str()).filter(|t| !t.is_empty());
         let number =
             |place: usize| text(place).map(str::parse::<i32>).transpose().map_err(|_| refuse());
-        let (only, from, below) = (number(2)?, number(3)?, number(4)?);
+        let only = number(2)?;
+        let from = number(3)?;
+        let below = number(4)?;
         let topic = text(1).map(TopicFilter::new).transpose()?;
         Ok(match only {
             Some(only) => Rule { topic, from: only, below: only.saturating_add(1) },

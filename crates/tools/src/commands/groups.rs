@@ -259,7 +259,8 @@ async fn wanted(cluster: &ClusterClient, args: &GroupsArgs) -> Result<Vec<String
 }
 
 async fn delete(cluster: &ClusterClient, args: &GroupsArgs) -> Result<(), Failure> {
-    let (mut deleted, mut failed) = (Vec::new(), BTreeMap::new());
+    let mut deleted = Vec::new();
+    let mut failed = BTreeMap::new();
     for group in wanted(cluster, args).await? {
         match cluster.delete_group(&group).await {
             Ok(()) => deleted.push(group),

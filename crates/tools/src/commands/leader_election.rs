@@ -124,7 +124,9 @@ fn read_partitions(path: &Path) -> Result<Vec<TopicPartition>, Failure> {
 fn report(election: &str, results: &PartitionResults, output: Output) -> Result<(), Failure> {
     let mut results = Vec::from_iter(results);
     java::sort_as_hash_map(&mut results, |((topic, index), _)| java::partition_hash(topic, *index));
-    let (mut elected, mut not_needed, mut failed) = (Vec::new(), Vec::new(), Vec::new());
+    let mut elected = Vec::new();
+    let mut not_needed = Vec::new();
+    let mut failed = Vec::new();
     for (partition, result) in results {
         let name = partition_name(partition);
         match result {

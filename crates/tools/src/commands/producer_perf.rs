@@ -203,7 +203,8 @@ impl Load {
             }
             let record = self.payloads.record(number.cast_unsigned());
             let bytes = record.value.as_ref().map_or(0, |value| value.len());
-            let (stats, sent_at) = (self.stats.clone(), Instant::now());
+            let stats = self.stats.clone();
+            let sent_at = Instant::now();
             let is_steady = number >= args.warmup_records;
             let done = move |outcome| stats.lock().note(&outcome, sent_at, bytes, is_steady);
             let is_queued = self.writer.send(record, done).await;

@@ -85,7 +85,8 @@ pub async fn run(args: ReassignArgs) -> Result<(), Failure> {
 }
 
 async fn act(args: &ReassignArgs) -> Result<Value, AdminError> {
-    let (cluster, output) = (args.bootstrap.cluster("reassign-partitions")?, args.output);
+    let cluster = args.bootstrap.cluster("reassign-partitions")?;
+    let output = args.output;
     // From here on the client asks the broker with the lowest id. So a --verify right after an
     // --execute cannot miss the moves at a broker that lags, and remove their throttles.
     if !cluster.is_at_controllers().await? {

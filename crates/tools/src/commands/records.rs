@@ -78,7 +78,8 @@ fn parse(text: &str) -> Result<Wanted, Failure> {
     let partitions = root.get("partitions").and_then(Value::as_array);
     let partitions = partitions.ok_or_else(|| Failure::new("Missing partitions field"))?;
     let mut wanted = Wanted::new();
-    let (mut once, mut twice) = (BTreeSet::new(), BTreeSet::new());
+    let mut once = BTreeSet::new();
+    let mut twice = BTreeSet::new();
     for entry in partitions {
         let number = |name: &str| entry.get(name).and_then(Value::as_i64);
         let topic = entry.get("topic").and_then(Value::as_str);

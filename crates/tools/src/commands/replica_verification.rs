@@ -134,7 +134,8 @@ async fn find_partitions(
             let next = consumer.assign(topic, found.index, start).await;
             let next =
                 next.map_err(|error| Failure::new(format!("{topic}-{}: {error}", found.index)))?;
-            let (replicas, fetched) = (found.replicas.clone(), Vec::new());
+            let replicas = found.replicas.clone();
+            let fetched = Vec::new();
             let partition =
                 Partition { replicas, next, high_watermark: next, is_blocked: false, fetched };
             partitions.insert((topic.clone(), found.index), partition);
@@ -230,7 +231,8 @@ impl Verifier {
 
     /// Compares what this round has fetched; returns how many offsets that covers.
     fn verify(&mut self) -> Result<u64, Failure> {
-        let (mut verified, mut differences) = (0, Vec::new());
+        let mut verified = 0;
+        let mut differences = Vec::new();
         for (key, state) in &mut self.partitions {
             let fetched = std::mem::take(&mut state.fetched);
             state.is_blocked = fetched.len() < state.replicas.len();
@@ -283,7 +285,9 @@ impl Verifier {
         else {
             return;
         };
-        let (lag, offset, count) = (lag(worst), worst.next.get(), all.len());
+        let lag = lag(worst);
+        let offset = worst.next.get();
+        let count = all.len();
         let text = format!(
             "max lag is {lag} for partition {topic}-{index} at offset {offset} among {count} partitions"
         );

@@ -98,7 +98,8 @@ struct Tally {
 /// # Errors
 /// With exit code 1 if a partition stays damaged, else with 2 if a replica was not compared.
 pub async fn run(args: ReplicasArgs) -> Result<(), Failure> {
-    let (Verb::Verify(verify), output) = (args.verb, args.output);
+    let Verb::Verify(verify) = args.verb;
+    let output = args.output;
     refuse_if(
         verify.repair && verify.once_compacted.is_some() && verify.trust.is_none(),
         "With --once-compacted, a lost record looks like a compacted one, so a repair could drop its \
@@ -118,7 +119,8 @@ pub async fn run(args: ReplicasArgs) -> Result<(), Failure> {
         if verify.repair {
             repairer.repair(&name, &mut journal, &mut tally).await?;
         } else {
-            let (name, path) = (partition_name(&name), journal.path().display());
+            let name = partition_name(&name);
+            let path = journal.path().display();
             eprintln!("WARN: {path} has an unfinished repair of {name}; --repair continues it.");
         }
     }
@@ -198,7 +200,8 @@ impl Repairer<'_> {
         journal: &mut Journal,
         tally: &mut Tally,
     ) -> Result<(), Failure> {
-        let (examiner, output) = (self.examiner, self.output);
+        let examiner = self.examiner;
+        let output = self.output;
         let stop = self.stop.get_or_insert_with(Stop::on_signal);
         let was_begun = tally.incomplete.contains(name) && !tally.damaged.contains(name);
         // `--trust` holds for the chosen partitions, not for those of an earlier run.
@@ -249,7 +252,8 @@ impl Tally {
 
     fn conclude(&self, has_repaired: bool, output: Output) -> Result<(), Failure> {
         let Tally { examined, repaired, .. } = *self;
-        let (damaged, incomplete) = (self.damaged.len(), self.incomplete.len());
+        let damaged = self.damaged.len();
+        let incomplete = self.incomplete.len();
         let advice = if damaged > 0 && !has_repaired {
             " --repair copies a replica again where another one is whole."
         } else {

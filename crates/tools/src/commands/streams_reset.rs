@@ -114,8 +114,9 @@ async fn reset<'a>(
 
 /// Names the topics whose offsets are moved, and returns those that do not exist.
 fn announce<'a>(args: &'a StreamsResetArgs, existing: &[String]) -> Vec<&'a String> {
-    let (output, input, intermediate) =
-        (args.output, &args.input_topics, &args.intermediate_topics);
+    let output = args.output;
+    let input = &args.input_topics;
+    let intermediate = &args.intermediate_topics;
     if input.is_empty() && intermediate.is_empty() {
         output.line("No input or intermediate topics specified. Skipping seek.");
     }

@@ -78,7 +78,8 @@ enum Verb {
 
 /// Runs the command.
 pub async fn run(args: TransactionsArgs) -> Result<(), Failure> {
-    let (cluster, output) = (args.bootstrap.cluster("transactions")?, args.output);
+    let cluster = args.bootstrap.cluster("transactions")?;
+    let output = args.output;
     match args.verb {
         Verb::List { duration_filter, transactional_id_pattern } => {
             let duration_filter = duration_filter.unwrap_or(-1);

@@ -67,7 +67,8 @@ impl Latencies {
 
     pub(crate) fn json(&self) -> Value {
         let [p50, p95, p99, p999] = [50.0, 95.0, 99.0, 99.9].map(|p| self.percentile_ms(p));
-        let (mean, max) = (self.mean_ms(), self.max_ms());
+        let mean = self.mean_ms();
+        let max = self.max_ms();
         json!({"mean": mean, "max": max, "p50": p50, "p95": p95, "p99": p99, "p999": p999})
     }
 }

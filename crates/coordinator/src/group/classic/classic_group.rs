@@ -343,6 +343,7 @@ pub(crate) fn sync_error_reply(to: ReplyTo, code: ErrorCode) -> (ReplyTo, Respon
 
 /// Refuses a JoinGroup request, with this member id in the response.
 pub(crate) fn join_error_reply(to: ReplyTo, member: &str, code: ErrorCode) -> (ReplyTo, Response) {
-    let (member_id, error_code) = (member.to_owned(), code.code());
+    let member_id = member.to_owned();
+    let error_code = code.code();
     (to, Response::JoinGroup(JoinGroupResponse { member_id, error_code, ..Default::default() }))
 }

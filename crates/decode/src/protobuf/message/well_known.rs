@@ -72,7 +72,8 @@ impl Decoder<'_> {
     }
 
     fn any(&mut self, items: &[Item], depth: usize) -> Step {
-        let (url, value) = (Item::last(items, 1).bytes, Item::last(items, 2));
+        let url = Item::last(items, 1).bytes;
+        let value = Item::last(items, 2);
         let name = str::from_utf8(url).ok().and_then(|url| url.rsplit('/').next());
         let message = match name.and_then(|name| self.schema.names.get(name)) {
             Some(Kind::Message(id)) => &self.schema.messages[*id],

@@ -199,7 +199,8 @@ impl FileTree {
 
     pub(super) fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()> {
         let inode = self.find(from)?;
-        let ((old_parent, old), (new_parent, new)) = (self.parent(from)?, self.parent(to)?);
+        let (old_parent, old) = self.parent(from)?;
+        let (new_parent, new) = self.parent(to)?;
         if old_parent == new_parent {
             return self.change_names(old_parent, NameChange::Rename(old, new));
         }
@@ -353,7 +354,8 @@ impl FileTree {
     }
 
     pub(super) fn flip_bit(&mut self, path: &Path, position: u64) -> io::Result<()> {
-        let (inode, at) = (self.file(path)?, to_index(position)?);
+        let inode = self.file(path)?;
+        let at = to_index(position)?;
         let file = self.file_mut(inode)?;
         for content in [&mut file.current, &mut file.durable] {
             if let Some(byte) = content.get_mut(at) {

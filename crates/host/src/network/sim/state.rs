@@ -406,7 +406,8 @@ impl NetworkState {
                 send_buffer.queue.push_front(Segment::Data(Bytes::new()));
                 send_buffer.in_flight = 0;
                 send_buffer.generation += 1;
-                let (generation, again) = (send_buffer.generation, self.now + RETRANSMIT_DELAY);
+                let generation = send_buffer.generation;
+                let again = self.now + RETRANSMIT_DELAY;
                 self.schedule(again, NetworkEvent::Retransmit(id, side as u8, generation));
             }
         }

@@ -49,7 +49,8 @@ impl TwoMachines {
     }
 
     fn connected(&mut self) -> (BoxStream, BoxStream, BoxListener) {
-        let (one, two) = (self.one.clone(), self.two.clone());
+        let one = self.one.clone();
+        let two = self.two.clone();
         self.run(async {
             let mut listener = two.listen("two", 9).await.unwrap();
             let (dialed, accepted) = futures::join!(one.connect("two", 9), listener.accept());
@@ -127,7 +128,8 @@ fn a_sender_without_acknowledgements_fills_its_buffer() {
     let (mut from, mut to, _) = machines.connected();
     machines.set_link("two", "one", |link| link.cut = true);
     let limit = Duration::from_secs(5);
-    let (mut sent, mut read) = (0, 0);
+    let mut sent = 0;
+    let mut read = 0;
     machines.run_for(limit, async {
         let send = async {
             loop {

@@ -83,7 +83,8 @@ fn a_chain_with_a_fault_is_refused_with_its_reason() {
 
 #[test]
 fn every_signature_of_a_chain_counts_and_so_does_its_root() {
-    let (judge, stranger) = (judge("allow.sha1=true"), node("allow.sha1=true"));
+    let judge = judge("allow.sha1=true");
+    let stranger = node("allow.sha1=true");
     for name in TAKEN.into_iter().chain(["sha1", "sha1-above"]) {
         let whole = chain(name);
         expect(&verdict(&judge, &whole), "ok", name);

@@ -32,7 +32,8 @@ impl Draft {
     pub(super) fn settle_consequences(&mut self, before: &Image) {
         for topic in self.topics_concerned() {
             let topic = self.image.topic(topic).expect("settings are of topics that exist");
-            let (was, is) = (Settings::of(before, topic), Settings::of(&self.image, topic));
+            let was = Settings::of(before, topic);
+            let is = Settings::of(&self.image, topic);
             if was != is {
                 let partitions = self.image.partitions_of(topic.id).map(|(id, _)| id).collect();
                 self.change_each(partitions, |change| follow(change, &was, &is));

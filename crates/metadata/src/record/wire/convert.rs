@@ -96,7 +96,8 @@ pub(super) fn record_of(number: u32, payload: &[u8]) -> Decoded<Record> {
         }
         15 => {
             let ids = super::ProducerIds::decode(payload)?;
-            let (broker, broker_epoch) = (BrokerId(ids.broker), BrokerEpoch(ids.broker_epoch));
+            let broker = BrokerId(ids.broker);
+            let broker_epoch = BrokerEpoch(ids.broker_epoch);
             Record::ProducerIds { next: ProducerId(ids.next), broker, broker_epoch }
         }
         24 => Record::UnregisterController { id: BrokerId(super::Node::decode(payload)?.id) },
@@ -233,7 +234,8 @@ fn decode_node(payload: &[u8]) -> Decoded<Broker> {
 
 fn decode_event(number: u32, payload: &[u8]) -> Decoded<Record> {
     let event = super::BrokerEvent::decode(payload)?;
-    let (id, epoch) = (BrokerId(event.id), BrokerEpoch(event.epoch));
+    let id = BrokerId(event.id);
+    let epoch = BrokerEpoch(event.epoch);
     Ok(match number {
         4 => Record::UnregisterBroker { id, epoch },
         5 => Record::FenceBroker { id, epoch },

@@ -114,7 +114,8 @@ pub(super) fn payload_of(record: &SecurityRecord) -> Vec<u8> {
         }
         .encode_to_vec(),
         SecurityRecord::RemoveScramUser { name, mechanism } => {
-            let (name, mechanism) = (name.clone(), mechanism.code().into());
+            let name = name.clone();
+            let mechanism = mechanism.code().into();
             UserMessage { name, mechanism, ..Default::default() }.encode_to_vec()
         }
         SecurityRecord::DecoyKey(key) => KeyMessage { key: key.expose().to_vec() }.encode_to_vec(),

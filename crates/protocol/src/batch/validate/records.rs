@@ -20,7 +20,8 @@ pub(super) fn check_records(
     rules: &Rules<'_>,
 ) -> Result<Timestamp, Refusal> {
     let body = &batch[HEADER_BYTES..];
-    let (limit, each) = (output_limit(body.len()), rules.max_record_bytes);
+    let limit = output_limit(body.len());
+    let each = rules.max_record_bytes;
     let codec = header.compression().map_err(|error| refuse_corrupt(error.into(), rules))?;
     let mut check = RecordsCheck::new(header, rules);
     let checked = match codec {

@@ -233,7 +233,8 @@ async fn a_log_of_a_later_term_gives_way_to_a_checkpoint_beyond_its_end() {
 /// A disk with entries 0, 1, 91 and 92 in one segment, and a checkpoint up to `checkpoint`.
 fn disk_with_a_hole(checkpoint: LogId) -> SimDisk {
     let sim = SimDisk::new(1);
-    let (disk, directory) = (sim.mount(), Path::new(DIRECTORY));
+    let disk = sim.mount();
+    let directory = Path::new(DIRECTORY);
     disk.create_directories(directory).unwrap();
     let mut frames = Vec::new();
     for entry in [entry(1, 0, 9), entry(1, 1, 9), entry(4, 91, 9), entry(4, 92, 9)] {

@@ -221,10 +221,13 @@ impl World {
             };
             view.brokers.insert(BrokerId(at as i32), peer);
         }
-        let (epoch, partition_epoch) = (image.epoch, image.partition_epoch);
+        let epoch = image.epoch;
+        let partition_epoch = image.partition_epoch;
         let part = if image.leader == Some(me) {
             let replicas = image.replicas();
-            let (isr, elr, min_isr) = (image.isr, image.elr, image.min_isr);
+            let isr = image.isr;
+            let elr = image.elr;
+            let min_isr = image.min_isr;
             Assignment::Lead(Leadership {
                 epoch,
                 partition_epoch,
@@ -391,7 +394,8 @@ impl World {
         self.next_epoch += 1;
         let epoch = BrokerEpoch(self.next_epoch);
         self.nodes[id].epoch = epoch;
-        let (me, lapse) = (BrokerId(id as i32), self.setup.lapse);
+        let me = BrokerId(id as i32);
+        let lapse = self.setup.lapse;
         let image = self.images.last().expect("there is a first image");
         let others_hold_it = image.isr.iter().chain(&image.elr).any(|member| *member != me);
         let wiped = self.setup.wipes && others_hold_it && self.below(3) == 0;

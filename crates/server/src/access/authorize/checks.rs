@@ -179,7 +179,8 @@ impl Subject {
         names: BTreeSet<&str>,
         denials: Denials,
     ) -> GrantsFuture {
-        let (mut allowed, mut open) = (Vec::new(), Vec::new());
+        let mut allowed = Vec::new();
+        let mut open = Vec::new();
         for name in names {
             let action = Action { operation, kind, name };
             match self.decide(action.into()).map(|rule| self.conclude(action, &rule, denials)) {

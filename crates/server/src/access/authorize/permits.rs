@@ -85,7 +85,8 @@ mod tests {
 
     #[test]
     fn the_table_has_a_limit() {
-        let (permits, at) = (Permits::default(), ImageVersion(7));
+        let permits = Permits::default();
+        let at = ImageVersion(7);
         (0..5_000).for_each(|number| permits.insert(topic(number), Operation::Write, at));
         let kept = (0..5_000).filter(|n| permits.contains(topic(*n), Operation::Write, at));
         assert_eq!(kept.count(), MAX_PERMITTED_TOPICS);

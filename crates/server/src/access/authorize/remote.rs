@@ -134,7 +134,8 @@ impl Pending {
     pub(super) async fn answer(self) -> Rule {
         let service = self.0.service.clone();
         let answer = {
-            let (mut state, now) = (service.state.lock(), service.host.clock.now());
+            let mut state = service.state.lock();
+            let now = service.host.clock.now();
             if let Some(verdict) = state.cache.living(&self.0.key, now) {
                 return verdict.rule.clone();
             }
@@ -184,7 +185,8 @@ impl Inquiry {
                 "the policy service gave no verdict, so requests without a cached one are denied; \
                  check the service at opa.authorizer.url");
         });
-        let (mut state, now) = (self.service.state.lock(), self.service.host.clock.now());
+        let mut state = self.service.state.lock();
+        let now = self.service.host.clock.now();
         state.open.remove(&self.key);
         state.failed_at = allows.is_err().then_some(now);
         state.failures += u64::from(allows.is_err());

@@ -74,7 +74,8 @@ async fn trust_store(settings: &Settings, host: &Host) -> Result<Option<Tls>, Co
     if settings.text(PATH).is_empty() {
         return Ok(None);
     }
-    let (settings, disk) = (settings.clone(), host.disk.clone());
+    let settings = settings.clone();
+    let disk = host.disk.clone();
     let loaded = host.control.blocking(move || {
         let kind = settings.text(broker::OPA_AUTHORIZER_TRUSTSTORE_TYPE);
         let password = settings.given(broker::OPA_AUTHORIZER_TRUSTSTORE_PASSWORD);

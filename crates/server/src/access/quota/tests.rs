@@ -58,7 +58,8 @@ impl Bench {
 }
 
 fn caller(user: &str, client_id: &str) -> Caller {
-    let (principal, address) = (Principal::user(user), ([127, 0, 0, 1], 1).into());
+    let principal = Principal::user(user);
+    let address = ([127, 0, 0, 1], 1).into();
     let session =
         Session::new(principal, address, "OUT".into(), ListenerKind::Broker, SecurityProtocol::Ssl);
     Caller { client_id: Some(client_id.into()), session: Arc::new(session) }
@@ -85,11 +86,14 @@ async fn the_throttle_time_follows_kafkas_formula() {
 async fn a_client_that_obeys_gets_its_quota() {
     for (kind, bytes) in [(QuotaKind::Produce, 200), (QuotaKind::Fetch, 1 << 20)] {
         let bench = Bench::new("").set("user", kind, Some(1000.0));
-        let (meter, clock) = (bench.connect("u", "c"), &bench.quotas.clock);
+        let meter = bench.connect("u", "c");
+        let clock = &bench.quotas.clock;
         let bytes = meter.max_fetch_bytes().min(bytes);
-        let (end, mut total) = (clock.now() + 600 * SECOND, 0);
+        let end = clock.now() + 600 * SECOND;
+        let mut total = 0;
         while clock.now() < end {
-            let (produced, fetched) = (meter.produced(bytes), meter.fetched(bytes));
+            let produced = meter.produced(bytes);
+            let fetched = meter.fetched(bytes);
             total += if fetched == 0 { bytes } else { 0 };
             advance(Duration::from_millis(produced.max(fetched).max(1) as u64)).await;
         }
@@ -121,7 +125,8 @@ async fn the_entity_says_which_clients_share_a_quota() {
 
 #[tokio::test(start_paused = true)]
 async fn an_open_connection_follows_its_quota_and_its_client_id() {
-    let (mut bench, mut meter) = (Bench::new(""), Meter::default());
+    let mut bench = Bench::new("");
+    let mut meter = Meter::default();
     for (quota, client_id, throttle_ms) in [
         (Some(1.0), "c", 10_000),
         (Some(1.0), "d", 0),
@@ -173,8 +178,8 @@ async fn mutations_may_overdraw_a_bucket_of_eleven_seconds() {
         [(0, 22, 0), (0, 10, 5000), (3, 0, 2000), (99, 23, 500)]
     {
         advance(pause_s * SECOND).await;
-        let (quota, now) =
-            (bench.quotas.mutations(&caller("u", "c")).unwrap(), bench.quotas.clock.now());
+        let quota = bench.quotas.mutations(&caller("u", "c")).unwrap();
+        let now = bench.quotas.clock.now();
         quota.charge(partitions, now);
         assert_eq!(quota.throttle_time_ms(now), throttle_ms);
     }
@@ -187,7 +192,8 @@ async fn each_address_has_its_own_connection_rate() {
     for (address, burst, held_ms) in
         [("127.0.0.1", 10, 1000), ("::1", 10, 1000), ("::ffff:127.0.0.3", 20, 500)]
     {
-        let (address, began) = (address.parse().unwrap(), quotas.clock.now());
+        let address = address.parse().unwrap();
+        let began = quotas.clock.now();
         for number in 0..=burst {
             assert_eq!(quotas.admit("OUT", address).await, number < burst);
             assert!(quotas.admit("CONTROLLER", address).await);

@@ -86,7 +86,8 @@ pub async fn ask_each<R: CallVariant<Response = Vec<Answer>>, Answer>(
 }
 
 fn client_info<R: CallVariant>(context: &Context) -> group::ClientInfo {
-    let (caller, version) = (&context.caller, context.api_version);
+    let caller = &context.caller;
+    let version = context.api_version;
     if !R::NEEDS_CLIENT_INFO {
         return group::ClientInfo { version, ..group::ClientInfo::default() };
     }

@@ -79,7 +79,8 @@ fn is_logger(resource: &AlterConfigsResource) -> bool {
 }
 
 fn alter(context: &Context, resource: &AlterConfigsResource, validate_only: bool) -> Altered {
-    let (own, name) = (context.node.id, &resource.resource_name);
+    let own = context.node.id;
+    let name = &resource.resource_name;
     match name.parse().map(BrokerId) {
         Ok(id) if id == own => {}
         Ok(id) => return refuse(format!("Unexpected node id. Expected {own}, but received {id}")),
@@ -100,7 +101,8 @@ fn alter(context: &Context, resource: &AlterConfigsResource, validate_only: bool
 }
 
 fn new_level(config: &AlterableConfig) -> Result<Option<LevelFilter>, Refusal> {
-    let (logger, value) = (&config.name, config.value.as_deref().unwrap_or_default());
+    let logger = &config.name;
+    let value = config.value.as_deref().unwrap_or_default();
     let invalid = |why: String| Err(Refusal::new(ErrorCode::InvalidConfig, why));
     let forbid =
         |what: &str| refuse(format!("{what} is not allowed for the BROKER_LOGGER resource"));

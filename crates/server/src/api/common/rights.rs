@@ -82,7 +82,9 @@ impl Context {
         if !self.node.authorizer.is_enabled() {
             return VisibleTopics::default();
         }
-        let (checks, operation, kind) = (self.checks(), Operation::Describe, ResourceKind::Topic);
+        let checks = self.checks();
+        let operation = Operation::Describe;
+        let kind = ResourceKind::Topic;
         VisibleTopics::new(move |name| checks.poll(Action { operation, kind, name }))
     }
 

@@ -30,7 +30,8 @@ macro_rules! pipelined {
     ($key:ident, $module:ident, ByResource) => {{
         use crate::api::$module::{VERSIONS, begin};
         let handler = Handler::Pipelined(begin);
-        let (listeners, access) = (Listeners::Broker, Access::ByResource);
+        let listeners = Listeners::Broker;
+        let access = Access::ByResource;
         Api { key: ApiKey::$key, versions: VERSIONS, listeners, access, handler }
     }};
 }
@@ -45,7 +46,8 @@ macro_rules! serial {
                 context.encode(&handle(&context, request).await)
             })
         });
-        let (listeners, access) = (Listeners::$listeners, access!($module, $($access)+));
+        let listeners = Listeners::$listeners;
+        let access = access!($module, $($access)+);
         Api { key: ApiKey::$key, versions: VERSIONS, listeners, access, handler }
     }};
 }
@@ -65,7 +67,8 @@ macro_rules! at_controller {
             },
             refuse: refuse!($module),
         };
-        let (listeners, access) = (Listeners::Both, access!($module, $($access)+));
+        let listeners = Listeners::Both;
+        let access = access!($module, $($access)+);
         Api { key: ApiKey::$key, versions: VERSIONS, listeners, access, handler }
     }};
 }

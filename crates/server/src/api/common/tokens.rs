@@ -51,14 +51,16 @@ pub(crate) async fn set_expiry(
     hmac: &[u8],
     period: Option<Duration>,
 ) -> Result<Timestamp, Refusal> {
-    let (key, hmac) = (secret_key(context)?, Secret::from(hmac.to_vec()));
+    let key = secret_key(context)?;
+    let hmac = Secret::from(hmac.to_vec());
     // The HMAC is the token's password, so the metadata has no index of it.
     let found = security_decisions::search(context, move |image| {
         let mut ids = image.delegation_tokens().map(|token| &token.id);
         ids.find(|id| token_hmac(&key, id) == hmac).cloned()
     });
     let id = found.await?.ok_or(ErrorCode::DelegationTokenNotFound)?;
-    let (token, caller) = (id.clone(), context.caller.principal.clone());
+    let token = id.clone();
+    let caller = context.caller.principal.clone();
     let now = context.node.host.clock.wall();
     let decide = move |image: &_| set_token_expiry(image, &token, &caller, period, now);
     let expiry = security_decisions::change(context, decide).await?;

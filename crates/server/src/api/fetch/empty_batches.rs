@@ -62,9 +62,11 @@ impl Selection {
         }
         let mut selection = Selection::default();
         // Bytes that were taken, and their extent in the log.
-        let (mut taken, mut extent) = (0, 0);
+        let mut taken = 0;
+        let mut extent = 0;
         for part in &parts {
-            let (mut run, mut position) = (0..0, 0);
+            let mut run = 0..0;
+            let mut position = 0;
             for batch in batches(part).flatten() {
                 let Ok(header) = batch.header() else { break };
                 let place = position..position + header.size;

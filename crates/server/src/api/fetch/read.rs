@@ -292,7 +292,8 @@ impl Reader<'_> {
         let partition_bytes = usize::try_from(target.requested.max_bytes).unwrap_or(0);
         let room = partition_bytes.saturating_sub(target.seen_bytes);
         let room = room.min(self.max_bytes.saturating_sub(seen));
-        let (max_bytes, at_least_one) = (room.min(share), seen == 0);
+        let max_bytes = room.min(share);
+        let at_least_one = seen == 0;
         let request = self.read_request(target, from, max_bytes, at_least_one);
         // A client that is redirected to another replica gets offsets but no records.
         let request = match preferred {
@@ -422,7 +423,8 @@ impl Reader<'_> {
     fn unreadable(&self, target: &FetchTarget, error: &ReadError) -> PartitionRead {
         let topic = target.id.and_then(|id| self.image.topic(id.topic));
         let topic = topic.map_or("", |topic| topic.name.as_str());
-        let (partition, offset) = (target.requested.index, target.next);
+        let partition = target.requested.index;
+        let offset = target.next;
         log_limited!(warn, format!("{topic}-{partition}"), topic, partition, %offset, %error,
             "cannot read records for a consumer; check the disk of this partition");
         let code = match error {

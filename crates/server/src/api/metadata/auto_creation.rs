@@ -32,7 +32,8 @@ pub async fn create_missing<'a>(
     names: &[&'a str],
     describable: &Grants,
 ) -> BTreeSet<&'a str> {
-    let (config, image) = (context.node.config(), context.node.image());
+    let config = context.node.config();
+    let image = context.node.image();
     let is_missing = |name: &&str| describable.allows(name) && image.topic_named(name).is_none();
     let missing: Vec<&str> = names.iter().copied().filter(is_missing).collect();
     if !config.auto_create_topics || missing.is_empty() {
@@ -107,7 +108,8 @@ async fn send(
     context: &Context,
     request: &CreateTopicsRequest,
 ) -> Result<CreateTopicsResponse, Box<dyn Error + Send + Sync>> {
-    let (version, limit) = (create_topics::VERSIONS.1, timeout_from_ms(TIMEOUT_MS));
+    let version = create_topics::VERSIONS.1;
+    let limit = timeout_from_ms(TIMEOUT_MS);
     let body = encode(request, version)?;
     Ok(decode(&forward(context, ApiKey::CreateTopics, version, body, limit).await?, version)?)
 }

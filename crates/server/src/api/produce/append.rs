@@ -171,7 +171,8 @@ impl PartitionTarget<'_> {
         batch: Result<UnvalidatedBatch, PartitionError>,
         previous: PreviousBatch,
     ) -> Result<(SendOutcome, AppendOutcome), PartitionError> {
-        let (context, index) = (self.context, self.index);
+        let context = self.context;
+        let index = self.index;
         let topic = self.topic?;
         if !(0..topic.partitions).contains(&index) {
             return Err(ErrorCode::UnknownTopicOrPartition.into());
@@ -191,7 +192,8 @@ impl PartitionTarget<'_> {
         if is_internal(name) {
             internal::check_records(name, batch.bytes())?;
         }
-        let (size, records) = (batch.size(), batch.header().record_count);
+        let size = batch.size();
+        let records = batch.header().record_count;
         let resent = Resent::find(&replica, batch.header(), batch.bytes());
         let (appended, epoch) = match replica.append(batch, acks, previous) {
             Ok(appended) => appended,

@@ -174,7 +174,8 @@ mod tests {
     }
 
     fn remembered(crc: Option<u32>) -> RememberedBatch {
-        let (first, last) = (Offset(7), Offset(8));
+        let first = Offset(7);
+        let last = Offset(8);
         RememberedBatch { first, last, timestamp: Timestamp(5), crc, is_recent: true }
     }
 

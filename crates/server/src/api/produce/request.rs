@@ -63,7 +63,8 @@ impl ProduceBatches {
     pub fn split(request: RequestFrame, version: i16) -> Result<ProduceBatches, RequestError> {
         let mut frame = request.frame;
         let decoded: ProduceRequest<'_> = decode(&frame[request.body_at..], version)?;
-        let (acks, timeout_ms) = (decoded.acks, decoded.timeout_ms);
+        let acks = decoded.acks;
+        let timeout_ms = decoded.timeout_ms;
         let transactional_id = decoded.transactional_id.map(str::to_owned);
         let topics = decoded.topic_data.iter().map(|topic| {
             let partitions = topic.partition_data.iter().map(|data| {
@@ -75,7 +76,8 @@ impl ProduceBatches {
                     range,
                 }
             });
-            let (name, id) = (topic.name.to_owned(), TopicId(topic.topic_id));
+            let name = topic.name.to_owned();
+            let id = TopicId(topic.topic_id);
             TopicBatches { name, id, denied: None, partitions: partitions.collect() }
         });
         let mut topics: Vec<TopicBatches> = topics.collect();

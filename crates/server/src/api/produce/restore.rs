@@ -42,7 +42,9 @@ async fn append(
     index: i32,
     batches: BytesMut,
 ) -> Result<AppendOutcome, PartitionError> {
-    let (node, topic, size) = (&context.node, topic?, batches.len());
+    let node = &context.node;
+    let topic = topic?;
+    let size = batches.len();
     let name = topic.name.as_str();
     if is_internal(name) {
         let message = format!("Cannot restore internal topic {name}");

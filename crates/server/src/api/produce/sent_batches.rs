@@ -121,7 +121,8 @@ impl SentBatches {
         header: &BatchHeader,
         append: impl FnOnce(PreviousBatch) -> (SendOutcome, T),
     ) -> T {
-        let (epoch, first) = (header.producer_epoch, header.base_sequence);
+        let epoch = header.producer_epoch;
+        let first = header.base_sequence;
         let behind = header.last_sequence().plus(1);
         // Only this connection's requests come here, one after the other.
         let mut sent = self.0.lock();

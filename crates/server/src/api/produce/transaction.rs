@@ -37,7 +37,8 @@ pub async fn join(context: &Context, produce: &mut ProduceBatches) {
         Ok(granted) => granted.name(),
         Err(error) => return produce.topics.iter_mut().for_each(|it| it.denied = Some(error)),
     };
-    let (mut ids, mut asked) = (Vec::new(), Vec::new());
+    let mut ids = Vec::new();
+    let mut asked = Vec::new();
     for sent in &mut produce.topics {
         let Some(topic) = find_topic(context, &image, sent) else { continue };
         sent.denied = context.authorize_topic(&image, Operation::Write, topic).err();

@@ -148,6 +148,7 @@ pub(super) fn this_controller(
     let Some(endpoint) = config.controller_listeners.iter().find_map(advertised) else {
         return refuse("There is no controller listener.");
     };
-    let (host, port) = (endpoint.connectable_host(), endpoint.port);
+    let host = endpoint.connectable_host();
+    let port = endpoint.port;
     Ok(InitialController { id: config.node_id, host, port, directory })
 }

@@ -49,7 +49,8 @@ impl Coordinators {
         let transactions = broker.transactions.coordinator.collect_metrics();
         let transactions = timeout(ANSWER_TIMEOUT, transactions).await.unwrap_or_default();
         let mut answers = Coordinators { groups, transactions, ends: Vec::new() };
-        let (image, limit) = (node.image(), node.config().shown_group_lags);
+        let image = node.image();
+        let limit = node.config().shown_group_lags;
         let shown = answers.offsets().take(if with_names { limit } else { 0 });
         let ids = Vec::from_iter(shown.map(|(_, topic, index, _)| {
             Some(PartitionId { topic: image.topic_named(topic)?.id, index: *index })
@@ -134,7 +135,8 @@ async fn high_watermarks(
     node: &Node,
     ids: BTreeSet<PartitionId>,
 ) -> BTreeMap<PartitionId, Option<Offset>> {
-    let (image, replicas) = (node.image(), &node.broker().replicas);
+    let image = node.image();
+    let replicas = &node.broker().replicas;
     let mut ends = BTreeMap::new();
     let mut by_leader: BTreeMap<BrokerId, Vec<PartitionId>> = BTreeMap::new();
     for id in ids {

@@ -70,7 +70,8 @@ fn write_partitions(
     open.sort_by_key(|(_, written_at)| **written_at);
     let unhealthy = [&census.under_min_isr, &census.under_replicated, &census.reassigning];
     let ids = unhealthy.into_iter().flatten().chain(open.into_iter().map(|(id, _)| id));
-    let (mut seen, mut max_lag) = (BTreeSet::new(), 0);
+    let mut seen = BTreeSet::new();
+    let mut max_lag = 0;
     for id in ids.chain(&store.active) {
         if let Some(partition) = census.image.partition(*id)
             && partition.leader == Some(node.id)
@@ -101,7 +102,8 @@ fn write_partition(
     state: &ReplicaState,
     page: &mut Page,
 ) {
-    let (topic, index) = (replica.topic(), replica.id().index);
+    let topic = replica.topic();
+    let index = replica.id().index;
     let labels: Labels<'_, _> = &[topic, &index];
     page.add(catalog::PARTITION_REPLICAS, labels, Census::replication_factor(partition));
     page.add(catalog::PARTITION_IN_SYNC_REPLICAS, labels, census.in_sync(partition));
@@ -114,7 +116,8 @@ fn write_partition(
         page.add(catalog::PARTITION_FOLLOWER_LAG_RECORDS, &[topic, &index, &follower], lag);
     }
     let Some(log) = replica.open_log() else { return };
-    let (size, bounds) = (log.size(), log.bounds());
+    let size = log.size();
+    let bounds = log.bounds();
     let unstable = state.high_watermark.get() - state.last_stable.get();
     page.add(catalog::PARTITION_LAST_STABLE_LAG_RECORDS, labels, unstable);
     page.add(catalog::PARTITION_START_OFFSET, labels, bounds.log_start.get());

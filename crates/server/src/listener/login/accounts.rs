@@ -50,7 +50,8 @@ impl Verifiers {
         policy: ListenerPolicy,
         secret: Option<&NodeSecret>,
     ) -> Result<Verifiers, ConfigError> {
-        let (settings, name) = (&config.settings, &*policy.name);
+        let settings = &config.settings;
+        let name = &*policy.name;
         let keys = match policy.token_validator {
             Some(TokenValidator::Signed(_)) => Some(KeySource::new(settings, name, host)?.into()),
             Some(TokenValidator::Unsecured(_)) => {
@@ -94,7 +95,8 @@ fn own_user(config: &Config, host: &Host, listener: &str) -> Option<millrace_sec
     else {
         return None;
     };
-    let (salt, iterations) = (random_bytes(&host.random), *SCRAM_ITERATIONS.start());
+    let salt = random_bytes(&host.random);
+    let iterations = *SCRAM_ITERATIONS.start();
     let credential = ScramCredential::from_password(hash, &password, &salt, iterations);
     Some(millrace_security::ScramUser { name: user, hash, credential })
 }

@@ -63,7 +63,8 @@ impl Exchange {
         if !may_block {
             return self.check(listener, mechanism, &token);
         }
-        let (_turn, shared) = (listener.blocking_steps.acquire().await, listener.clone());
+        let _turn = listener.blocking_steps.acquire().await;
+        let shared = listener.clone();
         listener.node.host.tasks.blocking(move || self.check(&shared, mechanism, &token)).await
     }
 

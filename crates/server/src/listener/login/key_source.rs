@@ -90,7 +90,8 @@ impl KeySource {
 
     /// Fetches the keys of the start. A server is asked again for the longest back-off in all.
     pub(super) async fn fetch_first(&self) -> Result<(), ConfigError> {
-        let (began, mut pause) = (self.host.clock.now(), self.min_backoff);
+        let began = self.host.clock.now();
+        let mut pause = self.min_backoff;
         while let Err(why) = self.fetch().await {
             let is_late = self.host.clock.now() - began + pause > self.max_backoff;
             if is_late || matches!(self.place, Place::File(_)) {
@@ -144,7 +145,8 @@ impl KeySource {
         let json = match &self.place {
             Place::Server(client) => client.get().await?,
             Place::File(path) => {
-                let (disk, path) = (self.host.disk.clone(), path.clone());
+                let disk = self.host.disk.clone();
+                let path = path.clone();
                 let read = move || disk::read_file(&*disk, &path, MAX_JWKS_ANSWER_BYTES as u64);
                 self.host.tasks.blocking(read).await?.into()
             }

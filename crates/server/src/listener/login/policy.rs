@@ -50,14 +50,15 @@ impl ListenerPolicy {
     /// # Errors
     /// Names the settings that cannot be honoured.
     pub fn read(config: &Config, name: &str) -> Result<ListenerPolicy, ConfigError> {
-        let (settings, protocol) = (config.settings.of_listener(name), config.protocol(name));
+        let settings = config.settings.of_listener(name);
+        let protocol = config.protocol(name);
         let mut reasons = Reasons::default();
         let mechanisms =
             if protocol.has_sasl() { mechanisms(&settings, &mut reasons) } else { Vec::new() };
         let has = |wanted| mechanisms.iter().any(|(mechanism, _)| *mechanism == wanted);
         let for_controllers = config.is_controller_listener(name);
-        let (ssl, kerberos) =
-            (broker::SSL_PRINCIPAL_MAPPING_RULES, broker::SASL_KERBEROS_PRINCIPAL_TO_LOCAL_RULES);
+        let ssl = broker::SSL_PRINCIPAL_MAPPING_RULES;
+        let kerberos = broker::SASL_KERBEROS_PRINCIPAL_TO_LOCAL_RULES;
         let of_gssapi = settings.of_mechanism(Mechanism::Gssapi.name());
         let ssl_rules = SslRules::parse(settings.text(ssl));
         let ssl_rules = reasons.keep(ssl_rules.map_err(|why| settings.invalid(ssl, why)));

@@ -134,7 +134,8 @@ pub(super) fn are_needed(node: &Node) -> bool {
 
 /// The broker's side: keeps a spare connection to each voter. `server` serves those in use.
 pub(super) async fn offer(node: Arc<Node>, dial: Arc<dyn Dial>, server: PeerServer) {
-    let (mut voters, mut served) = (node.quorum.voters(), BTreeSet::new());
+    let mut voters = node.quorum.voters();
+    let mut served = BTreeSet::new();
     voters.mark_changed();
     while voters.changed().await.is_ok() {
         for &voter in voters.borrow_and_update().keys().filter(|voter| served.insert(**voter)) {
@@ -157,7 +158,8 @@ async fn offer_to(voter: BrokerId, node: Arc<Node>, dial: Arc<dyn Dial>, server:
         };
         match used.await {
             Ok(stream) => {
-                let (server, tasks) = (server.clone(), node.host.control.clone());
+                let server = server.clone();
+                let tasks = node.host.control.clone();
                 node.host
                     .control
                     .spawn(async move { server.serve(Box::new(stream), &tasks).await });
@@ -172,7 +174,8 @@ async fn offer_to(voter: BrokerId, node: Arc<Node>, dial: Arc<dyn Dial>, server:
 }
 
 async fn open(node: &Node, dial: &dyn Dial, voter: &NodeAddress) -> io::Result<BoxStream> {
-    let (host, port) = (voter.host.as_str(), voter.port);
+    let host = voter.host.as_str();
+    let port = voter.port;
     let stream = node.host.network.connect(host, port).await?;
     let callee = Callee { node: None, listener: PeerListener::Controller, host, port };
     let mut stream = dial.authenticate(stream, callee).await?;

@@ -66,7 +66,8 @@ pub async fn write_segments(
 ) -> io::Result<()> {
     let max_idle = limits.max_idle.unwrap_or(Duration::MAX);
     let hold_limit = RECORDS_HOLD_LIMIT.min(max_idle);
-    let (mut interval, mut idle) = (hold_limit, Duration::ZERO);
+    let mut interval = hold_limit;
+    let mut idle = Duration::ZERO;
     let mut has_progress = false;
     let mut next_check = pin!(sleep(interval));
     loop {

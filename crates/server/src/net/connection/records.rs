@@ -189,7 +189,8 @@ impl ResponseRecords {
 
 /// Cuts the `omitted` bytes, which are counted over all `ranges`, out of them.
 fn without(ranges: Vec<FileRange>, omitted: &[Range<usize>]) -> Vec<FileRange> {
-    let (mut kept, mut position) = (Vec::new(), 0);
+    let mut kept = Vec::new();
+    let mut position = 0;
     let mut omitted = omitted.iter().peekable();
     for mut range in ranges {
         while !range.is_empty() {

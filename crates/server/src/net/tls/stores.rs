@@ -127,7 +127,8 @@ impl Stores {
     /// Returns the seconds until a certificate of the chain expires. Logs that once for each chain,
     /// and daily near the end.
     pub fn report_expiry(&self) -> Option<i64> {
-        let (tls, listener) = (self.current(), self.listener());
+        let tls = self.current();
+        let listener = self.listener();
         let Certificate { subject, not_after, .. } =
             tls.chain().iter().min_by_key(|certificate| certificate.not_after)?;
         let seconds = (not_after.0 - self.host.clock.wall().0) / 1000;
@@ -154,7 +155,8 @@ impl Stores {
         if read.fingerprint() == self.opened.lock().fingerprint {
             return Ok(None);
         }
-        let (old, next) = (self.current(), self.purpose.open(&read)?);
+        let old = self.current();
+        let next = self.purpose.open(&read)?;
         match (old.chain().first(), next.tls.chain().first()) {
             (Some(_), None) => return Err(TlsError("the key store cannot be removed".into())),
             (Some(old), Some(new)) if old != new => {

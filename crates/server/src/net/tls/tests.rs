@@ -107,7 +107,8 @@ async fn carry_a_byte([server, client]: &mut [BoxStream; 2]) {
 async fn a_replaced_file_is_served_without_a_call_and_open_connections_stay() {
     let rig = Rig::start("millrace.ssl.reload.interval.ms=100", false).await.unwrap();
     rig.watch();
-    let (client, left) = (rig.stores().current(), rig.stores().report_expiry().unwrap());
+    let client = rig.stores().current();
+    let left = rig.stores().report_expiry().unwrap();
     let (mut open, _) = rig.connect(&client, "localhost").await.unwrap();
     mount(&rig.folder, "keys", &["alice.key", "renewed.pem"]);
     rig.await_renewal(&client).await;
@@ -207,7 +208,8 @@ async fn handshakes_take_turns_and_a_silent_peer_holds_none() {
 
 #[tokio::test]
 async fn metrics_show_the_time_left_and_a_refused_store() {
-    let (rig, metrics) = (Rig::start("", false).await.unwrap(), Metrics::new(std::iter::empty()));
+    let rig = Rig::start("", false).await.unwrap();
+    let metrics = Metrics::new(std::iter::empty());
     let config = rig.configs.borrow().clone();
     for (key, refused) in [("node.key", 1), ("alice.key", 0)] {
         mount(&rig.folder, "keys", &[key, "renewed.pem"]);

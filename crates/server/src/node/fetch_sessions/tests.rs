@@ -65,7 +65,8 @@ fn within(id: i32, epoch: i32) -> SessionRequest {
 
 #[tokio::test]
 async fn an_incremental_answer_holds_news_only() {
-    let (cache, now) = (cache(10), Instant::now());
+    let cache = cache(10);
+    let now = Instant::now();
     let id = begin(&cache, &[0, 1, 2], now);
     assert_ne!(id, 0);
     let opened = cache.open(within(id, 1), Vec::new(), &[], now).unwrap();
@@ -82,7 +83,8 @@ async fn an_incremental_answer_holds_news_only() {
 
 #[tokio::test]
 async fn an_error_is_told_and_so_is_its_end() {
-    let (cache, now) = (cache(10), Instant::now());
+    let cache = cache(10);
+    let now = Instant::now();
     let id = begin(&cache, &[0], now);
     let told = |epoch: i32, error_code: i16| {
         let opened = cache.open(within(id, epoch), Vec::new(), &[], now).unwrap();
@@ -101,7 +103,8 @@ async fn an_error_is_told_and_so_is_its_end() {
 
 #[tokio::test]
 async fn partitions_are_added_forgotten_and_the_empty_session_ends() {
-    let (cache, now) = (cache(10), Instant::now());
+    let cache = cache(10);
+    let now = Instant::now();
     let id = begin(&cache, &[0], now);
     let gone = |index| (TopicRef::Name("topic".into()), index);
     let request = cache.open(within(id, 1), vec![requested(1, 0)], &[gone(0)], now);
@@ -116,7 +119,8 @@ async fn partitions_are_added_forgotten_and_the_empty_session_ends() {
 
 #[tokio::test]
 async fn wrong_epochs_and_ids_are_refused() {
-    let (cache, now) = (cache(10), Instant::now());
+    let cache = cache(10);
+    let now = Instant::now();
     let id = begin(&cache, &[0], now);
     let open = |request| cache.open(request, Vec::new(), &[], now);
     assert_eq!(open(within(id, 2)), Err(ErrorCode::InvalidFetchSessionEpoch));
@@ -130,7 +134,8 @@ async fn wrong_epochs_and_ids_are_refused() {
 
 #[tokio::test]
 async fn slots_are_bounded_and_stale_sessions_give_way() {
-    let (cache, now) = (cache(2), Instant::now());
+    let cache = cache(2);
+    let now = Instant::now();
     let first = begin(&cache, &[0], now);
     let second = begin(&cache, &[0, 1], now);
     assert!(first != 0 && second != 0 && first != second);

@@ -144,7 +144,8 @@ async fn a_push_replaces_the_one_before_in_its_time_and_expires() {
 
 #[tokio::test(start_paused = true)]
 async fn cve_2026_111073_only_requested_pushes_are_unpacked_and_within_a_limit() {
-    let (rig, data) = (Rig::new("metrics=*"), gauge("x", &[("a", "b")], 1.0));
+    let rig = Rig::new("metrics=*");
+    let data = gauge("x", &[("a", "b")], 1.0);
     let bomb = compress(Compression::Zstd, &vec![0; MAX_UNPACKED_TELEMETRY_BYTES + 1]).unwrap();
     let zstd = |push: &mut PushTelemetryRequest| push.compression_type = 4;
     assert_eq!(Rig::new("metrics=").push("a", bomb.clone(), zstd).await, ErrorCode::None);
@@ -162,11 +163,13 @@ async fn cve_2026_111073_only_requested_pushes_are_unpacked_and_within_a_limit()
 
 #[test]
 fn series_bytes_and_clients_are_bounded() {
-    let (all, long) = (requested(&["metrics=*"]), "x".repeat(1000));
+    let all = requested(&["metrics=*"]);
+    let long = "x".repeat(1000);
     let data = (0..3000).flat_map(|number| gauge(&number.to_string(), &[("a", &long)], 1.0));
     let bytes = Series::read(&Vec::from_iter(data), &client("a"), &all).unwrap().bytes;
     assert!(bytes.abs_diff(MAX_PUSHED_BYTES_PER_CLIENT) < long.len(), "{bytes}");
-    let (mut latest, now) = (LatestPushes::default(), Instant::now());
+    let mut latest = LatestPushes::default();
+    let now = Instant::now();
     for sender in (0..MAX_PUSHING_CLIENTS).map(|number| number.to_string()) {
         latest.admit(&sender, &all, false, now).unwrap();
         let mut series = Series::default();

@@ -57,7 +57,8 @@ impl Census {
         let is_offline = partition.is_some_and(|of| of.leader.is_none_or(is_gone));
         let led = partition.filter(|of| of.leader == Some(node)).zip(self.image.topic(id.topic));
         let [lacks, under, at, moves] = led.map_or([false; 4], |(of, topic)| {
-            let (in_sync, min) = (self.in_sync(of), self.image.min_insync(&topic.name, of));
+            let in_sync = self.in_sync(of);
+            let min = self.image.min_insync(&topic.name, of);
             let lacks = in_sync < Census::replication_factor(of);
             [lacks, in_sync < min, in_sync == min, of.is_reassigning()]
         });

@@ -137,7 +137,8 @@ mod tests {
 
     #[test]
     fn buckets_are_cumulative_and_labels_are_escaped() {
-        let (mut page, histogram) = (Page::default(), Histogram::default());
+        let mut page = Page::default();
+        let histogram = Histogram::default();
         for micros in [100, 400, 59_999_500] {
             histogram.observe(Duration::from_micros(micros));
         }

@@ -50,7 +50,8 @@ impl RequestMetrics {
     }
 
     pub(super) fn write(&self, api: ApiKey, page: &mut Page) {
-        let (api, answered) = (api.name(), self.durations.count());
+        let api = api.name();
+        let answered = self.durations.count();
         let ended = answered + self.abandoned.load(Relaxed);
         let by_version = self.by_version.each_ref().map(|count| count.load(Relaxed));
         page.add(catalog::REQUESTS, &[&api], answered);

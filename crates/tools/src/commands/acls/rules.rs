@@ -67,7 +67,8 @@ pub struct RuleArgs {
 impl RuleArgs {
     /// Refuses options that do not go together.
     pub fn check(&self, is_listing: bool) -> Result<(), Failure> {
-        let (producer, consumer) = (("producer", self.producer), ("consumer", self.consumer));
+        let producer = ("producer", self.producer);
+        let consumer = ("consumer", self.consumer);
         let allowed = ("allow-principal", !self.allow_principal.is_empty());
         let denied = ("deny-principal", !self.deny_principal.is_empty());
         let allowed_host = ("allow-host", !self.allow_host.is_empty());
@@ -114,7 +115,8 @@ impl RuleArgs {
             }
         }
         if self.idempotent || (self.cluster.is_some() && pattern == PatternType::Literal) {
-            let (kind, name) = (ResourceKind::Cluster, CLUSTER_RESOURCE.to_owned());
+            let kind = ResourceKind::Cluster;
+            let name = CLUSTER_RESOURCE.to_owned();
             resources.insert(ResourcePattern { kind, name, pattern: PatternType::Literal });
         }
         resources

@@ -132,7 +132,8 @@ fn is_credential(key: &str) -> bool {
 
 /// Reads `password=P` or `iterations=N,password=P`.
 fn parse_credential(hash: ScramHash, text: &str) -> Result<NewCredential, Failure> {
-    let (minimum, mechanism) = (*SCRAM_ITERATIONS.start(), hash.name());
+    let minimum = *SCRAM_ITERATIONS.start();
+    let mechanism = hash.name();
     let counted = text.strip_prefix("iterations=").and_then(|rest| rest.split_once(','));
     let (count, rest) = counted.unwrap_or(("-1", text));
     let Some(password) = rest.strip_prefix("password=") else {

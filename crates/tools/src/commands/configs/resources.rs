@@ -34,7 +34,8 @@ pub async fn describe(
     all: bool,
     output: Output,
 ) -> Result<Value, AdminError> {
-    let (plural, singular) = (entity.first_type(), entity.first_type().singular());
+    let plural = entity.first_type();
+    let singular = entity.first_type().singular();
     let names = match entity.names.first() {
         None => existing(cluster, kind).await?,
         Some(name) => {
@@ -151,7 +152,8 @@ fn line(entry: &ConfigEntry) -> String {
     let synonyms = entry.synonyms.iter().map(|synonym| {
         format!("{}:{}", source(synonym.source), pair(&synonym.name, &synonym.value))
     });
-    let (setting, synonyms) = (pair(&entry.name, &entry.value), join(synonyms, ", "));
+    let setting = pair(&entry.name, &entry.value);
+    let synonyms = join(synonyms, ", ");
     format!("  {setting} sensitive={} synonyms={{{synonyms}}}", entry.is_sensitive)
 }
 

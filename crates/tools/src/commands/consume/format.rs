@@ -88,7 +88,9 @@ impl RecordFormat {
         match self.formatted(record) {
             Ok(line) => Ok(line),
             Err(why) => {
-                let (topic, partition, offset) = (&record.topic, record.partition, record.offset);
+                let topic = &record.topic;
+                let partition = record.partition;
+                let offset = record.offset;
                 let message = format!("{topic}-{partition} at offset {offset}: {why}");
                 if !self.skips_malformed {
                     return Err(Failure::new(message));

@@ -140,7 +140,8 @@ fn print_offsets(group: &GroupDescription, rows: &[Row], verbose: bool) {
     if !tell_state(group, rows.len()) {
         return;
     }
-    let (id, missing) = (&group.id, MISSING.to_owned());
+    let id = &group.id;
+    let missing = MISSING.to_owned();
     let widest = |text: &dyn Fn(&Row) -> usize| rows.iter().map(text).max().unwrap_or(0).max(15);
     let group_width = id.len().max(15);
     let topic_width = widest(&|row| row.partition.as_ref().map_or(1, |(topic, _)| topic.len()));
@@ -207,7 +208,8 @@ fn print_members(group: &GroupDescription, verbose: bool) {
     let has_instances = group.members.iter().any(|member| !member.instance.is_empty());
     let (owned, target): (Vec<String>, Vec<String>) = group.members.iter().map(assignments).unzip();
     let column = |texts: &[String]| texts.iter().map(String::len).max().unwrap_or(0).max(20);
-    let (owned_width, target_width) = (column(&owned), column(&target));
+    let owned_width = column(&owned);
+    let target_width = column(&target);
     let is_migrating = group.members.windows(2).any(|two| two[0].is_classic != two[1].is_classic);
     let print = |cells: [&str; 6], more: [&str; 5]| {
         let [group, id, instance, host, client, partitions] = cells;
@@ -276,7 +278,8 @@ fn print_state(group: &GroupDescription, verbose: bool) {
     }
     let node = &group.coordinator;
     let coordinator = format!("{}:{}  ({})", node.host, node.port, node.id);
-    let (group_width, coordinator_width) = (group.id.len().max(15), coordinator.len().max(25));
+    let group_width = group.id.len().max(15);
+    let coordinator_width = coordinator.len().max(25);
     let print = |cells: [&str; 7]| {
         let [group, coordinator, assignor, state, epoch, target, members] = cells;
         print!("\n{group:<group_width$} {coordinator:<coordinator_width$} ");

@@ -180,7 +180,8 @@ async fn check_partitions(
     cluster: &ClusterClient,
     partitions: impl Iterator<Item = &TopicPartition>,
 ) -> Result<(), Failure> {
-    let (mut missing, mut leaderless) = (Vec::new(), Vec::new());
+    let mut missing = Vec::new();
+    let mut leaderless = Vec::new();
     for (topic, index) in partitions {
         let known = cluster.topic(topic).await.map_err(|error| of_topic(topic, &error))?;
         match known.partitions.iter().find(|partition| partition.index == *index) {

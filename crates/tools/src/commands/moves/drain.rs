@@ -81,8 +81,8 @@ pub async fn run(args: BrokerArgs) -> Result<(), Failure> {
 
 fn plan(layout: &Layout, ids: &[BrokerId]) -> Result<Vec<Move>, Failure> {
     planner::drain(layout, ids).map_err(|partition| {
-        let (name, factor) =
-            (partition_name(&partition), layout.partitions[&partition].replicas.len());
+        let name = partition_name(&partition);
+        let factor = layout.partitions[&partition].replicas.len();
         Failure::new(format!(
             "Too few brokers would be left for {name} with its replication factor of {factor}; \
              add a broker first."
@@ -126,7 +126,9 @@ async fn retire(
     limit: Duration,
     gone: &mut Vec<BrokerId>,
 ) -> Result<(), ClientError> {
-    let (cluster, output, began) = (&job.cluster, job.args.output, Instant::now());
+    let cluster = &job.cluster;
+    let output = job.args.output;
+    let began = Instant::now();
     for voter in cluster.describe_quorum().await?.voters.iter().filter(|of| ids.contains(&of.id)) {
         output.note(format!(
             "Node {0} is also a controller; take it out of the quorum with `millrace quorum \

@@ -89,8 +89,8 @@ impl Job {
     pub fn way_back(&mut self, layout: &Layout) -> Result<Vec<Move>, Failure> {
         self.journal.notes.finished = false;
         let moves = Vec::from_iter(self.journal.notes.partitions.iter().filter_map(|origin| {
-            let (name, to) =
-                ((origin.topic.clone(), origin.partition), survey::brokers(&origin.replicas));
+            let name = (origin.topic.clone(), origin.partition);
+            let to = survey::brokers(&origin.replicas);
             let now = layout.partitions.get(&name)?;
             (now.replicas != to && now.replicas.len() == to.len()).then(|| Move::of(&name, now, to))
         }));
@@ -177,6 +177,7 @@ impl Job {
 
 fn obstacles(layout: &Layout, moves: &[Move]) -> Option<String> {
     let mut all = moves.iter().filter_map(|planned| layout.obstacle(planned));
-    let (first, count) = (all.next()?, 1 + all.count());
+    let first = all.next()?;
+    let count = 1 + all.count();
     Some(format!("{count} partition{} cannot move: {first}.", plural(count)))
 }

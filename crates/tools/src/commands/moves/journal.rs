@@ -71,9 +71,11 @@ pub enum Resource {
 impl Journal {
     /// Reads the file if it exists. Fails if it is in use, or has unfinished work of another cluster.
     pub fn open(path: PathBuf, cluster_id: String) -> Result<Journal, Failure> {
-        let (mut notes, mut lock) = (Notes { cluster_id, ..Notes::default() }, None);
+        let mut notes = Notes { cluster_id, ..Notes::default() };
+        let mut lock = None;
         if path.exists() {
-            let (found, name): (Notes, _) = (read_json(&path)?, path.display());
+            let found: Notes = read_json(&path)?;
+            let name = path.display();
             refuse_if(
                 matches!(lock.insert(File::open(&path)?).try_lock(), Err(TryLockError::WouldBlock)),
                 format!("Another command is using {name}; wait for it, or stop it with Ctrl-C."),

@@ -111,7 +111,8 @@ impl Layout {
 
     /// Why a move cannot end, and what helps. It ends only when all its targets are in sync.
     pub fn obstacle(&self, Move { partition, to, .. }: &Move) -> Option<String> {
-        let (found, (topic, index)) = (self.partitions.get(partition)?, partition);
+        let found = self.partitions.get(partition)?;
+        let (topic, index) = partition;
         if found.leader.is_none() {
             return Some(format!(
                 "{topic}-{index} has no leader to copy from; start a broker that has its records"

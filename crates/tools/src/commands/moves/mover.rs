@@ -103,7 +103,9 @@ async fn start(cluster: &ClusterClient, batch: &[Move]) -> Result<(), Failure> {
 }
 
 async fn wait(cluster: &ClusterClient, batch: &[Move], meter: &mut Meter) -> Result<(), Failure> {
-    let (mut running, mut pause, mut seen_at) = (Vec::from_iter(batch), PAUSES[0], Instant::now());
+    let mut running = Vec::from_iter(batch);
+    let mut pause = PAUSES[0];
+    let mut seen_at = Instant::now();
     while !running.is_empty() {
         tokio::time::sleep(pause).await;
         pause = (pause * 2).min(PAUSES[1]);
@@ -118,7 +120,8 @@ async fn wait(cluster: &ClusterClient, batch: &[Move], meter: &mut Meter) -> Res
             None => seen_at = Instant::now(),
             Some(_) if seen_at.elapsed() < LAG_LIMIT => {}
             Some(Move { partition, to, .. }) => {
-                let (name, to) = (partition_name(partition), join(to, ","));
+                let name = partition_name(partition);
+                let to = join(to, ",");
                 return Err(Failure::new(format!(
                     "Another command has changed the move of {name} to {to}; run this one again."
                 )));

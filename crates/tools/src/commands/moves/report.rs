@@ -14,7 +14,8 @@ const MAX_LISTED: usize = 10;
 
 /// Prints the plan. Its JSON is also a plan for `kafka-reassign-partitions.sh`.
 pub fn print(layout: &Layout, moves: &[Move], output: Output) {
-    let (before, after) = (layout.loads(), layout.after(moves).loads());
+    let before = layout.loads();
+    let after = layout.after(moves).loads();
     let mut table = Table::new(&["BROKER", "RACK", "STATE", "REPLICAS", "LEADERS", "SIZE"]);
     let mut brokers = Vec::new();
     for (id, Broker { rack, state }) in &layout.brokers {
@@ -45,7 +46,8 @@ pub fn print(layout: &Layout, moves: &[Move], output: Output) {
     output.line(table.spaced(&[7, 5, 9, 14, 14]));
     list(moves, output);
     let partitions = moves.iter().map(|Move { partition: (topic, index), from, to, bytes }| {
-        let (from, to) = (numbers(from), numbers(to));
+        let from = numbers(from);
+        let to = numbers(to);
         json!({"topic": topic, "partition": index, "from": from, "replicas": to, "bytes": bytes})
     });
     output.json(&json!({"brokers": brokers, "partitions": Vec::from_iter(partitions)}));
@@ -73,7 +75,8 @@ fn list(moves: &[Move], output: Output) {
     if moves.len() > MAX_LISTED {
         output.line(format!("  and {} more, which -o json lists", moves.len() - MAX_LISTED));
     }
-    let (count, copies) = (moves.len(), moves.iter().flat_map(Move::added).count());
+    let count = moves.len();
+    let copies = moves.iter().flat_map(Move::added).count();
     let bytes = HumanBytes(moves.iter().map(Move::copied_bytes).sum());
     output.line(format!(
         "\nThe plan changes {count} partition{} and copies {copies} replica{} ({bytes}).",

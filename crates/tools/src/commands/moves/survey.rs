@@ -46,8 +46,8 @@ pub async fn places(
     for topic in cluster.call(&request).await?.topics {
         let name = topic.name.unwrap_or_default();
         for found in topic.partitions.iter().filter(|found| !found.replica_nodes.is_empty()) {
-            let (replicas, offline) =
-                (brokers(&found.replica_nodes), brokers(&found.offline_replicas));
+            let replicas = brokers(&found.replica_nodes);
+            let offline = brokers(&found.offline_replicas);
             for id in &replicas {
                 layout.brokers.entry(*id).or_default();
             }

@@ -47,7 +47,8 @@ impl LineReader {
             ("headers.key.separator", &self.headers_key_separator),
         ];
         let same = |first: usize, second: usize| {
-            let ((first, one), (second, other)) = (headers[first], headers[second]);
+            let (first, one) = headers[first];
+            let (second, other) = headers[second];
             (one == other).then(|| format!("{first} and {second} may not be equal"))
         };
         let same = same(0, 1).or_else(|| same(0, 2)).or_else(|| same(1, 2)).or_else(|| {

@@ -32,7 +32,8 @@ struct Period {
 impl Stats {
     pub(super) fn new(records: u64, interval: Duration, output: Output) -> Stats {
         let progress = Progress::new("records sent", Some(records));
-        let (total, window) = (Period::begin(), Period::begin());
+        let total = Period::begin();
+        let window = Period::begin();
         Stats { total, steady: None, window, failed: 0, interval, output, progress }
     }
 
@@ -74,7 +75,9 @@ impl Stats {
 
     fn print_window(&self, now: Instant) {
         let latencies = &self.window.latencies;
-        let (records, mean, max) = (latencies.len(), latencies.mean_ms(), latencies.max_ms());
+        let records = latencies.len();
+        let mean = latencies.mean_ms();
+        let max = latencies.max_ms();
         if self.steady.as_ref().is_some_and(|steady| steady.latencies.len() == records) {
             self.output.line("In steady state.");
         }
@@ -105,7 +108,8 @@ impl Stats {
 
     fn metrics(&self, sent: RequestTotals, now: Instant) -> Metrics {
         let seconds = (now - self.total.began).as_secs_f64();
-        let (records, requests) = (self.total.latencies.len() as f64, sent.requests as f64);
+        let records = self.total.latencies.len() as f64;
+        let requests = sent.requests as f64;
         let values = vec![
             ("batch-size-avg", ratio(sent.batch_bytes as f64, sent.batches as f64)),
             ("record-error-rate", ratio(self.failed as f64, seconds)),
@@ -138,8 +142,10 @@ impl Period {
     }
 
     fn summary(&self, noun: &str, now: Instant) -> String {
-        let (latencies, (rate, megabytes)) = (&self.latencies, self.rates(now));
-        let (records, max) = (latencies.len(), latencies.max_ms());
+        let latencies = &self.latencies;
+        let (rate, megabytes) = self.rates(now);
+        let records = latencies.len();
+        let max = latencies.max_ms();
         let mean = if latencies.is_empty() { f64::NAN } else { latencies.mean_ms() };
         let [p50, p95, p99, p999] = [50.0, 95.0, 99.0, 99.9].map(|p| latencies.percentile_ms(p));
         format!(

@@ -85,7 +85,8 @@ pub async fn start(
     let (started, errors) = split(&results);
     let document = json!({"rollback": rollback.to_file(), "started": started});
     let outcome = if errors.is_empty() {
-        let (ending, names) = (plural(started.len()), started.join(","));
+        let ending = plural(started.len());
+        let names = started.join(",");
         output.line(format!("Successfully started partition reassignment{ending} for {names}"));
         move_logs(cluster, plan.log_dirs.clone(), timeout, output).await
     } else {
@@ -108,7 +109,8 @@ pub async fn cancel(
     let targets = Vec::from_iter(planned.map(|partition| (partition, None)));
     let (cancelled, errors) = split(&cluster.alter_reassignments(&targets, true).await?);
     if !errors.is_empty() {
-        let (ending, errors) = (plural(errors.len()), errors.join("\n"));
+        let ending = plural(errors.len());
+        let errors = errors.join("\n");
         return Err(output
             .fail(format!("Error cancelling partition reassignment{ending} for:\n{errors}"))
             .into());
@@ -116,7 +118,8 @@ pub async fn cancel(
     if cancelled.is_empty() {
         output.line("None of the specified partition reassignments are active.");
     } else {
-        let (ending, names) = (plural(cancelled.len()), cancelled.join(","));
+        let ending = plural(cancelled.len());
+        let names = cancelled.join(",");
         output.line(format!("Successfully cancelled partition reassignment{ending} for: {names}"));
     }
     // A move to the current directory ends the move to another one.
@@ -173,7 +176,8 @@ async fn set_throttles(
 
 /// The names of the partitions that succeeded, and a line for each error.
 fn split(results: &PartitionResults) -> (Vec<String>, Vec<String>) {
-    let (mut names, mut errors) = (Vec::new(), Vec::new());
+    let mut names = Vec::new();
+    let mut errors = Vec::new();
     for (partition, result) in results {
         let name = partition_name(partition);
         match result {
@@ -197,7 +201,8 @@ async fn move_logs(
     loop {
         for (replica, path) in try_moves(cluster, &pending).await? {
             pending.remove(&replica);
-            let (name, broker) = (partition_name(&replica.partition), replica.broker);
+            let name = partition_name(&replica.partition);
+            let broker = replica.broker;
             let line = format!(
                 "Successfully started moving log directory to {path} for replica {name} with \
                  broker {broker} "
@@ -209,7 +214,8 @@ async fn move_logs(
             return Ok(());
         }
         if clock.now() - began >= timeout {
-            let (ending, names) = (plural(pending.len()), join(pending.keys(), ","));
+            let ending = plural(pending.len());
+            let names = join(pending.keys(), ",");
             let line = format!(
                 "Timed out before log directory move{ending} could be started for: {names}"
             );

@@ -59,7 +59,8 @@ impl Plan {
     pub fn read(path: &Path) -> Result<Plan, Failure> {
         let file: PlanFile = read_json(path)?;
         check_version(file.version)?;
-        let (mut plan, mut repeated) = (Plan::default(), BTreeSet::new());
+        let mut plan = Plan::default();
+        let mut repeated = BTreeSet::new();
         for PlannedPartition { topic, partition, replicas, log_dirs } in file.partitions {
             let partition = (topic, partition);
             let name = partition_name(&partition);
@@ -96,7 +97,8 @@ impl Plan {
             "Partition replica list cannot be empty",
         )?;
         let repeats = self.replicas.iter().filter_map(|(partition, brokers)| {
-            let (name, repeated) = (partition_name(partition), join(duplicates(brokers), ","));
+            let name = partition_name(partition);
+            let repeated = join(duplicates(brokers), ",");
             (!repeated.is_empty())
                 .then(|| format!("{name} contains multiple entries for {repeated}"))
         });

@@ -72,7 +72,8 @@ impl Transfers {
     pub async fn limit(&self, cluster: &ClusterClient, rate: &str) -> Result<(), ClientError> {
         let progress = Progress::new("topics", Some(self.topics.len() as u64));
         for (name, topic) in &self.topics {
-            let (leaders, followers) = (join(&topic.sources, ","), join(&topic.destinations, ","));
+            let leaders = join(&topic.sources, ",");
+            let followers = join(&topic.destinations, ",");
             let changes =
                 [(LEADER_REPLICAS, Some(&*leaders)), (FOLLOWER_REPLICAS, Some(&*followers))];
             cluster.alter_configs(ConfigKind::Topic, name, &changes).await?;

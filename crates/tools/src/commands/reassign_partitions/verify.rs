@@ -83,12 +83,14 @@ pub async fn run(
     }
     let found = placement::directories(cluster, &plan.brokers_with_log_dirs()).await?;
     let mut has_ended = active.is_empty();
-    let (mut lines, mut moves) = (Vec::new(), Vec::new());
+    let mut lines = Vec::new();
+    let mut moves = Vec::new();
     for (replica, target) in &plan.log_dirs {
         let (state, line) = log_state(&found, replica, target);
         has_ended &= matches!(state, State::Completed | State::Elsewhere);
         lines.push(line);
-        let (broker, (topic, index)) = (replica.broker.get(), &replica.partition);
+        let broker = replica.broker.get();
+        let (topic, index) = &replica.partition;
         moves.push(json!({"topic": topic, "partition": index, "broker": broker, "state": state}));
     }
     output.line(lines.join("\n"));
@@ -126,7 +128,8 @@ fn partition_state(
     if current == target {
         return (State::Completed, format!("Reassignment of partition {name} is completed."));
     }
-    let (current, target) = (join(current, ","), join(target, ","));
+    let current = join(current, ",");
+    let target = join(target, ",");
     let line = format!(
         "There is no active reassignment of partition {name}, but replica set is {current} rather \
          than {target}."
@@ -135,7 +138,8 @@ fn partition_state(
 }
 
 fn log_state(found: &Directories, replica: &Replica, target: &str) -> (State, String) {
-    let (name, broker) = (partition_name(&replica.partition), replica.broker);
+    let name = partition_name(&replica.partition);
+    let broker = replica.broker;
     let subject = format!("Partition {name} on broker {broker}");
     match (found.current.get(replica), found.future.get(replica)) {
         (None, _) => (

@@ -44,7 +44,8 @@ pub(super) fn compare(
 }
 
 fn committed_batches(replica: &Fetched) -> Result<Vec<Batch>, String> {
-    let (broker, mut committed) = (replica.broker, Vec::new());
+    let broker = replica.broker;
+    let mut committed = Vec::new();
     // The last batch of a fetch may be cut off.
     for raw in batch::batches(&replica.batches).map_while(Result::ok) {
         let header = batch::check_crc(raw.bytes).map_err(|error| {
@@ -73,7 +74,8 @@ mod tests {
 
     /// Each word is a batch, each letter a record. The high watermark is 4.
     fn replica(log: &str) -> Fetched {
-        let (mut bytes, mut base_offset) = (Vec::new(), Offset::ZERO);
+        let mut bytes = Vec::new();
+        let mut base_offset = Offset::ZERO;
         for word in log.split_whitespace() {
             let mut builder = BatchBuilder::new(BatchOptions { base_offset, ..Default::default() });
             word.bytes().for_each(|letter| builder.push(Timestamp(1), None, Some(&[letter]), &[]));

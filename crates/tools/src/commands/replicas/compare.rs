@@ -41,7 +41,8 @@ struct Starts {
 
 /// Reads all replicas, and returns the differences that `rules` do not explain.
 pub async fn compare(logs: &impl Logs, rules: Rules) -> Result<Findings, Unreadable> {
-    let (hasher, mut findings) = (RandomState::new(), Findings::none(logs.count()));
+    let hasher = RandomState::new();
+    let mut findings = Findings::none(logs.count());
     if !rules.is_compacted {
         compare_all(logs, rules, &hasher, &mut findings).await?;
         return Ok(findings);
@@ -62,10 +63,12 @@ async fn compare_all(
     hasher: &RandomState,
     findings: &mut Findings,
 ) -> Result<(), Unreadable> {
-    let (start, end) = (logs.start().await?, logs.end().await?);
+    let start = logs.start().await?;
+    let end = logs.end().await?;
     let mut merge = Merge::new(logs, start);
     // Retention goes from the start, so it cannot have passed a batch that is too young.
-    let (mut covered, mut first_young) = (start, i64::MAX);
+    let mut covered = start;
+    let mut first_young = i64::MAX;
     while let Some(group) = merge.next(end).await? {
         let header = group.header();
         findings.gone.add_all(covered, header.base_offset.get() - 1);
@@ -101,7 +104,8 @@ async fn compare_share(
     suspects: &mut Suspects<'_>,
     findings: &mut Findings,
 ) -> Result<(), Unreadable> {
-    let (start, end) = (logs.start().await?, logs.end().await?);
+    let start = logs.start().await?;
+    let end = logs.end().await?;
     let mut merge = Merge::new(logs, start);
     while let Some(group) = merge.next(end).await? {
         let entries = suspects.collect(&group, end)?;

@@ -61,7 +61,8 @@ impl Examiner {
         let Some((mut rules, mut size_limit)) = Box::pin(self.rules(&name.0)).await? else {
             return Ok(None);
         };
-        let (mut compared, mut unread) = (Vec::new(), BTreeMap::new());
+        let mut compared = Vec::new();
+        let mut unread = BTreeMap::new();
         for broker in state.replicas {
             let why = match state.leader {
                 None => "the partition has no leader",
@@ -76,7 +77,8 @@ impl Examiner {
         }
         let mut findings = None;
         while findings.is_none() && !compared.is_empty() {
-            let (cluster, progress) = (&self.cluster, &self.progress);
+            let cluster = &self.cluster;
+            let progress = &self.progress;
             let logs =
                 Remote { cluster, topic: &name.0, id, index: name.1, brokers: &compared, progress };
             let outcome = Box::pin(compare(&logs, rules)).await;

@@ -70,7 +70,8 @@ impl Offsets {
 
 impl Range {
     fn join(self, other: Range) -> Range {
-        let (first, last) = (self.first.min(other.first), self.last.max(other.last));
+        let first = self.first.min(other.first);
+        let last = self.last.max(other.last);
         Range { first, last, count: self.count + other.count }
     }
 }

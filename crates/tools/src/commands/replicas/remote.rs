@@ -59,7 +59,8 @@ impl Logs for Remote<'_> {
     }
 
     async fn read(&self, place: usize, mut from: i64, goal: i64) -> Result<Vec<Batch>, Unreadable> {
-        let (began, mut empty_answers) = (Instant::now(), 0);
+        let began = Instant::now();
+        let mut empty_answers = 0;
         while from < goal && empty_answers < EMPTY_ANSWERS {
             let asked = self.cluster.retry(self.topic, || self.fetch(self.brokers[place], from));
             let hindrance = match Box::pin(asked).await {
@@ -134,13 +135,15 @@ impl Remote<'_> {
             partition_max_bytes: FETCH_BYTES,
             ..Default::default()
         }];
-        let (topic, topic_id) = (self.topic, self.id.0);
+        let topic = self.topic;
+        let topic_id = self.id.0;
         let request = FetchRequest {
             replica_id: DEBUGGING_CONSUMER_ID,
             topics: vec![FetchTopic { topic, topic_id, partitions, ..Default::default() }],
             ..Default::default()
         };
-        let (connection, limit) = (self.connect(broker).await?, self.cluster.request_timeout());
+        let connection = self.connect(broker).await?;
+        let limit = self.cluster.request_timeout();
         loop {
             let answer = connection.call_up_to_version(&request, FETCH_VERSION, limit).await?;
             ClientError::check(answer.error_code, None)?;

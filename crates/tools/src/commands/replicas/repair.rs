@@ -144,7 +144,8 @@ impl Repair<'_> {
 
     /// Refuses to remove a replica that could not come back, or while the partition moves.
     async fn check_ready(&self, replicas: &[BrokerId], damaged: BrokerId) -> Result<(), Failure> {
-        let (cluster, state) = (self.cluster(), self.state().await?);
+        let cluster = self.cluster();
+        let state = self.state().await?;
         refuse_if(
             self.is_moving().await? || state.replicas != replicas,
             "it is being moved; run the command again afterwards",
@@ -202,7 +203,8 @@ impl Repair<'_> {
     }
 
     async fn wait_for_copy(&self, broker: BrokerId, whole: &[BrokerId]) -> Result<(), Failure> {
-        let (mut size, mut grown_at) = (None, Instant::now());
+        let mut size = None;
+        let mut grown_at = Instant::now();
         loop {
             let state = self.state().await?;
             if state.isr.contains(&broker) {
@@ -241,14 +243,16 @@ impl Repair<'_> {
 
     /// Asks for the preferred leader. A replica that cannot lead now is no error.
     async fn elect(&self) -> Result<(), Failure> {
-        let (cluster, names) = (self.cluster(), || Some(vec![self.name.clone()]));
+        let cluster = self.cluster();
+        let names = || Some(vec![self.name.clone()]);
         let elect = || cluster.elect_leaders(ElectionType::Preferred, names());
         Ok(Box::pin(cluster.retry("the election", elect)).await.map(drop)?)
     }
 
     /// Sets the replicas, and waits until the metadata shows them.
     async fn reassign(&self, replicas: &[BrokerId], may_resize: bool) -> Result<(), Failure> {
-        let (cluster, targets) = (self.cluster(), [(self.name, Some(replicas))]);
+        let cluster = self.cluster();
+        let targets = [(self.name, Some(replicas))];
         let alter = || async {
             let results = cluster.alter_reassignments(&targets, may_resize).await?;
             results.into_values().try_for_each(|result| result)
@@ -275,7 +279,8 @@ impl Repair<'_> {
         let mut absent = original.clone();
         absent.retain(|broker| !state.replicas.contains(broker));
         // The earlier run has put a whole replica first, and the damaged one last.
-        let (whole, last) = (&state.replicas[..1], state.replicas[state.replicas.len() - 1]);
+        let whole = &state.replicas[..1];
+        let last = state.replicas[state.replicas.len() - 1];
         match absent[..] {
             _ if absent.len() > 1 || state.replicas.len() + absent.len() != original.len() => {
                 eprintln!("Note: another command has moved {}.", partition_name(self.name));

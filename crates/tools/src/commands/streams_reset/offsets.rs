@@ -46,7 +46,8 @@ pub(super) async fn plan(
     args: &StreamsResetArgs,
     existing: &[String],
 ) -> Result<Plan, Failure> {
-    let (output, group) = (args.output, &args.application_id);
+    let output = args.output;
+    let group = &args.application_id;
     let (input, others): (Vec<_>, Vec<_>) =
         existing.iter().partition(|topic| args.input_topics.contains(topic));
     let input = partitions(cluster, input).await?;
@@ -92,7 +93,9 @@ async fn plan_input(
     args: &StreamsResetArgs,
     partitions: &[TopicPartition],
 ) -> Result<Plan, Failure> {
-    let (output, group, target) = (args.output, &args.application_id, &args.target);
+    let output = args.output;
+    let group = &args.application_id;
+    let target = &args.target;
     let now = cluster.host().clock.wall();
     let timestamp =
         time::moment(target.to_datetime.as_deref(), target.by_duration.as_deref(), now)?;
@@ -102,7 +105,8 @@ async fn plan_input(
     let mut plan = Plan::new();
     for partition @ (topic, index) in partitions {
         let at = |timestamp| cluster.list_offset(topic, *index, timestamp);
-        let (start, end) = (at(EARLIEST).await?, at(LATEST).await?);
+        let start = at(EARLIEST).await?;
+        let end = at(LATEST).await?;
         let offset = if let Some(offset) = target.to_offset {
             nearest(Offset(offset), start, end, output)
         } else if let Some(by) = target.shift_by {

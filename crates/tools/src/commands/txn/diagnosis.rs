@@ -94,7 +94,8 @@ impl Diagnosis {
 
     fn of_ongoing(transaction: &TransactionDescription, now: Timestamp, tool: &str) -> Diagnosis {
         let deadline = transaction.started.unwrap_or(now).after(transaction.timeout);
-        let (when, broker) = (moment(deadline, now), transaction.coordinator);
+        let when = moment(deadline, now);
+        let broker = transaction.coordinator;
         if deadline < now {
             return Diagnosis::new(
                 &format!("the coordinator's abort, which was due at {when}"),

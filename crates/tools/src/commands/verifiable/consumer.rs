@@ -152,7 +152,8 @@ async fn read(
 fn print_record(record: &ConsumerRecord) {
     let position =
         Position { topic: &record.topic, partition: record.partition, offset: record.offset.get() };
-    let (key, value) = (text(record.key.as_deref()), text(record.value.as_deref()));
+    let key = text(record.key.as_deref());
+    let value = text(record.value.as_deref());
     Event::RecordData(Record { key, value, position }).print();
 }
 

@@ -57,7 +57,9 @@ pub struct VerifiableProducerArgs {
 pub async fn run(args: VerifiableProducerArgs) -> Result<(), Failure> {
     let writer = connect(&args)?;
     let stop = Stop::on_signal();
-    let (began, acked, mut sent) = (Instant::now(), Arc::new(AtomicU64::new(0)), 0);
+    let began = Instant::now();
+    let acked = Arc::new(AtomicU64::new(0));
+    let mut sent = 0;
     Event::StartupComplete.print();
     let writing = async {
         let wanted = u64::try_from(args.max_messages).ok();
@@ -66,7 +68,9 @@ pub async fn run(args: VerifiableProducerArgs) -> Result<(), Failure> {
         while wanted != Some(sent) {
             throttle.wait().await;
             let record = args.record(sent, began.elapsed());
-            let (copy, topic, acked) = (record.clone(), writer.topic.clone(), acked.clone());
+            let copy = record.clone();
+            let topic = writer.topic.clone();
+            let acked = acked.clone();
             let done = move |outcome: SendResult| {
                 acked.fetch_add(outcome.is_ok().into(), Ordering::Relaxed);
                 outcome_event(&topic, &copy, outcome).print();
@@ -119,7 +123,8 @@ impl VerifiableProducerArgs {
 }
 
 fn outcome_event<'a>(topic: &'a str, record: &'a ProducerRecord, outcome: SendResult) -> Event<'a> {
-    let (key, value) = (text(record.key.as_deref()), text(record.value.as_deref()));
+    let key = text(record.key.as_deref());
+    let value = text(record.value.as_deref());
     match outcome {
         Ok(at) => {
             let position = Position { topic, partition: at.partition, offset: at.offset.get() };
@@ -132,8 +137,8 @@ fn outcome_event<'a>(topic: &'a str, record: &'a ProducerRecord, outcome: SendRe
                 ClientError::Login { .. } => ErrorCode::SaslAuthenticationFailed,
                 _ => ErrorCode::NetworkException,
             };
-            let (exception, message) =
-                (format!("class {}", java::class(code)), java::message(&error));
+            let exception = format!("class {}", java::class(code));
+            let message = java::message(&error);
             Event::ProducerSendError { topic, key, value, exception, message }
         }
     }

@@ -35,12 +35,14 @@ impl NetworkState {
     }
 
     pub(in crate::network::sim) fn link(&mut self, from: &str, to: &str) -> LinkProperties {
-        let (from, to) = (self.machine_id(from), self.machine_id(to));
+        let from = self.machine_id(from);
+        let to = self.machine_id(to);
         self.link_state(from, to).link
     }
 
     pub(in crate::network::sim) fn set_link(&mut self, from: &str, to: &str, link: LinkProperties) {
-        let (from, to) = (self.machine_id(from), self.machine_id(to));
+        let from = self.machine_id(from);
+        let to = self.machine_id(to);
         let before = std::mem::replace(&mut self.link_state(from, to).link, link);
         if !link.cut {
             self.acknowledge_reads(from, to);
@@ -117,7 +119,8 @@ impl NetworkState {
         to: &str,
         one_sided: bool,
     ) -> usize {
-        let (from, to) = (self.machine_id(from), self.machine_id(to));
+        let from = self.machine_id(from);
+        let to = self.machine_id(to);
         let mut count = 0;
         for connection in self.connections.values_mut() {
             let ends = (connection.endpoints[0].machine, connection.endpoints[1].machine);

@@ -110,7 +110,9 @@ mod tests {
 
     #[test]
     fn silence_neither_shortens_nor_extends_a_verdict() {
-        let (mut cache, key, start) = (Cache::new(LIFE, 1), key("g"), Instant::now());
+        let mut cache = Cache::new(LIFE, 1);
+        let key = key("g");
+        let start = Instant::now();
         cache.store(&key, Some(true), start);
         assert_eq!(cache.living(&key, start).unwrap().renew_at, start + LIFE / 2);
         assert!(cache.store(&key, None, start + LIFE / 2).allows());
@@ -122,7 +124,8 @@ mod tests {
 
     #[test]
     fn a_full_cache_keeps_renewed_verdicts() {
-        let (mut cache, now) = (Cache::new(LIFE, MIN_SIZE), Instant::now());
+        let mut cache = Cache::new(LIFE, MIN_SIZE);
+        let now = Instant::now();
         for number in (0..MIN_SIZE).chain([0, MIN_SIZE]) {
             cache.store(&key(&number.to_string()), Some(true), now);
         }

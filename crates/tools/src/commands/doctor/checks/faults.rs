@@ -66,7 +66,8 @@ impl Case<'_> {
     }
 
     fn unreachable(&self) -> Finding {
-        let (id, why) = (self.id, self.silence());
+        let id = self.id;
+        let why = self.silence();
         let led = self.facts.partitions.values().filter(|it| it.leader == Some(id)).count();
         let problem = format!("broker {id} is not fenced, but does not answer here: {why}");
         let advice = "check its load, its certificate, the firewall and its advertised.listeners";
@@ -91,7 +92,8 @@ impl Case<'_> {
         let (place, directory) = self.directory(path);
         let is_full = directory.state.is_full;
         let state = if is_full { "full and refuses records" } else { "nearly full" };
-        let (free, total) = (size(directory.free_bytes), size(directory.total_bytes));
+        let free = size(directory.free_bytes);
+        let total = size(directory.total_bytes);
         let mut by_topic: BTreeMap<&str, i64> = BTreeMap::new();
         for ((topic, _), bytes) in &directory.replica_bytes {
             *by_topic.entry(topic).or_default() += bytes;

@@ -36,7 +36,8 @@ pub fn behind(facts: &Facts, commands: &Commands) -> Vec<Finding> {
     groups.retain(|(name, group)| group.state != "Empty" || !name.starts_with(THROWAWAY_PREFIX));
     groups.sort_by_cached_key(|(_, group)| Reverse(sum(group, |lag| lag.unread)));
     let findings = groups.into_iter().filter_map(|(name, group)| {
-        let (name, lag) = (quoted(name), lateness(facts, group)?);
+        let name = quoted(name);
+        let lag = lateness(facts, group)?;
         let command = |action| [commands.line("groups", &format!("{action} --group {name}"))];
         let mut finding = if group.state == "Empty" {
             Check::GroupBehind
@@ -61,7 +62,8 @@ pub fn behind(facts: &Facts, commands: &Commands) -> Vec<Finding> {
 /// Finds groups whose rebalance repeats or does not end.
 pub fn rebalancing(facts: &Facts, commands: &Commands) -> Vec<Finding> {
     let findings = facts.groups.iter().filter_map(|(name, group)| {
-        let (name, unrest) = (quoted(name), unrest(facts, group)?);
+        let name = quoted(name);
+        let unrest = unrest(facts, group)?;
         let mut finding = Check::GroupRebalances.warning(format!("group {name} {unrest}"));
         finding.effects.extend(lateness(facts, group).map(|lag| format!("it is {lag}")));
         let advice = "find the member that crashes or polls too seldom; lower its max.poll.records, \
@@ -75,7 +77,8 @@ pub fn rebalancing(facts: &Facts, commands: &Commands) -> Vec<Finding> {
 fn unrest(facts: &Facts, group: &Group) -> Option<String> {
     let &RebalanceReport { count, since_first_ms, since_last_ms, most_members } =
         group.rebalances.as_ref()?;
-    let (count, length_ms) = (i64::from(count), since_first_ms - since_last_ms);
+    let count = i64::from(count);
+    let length_ms = since_first_ms - since_last_ms;
     let restarted = if length_ms > LONGEST_RESTART_MS { 0 } else { i64::from(most_members) };
     if count >= LOOP_REBALANCES + REBALANCES_PER_RESTART * restarted
         && since_last_ms < LOOP_END_MS + 2 * length_ms / count
@@ -90,7 +93,8 @@ fn unrest(facts: &Facts, group: &Group) -> Option<String> {
 fn lateness(facts: &Facts, group: &Group) -> Option<String> {
     let late = group.lags.iter().filter(|(_, lag)| lag.overdue + lag.deleted > MARKER_ALLOWANCE);
     let late = Vec::from_iter(late.map(|(partition, _)| partition));
-    let (unread, delay) = (sum(group, |lag| lag.unread + lag.deleted), span(facts.max_delay_ms));
+    let unread = sum(group, |lag| lag.unread + lag.deleted);
+    let delay = span(facts.max_delay_ms);
     let place = partitions(&late);
     (!late.is_empty()).then(|| format!("{unread} records behind, over {delay} in {place}"))
 }

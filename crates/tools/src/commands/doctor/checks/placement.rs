@@ -24,7 +24,8 @@ const RISKS: [(Check, &str, &str, Remedy); 2] = [
 pub fn check(facts: &Facts, commands: &Commands) -> Vec<Finding> {
     let open = facts.open_brokers();
     let findings = RISKS.iter().filter_map(|(check, risk, effect, remedy)| {
-        let (mut topics, mut plan) = (BTreeSet::new(), Vec::new());
+        let mut topics = BTreeSet::new();
+        let mut plan = Vec::new();
         for (name, partition) in &facts.partitions {
             let mut spare = open.clone();
             spare.retain(|id| !partition.replicas.contains(id));

@@ -58,7 +58,8 @@ pub fn margin_without(facts: &Facts, node: BrokerId) -> Option<String> {
     voters.get(&node)?;
     let left =
         voters.iter().filter(|(id, age)| !is_stale(**age) && !is_blamed(facts, **id)).count();
-    let (all, majority) = (voters.len(), voters.len() / 2 + 1);
+    let all = voters.len();
+    let majority = voters.len() / 2 + 1;
     Some(format!("{left} of {all} controllers are left, and the quorum needs {majority}"))
 }
 

@@ -24,7 +24,8 @@ fn check(expected: &str, words: &str, change: impl FnOnce(&mut Facts)) {
     };
     for index in 0..12 {
         let replicas = Vec::from_iter((0..3).map(|place| BrokerId((index + place) % 3 + 1)));
-        let (leader, isr) = (Some(replicas[0]), replicas.clone());
+        let leader = Some(replicas[0]);
+        let isr = replicas.clone();
         let partition = Partition { leader, replicas, isr, ..Partition::default() };
         facts.partitions.insert(("t".to_owned(), index), partition);
     }
@@ -148,7 +149,8 @@ fn a_rolling_restart_of_consumers_is_no_loop() {
         ("", "PreparingRebalance", 1, 3, 20, 20),
         (FOUND, "Reconciling", 1, 3, 400, 400),
     ] {
-        let (since_first_ms, since_last_ms) = (first_s * 1_000, last_s * 1_000);
+        let since_first_ms = first_s * 1_000;
+        let since_last_ms = last_s * 1_000;
         let report = RebalanceReport { count, since_first_ms, since_last_ms, most_members };
         check(expected, "", |facts| {
             let group = facts.groups.entry("g".into()).or_default();

@@ -34,7 +34,8 @@ pub fn check(facts: &Facts, commands: &Commands) -> Vec<Finding> {
         {
             let Diagnosis { missing, to_do, command } =
                 Diagnosis::of(transaction, facts.now, &tool);
-            let (id, began) = (quoted(&transaction.id), moment(began, facts.now));
+            let id = quoted(&transaction.id);
+            let began = moment(began, facts.now);
             let problem = format!("transaction {id} began at {began}, and lacks {missing}");
             let finding = Check::LongTransaction.warning(problem).effect(&held(&known));
             findings.push(finding.step(to_do.trim_end_matches(':'), command));

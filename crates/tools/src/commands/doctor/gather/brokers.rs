@@ -79,7 +79,8 @@ async fn visit_new(cluster: &ClusterClient, listed: &[DescribeClusterBroker], vi
 }
 
 async fn visit(client: &ClusterClient, node: &BrokerNode) -> Result<Visit, ClientError> {
-    let (connection, limit) = (client.connect(node).await?, client.request_timeout());
+    let connection = client.connect(node).await?;
+    let limit = client.request_timeout();
     // This names the mistake if the address is a controller's.
     connection.version_of::<MetadataRequest>(i16::MAX)?;
     let version = connection.version_of::<DescribeClusterRequest>(i16::MAX);
@@ -112,7 +113,8 @@ impl Visit {
 }
 
 fn node_of(listed: &DescribeClusterBroker) -> BrokerNode {
-    let (id, port) = (BrokerId(listed.broker_id), u16::try_from(listed.port).unwrap_or(0));
+    let id = BrokerId(listed.broker_id);
+    let port = u16::try_from(listed.port).unwrap_or(0);
     BrokerNode { id, host: listed.host.clone(), port, rack: listed.rack.clone() }
 }
 
@@ -127,7 +129,8 @@ fn broker_of(listed: &DescribeClusterBroker, visit: &Result<Visit, ClientError>)
     let directories =
         states.map(|state| (state.path.clone(), Directory { state, ..Directory::default() }));
     let features = versions.supported_features.iter().map(|it| (it.name.clone(), it.max_version));
-    let (directories, features) = (directories.collect(), features.collect());
+    let directories = directories.collect();
+    let features = features.collect();
     Broker { report: report.clone(), clock: *clock, directories, features, ..broker }
 }
 

@@ -49,7 +49,8 @@ pub async fn gather(survey: &Survey, source: BrokerId, facts: &mut Facts) {
 }
 
 async fn partitions(survey: &Survey, source: BrokerId) -> BTreeMap<TopicPartition, Partition> {
-    let (mut request, mut found) = (DescribeTopicPartitionsRequest::default(), BTreeMap::new());
+    let mut request = DescribeTopicPartitionsRequest::default();
+    let mut found = BTreeMap::new();
     while let Some(page) = survey.ask(source, PARTITIONS, &request).await {
         let count_before = found.len();
         for topic in page.topics.iter().filter(|it| survey.is_ok(PARTITIONS, it.error_code)) {

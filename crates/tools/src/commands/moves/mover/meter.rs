@@ -31,8 +31,8 @@ pub struct Meter {
 impl Meter {
     /// A meter of all `moves`.
     pub fn of(moves: &[Move]) -> Meter {
-        let (bytes, soon) =
-            (moves.iter().map(Move::copied_bytes).sum(), Instant::now() + MEASURE_INTERVAL);
+        let bytes = moves.iter().map(Move::copied_bytes).sum();
+        let soon = Instant::now() + MEASURE_INTERVAL;
         Meter {
             bar: Progress::bytes("copied", Some(bytes)),
             partitions: moves.len(),
@@ -71,7 +71,8 @@ impl Meter {
         self.bar.set(copied);
         if now >= self.line_at && !stderr().is_terminal() {
             self.line_at = now + LINE_INTERVAL;
-            let (moved, partitions) = (self.moved_partitions, self.partitions);
+            let moved = self.moved_partitions;
+            let partitions = self.partitions;
             let [copied, bytes] = [copied, self.bytes].map(HumanBytes);
             self.say(&format!("Moved {moved} of {partitions} partitions, {copied} of {bytes}."));
         }

@@ -116,7 +116,8 @@ impl<'a> Board<'a> {
     ) -> bool {
         // A pair that failed is tried again only when all other pairs are done.
         let mut failed = vec![vec![false; self.nodes.len()]; self.nodes.len()];
-        let (mut has_helped, mut is_worth_a_retry) = (false, false);
+        let mut has_helped = false;
+        let mut is_worth_a_retry = false;
         loop {
             let weighed = self.open.iter().map(|node| (weight(&self.nodes[*node].load), *node));
             let mut ranked = Vec::from_iter(weighed);

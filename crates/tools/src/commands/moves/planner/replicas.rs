@@ -48,7 +48,8 @@ pub fn spread_over_racks(board: &mut Board<'_>) {
 pub fn even(board: &mut Board<'_>) -> bool {
     let mut cursor = 0;
     board.level(|load| load.replicas, 1, &mut |board, from, to| {
-        let (source, target) = (&board.nodes[from], &board.nodes[to]);
+        let source = &board.nodes[from];
+        let target = &board.nodes[to];
         // Replicas of this size even the bytes together with the numbers.
         let ideal = source.load.bytes.saturating_sub(target.load.bytes)
             / (source.load.replicas - target.load.replicas);

@@ -20,7 +20,8 @@ fn layout(racks: &str, partitions: impl IntoIterator<Item = (Vec<i32>, u64)>) ->
     });
     let partitions = (0..).zip(partitions).map(|(number, (replicas, size))| {
         let replicas = Vec::from_iter(replicas.into_iter().map(BrokerId));
-        let (leader, bytes) = (Some(replicas[0]), size << 20);
+        let leader = Some(replicas[0]);
+        let bytes = size << 20;
         let name = (format!("t{}", number / 12), number % 12);
         (name, Partition { replicas, offline: Vec::new(), leader, bytes })
     });
@@ -94,7 +95,8 @@ proptest! {
     #[test]
     fn no_plan_evens_replicas_with_fewer_copies(before in clusters("a{4,9}", [1, 4], 0)) {
         let counts = Vec::from_iter(before.loads().values().map(|load| load.replicas));
-        let (all, brokers) = (counts.iter().sum::<u64>(), counts.len() as u64);
+        let all = counts.iter().sum::<u64>();
+        let brokers = counts.len() as u64;
         let missing: u64 = counts.iter().map(|count| (all / brokers).saturating_sub(*count)).sum();
         let surplus = counts.iter().map(|count| count.saturating_sub(all.div_ceil(brokers))).sum();
         prop_assert_eq!(copies(&rebalance(&before)), missing.max(surplus));

@@ -91,8 +91,17 @@ impl Share {
 impl<'a> Suspects<'a> {
     /// Holds at most about `limit` suspects among the replicas `all`.
     pub fn new(share: Share, limit: usize, all: Set, hasher: &'a RandomState) -> Suspects<'a> {
-        let (found, undecided, open) = Default::default();
-        Suspects { share, limit, all, hasher, found, undecided, open, next: 0, last_gap: -1 }
+        Suspects {
+            share,
+            limit,
+            all,
+            hasher,
+            found: Default::default(),
+            undecided: Default::default(),
+            open: Default::default(),
+            next: 0,
+            last_gap: -1,
+        }
     }
 
     /// Takes the next batches of the first reading. Records from `end` on only explain earlier

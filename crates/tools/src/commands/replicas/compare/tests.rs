@@ -63,8 +63,9 @@ impl Item {
 impl Model {
     fn new(history: Vec<Item>, written: usize, count: usize) -> Model {
         let logs = RefCell::new(vec![Log::new(); count]);
-        let (end, events) = Default::default();
-        let model = Model { logs, starts: vec![0; count], history, end, events };
+        let end = Default::default();
+        let model =
+            Model { logs, starts: vec![0; count], history, end, events: Default::default() };
         while *model.end.borrow() < written as i64 {
             model.apply(&Event::Append);
         }
@@ -72,7 +73,8 @@ impl Model {
     }
 
     fn apply(&self, event: &Event) {
-        let (mut logs, mut end) = (self.logs.borrow_mut(), self.end.borrow_mut());
+        let mut logs = self.logs.borrow_mut();
+        let mut end = self.end.borrow_mut();
         match *event {
             Event::Append => {
                 let base = *end;
