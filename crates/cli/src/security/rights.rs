@@ -7,7 +7,7 @@ use millrace_config::{Key, broker, key};
 use millrace_model::{
     CLUSTER_RESOURCE, Operation, PatternKind, Permission, Principal, ResourceKind,
 };
-use millrace_server::broker::inspect::{Acl, Action, Judge, Rule, Verdict};
+use millrace_server::broker::inspect::{Acl, Action, OfflineAuthorizer, Rule, Verdict};
 use millrace_tools::explanation::{quoted, say};
 use millrace_tools::failure::Failure;
 use tokio::net::{UdpSocket, lookup_host};
@@ -119,13 +119,14 @@ pub async fn explain(
         None => (own_address(broker).await?, "this machine; --host names another"),
     };
     say("Address", format!("{address} ({origin})"));
-    let judge = Judge::new(config, cluster.host(), listener, principal.clone(), address)
-        .await
-        .map_err(|error| Failure::new(error.to_string()))?;
-    let mut acls = if judge.uses_acls() { broker.acls().await? } else { Vec::new() };
+    let authorizer =
+        OfflineAuthorizer::new(config, cluster.host(), listener, principal.clone(), address)
+            .await
+            .map_err(|error| Failure::new(error.to_string()))?;
+    let mut acls = if authorizer.uses_acls() { broker.acls().await? } else { Vec::new() };
     let mut denied = Vec::new();
     for &action in actions {
-        let rule = decide(&judge, &acls, action).await;
+        let rule = decide(&authorizer, &acls, action).await;
         let Action { operation, kind, name } = action;
         // A guess could advise the first ACL of an open resource, which shuts out all other users.
         if matches!(rule, Rule::Acls { verdict: Verdict::NoAcl, .. })
@@ -149,7 +150,7 @@ pub async fn explain(
         say("Note", "brokers do not tell super.users, which may allow more; --config reads it");
     }
     for &action in &denied {
-        for change in allow(&judge, &mut acls, &principal, action).await {
+        for change in allow(&authorizer, &mut acls, &principal, action).await {
             say("To allow it", format!("kafka-acls.sh {} {change}", broker.options));
         }
     }
@@ -157,28 +158,28 @@ pub async fn explain(
 }
 
 /// CreateTopics and DeleteTopics ask for their right on the cluster first.
-async fn decide(judge: &Judge, acls: &[Acl], action: Action<'_>) -> Rule {
+async fn decide(authorizer: &OfflineAuthorizer, acls: &[Acl], action: Action<'_>) -> Rule {
     if action.kind == ResourceKind::Topic
         && matches!(action.operation, Operation::Create | Operation::Delete)
     {
-        let on_cluster = judge.decide(acls, Action::on_cluster(action.operation)).await;
+        let on_cluster = authorizer.decide(acls, Action::on_cluster(action.operation)).await;
         if on_cluster.allows() {
             return on_cluster;
         }
     }
-    judge.decide(acls, action).await
+    authorizer.decide(acls, action).await
 }
 
 /// Changes `acls` until they allow the action, and returns the options of each change.
 async fn allow(
-    judge: &Judge,
+    authorizer: &OfflineAuthorizer,
     acls: &mut Vec<Acl>,
     principal: &Principal,
     action: Action<'_>,
 ) -> Vec<String> {
     let mut changes = Vec::new();
     loop {
-        match judge.decide(acls, action).await {
+        match authorizer.decide(acls, action).await {
             Rule::Acls { verdict: Verdict::Denied(deny), .. } => {
                 changes.push(format!("--remove {}", options_of(&deny)));
                 acls.retain(|acl| *acl != *deny);

@@ -61,12 +61,12 @@ pub fn check_certificate(
 }
 
 /// A broker's authorizer as one client meets it. It writes no audit log.
-pub struct Judge {
+pub struct OfflineAuthorizer {
     authorizer: Arc<Authorizer>,
     requester: Requester,
 }
 
-impl Judge {
+impl OfflineAuthorizer {
     /// For the client `principal` that reaches `listener` from `address`.
     ///
     /// # Errors
@@ -77,7 +77,7 @@ impl Judge {
         listener: &str,
         principal: Principal,
         address: IpAddr,
-    ) -> Result<Judge, ConfigError> {
+    ) -> Result<OfflineAuthorizer, ConfigError> {
         let silent = Audit::start(&Settings::default(), host).await?;
         let authorizer = Authorizer::new(&config.settings, host, silent).await?;
         authorizer.acls_loaded();
@@ -89,10 +89,10 @@ impl Judge {
             client_id: None,
             api: None,
         };
-        Ok(Judge { authorizer, requester })
+        Ok(OfflineAuthorizer { authorizer, requester })
     }
 
-    /// Whether [`Judge::decide`] needs the cluster's ACLs.
+    /// Whether [`OfflineAuthorizer::decide`] needs the cluster's ACLs.
     pub fn uses_acls(&self) -> bool {
         self.authorizer.uses_acls()
     }

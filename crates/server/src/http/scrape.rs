@@ -15,7 +15,7 @@ use std::sync::Arc;
 use millrace_model::BrokerId;
 
 use crate::node::Node;
-use crate::telemetry::metrics::Census;
+use crate::telemetry::metrics::PartitionHealth;
 use coordinators::Coordinators;
 
 /// All metrics in Prometheus' text format. `with_names` adds the series that name topics, groups,
@@ -24,23 +24,28 @@ pub(crate) async fn page(node: &Arc<Node>, with_names: bool) -> String {
     let coordinators = Coordinators::ask(node, with_names).await;
     let unreachable = unreachable_brokers(node).await;
     let shared = node.clone();
-    let mut census = node.metrics.census.clone().lock_owned().await;
+    let mut health = node.metrics.partition_health.clone().lock_owned().await;
     let writing = move || {
-        census.update(shared.id, shared.image(), unreachable);
-        write(&shared, &coordinators, &census, with_names)
+        health.update(shared.id, shared.image(), unreachable);
+        write(&shared, &coordinators, &health, with_names)
     };
     // The blocking threads of the data path may all wait for a failing disk.
     let page = node.host.control.blocking(writing).await;
     if with_names { node.client_metrics.add_to(page).await } else { page }
 }
 
-fn write(node: &Node, coordinators: &Coordinators, census: &Census, with_names: bool) -> String {
+fn write(
+    node: &Node,
+    coordinators: &Coordinators,
+    health: &PartitionHealth,
+    with_names: bool,
+) -> String {
     let store = node.broker.get().map(|broker| broker.store.metrics()).unwrap_or_default();
     let mut page = node.metrics.page();
     process::write(node, &mut page);
-    cluster::write(node, census, &mut page);
+    cluster::write(node, health, &mut page);
     logs::write(node, &store, &mut page);
-    partitions::write(node, census, &store, with_names, &mut page);
+    partitions::write(node, health, &store, with_names, &mut page);
     coordinators.write(node, &store, &mut page);
     if with_names {
         node.quotas.write_metrics(&mut page);

@@ -4,9 +4,9 @@
 //! **A request that succeeds costs atomic additions only.** Rarer events take a lock.
 
 pub(crate) mod catalog;
-mod census;
 mod groups;
 mod page;
+mod partition_health;
 mod refusals;
 mod requests;
 
@@ -23,9 +23,9 @@ use millrace_protocol::api::ApiKey;
 use millrace_replication::TopicTraffic;
 
 use catalog::Metric;
-pub(crate) use census::Census;
 use groups::GroupTotals;
 pub(crate) use page::{Labels, Page, to_text_format};
+pub(crate) use partition_health::PartitionHealth;
 pub use refusals::RefusalReason;
 use requests::RequestMetrics;
 
@@ -48,7 +48,7 @@ pub struct Metrics {
     expired_fetches: AtomicU64,
     lost_brokers: AtomicU64,
     /// The partitions at the last scrape. Scrapes take turns by its lock.
-    pub(crate) census: Arc<tokio::sync::Mutex<Census>>,
+    pub(crate) partition_health: Arc<tokio::sync::Mutex<PartitionHealth>>,
     /// The counters of groups at the last scrape.
     pub(crate) groups: Mutex<GroupTotals>,
 }

@@ -138,9 +138,9 @@ async fn a_consumer_gets_its_coordinator_and_only_the_topics_that_it_may_describ
         call!(DescribeGroups 5; groups = GROUP, include_authorized_operations: true),
         call!(ConsumerGroupDescribe 1; group_ids = CONSUMERS, include_authorized_operations: true),
     ] {
-        let answer = call.by(alice).await.succeeds();
-        assert_eq!(answer.numbers("authorized_operations")[0], bits, "{answer:?}");
-        assert!(!answer.shows("secret"));
+        let response = call.by(alice).await.succeeds();
+        assert_eq!(response.numbers("authorized_operations")[0], bits, "{response:?}");
+        assert!(!response.shows("secret"));
     }
 }
 

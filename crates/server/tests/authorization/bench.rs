@@ -7,7 +7,7 @@ use millrace_protocol::messages::create_acls_request::AclCreation;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::call::{Answer, Call};
+use super::call::{Call, ResponseText};
 use crate::support::node::TestNode;
 use crate::support::wire::Wire;
 
@@ -93,20 +93,20 @@ impl Bench {
     }
 }
 
-pub async fn authenticate(wire: &mut Wire, user: &str, password: &str) -> Answer {
+pub async fn authenticate(wire: &mut Wire, user: &str, password: &str) -> ResponseText {
     call!(SaslHandshake 1; mechanism = "PLAIN").by(wire).await.succeeds();
     call!(SaslAuthenticate 2; auth_bytes: format!("\0{user}\0{password}").into()).by(wire).await
 }
 
 /// Repeats a call until its answer has exactly these errors.
-pub async fn until(errors: &[i16], call: Call, wire: &mut Wire) -> Answer {
+pub async fn until(errors: &[i16], call: Call, wire: &mut Wire) -> ResponseText {
     let began = Instant::now();
     loop {
-        let answer = call.by(wire).await;
-        if answer.errors() == errors {
-            return answer;
+        let response = call.by(wire).await;
+        if response.errors() == errors {
+            return response;
         }
-        pause(began, &answer.0).await;
+        pause(began, &response.0).await;
     }
 }
 

@@ -48,7 +48,7 @@ pub struct Call {
 
 /// The `Debug` text of a response.
 #[derive(Debug)]
-pub struct Answer(pub String);
+pub struct ResponseText(pub String);
 
 pub trait List<T> {
     fn add(&mut self) -> &mut T;
@@ -71,17 +71,17 @@ impl Call {
         Call { frame: writer.into_bytes(), version, read }
     }
 
-    pub async fn by(&self, wire: &mut Wire) -> Answer {
+    pub async fn by(&self, wire: &mut Wire) -> ResponseText {
         self.try_by(wire).await.expect("the connection stays open")
     }
 
-    pub async fn try_by(&self, wire: &mut Wire) -> Option<Answer> {
+    pub async fn try_by(&self, wire: &mut Wire) -> Option<ResponseText> {
         wire.send_bytes(&self.frame).await;
-        Some(Answer((self.read)(&wire.receive_frame().await?, self.version)))
+        Some(ResponseText((self.read)(&wire.receive_frame().await?, self.version)))
     }
 }
 
-impl Answer {
+impl ResponseText {
     /// The values of all numbers whose names end in `field`.
     pub fn numbers(&self, field: &str) -> Vec<i64> {
         let number = |rest: &str| rest.split([',', ' ']).next().unwrap().parse().unwrap();
@@ -103,13 +103,13 @@ impl Answer {
     }
 
     #[track_caller]
-    pub fn succeeds(self) -> Answer {
+    pub fn succeeds(self) -> ResponseText {
         assert!(self.errors().is_empty(), "{}", self.0);
         self
     }
 
     #[track_caller]
-    pub fn fails(self, code: i16) -> Answer {
+    pub fn fails(self, code: i16) -> ResponseText {
         assert_eq!(self.errors(), [code], "{}", self.0);
         self
     }

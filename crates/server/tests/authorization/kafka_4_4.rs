@@ -29,9 +29,9 @@ async fn a_client_that_means_another_broker_must_bootstrap_again() {
             (Some(CLUSTER_ID), -1, &[INVALID_REQUEST]),
             (None, 1, &[INVALID_REQUEST]),
         ] {
-            let answer = ask(cluster, node).by(&mut bench.node.connect_to(listener).await).await;
-            assert_eq!(answer.errors(), errors, "{listener} {cluster:?} {node}");
-            assert_eq!(answer.shows("api_keys: []"), !errors.is_empty());
+            let response = ask(cluster, node).by(&mut bench.node.connect_to(listener).await).await;
+            assert_eq!(response.errors(), errors, "{listener} {cluster:?} {node}");
+            assert_eq!(response.shows("api_keys: []"), !errors.is_empty());
         }
     }
     ask(Some("other"), 2).by(&mut bench.node.connect_to("CONTROLLER").await).await.succeeds();

@@ -11,7 +11,7 @@ use millrace_model::Uuid;
 use millrace_server::api::{API_TABLE, Access, Api};
 
 use super::bench::{Bench, USERS, until};
-use super::call::Answer;
+use super::call::ResponseText;
 use super::requests::{OPEN_ID, TOPIC, request};
 use crate::topics::create;
 
@@ -154,41 +154,41 @@ impl Case {
                 wire = bench.login(user).await;
             }
             let call = request(self.api.key.name(), self.variant, version, id);
-            let answer = call.try_by(&mut wire).await;
-            let is_expected = answer.as_ref().is_some_and(|answer| match denial {
-                Some(denial) => denial.is_in(answer),
-                None => self.passes(answer, version),
+            let response = call.try_by(&mut wire).await;
+            let is_expected = response.as_ref().is_some_and(|response| match denial {
+                Some(denial) => denial.is_in(response),
+                None => self.passes(response, version),
             });
             if !is_expected {
-                return Some(format!("{}, version {version}, {denial:?}: {answer:?}", self.line));
+                return Some(format!("{}, version {version}, {denial:?}: {response:?}", self.line));
             }
         }
         None
     }
 
-    fn passes(&self, answer: &Answer, version: i16) -> bool {
+    fn passes(&self, response: &ResponseText, version: i16) -> bool {
         if self.variant == "follower" {
             // Followers have a protocol of their own, so even with the right they get no records.
             // Before version 7 only partitions have an error field.
             return match version {
-                ..7 => answer.errors() == [29],
-                _ => answer.errors() == [31] && answer.shows("responses: []"),
+                ..7 => response.errors() == [29],
+                _ => response.errors() == [31] && response.shows("responses: []"),
             };
         }
         let is_complete = |(_, denial): &(Right, Denial)| match denial {
             Denial::Fails(_) => true,
-            _ => answer.errors().is_empty() && !denial.is_in(answer),
+            _ => response.errors().is_empty() && !denial.is_in(response),
         };
-        !answer.is_denied() && self.needs.iter().all(is_complete)
+        !response.is_denied() && self.needs.iter().all(is_complete)
     }
 }
 
 impl Denial {
-    fn is_in(self, answer: &Answer) -> bool {
+    fn is_in(self, response: &ResponseText) -> bool {
         match self {
-            Denial::Fails(code) => answer.errors() == [code],
-            Denial::Hides(text) => answer.errors().is_empty() && !answer.shows(text),
-            Denial::Shows(text) => answer.errors().is_empty() && answer.shows(text),
+            Denial::Fails(code) => response.errors() == [code],
+            Denial::Hides(text) => response.errors().is_empty() && !response.shows(text),
+            Denial::Shows(text) => response.errors().is_empty() && response.shows(text),
         }
     }
 }

@@ -102,14 +102,14 @@ async fn without_a_cache_each_request_asks_and_expressions_still_resolve() {
     let join = call!(ConsumerGroupHeartbeat 1; group_id = CONSUMERS, member_id = "m",
         rebalance_timeout_ms: 1, subscribed_topic_regex = "t.*", topic_partitions: Some(Vec::new()));
     let began = Instant::now();
-    let mut answer = until(&[], join, alice).await;
-    while !answer.shows("topic_id") {
-        pause(began, &answer.0).await;
+    let mut response = until(&[], join, alice).await;
+    while !response.shows("topic_id") {
+        pause(began, &response.0).await;
         let beat = call!(ConsumerGroupHeartbeat 1; group_id = CONSUMERS, member_id = "m",
-            member_epoch: answer.numbers("member_epoch")[0].try_into().unwrap());
-        answer = beat.by(alice).await.succeeds();
+            member_epoch: response.numbers("member_epoch")[0].try_into().unwrap());
+        response = beat.by(alice).await.succeeds();
     }
-    assert!(answer.shows(&format!("{id:?}")) && !answer.shows(&format!("{secret:?}")));
+    assert!(response.shows(&format!("{id:?}")) && !response.shows(&format!("{secret:?}")));
 }
 
 #[tokio::test]

@@ -41,8 +41,8 @@ async fn requests_about_voters_are_checked_as_in_kafka() {
     for (epoch, level, code) in
         [(epoch - 1, 1, 74), (epoch + 1, 1, 75), (epoch, 0, 42), (epoch, 1, 127)]
     {
-        let answer = update(epoch, level).by(controller).await.fails(code);
-        assert_eq!(answer.numbers("leader_id"), [1]);
+        let response = update(epoch, level).by(controller).await.fails(code);
+        assert_eq!(response.numbers("leader_id"), [1]);
     }
     assert!(update(epoch, 1).try_by(admin).await.is_none(), "brokers do not serve it");
 }

@@ -10,7 +10,7 @@ use millrace_metadata::{Acls, Rights};
 use millrace_model::limits::MAX_POLICY_QUESTIONS;
 use millrace_model::{ErrorCode, Operation, ResourceKind};
 
-use super::remote::{Pending, Question};
+use super::remote::{AccessRequest, Pending};
 use super::rule::Rule;
 use super::{Authorizer, Decider, Granted, Grants, NODE_PRINCIPAL_KIND, error_of};
 use crate::access::audit::{Action, Requester};
@@ -93,7 +93,7 @@ impl Checks {
     /// Whether the operation is allowed on at least one resource of a type (KIP-679).
     pub async fn any(&self, operation: Operation, kind: ResourceKind) -> bool {
         let Some(subject) = &self.0 else { return true };
-        subject.ask(Question { operation, kind, name: None }).await.allows()
+        subject.ask(AccessRequest { operation, kind, name: None }).await.allows()
     }
 
     /// What must be awaited before [`Checks::now`] has a verdict.
@@ -138,16 +138,16 @@ impl Checks {
 
 impl Subject {
     /// The deciding rule, or the question that the policy service must answer first.
-    fn decide(&self, question: Question<&str>) -> Result<Rule, Pending> {
-        let Question { operation, kind, name } = question;
+    fn decide(&self, request: AccessRequest<&str>) -> Result<Rule, Pending> {
+        let AccessRequest { operation, kind, name } = request;
         let principal = &self.requester.principal;
         if principal.kind() == NODE_PRINCIPAL_KIND {
-            return Ok(Rule::Node { allows: !principal.is_by_token() && is_for_nodes(question) });
+            return Ok(Rule::Node { allows: !principal.is_by_token() && is_for_nodes(request) });
         }
         Ok(match &self.authorizer.decider {
             None => Rule::NoAuthorizer,
             Some(_) if self.is_super_user => Rule::SuperUser,
-            Some(Decider::Remote(service)) => service.cached(&self.requester, question)?,
+            Some(Decider::Remote(service)) => service.cached(&self.requester, request)?,
             Some(_) if !self.authorizer.is_loaded.load(Ordering::Acquire) => Rule::NotLoaded,
             &Some(Decider::Acls { allow_if_no_acl }) => {
                 let verdict = match name {
@@ -165,8 +165,8 @@ impl Subject {
         decided.unwrap_or_else(|pending| pending.recent().unwrap_or(Rule::NoAnswer))
     }
 
-    async fn ask(&self, question: Question<&str>) -> Rule {
-        match self.decide(question) {
+    async fn ask(&self, request: AccessRequest<&str>) -> Rule {
+        match self.decide(request) {
             Ok(rule) => rule,
             Err(pending) => pending.answer().await,
         }
@@ -225,8 +225,8 @@ impl Subject {
 }
 
 /// A node may speak to other nodes, and create the internal topics that its clients need.
-fn is_for_nodes(question: Question<&str>) -> bool {
-    match (question.operation, question.kind, question.name) {
+fn is_for_nodes(request: AccessRequest<&str>) -> bool {
+    match (request.operation, request.kind, request.name) {
         (Operation::ClusterAction, ResourceKind::Cluster, _) => true,
         (Operation::Create, ResourceKind::Topic, Some(name)) => name.starts_with("__"),
         _ => false,

@@ -41,17 +41,17 @@ pub(super) struct PolicyService {
 
 struct State {
     cache: Cache,
-    open: BTreeMap<Key, Answer>,
+    open: BTreeMap<Key, PolicyResponse>,
     /// When the latest question failed; `None` if it was answered.
     failed_at: Option<Instant>,
     failures: u64,
 }
 
-type Answer = Shared<BoxFuture<'static, Rule>>;
+type PolicyResponse = Shared<BoxFuture<'static, Rule>>;
 
 /// An operation on a resource, or without a name on any resource of the type.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Question<Name> {
+pub(super) struct AccessRequest<Name> {
     pub(super) operation: Operation,
     pub(super) kind: ResourceKind,
     pub(super) name: Option<Name>,
@@ -59,7 +59,7 @@ pub(super) struct Question<Name> {
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Key {
-    question: Question<Arc<str>>,
+    request: AccessRequest<Arc<str>>,
     principal: Principal,
     address: IpAddr,
     listener: Arc<str>,
@@ -75,9 +75,9 @@ struct Inquiry {
     made_at: Instant,
 }
 
-impl<'a> From<Action<'a>> for Question<&'a str> {
+impl<'a> From<Action<'a>> for AccessRequest<&'a str> {
     fn from(Action { operation, kind, name }: Action<'a>) -> Self {
-        Question { operation, kind, name: Some(name) }
+        AccessRequest { operation, kind, name: Some(name) }
     }
 }
 
@@ -101,10 +101,10 @@ impl PolicyService {
     pub(super) fn cached(
         self: &Arc<Self>,
         requester: &Requester,
-        Question { operation, kind, name }: Question<&str>,
+        AccessRequest { operation, kind, name }: AccessRequest<&str>,
     ) -> Result<Rule, Pending> {
         let key = Key {
-            question: Question { operation, kind, name: name.map(Arc::from) },
+            request: AccessRequest { operation, kind, name: name.map(Arc::from) },
             principal: requester.principal.clone(),
             address: requester.address.ip().to_canonical(),
             listener: requester.listener.clone(),
@@ -133,7 +133,7 @@ impl Pending {
 
     pub(super) async fn answer(self) -> Rule {
         let service = self.0.service.clone();
-        let answer = {
+        let response = {
             let mut state = service.state.lock();
             let now = service.host.clock.now();
             if let Some(verdict) = state.cache.living(&self.0.key, now) {
@@ -145,7 +145,7 @@ impl Pending {
             }
             self.0.send(&mut state)
         };
-        answer.await
+        response.await
     }
 
     /// The verdict that a request found or awaited earlier, even if it has just expired.
@@ -171,12 +171,12 @@ impl Inquiry {
     }
 
     /// Starts a task that asks, unless an equal question is open.
-    fn send(self, state: &mut State) -> Answer {
-        let answer = state.open.entry(self.key.clone()).or_insert_with(|| {
+    fn send(self, state: &mut State) -> PolicyResponse {
+        let response = state.open.entry(self.key.clone()).or_insert_with(|| {
             let task = self.service.host.tasks.clone().spawn(self.run());
             task.map(|ended| ended.unwrap_or(Rule::NoAnswer)).boxed().shared()
         });
-        answer.clone()
+        response.clone()
     }
 
     async fn run(self) -> Rule {
@@ -196,7 +196,7 @@ impl Inquiry {
     async fn post(&self) -> Result<bool, String> {
         let turn = tokio::time::timeout(QUEUE_WAIT, self.service.turns.acquire()).await;
         let _turn = turn.map_err(|_| "too many questions are waiting")?;
-        let input = message::input(&self.requester, &self.key.question);
+        let input = message::input(&self.requester, &self.key.request);
         message::verdict(&self.service.client.post_json(input).await.map_err(|error| error.0)?)
     }
 }

@@ -7,17 +7,17 @@ use millrace_model::BrokerId;
 use millrace_quorum::Quorum;
 
 use crate::node::Node;
-use crate::telemetry::metrics::{Census, Page, catalog};
+use crate::telemetry::metrics::{Page, PartitionHealth, catalog};
 
-pub(super) fn write(node: &Node, census: &Census, page: &mut Page) {
-    let image = &census.image;
-    let active = image.brokers().filter(|of| !of.fenced && !census.unreachable.contains(&of.id));
+pub(super) fn write(node: &Node, health: &PartitionHealth, page: &mut Page) {
+    let image = &health.image;
+    let active = image.brokers().filter(|of| !of.fenced && !health.unreachable.contains(&of.id));
     let imbalanced: usize = image.brokers().map(|of| image.load(of.id).missed).sum();
     page.set(catalog::ACTIVE_BROKERS, active.count());
     page.set(catalog::FENCED_BROKERS, image.brokers().filter(|broker| broker.fenced).count());
     page.set(catalog::TOPICS, image.topic_count());
     page.set(catalog::PARTITIONS, image.partition_count());
-    page.set(catalog::OFFLINE_PARTITIONS, census.offline.len());
+    page.set(catalog::OFFLINE_PARTITIONS, health.offline.len());
     page.set(catalog::IMBALANCED_PARTITIONS, imbalanced);
     page.set(catalog::IMAGE_VERSION, image.version().get());
     for (feature, level) in image.features() {

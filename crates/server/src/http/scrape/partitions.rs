@@ -9,27 +9,27 @@ use millrace_replication::{Replica, ReplicaState, Replicas};
 use millrace_storage::StoreMetrics;
 
 use crate::node::Node;
-use crate::telemetry::metrics::{Census, Labels, Page, catalog};
+use crate::telemetry::metrics::{Labels, Page, PartitionHealth, catalog};
 
 pub(super) fn write(
     node: &Node,
-    census: &Census,
+    health: &PartitionHealth,
     store: &StoreMetrics,
     with_names: bool,
     page: &mut Page,
 ) {
-    let load = census.image.load(node.id);
+    let load = health.image.load(node.id);
     page.set(catalog::REPLICAS, load.replicas);
     page.set(catalog::LED_PARTITIONS, load.leaders);
-    page.set(catalog::UNDER_REPLICATED_PARTITIONS, census.under_replicated.len());
-    page.set(catalog::UNDER_MIN_ISR_PARTITIONS, census.under_min_isr.len());
-    page.set(catalog::AT_MIN_ISR_PARTITIONS, census.at_min_isr.len());
-    page.set(catalog::REASSIGNING_PARTITIONS, census.reassigning.len());
+    page.set(catalog::UNDER_REPLICATED_PARTITIONS, health.under_replicated.len());
+    page.set(catalog::UNDER_MIN_ISR_PARTITIONS, health.under_min_isr.len());
+    page.set(catalog::AT_MIN_ISR_PARTITIONS, health.at_min_isr.len());
+    page.set(catalog::REASSIGNING_PARTITIONS, health.reassigning.len());
     let Some(broker) = node.broker.get() else { return };
     let limit = |setting| if with_names { node.config().settings.get(setting) } else { 0 };
     write_replication(&broker.replicas, page);
     write_topics(&broker.replicas, store, limit(broker::MILLRACE_METRICS_TOPICS), page);
-    write_partitions(node, census, store, limit(broker::MILLRACE_METRICS_PARTITIONS), page);
+    write_partitions(node, health, store, limit(broker::MILLRACE_METRICS_PARTITIONS), page);
 }
 
 fn write_replication(replicas: &Replicas, page: &mut Page) {
@@ -61,19 +61,19 @@ fn write_topics(replicas: &Replicas, store: &StoreMetrics, limit: usize, page: &
 /// The led partitions that are not idle, the most urgent first. Followers of the others lack nothing.
 fn write_partitions(
     node: &Node,
-    census: &Census,
+    health: &PartitionHealth,
     store: &StoreMetrics,
     limit: usize,
     page: &mut Page,
 ) {
     let mut open = Vec::from_iter(&store.open_transactions);
     open.sort_by_key(|(_, written_at)| **written_at);
-    let unhealthy = [&census.under_min_isr, &census.under_replicated, &census.reassigning];
+    let unhealthy = [&health.under_min_isr, &health.under_replicated, &health.reassigning];
     let ids = unhealthy.into_iter().flatten().chain(open.into_iter().map(|(id, _)| id));
     let mut seen = BTreeSet::new();
     let mut max_lag = 0;
     for id in ids.chain(&store.active) {
-        if let Some(partition) = census.image.partition(*id)
+        if let Some(partition) = health.image.partition(*id)
             && partition.leader == Some(node.id)
             && let Some(replica) = node.broker().replicas.get(*id)
             && seen.insert(*id)
@@ -81,7 +81,7 @@ fn write_partitions(
             let state = replica.state();
             max_lag = lags(&state).map(|(_, lag)| lag).fold(max_lag, i64::max);
             if seen.len() <= limit {
-                write_partition(census, partition, &replica, &state, page);
+                write_partition(health, partition, &replica, &state, page);
             }
         }
     }
@@ -96,7 +96,7 @@ fn lags(state: &ReplicaState) -> impl Iterator<Item = (i32, i64)> {
 }
 
 fn write_partition(
-    census: &Census,
+    health: &PartitionHealth,
     partition: &Partition,
     replica: &Replica,
     state: &ReplicaState,
@@ -105,12 +105,12 @@ fn write_partition(
     let topic = replica.topic();
     let index = replica.id().index;
     let labels: Labels<'_, _> = &[topic, &index];
-    page.add(catalog::PARTITION_REPLICAS, labels, Census::replication_factor(partition));
-    page.add(catalog::PARTITION_IN_SYNC_REPLICAS, labels, census.in_sync(partition));
+    page.add(catalog::PARTITION_REPLICAS, labels, PartitionHealth::replication_factor(partition));
+    page.add(catalog::PARTITION_IN_SYNC_REPLICAS, labels, health.in_sync(partition));
     page.add(
         catalog::PARTITION_MIN_IN_SYNC_REPLICAS,
         labels,
-        census.image.min_insync(topic, partition),
+        health.image.min_insync(topic, partition),
     );
     for (follower, lag) in lags(state) {
         page.add(catalog::PARTITION_FOLLOWER_LAG_RECORDS, &[topic, &index, &follower], lag);

@@ -60,7 +60,7 @@ pub(super) enum Outcome {
 }
 
 /// The bytes for the client, which may be none, and what follows them.
-type Answer = (Bytes, Outcome);
+type LoginResponse = (Bytes, Outcome);
 
 struct Request {
     key: ApiKey,
@@ -110,16 +110,16 @@ impl Login {
     }
 
     /// Answers the client's next frame. A failure is reported, and answered after a delay.
-    pub(super) async fn answer(&mut self, frame: Bytes) -> Answer {
+    pub(super) async fn answer(&mut self, frame: Bytes) -> LoginResponse {
         let had_failed = self.has_failed;
-        let answer = self.route(frame).await.unwrap_or_else(|error| {
+        let response = self.route(frame).await.unwrap_or_else(|error| {
             self.fail(None, &error);
             (Bytes::new(), Outcome::Failed)
         });
         if self.has_failed && !had_failed {
             tokio::time::sleep(self.listener.policy().failure_delay).await;
         }
-        answer
+        response
     }
 
     /// Reports the first failure of this login.
@@ -130,7 +130,7 @@ impl Login {
         }
     }
 
-    async fn route(&mut self, frame: Bytes) -> Result<Answer, RequestError> {
+    async fn route(&mut self, frame: Bytes) -> Result<LoginResponse, RequestError> {
         if self.has_bare_tokens {
             let (token, outcome) = self.check(frame).await.unwrap_or((None, Outcome::Failed));
             let framed =
@@ -175,7 +175,7 @@ impl Login {
         request.respond(&response)
     }
 
-    fn handshake(&mut self, request: &Request) -> Result<Answer, RequestError> {
+    fn handshake(&mut self, request: &Request) -> Result<LoginResponse, RequestError> {
         let asked: SaslHandshakeRequest = decode(&request.body, request.version)?;
         self.mechanism = Mechanism::parse(&asked.mechanism);
         self.exchange = self.mechanism.and_then(|asked| Exchange::begin(&self.listener, asked));
@@ -196,7 +196,7 @@ impl Login {
         Ok((request.respond(&response)?, outcome))
     }
 
-    async fn authenticate(&mut self, request: &Request) -> Result<Answer, RequestError> {
+    async fn authenticate(&mut self, request: &Request) -> Result<LoginResponse, RequestError> {
         let token = decode::<SaslAuthenticateRequest>(&request.body, request.version)?.auth_bytes;
         let mut response = SaslAuthenticateResponse::default();
         let (token, outcome) = self.check(token).await.unwrap_or_else(|message| {

@@ -86,7 +86,7 @@ impl Cache {
 }
 
 fn name_bytes(key: &Key) -> usize {
-    key.principal.as_str().len() + key.question.name.as_deref().map_or(0, str::len)
+    key.principal.as_str().len() + key.request.name.as_deref().map_or(0, str::len)
 }
 
 #[cfg(test)]
@@ -94,14 +94,14 @@ mod tests {
     use millrace_model::{Operation, Principal, ResourceKind};
 
     use super::*;
-    use crate::access::authorize::remote::Question;
+    use crate::access::authorize::remote::AccessRequest;
 
     const LIFE: Duration = Duration::from_secs(60);
 
     fn key(name: &str) -> Key {
         let name = Some(name.into());
         Key {
-            question: Question { operation: Operation::Read, kind: ResourceKind::Group, name },
+            request: AccessRequest { operation: Operation::Read, kind: ResourceKind::Group, name },
             principal: Principal::user("alice"),
             address: [127, 0, 0, 1].into(),
             listener: "CLIENTS".into(),

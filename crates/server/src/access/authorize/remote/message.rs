@@ -8,19 +8,19 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde_json::{Value, json};
 
-use super::Question;
+use super::AccessRequest;
 use crate::access::audit::Requester;
 
-pub(super) fn input(requester: &Requester, question: &Question<Arc<str>>) -> Bytes {
+pub(super) fn input(requester: &Requester, request: &AccessRequest<Arc<str>>) -> Bytes {
     let action = json!({
-        "operation": question.operation.constant(),
+        "operation": request.operation.constant(),
         "resourcePattern": {
-            "resourceType": question.kind.constant(),
-            "name": question.name.as_deref().unwrap_or_default(),
-            "patternType": if question.name.is_some() { "LITERAL" } else { "PREFIXED" },
+            "resourceType": request.kind.constant(),
+            "name": request.name.as_deref().unwrap_or_default(),
+            "patternType": if request.name.is_some() { "LITERAL" } else { "PREFIXED" },
             "unknown": false,
         },
-        "resourceReferenceCount": u8::from(question.name.is_some()),
+        "resourceReferenceCount": u8::from(request.name.is_some()),
         "logIfAllowed": true,
         "logIfDenied": true,
     });

@@ -8,7 +8,7 @@ use millrace_model::{BrokerId, PartitionId};
 
 /// The partitions of one image, by their condition.
 #[derive(Default)]
-pub(crate) struct Census {
+pub(crate) struct PartitionHealth {
     /// That image.
     pub image: Arc<Image>,
     /// Brokers that do not answer, though no controller has fenced them. They count as fenced.
@@ -25,7 +25,7 @@ pub(crate) struct Census {
     pub reassigning: BTreeSet<PartitionId>,
 }
 
-impl Census {
+impl PartitionHealth {
     /// Takes over a newer image, as the broker `node` sees it.
     pub fn update(&mut self, node: BrokerId, image: Arc<Image>, unreachable: BTreeSet<BrokerId>) {
         let delta = Delta::between(&self.image, &image);
@@ -59,7 +59,7 @@ impl Census {
         let [lacks, under, at, moves] = led.map_or([false; 4], |(of, topic)| {
             let in_sync = self.in_sync(of);
             let min = self.image.min_insync(&topic.name, of);
-            let lacks = in_sync < Census::replication_factor(of);
+            let lacks = in_sync < PartitionHealth::replication_factor(of);
             [lacks, in_sync < min, in_sync == min, of.is_reassigning()]
         });
         for (set, belongs) in [
