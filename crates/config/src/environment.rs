@@ -160,7 +160,8 @@ impl Environment {
             Some([other.as_str(), name.as_str()])
         });
         let differ = |names: &[&str; 2]| {
-            let [one, other] = names.map(|name| self.variables.get(name));
+            let one = self.variables.get(names[0]);
+            let other = self.variables.get(names[1]);
             one != other && [one, other].iter().all(|value| value.is_some_and(|v| !v.is_empty()))
         };
         pairs.chain([CLUSTER_IDS]).filter(differ).collect()

@@ -294,9 +294,9 @@ impl Acceptor {
         }
     }
 
-    fn session(&self, of: &Admitted) -> Session {
+    fn session(&self, peer: &Admitted) -> Session {
         let kind = self.authenticator.policy().kind;
-        Session::new(of.principal.clone(), of.address, self.name.clone(), kind, of.protocol)
+        Session::new(peer.principal.clone(), peer.address, self.name.clone(), kind, peer.protocol)
     }
 }
 

@@ -53,7 +53,8 @@ async fn a_member_is_assigned_partitions_in_every_version() {
         while assignment.as_ref().is_none_or(|a| a.topic_partitions.is_empty()) {
             let next = beat(&mut wire, version, &member, epoch).await;
             assert_eq!(code(next.error_code), ErrorCode::None, "{next:?}");
-            (assignment, epoch) = (next.assignment, next.member_epoch);
+            assignment = next.assignment;
+            epoch = next.member_epoch;
         }
         let assigned = assignment.unwrap().topic_partitions;
         assert_eq!(assigned[0].topic_id, topic);

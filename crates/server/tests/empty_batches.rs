@@ -135,7 +135,7 @@ async fn read_committed_gets_its_aborted_transactions_and_reaches_the_stable_off
         let data = ask(wire, &committed(0, max_bytes)).await;
         assert_eq!((offsets(&data).as_slice(), data.last_stable_offset), (expected, 9));
         let aborted = data.aborted_transactions.unwrap();
-        assert_eq!(Vec::from_iter(aborted.iter().map(|it| it.first_offset)), [2]);
+        assert_eq!(Vec::from_iter(aborted.iter().map(|transaction| transaction.first_offset)), [2]);
     }
     assert_eq!(offsets(&ask(wire, &committed(6, 1)).await), [8]);
     assert_eq!(offsets(&ask(wire, &at(6, 1)).await), [9]);

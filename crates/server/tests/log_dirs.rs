@@ -173,10 +173,11 @@ async fn a_failed_directory_takes_only_its_replicas() {
     loop {
         let response: MetadataResponse = on.wire.ask(12, &request).await;
         let partitions = &response.topics[0].partitions;
-        let offline = partitions.iter().filter(|of| of.offline_replicas == [1]);
-        let offline: BTreeSet<i32> = offline.map(|of| of.partition_index).collect();
-        let leaderless = partitions.iter().filter(|of| of.leader_id == -1);
-        let leaderless: BTreeSet<i32> = leaderless.map(|of| of.partition_index).collect();
+        let offline = partitions.iter().filter(|partition| partition.offline_replicas == [1]);
+        let offline: BTreeSet<i32> = offline.map(|partition| partition.partition_index).collect();
+        let leaderless = partitions.iter().filter(|partition| partition.leader_id == -1);
+        let leaderless: BTreeSet<i32> =
+            leaderless.map(|partition| partition.partition_index).collect();
         assert!(offline.is_subset(&lost) && leaderless.is_subset(&lost));
         if offline == lost && leaderless == lost {
             break;

@@ -79,8 +79,9 @@ async fn fetch_as(
     };
     let data = wire.ask::<_, FetchResponse>(12, &request).await.responses[0].partitions.remove(0);
     let count = data.records.unwrap().as_bytes().map_or(0, |bytes| batches(bytes).count());
-    let aborted =
-        data.aborted_transactions.map(|all| all.iter().map(|it| it.first_offset).collect());
+    let aborted = data
+        .aborted_transactions
+        .map(|all| all.iter().map(|transaction| transaction.first_offset).collect());
     (count, data.last_stable_offset, aborted)
 }
 

@@ -83,7 +83,10 @@ pub(super) fn find(draft: &Draft, file: &str) -> Option<String> {
 fn complete_quorum(draft: &mut Draft) {
     let controllers = draft.controllers();
     let own = draft.ports().into_iter().find(|(name, _)| draft.serves_controllers(name));
-    if let (0, Some(id), Some((_, port))) = (controllers, draft.node_id(), own) {
+    if controllers == 0
+        && let Some(id) = draft.node_id()
+        && let Some((_, port)) = own
+    {
         draft.set("controller.quorum.voters", format!("{id}@localhost:{port}"));
         draft.warn(
             "This node is the only controller of its cluster. For it to join others, set \

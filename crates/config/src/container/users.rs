@@ -98,11 +98,13 @@ fn jaas_file<'a>(draft: &'a Draft) -> Option<&'a str> {
 }
 
 fn clients(draft: &mut Draft) -> Result<Vec<User>, ConfigError> {
-    let [mut names, passwords] = ["client.users", "client.passwords"].map(|name| {
+    let mut take_list = |name: &str| {
         let list = draft.take(name).unwrap_or_default();
         let words = list.split([',', ';']).flat_map(str::split_whitespace);
         words.map(str::to_owned).collect::<Vec<_>>()
-    });
+    };
+    let mut names = take_list("client.users");
+    let passwords = take_list("client.passwords");
     if names.is_empty() && !passwords.is_empty() {
         names.push("user".to_owned());
     }

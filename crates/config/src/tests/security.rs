@@ -66,12 +66,13 @@ fn the_variables_of_images_are_not_ignored_beside_a_named_file() {
 #[test]
 fn a_listener_and_a_mechanism_count_in_any_letter_case() {
     let name = broker::CONNECTIONS_MAX_REAUTH_MS;
-    let of = |settings: &Settings| settings.of_listener("OUT").of_mechanism("GSSAPI").get(name);
+    let value_in =
+        |settings: &Settings| settings.of_listener("OUT").of_mechanism("GSSAPI").get(name);
     let capitals = format!("{BASE}{SECURED}listener.name.Out.GSSAPI.{name}=2\n");
     let (config, warnings) = load(&capitals);
-    assert_eq!((of(&config.settings), warnings.len()), (2, 1), "{warnings:?}");
+    assert_eq!((value_in(&config.settings), warnings.len()), (2, 1), "{warnings:?}");
     let (both, warnings) = load(&format!("{capitals}listener.name.out.gssapi.{name}=3"));
-    assert_eq!(of(&both.settings), 3);
+    assert_eq!(value_in(&both.settings), 3);
     assert!(
         warnings[0].contains("Out.GSSAPI") && warnings[0].contains("no effect"),
         "{warnings:?}"
@@ -112,7 +113,10 @@ fn the_nearer_prefix_wins_wherever_it_was_set() {
     assert!(warnings.is_empty(), "{warnings:?}");
     let changed = BTreeMap::from([(name.to_string(), "1".to_owned())]);
     let settings = config.settings.with_dynamic(&changed, &changed);
-    let of =
+    let value =
         |listener, mechanism| settings.of_listener(listener).of_mechanism(mechanism).text(name);
-    assert_eq!([of("SSL", "PLAIN"), of("OUT", "GSSAPI"), of("OUT", "PLAIN")], ["1", "2", "3"]);
+    assert_eq!(
+        [value("SSL", "PLAIN"), value("OUT", "GSSAPI"), value("OUT", "PLAIN")],
+        ["1", "2", "3"]
+    );
 }

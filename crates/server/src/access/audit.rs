@@ -223,7 +223,8 @@ impl Audit {
 impl Window {
     fn admit(&mut self, now: Instant) -> bool {
         if self.ends_at.is_none_or(|end| now >= end) {
-            (self.ends_at, self.written) = (Some(now + WINDOW), 0);
+            self.ends_at = Some(now + WINDOW);
+            self.written = 0;
         }
         self.written = self.written.saturating_add(1);
         self.written <= MAX_AUDIT_LINES_PER_SECOND

@@ -42,7 +42,8 @@ pub fn refuse(
     why: Refusal,
 ) -> AlterPartitionReassignmentsResponse {
     let mut response = respond(request, std::iter::repeat(Err(why.clone())));
-    (response.error_code, response.error_message) = (why.code.code(), why.message);
+    response.error_code = why.code.code();
+    response.error_message = why.message;
     response
 }
 

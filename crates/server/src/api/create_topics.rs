@@ -58,7 +58,7 @@ pub async fn handle(
     let (results, throttle_time_ms) =
         mutations::decide(context, timeout_ms, refuses, wanted.clone(), create, cost).await?;
     let decided = wanted.iter().zip(results).map(|(topic, result)| {
-        if let (Ok(created), false) = (&result, validate_only) {
+        if !validate_only && let Ok(created) = &result {
             audit(context, &topic.name, created);
         }
         match result {

@@ -27,7 +27,10 @@ pub const VERSIONS: (i16, i16) = (1, 4);
 
 /// Describes every resource that is asked for.
 pub async fn handle(context: &Context, request: DescribeConfigsRequest) -> DescribeConfigsResponse {
-    let keys = request.resources.iter().map(|of| (of.resource_type, of.resource_name.as_str()));
+    let keys = request
+        .resources
+        .iter()
+        .map(|resource| (resource.resource_type, resource.resource_name.as_str()));
     let granted = authorize(context, Operation::DescribeConfigs, keys.collect()).await;
     let image = context.node.image();
     let id = context.node.id;
@@ -50,7 +53,10 @@ pub async fn handle(context: &Context, request: DescribeConfigsRequest) -> Descr
         };
         match described {
             Ok(configs) => result.configs = configs,
-            Err(why) => (result.error_code, result.error_message) = (why.code.code(), why.message),
+            Err(why) => {
+                result.error_code = why.code.code();
+                result.error_message = why.message;
+            }
         }
         result
     });

@@ -41,7 +41,9 @@ pub async fn handle(
     });
     let elect = move |image: &_| elect(image, kind, partitions.as_deref());
     let outcomes = decide(context, request.timeout_ms, elect).await?;
-    for ElectionOutcome { topic, index, .. } in outcomes.iter().filter(|of| of.result.is_ok()) {
+    for ElectionOutcome { topic, index, .. } in
+        outcomes.iter().filter(|outcome| outcome.result.is_ok())
+    {
         let change = format_args!("elected a leader of {topic}-{index} ({kind:?})");
         context.audit_cluster_change(Operation::Alter, change);
     }

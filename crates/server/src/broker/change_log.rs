@@ -65,9 +65,12 @@ fn log_difference(own: BrokerId, old: &Image, new: &Image) -> bool {
 
 /// What happened to one partition, in the order of the line's fields. Only the leader reports the ISR.
 fn events(own: BrokerId, before: Option<&Partition>, after: Option<&Partition>) -> [bool; 6] {
-    let [held, holds] = [before, after].map(|at| at.is_some_and(|at| at.replicas.contains(&own)));
-    let [led, leads] = [before, after].map(|at| at.is_some_and(|at| at.leader == Some(own)));
+    let held = before.is_some_and(|partition| partition.replicas.contains(&own));
+    let holds = after.is_some_and(|partition| partition.replicas.contains(&own));
+    let led = before.is_some_and(|partition| partition.leader == Some(own));
+    let leads = after.is_some_and(|partition| partition.leader == Some(own));
     let both = before.zip(after).filter(|_| leads);
-    let (had, has) = both.map_or((0, 0), |(before, after)| (before.isr.len(), after.isr.len()));
-    [holds && !held, held && !holds, leads && !led, led && !leads, has > had, has < had]
+    let isr_grew = both.is_some_and(|(before, after)| after.isr.len() > before.isr.len());
+    let isr_shrank = both.is_some_and(|(before, after)| after.isr.len() < before.isr.len());
+    [holds && !held, held && !holds, leads && !led, led && !leads, isr_grew, isr_shrank]
 }

@@ -105,7 +105,10 @@ fn own_address(config: &Config, voters: &[Voter], advertised: NodeAddress) -> No
     let mut given =
         config.settings.given(broker::ADVERTISED_LISTENERS).unwrap_or_default().split(',');
     let is_given = given.any(|entry| {
-        entry.trim().split_once("://").is_some_and(|(of, _)| of.eq_ignore_ascii_case(name))
+        entry
+            .trim()
+            .split_once("://")
+            .is_some_and(|(listener, _)| listener.eq_ignore_ascii_case(name))
     });
     let mut endpoints = config.advertised_listeners.iter();
     if !is_given && own.directory.is_none() && own.place.port != 0 {

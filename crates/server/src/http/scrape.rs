@@ -59,6 +59,7 @@ async fn unreachable_brokers(node: &Node) -> BTreeSet<BrokerId> {
     if node.quorum.has_controller() {
         return BTreeSet::new();
     }
-    let unfenced = node.image().brokers().filter(|of| !of.fenced).map(|of| of.id).collect();
+    let unfenced =
+        node.image().brokers().filter(|broker| !broker.fenced).map(|broker| broker.id).collect();
     node.quorum.unreachable(unfenced).await
 }

@@ -63,8 +63,11 @@ impl Security {
             // The start is refused. The logins are still read, for their own reasons.
             None => NodeTls::load(host, config, &[]).await?,
         };
-        let opening = (config.clone(), host.clone());
-        let opening = move || Security::open(&opening.0, &opening.1, tls, reasons);
+        let opening = {
+            let config = config.clone();
+            let host = host.clone();
+            move || Security::open(&config, &host, tls, reasons)
+        };
         let security = host.control.blocking(opening).await?;
         for verifiers in security.listeners.values() {
             if let Some(keys) = &verifiers.keys {
@@ -84,7 +87,8 @@ impl Security {
         let mut listeners = BTreeMap::new();
         for endpoint in &config.listeners {
             let policy = ListenerPolicy::read(config, &endpoint.name);
-            let opened = policy.and_then(|of| Verifiers::open(config, host, of, secret.as_ref()));
+            let opened =
+                policy.and_then(|policy| Verifiers::open(config, host, policy, secret.as_ref()));
             if let Some(verifiers) = reasons.keep(opened) {
                 listeners.insert(endpoint.name.clone(), Arc::new(verifiers));
             }

@@ -77,13 +77,19 @@ impl ClientRefusal {
     }
 
     /// Counts the refusal, and logs it unless a line like it was written within the last minute.
-    pub fn report(&self, metrics: &Metrics, listener: &str, address: SocketAddr, of: &RequestName) {
+    pub fn report(
+        &self,
+        metrics: &Metrics,
+        listener: &str,
+        address: SocketAddr,
+        request: &RequestName,
+    ) {
         metrics.client_refused(self.reason);
         let reason = self.reason.label();
-        let client_id = of.client_id.as_deref();
+        let client_id = request.client_id.as_deref();
         let client_id =
             client_id.map(|id| String::from_iter(id.chars().take(MAX_LOGGED_CLIENT_ID_CHARS)));
-        let (api, version) = of.api.map(|(key, version)| (key.name(), version)).unzip();
+        let (api, version) = request.api.map(|(key, version)| (key.name(), version)).unzip();
         // Each address as a subject of its own would let a fleet of clients crowd out other warnings.
         let group = last_byte(address.ip()) % REFUSAL_LINES_PER_REASON;
         log_limited!(warn, format_args!("{reason} {group}"), %listener, %address, client_id, api,

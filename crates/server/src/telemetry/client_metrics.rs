@@ -43,14 +43,13 @@ pub struct ClientMetrics {
 impl ClientMetrics {
     /// The state before the first push.
     pub fn new(host: Host, is_shown: bool, max_bytes: i32) -> ClientMetrics {
-        let unpacking = Arc::new(Semaphore::new(1));
         ClientMetrics {
             host,
             is_shown,
             max_bytes,
             subscriptions: Default::default(),
             latest: Default::default(),
-            unpacking,
+            unpacking: Arc::new(Semaphore::new(1)),
         }
     }
 

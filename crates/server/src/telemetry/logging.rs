@@ -192,12 +192,13 @@ mod tests {
     #[test]
     fn the_longest_logger_with_a_level_decides() {
         let mut levels = Levels::parse("warn, a=info,a::b=trace,").unwrap();
-        let of = |levels: &Levels| ["z", "a.c", "a.b.c"].map(|name| levels.of(name).to_string());
-        assert_eq!(of(&levels), ["warn", "info", "trace"]);
+        let sample =
+            |levels: &Levels| ["z", "a.c", "a.b.c"].map(|name| levels.of(name).to_string());
+        assert_eq!(sample(&levels), ["warn", "info", "trace"]);
         levels.changed.insert(ROOT.to_owned(), LevelFilter::DEBUG);
         levels.changed.insert("a".to_owned(), LevelFilter::ERROR);
-        assert_eq!(of(&levels), ["debug", "error", "trace"]);
-        assert_eq!(of(&Levels::parse("a=info").unwrap()), ["off", "info", "info"]);
+        assert_eq!(sample(&levels), ["debug", "error", "trace"]);
+        assert_eq!(sample(&Levels::parse("a=info").unwrap()), ["off", "info", "info"]);
         assert!(Levels::parse("a=loud").is_none());
     }
 

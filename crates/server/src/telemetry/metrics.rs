@@ -183,11 +183,15 @@ impl Metrics {
     /// This broker has applied a change of the cluster.
     pub fn cluster_changed(&self, delta: &Delta) {
         let partitions = delta.partitions.iter();
-        for kind in partitions.filter_map(|it| election(it.before.as_ref()?, it.after.as_ref()?)) {
+        for kind in partitions
+            .filter_map(|change| election(change.before.as_ref()?, change.after.as_ref()?))
+        {
             self.add(catalog::LEADER_ELECTIONS, kind, 1.0);
         }
-        let brokers =
-            delta.brokers.iter().filter_map(|it| it.before.as_ref().zip(it.after.as_ref()));
+        let brokers = delta
+            .brokers
+            .iter()
+            .filter_map(|change| change.before.as_ref().zip(change.after.as_ref()));
         let lost = brokers.filter(|(before, after)| {
             !before.fenced && after.fenced && !before.shutting_down && !after.shutting_down
         });

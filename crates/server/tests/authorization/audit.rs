@@ -42,8 +42,8 @@ async fn denials_and_failed_logins_name_client_resource_and_rule() {
 #[tokio::test]
 async fn each_administrative_change_has_one_line_without_secrets() {
     let mut bench = Bench::start("").await;
-    let rules =
-        ["Cluster kafka-cluster", "Topic *", "Group *"].map(|of| format!("Allow alice All {of}"));
+    let rules = ["Cluster kafka-cluster", "Topic *", "Group *"]
+        .map(|resource| format!("Allow alice All {resource}"));
     bench.add(&rules).await;
     let alice = &mut bench.login("alice").await;
     let id = create(alice, TOPIC, 1).await;
@@ -81,7 +81,7 @@ async fn each_administrative_change_has_one_line_without_secrets() {
     lines.retain(|line| line["principal"] == "User:alice");
     let texts = |field| Vec::from_iter(lines.iter().map(|line| line[field].as_str().unwrap()));
     let apis =
-        ["CreateTopics", "IncrementalAlterConfigs"].into_iter().chain(changes.map(|of| of.0));
+        ["CreateTopics", "IncrementalAlterConfigs"].into_iter().chain(changes.map(|(api, ..)| api));
     assert_eq!(texts("api"), Vec::from_iter(apis));
     assert!(texts("verdict").iter().all(|verdict| *verdict == "changed"));
     assert!(texts("rule").first().unwrap().contains("User:alice"), "{lines:?}");

@@ -78,13 +78,16 @@ async fn every_api_needs_exactly_the_rights_of_the_matrix() {
     for case in &cases {
         let needed: BTreeSet<Right> = case.needs.iter().map(|(right, _)| *right).collect();
         let alternatives = &rights_of(&cases, case.api) - &needed;
-        let mut rules = Vec::from_iter(needed.iter().map(|of| rule("Allow", with_rights, *of)));
+        let mut rules =
+            Vec::from_iter(needed.iter().map(|right| rule("Allow", with_rights, *right)));
         let mut tries =
             Vec::from_iter(case.needs.first().map(|need| (without_rights, Some(need.1))));
         for (place, (right, denial)) in case.needs.iter().enumerate() {
             let user = lacking_one[place];
             rules.extend(KINDS.map(|(kind, ..)| rule("Allow", user, ("All", kind))));
-            rules.extend(alternatives.iter().chain([right]).map(|of| rule("Deny", user, *of)));
+            rules.extend(
+                alternatives.iter().chain([right]).map(|denied| rule("Deny", user, *denied)),
+            );
             tries.push((user, Some(*denial)));
         }
         tries.push((with_rights, None));
@@ -201,7 +204,7 @@ fn cases() -> Vec<Case> {
 fn need(text: &'static str) -> (Right, Denial) {
     let words = Vec::from_iter(text.trim().splitn(4, ' '));
     let denial = match words[2..] {
-        [] => Denial::Fails(KINDS.iter().find(|of| of.0 == words[1]).unwrap().2),
+        [] => Denial::Fails(KINDS.iter().find(|row| row.0 == words[1]).unwrap().2),
         ["fails", code] => Denial::Fails(code.parse().unwrap()),
         ["hides", text] => Denial::Hides(text),
         ["shows", text] => Denial::Shows(text),
@@ -225,6 +228,6 @@ fn matrix(api: &Api) -> BTreeSet<Right> {
 }
 
 fn rule(permission: &str, user: &str, (operation, kind): Right) -> String {
-    let name = KINDS.iter().find(|of| of.0 == kind).unwrap().1;
+    let name = KINDS.iter().find(|row| row.0 == kind).unwrap().1;
     format!("{permission} {user} {operation} {kind} {name}")
 }

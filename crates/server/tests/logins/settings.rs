@@ -46,8 +46,8 @@ async fn the_property_goes_before_the_listeners_section_and_that_before_the_comm
     let entry = |user| format!("{PLAIN_MODULE} user_{user}=\"{user}-secret\";");
     let common = format!("\u{feff}KafkaServer {{\r\n{}\r\n}};\r\n", entry("a"));
     let both = format!("{common}secure.KafkaServer {{ {} }};", entry("b"));
-    let [without_prefix, own] =
-        ["sasl.jaas.config", JAAS].map(|name| format!("{name}={}", entry("c")));
+    let without_prefix = format!("sasl.jaas.config={}", entry("c"));
+    let own = format!("{JAAS}={}", entry("c"));
     for (file, property, known) in
         [(&common, &without_prefix, "a"), (&both, &without_prefix, "b"), (&both, &own, "c")]
     {

@@ -64,7 +64,8 @@ impl Producer {
         };
         let answer: InitProducerIdResponse = self.wire.ask(version, &request).await;
         if answer.error_code == 0 {
-            (self.id, self.epoch) = (answer.producer_id, answer.producer_epoch);
+            self.id = answer.producer_id;
+            self.epoch = answer.producer_epoch;
         }
         code(answer.error_code)
     }
@@ -152,7 +153,8 @@ impl Producer {
         let request = self.end_request(commit);
         let answer: EndTxnResponse = self.wire.ask(version, &request).await;
         if answer.producer_id >= 0 {
-            (self.id, self.epoch) = (answer.producer_id, answer.producer_epoch);
+            self.id = answer.producer_id;
+            self.epoch = answer.producer_epoch;
         }
         code(answer.error_code)
     }

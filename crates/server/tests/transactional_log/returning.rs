@@ -39,7 +39,10 @@ async fn first_offset(wire: &mut Wire) -> i64 {
         let topic = FetchTopic { topic: NAME, partitions: vec![partition], ..Default::default() };
         let request = FetchRequest { topics: vec![topic], ..Default::default() };
         let answer: FetchResponse = wire.ask(12, &request).await;
-        let bytes = answer.responses[0].partitions[0].records.as_ref().and_then(|it| it.as_bytes());
+        let bytes = answer.responses[0].partitions[0]
+            .records
+            .as_ref()
+            .and_then(|records| records.as_bytes());
         match bytes.and_then(|bytes| batches(bytes).next()?.unwrap().header().ok()) {
             Some(header) if header.record_count > 0 => return header.base_offset.get(),
             Some(emptied) => fetch_offset = emptied.next_offset().get(),

@@ -57,10 +57,11 @@ pub async fn authorize(
     let resources: Vec<_> = keys.into_iter().map(protected_by).collect();
     let mut results = vec![Ok(()); resources.len()];
     for kind in [AclKind::Cluster, AclKind::Topic, AclKind::Group] {
-        let names = resources.iter().filter(|(of, _)| *of == kind).map(|(_, name)| *name);
+        let names =
+            resources.iter().filter(|(own_kind, _)| *own_kind == kind).map(|(_, name)| *name);
         let grants = context.authorize_each(operation, kind, names).await;
-        for ((of, name), result) in resources.iter().zip(&mut results) {
-            if *of == kind
+        for ((own_kind, name), result) in resources.iter().zip(&mut results) {
+            if *own_kind == kind
                 && let Err(error) = grants.get(name)
             {
                 *result = Err(Refusal::new(error, format!("{kind} authorization failed.")));

@@ -88,11 +88,13 @@ impl Progress {
     fn previous(&self, first: Sequence) -> PreviousBatch {
         let skips = first.is_after(self.next) && self.expected.is_some();
         let is_sent = first.is_after(self.base) && !skips && !self.deferred.contains(&first);
-        if is_sent && !Planted::ForgottenRefusal.is_here() {
-            PreviousBatch::Sent
-        } else {
-            PreviousBatch::Unknown
+        if !is_sent {
+            return PreviousBatch::Unknown;
         }
+        if Planted::ForgottenRefusal.is_here() {
+            return PreviousBatch::Unknown;
+        }
+        PreviousBatch::Sent
     }
 
     fn note(&mut self, first: Sequence, behind: Sequence, outcome: SendOutcome) {

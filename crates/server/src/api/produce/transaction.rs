@@ -35,7 +35,9 @@ pub async fn join(context: &Context, produce: &mut ProduceBatches) {
     let image = context.node.image();
     let transactional_id = match authorize(context, &image, produce.transactional_id.as_deref()) {
         Ok(granted) => granted.name(),
-        Err(error) => return produce.topics.iter_mut().for_each(|it| it.denied = Some(error)),
+        Err(error) => {
+            return produce.topics.iter_mut().for_each(|topic| topic.denied = Some(error));
+        }
     };
     let mut ids = Vec::new();
     let mut asked = Vec::new();

@@ -84,20 +84,20 @@ impl Bootstrap {
         let bytes =
             read_file(disk, &path, MAX_FILE_BYTES).map_err(|error| broken(error.to_string()))?;
         let written = properties::parse(&bytes).map_err(|error| broken(error.to_string()))?;
-        let of = |name: &str| written.get(name).cloned().unwrap_or_default();
-        if of("version") != "1" {
+        let value = |name: &str| written.get(name).cloned().unwrap_or_default();
+        if value("version") != "1" {
             return Err(broken("its version is not 1".to_owned()));
         }
         let mut features = Vec::new();
-        for entry in of("features").split(',').filter(|entry| !entry.is_empty()) {
+        for entry in value("features").split(',').filter(|entry| !entry.is_empty()) {
             let parsed = entry
                 .split_once('=')
                 .and_then(|(name, level)| Some((name.to_owned(), level.parse().ok()?)));
             features.push(parsed.ok_or_else(|| broken(format!("no feature: {entry}")))?);
         }
-        let users: Option<_> = of("users").split_terminator(',').map(users::from_text).collect();
+        let users: Option<_> = value("users").split_terminator(',').map(users::from_text).collect();
         let users = users.ok_or_else(|| broken("a user cannot be read".to_owned()))?;
-        Ok(Bootstrap { features, users, controllers: parse_controllers(&of("controllers"))? })
+        Ok(Bootstrap { features, users, controllers: parse_controllers(&value("controllers"))? })
     }
 }
 

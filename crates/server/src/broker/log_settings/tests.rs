@@ -134,7 +134,8 @@ fn a_property_of_a_topic_reaches_its_logs() {
         let plain = checked(&config, &beside).expect("these are right");
         let both = [&beside[..], &[(*name, *value)]].concat();
         let set = checked(&config, &both).unwrap_or_else(|why| panic!("{name}: {why}"));
-        let [plain, set] = [plain, set].map(|own| seen(&log_settings(broker, &own)));
+        let plain = seen(&log_settings(broker, &plain));
+        let set = seen(&log_settings(broker, &set));
         assert_ne!(plain, set, "{name}={value} changes nothing");
     }
 }

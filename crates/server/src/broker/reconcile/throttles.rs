@@ -210,10 +210,10 @@ mod tests {
             let settings =
                 [(THROTTLED_LEADER_REPLICAS, leaders), (THROTTLED_FOLLOWER_REPLICAS, followers)];
             let settings = settings.map(|(name, list)| (name.to_owned(), list.to_owned()));
-            let of = partition(&[1, 2, 3], &[1, 2, 3]);
+            let in_sync = partition(&[1, 2, 3], &[1, 2, 3]);
             let expected = ThrottledTraffic { leading, followers: ids(named) };
             assert_eq!(
-                throttled_replicas(&settings.into(), BrokerId(1), 5, &of),
+                throttled_replicas(&settings.into(), BrokerId(1), 5, &in_sync),
                 expected,
                 "{leaders} {followers}"
             );
@@ -222,8 +222,8 @@ mod tests {
         check("4:1,5:2", "4:2,6:3", false, &[]);
         check("*", "*", true, &[2, 3]);
         check("", "", false, &[]);
-        let of = partition(&[1, 2, 3], &[1, 2, 3]);
-        let none = throttled_replicas(&TopicConfigs::new(), BrokerId(1), 5, &of);
+        let in_sync = partition(&[1, 2, 3], &[1, 2, 3]);
+        let none = throttled_replicas(&TopicConfigs::new(), BrokerId(1), 5, &in_sync);
         assert_eq!(none, ThrottledTraffic::default());
     }
 }

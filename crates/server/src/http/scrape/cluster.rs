@@ -11,8 +11,9 @@ use crate::telemetry::metrics::{Page, PartitionHealth, catalog};
 
 pub(super) fn write(node: &Node, health: &PartitionHealth, page: &mut Page) {
     let image = &health.image;
-    let active = image.brokers().filter(|of| !of.fenced && !health.unreachable.contains(&of.id));
-    let imbalanced: usize = image.brokers().map(|of| image.load(of.id).missed).sum();
+    let active =
+        image.brokers().filter(|broker| !broker.fenced && !health.unreachable.contains(&broker.id));
+    let imbalanced: usize = image.brokers().map(|broker| image.load(broker.id).missed).sum();
     page.set(catalog::ACTIVE_BROKERS, active.count());
     page.set(catalog::FENCED_BROKERS, image.brokers().filter(|broker| broker.fenced).count());
     page.set(catalog::TOPICS, image.topic_count());

@@ -21,7 +21,7 @@ pub(super) fn write(node: &Node, store: &StoreMetrics, page: &mut Page) {
         page.set(catalog::CLEANER_LAST_BUFFER_RATIO, cleaner.last_buffer_ratio);
         page.set(catalog::UNCLEANABLE_REPLICAS, cleaner.uncleanable);
     }
-    for directory in store.directories.iter().filter(|of| of.total_bytes > 0) {
+    for directory in store.directories.iter().filter(|directory| directory.total_bytes > 0) {
         let path = directory.path.display();
         page.add(catalog::LOG_DIRECTORY_SIZE_BYTES, &[&path], directory.total_bytes);
         page.add(catalog::LOG_DIRECTORY_FREE_BYTES, &[&path], directory.free_bytes);
@@ -32,20 +32,20 @@ pub(super) fn write(node: &Node, store: &StoreMetrics, page: &mut Page) {
 }
 
 fn write_health(directories: &[DirectoryState], page: &mut Page) {
-    let count = |health| directories.iter().filter(|of| of.health == health).count();
-    let least_free = directories.iter().map(|of| of.free_bytes).min();
+    let count = |health| directories.iter().filter(|directory| directory.health == health).count();
+    let least_free = directories.iter().map(|directory| directory.free_bytes).min();
     page.set(catalog::LOG_DIRECTORY_LEAST_FREE_BYTES, least_free.unwrap_or(0));
     page.set(catalog::LOG_DIRECTORIES_FULL, count(DirectoryHealth::LowSpace));
     page.set(catalog::LOG_DIRECTORIES_SLOW, count(DirectoryHealth::SlowSync));
     page.set(
         catalog::LOG_DIRECTORIES_OFFLINE,
-        directories.iter().filter_map(|of| of.offline()).count(),
+        directories.iter().filter_map(|directory| directory.offline()).count(),
     );
-    for of in directories {
+    for directory in directories {
         page.add(
             catalog::LOG_DIRECTORY_OFFLINE,
-            &[&of.path.display()],
-            u8::from(of.offline().is_some()),
+            &[&directory.path.display()],
+            u8::from(directory.offline().is_some()),
         );
     }
 }

@@ -46,7 +46,8 @@ fn write_replication(replicas: &Replicas, page: &mut Page) {
 
 fn write_topics(replicas: &Replicas, store: &StoreMetrics, limit: usize, page: &mut Page) {
     let mut active = replicas.active_topics();
-    active.sort_by_key(|(_, of)| std::cmp::Reverse(of.produced_bytes + of.fetched_bytes));
+    active
+        .sort_by_key(|(_, totals)| std::cmp::Reverse(totals.produced_bytes + totals.fetched_bytes));
     for (topic, totals) in active.iter().take(limit) {
         page.add(catalog::TOPIC_PRODUCED_BYTES, &[topic], totals.produced_bytes);
         page.add(catalog::TOPIC_PRODUCED_RECORDS, &[topic], totals.produced_records);

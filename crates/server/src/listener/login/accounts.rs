@@ -74,7 +74,7 @@ impl Verifiers {
             kerberos: kerberos.transpose()?,
             token_key: token_key.filter(|key| !key.is_empty()).map(Secret::from),
             node_credential: secret
-                .map(|of| ScramCredential::of_node(&of.secret, &random_bytes(&host.random))),
+                .map(|node| ScramCredential::of_node(&node.secret, &random_bytes(&host.random))),
             requires_node_secret: secret.is_some_and(|secret| secret.is_required),
             own_user: own_user(config, host, name),
             policy,
@@ -154,24 +154,24 @@ impl Authenticator {
 
     /// The accounts as they are now.
     pub(super) fn accounts(&self) -> impl Accounts + '_ {
-        CurrentAccounts { of: self, image: self.node.image() }
+        CurrentAccounts { authenticator: self, image: self.node.image() }
     }
 }
 
 struct CurrentAccounts<'a> {
-    of: &'a Authenticator,
+    authenticator: &'a Authenticator,
     image: Arc<Image>,
 }
 
 impl Accounts for CurrentAccounts<'_> {
     fn plain_users(&self) -> Option<&PlainUsers> {
-        self.of.policy().plain_users.as_ref()
+        self.authenticator.policy().plain_users.as_ref()
     }
 
     fn scram_user(&self, hash: ScramHash, name: &str) -> Option<ScramCredential> {
-        if let Some(own) = &self.of.verifiers.own_user
+        if let Some(own) = &self.authenticator.verifiers.own_user
             && (own.hash, own.name.as_str()) == (hash, name)
-            && !*self.of.node.lifecycle.serving.borrow()
+            && !*self.authenticator.node.lifecycle.serving.borrow()
         {
             return Some(own.credential.clone());
         }
@@ -179,7 +179,7 @@ impl Accounts for CurrentAccounts<'_> {
         let user = if self.image.cluster_id().is_some() {
             self.image.scram_user(name, mechanism)?
         } else {
-            self.of
+            self.authenticator
                 .formatted
                 .iter()
                 .find(|user| user.name == name && user.mechanism == mechanism)?
@@ -200,7 +200,7 @@ impl Accounts for CurrentAccounts<'_> {
     }
 
     fn token_key(&self) -> Option<&Secret> {
-        self.of.verifiers.token_key.as_ref()
+        self.authenticator.verifiers.token_key.as_ref()
     }
 
     fn delegation_token(&self, id: &str) -> Option<TokenOwner> {
@@ -209,20 +209,22 @@ impl Accounts for CurrentAccounts<'_> {
     }
 
     fn node_credential(&self) -> Option<ScramCredential> {
-        self.of.verifiers.node_credential.clone()
+        self.authenticator.verifiers.node_credential.clone()
     }
 
     fn token_validator(&self) -> Option<&TokenValidator> {
-        self.of.policy().token_validator.as_ref()
+        self.authenticator.policy().token_validator.as_ref()
     }
 
     fn key_set(&self) -> Option<Arc<KeySet>> {
-        self.of.verifiers.keys.as_ref().map(|source| source.keys())
+        self.authenticator.verifiers.keys.as_ref().map(|source| source.keys())
     }
 
     /// A made-up salt must be the same on every node and after a restart, like a real one. The
     /// cluster id serves until the metadata has its first user, and with it a secret key.
     fn decoy_key(&self) -> &[u8] {
-        self.image.decoy_key().map_or(self.of.node.cluster_id.as_bytes(), |key| key.expose())
+        self.image
+            .decoy_key()
+            .map_or(self.authenticator.node.cluster_id.as_bytes(), |key| key.expose())
     }
 }

@@ -220,7 +220,7 @@ impl Login {
     async fn check(&mut self, token: Bytes) -> Result<(Option<Vec<u8>>, Outcome), String> {
         let chosen = self.mechanism.zip(self.exchange.take());
         let (mechanism, exchange) = chosen.expect("tokens are read between handshake and outcome");
-        if let Some(before) = self.previous.as_ref().map(|of| of.mechanism)
+        if let Some(before) = self.previous.as_ref().map(|previous| previous.mechanism)
             && before != mechanism
         {
             return Err(self.refuse(format!(
@@ -255,8 +255,11 @@ impl Login {
     fn check_unchanged(&mut self, now: &Principal) -> Result<(), String> {
         match self.previous.as_ref().map(|previous| &previous.principal) {
             Some(before) if before != now || before.is_by_token() != now.is_by_token() => {
-                let [before, now] =
-                    [before, now].map(|of| format!("{}.{}", of.kind(), of.name().escape_debug()));
+                let show = |principal: &Principal| {
+                    format!("{}.{}", principal.kind(), principal.name().escape_debug())
+                };
+                let before = show(before);
+                let now = show(now);
                 Err(self.refuse(format!(
                     "Cannot change principals during re-authentication from {before}: {now}"
                 )))

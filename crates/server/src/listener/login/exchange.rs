@@ -52,7 +52,9 @@ impl Exchange {
         mechanism: Mechanism,
         token: Bytes,
     ) -> Result<Progress, LoginError> {
-        if let (Mechanism::OAuthBearer, Some(keys)) = (mechanism, &listener.verifiers.keys) {
+        if mechanism == Mechanism::OAuthBearer
+            && let Some(keys) = &listener.verifiers.keys
+        {
             keys.look_for_key_of(&token).await;
         }
         // Kerberos reads files, and the keys of a delegation token take milliseconds to derive.
@@ -91,7 +93,9 @@ impl Exchange {
                     Accepted::Challenge(challenge) => Progress::Challenge(self, challenge),
                     Accepted::Done { principal } => {
                         let acceptor = listener.verifiers.kerberos.as_ref();
-                        let realm = acceptor.and_then(|of| of.default_realm()).unwrap_or_default();
+                        let realm = acceptor
+                            .and_then(|acceptor| acceptor.default_realm())
+                            .unwrap_or_default();
                         let name = listener.policy().kerberos_rules.apply(&principal, realm)?;
                         Progress::Done {
                             answer: None,

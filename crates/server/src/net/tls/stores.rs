@@ -115,7 +115,8 @@ impl Stores {
     pub fn first_to_expire(&self) -> Option<CertificateReport> {
         let tls = self.current();
         let authority = tls.own_authority();
-        let first = tls.chain().iter().chain(&authority).min_by_key(|it| it.not_after)?;
+        let first =
+            tls.chain().iter().chain(&authority).min_by_key(|certificate| certificate.not_after)?;
         Some(CertificateReport {
             listener: self.listener().to_owned(),
             subject: first.subject.clone(),

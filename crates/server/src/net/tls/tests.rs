@@ -22,7 +22,9 @@ fn tasks() -> Tasks {
 
 /// Replaces the link `name` by one to a new file, as Kubernetes does.
 fn mount(folder: &TempDir, name: &str, parts: &[&str]) -> String {
-    let [file, next, link] = [&parts.concat(), "next", name].map(|of| folder.path().join(of));
+    let file = folder.path().join(parts.concat());
+    let next = folder.path().join("next");
+    let link = folder.path().join(name);
     fs::write(&file, parts.iter().copied().map(fixture).collect::<String>()).unwrap();
     std::os::unix::fs::symlink(file, &next).unwrap();
     fs::rename(next, &link).unwrap();

@@ -11,11 +11,11 @@ use super::catalog::{self, Metric};
 type Row = (Metric<0>, fn(&GroupCounters) -> u64);
 
 const COUNTERS: [Row; 5] = [
-    (catalog::GROUP_OFFSET_COMMITS, |of| of.offset_commits),
-    (catalog::GROUP_OFFSET_EXPIRATIONS, |of| of.offset_expirations),
-    (catalog::GROUP_OFFSET_DELETIONS, |of| of.offset_deletions),
-    (catalog::GROUP_CLASSIC_REBALANCES, |of| of.classic_rebalances),
-    (catalog::GROUP_CONSUMER_REBALANCES, |of| of.consumer_rebalances),
+    (catalog::GROUP_OFFSET_COMMITS, |counters| counters.offset_commits),
+    (catalog::GROUP_OFFSET_EXPIRATIONS, |counters| counters.offset_expirations),
+    (catalog::GROUP_OFFSET_DELETIONS, |counters| counters.offset_deletions),
+    (catalog::GROUP_CLASSIC_REBALANCES, |counters| counters.classic_rebalances),
+    (catalog::GROUP_CONSUMER_REBALANCES, |counters| counters.consumer_rebalances),
 ];
 
 /// What all shards have counted since the start of the node.

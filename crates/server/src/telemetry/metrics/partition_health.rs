@@ -34,10 +34,13 @@ impl PartitionHealth {
         if unreachable != self.unreachable || configs(ResourceKind::Broker).next().is_some() {
             changed.extend(image.partitions().map(|(id, _)| id));
         }
-        for topic in configs(ResourceKind::Topic).filter_map(|of| image.topic_named(&of.name)) {
+        for topic in
+            configs(ResourceKind::Topic).filter_map(|resource| image.topic_named(&resource.name))
+        {
             changed.extend(image.partitions_of(topic.id).map(|(id, _)| id));
         }
-        (self.image, self.unreachable) = (image, unreachable);
+        self.image = image;
+        self.unreachable = unreachable;
         changed.into_iter().for_each(|id| self.classify(node, id));
     }
 
@@ -54,20 +57,26 @@ impl PartitionHealth {
     fn classify(&mut self, node: BrokerId, id: PartitionId) {
         let partition = self.image.partition(id);
         let is_gone = |leader| self.unreachable.contains(&leader);
-        let is_offline = partition.is_some_and(|of| of.leader.is_none_or(is_gone));
-        let led = partition.filter(|of| of.leader == Some(node)).zip(self.image.topic(id.topic));
-        let [lacks, under, at, moves] = led.map_or([false; 4], |(of, topic)| {
-            let in_sync = self.in_sync(of);
-            let min = self.image.min_insync(&topic.name, of);
-            let lacks = in_sync < PartitionHealth::replication_factor(of);
-            [lacks, in_sync < min, in_sync == min, of.is_reassigning()]
-        });
+        let is_offline = partition.is_some_and(|partition| partition.leader.is_none_or(is_gone));
+        let led = partition.filter(|partition| partition.leader == Some(node));
+        let mut is_under_replicated = false;
+        let mut is_under_min_isr = false;
+        let mut is_at_min_isr = false;
+        let mut is_reassigning = false;
+        if let Some((partition, topic)) = led.zip(self.image.topic(id.topic)) {
+            let in_sync = self.in_sync(partition);
+            let min = self.image.min_insync(&topic.name, partition);
+            is_under_replicated = in_sync < PartitionHealth::replication_factor(partition);
+            is_under_min_isr = in_sync < min;
+            is_at_min_isr = in_sync == min;
+            is_reassigning = partition.is_reassigning();
+        }
         for (set, belongs) in [
             (&mut self.offline, is_offline),
-            (&mut self.under_replicated, lacks),
-            (&mut self.under_min_isr, under),
-            (&mut self.at_min_isr, at),
-            (&mut self.reassigning, moves),
+            (&mut self.under_replicated, is_under_replicated),
+            (&mut self.under_min_isr, is_under_min_isr),
+            (&mut self.at_min_isr, is_at_min_isr),
+            (&mut self.reassigning, is_reassigning),
         ] {
             _ = if belongs { set.insert(id) } else { set.remove(&id) };
         }
