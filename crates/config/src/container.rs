@@ -21,7 +21,7 @@ use millrace_host::properties::{self, Properties};
 use crate::{ConfigError, Sources};
 use draft::Draft;
 
-/// Where users of the images mount a file of settings. The first that has a property counts.
+/// Where users of the images mount a file of settings. The first file that is not empty counts.
 const MOUNTED_FILES: [&str; 6] = [
     "/mnt/shared/config/server.properties",
     "/bitnami/kafka/config/server.properties",

@@ -8,25 +8,25 @@ use crate::settings::{CLUSTER_WIDE, Settings, Source, row_of};
 use crate::table::{Property, Scope, Update, properties, property};
 use crate::topic;
 
-/// One place that has a value.
+/// The value of a setting in one source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Synonym {
-    /// The name there.
+    /// The name that the setting has in the source.
     pub name: String,
-    /// The value there; `None` if it is sensitive.
+    /// The value in the source; `None` if it is sensitive.
     pub value: Option<String>,
-    /// The place.
+    /// The source that has the value.
     pub source: Source,
 }
 
 /// One setting in an answer.
 #[derive(Clone, Debug)]
 pub struct Described {
-    /// Its name.
+    /// The name of the setting.
     pub name: String,
-    /// Its value; `None` if it is null or sensitive.
+    /// The value that holds; `None` if it is null or sensitive.
     pub value: Option<String>,
-    /// Whether it can only change by a restart.
+    /// Whether the setting can only change by a restart.
     pub read_only: bool,
     /// Where the value comes from.
     pub source: Source,
@@ -34,9 +34,9 @@ pub struct Described {
     pub sensitive: bool,
     /// All places that have a value. The first one holds.
     pub synonyms: Vec<Synonym>,
-    /// The number of its type; 0 if it is unknown.
+    /// The number of the setting's type; 0 if the type is unknown.
     pub kind: i8,
-    /// One sentence.
+    /// What the setting means, in one sentence.
     pub documentation: &'static str,
 }
 

@@ -99,7 +99,8 @@ pub fn read(variables: impl Iterator<Item = (String, String)>) -> Environment {
     for (name, value) in &mut given {
         match unescape(value) {
             _ if USERS.contains(&name.as_str()) || name == "broker.password" => {}
-            // Nodes of older versions take it as it is, and all nodes must have the same.
+            // Nodes of older versions take the secret without escapes, and all nodes must have the
+            // same secret.
             _ if name == "millrace.node.secret" => {}
             Some(meant) => *value = meant,
             None => malformed.extend([name.clone()]),
@@ -115,7 +116,7 @@ pub fn read(variables: impl Iterator<Item = (String, String)>) -> Environment {
 }
 
 /// What `value` means in a properties file; `None` if an escape is broken. A line end without a
-/// backslash would cut the value off there. Here it stays a part of the value.
+/// backslash would cut the value off in such a file, but here it stays a part of the value.
 fn unescape(value: &str) -> Option<String> {
     let mut text = String::from("name=");
     for line in value.split_inclusive('\n') {
@@ -175,8 +176,8 @@ pub(super) fn variable_like(example: &str, property: &str) -> String {
     format!("{prefix}{}", name.to_uppercase())
 }
 
-/// For each service, Kubernetes sets `NAME_SERVICE_HOST`, and variables that begin with
-/// `NAME_SERVICE_PORT` and `NAME_PORT`.
+/// Whether Kubernetes has set `variable` for a service. For each service it sets
+/// `NAME_SERVICE_HOST`, and variables that begin with `NAME_SERVICE_PORT` and `NAME_PORT`.
 fn describes_service(variable: &str, variables: &BTreeMap<String, String>) -> bool {
     let endings = ["_SERVICE_HOST", "_SERVICE_PORT", "_PORT"];
     let mut places = endings.iter().flat_map(|ending| variable.match_indices(ending));
@@ -192,7 +193,7 @@ fn property_name(variable: &str, prefix: &str) -> Option<String> {
     let mut name = name.to_lowercase();
     if prefix == STYLES[1] {
         // Bitnami keeps the underscore of the listeners SASL_PLAINTEXT and SASL_SSL. The word after
-        // the second tells it from the `ssl.` properties of a listener named SASL.
+        // SASL_SSL tells that listener from the `ssl.` properties of a listener named SASL.
         for rest in ["plaintext_", "ssl_ssl_", "ssl_sasl_", "ssl_plain_", "ssl_scram", "ssl_oauth"]
         {
             name = name.replace(&format!("name_sasl_{rest}"), &format!("name_sasl__{rest}"));

@@ -11,30 +11,30 @@ use crate::settings::{CLUSTER_WIDE, fold_case, row_of};
 use crate::table::{Effect, Property, Scope, Update, properties, property};
 use crate::{ConfigError, Sources, environment, refuse, suggestion, topic};
 
-/// Names between commas, a tab, and one consequence. A name that ends in a dot is a prefix. A
-/// broker's property has the consequences of its counterpart for a topic or group.
+/// Each line has names between commas, a tab, and one consequence. A name that ends in a dot is a
+/// prefix. A broker's property has the consequences of its counterpart for a topic or group.
 const CONSEQUENCES: &str = include_str!("explain/consequences.tsv");
 
-/// A name that several of these have means the first, unless the user chooses.
+/// The scopes that are searched. A name that several have means the first, unless the user chooses.
 const SCOPES: [Scope; 3] = [Scope::Broker, Scope::Topic, Scope::Group];
 
 /// A setting of brokers, topics or groups.
 #[derive(Clone, Debug)]
 pub struct Setting {
-    /// Its name, with the listener's prefix if it has one.
+    /// The setting's name, with the listener's prefix if it has one.
     pub name: String,
-    /// Its row of the table.
+    /// The setting's row of the table.
     pub row: &'static Property,
 }
 
 /// A value that is given for a property.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Origin {
-    /// The property.
+    /// The name of the property.
     pub name: String,
-    /// Its value; `None` if it is a secret.
+    /// The value as it is given; `None` if it is a secret.
     pub value: Option<String>,
-    /// Where it is given, such as "in server.properties".
+    /// Where the value is given, such as "in server.properties".
     pub place: String,
 }
 
@@ -56,17 +56,17 @@ pub enum Change {
     WithoutEffect,
     /// Any value but the default ends the start.
     StopsStart,
-    /// By a restart.
+    /// The setting changes by a restart.
     Restart,
-    /// By a restart, or with a listener's prefix while the broker runs.
+    /// The setting changes by a restart, or with a listener's prefix while the broker runs.
     RestartOrListener,
-    /// While the cluster runs, for one topic or group.
+    /// The setting changes while the cluster runs, for one topic or group.
     Own,
-    /// While the cluster runs, for one broker.
+    /// The setting changes while the cluster runs, for one broker.
     OneBroker,
-    /// While the cluster runs, for one broker or for all.
+    /// The setting changes while the cluster runs, for one broker or for all.
     Brokers,
-    /// While the cluster runs, and only for all brokers.
+    /// The setting changes while the cluster runs, and only for all brokers.
     WholeCluster,
 }
 
@@ -105,8 +105,8 @@ impl Setting {
         counterpart(self.row)
     }
 
-    /// Finds the value that holds. `own` is that of the topic or group. `given` returns the values
-    /// of a broker's property without its default, the one that holds first.
+    /// Finds the value that holds. `own` is the value of the topic or group. `given` returns the
+    /// values of a broker's property without its default, the one that holds first.
     pub fn read(&self, own: Option<Origin>, given: &dyn Fn(&str) -> Vec<Origin>) -> Reading {
         let inherited = self.broker_names().into_iter().flat_map(|name| given(&name));
         let mut origins = Vec::from_iter(own.into_iter().chain(inherited));

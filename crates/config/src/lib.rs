@@ -59,11 +59,11 @@ pub struct ConfigError(pub String);
 /// A listener's name and where it is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Endpoint {
-    /// For instance `PLAINTEXT` or `CONTROLLER`.
+    /// The listener's name, for instance `PLAINTEXT` or `CONTROLLER`.
     pub name: String,
     /// A name or an address; empty for all addresses of the machine.
     pub host: String,
-    /// 0 lets the system choose.
+    /// The port; 0 lets the system choose.
     pub port: u16,
 }
 
@@ -122,8 +122,8 @@ pub struct Config {
     pub rack: Option<String>,
     /// `millrace.http.listener`, as host and port.
     pub http_listener: Option<(String, u16)>,
-    /// Whether the node starts without that listener if it cannot bind it. It does where only the
-    /// image asks for it, since containers may share a network.
+    /// Whether the node starts without the HTTP listener if it cannot bind it. It does where only
+    /// the container image asks for that listener, since containers may share a network.
     pub is_http_optional: bool,
     /// `broker.session.timeout.ms`, and at least four heartbeat intervals.
     pub session_timeout: Duration,
@@ -185,8 +185,9 @@ impl Config {
         Ok((config, warnings))
     }
 
-    /// As [`Config::load`], but leaves the refusal to `Broker::start` where it can. That
-    /// also opens stores and JAAS files, and then names all reasons at once.
+    /// Checks the settings of a start, but where it can, leaves the refusal to `Broker::start`,
+    /// which also opens stores and JAAS files and then names all reasons at once. Also returns the
+    /// warnings to log.
     ///
     /// # Errors
     /// If the settings do not describe a node.
@@ -209,7 +210,7 @@ impl Config {
     /// Reads the text of a server.properties alone; for tests and for `dev`.
     ///
     /// # Errors
-    /// As [`Config::load`].
+    /// If the text is malformed, or [`Config::load`] refuses the settings.
     pub fn parse(text: &str) -> Result<Config, ConfigError> {
         Ok(Config::load(&Sources::of_file(text)?)?.0)
     }

@@ -11,7 +11,7 @@ use crate::settings::Settings;
 #[derive(Clone)]
 pub struct ListenerSettings<'a> {
     settings: &'a Settings,
-    /// The nearest first.
+    /// The prefixes to try, the nearest first.
     prefixes: Vec<String>,
 }
 

@@ -28,12 +28,12 @@ impl SecurityProtocol {
         ALL.into_iter().find(|protocol| protocol.id() == id)
     }
 
-    /// Its number in registrations.
+    /// The protocol's number in registrations.
     pub fn id(self) -> i16 {
         self as i16
     }
 
-    /// Its name in properties.
+    /// The protocol's name in properties.
     pub fn name(self) -> &'static str {
         match self {
             Plaintext => "PLAINTEXT",
@@ -53,7 +53,7 @@ impl SecurityProtocol {
         matches!(self, SaslPlaintext | SaslSsl)
     }
 
-    /// The same protocol with or without TLS.
+    /// The protocol that logs clients in as this one does, with or without TLS.
     #[must_use]
     pub fn with_tls(self, tls: bool) -> SecurityProtocol {
         match (self.has_sasl(), tls) {

@@ -6,7 +6,8 @@ pub(super) use millrace_host::providers::is_parameter;
 
 use crate::ConfigError;
 
-/// As [`providers::resolve`].
+/// Replaces the references to config providers in `given`, by [`providers::resolve`]. Returns the
+/// properties that name an unknown provider.
 pub(super) fn resolve(
     given: &mut Properties,
     variables: &Properties,

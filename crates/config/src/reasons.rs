@@ -15,7 +15,7 @@ impl Reasons {
         }
     }
 
-    /// The value of a step that has succeeded. The error of another becomes a reason.
+    /// The value of a step that has succeeded. The error of a failed step becomes a reason.
     pub fn keep<T>(&mut self, step: Result<T, ConfigError>) -> Option<T> {
         step.map_err(|why| self.add(why.0)).ok()
     }
@@ -25,7 +25,7 @@ impl Reasons {
         self.0.is_empty()
     }
 
-    /// Returns `value` if there is no reason. It may be `None` only if there is one.
+    /// Returns `value` if there is no reason. `value` may be `None` only if there is a reason.
     pub fn finish<T>(&self, value: Option<T>) -> Result<T, ConfigError> {
         value.filter(|_| self.is_empty()).ok_or_else(|| self.refusal())
     }

@@ -112,7 +112,8 @@ fn validate_broker(name: &str, settings: &Properties) -> Result<(), Refusal> {
     super::limits(&set).map(drop).map_err(|error| invalid_request(error.0))
 }
 
-/// Of a listener's own settings, only its stores and its connection rate change while it runs.
+/// Whether a setting changes only by a restart. Of a listener's own settings, only its stores and
+/// its connection rate change while it runs.
 pub(super) fn needs_restart(name: &str, row: &Property) -> bool {
     let changeable =
         ["ssl.keystore.", "ssl.key.password", "ssl.truststore.", "max.connection.creation.rate"];

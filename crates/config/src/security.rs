@@ -15,8 +15,6 @@ pub const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.Stan
 /// The authorizer that asks Open Policy Agent.
 pub const OPA_AUTHORIZER: &str = "org.openpolicyagent.kafka.OpaAuthorizer";
 
-/// Lets a listener take connections with and without TLS.
-
 /// The first byte of a TLS handshake.
 pub const TLS_FIRST_BYTE: u8 = 0x16;
 

@@ -35,7 +35,7 @@ pub enum Source {
     DynamicDefault = 3,
     /// In server.properties, the environment or the command line.
     Static = 4,
-    /// In the table.
+    /// The default in the table of properties.
     Default = 5,
     /// Set for the client metrics subscription.
     ClientMetrics = 7,
@@ -61,8 +61,8 @@ impl Settings {
         reasons.finish(Some(gathered))
     }
 
-    /// As [`Settings::load`], but settings that cannot be obeyed only add to `reasons`. Fails, with
-    /// all reasons, if a value is malformed or missing.
+    /// Checks the settings of a start, and returns them with warnings. Settings that cannot be
+    /// obeyed only add to `reasons`. Fails, with all reasons, if a value is malformed or missing.
     pub(super) fn gather(
         sources: &Sources,
         reasons: &mut Reasons,

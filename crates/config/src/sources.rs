@@ -16,7 +16,7 @@ pub struct Sources {
     pub file: Properties,
     /// The environment, which overrides the file.
     pub environment: Environment,
-    /// `--override name=value`, which overrides both.
+    /// `--override name=value`, which overrides the file and the environment.
     pub overrides: Properties,
     /// How this start formats new directories.
     pub first_start: FirstStart,
@@ -42,7 +42,7 @@ pub struct FirstStart {
 }
 
 impl Sources {
-    /// Only a file's lines.
+    /// The sources of a start that has only the lines of a file.
     pub fn of_file(text: &str) -> Result<Sources, ConfigError> {
         let file = properties::parse(text.as_bytes());
         let file = file.map_err(|error| ConfigError(error.to_string()))?;
@@ -119,8 +119,9 @@ impl Sources {
         given
     }
 
-    /// Kafka ignores a name with capitals. If it says who may log in, and a more general setting says
-    /// so too, then that one holds, and is returned. Otherwise the node could be more open than Kafka.
+    /// The more general setting that holds instead of `written`, if there is one. Kafka ignores a
+    /// name with capitals. So where such a name says who may log in, and a more general setting
+    /// says so too, the general one holds. Otherwise the node could be more open than Kafka.
     pub(super) fn holds_instead_of(&self, written: &str) -> Option<String> {
         let folded = Some(fold_case(written)).filter(|folded| folded != written)?;
         let plain = row_of(written)?.name;

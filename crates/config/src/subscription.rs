@@ -29,7 +29,8 @@ pub struct Subscription {
     pub settings: Properties,
     /// `interval.ms`.
     pub interval_ms: i32,
-    /// By their places in [`SELECTORS`]. A client must match all.
+    /// The patterns of `match`, by the places of their traits in [`SELECTORS`]. A client must match
+    /// all.
     patterns: BTreeMap<usize, Regex>,
 }
 
@@ -37,7 +38,7 @@ impl Subscription {
     /// Reads `interval.ms` and `match`.
     ///
     /// # Errors
-    /// With Kafka's codes and words.
+    /// If the interval or a pattern is invalid, with Kafka's codes and words.
     pub fn parse(settings: &Properties) -> Result<Subscription, Refusal> {
         let interval_ms =
             settings.get(client_metrics::INTERVAL_MS.name).map(|text| parse_interval(text.trim()));
@@ -81,7 +82,7 @@ fn parse_pattern(text: &str) -> Option<(usize, Regex)> {
     let (name, pattern) = text.split_once('=').filter(|(_, pattern)| !pattern.is_empty())?;
     let place = SELECTORS.iter().position(|selector| *selector == name.trim())?;
     let compile = |text: &str| RegexBuilder::new(text).size_limit(MAX_CLIENT_PATTERN_BYTES).build();
-    // Alone first, since `a)|(b` would be valid inside the group.
+    // The pattern is compiled alone first, since `a)|(b` would be valid inside the group.
     compile(pattern.trim()).ok()?;
     Some((place, compile(&format!(r"\A(?:{})\z", pattern.trim())).ok()?))
 }

@@ -6,7 +6,7 @@ use crate::table::{self, Scope};
 /// The most typing errors in a name. A short name may have one for every five characters.
 const MAX_EDITS: usize = 3;
 
-/// More names do not fit into one sentence.
+/// The most names that are suggested. More do not fit into one sentence.
 const MAX_SUGGESTIONS: usize = 5;
 
 /// The broker property nearest to `name`: the counterpart of a topic's property, or one that is a

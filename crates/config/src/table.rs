@@ -45,35 +45,35 @@ impl Scope {
 /// When a property may change (Kafka's `DynamicBrokerConfig` and the scope of the others).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Update {
-    /// Only by a restart.
+    /// The property changes only by a restart.
     ReadOnly,
-    /// While running, for one broker.
+    /// The property changes while the node runs, for one broker.
     PerBroker,
-    /// While running, for one broker or all.
+    /// The property changes while the node runs, for one broker or all.
     ClusterWide,
-    /// While running, and only so; it has no place in server.properties.
+    /// The property is set only while the node runs; it has no place in server.properties.
     DynamicOnly,
 }
 
 /// What happens if a property is not at its default.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// It is obeyed.
+    /// The property is obeyed.
     Enforced,
-    /// It has no effect yet.
+    /// The property has no effect yet.
     None,
-    /// It has no effect yet, and ignoring it could expose or lose data.
+    /// The property has no effect yet, and ignoring it could expose or lose data.
     StopsStart,
 }
 
 /// One row of the table.
 #[derive(Debug)]
 pub struct Property {
-    /// The kind of thing it configures.
+    /// The kind of thing that the property configures.
     pub scope: Scope,
     /// The name as Kafka writes it.
     pub name: &'static str,
-    /// The type of its value.
+    /// The type of the property's value.
     pub kind: Kind,
     /// The value if none is given; `None` is Kafka's null.
     pub default: Option<&'static str>,
@@ -81,15 +81,15 @@ pub struct Property {
     pub required: bool,
     /// The accepted values, in the table's words.
     pub valid: &'static str,
-    /// When it may change.
+    /// When the property may change.
     pub update: Update,
     /// The broker properties that stand in for an unset topic or group property, nearest first.
     pub synonyms: Vec<&'static str>,
-    /// Whether Kafka describes it only where it is set.
+    /// Whether Kafka describes the property only where it is set.
     pub internal: bool,
-    /// Whether it belongs to a plug-in of Kafka, whose table does not know its type.
+    /// Whether the property belongs to a plug-in of Kafka, whose table does not know its type.
     pub of_plugin: bool,
-    /// What happens if it is not at its default.
+    /// What happens if the property is not at its default.
     pub effect: Effect,
     /// One sentence of documentation.
     pub documentation: &'static str,
@@ -125,7 +125,7 @@ impl Property {
         ))
     }
 
-    /// Whether its value is a secret.
+    /// Whether the property's value is a secret.
     pub fn is_sensitive(&self) -> bool {
         self.kind == Kind::Password || self.of_plugin
     }

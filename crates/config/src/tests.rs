@@ -142,7 +142,8 @@ fn topics_are_checked_together() {
     assert!(check(&both).is_err());
 }
 
-/// As stock Kafka 4.3.1 describes a topic of a broker with the same settings.
+/// The expected values are those with which stock Kafka 4.3.1 describes a topic of a broker with
+/// the same settings.
 #[test]
 fn a_topic_is_described_with_its_synonyms() {
     let (config, _) = load(&format!("{BASE}{LISTENERS}log.segment.bytes=3000000\n"));

@@ -63,7 +63,8 @@ pub fn text<K>(broker: &Settings, own: &TopicOverrides, key: Key<K>) -> String {
     value_by_name(broker, own, key.name).unwrap_or_default()
 }
 
-/// Hours and minutes of brokers are milliseconds of topics (`ConfigSynonym`).
+/// Converts a broker's value to a topic's unit: hours and minutes become milliseconds of topics
+/// (`ConfigSynonym`).
 pub(super) fn in_topics_unit(broker_name: &str, value: &str) -> String {
     let factor: i64 = match broker_name.rsplit('.').next() {
         Some("hours") => 3_600_000,

@@ -8,7 +8,8 @@ use crate::sources::Sources;
 use crate::table::{Effect, Property};
 use crate::{Reasons, environment, providers};
 
-/// Settings of doors that Kafka does not have. A misspelt one could leave such a door open.
+/// Prefixes of the settings that guard access in ways that Kafka does not have. A misspelt one
+/// could leave the node open.
 const OWN_SECURITY: [&str; 4] =
     ["millrace.audit.", "millrace.console.", "millrace.http.", "millrace.node."];
 

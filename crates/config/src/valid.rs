@@ -12,11 +12,11 @@ pub enum Kind {
     Boolean = 1,
     /// Any text.
     String = 2,
-    /// 16 bits.
+    /// An integer of 16 bits.
     Short = 4,
-    /// 32 bits.
+    /// An integer of 32 bits.
     Int = 3,
-    /// 64 bits.
+    /// An integer of 64 bits.
     Long = 5,
     /// A number with a fraction.
     Double = 6,
@@ -116,7 +116,7 @@ pub(super) fn check(rule: &str, name: &str, value: Option<&str>) -> Result<(), S
     }
 }
 
-/// `range` is `[lowest,...]` or `[lowest,...,highest]`.
+/// Checks a number against `range`, which is `[lowest,...]` or `[lowest,...,highest]`.
 fn check_range(range: &str, text: &str) -> Result<(), String> {
     let number = text.parse().unwrap_or(f64::NAN);
     let bound = |text: &str| text.parse::<f64>().expect("properties.tsv holds numbers as bounds");

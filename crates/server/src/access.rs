@@ -1,7 +1,8 @@
 //! Who a client is, what it may do, and how much.
 //!
-//! - `session`: what a login has established about a connection;
-//! - [`authorize`], [`audit`]: the rights of a client, and the log of denials and changes;
+//! - `session`: the client behind a request, and how it reached this node;
+//! - [`authorize`]: decides what a client may do, by ACLs or by a policy service;
+//! - [`audit`]: the log of denials, failed logins and changes;
 //! - `quota`: measures what clients use, and slows those above their quotas;
 //! - `scram`: the credentials of SCRAM, as the metadata keep them.
 

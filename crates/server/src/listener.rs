@@ -1,7 +1,11 @@
-//! Accepts the connections of one listener, up to `max.connections` and `max.connections.per.ip`.
+//! Accepts the connections of each listener, and logs clients and nodes in. This file counts the
+//! connections against `max.connections` and `max.connections.per.ip`.
 //!
-//! A connection completes TLS and its login first ([`admission`]). Its next four bytes tell a node
-//! ([`nodes`]) from a client. A client that is refused leaves a trace ([`closing`]).
+//! - [`admission`]: takes a new connection through TLS and its login, and reads the four bytes that
+//!   tell a node from a client;
+//! - [`login`]: the logins of clients and nodes, and this node's login at others;
+//! - [`nodes`]: serves the connections of other nodes, if they have the right;
+//! - [`closing`]: reports a refused client, and closes without losing its last responses.
 
 mod admission;
 mod closing;
@@ -41,7 +45,7 @@ pub struct ConnectionQuotas {
 
 #[derive(Default)]
 struct OpenConnections {
-    /// Since the start.
+    /// How many connections were accepted since the start.
     accepted: u64,
     total: usize,
     by_address: BTreeMap<IpAddr, usize>,
@@ -85,7 +89,7 @@ impl ConnectionQuotas {
 struct ConnectionPermit {
     quotas: Arc<ConnectionQuotas>,
     address: IpAddr,
-    /// Its place in the order of all accepted connections.
+    /// The connection's place in the order of all accepted connections.
     number: u64,
 }
 
@@ -108,7 +112,7 @@ pub struct BoundListener {
     pub name: Arc<str>,
     /// The actual port.
     pub port: u16,
-    /// The socket.
+    /// The socket that listens.
     pub socket: BoxListener,
     /// The runtime that the socket belongs to.
     tasks: Tasks,
@@ -182,9 +186,9 @@ struct Acceptor {
     quotas: Arc<ConnectionQuotas>,
     /// `max.connections` with this listener's prefix.
     max_connections: usize,
-    /// One for each of those connections.
+    /// One permit for each connection that the listener's own `max.connections` allows.
     slots: Arc<Semaphore>,
-    /// One for each refused connection that waits for its client to close.
+    /// One permit for each refused connection that waits for its client to close.
     closing_slots: Arc<Semaphore>,
 }
 

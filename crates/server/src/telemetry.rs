@@ -1,6 +1,6 @@
 //! What a node tells about itself and its clients.
 //!
-//! - `metrics`: counted events, and the page for Prometheus;
+//! - `metrics`: the counted events, and the format of the page that `http::scrape` makes;
 //! - `client_metrics`: the metrics that clients push;
 //! - [`logging`]: the format and the levels of the log.
 

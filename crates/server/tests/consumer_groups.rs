@@ -128,7 +128,8 @@ async fn an_expression_that_is_none_is_refused_and_others_are_resolved() {
         topic_partitions: Some(Vec::new()),
         ..Default::default()
     };
-    // The last two are Java's and not RE2's: linear matching has no such thing.
+    // The last two patterns are valid in Java but not in RE2, which has no look-ahead or
+    // back-reference.
     for bad in ["logs-(", "*", "[z-a]", "(?=logs)", "(a)\\1"] {
         request.subscribed_topic_regex = Some(bad.to_owned());
         let refused: ConsumerGroupHeartbeatResponse = wire.ask(1, &request).await;

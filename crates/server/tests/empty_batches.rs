@@ -168,7 +168,7 @@ async fn an_answer_with_gaps_stays_whole_while_its_client_stalls() {
     let node = TestNode::start(KEEP).await;
     let wire = &mut node.connect().await;
     create(wire, "t", 1).await;
-    // More than the sockets take.
+    // These records are more than the sockets' buffers take.
     for round in 0..10 {
         append(wire, 7 * round, "ereerre", 700_000).await;
     }

@@ -108,7 +108,7 @@ async fn an_answer_stays_whole_when_its_records_are_deleted() {
     let node = TestNode::start(properties).await;
     let mut wire = node.connect().await;
     create(&mut wire, "t", 1).await;
-    // More than the sockets take.
+    // These records are more than the sockets' buffers take.
     for _ in 0..40 {
         produce(&mut wire, 1_000_000).await;
     }
@@ -143,7 +143,7 @@ async fn readers_that_stop_hold_bounded_memory_while_others_are_served() {
     let sent = wire.send(VERSION, &fetch(1)).await;
     let whole = receive_records(&mut wire, sent).await;
     let memory = &node.broker.node().records_memory;
-    // Together they ask for more than twice the limit.
+    // Together the stopped consumers ask for more than twice the limit.
     let mut stopped = Vec::new();
     for _ in 0..16 {
         let mut reader = node.connect().await;

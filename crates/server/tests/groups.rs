@@ -213,7 +213,7 @@ async fn a_member_joins_works_and_leaves_in_every_version() {
     let node = TestNode::start(ALONE).await;
     let mut wire = node.connect().await;
     for version in 0..=JoinGroupRequest::VERSIONS.1 {
-        // Each lies in a partition of its own, which loads by itself.
+        // Each group lies in a partition of its own, which loads by itself.
         let group = format!("group{version}");
         find(&mut wire, &group).await;
         let sync_version = version.min(SyncGroupRequest::VERSIONS.1);
@@ -271,7 +271,7 @@ async fn offsets_are_committed_and_fetched_in_every_version() {
     assert_eq!(by_id, [ErrorCode::UnknownTopicId]);
     let read = fetch_one(&mut wire, 10, "g", "", Uuid([7; 16]), 0).await;
     assert_eq!(read.2, ErrorCode::UnknownTopicId);
-    // Everything the group has.
+    // Asks for all offsets that the group has.
     let all = OffsetFetchRequest {
         groups: vec![OffsetFetchRequestGroup {
             group_id: "g".to_owned(),

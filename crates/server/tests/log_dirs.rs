@@ -142,7 +142,7 @@ async fn a_failed_directory_takes_only_its_replicas() {
     assert_eq!((lost.len(), &lost), (3, &names_in(&on.path("b"))));
     assert_eq!(on.partitions_in("a").await, names_in(&on.path("a")));
 
-    // Nothing is left to be told of in the end but the failure.
+    // In the end the node describes the directory only by its failure.
     fs::rename(on.path("b"), on.path("away")).unwrap();
     while on.describe("b").await.error_code == 0 {
         pause().await;
@@ -185,7 +185,7 @@ async fn a_failed_directory_takes_only_its_replicas() {
         pause().await;
     }
 
-    // Without its metadata it cannot go on.
+    // Without its metadata the node cannot go on.
     fs::rename(on.path("a"), on.path("away-too")).unwrap();
     let why = on.node.broker.wait().await.to_string();
     let sentence = format!(
@@ -235,7 +235,7 @@ async fn replicas_move_between_directories() {
     }
     assert_eq!(on.produce(partition).await, ErrorCode::None);
     assert_eq!(names_in(&a), on.partitions_in("a").await);
-    // The controller knows where it is: it goes with that directory.
+    // The controller knows the replica's new directory, so the replica goes offline with it.
     fs::rename(&b, on.path("away")).unwrap();
     while on.describe("b").await.error_code == 0 {
         pause().await;

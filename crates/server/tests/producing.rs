@@ -124,7 +124,7 @@ async fn batches_wait_for_a_log_that_is_being_opened() {
     let began = Instant::now();
     create(&mut wire, "t", PARTITIONS).await;
     let mut sent = Vec::new();
-    // The last is opened last.
+    // The log of the last partition is opened last.
     for index in (0..PARTITIONS).rev() {
         for sequence in 0..2 {
             let id = send(&mut wire, "t", index, 7, sequence).await;
@@ -133,7 +133,7 @@ async fn batches_wait_for_a_log_that_is_being_opened() {
     }
     for (id, sequence) in sent {
         match answer(&mut wire, id).await {
-            // A slow disk.
+            // On a slow disk, opening the log may take longer than a request waits.
             Err(ErrorCode::NotLeaderOrFollower) if began.elapsed() > limits::LEADERSHIP_WAIT => {}
             answer => assert_eq!(answer, Ok(i64::from(sequence))),
         }

@@ -124,8 +124,8 @@ impl Write for CapturedLog {
     }
 }
 
-/// Days between the clocks of producers and broker. On one thread, so that only what this node logs
-/// is captured.
+/// The clocks of producers and broker are days apart. The test runs on one thread, so that only
+/// what this node logs is captured.
 #[tokio::test]
 async fn a_broker_whose_clock_is_days_off_says_so_once() {
     let (log, _logging) = CapturedLog::of_this_thread();

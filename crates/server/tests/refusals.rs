@@ -78,7 +78,7 @@ fn refused_requests() -> Vec<(Vec<u8>, &'static str, &'static str, &'static str)
     ]
 }
 
-/// On one thread, so that only what this node logs is captured.
+/// The test runs on one thread, so that only what this node logs is captured.
 #[tokio::test]
 async fn each_refusal_is_logged_once_and_counted_each_time() {
     let (log, _logging) = CapturedLog::of_this_thread();

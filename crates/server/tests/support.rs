@@ -1,4 +1,4 @@
-//! What tests of a node stand on.
+//! The node, the client and the disk that the tests share.
 
 pub mod disk;
 pub mod node;

@@ -36,7 +36,7 @@ use crate::support::wire::Wire;
 use crate::topics::create;
 
 const TOPIC: &str = "old";
-/// In each batch; their timestamps are 1, 2 and 3.
+/// The records in each batch; their timestamps are 1, 2 and 3.
 const RECORDS: i64 = 3;
 
 fn batch() -> Vec<u8> {

@@ -6,7 +6,8 @@ use crate::valid::{split_address, split_list};
 
 const ADVERTISED: &str = "advertised.listeners";
 
-/// Scripts leave these lists empty or with a comma at the end, which Kafka 3 accepts.
+/// Trims the lists of listeners. Scripts leave them empty or with a comma at the end, which Kafka 3
+/// accepts.
 pub(super) fn trim_lists(draft: &mut Draft) {
     for name in ["listeners", ADVERTISED, "listener.security.protocol.map"] {
         if let Some(list) = draft.take(name) {

@@ -4,7 +4,7 @@ use millrace_security::jaas_file_path;
 
 use super::draft::Draft;
 
-/// Bitnami's start copies the mounted folder over this one.
+/// The folder of Bitnami's configuration. Bitnami's start copies the mounted folder over it.
 pub(super) const CONFIG: &str = "/opt/bitnami/kafka/config/";
 const MOUNTED_CONFIG: &str = "/bitnami/kafka/config";
 const INIT_SCRIPTS: &str = "/docker-entrypoint-initdb.d";
@@ -33,7 +33,7 @@ pub(super) fn is_meant(draft: &Draft) -> bool {
     variables.any(|name| OWN_VARIABLES.iter().any(|own| name.starts_with(own)))
 }
 
-/// Applies all that is not about users or certificates.
+/// Applies Bitnami's old names and its defaults for the quorum, but no users or certificates.
 pub(super) fn apply(draft: &mut Draft) {
     for (old, new) in OLD_NAMES {
         if !draft.sources.environment.properties.contains_key(new)

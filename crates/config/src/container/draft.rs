@@ -85,7 +85,7 @@ impl Draft<'_> {
         voters.max(self.list("controller.quorum.bootstrap.servers").len())
     }
 
-    /// Whether `process.roles` has this role.
+    /// Whether `process.roles` has `role`.
     pub fn has_role(&self, role: &str) -> bool {
         self.list("process.roles").contains(&role)
     }

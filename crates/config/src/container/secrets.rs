@@ -6,7 +6,7 @@ use crate::listener_settings::split_prefix;
 use crate::settings::row_of;
 use crate::{ConfigError, environment};
 
-/// The folder of Apache's and Confluent's images.
+/// The folder for secrets in Apache's and Confluent's images.
 const SECRETS: &str = "/etc/kafka/secrets";
 
 /// Gives `KAFKA_NAME` the content of the file `KAFKA_NAME_FILE`, as Bitnami's image does. The

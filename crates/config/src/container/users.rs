@@ -69,7 +69,8 @@ pub(super) fn apply(draft: &mut Draft) -> Result<(), ConfigError> {
     Ok(())
 }
 
-/// Bitnami's image would let its well-known user in where no other source has users for PLAIN.
+/// Refuses a listener with PLAIN for which no source has users. Bitnami's image would let its
+/// well-known user in there.
 fn without_users(draft: &mut Draft) -> Result<(), ConfigError> {
     let mut listeners = draft.protocols();
     listeners.retain(|(_, protocol)| protocol.has_sasl());

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use super::draft::Draft;
 
-/// The image's own folder.
+/// The data folder of Millrace's image.
 const OWN: &str = "/data";
 
 /// The data folders of Confluent's, Bitnami's and Apache's images.
@@ -14,8 +14,8 @@ const OTHERS: [&str; 4] =
 /// Mounts at these places are not meant for a broker's data.
 const GENERAL: [&str; 4] = ["/", "/tmp", "/var", "/var/lib"];
 
-/// If `log.dirs` is the image's default, moves it to such a volume. Existing data in the image's own
-/// folder stay in use.
+/// If `log.dirs` is the image's default, moves it to a volume that was mounted for another image's
+/// data. Existing data in the image's own folder stay in use.
 pub(super) fn choose(draft: &mut Draft) {
     if !draft.sources.is_left_to_image("log.dirs") || draft.get("log.dirs") != Some(OWN) {
         return;
@@ -35,7 +35,8 @@ pub(super) fn choose(draft: &mut Draft) {
     }
 }
 
-/// `mounts` has the format of fstab(5).
+/// Whether `folder` is on a writable volume that is meant for data. `mounts` has the format of
+/// fstab(5).
 fn is_on_volume(mounts: &str, folder: &str) -> bool {
     mounts.lines().any(|line| match line.split(' ').collect::<Vec<_>>()[..] {
         [_, at, _, options, ..] => {

@@ -7,7 +7,8 @@ use super::draft::Draft;
 
 const LISTENER: &str = "LOCAL_CONTROLLER";
 
-/// Below the ports that Linux gives to outgoing connections.
+/// The first port to try for the controller. It is below the ports that Linux gives to outgoing
+/// connections.
 const FIRST_PORT: u16 = 9645;
 
 const REPLICA_COUNTS: [&str; 4] = [

@@ -62,7 +62,7 @@ fn a_value_that_no_provider_has_ends_the_start() {
     }
 }
 
-/// Kafka leaves the text as it is.
+/// Kafka leaves a reference to an unknown provider as it is.
 #[test]
 fn a_reference_to_no_provider_is_warned_about() {
     let (config, warnings) = load_with_secrets("broker.rack=${vault:a:b}").expect("right");

@@ -73,7 +73,7 @@ fn one_of_several_brokers_that_asks_for_zookeeper_ends() {
     }
     let old_file = "broker.id=2\nzookeeper.connect=zookeeper:2181\nlisteners=PLAINTEXT://:9092\n";
     assert!(ended(&[], Some(old_file)).contains(": zookeeper.connect. Millrace keeps"));
-    // With process.roles, Kafka 3 and 4 ignore it as well.
+    // With process.roles, Kafka 3 and 4 ignore zookeeper.connect as well.
     let both = [OF_THREE, &[("KAFKA_ZOOKEEPER_CONNECT", "zookeeper:2181")]].concat();
     let (_, warnings) = start(&both, None).expect("it starts");
     assert_eq!(warnings, ["The setting KAFKA_ZOOKEEPER_CONNECT is unknown and ignored."]);

@@ -29,13 +29,13 @@ const WINDOW: Duration = Duration::from_secs(1);
 /// The client or node that asks for a right.
 #[derive(Clone, Debug)]
 pub struct Requester {
-    /// Its identity.
+    /// The requester's identity.
     pub principal: Principal,
-    /// Where its connection comes from.
+    /// Where the requester's connection comes from.
     pub address: SocketAddr,
-    /// The name of the listener that it reached.
+    /// The name of the listener that the requester reached.
     pub listener: Arc<str>,
-    /// The security protocol of that listener, for instance `SASL_SSL`.
+    /// The security protocol of the requester's listener, for instance `SASL_SSL`.
     pub protocol: &'static str,
     /// The client id of the request header.
     pub client_id: Option<Arc<str>>,
@@ -46,7 +46,7 @@ pub struct Requester {
 /// An operation on a resource (Kafka class `Action`).
 #[derive(Clone, Copy, Debug)]
 pub struct Action<'a> {
-    /// The operation.
+    /// What is to be done with the resource.
     pub operation: Operation,
     /// The type of the resource.
     pub kind: ResourceKind,
@@ -64,12 +64,12 @@ impl Action<'_> {
 /// The audit log of one node.
 pub struct Audit {
     host: Host,
-    /// `None` if the log is off.
+    /// Where the lines go; `None` if the log is off.
     sink: Option<Sink>,
     /// One of this many permissions is written; none if it is 0.
     sample: u64,
     permissions: AtomicU64,
-    /// One for each [`Event`].
+    /// The limit of rate for each kind of [`Event`].
     windows: [Mutex<Window>; 4],
 }
 
@@ -114,12 +114,12 @@ impl Audit {
         self.sample > 0
     }
 
-    /// `rule` refused an action.
+    /// Writes that `rule` refused an action.
     pub fn denied(self: &Arc<Self>, by: &Requester, action: Action<'_>, rule: &dyn Display) {
         self.write_action(Event::Denied, by, action, &[("rule", rule)]);
     }
 
-    /// `rule` permitted an action.
+    /// Writes that `rule` permitted an action, if this permission is in the sample.
     pub fn allowed(self: &Arc<Self>, by: &Requester, action: Action<'_>, rule: &dyn Display) {
         if self.samples_permissions()
             && self.permissions.fetch_add(1, Ordering::Relaxed).is_multiple_of(self.sample)
@@ -128,7 +128,8 @@ impl Audit {
         }
     }
 
-    /// An action that `rule` permitted has changed the cluster. `change` must hold no secret.
+    /// Writes that an action which `rule` permitted has changed the cluster. `change` must hold no
+    /// secret.
     pub fn changed(
         self: &Arc<Self>,
         by: &Requester,
@@ -139,7 +140,8 @@ impl Audit {
         self.write_action(Event::Changed, by, action, &[("rule", rule), ("change", change)]);
     }
 
-    /// A login failed. `mechanism` is that of SASL, or `TLS`; `user` is the name that was claimed.
+    /// Writes that a login failed. `mechanism` is that of SASL, or `TLS`; `user` is the name that
+    /// was claimed.
     pub fn login_failed(
         self: &Arc<Self>,
         listener: &str,

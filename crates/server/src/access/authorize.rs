@@ -2,7 +2,7 @@
 //!
 //! Super users may do everything. For other clients the ACLs of the metadata image decide, or a
 //! policy service does (`remote`). A handler asks through its `Context` and gets a [`Granted`],
-//! which only this module makes. Without an authorizer every question is one branch.
+//! which only this module makes. Without an authorizer every check is one branch.
 
 mod checks;
 mod permits;
@@ -34,7 +34,7 @@ pub const NODE_PRINCIPAL_KIND: &str = "Node";
 
 /// The authorizer of one node.
 pub struct Authorizer {
-    /// `None` if all clients may do everything.
+    /// What decides for clients that are no super users; `None` if all clients may do everything.
     decider: Option<Decider>,
     super_users: BTreeSet<Principal>,
     /// Whether the image has caught up since the start. An earlier image may lack a DENY.
@@ -44,7 +44,7 @@ pub struct Authorizer {
 }
 
 enum Decider {
-    /// Kafka class `StandardAuthorizer`.
+    /// The ACLs of the image decide (Kafka class `StandardAuthorizer`).
     Acls {
         allow_if_no_acl: bool,
     },
@@ -59,7 +59,7 @@ pub struct Granted<'a>(&'a str);
 #[derive(Clone, Debug)]
 pub struct Grants {
     kind: ResourceKind,
-    /// `None` means every name.
+    /// The names on which the operation is allowed; `None` means every name.
     allowed: Option<BTreeSet<String>>,
 }
 
@@ -106,7 +106,8 @@ impl Authorizer {
         matches!(self.decider, Some(Decider::Remote(_)))
     }
 
-    /// The image has caught up with the metadata log. Until then only super users and nodes may act.
+    /// Notes that the image has caught up with the metadata log. Until then only super users and
+    /// nodes may act.
     pub fn acls_loaded(&self) {
         self.is_loaded.store(true, Ordering::Release);
     }
@@ -132,7 +133,7 @@ impl Authorizer {
         self.denials.load(Ordering::Relaxed)
     }
 
-    /// Questions that the policy service has not answered since the start.
+    /// How many requests the policy service has not answered since the start.
     pub fn policy_failures(&self) -> u64 {
         match &self.decider {
             Some(Decider::Remote(service)) => service.failures(),

@@ -30,21 +30,21 @@ pub struct Caller {
 /// An authenticated connection, or one forwarded request. Re-authentication changes nothing here.
 #[derive(Debug)]
 pub struct Session {
-    /// For instance `User:alice`.
+    /// The client's identity, for instance `User:alice`.
     pub principal: Principal,
     /// Where the client's connection comes from.
     pub address: SocketAddr,
-    /// The name of the listener it reached.
+    /// The name of the listener that the client reached.
     pub listener: Arc<str>,
-    /// Whether that listener serves controllers or brokers.
+    /// Whether the client's listener serves controllers or brokers.
     pub listener_kind: ListenerKind,
     /// How the connection is secured.
     pub protocol: SecurityProtocol,
     /// Whether another node received the request and forwarded it here, to the active controller.
     pub forwarded: bool,
-    /// The connection itself.
+    /// The handle by which a request mutes or closes the connection.
     pub connection: ConnectionHandle,
-    /// The verdicts that the authorizer keeps for it.
+    /// The verdicts that the authorizer keeps for the connection.
     pub permits: Permits,
     /// The client's library, once an ApiVersions request has named it.
     pub(crate) software: OnceLock<Software>,
@@ -90,7 +90,7 @@ impl Session {
         }
     }
 
-    /// The connection begins no request before `until`; those that have begun go on.
+    /// Lets the connection begin no request before `until`; those that have begun go on.
     pub fn mute_until(&self, until: Instant) {
         self.connection.mute_until(until);
     }

@@ -1,6 +1,7 @@
 //! AddRaftVoter (key 80), versions 0 and 1 (KIP-853); the active controller answers.
 //!
-//! - 1: the caller may allow an answer before the commit (KIP-1186). It always comes after the commit.
+//! - 1: the caller may allow an answer before the commit (KIP-1186). Millrace always answers after
+//!   the commit.
 
 use millrace_metadata::Refusal;
 use millrace_model::Operation;

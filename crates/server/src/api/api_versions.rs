@@ -65,7 +65,8 @@ fn advertised(key: ApiKey, (lowest_served, max_version): (i16, i16)) -> ApiVersi
     ApiVersion { api_key: key.code(), min_version, max_version, ..Default::default() }
 }
 
-/// Before version 4 clients cannot read a lowest version of 0, so those features are left out.
+/// The features that this node supports. Before version 4 clients cannot read a lowest version of
+/// 0, so those features are left out.
 fn supported(version: i16) -> Vec<SupportedFeatureKey> {
     let listed = SUPPORTED_FEATURES.iter().filter(|(_, min, _)| version >= 4 || *min > 0);
     let key = |(name, min, max): &(&str, i16, i16)| SupportedFeatureKey {
@@ -86,8 +87,8 @@ fn is_misrouted(context: &Context, request: &ApiVersionsRequest) -> bool {
         && request.cluster_id.as_deref().is_some_and(is_other)
 }
 
-/// Kafka's rules (class `ApiVersionsRequest`): the client's software has a plain name and version,
-/// and cluster and node are named together or not at all.
+/// Whether the request keeps Kafka's rules (class `ApiVersionsRequest`): the client's software has
+/// a plain name and version, and cluster and node are named together or not at all.
 fn is_valid(request: &ApiVersionsRequest) -> bool {
     let valid = |text: &str| {
         let ends = |c: Option<char>| c.is_some_and(|c| c.is_ascii_alphanumeric());

@@ -24,7 +24,7 @@ use crate::api::common::internal::is_internal;
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 2);
 
-/// "Up to the high watermark".
+/// The offset by which a request deletes up to the high watermark.
 const HIGH_WATERMARK: i64 = -1;
 /// The low watermark of a partition with an error.
 const NO_LOW_WATERMARK: i64 = -1;

@@ -69,7 +69,8 @@ pub fn refuse(
     }
 }
 
-/// A `strict` filter does not match an entity with further parts.
+/// Whether `filter` selects `entity`. A `strict` filter does not match an entity with further
+/// parts.
 fn matches(filter: &Filter, strict: bool, entity: &QuotaEntity) -> bool {
     let has_parts = filter.iter().all(|(kind, condition)| match condition {
         Condition::Named(name) => entity.0.get(kind) == Some(name),

@@ -67,7 +67,7 @@ fn unknown(request: &DescribeQuorumRequest) -> DescribeQuorumResponse {
     DescribeQuorumResponse { topics: topics.collect(), ..Default::default() }
 }
 
-/// Versions before 2 have no field for directory ids.
+/// Describes the metadata partition. Versions before 2 have no field for directory ids.
 fn partition(description: &QuorumDescription, with_directories: bool) -> PartitionData {
     let select = |voters: bool| {
         let selected = description.replicas.iter().filter(|replica| replica.voter == voters);

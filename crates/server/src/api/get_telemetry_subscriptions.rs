@@ -12,7 +12,7 @@ use super::Context;
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 0);
 
-/// In the order of preference.
+/// The codecs that a push may use, in the order of preference.
 const CODECS: [Compression; 4] =
     [Compression::Zstd, Compression::Lz4, Compression::Gzip, Compression::Snappy];
 

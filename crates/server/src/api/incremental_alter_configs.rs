@@ -4,7 +4,7 @@
 //!
 //! Changes single settings of topics, brokers, all brokers (the broker without a name), groups and
 //! client metrics subscriptions (KIP-339); see [`crate::api::common::alterations`]. The node that
-//! receives the request changes its own log levels (KIP-412), in `loggers.rs`.
+//! receives the request changes its own log levels (KIP-412), in `common/loggers.rs`.
 
 use millrace_config::fold_case;
 use millrace_metadata::Refusal;

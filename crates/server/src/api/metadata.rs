@@ -87,7 +87,7 @@ pub async fn handle(context: &Context, request: MetadataRequest) -> MetadataResp
 /// The requested topics.
 enum Selection<'a> {
     All,
-    /// Once each, in the order of the request.
+    /// The names, once each, in the order of the request.
     Named(Vec<&'a str>),
     Ids(Vec<TopicId>),
 }

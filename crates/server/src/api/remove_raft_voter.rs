@@ -1,6 +1,6 @@
 //! RemoveRaftVoter (key 81), version 0 (KIP-853); the active controller answers.
 //!
-//! If it is the voter to remove, it hands over first, and its successor answers.
+//! If the active controller is the voter to remove, it hands over first, and its successor answers.
 
 use millrace_metadata::Refusal;
 use millrace_model::Operation;

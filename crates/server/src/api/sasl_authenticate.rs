@@ -2,8 +2,8 @@
 //!
 //! - 1: the session's lifetime (KIP-368); 2: flexible.
 //!
-//! Logins and re-authentication are answered by `auth`, before the dispatch. A request gets here
-//! only if no login is under way.
+//! Logins and re-authentication are answered by `listener::login`, before the dispatch. A request
+//! gets here only if no login is under way.
 
 use millrace_model::ErrorCode;
 use millrace_protocol::messages::sasl_authenticate_request::SaslAuthenticateRequest;

@@ -2,8 +2,8 @@
 //!
 //! - 1: the tokens follow in SaslAuthenticate requests, not bare (KIP-152).
 //!
-//! Logins and re-authentication are answered by `auth`, before the dispatch. A request gets here
-//! only if no login is due.
+//! Logins and re-authentication are answered by `listener::login`, before the dispatch. A request
+//! gets here only if no login is due.
 
 use millrace_model::ErrorCode;
 use millrace_protocol::messages::sasl_handshake_request::SaslHandshakeRequest;

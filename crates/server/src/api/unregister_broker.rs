@@ -13,7 +13,7 @@ use super::{Context, decide};
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 0);
 
-/// The request has no timeout of its own.
+/// How long the decision may take. The request has no timeout of its own.
 const TIMEOUT_MS: i32 = 30_000;
 
 /// Removes a broker's registration. Refuses with BROKER_ID_NOT_REGISTERED if there is none.

@@ -14,7 +14,7 @@ use crate::api::common::security_decisions::readers_of_kafka_4_4;
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 0);
 
-/// The request has no timeout of its own.
+/// How long the decision may take. The request has no timeout of its own.
 const TIMEOUT_MS: i32 = 30_000;
 
 /// Removes a controller's registration. Refuses with CONTROLLER_ID_NOT_REGISTERED if there is none.

@@ -12,7 +12,7 @@ use crate::node::Node;
 /// The changes within this time after a line share the next line.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Topics that a line names.
+/// The most topics that a line names.
 const MAX_NAMED: usize = 5;
 
 /// Follows the images from the time at which the broker serves clients.
@@ -32,7 +32,7 @@ pub(super) async fn log_changes(node: Arc<Node>) {
     }
 }
 
-/// Returns whether there was something to log.
+/// Logs how this broker's replicas differ between two images. Returns whether they differ.
 fn log_difference(own: BrokerId, old: &Image, new: &Image) -> bool {
     let mut counts = [0_usize; 6];
     let mut topics = BTreeSet::new();

@@ -18,11 +18,11 @@ use super::directory_failures;
 
 /// The quorum, and this broker's session with it.
 pub(super) struct ControllerClient {
-    /// This broker.
+    /// The id of this broker.
     pub(super) id: BrokerId,
     pub(super) quorum: Quorum,
     pub(super) clock: Clock,
-    /// Filled in when the broker registers.
+    /// The session with the controller, filled in when the broker registers.
     pub(super) session: Arc<OnceLock<Arc<ControllerSession>>>,
     pub(super) store: Store,
     pub(super) assignments: DirectoryAssignments,
@@ -134,7 +134,8 @@ pub(super) fn report_directory_health(session: &ControllerSession, store: &Store
     });
 }
 
-/// A leader that requests a change has taken over, so its recovery from an unclean election is done.
+/// A change of an ISR as the controller takes it. A leader that requests a change has taken over,
+/// so its recovery from an unclean election is done.
 fn to_controller_change(change: IsrChange) -> decide::IsrChange {
     decide::IsrChange {
         id: change.id,

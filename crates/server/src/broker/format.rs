@@ -199,7 +199,7 @@ fn cannot_read(path: &Path, error: &StorageError) -> String {
     format!("I/O error trying to read log directory {}: {error}", path.display())
 }
 
-/// A formatted directory must belong to this node of this cluster.
+/// Refuses a formatted directory that belongs to another node or cluster.
 fn check_identity(
     config: &Config,
     cluster_id: &str,

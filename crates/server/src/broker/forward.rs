@@ -13,7 +13,7 @@ use crate::node::Node;
 /// Answers through the same table of APIs as any client's request.
 #[derive(Default)]
 pub struct ForwardedRequestHandler {
-    /// Set once the node is complete.
+    /// The node that answers, set once it is complete.
     pub node: OnceLock<Weak<Node>>,
 }
 

@@ -21,7 +21,7 @@ const NOT_JOINED: &str = "it has not joined its cluster yet";
 
 /// Reports on a node.
 pub struct NodeHealth {
-    /// The node.
+    /// The node whose health is reported.
     pub node: Arc<Node>,
     /// Whether clients are served.
     pub serving: watch::Receiver<bool>,
@@ -65,8 +65,9 @@ impl Health for NodeHealth {
 }
 
 impl NodeHealth {
-    /// A broker without disk space refuses producers, so it is not ready. A failed or slow log directory
-    /// is only a warning.
+    /// The warnings about log directories, or why they make the broker unready. A broker without
+    /// disk space refuses producers, so it is not ready. A failed or slow log directory is only a
+    /// warning.
     fn directories(&self) -> Result<Vec<String>, String> {
         let Some(broker) = self.node.broker.get() else {
             return Ok(Vec::new());

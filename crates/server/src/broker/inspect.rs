@@ -46,7 +46,7 @@ pub fn described_config(mut settings: Properties) -> Result<Config, ConfigError>
 /// Whether a listener's trust store takes a client's chain now. Waits for the disk.
 ///
 /// # Errors
-/// Why it does not, or why the store cannot be read.
+/// Why the chain is refused, or why the store cannot be read.
 pub fn check_certificate(
     config: &Config,
     listener: &str,
@@ -60,14 +60,15 @@ pub fn check_certificate(
     Tls::load(&lookup, &*host.disk)?.check_client(chain)
 }
 
-/// A broker's authorizer as one client meets it. It writes no audit log.
+/// Decides the rights of one client as a broker's authorizer would, outside that broker. It writes
+/// no audit log.
 pub struct OfflineAuthorizer {
     authorizer: Arc<Authorizer>,
     requester: Requester,
 }
 
 impl OfflineAuthorizer {
-    /// For the client `principal` that reaches `listener` from `address`.
+    /// The authorizer for the client `principal` that reaches `listener` from `address`.
     ///
     /// # Errors
     /// If the broker would not start with these settings.

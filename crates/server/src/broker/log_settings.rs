@@ -136,7 +136,8 @@ pub fn rate(setting: i64) -> Option<u64> {
     limit.map(|limit| limit.max(1))
 }
 
-/// The table keeps the ratio between 0 and 1, so the result fits.
+/// A ratio in millionths. The table of properties keeps the ratio between 0 and 1, so the result
+/// fits.
 fn parts_per_million(ratio: f64) -> u32 {
     (ratio * 1e6).round() as u32
 }

@@ -25,7 +25,7 @@ pub(super) struct Admitted {
     pub protocol: SecurityProtocol,
     pub principal: Principal,
     pub login: Option<LoggedIn>,
-    /// The first bytes after that. They tell a node from a client.
+    /// The first bytes after TLS and the login. They tell a node from a client.
     pub first: [u8; 4],
 }
 
@@ -83,7 +83,8 @@ impl Acceptor {
             client = self.shake_hands(client).await?;
         }
         if client.protocol.has_sasl() {
-            // Until then the users may be out of date, and clients do not retry a refused login.
+            // Until the node serves, its users may be out of date, and clients do not retry a
+            // refused login.
             self.until_serving().await;
             client = self.log_in(client).await?;
         }

@@ -23,7 +23,8 @@ const STOP_CLOSE_WAIT: std::time::Duration = std::time::Duration::from_millis(10
 #[derive(Default)]
 pub(super) struct RefusedRequest {
     name: RequestName,
-    /// If its header was not read: the bytes of its frame that were, from the length on.
+    /// If the request's header was not read: the bytes of its frame that have arrived, from the
+    /// length on.
     start: Option<Vec<u8>>,
 }
 

@@ -3,9 +3,12 @@
 //!
 //! - [`policy`] reads what each listener demands, with [`jaas`], [`oauth`] and [`node_secret`];
 //! - [`conversation`] answers the frames of one login, which [`exchange`] checks against [`accounts`];
-//! - [`first_login`] runs it on a new connection, and [`renewal`] on one that is being served;
+//! - [`first_login`] runs a conversation on a new connection, and [`renewal`] on one that is being
+//!   served;
 //! - [`dial`] authenticates this node to others, with [`node_login`];
-//! - [`reverse`] lets controllers call brokers for whose listeners they have no settings.
+//! - [`reverse`] lets controllers call brokers for whose listeners they have no settings;
+//! - [`key_source`] keeps the identity provider's keys for OAUTHBEARER;
+//! - [`token_check`] checks one token outside a broker, for `millrace security check`.
 
 mod accounts;
 pub mod conversation;
@@ -99,7 +102,7 @@ impl Security {
     }
 
     /// Starts the tasks that renew certificates, key sets and reverse connections. `quorum` serves
-    /// the last.
+    /// the calls that arrive on reverse connections.
     pub fn start(&self, node: &Arc<Node>, quorum: &PeerServer) {
         self.dialer.follow(node.quorum.images());
         node.spawn(
@@ -125,7 +128,7 @@ impl Security {
     }
 }
 
-/// For nonces and salts.
+/// Random bytes for a nonce or a salt.
 fn random_bytes(random: &Random) -> [u8; 32] {
     let mut bytes = [0; 32];
     for part in bytes.chunks_mut(8) {

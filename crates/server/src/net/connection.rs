@@ -41,7 +41,7 @@ pub trait RequestService: Send + 'static {
     /// Called when a barrier has been answered.
     ///
     /// # Errors
-    /// If that answer was the last one, as after a failed login.
+    /// If the barrier's answer was the last one, as after a failed login.
     fn after_barrier(&mut self) -> Result<(), CloseReason> {
         Ok(())
     }
@@ -56,9 +56,10 @@ pub trait RequestService: Send + 'static {
 pub enum DispatchedRequest {
     /// The part that must run in order is done. Later requests may begin before the answer is ready.
     Pipelined(BoxFuture<'static, Result<Reply, RequestError>>),
-    /// Not begun yet. It runs alone.
+    /// The request has not begun yet, and runs alone.
     Barrier(BoxFuture<'static, Result<Reply, RequestError>>),
-    /// Waits before it can begin, for instance for room in a log. Later requests wait too.
+    /// The request waits before it can begin, for instance for room in a log. Later requests wait
+    /// too.
     Blocked(BoxFuture<'static, Result<DispatchedRequest, RequestError>>),
 }
 
@@ -92,7 +93,7 @@ pub struct ConnectionLimits {
 /// Why a connection ended.
 #[derive(Debug, thiserror::Error)]
 pub enum CloseReason {
-    /// The client closed it.
+    /// The client closed the connection.
     #[error("the client closed it")]
     ByClient,
     /// Nothing came for `connections.max.idle.ms`.
@@ -101,7 +102,7 @@ pub enum CloseReason {
     /// The broker stops.
     #[error("the broker stops")]
     Stopping,
-    /// Its request waited too long for memory.
+    /// A request waited too long for memory.
     #[error("no memory for its request")]
     NoMemory,
     /// A request without an answer failed.
@@ -113,10 +114,10 @@ pub enum CloseReason {
     /// The client did not prove who it is, or may not act as a node.
     #[error("it was not authenticated")]
     Unauthenticated,
-    /// Its address opens more connections than `connection_creation_rate` allows.
+    /// The client's address opens more connections than `connection_creation_rate` allows.
     #[error("its address connects too often")]
     Throttled,
-    /// It began with a TLS handshake, on a listener without TLS.
+    /// The connection began with a TLS handshake, on a listener without TLS.
     #[error("it speaks TLS to a listener without TLS")]
     UnexpectedTls,
     /// A frame has an invalid length, or the socket failed.
@@ -186,9 +187,9 @@ pub enum RequestError {
 
 /// A connection that is served no more, and not closed yet.
 pub struct Ended {
-    /// Why it ended.
+    /// Why the connection ended.
     pub reason: CloseReason,
-    /// Dropping it closes the connection.
+    /// The socket. Dropping it closes the connection.
     pub stream: BoxStream,
     /// The latest request whose header was read.
     pub latest_request: RequestName,
@@ -241,7 +242,8 @@ pub async fn serve(
 impl<S: RequestService> Connection<S> {
     async fn run(&mut self, first: &[u8], stopping: CancellationToken) -> Result<(), CloseReason> {
         self.reader.feed(first)?;
-        // To register these two anew for each request would take locks that all connections share.
+        // To register the stop signal and the idle timer anew for each request would take locks
+        // that all connections share.
         let mut stopped = pin!(stopping.cancelled());
         let mut idle = pin!(tokio::time::sleep(Duration::MAX));
         loop {

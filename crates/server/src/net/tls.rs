@@ -56,7 +56,8 @@ impl NodeTls {
         Ok(Arc::new(NodeTls { host: host.clone(), listeners: loaded, reload_now: Notify::new() }))
     }
 
-    /// As [`millrace_host::tls::Tls::accept`], off the threads that serve sockets.
+    /// Makes the handshake with a client by [`millrace_host::tls::Tls::accept`], off the threads
+    /// that serve sockets.
     pub async fn accept(
         &self,
         listener: &str,
@@ -67,7 +68,8 @@ impl NodeTls {
         handshakes.run(Box::pin(async move { tls.accept(stream).await })).await
     }
 
-    /// As [`millrace_host::tls::Tls::connect`], to this listener of the node at `host`.
+    /// Makes the handshake with `listener` of the node at `host`, by
+    /// [`millrace_host::tls::Tls::connect`].
     pub async fn connect(
         &self,
         listener: &str,

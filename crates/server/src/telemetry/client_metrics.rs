@@ -67,7 +67,7 @@ impl ClientMetrics {
     /// Keeps the requested values of a push.
     ///
     /// # Errors
-    /// Those of PushTelemetry.
+    /// The error codes of PushTelemetry.
     pub async fn push(
         &self,
         client: Client,

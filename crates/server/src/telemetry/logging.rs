@@ -30,7 +30,8 @@ pub(crate) const LEVEL_NAMES: [(&str, LevelFilter); 6] = [
     ("WARN", LevelFilter::WARN),
 ];
 
-/// A change of the root's level neither silences the audit log nor logs each frame between nodes.
+/// The levels without `RUST_LOG`. With them, a change of the root's level neither silences the
+/// audit log nor logs each frame between nodes.
 const DEFAULT_LEVELS: &str = "info,audit=info,h2=info,openraft=error";
 
 /// The loggers beside those that the start names.
@@ -78,7 +79,7 @@ const ALIASES: &[(&str, &str)] = &[
 static LEVELS: Mutex<Levels> =
     Mutex::new(Levels { at_start: BTreeMap::new(), changed: BTreeMap::new() });
 
-/// By logger.
+/// The levels of the start and those that were changed since, by logger.
 struct Levels {
     at_start: BTreeMap<String, LevelFilter>,
     changed: BTreeMap<String, LevelFilter>,

@@ -1,5 +1,5 @@
 //! Counts events for Prometheus. Each function is named after what happened. The state of the node
-//! is read by `scrape`.
+//! is read by `http::scrape`.
 //!
 //! **A request that succeeds costs atomic additions only.** Rarer events take a lock.
 
@@ -33,7 +33,7 @@ use requests::RequestMetrics;
 #[derive(Default)]
 pub struct Metrics {
     served: Vec<ApiKey>,
-    /// By the API's key.
+    /// The metrics of each API, by its key.
     requests: Vec<RequestMetrics>,
     /// Metrics with one label, by metric and label value.
     labelled: Mutex<BTreeMap<Metric<1>, BTreeMap<String, f64>>>,
@@ -47,7 +47,7 @@ pub struct Metrics {
     fetched_partitions: AtomicU64,
     expired_fetches: AtomicU64,
     lost_brokers: AtomicU64,
-    /// The partitions at the last scrape. Scrapes take turns by its lock.
+    /// The health of the partitions at the last scrape. Scrapes take turns by its lock.
     pub(crate) partition_health: Arc<tokio::sync::Mutex<PartitionHealth>>,
     /// The counters of groups at the last scrape.
     pub(crate) groups: Mutex<GroupTotals>,

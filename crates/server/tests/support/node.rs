@@ -18,7 +18,7 @@ pub struct TestNode {
     pub broker: Broker,
     config: Config,
     disk: Arc<dyn Disk>,
-    // Removed when the node is.
+    // The directory is removed when the node is dropped.
     directory: TempDir,
 }
 
@@ -28,7 +28,7 @@ impl TestNode {
         TestNode::start_on(RealDisk, properties).await
     }
 
-    /// The same on another disk.
+    /// Starts a node with these further properties on `disk`, and waits until it serves.
     pub async fn start_on(disk: impl Disk, properties: &str) -> TestNode {
         let directory = TempDir::new().unwrap();
         let config = config(directory.path(), properties);
@@ -40,7 +40,7 @@ impl TestNode {
         self.restart_after(async {}).await
     }
 
-    /// The same, with `meanwhile` between stop and start.
+    /// Stops the node in order, awaits `meanwhile`, and starts the node again on what it left.
     pub async fn restart_after(self, meanwhile: impl Future<Output = ()>) -> TestNode {
         self.broker.stop().await;
         meanwhile.await;
@@ -55,7 +55,7 @@ impl TestNode {
         TestNode { broker, config, disk, directory }
     }
 
-    /// Where its logs are.
+    /// The directory of the node's logs.
     pub fn path(&self) -> &Path {
         self.directory.path()
     }

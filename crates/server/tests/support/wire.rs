@@ -8,7 +8,7 @@ use millrace_protocol::{Decode, Message, Reader};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// One connection.
+/// One connection to a node.
 pub struct Wire {
     stream: TcpStream,
     next: i32,

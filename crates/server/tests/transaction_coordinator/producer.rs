@@ -30,7 +30,7 @@ use crate::groups::{code, find};
 use crate::support::node::TestNode;
 use crate::support::wire::Wire;
 
-/// Its transactional id, topic and group.
+/// The producer's transactional id, topic and group.
 pub const NAME: &str = "t";
 
 pub struct Producer {
@@ -70,7 +70,7 @@ impl Producer {
         code(answer.error_code)
     }
 
-    /// Version 5 only verifies.
+    /// Sends AddPartitionsToTxn. Version 5 only verifies.
     pub async fn add(&mut self, version: i16, topic: &str, partitions: &[i32]) -> Vec<ErrorCode> {
         let topics = vec![AddPartitionsToTxnTopic::new(topic.into(), partitions.to_vec())];
         let mut request = AddPartitionsToTxnRequest::default();

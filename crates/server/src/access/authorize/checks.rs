@@ -1,4 +1,4 @@
-//! The questions that a request may put to the authorizer (Kafka class `AuthHelper`).
+//! The checks that a handler may ask of the authorizer (Kafka class `AuthHelper`).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use super::rule::Rule;
 use super::{Authorizer, Decider, Granted, Grants, NODE_PRINCIPAL_KIND, error_of};
 use crate::access::audit::{Action, Requester};
 
-/// The authorizer as one requester meets it.
+/// Checks the rights of one requester.
 pub struct Checks(Option<Subject>);
 
 /// Whether a check goes to the audit log.
@@ -137,7 +137,7 @@ impl Checks {
 }
 
 impl Subject {
-    /// The deciding rule, or the question that the policy service must answer first.
+    /// The deciding rule, or the request that the policy service must answer first.
     fn decide(&self, request: AccessRequest<&str>) -> Result<Rule, Pending> {
         let AccessRequest { operation, kind, name } = request;
         let principal = &self.requester.principal;
@@ -159,7 +159,7 @@ impl Subject {
         })
     }
 
-    /// The deciding rule without a new question to the policy service.
+    /// The deciding rule without a new request to the policy service.
     fn known(&self, action: Action<'_>) -> Rule {
         let decided = self.decide(action.into());
         decided.unwrap_or_else(|pending| pending.recent().unwrap_or(Rule::NoAnswer))
@@ -224,7 +224,8 @@ impl Subject {
     }
 }
 
-/// A node may speak to other nodes, and create the internal topics that its clients need.
+/// Whether a node has this right. A node may speak to other nodes, and create the internal topics
+/// that its clients need.
 fn is_for_nodes(request: AccessRequest<&str>) -> bool {
     match (request.operation, request.kind, request.name) {
         (Operation::ClusterAction, ResourceKind::Cluster, _) => true,

@@ -1,8 +1,8 @@
 //! Asks Open Policy Agent, with the input of its Kafka plug-in, so that existing policies apply.
 //!
 //! Verdicts are cached by principal, address, listener and action. A verdict that is in use is
-//! renewed in the background after half its life. Equal questions share one HTTP request. No answer
-//! and no living verdict means no.
+//! renewed in the background after half its life. Equal access requests share one HTTP request.
+//! Without a response and without an unexpired verdict, the action is denied.
 
 mod cache;
 mod message;
@@ -25,10 +25,10 @@ use super::rule::Rule;
 use crate::access::audit::{Action, Requester};
 use cache::Cache;
 
-/// How long a question may wait for its turn.
+/// How long a request to the policy service may wait for its turn.
 const QUEUE_WAIT: Duration = Duration::from_secs(5);
 
-/// With this many open questions, no further one starts in the background.
+/// With this many open requests, no further one starts in the background.
 const MAX_BACKGROUND_QUESTIONS: usize = 32 * MAX_POLICY_QUESTIONS;
 
 /// The client of the policy service.
@@ -42,7 +42,7 @@ pub(super) struct PolicyService {
 struct State {
     cache: Cache,
     open: BTreeMap<Key, PolicyResponse>,
-    /// When the latest question failed; `None` if it was answered.
+    /// When the latest request failed; `None` if it was answered.
     failed_at: Option<Instant>,
     failures: u64,
 }
@@ -65,7 +65,7 @@ struct Key {
     listener: Arc<str>,
 }
 
-/// A question for the policy service. It is sent when it is awaited.
+/// A request to the policy service. It is sent when it is awaited.
 pub struct Pending(Box<Inquiry>);
 
 struct Inquiry {
@@ -97,7 +97,7 @@ impl PolicyService {
         self.state.lock().failures
     }
 
-    /// The living verdict, or else the question to await.
+    /// The unexpired verdict, or else the request to await.
     pub(super) fn cached(
         self: &Arc<Self>,
         requester: &Requester,
@@ -139,7 +139,7 @@ impl Pending {
             if let Some(verdict) = state.cache.living(&self.0.key, now) {
                 return verdict.rule.clone();
             }
-            // A request with many questions waits for a silent service only once.
+            // A client's request that needs many verdicts waits for a silent service only once.
             if state.failed_at.is_some_and(|failed_at| failed_at > self.0.made_at) {
                 return state.cache.store(&self.0.key, None, now);
             }
@@ -153,7 +153,7 @@ impl Pending {
         self.0.service.state.lock().cache.recent(&self.0.key, self.0.made_at)
     }
 
-    /// As [`Pending::recent`]; also sends the question in the background.
+    /// Returns the verdict of [`Pending::recent`], and asks the policy service in the background.
     pub(super) fn recent_or_fetch(self) -> Option<Rule> {
         let recent = self.recent();
         self.0.send_in_background();
@@ -170,7 +170,7 @@ impl Inquiry {
         }
     }
 
-    /// Starts a task that asks, unless an equal question is open.
+    /// Starts a task that asks the policy service, unless an equal request is open.
     fn send(self, state: &mut State) -> PolicyResponse {
         let response = state.open.entry(self.key.clone()).or_insert_with(|| {
             let task = self.service.host.tasks.clone().spawn(self.run());

@@ -4,7 +4,7 @@ use std::fmt;
 
 use millrace_metadata::Verdict;
 
-/// What decided a question.
+/// What decided whether an action is allowed.
 #[derive(Clone, Debug)]
 pub enum Rule {
     /// The node has no authorizer.
@@ -13,21 +13,21 @@ pub enum Rule {
     SuperUser,
     /// The principal is a node, whose rights are fixed.
     Node {
-        /// The verdict.
+        /// Whether the action is allowed.
         allows: bool,
     },
     /// The image has not caught up yet.
     NotLoaded,
-    /// The ACLs.
+    /// The ACLs have decided.
     Acls {
         /// What the ACLs say.
         verdict: Verdict,
         /// `allow.everyone.if.no.acl.found`.
         allow_if_no_acl: bool,
     },
-    /// The policy service.
+    /// The policy service has decided.
     Policy {
-        /// The verdict.
+        /// Whether the action is allowed.
         allows: bool,
     },
     /// The policy service gave no verdict in time.
@@ -35,7 +35,7 @@ pub enum Rule {
 }
 
 impl Rule {
-    /// The verdict.
+    /// Whether the action is allowed.
     pub fn allows(&self) -> bool {
         match self {
             Rule::NoAuthorizer | Rule::SuperUser => true,

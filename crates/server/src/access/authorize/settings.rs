@@ -42,7 +42,7 @@ pub(super) async fn decider(
     Ok(decider)
 }
 
-/// Semicolons separate the principals, since distinguished names have commas.
+/// Reads `super.users`. Semicolons separate the principals, since distinguished names have commas.
 pub(super) fn super_users(settings: &Settings) -> Result<BTreeSet<Principal>, ConfigError> {
     if settings.text(broker::AUTHORIZER_CLASS_NAME).is_empty() {
         return Ok(BTreeSet::new());
@@ -82,7 +82,7 @@ async fn trust_store(settings: &Settings, host: &Host) -> Result<Option<Tls>, Co
         let lookup = |name: &str| match name {
             "ssl.truststore.location" => settings.given(PATH),
             "ssl.truststore.type" => Some(kind),
-            // The plug-in's default.
+            // "changeit" is the default of Open Policy Agent's plug-in for Kafka.
             "ssl.truststore.password" if kind != "PEM" => password.or(Some("changeit")),
             _ => None,
         };

@@ -45,7 +45,8 @@ impl Holder {
         }
     }
 
-    /// Its user and client id, each empty if it stands for all. `None` for holders of connections.
+    /// The holder's user and client id, each empty if it stands for all. `None` for holders of
+    /// connections.
     fn names(&self) -> Option<[String; 2]> {
         let names = match self {
             Holder::Named(entity) => {

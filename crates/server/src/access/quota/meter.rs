@@ -24,7 +24,7 @@ use crate::telemetry::metrics::Metrics;
 pub struct Meter(Option<Arc<ClientMeter>>);
 
 pub(super) struct ClientMeter {
-    /// The version of the quotas that these were selected from.
+    /// The version of the quotas that this meter's limits were selected from.
     pub version: u64,
     pub caller: Caller,
     pub produce: Option<RateQuota>,

@@ -14,7 +14,7 @@ use super::rate::{Usage, Window, millis, throttle_of};
 #[derive(Clone)]
 pub struct MutationQuota(Arc<Mutex<TokenBucket>>);
 
-/// Holds the tokens of one window when it is full.
+/// The tokens of one quota. A full bucket holds those of one window.
 pub(super) struct TokenBucket {
     window: Window,
     tokens_per_second: f64,

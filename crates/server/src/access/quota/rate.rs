@@ -7,8 +7,9 @@ use millrace_config::key::Count;
 use millrace_config::{Key, Settings};
 use tokio::time::Instant;
 
-/// A muted connection is not read, so the node does not see its client leave. This is the default
-/// of `connections.max.idle.ms`, after which Kafka closes such a connection.
+/// The longest throttle time. A muted connection is not read, so the node does not see its client
+/// leave. The limit is the default of `connections.max.idle.ms`, after which Kafka closes such a
+/// connection.
 const MAX_THROTTLE: Duration = Duration::from_secs(600);
 
 /// The time over which usage is measured.
@@ -41,7 +42,7 @@ impl Window {
 
 /// The recent usage of a quota.
 pub(super) trait Usage {
-    /// No usage yet.
+    /// An account without usage.
     fn new(window: Window, now: Instant) -> Self;
 
     /// Whether past usage no longer counts, so that a new value would behave the same.
@@ -89,7 +90,7 @@ impl Rate {
     /// The pause that brings the rate down to `limit` a second, if `amount` were recorded now.
     pub fn throttle_with(&mut self, amount: f64, limit: f64, now: Instant) -> Duration {
         let (total, span) = self.total_and_span(now);
-        // The same as (rate - limit) / limit * span.
+        // This formula equals (rate - limit) / limit * span.
         throttle_of((amount + total) / limit - span)
     }
 

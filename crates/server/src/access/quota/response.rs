@@ -32,23 +32,24 @@ pub(super) fn raise_throttle_time(
     Some(Duration::from_millis(found.try_into().ok()?))
 }
 
-/// Where the field begins in a body of `length` bytes; `None` if it has no fixed position.
+/// Where the throttle time begins in a body of `length` bytes; `None` if it has no fixed position.
 pub(super) fn position(key: ApiKey, version: i16, length: usize) -> Option<usize> {
     use ApiKey::*;
     let first_since = |since| (version >= since).then_some(0);
     match key {
-        // The field lies between two lists.
+        // The throttle time lies between two lists.
         ApiVersions | Produce => None,
-        // There is no such field.
+        // These responses have no throttle time.
         SaslHandshake | SaslAuthenticate | DescribeQuorum | WriteTxnMarkers => None,
-        // It is the last field. From version 2 on, an empty list of tagged fields follows.
+        // The throttle time is the last field. From version 2 on, an empty list of tagged fields
+        // follows.
         CreateDelegationToken
         | RenewDelegationToken
         | ExpireDelegationToken
         | DescribeDelegationToken => {
             length.checked_sub(size_of::<i32>() + usize::from(version >= 2))
         }
-        // It follows the error code.
+        // The throttle time follows the error code.
         OffsetDelete => Some(size_of::<i16>()),
         Metadata | OffsetCommit | OffsetFetch => first_since(3),
         JoinGroup | ListOffsets => first_since(2),

@@ -14,7 +14,7 @@ use millrace_model::{ErrorCode, Operation, ResourceKind as AclKind};
 use crate::access::authorize::CLUSTER;
 use crate::api::{Context, decide, duplicates};
 
-/// How long the decision may take: these requests carry no timeout of their own.
+/// How long the decision may take: requests that alter settings carry no timeout of their own.
 const TIMEOUT_MS: i32 = 30_000;
 
 /// One resource of a request, not checked yet.

@@ -15,9 +15,9 @@ pub use millrace_coordinator_runtime::append_errors::code_of_append;
 /// Why one partition of a request was refused.
 #[derive(Clone, Debug)]
 pub struct PartitionError {
-    /// The code.
+    /// The error code of the partition.
     pub error: ErrorCode,
-    /// An explanation.
+    /// The explanation for the client.
     pub message: Option<String>,
     /// The invalid records, by their index in the batch.
     pub records: Vec<RecordValidationError>,
@@ -86,7 +86,7 @@ pub fn find_replica(context: &Context, topic: Granted<'_>, index: i32) -> Replic
     replica_of(context, &image, PartitionId { topic, index })
 }
 
-/// Like [`find_replica`], for a topic that is already resolved.
+/// The replica of the partition `id`, if it is on this broker. Fails as [`find_replica`] does.
 pub fn replica_of(context: &Context, image: &Image, id: PartitionId) -> ReplicaLookup {
     image.partition(id).ok_or(ErrorCode::UnknownTopicOrPartition)?;
     context.node.broker().replicas.get(id).ok_or(ErrorCode::NotLeaderOrFollower)

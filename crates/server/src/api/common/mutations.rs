@@ -7,8 +7,8 @@ use crate::api::Context;
 
 type Results<R> = Vec<Result<R, Refusal>>;
 
-/// As [`crate::api::decide`], for a decision with one result for each of `topics`. Also returns the
-/// throttle time in milliseconds.
+/// Takes a decision with one result for each of `topics`, by [`crate::api::decide`]. Also returns
+/// the throttle time in milliseconds.
 ///
 /// Each valid topic costs its `partitions`. If the request's version `can_refuse`, the topics that
 /// find the quota overdrawn get THROTTLING_QUOTA_EXCEEDED (KIP-599).

@@ -88,7 +88,7 @@ impl Context {
         VisibleTopics::new(move |name| checks.poll(Action { operation, kind, name }))
     }
 
-    /// The question that the data path must await before [`Context::authorize_topic`] or
+    /// The request that the data path must await before [`Context::authorize_topic`] or
     /// [`Context::authorize_now`], if a policy service decides and its verdict is not cached.
     pub fn undecided(
         &self,

@@ -8,7 +8,7 @@ use millrace_model::{BrokerId, ErrorCode};
 
 use crate::api::Context;
 
-/// These requests have no timeout of their own.
+/// How long a decision may take. Requests about security have no timeout of their own.
 const TIMEOUT_MS: i32 = 30_000;
 
 /// The voters of a new cluster register within this time if they are running.
@@ -22,8 +22,8 @@ pub(crate) async fn change<T: Send + 'static>(
     crate::api::decide(context, TIMEOUT_MS, decide).await?
 }
 
-/// Takes a decision that may store the first security record. It gets the voters, which must be
-/// able to read that record.
+/// Takes a decision that may store the first security record. `decide` gets the voters, which must
+/// be able to read that record.
 pub(crate) async fn store<T: Send + 'static>(
     context: &Context,
     decide: impl Fn(&Image, &[BrokerId]) -> Decision<Result<T, Refusal>> + Send + 'static,

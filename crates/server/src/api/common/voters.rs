@@ -11,7 +11,7 @@ use crate::api::{Context, timeout_from_ms};
 /// The time limit of a request without its own. It is below that of forwarding.
 pub(crate) const TIMEOUT_MS: i32 = 20_000;
 
-/// A request need not name the cluster.
+/// Refuses a request for another cluster. A request need not name the cluster.
 pub(crate) fn check_cluster(context: &Context, given: Option<&str>) -> Result<(), Refusal> {
     match given.zip(context.node.image().cluster_id()) {
         Some((given, own)) if given != own => Err(Refusal::new(

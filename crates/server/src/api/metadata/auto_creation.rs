@@ -22,7 +22,7 @@ use crate::api::{Context, Session, create_topics, decode, encode, timeout_from_m
 /// How long an answer waits for its topics; clients ask again soon.
 const TIMEOUT_MS: i32 = 2_000;
 
-/// The pause between two questions to the leader of a new partition.
+/// The pause between two requests to the leader of a new partition.
 const LEADER_POLL: Duration = Duration::from_millis(5);
 
 /// Creates the missing topics among `names` that are `describable`, if the broker creates topics.

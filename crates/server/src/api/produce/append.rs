@@ -21,19 +21,19 @@ use crate::api::common::internal::{self, is_internal};
 
 /// The result for one topic.
 pub struct TopicOutcome {
-    /// As the request named it.
+    /// The topic's name, as the request gave it.
     pub name: String,
-    /// As the request named it.
+    /// The topic's id, as the request gave it.
     pub id: TopicId,
-    /// In the order of the request.
+    /// The results of the partitions, in the order of the request.
     pub partitions: Vec<PartitionOutcome>,
 }
 
 /// The result for one partition.
 pub struct PartitionOutcome {
-    /// Which partition of the topic.
+    /// The index of the partition in its topic.
     pub index: i32,
-    /// The partition, if there is one.
+    /// The id of the partition, if its topic exists and the client may write to it.
     pub partition: Option<PartitionId>,
     /// The result of the append.
     pub outcome: AppendOutcome,
@@ -41,14 +41,14 @@ pub struct PartitionOutcome {
 
 /// The state of the batches of one partition.
 pub enum AppendOutcome {
-    /// They are in the log.
+    /// The batches are in the log.
     Appended(Appended),
-    /// They are in the log, and the response waits for their durability. If they were sent again, it
-    /// also waits for the proof that the log has their records.
+    /// The batches are in the log, and the response waits for their durability. If they were sent
+    /// again, it also waits for the proof that the log has their records.
     AwaitingAcks(Appended, Arc<Replica>, LeaderEpoch, Option<Box<Resent>>),
-    /// They are in the log, but not as durable as the client wanted.
+    /// The batches are in the log, but not as durable as the client wanted.
     NotDurable(Appended, ErrorCode),
-    /// They are not in the log.
+    /// The batches are not in the log.
     Refused(PartitionError),
 }
 
@@ -103,7 +103,7 @@ pub fn writable_topic<'a>(
     }
 }
 
-/// Appends everything, in the order of the request.
+/// Appends all batches, in the order of the request.
 pub fn append_all(context: &Context, produce: ProduceBatches) -> Vec<TopicOutcome> {
     let image = context.node.image();
     let acks = match produce.acks {
@@ -143,7 +143,7 @@ struct PartitionTarget<'a> {
     topic: Result<&'a Topic, ErrorCode>,
     /// Why the partition is not part of the batch's transaction.
     not_joined: Option<ErrorCode>,
-    /// `None` if the request's `acks` is invalid.
+    /// What the response waits for; `None` if the request's `acks` is invalid.
     acks: Option<Acks>,
 }
 

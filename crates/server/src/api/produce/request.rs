@@ -12,7 +12,8 @@ use crate::api::{RequestError, RequestFrame, decode};
 
 /// A Produce request whose batches are buffers of their own.
 pub struct ProduceBatches {
-    /// -1 for all in-sync replicas, 1 for the leader, 0 for none.
+    /// The replicas that must acknowledge: -1 for all in-sync replicas, 1 for the leader, 0 for
+    /// none.
     pub acks: i16,
     /// How long the client waits for acks=all.
     pub timeout_ms: i32,
@@ -20,27 +21,27 @@ pub struct ProduceBatches {
     pub transactional_id: Option<String>,
     /// The producer of the first transactional batch.
     pub transaction: Option<(ProducerId, ProducerEpoch)>,
-    /// In the order of the request.
+    /// The topics, in the order of the request.
     pub topics: Vec<TopicBatches>,
 }
 
 /// The batches of one topic.
 pub struct TopicBatches {
-    /// Up to version 12.
+    /// The topic's name, up to version 12.
     pub name: String,
-    /// From version 13 on.
+    /// The topic's id, from version 13 on.
     pub id: TopicId,
     /// The right that a transactional request was found to lack.
     pub denied: Option<ErrorCode>,
-    /// In the order of the request.
+    /// The partitions, in the order of the request.
     pub partitions: Vec<PartitionBatches>,
 }
 
 /// The batches of one partition.
 pub struct PartitionBatches {
-    /// Which partition.
+    /// The index of the partition in its topic.
     pub index: i32,
-    /// Their bytes, part of the frame; empty if the client sent none.
+    /// The bytes of the batches, part of the frame; empty if the client sent none.
     pub batches: BytesMut,
     /// Why the partition is not part of the batch's transaction.
     pub not_joined: Option<ErrorCode>,

@@ -15,7 +15,7 @@ use crate::api::Context;
 use crate::api::common::errors::{PartitionError, append_error, replica_of};
 use crate::api::common::internal::is_internal;
 
-/// Appends everything, in the order of the request.
+/// Appends all restored batches, in the order of the request.
 pub async fn append_all(context: &Context, produce: ProduceBatches) -> Vec<TopicOutcome> {
     let granted = context.authorize_cluster(Operation::Alter).await;
     let image = context.node.image();

@@ -58,9 +58,9 @@ struct Progress {
 pub enum SendOutcome {
     /// The batch is in the log.
     Appended,
-    /// The log lacks the batch before it.
+    /// The log lacks the producer's previous batch.
     PreviousMissing,
-    /// It was refused for a reason of its own.
+    /// The batch was refused for a reason of its own.
     Refused,
 }
 
@@ -106,7 +106,7 @@ impl Progress {
         self.expected = is_appended.then_some(behind);
         self.deferred.retain(|batch| batch.is_after(self.base) && first.is_after(*batch));
         if outcome == SendOutcome::PreviousMissing {
-            // A producer has no more batches in flight.
+            // No producer has more than `REMEMBERED_BATCHES` batches in flight.
             if self.deferred.len() == REMEMBERED_BATCHES {
                 self.deferred.remove(0);
             }

@@ -1,4 +1,4 @@
-//! The transactional batches of a Produce request: the right to write them, and the question to
+//! The transactional batches of a Produce request: the right to write them, and the request to
 //! their coordinator (KIP-890; Kafka method `ReplicaManager.handleProduceAppend`).
 
 use millrace_coordinator_runtime::transactions::TransactionalWriter;

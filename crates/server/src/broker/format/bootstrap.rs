@@ -32,18 +32,19 @@ pub struct Bootstrap {
 /// One of the first voters (`id@host:port:directory`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InitialController {
-    /// Its `node.id`.
+    /// The controller's `node.id`.
     pub id: BrokerId,
-    /// A name or an address.
+    /// The controller's host name or address.
     pub host: String,
-    /// The port of its controller listener.
+    /// The port of the controller listener.
     pub port: u16,
-    /// The identity its metadata directory has.
+    /// The identity of the controller's metadata directory.
     pub directory: DirectoryId,
 }
 
 impl Bootstrap {
-    /// The features of a directory that has no such file, for instance because Kafka formatted it.
+    /// The features of a directory that has no `bootstrap.properties`, for instance because Kafka
+    /// formatted it.
     pub(super) fn unwritten() -> Bootstrap {
         Bootstrap { features: features::defaults(features::latest_level()), ..Bootstrap::default() }
     }

@@ -92,7 +92,8 @@ pub(super) fn defaults(metadata_level: i16) -> Vec<(String, i16)> {
     ]
 }
 
-/// A new cluster has level 0 with `controller.quorum.voters`, and level 1 without.
+/// Checks a wanted `kraft.version`. A new cluster has level 0 with `controller.quorum.voters`, and
+/// level 1 without.
 fn check_kraft_version(level: i16, config: &Config) -> Result<(), ConfigError> {
     let dynamic = config.quorum_voters.is_empty();
     match level {

@@ -16,7 +16,7 @@ use super::{
 /// The formatted directories of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Formatted {
-    /// The cluster they belong to.
+    /// The cluster that the directories belong to.
     pub cluster_id: String,
     /// The identity of the metadata directory.
     pub metadata_directory: DirectoryId,
@@ -109,8 +109,8 @@ fn first_options(config: &Config, cluster_id: String, is_new_node: bool) -> Form
     }
 }
 
-/// On a directory that Kafka has run on, the node would start without Kafka's topics, users and
-/// ACLs, and set all partitions aside.
+/// Refuses a directory that Kafka has run on. There the node would start without Kafka's topics,
+/// users and ACLs, and set all partitions aside.
 fn refuse_data_of_kafka(disk: &dyn Disk, path: &Path) -> Result<(), ConfigError> {
     let has = |name| disk.exists(&path.join(name));
     if has("__cluster_metadata-0/quorum-state") && !has(METADATA_FOLDER) {

@@ -9,7 +9,8 @@ use millrace_model::limits::MAX_SECURITY_ENTRY_BYTES;
 use super::{ConfigError, refuse};
 use crate::access::scram::stored_user;
 
-/// Derives the keys. Of two arguments for one user and mechanism, the later one counts.
+/// Reads the arguments of `--add-scram`, and derives the users' keys. Of two arguments for one user
+/// and mechanism, the later one counts.
 pub(super) fn parse(arguments: &[Secret], host: &Host) -> Result<Vec<ScramUser>, ConfigError> {
     let mut users: Vec<ScramUser> = Vec::new();
     for (number, argument) in (1..).zip(arguments) {
@@ -29,7 +30,7 @@ pub(super) fn parse(arguments: &[Secret], host: &Host) -> Result<Vec<ScramUser>,
     Ok(users)
 }
 
-/// `mechanism:iterations:name:salt:stored key:server key`, the last four in base64.
+/// A user as `mechanism:iterations:name:salt:stored key:server key`, the last four in base64.
 pub(super) fn to_text(user: &ScramUser) -> String {
     let fields =
         [user.name.as_bytes(), &user.salt, user.stored_key.expose(), user.server_key.expose()];

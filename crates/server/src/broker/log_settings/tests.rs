@@ -17,10 +17,11 @@ const NODE: &str = "process.roles=broker,controller\nnode.id=1\n\
 /// What a log sees of a property.
 type Seen = fn(&LogSettings) -> String;
 
-/// What the controller sees of it.
+/// What the controller sees of a property.
 type Decided = fn(&Image, &TopicName) -> String;
 
-/// Enforced by each replica's log: a value that is not the default, and where it shows.
+/// Properties that each replica's log enforces: a value that is not the default, and where it
+/// shows.
 const BY_LOGS: &[(&str, &str, Seen)] = &[
     ("cleanup.policy", "compact", |s| format!("{:?}", (s.compact, s.delete))),
     ("compression.gzip.level", "7", |s| format!("{:?}", s.compression)),
@@ -50,7 +51,7 @@ const BY_LOGS: &[(&str, &str, Seen)] = &[
     ("segment.ms", "77", |s| s.segment_ms.to_string()),
 ];
 
-/// Enforced by the controller, which reads them from the image.
+/// Properties that are enforced by the controller, which reads them from the image.
 const BY_CONTROLLER: &[(&str, &str, Decided)] = &[
     ("min.insync.replicas", "2", |image, topic| image.configured_min_insync(topic).to_string()),
     ("unclean.leader.election.enable", "true", |image, topic| {
@@ -58,12 +59,13 @@ const BY_CONTROLLER: &[(&str, &str, Decided)] = &[
     }),
 ];
 
-/// Told to replication, which limits what they name; see `reconcile::throttles`.
+/// Properties that name the replicas which replication throttles; see
+/// `broker::reconcile::throttles`.
 const BY_REPLICATION: &[&str] =
     &["follower.replication.throttled.replicas", "leader.replication.throttled.replicas"];
 
-/// Refused unless they are at their defaults: tiered storage and share groups are not there, and
-/// the packer of lz4 knows no levels.
+/// Properties that are refused unless they are at their defaults: tiered storage and share groups
+/// are not there, and the packer of lz4 knows no levels.
 const REFUSED: &[(&str, &str)] = &[
     ("compression.lz4.level", "10"),
     ("errors.deadletterqueue.group.enable", "true"),
@@ -76,7 +78,7 @@ const REFUSED: &[(&str, &str)] = &[
     ("remote.storage.enable", "true"),
 ];
 
-/// All of Kafka 4.4.0's, as its class `TopicConfig` and `LogConfig` define them.
+/// All topic properties of Kafka 4.4.0, as its classes `TopicConfig` and `LogConfig` define them.
 const KAFKAS: &str = "cleanup.policy compression.gzip.level compression.lz4.level compression.type \
     compression.zstd.level delete.retention.ms errors.deadletterqueue.group.enable \
     file.delete.delay.ms flush.messages flush.ms follower.replication.throttled.replicas \

@@ -16,7 +16,6 @@ const THROTTLED_LEADER_REPLICAS: &str = topic::LEADER_REPLICATION_THROTTLED_REPL
 const THROTTLED_FOLLOWER_REPLICAS: &str = topic::FOLLOWER_REPLICATION_THROTTLED_REPLICAS.name;
 const FOLLOWER_RATE: &str = broker::FOLLOWER_REPLICATION_THROTTLED_RATE.name;
 
-/// A topic's settings.
 type TopicConfigs = BTreeMap<String, String>;
 
 /// The replicas in a list of `partition:broker`, or all for `*`.

@@ -59,7 +59,8 @@ fn write_topics(replicas: &Replicas, store: &StoreMetrics, limit: usize, page: &
     page.add(catalog::LEFT_OUT, &[&"topics"], active.len().saturating_sub(limit));
 }
 
-/// The led partitions that are not idle, the most urgent first. Followers of the others lack nothing.
+/// Writes the led partitions that are not idle, the most urgent first. Followers of the others lack
+/// nothing.
 fn write_partitions(
     node: &Node,
     health: &PartitionHealth,
@@ -90,7 +91,7 @@ fn write_partitions(
     page.add(catalog::LEFT_OUT, &[&"partitions"], seen.len().saturating_sub(limit));
 }
 
-/// A follower's lag is unknown until it has answered this leader.
+/// Each follower with its lag. A follower's lag is unknown until it has answered this leader.
 fn lags(state: &ReplicaState) -> impl Iterator<Item = (i32, i64)> {
     let known = state.followers.iter().filter(|follower| follower.durable_end.is_some());
     known.map(|follower| (follower.broker.get(), follower.lag.max(0)))

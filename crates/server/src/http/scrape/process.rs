@@ -8,7 +8,8 @@ use crate::node::Node;
 use crate::telemetry::metrics::Page;
 use crate::telemetry::metrics::catalog::{self, Metric};
 
-/// Files of `/proc` report no size. The lines that are needed come within this.
+/// How much is read of a file of `/proc`, which reports no size. The needed lines come within these
+/// bytes.
 const MAX_FILE_BYTES: usize = 4096;
 
 /// Linux's `USER_HZ`.
@@ -47,7 +48,7 @@ pub(super) fn write(node: &Node, page: &mut Page) {
     }
 }
 
-/// Empty if the kernel lacks the file, so that its values are 0.
+/// The text of a file of `/proc`; empty if the kernel lacks the file, so that its values are 0.
 fn read(node: &Node, path: &str) -> String {
     let mut text = [0; MAX_FILE_BYTES];
     let file = node.host.disk.open(Path::new(path), OpenMode::Read);

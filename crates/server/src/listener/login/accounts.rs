@@ -43,7 +43,7 @@ pub(super) struct Verifiers {
 }
 
 impl Verifiers {
-    /// Waits for the disk.
+    /// Opens the keys and credentials that `policy` needs. Waits for the disk.
     pub(super) fn open(
         config: &Config,
         host: &Host,
@@ -105,7 +105,8 @@ fn own_user(config: &Config, host: &Host, listener: &str) -> Option<millrace_sec
 pub struct Authenticator {
     pub(super) node: Arc<Node>,
     pub(super) verifiers: Arc<Verifiers>,
-    /// For large frames before the login. These never take memory from authenticated clients.
+    /// The memory for large frames before the login, so that they never take memory from
+    /// authenticated clients.
     pub(super) memory: Arc<MemoryBudget>,
     pub(super) blocking_steps: Semaphore,
     formatted: Vec<ScramUser>,
@@ -132,7 +133,7 @@ impl Authenticator {
         self.verifiers.node_credential.is_some()
     }
 
-    /// Whether they must.
+    /// Whether nodes must log in with `millrace.node.secret`.
     pub fn requires_node_secret(&self) -> bool {
         self.verifiers.requires_node_secret
     }

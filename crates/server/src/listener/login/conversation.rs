@@ -33,7 +33,7 @@ pub(super) struct Login {
     previous: Option<LoggedIn>,
     has_listed_versions: bool,
     software: Option<Software>,
-    /// Set by the handshake.
+    /// The mechanism that the handshake has named.
     mechanism: Option<Mechanism>,
     exchange: Option<Exchange>,
     has_bare_tokens: bool,
@@ -251,7 +251,8 @@ impl Login {
         }
     }
 
-    /// A delegation token must not renew a session that may ask for further tokens.
+    /// Refuses a renewal under another principal. Nor may a delegation token renew a session that
+    /// may ask for further tokens.
     fn check_unchanged(&mut self, now: &Principal) -> Result<(), String> {
         match self.previous.as_ref().map(|previous| &previous.principal) {
             Some(before) if before != now || before.is_by_token() != now.is_by_token() => {

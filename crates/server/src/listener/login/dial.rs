@@ -27,13 +27,15 @@ pub struct NodeDialer {
     host: Host,
     config: Config,
     tls: Arc<NodeTls>,
-    /// By listener. One that only clients use may have no credential for nodes.
+    /// What this node logs in with, by listener. A listener that only clients use may have no
+    /// credential for nodes.
     credentials: BTreeMap<String, Result<Option<NodeCredential>, ConfigError>>,
     images: OnceLock<watch::Receiver<Arc<Image>>>,
 }
 
 impl NodeDialer {
-    /// Waits for the disk. Fails if this node cannot log in at its own listeners for nodes.
+    /// Reads this node's credentials. Waits for the disk. Fails if this node cannot log in at its
+    /// own listeners for nodes.
     pub(super) fn new(
         config: &Config,
         host: &Host,

@@ -18,14 +18,14 @@ pub(super) enum Exchange {
 
 /// What a token leads to.
 pub(super) enum Progress {
-    /// The client has to answer this.
+    /// The exchange goes on, with a challenge that the client has to answer.
     Challenge(Exchange, Vec<u8>),
     /// The client is authenticated until `expires`. GSSAPI has no last answer.
     Done { answer: Option<Vec<u8>>, principal: Principal, expires: Option<Timestamp> },
 }
 
 impl Exchange {
-    /// `None` if the listener does not take this mechanism.
+    /// Begins an exchange; `None` if the listener does not take `mechanism`.
     pub(super) fn begin(listener: &Authenticator, mechanism: Mechanism) -> Option<Exchange> {
         let is_node = mechanism == Mechanism::Node && listener.takes_node_secret();
         if !is_node && !listener.policy().enables(mechanism) {

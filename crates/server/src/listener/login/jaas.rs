@@ -32,7 +32,7 @@ pub(super) fn find(
     Ok(in_file.transpose()?.flatten().or(given))
 }
 
-/// Like [`find`], where the mechanism cannot work without an entry.
+/// The JAAS entry of a mechanism that cannot work without one. Fails if [`find`] finds none.
 pub(super) fn require(
     settings: &Settings,
     listener: &str,

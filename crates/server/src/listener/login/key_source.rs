@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep};
 use super::jaas;
 use super::oauth::KEY_SET_URL;
 
-/// No setting makes fetches follow each other faster.
+/// The shortest pause between two fetches of the keys, whatever the settings say.
 const MIN_PAUSE: Duration = Duration::from_millis(10);
 
 /// The key set of one listener.
@@ -88,7 +88,8 @@ impl KeySource {
         self.keys.read().clone()
     }
 
-    /// Fetches the keys of the start. A server is asked again for the longest back-off in all.
+    /// Fetches the first keys. A server that fails is asked again, for at most the longest back-off
+    /// in all.
     pub(super) async fn fetch_first(&self) -> Result<(), ConfigError> {
         let began = self.host.clock.now();
         let mut pause = self.min_backoff;
@@ -106,7 +107,7 @@ impl KeySource {
         Ok(())
     }
 
-    /// Fetches at intervals, so that a withdrawn key ends.
+    /// Fetches the keys at intervals, so that a withdrawn key is no longer accepted.
     pub(super) async fn keep_fresh(self: Arc<Self>) {
         let mut pause = self.refresh_interval;
         loop {
@@ -117,7 +118,7 @@ impl KeySource {
         }
     }
 
-    /// Fetches if a client's message names an unknown key, at most once for each back-off.
+    /// Fetches the keys if a client's message names an unknown key, at most once for each back-off.
     pub(super) async fn look_for_key_of(&self, message: &[u8]) {
         let is_unknown = || lacks_key(message, &self.keys());
         if !is_unknown() {

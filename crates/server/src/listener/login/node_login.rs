@@ -23,7 +23,7 @@ use super::first_login::{read_exactly, send};
 use super::policy::{built_in_class, parse_mechanism};
 use super::{jaas, oauth, random_bytes};
 
-/// Of SaslHandshake and SaslAuthenticate.
+/// The version in which a node sends SaslHandshake and SaslAuthenticate.
 const VERSION: i16 = 1;
 
 /// The first frame of a node that logs in with the secret. A listener without SASL knows such a

@@ -11,15 +11,16 @@ use crate::access::authorize::NODE_PRINCIPAL_KIND;
 const SECRET: Key<Option<key::Text>> = broker::MILLRACE_NODE_SECRET;
 const USE: Key<key::Text> = broker::MILLRACE_NODE_SECRET_USE;
 
-/// Without TLS, a login that was overheard lets guesses be tested offline.
+/// The least length of the secret. Without TLS, a login that was overheard lets guesses be tested
+/// offline.
 const MIN_CHARACTERS: usize = 16;
 
-/// The secret, and how far it has been brought in.
+/// The secret, and whether nodes only accept it, also send it, or require it.
 pub(super) struct NodeSecret {
     pub secret: Secret,
-    /// Whether this node logs in with it.
+    /// Whether this node logs in with the secret.
     pub is_sent: bool,
-    /// Whether other nodes must log in with it.
+    /// Whether other nodes must log in with the secret.
     pub is_required: bool,
 }
 

@@ -1,6 +1,7 @@
 //! The settings by which a listener judges OAUTHBEARER tokens (KIP-768).
 //!
-//! Without a key set Kafka takes unsigned tokens. Here the handler for those must be named.
+//! Without a key set Kafka takes unsigned tokens. Millrace takes them only if the settings name
+//! their handler.
 
 use std::time::Duration;
 

@@ -20,11 +20,11 @@ pub(super) const SERVER_HANDLER: Key<Option<key::Text>> =
 pub struct ListenerPolicy {
     /// The listener's name.
     pub name: Arc<str>,
-    /// Whether it serves controllers or brokers.
+    /// Whether the listener serves controllers or brokers.
     pub kind: ListenerKind,
-    /// Whether it is a controller listener or the inter-broker listener.
+    /// Whether this is a controller listener or the inter-broker listener.
     pub serves_nodes: bool,
-    /// Its entry in `listener.security.protocol.map`.
+    /// The listener's entry in `listener.security.protocol.map`.
     pub protocol: SecurityProtocol,
     /// `millrace.ssl.optional`.
     pub has_optional_tls: bool,

@@ -31,7 +31,8 @@ use super::node_secret;
 use crate::node::Node;
 use lent_stream::LentStream;
 
-/// The first bytes after the login. As the length of a Kafka frame they would be negative.
+/// The first bytes of a reverse connection after its login. As the length of a Kafka frame they
+/// would be negative.
 pub const PREFACE: [u8; 4] = *b"\xffREV";
 
 /// A spare connection is replaced after this time, since its other end may be gone without a sign.
@@ -46,10 +47,10 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// Asks the task that holds a spare connection for it.
 type Spare = oneshot::Sender<oneshot::Sender<BoxStream>>;
 
-/// The controller's side.
+/// The spare connections that brokers have opened to this controller.
 #[derive(Default)]
 pub struct ReverseConnections {
-    /// By the broker's address; `None` while its next connection is awaited.
+    /// The spare connections by the broker's address; `None` while its next connection is awaited.
     spares: Mutex<BTreeMap<Bytes, Option<Spare>>>,
     arrived: Notify,
 }
@@ -64,7 +65,8 @@ impl ReverseConnections {
         self.insert(address, spare)?;
         let wanted = tokio::select! {
             biased;
-            // The broker sends nothing before the controller does, so this is the end.
+            // The broker sends nothing before the controller does, so a read returns only when the
+            // connection ends.
             _ = stream.read_u8() => return Ok(()),
             wanted = timeout(2 * SPARE_LIFETIME, wanted) => wanted?,
         };

@@ -39,7 +39,7 @@ pub enum FrameError {
     /// The length is negative or above the limit.
     #[error("frame length {length} is not within 0 to {limit}")]
     Length {
-        /// As the client sent it.
+        /// The length as the client sent it.
         length: i32,
         /// `socket.request.max.bytes`.
         limit: usize,
@@ -159,7 +159,8 @@ impl FrameReader {
         Ok(())
     }
 
-    /// `following` are the bytes that were received behind the length.
+    /// Begins the frame whose length was just read. `following` are the bytes that were received
+    /// behind the length.
     fn begin_body(&mut self, following: &[u8]) -> Result<(), FrameError> {
         let length = i32::from_be_bytes(self.length);
         let limit = self.max_frame_bytes;

@@ -16,9 +16,9 @@ use super::records::ResponseRecords;
 
 /// A piece of an answer.
 pub enum ResponseSegment {
-    /// In memory until it is sent.
+    /// Bytes that stay in memory until they are sent.
     Bytes(Bytes),
-    /// In memory unless the client stalls.
+    /// Records, which stay in memory unless the client stalls.
     Records(ResponseRecords),
 }
 
@@ -159,7 +159,7 @@ fn advance(segments: &mut VecDeque<ResponseSegment>, mut written: usize) {
 /// shows when the client reads again.
 ///
 /// # Errors
-/// If the log no longer holds them, and other clients need the memory.
+/// If the log no longer holds the records, and other clients need the memory.
 async fn release(
     segments: &mut VecDeque<ResponseSegment>,
     limits: &ConnectionLimits,

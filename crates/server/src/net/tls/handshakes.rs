@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use millrace_host::Tasks;
 use tokio::sync::{Notify, Semaphore};
 
-/// Clones share their threads.
+/// Runs handshakes on a bounded number of blocking threads, which its clones share.
 #[derive(Clone)]
 pub(crate) struct Handshakes {
     tasks: Tasks,

@@ -15,7 +15,7 @@ const WARNING_DAYS: i64 = 30;
 pub(super) struct Purpose {
     listener: String,
     has_sasl: bool,
-    /// False if the node only dials it.
+    /// Whether the node accepts connections at the listener; false if it only dials it.
     accepts: bool,
     between_brokers: bool,
     pub for_controllers: bool,
@@ -35,7 +35,7 @@ impl Purpose {
     fn read(&self, host: &Host, settings: &Settings) -> Result<TlsSettings, TlsError> {
         let settings = settings.of_listener(&self.listener);
         let lookup = |name: &str| match name {
-            // KIP-684.
+            // With SASL, only the setting with the listener's prefix counts (KIP-684).
             "ssl.client.auth" if self.has_sasl => settings.prefixed(broker::SSL_CLIENT_AUTH),
             _ => settings.given_by_name(name),
         };
@@ -150,7 +150,8 @@ impl Stores {
         Some(seconds)
     }
 
-    /// `None` if nothing has changed.
+    /// The stores that `settings` name, if they may replace the present ones; `None` if nothing has
+    /// changed.
     fn successor(&self, settings: &Settings) -> Result<Option<Opened>, TlsError> {
         let read = self.purpose.read(&self.host, settings)?;
         if read.fingerprint() == self.opened.lock().fingerprint {
@@ -183,7 +184,8 @@ fn check_between_nodes(tls: &Tls) -> Result<(), TlsError> {
     tls.check_own_chain().map_err(|why| TlsError(format!("nodes would refuse each other: {why}")))
 }
 
-/// A new certificate is valid, and keeps the names by which peers and ACLs know the node (KIP-978).
+/// Requires that a new certificate is valid, and keeps the names by which peers and ACLs know the
+/// node (KIP-978).
 fn check_renewal(
     old: &Certificate,
     new: &Certificate,

@@ -88,7 +88,8 @@ impl Rig {
         Ok((ends, subject))
     }
 
-    /// Only `renewed.pem` has this name.
+    /// Waits until the listener serves `renewed.pem`, by asking for a name that only that
+    /// certificate has.
     async fn await_renewal(&self, client: &Tls) {
         let renewed = async {
             while self.connect(client, "node.example.test").await.is_err() {

@@ -15,13 +15,14 @@ use super::subscription::Requested;
 /// As in Kafka, a silent client is kept for three intervals, and at least this long.
 const MIN_LIFETIME: Duration = Duration::from_secs(60);
 
-/// A search for expired clients visits all, so not every push starts one.
+/// The least time between two searches for expired clients. A search visits all clients, so not
+/// every push starts one.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(super) struct LatestPushes {
     by_sender: BTreeMap<String, Push>,
-    /// The sum over all series.
+    /// The bytes of all series together.
     bytes: usize,
     next_expiry: Option<Instant>,
 }

@@ -13,7 +13,7 @@ use millrace_model::limits::{MAX_PUSHED_BYTES_PER_CLIENT, MAX_PUSHED_TEXT_CHARS}
 use super::otlp::{self, Point, Value};
 use super::subscription::{Client, Requested};
 
-/// No metric of the broker begins with it.
+/// The beginning of the names of pushed metrics. No metric of the broker begins with it.
 const PREFIX: &str = "kafka_client_";
 const STANDARD_PREFIX: &str = "org.apache.kafka.";
 
@@ -25,7 +25,7 @@ const END: &str = "# EOF\n";
 /// The values of one client.
 #[derive(Default)]
 pub(super) struct Series {
-    /// By name and labels.
+    /// The values by name and labels.
     values: BTreeMap<(String, String), f64>,
     /// The length of the names and labels that were pushed.
     pub bytes: usize,

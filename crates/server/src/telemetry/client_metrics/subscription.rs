@@ -13,24 +13,24 @@ const ALL: &str = "*";
 /// A client's library, as its ApiVersions request names it (KIP-511).
 #[derive(Clone, Debug)]
 pub struct Software {
-    /// For instance `librdkafka`.
+    /// The library's name, for instance `librdkafka`.
     pub name: Box<str>,
-    /// For instance `2.8.0`.
+    /// The library's version, for instance `2.8.0`.
     pub version: Box<str>,
 }
 
 /// One producer, consumer or admin client.
 #[derive(Clone)]
 pub struct Client {
-    /// The id that a broker gave it.
+    /// The id that a broker gave this instance of the client.
     pub instance: Uuid,
-    /// Its `client.id`.
+    /// The client's `client.id`.
     pub id: Arc<str>,
-    /// The user that it has logged in as.
+    /// The user that the client has logged in as.
     pub principal: Principal,
-    /// Its library, if it has named one.
+    /// The client's library, if it has named one.
     pub software: Option<Software>,
-    /// Where its connection comes from.
+    /// Where the client's connection comes from.
     pub address: SocketAddr,
 }
 

@@ -48,7 +48,7 @@ impl Page {
         self.write(row, "_count", labels, None, &count);
     }
 
-    /// The text.
+    /// The text of the page, with the line that marks its end.
     pub fn finish(self) -> String {
         String::from_iter(self.0.into_values()) + "# EOF\n"
     }
@@ -102,7 +102,8 @@ pub(crate) fn to_text_format(page: &str) -> String {
     text
 }
 
-/// Clients choose the names of groups, and one malformed line makes Prometheus discard the page.
+/// Escapes the value of a label. Clients choose the names of groups, and one malformed line makes
+/// Prometheus discard the page.
 struct Escaped<'a>(&'a mut String);
 
 impl Write for Escaped<'_> {
@@ -111,7 +112,8 @@ impl Write for Escaped<'_> {
             match character {
                 '\\' | '"' => self.0.extend(['\\', character]),
                 '\n' => self.0.push_str("\\n"),
-                // As Unicode's pictures of them, so that different names stay different.
+                // Control characters become Unicode's pictures of them, so that different names
+                // stay different.
                 '\0'..' ' => self.0.extend(char::from_u32(0x2400 + u32::from(character))),
                 _ => self.0.push(character),
             }

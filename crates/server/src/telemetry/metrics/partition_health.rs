@@ -9,7 +9,7 @@ use millrace_model::{BrokerId, PartitionId};
 /// The partitions of one image, by their condition.
 #[derive(Default)]
 pub(crate) struct PartitionHealth {
-    /// That image.
+    /// The image that the sets of partitions were made from.
     pub image: Arc<Image>,
     /// Brokers that do not answer, though no controller has fenced them. They count as fenced.
     pub unreachable: BTreeSet<BrokerId>,
@@ -19,7 +19,7 @@ pub(crate) struct PartitionHealth {
     pub under_replicated: BTreeSet<PartitionId>,
     /// Led partitions below `min.insync.replicas`.
     pub under_min_isr: BTreeSet<PartitionId>,
-    /// Led partitions exactly at it.
+    /// Led partitions exactly at `min.insync.replicas`.
     pub at_min_isr: BTreeSet<PartitionId>,
     /// Led partitions that are being reassigned.
     pub reassigning: BTreeSet<PartitionId>,

@@ -3,11 +3,11 @@
 /// Why a client was refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RefusalReason {
-    /// The version of its request is older than any that is served.
+    /// The version of the client's request is older than any that is served.
     OldVersion,
     /// The listener does not serve the API, or not in so new a version.
     UnsupportedApi,
-    /// It speaks TLS to a listener without TLS.
+    /// The client speaks TLS to a listener without TLS.
     Tls,
     /// A frame exceeds `socket.request.max.bytes`.
     FrameSize,
@@ -19,11 +19,11 @@ pub enum RefusalReason {
     Malformed,
     /// There are too many connections.
     Connections,
-    /// Its address connects too often.
+    /// The client's address connects too often.
     ConnectionRate,
-    /// There was no memory for its request.
+    /// There was no memory for the client's request.
     Memory,
-    /// Its group is full.
+    /// The client's group is full.
     GroupSize,
 }
 
@@ -43,7 +43,7 @@ impl RefusalReason {
         RefusalReason::GroupSize,
     ];
 
-    /// Its name in the metric and in the log.
+    /// The reason's name in the metric and in the log.
     pub fn label(self) -> &'static str {
         match self {
             RefusalReason::OldVersion => "old_version",

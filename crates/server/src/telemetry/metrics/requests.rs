@@ -11,10 +11,11 @@ use millrace_protocol::api::ApiKey;
 
 use super::{Page, catalog};
 
-/// No API has a version as high.
+/// How many versions are counted. No API has a version as high.
 const VERSIONS: usize = 32;
 
-/// Each request that has begun is later answered or abandoned, so the rest is waiting.
+/// The counters of one API. A request that has begun, and is neither answered nor abandoned, is
+/// waiting.
 #[derive(Default)]
 pub(crate) struct RequestMetrics {
     by_version: [AtomicU64; VERSIONS],

@@ -9,13 +9,14 @@ use tokio::time::Instant;
 use super::Key;
 use crate::access::authorize::rule::Rule;
 
-/// The time between two tries of a question that got no answer.
+/// The time between two tries of a request that got no answer.
 const RETRY: Duration = Duration::from_secs(1);
 
 /// How long after its end a verdict still serves a request that began with it.
 const GRACE: Duration = Duration::from_secs(30);
 
-/// Produce and Fetch get their verdicts through the cache, so it always has room for this many.
+/// The least number of verdicts that the cache holds, since Produce and Fetch get theirs through
+/// it.
 const MIN_SIZE: usize = 10_000;
 
 pub(super) struct Cache {
@@ -32,7 +33,7 @@ pub(super) struct Cached {
     pub(super) rule: Rule,
     pub(super) renew_at: Instant,
     ends_at: Instant,
-    /// Rises with each answer.
+    /// The verdict's place in the order of all stored answers.
     number: u64,
 }
 

@@ -1,4 +1,5 @@
-//! The JSON of questions and answers (class `org.openpolicyagent.kafka.OpaAuthorizer`).
+//! The JSON of requests to the policy service and of its responses (class
+//! `org.openpolicyagent.kafka.OpaAuthorizer`).
 //!
 //! The input lacks what differs between requests that share a verdict and says nothing about their
 //! rights: connection id, correlation id, header version and the client's software.
@@ -41,7 +42,8 @@ pub(super) fn input(requester: &Requester, request: &AccessRequest<Arc<str>>) ->
     json!({ "input": { "action": action, "requestContext": context } }).to_string().into()
 }
 
-/// A rule that is undefined for the input has no `result`, which means no.
+/// Reads whether the service allows the action. A rule that is undefined for the input has no
+/// `result`, which means no.
 pub(super) fn verdict(answer: &[u8]) -> Result<bool, String> {
     let answer: Value = serde_json::from_slice(answer).map_err(|_| "the answer is not JSON")?;
     let verdict = answer.get("result").map_or(Some(false), Value::as_bool);

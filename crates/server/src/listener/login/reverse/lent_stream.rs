@@ -11,14 +11,14 @@ use millrace_host::network::Stream;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::oneshot;
 
-/// Fails to read and write once its loan is dropped.
+/// A stream that fails to read and write once its loan is dropped.
 pub(super) struct LentStream {
     stream: BoxStream,
     loan: oneshot::Receiver<Infallible>,
 }
 
 impl LentStream {
-    /// Also returns the loan, which closes when the stream is dropped.
+    /// Lends `stream`. Also returns the loan, which closes when the stream is dropped.
     pub(super) fn new(stream: BoxStream) -> (LentStream, oneshot::Sender<Infallible>) {
         let (lender, loan) = oneshot::channel();
         (LentStream { stream, loan }, lender)
