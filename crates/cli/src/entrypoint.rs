@@ -10,9 +10,9 @@ use millrace_tools::failure::Failure;
 /// The exit code of a shell that cannot find a command.
 const NOT_FOUND: u8 = 127;
 
-/// If `words` call the entry point, replaces this process with their command.
-pub fn enter(words: &[OsString], grammar: &clap::Command) -> Result<(), Failure> {
-    let [millrace, verb, rest @ ..] = words else { return Ok(()) };
+/// If `arguments` call the entry point, replaces this process with their command.
+pub fn enter(arguments: &[OsString], grammar: &clap::Command) -> Result<(), Failure> {
+    let [millrace, verb, rest @ ..] = arguments else { return Ok(()) };
     if verb != "entrypoint" {
         return Ok(());
     }
@@ -21,11 +21,11 @@ pub fn enter(words: &[OsString], grammar: &clap::Command) -> Result<(), Failure>
             || word.as_encoded_bytes().starts_with(b"-")
             || grammar.find_subcommand(word).is_some()
     };
-    let (program, arguments) = match rest {
-        [program, arguments @ ..] if !is_own(program) => (program, arguments),
+    let (program, program_arguments) = match rest {
+        [program, others @ ..] if !is_own(program) => (program, others),
         _ => (millrace, rest),
     };
-    let error = Command::new(program).args(arguments).exec();
+    let error = Command::new(program).args(program_arguments).exec();
     let why = format!("cannot run {}: {error}; --help lists the verbs", program.display());
     Err(Failure::new(why).with_exit_code(NOT_FOUND))
 }

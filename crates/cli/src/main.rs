@@ -99,13 +99,13 @@ fn main() -> ExitCode {
 }
 
 /// Runs a command line, whose first word is `millrace` or the name of one of Kafka's tools.
-fn parse_and_run(words: Vec<OsString>) -> Result<(), Failure> {
+fn parse_and_run(arguments: Vec<OsString>) -> Result<(), Failure> {
     let grammar = Millrace::command();
-    entrypoint::enter(&words, &grammar)?;
-    let mut matches = match stock::Call::of(&words)? {
+    entrypoint::enter(&arguments, &grammar)?;
+    let mut matches = match stock::Call::of(&arguments)? {
         Some(call) if call.needs_launch() => return call.launch(),
         Some(call) => call.parse(grammar)?,
-        None => arguments::parse(grammar, words).map_err(|error| arguments::failure(&error))?,
+        None => arguments::parse(grammar, arguments).map_err(|error| arguments::failure(&error))?,
     };
     run(Command::from_arg_matches_mut(&mut matches).map_err(|error| arguments::failure(&error))?)
 }
@@ -181,8 +181,8 @@ mod tests {
             // Kafka's tools take the beginning of a name, too.
             "millrace topics --bootstrap localhost:9092 --list",
         ] {
-            let words = line.split(' ').map(OsString::from).collect();
-            let parsed = arguments::parse(Millrace::command(), words);
+            let arguments = line.split(' ').map(OsString::from).collect();
+            let parsed = arguments::parse(Millrace::command(), arguments);
             assert!(parsed.is_ok(), "{line}: {}", parsed.unwrap_err());
         }
     }

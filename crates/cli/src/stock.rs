@@ -82,25 +82,26 @@ impl Call {
     ///
     /// # Errors
     /// If Millrace lacks the tool.
-    pub fn of(words: &[OsString]) -> Result<Option<Call>, Failure> {
+    pub fn of(arguments: &[OsString]) -> Result<Option<Call>, Failure> {
         let named = |(index, word): (usize, &OsString)| {
             let name = Path::new(word).file_name()?.to_str()?;
             let tool = StockTool::all().find(|tool| tool.names().any(|own| own == name))?;
-            Some((tool, &words[index + 1..]))
+            Some((tool, &arguments[index + 1..]))
         };
-        let Some((mut tool, mut arguments)) = words.iter().enumerate().take(2).find_map(named)
+        let Some((mut tool, mut tool_arguments)) =
+            arguments.iter().enumerate().take(2).find_map(named)
         else {
             return Ok(None);
         };
         let takes_launch_options = tool.name == RUN_CLASS || tool.verb == Ok("start");
-        let is_daemon = takes_launch_options && take_launch_options(&mut arguments);
+        let is_daemon = takes_launch_options && take_launch_options(&mut tool_arguments);
         if tool.name == RUN_CLASS
-            && let Some(class) = arguments.split_off_first()
+            && let Some(class) = tool_arguments.split_off_first()
         {
             tool = StockTool::of_class(&class.to_string_lossy())?;
         }
         let verb = tool.verb.map_err(|reason| Failure::new(format!("{} {reason}", tool.name)))?;
-        Ok(Some(Call { verb, parser: tool.parser, is_daemon, arguments: arguments.to_vec() }))
+        Ok(Some(Call { verb, parser: tool.parser, is_daemon, arguments: tool_arguments.to_vec() }))
     }
 
     /// Whether the call needs [`Call::launch`]. A node always runs as `millrace start`, which
@@ -150,8 +151,9 @@ impl Call {
             grammar = grammar.mut_subcommand(self.verb, |verb| verb.arg(stray));
         }
         let verb = grammar.find_subcommand(self.verb).cloned().unwrap_or_default();
-        let words = ["millrace", self.verb].into_iter().map(OsString::from).chain(self.arguments);
-        let matches = arguments::parse(grammar, words.collect()).map_err(|error| {
+        let arguments =
+            ["millrace", self.verb].into_iter().map(OsString::from).chain(self.arguments);
+        let matches = arguments::parse(grammar, arguments.collect()).map_err(|error| {
             if error.kind() == ErrorKind::DisplayVersion {
                 println!("{KAFKA_VERSION} (Millrace {})", env!("CARGO_PKG_VERSION"));
                 return Failure::silent(0);

@@ -64,12 +64,12 @@ fn node_properties(process: &Path) -> Option<GivenProperties> {
         return None;
     }
     let line = read("cmdline")?;
-    let mut words = line.split_terminator('\0');
-    if words.nth(1)? != "start" {
+    let mut arguments = line.split_terminator('\0');
+    if arguments.nth(1)? != "start" {
         return None;
     }
-    let words = words.map(|word| word.trim_start_matches("--override=").to_owned());
-    let (overrides, files): (Vec<_>, Vec<_>) = words.partition(|word| word.contains('='));
+    let arguments = arguments.map(|word| word.trim_start_matches("--override=").to_owned());
+    let (overrides, files): (Vec<_>, Vec<_>) = arguments.partition(|word| word.contains('='));
     let file = files.iter().map(|word| process.join("cwd").join(word)).find(|path| path.is_file());
     Some(GivenProperties::read(file.as_ref()).unwrap_or_default().with_arguments(&overrides))
 }

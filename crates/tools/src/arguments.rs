@@ -7,11 +7,11 @@ use clap::{Arg, ArgMatches, Command};
 
 use crate::failure::Failure;
 
-/// Reads `words`, of which the first names the program.
-pub fn parse(grammar: Command, mut words: Vec<OsString>) -> Result<ArgMatches, clap::Error> {
+/// Reads `arguments`, of which the first names the program.
+pub fn parse(grammar: Command, mut arguments: Vec<OsString>) -> Result<ArgMatches, clap::Error> {
     let grammar = lenient(grammar);
-    double_single_dashes(&grammar, &mut words);
-    grammar.try_get_matches_from(words)
+    double_single_dashes(&grammar, &mut arguments);
+    grammar.try_get_matches_from(arguments)
 }
 
 /// Prints help, the version or a mistake. A mistake ends with 1, as in Kafka's tools.
@@ -55,9 +55,9 @@ fn is_named(option: &Arg, name: &str) -> bool {
 }
 
 /// Turns `-topic` into `--topic`.
-fn double_single_dashes(mut command: &Command, words: &mut [OsString]) {
-    let mut words = words.iter_mut().skip(1);
-    while let Some(word) = words.next() {
+fn double_single_dashes(mut command: &Command, arguments: &mut [OsString]) {
+    let mut arguments = arguments.iter_mut().skip(1);
+    while let Some(word) = arguments.next() {
         let Some(text) = word.to_str().filter(|text| text.starts_with('-')) else {
             command = command.find_subcommand(&*word).unwrap_or(command);
             continue;
@@ -66,7 +66,7 @@ fn double_single_dashes(mut command: &Command, words: &mut [OsString]) {
         let name = bare.split_once('=').map_or(bare, |(name, _)| name);
         if let Some(option) = command.get_arguments().find(|option| is_named(option, name)) {
             if name == bare && takes_next_word(option) {
-                words.next();
+                arguments.next();
             }
             *word = format!("--{bare}").into();
         }
@@ -76,8 +76,8 @@ fn double_single_dashes(mut command: &Command, words: &mut [OsString]) {
 /// The arguments of one verb, from words with blanks between them.
 #[cfg(test)]
 pub fn parse_args<T: clap::Args>(line: &str) -> T {
-    let words = ["verb"].into_iter().chain(line.split_whitespace()).map(OsString::from);
-    let matches = parse(T::augment_args(Command::new("verb")), words.collect());
+    let arguments = ["verb"].into_iter().chain(line.split_whitespace()).map(OsString::from);
+    let matches = parse(T::augment_args(Command::new("verb")), arguments.collect());
     T::from_arg_matches(&matches.unwrap_or_else(|error| panic!("{line}: {error}"))).unwrap()
 }
 

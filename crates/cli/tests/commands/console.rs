@@ -23,7 +23,7 @@ struct Browser {
 }
 
 #[derive(Debug)]
-struct Answer {
+struct HttpResponse {
     status: u16,
     head: String,
     body: Value,
@@ -39,7 +39,7 @@ impl Browser {
     }
 
     /// `line` is a method and a path.
-    async fn send(&self, line: &str, body: &str) -> Answer {
+    async fn send(&self, line: &str, body: &str) -> HttpResponse {
         let mut stream = this_host().network.connect("127.0.0.1", self.port).await.unwrap();
         if let Some(tls) = &self.tls {
             stream = tls.connect(stream, "127.0.0.1").await.unwrap();
@@ -56,11 +56,11 @@ impl Browser {
         let _ = stream.read_to_end(&mut bytes).await;
         let (head, body) = str::from_utf8(&bytes).unwrap().split_once("\r\n\r\n").unwrap();
         let body = serde_json::from_str(body).unwrap_or_default();
-        Answer { status: head[9..12].parse().unwrap(), head: head.to_owned(), body }
+        HttpResponse { status: head[9..12].parse().unwrap(), head: head.to_owned(), body }
     }
 
     /// A GET if `body` is null, else a POST.
-    async fn call(&self, path: &str, body: &Value) -> Answer {
+    async fn call(&self, path: &str, body: &Value) -> HttpResponse {
         match body {
             Value::Null => self.send(&format!("GET /api/{path}"), "").await,
             body => self.send(&format!("POST /api/{path}"), &body.to_string()).await,

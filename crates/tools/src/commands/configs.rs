@@ -48,8 +48,8 @@ pub async fn run(args: ConfigsArgs) -> Result<(), Failure> {
     let done = if args.alter { alter(&args).await } else { describe(&args).await };
     done.map_err(|error| {
         error.worded(|error| {
-            let words = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
-            let options = join(words.skip_while(|word| !word.starts_with('-')), " ");
+            let arguments = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
+            let options = join(arguments.skip_while(|word| !word.starts_with('-')), " ");
             let error = java::execution_exception(&error);
             Failure::new(format!(
                 "Error while executing config command with args '{options}'\n{error}"

@@ -191,7 +191,7 @@ fn validate_regex(expression: &str, output: Output) {
 const TOLD: u8 = 0;
 
 /// A failure of the cluster, in Java's words.
-fn told(error: &ClientError) -> Failure {
+fn java_failure(error: &ClientError) -> Failure {
     Failure { message: java::exception(error), exit_code: TOLD }
 }
 
@@ -253,7 +253,7 @@ async fn wanted(cluster: &ClusterClient, args: &GroupsArgs) -> Result<Vec<String
         return Ok(groups);
     }
     let all = cluster.list_groups(&[], &[]).await;
-    let all = all.map_err(|error| told(&error))?;
+    let all = all.map_err(|error| java_failure(&error))?;
     let of_consumers = all.into_iter().filter(list::is_of_consumers);
     Ok(of_consumers.map(|group| group.id).collect())
 }

@@ -8,17 +8,17 @@ use millrace_client::{
 use millrace_model::special_timestamps::LATEST;
 use serde_json::{Value, json};
 
-use super::{GroupsArgs, MISSING, told, wanted};
+use super::{GroupsArgs, MISSING, java_failure, wanted};
 use crate::failure::Failure;
 
 pub(super) async fn describe(cluster: &ClusterClient, args: &GroupsArgs) -> Result<(), Failure> {
     let mut documents = Vec::new();
     for group in wanted(cluster, args).await? {
         let described = cluster.describe_group(&group).await;
-        let described = described.map_err(|error| told(&error))?;
+        let described = described.map_err(|error| java_failure(&error))?;
         let offsets = async || {
             let committed =
-                cluster.committed_offsets(&group).await.map_err(|error| told(&error))?;
+                cluster.committed_offsets(&group).await.map_err(|error| java_failure(&error))?;
             Ok::<_, Failure>(rows(cluster, &described, &committed).await)
         };
         if args.output.is_json() {

@@ -4,7 +4,7 @@ use clap::Args;
 use millrace_client::{ClusterClient, GroupListing};
 use serde_json::{Value, json};
 
-use super::{GroupsArgs, told};
+use super::{GroupsArgs, java_failure};
 use crate::connect::Bootstrap;
 use crate::failure::Failure;
 use crate::java;
@@ -70,7 +70,7 @@ pub(super) async fn list(cluster: &ClusterClient, args: &GroupsArgs) -> Result<(
         _ => Vec::new(),
     };
     let groups = cluster.list_groups(&states, &types).await;
-    let groups = groups.map_err(|error| told(&error))?;
+    let groups = groups.map_err(|error| java_failure(&error))?;
     let groups: Vec<GroupListing> = groups.into_iter().filter(is_of_consumers).collect();
     if args.output.is_json() {
         args.output.json(&groups.iter().map(document).collect());

@@ -7,7 +7,7 @@ use millrace_model::Offset;
 use millrace_model::special_timestamps::{EARLIEST, LATEST};
 use serde_json::json;
 
-use super::{GroupsArgs, TOLD, partitions_of, told, wanted};
+use super::{GroupsArgs, TOLD, java_failure, partitions_of, wanted};
 use crate::failure::Failure;
 use crate::java;
 use crate::output::Output;
@@ -38,7 +38,7 @@ pub(super) async fn reset(cluster: &ClusterClient, args: &GroupsArgs) -> Result<
             Err(error) if error.code() == Some(millrace_model::ErrorCode::GroupIdNotFound) => {
                 "Dead".to_owned()
             }
-            Err(error) => return Err(told(&error)),
+            Err(error) => return Err(java_failure(&error)),
         };
         if !matches!(state.as_str(), "Empty" | "Dead") {
             args.output.note(format!(
@@ -61,7 +61,7 @@ pub(super) async fn reset(cluster: &ClusterClient, args: &GroupsArgs) -> Result<
         };
         if execute && !plan.is_empty() {
             let committed = cluster.commit_offsets(&group, &plan).await;
-            committed.map_err(|error| told(&error))?;
+            committed.map_err(|error| java_failure(&error))?;
         }
         plans.insert(group, plan);
     }
@@ -126,7 +126,7 @@ fn read_plans(
 async fn plan(cluster: &ClusterClient, args: &GroupsArgs, group: &str) -> Result<Plan, Failure> {
     let reset = &args.reset;
     let committed = cluster.committed_offsets(group).await;
-    let committed = committed.map_err(|error| told(&error))?;
+    let committed = committed.map_err(|error| java_failure(&error))?;
     let partitions: Vec<TopicPartition> = if args.all_topics {
         committed.keys().cloned().collect()
     } else {
@@ -213,7 +213,7 @@ async fn at(
     timestamp: i64,
 ) -> Result<Offset, Failure> {
     let offset = cluster.list_offset(topic, *index, timestamp).await;
-    offset.map_err(|error| told(&error))
+    offset.map_err(|error| java_failure(&error))
 }
 
 /// The first record as new as this, else the end.

@@ -27,7 +27,7 @@ pub struct Offsets {
 }
 
 #[derive(Clone, Copy)]
-enum Question {
+enum OffsetRequest {
     /// A timestamp, [`EARLIEST`] or [`LATEST`].
     At(i64),
     LastStable,
@@ -38,9 +38,9 @@ impl Offsets {
     pub async fn gather(survey: &Survey, facts: &Facts) -> Offsets {
         let all = Vec::from_iter(facts.partitions.keys());
         Offsets {
-            log_start: list(survey, facts, &all, Question::At(EARLIEST)).await,
-            high_watermark: list(survey, facts, &all, Question::At(LATEST)).await,
-            last_stable: list(survey, facts, &all, Question::LastStable).await,
+            log_start: list(survey, facts, &all, OffsetRequest::At(EARLIEST)).await,
+            high_watermark: list(survey, facts, &all, OffsetRequest::At(LATEST)).await,
+            last_stable: list(survey, facts, &all, OffsetRequest::LastStable).await,
         }
     }
 }
@@ -49,7 +49,7 @@ impl Offsets {
 /// reads from disks, so it is for sorted partitions that are in doubt.
 pub async fn first_recent(survey: &Survey, facts: &Facts, of: &[&TopicPartition]) -> ByPartition {
     let since_ms = facts.now.get().saturating_sub(facts.max_delay_ms).max(0);
-    let mut found = list(survey, facts, of, Question::At(since_ms)).await;
+    let mut found = list(survey, facts, of, OffsetRequest::At(since_ms)).await;
     found.values_mut().filter(|offset| **offset < 0).for_each(|offset| *offset = i64::MAX);
     found
 }
@@ -58,7 +58,7 @@ async fn list(
     survey: &Survey,
     facts: &Facts,
     partitions: &[&TopicPartition],
-    question: Question,
+    wanted: OffsetRequest,
 ) -> ByPartition {
     let mut by_leader: BTreeMap<BrokerId, Vec<&TopicPartition>> = BTreeMap::new();
     for partition in partitions {
@@ -66,7 +66,7 @@ async fn list(
             by_leader.entry(leader).or_default().push(partition);
         }
     }
-    let asking = by_leader.iter().map(|(leader, led)| list_at(survey, *leader, led, question));
+    let asking = by_leader.iter().map(|(leader, led)| list_at(survey, *leader, led, wanted));
     join_all(asking).await.into_iter().flatten().collect()
 }
 
@@ -74,11 +74,11 @@ async fn list_at(
     survey: &Survey,
     leader: BrokerId,
     led: &[&TopicPartition],
-    question: Question,
+    wanted: OffsetRequest,
 ) -> ByPartition {
     let mut found = ByPartition::new();
     for batch in led.chunks(BATCH) {
-        let Some(answer) = survey.ask(leader, SUBJECT, &request(batch, question)).await else {
+        let Some(answer) = survey.ask(leader, SUBJECT, &request(batch, wanted)).await else {
             break;
         };
         for topic in answer.topics {
@@ -89,10 +89,10 @@ async fn list_at(
     found
 }
 
-fn request(partitions: &[&TopicPartition], question: Question) -> ListOffsetsRequest {
-    let (timestamp, isolation_level) = match question {
-        Question::At(timestamp) => (timestamp, 0),
-        Question::LastStable => (LATEST, 1),
+fn request(partitions: &[&TopicPartition], wanted: OffsetRequest) -> ListOffsetsRequest {
+    let (timestamp, isolation_level) = match wanted {
+        OffsetRequest::At(timestamp) => (timestamp, 0),
+        OffsetRequest::LastStable => (LATEST, 1),
     };
     let ask =
         |partition_index| ListOffsetsPartition { partition_index, timestamp, ..Default::default() };
