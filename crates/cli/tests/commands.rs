@@ -80,7 +80,8 @@ impl Node {
         format_options: &str,
     ) -> Node {
         let folder = tempfile::tempdir().unwrap();
-        let [client_port, http_port] = [(); 2].map(|()| ports::free());
+        let client_port = ports::free();
+        let http_port = ports::free();
         let controller_port = voter_ports[id - 1];
         let voters = voter_ports.iter().zip(1..).map(|(port, id)| format!("{id}@127.0.0.1:{port}"));
         let voters = voters.collect::<Vec<_>>().join(",");

@@ -51,7 +51,8 @@ fn line(stats: &BenchStats) -> String {
     let megabytes = second.bytes as f64 / 1e6;
     line += &format!("{:>11} records/s {megabytes:>8.1} MB/s", second.records);
     if !second.latencies.is_empty() {
-        let [p50, p99] = [50.0, 99.0].map(|percent| second.latencies.percentile_ms(percent));
+        let p50 = second.latencies.percentile_ms(50.0);
+        let p99 = second.latencies.percentile_ms(99.0);
         let max = second.latencies.max_ms();
         line += &format!("  p50 {p50:.1} ms  p99 {p99:.1} ms  max {max:.1} ms");
     }

@@ -25,8 +25,7 @@ impl Report {
         let mut json = serde_json::Map::new();
         json.insert("tool".to_owned(), tool.into());
         json.insert("settings".to_owned(), settings);
-        let text = Vec::new();
-        Report { text, json }
+        Report { text: Vec::new(), json }
     }
 
     /// Adds a line, and the fields that say the same.

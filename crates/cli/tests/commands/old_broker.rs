@@ -45,7 +45,8 @@ fn relay(mut client: TcpStream, port: u16, too_new: &Sender<(i16, i16)>) -> io::
     let mut node = TcpStream::connect(("127.0.0.1", port))?;
     loop {
         let request = read_frame(&mut client)?;
-        let [key, version] = [4, 6].map(|at| i16::from_be_bytes([request[at], request[at + 1]]));
+        let key = i16::from_be_bytes([request[4], request[5]]);
+        let version = i16::from_be_bytes([request[6], request[7]]);
         if key == ApiKey::ApiVersions.code() {
             let correlation_id = i32::from_be_bytes(request[8..12].try_into().unwrap());
             client.write_all(&versions(version, correlation_id))?;
@@ -63,7 +64,9 @@ fn relay(mut client: TcpStream, port: u16, too_new: &Sender<(i16, i16)>) -> io::
 fn start() -> (Node, Receiver<(i16, i16)>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let proxy = listener.local_addr().unwrap();
-    let [controller, open, old] = [(); 3].map(|()| ports::free());
+    let controller = ports::free();
+    let open = ports::free();
+    let old = ports::free();
     let (sender, too_new) = mpsc::channel();
     thread::spawn(move || {
         for client in listener.incoming().flatten() {

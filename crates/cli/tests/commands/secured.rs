@@ -21,9 +21,13 @@ const SESSION: Duration = Duration::from_millis(1_500);
 /// A node whose folder has the properties of these clients: `admin`, a super user without a login,
 /// and `scram`, `plain`, `oauth` and `ssl`, which all are `User:alice`.
 fn start() -> Node {
-    let [controller, open, ssl, sasl] = [(); 4].map(|()| ports::free());
-    let [plain, scram, oauth] =
-        [LoginModule::Plain, LoginModule::Scram, LoginModule::OAuthBearer].map(LoginModule::class);
+    let controller = ports::free();
+    let open = ports::free();
+    let ssl = ports::free();
+    let sasl = ports::free();
+    let plain = LoginModule::Plain.class();
+    let scram = LoginModule::Scram.class();
+    let oauth = LoginModule::OAuthBearer.class();
     let trust = format!("ssl.truststore.type=PEM\nssl.truststore.location={STORES}/ca.pem");
     let key = |name| {
         format!("ssl.keystore.location={STORES}/{name}.jks\nssl.keystore.password=store-secret")

@@ -103,7 +103,9 @@ pub async fn run(mut args: E2eLatencyArgs) -> Result<(), Failure> {
         }
     }
     drop(progress);
-    let [p50, p99, p999] = [50.0, 99.0, 99.9].map(|p| latencies.percentile_ms(p).floor());
+    let p50 = latencies.percentile_ms(50.0).floor();
+    let p99 = latencies.percentile_ms(99.0).floor();
+    let p999 = latencies.percentile_ms(99.9).floor();
     output.line(format_args!("Avg latency: {:.4} ms", latencies.mean_ms()));
     output.line(format_args!("Percentiles: 50th = {p50}, 99th = {p99}, 99.9th = {p999}"));
     output.json(&json!({"records": plan.records, "latencyMs": latencies.json()}));

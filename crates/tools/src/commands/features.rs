@@ -174,12 +174,14 @@ async fn describe(args: &FeaturesArgs, node: Option<i32>) -> Result<(), Failure>
             "finalizedVersionLevel": finalized,
             "epoch": epoch,
         }));
-        let [min, max, finalized] =
-            [min, max, finalized].map(|level| match release::name_of(level) {
-                _ if name != METADATA_VERSION => level.to_string(),
-                Some(release) => release.to_owned(),
-                None => format!("UNKNOWN {level}"),
-            });
+        let shown = |level| match release::name_of(level) {
+            _ if name != METADATA_VERSION => level.to_string(),
+            Some(release) => release.to_owned(),
+            None => format!("UNKNOWN {level}"),
+        };
+        let min = shown(min);
+        let max = shown(max);
+        let finalized = shown(finalized);
         let epoch = epoch.map_or_else(|| "-".to_owned(), |epoch| epoch.to_string());
         args.output.line(format!(
             "Feature: {name:40}  SupportedMinVersion: {min:15}  SupportedMaxVersion: {max:15}  \

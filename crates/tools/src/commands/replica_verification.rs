@@ -135,9 +135,13 @@ async fn find_partitions(
             let next =
                 next.map_err(|error| Failure::new(format!("{topic}-{}: {error}", found.index)))?;
             let replicas = found.replicas.clone();
-            let fetched = Vec::new();
-            let partition =
-                Partition { replicas, next, high_watermark: next, is_blocked: false, fetched };
+            let partition = Partition {
+                replicas,
+                next,
+                high_watermark: next,
+                is_blocked: false,
+                fetched: Vec::new(),
+            };
             partitions.insert((topic.clone(), found.index), partition);
         }
     }

@@ -111,7 +111,8 @@ pub async fn run(args: ReplicasArgs) -> Result<(), Failure> {
     let names = choose(&cluster, &verify).await?;
     let once_compacted = verify.once_compacted.as_deref().map(TopicFilter::new).transpose()?;
     let examiner = Examiner { cluster, once_compacted, progress: Progress::bytes("read", None) };
-    let begun = journal.notes.partitions.iter().map(|it| (it.topic.clone(), it.partition));
+    let begun =
+        journal.notes.partitions.iter().map(|origin| (origin.topic.clone(), origin.partition));
     let mut tally = Tally { incomplete: begun.collect(), ..Tally::default() };
     let mut repairer = Repairer { examiner: &examiner, args: &verify, output, stop: None };
     // A partition that lacks a replica does not wait for the reading of all others.

@@ -66,7 +66,10 @@ impl Latencies {
     }
 
     pub(crate) fn json(&self) -> Value {
-        let [p50, p95, p99, p999] = [50.0, 95.0, 99.0, 99.9].map(|p| self.percentile_ms(p));
+        let p50 = self.percentile_ms(50.0);
+        let p95 = self.percentile_ms(95.0);
+        let p99 = self.percentile_ms(99.0);
+        let p999 = self.percentile_ms(99.9);
         let mean = self.mean_ms();
         let max = self.max_ms();
         json!({"mean": mean, "max": max, "p50": p50, "p95": p95, "p99": p99, "p999": p999})

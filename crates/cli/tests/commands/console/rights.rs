@@ -16,7 +16,9 @@ const SCRAM: &str = "SCRAM-SHA-256";
 /// A node with a console at `url` for one of the listeners SSL and LOGIN. The node's certificate
 /// and `admin` are super users.
 fn launch(url: &str, listener: &str, more: &str) -> Node {
-    let [controller, ssl, sasl] = [(); 3].map(|()| ports::free());
+    let controller = ports::free();
+    let ssl = ports::free();
+    let sasl = ports::free();
     let properties = format!(
         "listeners=CONTROLLER://127.0.0.1:{controller},SSL://127.0.0.1:{ssl},LOGIN://127.0.0.1:{sasl}
          listener.security.protocol.map=CONTROLLER:SSL,SSL:SSL,LOGIN:SASL_SSL

@@ -164,7 +164,9 @@ impl RuleArgs {
                 (self.consumer, ResourceKind::Topic, &[Read, Describe]),
                 (self.consumer, ResourceKind::Group, &[Read]),
             ];
-            let wanted = roles.into_iter().filter(|(is_given, of, _)| *is_given && *of == kind);
+            let wanted = roles
+                .into_iter()
+                .filter(|(is_given, role_kind, _)| *is_given && *role_kind == kind);
             return Ok(wanted.flat_map(|(_, _, operations)| operations).copied().collect());
         }
         if self.operation.is_empty() {

@@ -103,7 +103,7 @@ async fn alter_quotas(
 
 /// Refuses keys that the entity cannot have.
 fn check_keys(entity: &Entity, changes: &Changes) -> Result<(), Failure> {
-    let (allowed, of, is_allowed): (_, _, fn(&str) -> bool) = match entity.types[..] {
+    let (allowed, plural, is_allowed): (_, _, fn(&str) -> bool) = match entity.types[..] {
         [EntityType::Ips] => ("connection quota", "ips", |key| key == IP_QUOTA),
         [EntityType::Users] => ("quota and SCRAM credential", "users", |key| {
             CLIENT_QUOTAS.contains(&key) || is_credential(key)
@@ -121,7 +121,7 @@ fn check_keys(entity: &Entity, changes: &Changes) -> Result<(), Failure> {
         _ => ("added", format!("Set({})", join(&added, ", "))),
     };
     Err(Failure::new(format!(
-        "Only {allowed} configs can be {verb} for '{of}' using --bootstrap-server. Unexpected \
+        "Only {allowed} configs can be {verb} for '{plural}' using --bootstrap-server. Unexpected \
          config names: {names}"
     )))
 }
@@ -153,12 +153,14 @@ fn parse_credential(hash: ScramHash, text: &str) -> Result<NewCredential, Failur
 fn named_parts(entity: &Entity) -> QuotaEntity {
     let parts = entity.types.iter().zip(&entity.names);
     parts
-        .map(|(of, name)| (wire_name(*of).to_owned(), (!name.is_empty()).then(|| name.clone())))
+        .map(|(entity_type, name)| {
+            (wire_name(*entity_type).to_owned(), (!name.is_empty()).then(|| name.clone()))
+        })
         .collect()
 }
 
-fn wire_name(of: EntityType) -> &'static str {
-    if of == EntityType::Clients { "client-id" } else { of.singular() }
+fn wire_name(entity_type: EntityType) -> &'static str {
+    if entity_type == EntityType::Clients { "client-id" } else { entity_type.singular() }
 }
 
 fn quota_line(owner: &QuotaEntity, values: &BTreeMap<String, f64>) -> String {

@@ -163,7 +163,7 @@ impl EntityArgs {
             (Brokers, self.broker_defaults.then(String::new)),
             (Ips, self.ip_defaults.then(String::new)),
         ];
-        options.into_iter().filter_map(|(of, name)| Some((of, name?)))
+        options.into_iter().filter_map(|(entity_type, name)| Some((entity_type, name?)))
     }
 }
 

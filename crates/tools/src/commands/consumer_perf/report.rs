@@ -58,7 +58,8 @@ impl Report {
     ) {
         let (columns, mut document) = figures("total", from, to);
         if has_line {
-            let [start, end] = [from, to].map(|sample| self.dates.format(sample.time));
+            let start = self.dates.format(from.time);
+            let end = self.dates.format(to.time);
             self.output.line(format_args!("{start}, {end}, {columns}"));
         }
         if let Some(client_id) = metrics_of {

@@ -149,7 +149,8 @@ impl Facts {
 
     /// The brokers that serve and take new replicas.
     pub fn open_brokers(&self) -> Vec<BrokerId> {
-        let open = self.brokers.iter().filter(|(_, it)| it.serves() && !it.is_cordoned());
+        let open =
+            self.brokers.iter().filter(|(_, broker)| broker.serves() && !broker.is_cordoned());
         open.map(|(id, _)| *id).collect()
     }
 
@@ -176,7 +177,8 @@ impl Broker {
     }
 
     fn is_cordoned(&self) -> bool {
-        !self.directories.is_empty() && self.directories.values().all(|it| it.is_cordoned)
+        !self.directories.is_empty()
+            && self.directories.values().all(|directory| directory.is_cordoned)
     }
 }
 
@@ -196,7 +198,7 @@ impl Settings {
     pub fn is_own(&self, key: &str) -> bool {
         const DYNAMIC_TOPIC_OR_BROKER: [i8; 2] = [1, 2];
         let mut own =
-            self.0.iter().filter(|it| DYNAMIC_TOPIC_OR_BROKER.contains(&it.config_source));
+            self.0.iter().filter(|entry| DYNAMIC_TOPIC_OR_BROKER.contains(&entry.config_source));
         own.any(|entry| entry.name == key)
     }
 }

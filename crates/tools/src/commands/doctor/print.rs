@@ -23,7 +23,7 @@ pub fn text(facts: &Facts, findings: &[Finding]) {
     for (reason, subjects) in &facts.unchecked {
         say("Not checked", format!("{}: {reason}", join(subjects, ", ")));
     }
-    let count = |severity| findings.iter().filter(|it| it.severity == severity).count();
+    let count = |severity| findings.iter().filter(|finding| finding.severity == severity).count();
     let verdict = match (count(Severity::Critical), count(Severity::Warning)) {
         (0, 0) => "no problem found".to_owned(),
         (critical, warnings) => format!("{critical} critical, {}", counted(warnings, "warning")),

@@ -32,7 +32,9 @@ impl Commands {
     pub fn with_plan(&self, verb: &str, arguments: &str, partitions: &[Value]) -> Vec<String> {
         let command = self.line(verb, arguments);
         let plans = partitions.chunks(MAX_PLANNED).map(|chunk| json!({"partitions": chunk}));
-        plans.map(|it| format!("echo {} | {command} /dev/stdin", quoted(&it.to_string()))).collect()
+        plans
+            .map(|plan| format!("echo {} | {command} /dev/stdin", quoted(&plan.to_string())))
+            .collect()
     }
 }
 

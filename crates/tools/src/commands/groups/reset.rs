@@ -159,7 +159,9 @@ async fn plan(cluster: &ClusterClient, args: &GroupsArgs, group: &str) -> Result
             Offset(current.get().saturating_add(by))
         } else if let Some(timestamp) = timestamp {
             since(cluster, &partition, timestamp, args.output).await?
-        } else if let (true, Some(current)) = (reset.to_current, current) {
+        } else if reset.to_current
+            && let Some(current) = current
+        {
             current
         } else if reset.to_earliest {
             at(cluster, &partition, EARLIEST).await?

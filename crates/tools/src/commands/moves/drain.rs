@@ -129,7 +129,9 @@ async fn retire(
     let cluster = &job.cluster;
     let output = job.args.output;
     let began = Instant::now();
-    for voter in cluster.describe_quorum().await?.voters.iter().filter(|of| ids.contains(&of.id)) {
+    for voter in
+        cluster.describe_quorum().await?.voters.iter().filter(|voter| ids.contains(&voter.id))
+    {
         output.note(format!(
             "Node {0} is also a controller; take it out of the quorum with `millrace quorum \
              remove-controller --controller-id {0}`.",

@@ -112,10 +112,11 @@ impl Journal {
             notes.partitions.clear();
         }
         notes.moving = moves.iter().map(origin).collect();
-        let known =
-            BTreeSet::from_iter(notes.partitions.iter().map(|of| (&of.topic, of.partition)));
+        let known = BTreeSet::from_iter(
+            notes.partitions.iter().map(|origin| (&origin.topic, origin.partition)),
+        );
         let mut new = notes.moving.clone();
-        new.retain(|of| !known.contains(&(&of.topic, of.partition)));
+        new.retain(|origin| !known.contains(&(&origin.topic, origin.partition)));
         notes.partitions.extend(new);
         self.save()
     }

@@ -92,7 +92,8 @@ impl Layout {
         let mut after = self.clone();
         for Move { partition, to, .. } in moves {
             if let Some(partition) = after.partitions.get_mut(partition) {
-                (partition.replicas, partition.leader) = (to.clone(), to.first().copied());
+                partition.replicas = to.clone();
+                partition.leader = to.first().copied();
             }
         }
         after

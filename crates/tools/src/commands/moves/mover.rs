@@ -62,7 +62,8 @@ pub async fn run(
             cluster
                 .retry("elections", || cluster.elect_leaders(ElectionType::Preferred, names()))
                 .await?;
-            throttle::clear(cluster, journal, |of| matches!(of, Resource::Topic(_))).await?;
+            throttle::clear(cluster, journal, |resource| matches!(resource, Resource::Topic(_)))
+                .await?;
         }
         Ok::<(), Failure>(())
     };
@@ -91,7 +92,8 @@ pub async fn clean_up(cluster: &ClusterClient, journal: &mut Journal) -> Result<
 }
 
 async fn start(cluster: &ClusterClient, batch: &[Move]) -> Result<(), Failure> {
-    let targets = Vec::from_iter(batch.iter().map(|of| (&of.partition, Some(&of.to[..]))));
+    let targets =
+        Vec::from_iter(batch.iter().map(|planned| (&planned.partition, Some(&planned.to[..]))));
     let results =
         cluster.retry("the moves", || cluster.alter_reassignments(&targets, false)).await?;
     results.into_iter().try_for_each(|(partition, result)| {
@@ -111,12 +113,18 @@ async fn wait(cluster: &ClusterClient, batch: &[Move], meter: &mut Meter) -> Res
         pause = (pause * 2).min(PAUSES[1]);
         let topics = || Some(running.iter().map(|planned| planned.partition.0.as_str()).collect());
         let layout = cluster.retry("the moves", || survey::places(cluster, topics())).await?;
-        let replicas = |of: &Move| layout.partitions.get(&of.partition).map(|now| &now.replicas);
-        for ended in running.extract_if(.., |of| replicas(of).is_none_or(|now| *now == of.to)) {
+        let replicas =
+            |planned: &Move| layout.partitions.get(&planned.partition).map(|now| &now.replicas);
+        for ended in
+            running.extract_if(.., |planned| replicas(planned).is_none_or(|now| *now == planned.to))
+        {
             meter.count(ended);
         }
         // While a partition moves, its replicas begin with the target.
-        match running.iter().find(|of| replicas(of).is_some_and(|now| !now.starts_with(&of.to))) {
+        match running
+            .iter()
+            .find(|planned| replicas(planned).is_some_and(|now| !now.starts_with(&planned.to)))
+        {
             None => seen_at = Instant::now(),
             Some(_) if seen_at.elapsed() < LAG_LIMIT => {}
             Some(Move { partition, to, .. }) => {
@@ -127,16 +135,18 @@ async fn wait(cluster: &ClusterClient, batch: &[Move], meter: &mut Meter) -> Res
                 )));
             }
         }
-        meter.show(cluster, &running, running.iter().find_map(|of| layout.obstacle(of))).await;
+        meter
+            .show(cluster, &running, running.iter().find_map(|planned| layout.obstacle(planned)))
+            .await;
     }
     Ok(())
 }
 
 async fn cancel(cluster: &ClusterClient, journal: &Journal) -> Result<(), ClientError> {
     let origins = journal.notes.moving.iter();
-    let mut origins = Vec::from_iter(
-        origins.map(|of| ((of.topic.clone(), of.partition), survey::brokers(&of.replicas))),
-    );
+    let mut origins = Vec::from_iter(origins.map(|origin| {
+        ((origin.topic.clone(), origin.partition), survey::brokers(&origin.replicas))
+    }));
     let cancels = Vec::from_iter(origins.iter().map(|(name, _)| (name, None)));
     let results = match cluster.alter_reassignments(&cancels, true).await {
         // Without this right the command has begun no move.

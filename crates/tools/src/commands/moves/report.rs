@@ -37,8 +37,9 @@ pub fn print(layout: &Layout, moves: &[Move], output: Output) {
             change(|load| load.leaders.to_string()),
             change(|load| HumanBytes(load.bytes).to_string()),
         ]);
-        let [before, after] = loads
-            .map(|of| json!({"replicas": of.replicas, "leaders": of.leaders, "bytes": of.bytes}));
+        let document = |load: Load| json!({"replicas": load.replicas, "leaders": load.leaders, "bytes": load.bytes});
+        let before = document(before[id]);
+        let after = document(after[id]);
         brokers.push(json!({
             "id": id.get(), "rack": rack, "state": state, "before": before, "after": after,
         }));
@@ -51,7 +52,10 @@ pub fn print(layout: &Layout, moves: &[Move], output: Output) {
         json!({"topic": topic, "partition": index, "from": from, "replicas": to, "bytes": bytes})
     });
     output.json(&json!({"brokers": brokers, "partitions": Vec::from_iter(partitions)}));
-    let narrowed = moves.iter().filter(|of| layout.racks(&of.to) < layout.racks(&of.from)).count();
+    let narrowed = moves
+        .iter()
+        .filter(|planned| layout.racks(&planned.to) < layout.racks(&planned.from))
+        .count();
     if narrowed > 0 {
         eprintln!(
             "WARN: {narrowed} partition{} will lie in fewer racks than now.",

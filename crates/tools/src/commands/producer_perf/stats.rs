@@ -147,7 +147,10 @@ impl Period {
         let records = latencies.len();
         let max = latencies.max_ms();
         let mean = if latencies.is_empty() { f64::NAN } else { latencies.mean_ms() };
-        let [p50, p95, p99, p999] = [50.0, 95.0, 99.0, 99.9].map(|p| latencies.percentile_ms(p));
+        let p50 = latencies.percentile_ms(50.0);
+        let p95 = latencies.percentile_ms(95.0);
+        let p99 = latencies.percentile_ms(99.0);
+        let p999 = latencies.percentile_ms(99.9);
         format!(
             "{records} {noun} sent, {rate:.6} records/sec ({megabytes:.2} MB/sec), \
              {mean:.2} ms avg latency, {max:.2} ms max latency, {p50:.0} ms 50th, \

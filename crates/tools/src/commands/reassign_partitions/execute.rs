@@ -155,8 +155,9 @@ async fn set_throttles(
     args: &ExecuteArgs,
     output: Output,
 ) -> Result<(), ClientError> {
-    let [between_brokers, between_dirs] = [args.throttle, args.replica_alter_log_dirs_throttle]
-        .map(|rate| rate.filter(|rate| *rate >= 0).map(|rate| rate.to_string()));
+    let rate_text = |rate: Option<i64>| rate.filter(|rate| *rate >= 0).map(|rate| rate.to_string());
+    let between_brokers = rate_text(args.throttle);
+    let between_dirs = rate_text(args.replica_alter_log_dirs_throttle);
     if between_brokers.is_some() || between_dirs.is_some() {
         output.note(
             "Warning: You must run --verify periodically, until the reassignment completes, to \

@@ -49,7 +49,9 @@ impl Examiner {
         let look = || async {
             match self.cluster.fetch_topic(topic, false).await {
                 Err(error) if is_gone(&error) => Ok(None),
-                found => found.map(|it| it.partition(*index).map(|state| (it.id, state.clone()))),
+                found => found.map(|metadata| {
+                    metadata.partition(*index).map(|state| (metadata.id, state.clone()))
+                }),
             }
         };
         Box::pin(self.cluster.retry(topic, look)).await
@@ -136,7 +138,9 @@ impl Examiner {
             }
         };
         let entries = Box::pin(self.cluster.retry(topic, look)).await?;
-        Ok(entries.map(|all| all.into_iter().filter_map(|it| Some((it.name, it.value?))).collect()))
+        Ok(entries.map(|all| {
+            all.into_iter().filter_map(|entry| Some((entry.name, entry.value?))).collect()
+        }))
     }
 
     /// The bytes of a partition's log on a broker, if it has one.
@@ -146,7 +150,10 @@ impl Examiner {
         broker: BrokerId,
     ) -> Result<Option<i64>, ClientError> {
         let directories = Box::pin(self.cluster.describe_log_dirs(broker)).await?;
-        Ok(directories.iter().find_map(|it| it.replicas.get(name)).map(|log| log.size_bytes))
+        Ok(directories
+            .iter()
+            .find_map(|directory| directory.replicas.get(name))
+            .map(|log| log.size_bytes))
     }
 
     /// Whether the logs of all these brokers are known to have `bytes` or more.
@@ -163,7 +170,7 @@ impl Examiner {
     async fn rules(&self, topic: &str) -> Result<Option<(Rules, Option<i64>)>, ClientError> {
         let Some(settings) = self.settings(topic).await? else { return Ok(None) };
         let number =
-            |name: &str| settings.get(name).and_then(|it| it.parse().ok()).unwrap_or(0_i64);
+            |name: &str| settings.get(name).and_then(|value| value.parse().ok()).unwrap_or(0_i64);
         let policy = settings.get("cleanup.policy").map_or("", String::as_str);
         let now_ms = self.cluster.host().clock.wall().get();
         let expired_before_ms = match number("retention.ms") {
@@ -171,7 +178,8 @@ impl Examiner {
             retention_ms @ 0.. => (now_ms + CLOCK_MARGIN_MS).saturating_sub(retention_ms),
             _ => i64::MIN,
         };
-        let was_compacted = self.once_compacted.as_ref().is_some_and(|it| it.matches(topic));
+        let was_compacted =
+            self.once_compacted.as_ref().is_some_and(|filter| filter.matches(topic));
         let rules = Rules {
             is_compacted: policy.contains("compact") || was_compacted,
             expired_before_ms,

@@ -113,7 +113,7 @@ impl<'a, L: Logs> Merge<'a, L> {
         let Some(base) = base.filter(|base| base.get() < goal) else { return Ok(None) };
         let mut variants: Vec<(Set, Batch)> = Vec::new();
         for (place, (_, batches)) in self.streams.iter_mut().enumerate() {
-            let Some(batch) = batches.pop_front_if(|it| it.header.base_offset == base) else {
+            let Some(batch) = batches.pop_front_if(|batch| batch.header.base_offset == base) else {
                 continue;
             };
             match variants.iter_mut().find(|(_, known)| known.header.crc == batch.header.crc) {
@@ -200,7 +200,8 @@ impl Entry {
 
 /// A hash that is wide enough to stand for its value.
 pub fn wide_hash(hasher: &RandomState, value: &impl std::hash::Hash) -> u128 {
-    let [high, low] = [0_u8, 1].map(|half| u128::from(hasher.hash_one((half, value))));
+    let high = u128::from(hasher.hash_one((0_u8, value)));
+    let low = u128::from(hasher.hash_one((1_u8, value)));
     (high << 64) | low
 }
 

@@ -126,7 +126,8 @@ impl Repair<'_> {
             journal.notes.partitions.push(Origin { topic, partition, replicas: numbers(replicas) });
             journal.save()?;
         }
-        let others = replicas.iter().filter(|it| !whole.contains(it) && **it != damaged);
+        let others =
+            replicas.iter().filter(|broker| !whole.contains(broker) && **broker != damaged);
         let staying = Vec::from_iter(whole.iter().chain(others).copied());
         let reordered = [&staying[..], &[damaged]].concat();
         self.reassign(&reordered, false).await?;
@@ -152,11 +153,11 @@ impl Repair<'_> {
         )?;
         let directories = cluster.retry("the logs", || cluster.describe_log_dirs(damaged)).await?;
         refuse_if(
-            directories.iter().all(|it| it.is_cordoned || it.error.is_some()),
+            directories.iter().all(|directory| directory.is_cordoned || directory.error.is_some()),
             format!("broker {damaged} is cordoned and would not get its replica back; uncordon it"),
         )?;
         let settings = self.examiner.settings(&self.name.0).await?.unwrap_or_default();
-        let minimum = settings.get("min.insync.replicas").and_then(|it| it.parse().ok());
+        let minimum = settings.get("min.insync.replicas").and_then(|value| value.parse().ok());
         if minimum.is_some_and(|minimum: usize| minimum >= replicas.len()) {
             let name = partition_name(self.name);
             eprintln!(
@@ -229,7 +230,9 @@ impl Repair<'_> {
     async fn lead_by(&self, wanted: &[BrokerId]) -> Result<BrokerId, Failure> {
         let began = Instant::now();
         loop {
-            if let Some(leader) = self.state().await?.leader.filter(|it| wanted.contains(it)) {
+            if let Some(leader) =
+                self.state().await?.leader.filter(|leader| wanted.contains(leader))
+            {
                 return Ok(leader);
             }
             refuse_if(
@@ -342,7 +345,8 @@ impl Repair<'_> {
 
     /// Prints a line about the partition, or `document` with the partition's name.
     pub fn tell(&self, text: &str, mut document: serde_json::Value) {
-        (document["topic"], document["partition"]) = (json!(self.name.0), json!(self.name.1));
+        document["topic"] = json!(self.name.0);
+        document["partition"] = json!(self.name.1);
         let line = format!("{}: {text}.", partition_name(self.name));
         self.examiner.progress.suspend(|| self.output.print(line, &document));
     }

@@ -180,8 +180,8 @@ impl Shown {
         let or_not_known =
             |ids: &Option<Vec<BrokerId>>| ids.as_ref().map_or_else(|| "N/A".to_owned(), joined);
         let moving = self.move_of(partition).map(|moving| {
-            let [adding, removing] =
-                [&moving.adding_replicas, &moving.removing_replicas].map(joined);
+            let adding = joined(&moving.adding_replicas);
+            let removing = joined(&moving.removing_replicas);
             format!("\tAdding Replicas: {adding}\tRemoving Replicas: {removing}")
         });
         format!(

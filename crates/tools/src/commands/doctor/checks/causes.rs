@@ -44,7 +44,9 @@ pub struct Impact<'a> {
 pub fn trace(facts: &Facts) -> BTreeMap<(BrokerId, Fault<'_>), Impact<'_>> {
     let mut causes = BTreeMap::new();
     for id in facts.brokers.keys() {
-        causes.extend(faults_of(facts, *id).into_iter().map(|it| ((*id, it), Impact::default())));
+        causes.extend(
+            faults_of(facts, *id).into_iter().map(|fault| ((*id, fault), Impact::default())),
+        );
     }
     for (name, partition) in &facts.partitions {
         let in_sync = Vec::from_iter(partition.isr.iter().filter(|id| !is_down(facts, **id)));
@@ -81,7 +83,9 @@ pub fn faults_of(facts: &Facts, id: BrokerId) -> Vec<Fault<'_>> {
     let is_damaged = broker.report.as_ref().is_some_and(|report| report.damaged_replicas > 0);
     let mut faults = Vec::from_iter(is_cut_off(facts, broker).then_some(Fault::CutOff));
     faults.extend(broker.silence.as_ref().map(|_| Fault::Unreachable));
-    faults.extend(broker.directories.iter().filter_map(|(path, it)| disk_fault(path, it)));
+    faults.extend(
+        broker.directories.iter().filter_map(|(path, directory)| disk_fault(path, directory)),
+    );
     faults.extend(is_damaged.then_some(Fault::Damaged));
     faults
 }
@@ -89,7 +93,10 @@ pub fn faults_of(facts: &Facts, id: BrokerId) -> Vec<Fault<'_>> {
 /// Whether a broker is gone. Without a controller none is fenced, so silence decides then.
 pub fn is_down(facts: &Facts, id: BrokerId) -> bool {
     let is_lost = matches!(facts.quorum, Quorum::Lost);
-    facts.brokers.get(&id).is_none_or(|it| it.silence.is_some() && (it.is_fenced || is_lost))
+    facts
+        .brokers
+        .get(&id)
+        .is_none_or(|broker| broker.silence.is_some() && (broker.is_fenced || is_lost))
 }
 
 fn is_cut_off(facts: &Facts, broker: &Broker) -> bool {

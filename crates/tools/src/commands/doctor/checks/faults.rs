@@ -68,7 +68,8 @@ impl Case<'_> {
     fn unreachable(&self) -> Finding {
         let id = self.id;
         let why = self.silence();
-        let led = self.facts.partitions.values().filter(|it| it.leader == Some(id)).count();
+        let led =
+            self.facts.partitions.values().filter(|partition| partition.leader == Some(id)).count();
         let problem = format!("broker {id} is not fenced, but does not answer here: {why}");
         let advice = "check its load, its certificate, the firewall and its advertised.listeners";
         Check::BrokerUnreachable
@@ -126,7 +127,8 @@ impl Case<'_> {
 
     fn damaged(&self) -> Finding {
         let report = self.facts.brokers[&self.id].report.as_ref();
-        let replicas = counted(report.map_or(0, |it| it.damaged_replicas as usize), "replica");
+        let replicas =
+            counted(report.map_or(0, |report| report.damaged_replicas as usize), "replica");
         let problem = format!("broker {} has damaged batches in {replicas}", self.id);
         let advice = "its log names them, and it fetches them again if another replica has them; \
                       if damage returns, replace the disk";
@@ -147,10 +149,11 @@ impl Case<'_> {
     fn behind(&self) -> Finding {
         let Case { facts, commands, id, impact } = self;
         let behind = || impact.below_min_insync.iter().chain(&impact.under_replicated);
-        let leaders = BTreeSet::from_iter(behind().filter_map(|it| facts.partitions[*it].leader));
+        let leaders =
+            BTreeSet::from_iter(behind().filter_map(|name| facts.partitions[*name].leader));
         let problem = format!("broker {id} is behind the leaders on {}", named("broker", leaders));
         let throttled =
-            behind().map(|(topic, _)| topic).filter(|it| settings::is_throttled(facts, it));
+            behind().map(|(topic, _)| topic).filter(|topic| settings::is_throttled(facts, topic));
         let throttled = BTreeSet::from_iter(throttled);
         if throttled.is_empty() {
             let advice = "after a restart, wait while it catches up; otherwise check the network \
@@ -183,7 +186,8 @@ impl Case<'_> {
             partition.leader.is_none() && partition.offline.len() < partition.replicas.len()
         };
         let electable = leaderless.iter().copied().filter(has_candidate);
-        let plan = Vec::from_iter(electable.map(|it| json!({"topic": it.0, "partition": it.1})));
+        let plan =
+            Vec::from_iter(electable.map(|name| json!({"topic": name.0, "partition": name.1})));
         if plan.is_empty() {
             return finding;
         }
@@ -202,8 +206,13 @@ impl Case<'_> {
     /// A drain needs a leader to copy from, and another broker for each replica.
     fn offer_drain(&self, finding: Finding, condition: &str) -> Finding {
         let open = self.facts.open_brokers();
-        let mut hosted = self.facts.partitions.values().filter(|it| it.replicas.contains(&self.id));
-        let has_room = hosted.all(|it| open.iter().any(|other| !it.replicas.contains(other)));
+        let mut hosted = self
+            .facts
+            .partitions
+            .values()
+            .filter(|partition| partition.replicas.contains(&self.id));
+        let has_room =
+            hosted.all(|partition| open.iter().any(|other| !partition.replicas.contains(other)));
         if !has_room || !self.impact.leaderless.is_empty() {
             return finding;
         }

@@ -17,7 +17,8 @@ const MIN_DIFFERENCE: usize = 6;
 
 /// Checks the leaders, unless a fault or a reassignment explains where they are.
 pub fn check(facts: &Facts, commands: &Commands) -> Vec<Finding> {
-    let has_fault = trace(facts).keys().any(|(_, it)| !matches!(it, Fault::DiskNearlyFull(_)));
+    let has_fault =
+        trace(facts).keys().any(|(_, fault)| !matches!(fault, Fault::DiskNearlyFull(_)));
     let is_moving = facts.moves.as_ref().is_some_and(|moves| !moves.is_empty());
     let problem = skew(facts, |partition| partition.leader).filter(|_| !has_fault && !is_moving);
     let Some(finding) = problem.map(|problem| Check::LeaderSkew.warning(problem)) else {

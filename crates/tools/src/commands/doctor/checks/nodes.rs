@@ -39,8 +39,9 @@ pub fn clocks(facts: &Facts, _: &Commands) -> Vec<Finding> {
         (certain_ms > MAX_CLOCK_DIFFERENCE_MS).then_some(finding)
     };
     let brokers = facts.brokers.iter();
-    let found = brokers
-        .filter_map(|(id, it)| compare(&format!("broker {id}"), it.clock?, Severity::Warning));
+    let found = brokers.filter_map(|(id, broker)| {
+        compare(&format!("broker {id}"), broker.clock?, Severity::Warning)
+    });
     found.chain(compare("this command's machine", Clock::default(), Severity::Note)).collect()
 }
 
@@ -109,7 +110,8 @@ pub fn upgrade(facts: &Facts, commands: &Commands) -> Vec<Finding> {
     if highest.is_empty() {
         return Vec::new();
     }
-    let levels = Vec::from_iter(highest.iter().map(|(name, it)| quoted(&format!("{name}={it}"))));
+    let levels =
+        Vec::from_iter(highest.iter().map(|(name, level)| quoted(&format!("{name}={level}"))));
     let problem =
         format!("the upgrade is not finalized: all brokers support {}", join(&levels, ", "));
     let arguments = format!("upgrade --feature {}", join(&levels, " --feature "));

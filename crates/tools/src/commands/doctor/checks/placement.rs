@@ -57,8 +57,9 @@ fn add_replicas(
 ) -> Option<Vec<BrokerId>> {
     let mut replicas = (now.len() == 1).then(|| now.to_vec())?;
     while replicas.len() < SAFE_REPLICAS && !spare.is_empty() {
-        let is_apart =
-            |id: &BrokerId| replicas.iter().all(|it| rack(facts, *it) != rack(facts, *id));
+        let is_apart = |id: &BrokerId| {
+            replicas.iter().all(|replica| rack(facts, *replica) != rack(facts, *id))
+        };
         let place = spare.iter().position(is_apart).unwrap_or(0);
         replicas.push(spare.remove(place));
     }
@@ -67,9 +68,11 @@ fn add_replicas(
 
 fn leave_rack(facts: &Facts, now: &[BrokerId], spare: Vec<BrokerId>) -> Option<Vec<BrokerId>> {
     let (last, kept) = now.split_last().filter(|(_, kept)| !kept.is_empty())?;
-    let shared =
-        rack(facts, *last).filter(|it| kept.iter().all(|id| rack(facts, *id) == Some(it)))?;
-    let apart = spare.into_iter().find(|id| rack(facts, *id).is_some_and(|it| it != shared))?;
+    let shared = rack(facts, *last)
+        .filter(|last_rack| kept.iter().all(|id| rack(facts, *id) == Some(last_rack)))?;
+    let apart = spare
+        .into_iter()
+        .find(|id| rack(facts, *id).is_some_and(|other_rack| other_rack != shared))?;
     Some([kept, &[apart]].concat())
 }
 

@@ -87,8 +87,9 @@ pub fn of_topics(facts: &Facts, commands: &Commands) -> Vec<Finding> {
 /// Checks the settings of brokers.
 pub fn of_brokers(facts: &Facts, commands: &Commands) -> Vec<Finding> {
     let key = keys::VERIFICATION;
-    let off =
-        BTreeMap::from_iter(facts.brokers.iter().filter(|(_, it)| it.settings.is(key, "false")));
+    let off = BTreeMap::from_iter(
+        facts.brokers.iter().filter(|(_, broker)| broker.settings.is(key, "false")),
+    );
     if off.is_empty() {
         return Vec::new();
     }
@@ -112,9 +113,10 @@ pub fn throttles(facts: &Facts, commands: &Commands) -> Vec<Finding> {
         return vec![Check::Reassignment.found(Severity::Note, problem).step("watch it", [list])];
     }
     let topics = Vec::from_iter(facts.topics.keys().filter(|topic| is_throttled(facts, topic)));
-    let has_rate = |settings: &Settings| keys::THROTTLED_RATES.iter().any(|it| settings.is_own(it));
+    let has_rate =
+        |settings: &Settings| keys::THROTTLED_RATES.iter().any(|key| settings.is_own(key));
     let brokers =
-        BTreeMap::from_iter(facts.brokers.iter().filter(|(_, it)| has_rate(&it.settings)));
+        BTreeMap::from_iter(facts.brokers.iter().filter(|(_, broker)| has_rate(&broker.settings)));
     let mut places = Vec::from_iter((!topics.is_empty()).then(|| named("topic", &topics)));
     places.extend((!brokers.is_empty()).then(|| named("broker", brokers.keys())));
     if places.is_empty() {
@@ -124,7 +126,7 @@ pub fn throttles(facts: &Facts, commands: &Commands) -> Vec<Finding> {
     let lift =
         |id| commands.line("configs", &format!("--alter --broker {id} --delete-config {rates}"));
     let changes =
-        brokers.keys().map(lift).chain(topics.iter().map(|it| lift_throttle(commands, it)));
+        brokers.keys().map(lift).chain(topics.iter().map(|topic| lift_throttle(commands, topic)));
     let finding = Check::Throttle
         .warning(format!("no partition moves, but a throttle is set for {}", places.join(" and ")))
         .effect("a throttled replica that leaves the ISR returns slowly, or never");
@@ -133,7 +135,9 @@ pub fn throttles(facts: &Facts, commands: &Commands) -> Vec<Finding> {
 
 /// Whether a topic lists throttled replicas.
 pub fn is_throttled(facts: &Facts, topic: &str) -> bool {
-    let lists = |it: &Settings| keys::THROTTLED_REPLICAS.iter().any(|key| it.get(key).is_some());
+    let lists = |settings: &Settings| {
+        keys::THROTTLED_REPLICAS.iter().any(|key| settings.get(key).is_some())
+    };
     facts.topics.get(topic).is_some_and(lists)
 }
 

@@ -32,7 +32,8 @@ fn check(expected: &str, words: &str, change: impl FnOnce(&mut Facts)) {
     inherit(&mut facts, keys::MIN_INSYNC, "2");
     change(&mut facts);
     let findings = super::all(&facts, &Commands("-b".to_owned()));
-    let found = findings.iter().map(|it| format!("{:?} {}", it.severity, it.check.name()));
+    let found =
+        findings.iter().map(|finding| format!("{:?} {}", finding.severity, finding.check.name()));
     assert_eq!(join(found, ", "), expected, "{findings:#?}");
     assert!(format!("{findings:?}").contains(words), "{findings:#?}");
 }
@@ -74,7 +75,9 @@ fn a_missing_replica_is_blamed_on_one_cause() {
     check("Critical broker-down", "--election-type unclean", |facts| {
         kill(facts, 3);
         let partition = first(facts);
-        (partition.leader, partition.isr, partition.eligible) = (None, vec![], vec![BrokerId(3)]);
+        partition.leader = None;
+        partition.isr = vec![];
+        partition.eligible = vec![BrokerId(3)];
     });
     check("Critical broker-down, Critical replicas-behind", "t-0: below min.insync", |facts| {
         kill(facts, 3);
@@ -133,7 +136,9 @@ fn a_disk_is_found_before_the_broker_gives_it_up() {
     {
         check(expected, "", |facts| {
             let disk = broker(facts, 1).directories.entry("/data".into()).or_default();
-            (disk.total_bytes, disk.free_bytes, disk.state.sync_ms) = (1_000, free_bytes, sync_ms);
+            disk.total_bytes = 1_000;
+            disk.free_bytes = free_bytes;
+            disk.state.sync_ms = sync_ms;
         });
     }
 }
@@ -154,7 +159,8 @@ fn a_rolling_restart_of_consumers_is_no_loop() {
         let report = RebalanceReport { count, since_first_ms, since_last_ms, most_members };
         check(expected, "", |facts| {
             let group = facts.groups.entry("g".into()).or_default();
-            (group.state, group.rebalances) = (state.into(), Some(report));
+            group.state = state.into();
+            group.rebalances = Some(report);
         });
     }
 }

@@ -14,8 +14,9 @@ pub fn check(facts: &Facts, commands: &Commands) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (producer, Transaction { first_offsets, described }) in &facts.transactions {
         let described = described.as_ref();
-        let is_known =
-            |it: &&TopicPartition| described.is_some_and(|of| of.partitions.contains(it));
+        let is_known = |partition: &&TopicPartition| {
+            described.is_some_and(|transaction| transaction.partitions.contains(partition))
+        };
         let (known, hanging): (Vec<_>, Vec<_>) = first_offsets.keys().partition(is_known);
         let diagnoses = Vec::from_iter(hanging.iter().map(|partition| {
             Diagnosis::of_open(partition, first_offsets[*partition], described, facts.now, &tool)

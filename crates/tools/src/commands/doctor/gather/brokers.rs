@@ -47,7 +47,8 @@ pub async fn gather(survey: &mut Survey, facts: &mut Facts) -> Result<BrokerId, 
         return Err(Failure::new(format!("{problem}{}", why.unwrap_or_default())));
     };
     let finalized = newest.versions.finalized_features.iter();
-    facts.features = finalized.map(|it| (it.name.clone(), it.max_version_level)).collect();
+    facts.features =
+        finalized.map(|feature| (feature.name.clone(), feature.max_version_level)).collect();
     facts.cluster_id.clone_from(&newest.cluster.cluster_id);
     let registered = newest.cluster.brokers.clone();
     visit_new(&survey.cluster, &registered, &mut visits).await;
@@ -94,7 +95,8 @@ async fn visit(client: &ClusterClient, node: &BrokerNode) -> Result<Visit, Clien
     let uncertainty_ms = (client.host().clock.wall().get() - asked_ms) / 2;
     ClientError::check(cluster.error_code, cluster.error_message.clone())?;
     let report: Option<NodeReport> = report::read(&cluster.unknown_tagged_fields);
-    let ahead = report.as_ref().map(|it| it.wall_ms.saturating_sub(asked_ms + uncertainty_ms));
+    let ahead =
+        report.as_ref().map(|report| report.wall_ms.saturating_sub(asked_ms + uncertainty_ms));
     let clock = ahead.map(|ahead_ms| Clock { ahead_ms, uncertainty_ms });
     let request = ApiVersionsRequest {
         client_software_name: "millrace".to_owned(),
@@ -128,7 +130,10 @@ fn broker_of(listed: &DescribeClusterBroker, visit: &Result<Visit, ClientError>)
     let states = report.iter().flat_map(|report| report.directories.clone());
     let directories =
         states.map(|state| (state.path.clone(), Directory { state, ..Directory::default() }));
-    let features = versions.supported_features.iter().map(|it| (it.name.clone(), it.max_version));
+    let features = versions
+        .supported_features
+        .iter()
+        .map(|feature| (feature.name.clone(), feature.max_version));
     let directories = directories.collect();
     let features = features.collect();
     Broker { report: report.clone(), clock: *clock, directories, features, ..broker }

@@ -44,8 +44,10 @@ async fn coordinated_by(survey: &Survey, id: BrokerId, ends: &Offsets) -> BTreeM
     let request =
         ListGroupsRequest { unknown_tagged_fields: report::question(), ..Default::default() };
     let answer = survey.ask(id, SUBJECT, &request).await;
-    let listed =
-        answer.filter(|it| survey.is_ok(SUBJECT, it.error_code)).unwrap_or_default().groups;
+    let listed = answer
+        .filter(|response| survey.is_ok(SUBJECT, response.error_code))
+        .unwrap_or_default()
+        .groups;
     let mut groups = BTreeMap::from_iter(listed.iter().map(|group| {
         let rebalances = report::read(&group.unknown_tagged_fields);
         let state = group.group_state.clone();
@@ -65,7 +67,8 @@ async fn coordinated_by(survey: &Survey, id: BrokerId, ends: &Offsets) -> BTreeM
         let request = OffsetFetchRequest { groups: asked.collect(), ..Default::default() };
         let asking = survey.ask_up_to_version(id, SUBJECT, &request, WITH_TOPIC_NAMES);
         let Some(answer) = asking.await else { break };
-        for fetched in answer.groups.iter().filter(|it| survey.is_ok(SUBJECT, it.error_code)) {
+        for fetched in answer.groups.iter().filter(|group| survey.is_ok(SUBJECT, group.error_code))
+        {
             groups.entry(fetched.group_id.clone()).or_default().lags = lags(fetched, ends);
         }
     }
@@ -75,7 +78,9 @@ async fn coordinated_by(survey: &Survey, id: BrokerId, ends: &Offsets) -> BTreeM
 fn lags(group: &OffsetFetchResponseGroup, ends: &Offsets) -> BTreeMap<TopicPartition, Lag> {
     let positions = group.topics.iter().flat_map(|topic| {
         let partitions = topic.partitions.iter();
-        partitions.map(|it| ((topic.name.clone(), it.partition_index), it.committed_offset))
+        partitions.map(|partition| {
+            ((topic.name.clone(), partition.partition_index), partition.committed_offset)
+        })
     });
     let lags = positions.filter_map(|(partition, position)| {
         let end = *ends.last_stable.get(&partition).filter(|end| (0..**end).contains(&position))?;

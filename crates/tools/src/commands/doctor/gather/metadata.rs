@@ -53,10 +53,14 @@ async fn partitions(survey: &Survey, source: BrokerId) -> BTreeMap<TopicPartitio
     let mut found = BTreeMap::new();
     while let Some(page) = survey.ask(source, PARTITIONS, &request).await {
         let count_before = found.len();
-        for topic in page.topics.iter().filter(|it| survey.is_ok(PARTITIONS, it.error_code)) {
+        for topic in page.topics.iter().filter(|topic| survey.is_ok(PARTITIONS, topic.error_code)) {
             let key = |index| (topic.name.clone().unwrap_or_default(), index);
-            found
-                .extend(topic.partitions.iter().map(|it| (key(it.partition_index), partition(it))));
+            found.extend(
+                topic
+                    .partitions
+                    .iter()
+                    .map(|described| (key(described.partition_index), partition(described))),
+            );
         }
         let Some(next) = page.next_cursor.filter(|_| found.len() > count_before) else { break };
         request.cursor = Some(Cursor::new(next.topic_name, next.partition_index));
@@ -82,7 +86,9 @@ async fn moves(
     let answer = survey.ask(source, MOVES, &ListPartitionReassignmentsRequest::default()).await?;
     let moves = answer.topics.iter().flat_map(|topic| {
         let partitions = topic.partitions.iter();
-        partitions.map(|it| ((topic.name.clone(), it.partition_index), ids(&it.adding_replicas)))
+        partitions.map(|moving| {
+            ((topic.name.clone(), moving.partition_index), ids(&moving.adding_replicas))
+        })
     });
     survey.is_ok(MOVES, answer.error_code).then(|| moves.collect())
 }
@@ -106,7 +112,8 @@ async fn quorum(survey: &Survey, source: BrokerId) -> Option<Quorum> {
     }
     let voters = survey.is_ok(QUORUM, log.error_code).then_some(&log.current_voters)?;
     // All times are by the leader's clock, and its own is the present.
-    let now_ms = voters.iter().find(|it| it.replica_id == log.leader_id)?.last_fetch_timestamp;
+    let now_ms =
+        voters.iter().find(|voter| voter.replica_id == log.leader_id)?.last_fetch_timestamp;
     let ages = voters.iter().map(|voter| {
         let has_all = voter.log_end_offset >= log.high_watermark;
         let at = if has_all { voter.last_fetch_timestamp } else { voter.last_caught_up_timestamp };

@@ -47,9 +47,13 @@ impl Offsets {
 
 /// The first offsets that are younger than `--max-delay`; `i64::MAX` where all are older. The search
 /// reads from disks, so it is for sorted partitions that are in doubt.
-pub async fn first_recent(survey: &Survey, facts: &Facts, of: &[&TopicPartition]) -> ByPartition {
+pub async fn first_recent(
+    survey: &Survey,
+    facts: &Facts,
+    partitions: &[&TopicPartition],
+) -> ByPartition {
     let since_ms = facts.now.get().saturating_sub(facts.max_delay_ms).max(0);
-    let mut found = list(survey, facts, of, OffsetRequest::At(since_ms)).await;
+    let mut found = list(survey, facts, partitions, OffsetRequest::At(since_ms)).await;
     found.values_mut().filter(|offset| **offset < 0).for_each(|offset| *offset = i64::MAX);
     found
 }
@@ -62,7 +66,7 @@ async fn list(
 ) -> ByPartition {
     let mut by_leader: BTreeMap<BrokerId, Vec<&TopicPartition>> = BTreeMap::new();
     for partition in partitions {
-        if let Some(leader) = facts.partitions.get(*partition).and_then(|it| it.leader) {
+        if let Some(leader) = facts.partitions.get(*partition).and_then(|state| state.leader) {
             by_leader.entry(leader).or_default().push(partition);
         }
     }
@@ -82,8 +86,13 @@ async fn list_at(
             break;
         };
         for topic in answer.topics {
-            let listed = topic.partitions.iter().filter(|it| survey.is_ok(SUBJECT, it.error_code));
-            found.extend(listed.map(|it| ((topic.name.clone(), it.partition_index), it.offset)));
+            let listed = topic
+                .partitions
+                .iter()
+                .filter(|partition| survey.is_ok(SUBJECT, partition.error_code));
+            found.extend(listed.map(|partition| {
+                ((topic.name.clone(), partition.partition_index), partition.offset)
+            }));
         }
     }
     found
@@ -97,7 +106,10 @@ fn request(partitions: &[&TopicPartition], wanted: OffsetRequest) -> ListOffsets
     let ask =
         |partition_index| ListOffsetsPartition { partition_index, timestamp, ..Default::default() };
     let topics = partitions.chunk_by(|one, other| one.0 == other.0).map(|of_topic| {
-        ListOffsetsTopic::new(of_topic[0].0.clone(), of_topic.iter().map(|it| ask(it.1)).collect())
+        ListOffsetsTopic::new(
+            of_topic[0].0.clone(),
+            of_topic.iter().map(|partition| ask(partition.1)).collect(),
+        )
     });
     let topics = topics.collect();
     ListOffsetsRequest { replica_id: -1, isolation_level, topics, ..Default::default() }

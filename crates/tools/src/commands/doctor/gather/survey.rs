@@ -109,7 +109,7 @@ impl Survey {
             let request = DescribeConfigsRequest { resources, ..Default::default() };
             let Some(answer) = self.ask(id, subject, &request).await else { break };
             let results =
-                answer.results.into_iter().filter(|it| self.is_ok(subject, it.error_code));
+                answer.results.into_iter().filter(|result| self.is_ok(subject, result.error_code));
             found.extend(results.map(|result| (result.resource_name, Settings(result.configs))));
         }
         found

@@ -29,8 +29,9 @@ pub async fn gather(
     };
     let held = Vec::from_iter(offsets.last_stable.keys().filter(is_held));
     let mut recent = first_recent(survey, facts, &held).await;
-    recent
-        .retain(|partition, first| offsets.last_stable.get(partition).is_some_and(|it| it < first));
+    recent.retain(|partition, first| {
+        offsets.last_stable.get(partition).is_some_and(|stable| stable < first)
+    });
     if recent.is_empty() {
         return Ok(Transactions::new());
     }
@@ -65,7 +66,9 @@ async fn holders(
     for (partition, producers) in survey.cluster.describe_producers(partitions, None).await? {
         // Retention may have moved the last stable offset beyond the first record.
         let holding = 0..=offsets.last_stable.get(&partition).copied().unwrap_or(-1);
-        for open in producers.iter().filter(|it| holding.contains(&it.current_txn_start_offset)) {
+        for open in
+            producers.iter().filter(|producer| holding.contains(&producer.current_txn_start_offset))
+        {
             let transaction = found.entry(ProducerId(open.producer_id)).or_default();
             transaction
                 .first_offsets

@@ -73,7 +73,8 @@ impl Meter {
             self.line_at = now + LINE_INTERVAL;
             let moved = self.moved_partitions;
             let partitions = self.partitions;
-            let [copied, bytes] = [copied, self.bytes].map(HumanBytes);
+            let copied = HumanBytes(copied);
+            let bytes = HumanBytes(self.bytes);
             self.say(&format!("Moved {moved} of {partitions} partitions, {copied} of {bytes}."));
         }
     }

@@ -40,8 +40,9 @@ pub async fn set(
         (Resource::Topic(name.clone()), lists.map(|list| Some(list.join(","))))
     });
     let mut wanted = Vec::from_iter(rates.chain(lists));
-    wanted
-        .retain(|(resource, _)| journal.notes.throttled.iter().all(|of| of.resource != *resource));
+    wanted.retain(|(resource, _)| {
+        journal.notes.throttled.iter().all(|noted| noted.resource != *resource)
+    });
     for (resource, _) in &wanted {
         let before = read(cluster, resource).await?;
         journal.notes.throttled.push(Throttled { resource: resource.clone(), before });
@@ -60,7 +61,7 @@ pub async fn clear(
     is_done: fn(&Resource) -> bool,
 ) -> Result<(), ClientError> {
     let throttled = &mut journal.notes.throttled;
-    while let Some(place) = throttled.iter().position(|of| is_done(&of.resource)) {
+    while let Some(place) = throttled.iter().position(|noted| is_done(&noted.resource)) {
         let Throttled { resource, before } = &throttled[place];
         // A command without the right to set the throttle has not set it.
         if let Err(error) = write(cluster, resource, before).await

@@ -136,7 +136,8 @@ impl<'a> Board<'a> {
             if !helps {
                 failed.iter_mut().for_each(|pairs| pairs.fill(false));
             }
-            (has_helped, is_worth_a_retry) = (true, helps);
+            has_helped = true;
+            is_worth_a_retry = helps;
         }
     }
 

@@ -73,7 +73,7 @@ proptest! {
     fn a_rebalance_is_valid_and_leaves_nothing_to_do(before in clusters("[a-dA]{4,9}", [1, 4], 999)) {
         let moves = rebalance(&before);
         check_valid(&moves, &open(&before));
-        prop_assert!(moves.iter().all(|of| before.racks(&of.to) >= before.racks(&of.from)));
+        prop_assert!(moves.iter().all(|planned| before.racks(&planned.to) >= before.racks(&planned.from)));
         prop_assert_eq!(rebalance(&before.after(&moves)), []);
     }
 
@@ -114,7 +114,7 @@ proptest! {
             }
             Ok(moves) => {
                 check_valid(&moves, &usable(&[]));
-                let held = |of: &Layout| leaving.iter().map(|id| of.loads()[id].replicas).sum::<u64>();
+                let held = |layout: &Layout| leaving.iter().map(|id| layout.loads()[id].replicas).sum::<u64>();
                 prop_assert_eq!((copies(&moves), held(&before.after(&moves))), (held(&before), 0));
                 for planned @ Move { from, to, .. } in &moves {
                     let best = before.racks(&staying(from)) + planned.added().count();

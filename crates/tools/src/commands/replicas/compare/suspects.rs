@@ -175,7 +175,8 @@ impl<'a> Suspects<'a> {
 
     /// The suspects with their offsets, which rise.
     pub fn iter(&self) -> impl Iterator<Item = (i64, &Suspect)> {
-        let mut all = Vec::from_iter(self.found.iter().map(|((_, offset), it)| (*offset, it)));
+        let mut all =
+            Vec::from_iter(self.found.iter().map(|((_, offset), suspect)| (*offset, suspect)));
         all.sort_unstable_by_key(|(offset, _)| *offset);
         all.into_iter()
     }

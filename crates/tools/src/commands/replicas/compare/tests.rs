@@ -63,9 +63,13 @@ impl Item {
 impl Model {
     fn new(history: Vec<Item>, written: usize, count: usize) -> Model {
         let logs = RefCell::new(vec![Log::new(); count]);
-        let end = Default::default();
-        let model =
-            Model { logs, starts: vec![0; count], history, end, events: Default::default() };
+        let model = Model {
+            logs,
+            starts: vec![0; count],
+            history,
+            end: RefCell::new(0),
+            events: Default::default(),
+        };
         while *model.end.borrow() < written as i64 {
             model.apply(&Event::Append);
         }
@@ -78,7 +82,8 @@ impl Model {
         match *event {
             Event::Append => {
                 let base = *end;
-                while let Some(item) = self.history.get(*end as usize).filter(|it| it.base == base)
+                while let Some(item) =
+                    self.history.get(*end as usize).filter(|item| item.base == base)
                 {
                     logs.iter_mut().for_each(|log| _ = log.insert(*end, *item));
                     *end += 1;
@@ -174,7 +179,10 @@ fn model(history: &str, replicas: &[&str]) -> Model {
     let items = history.split(' ').zip(0..).map(|(word, base)| Item {
         key: word.chars().next().unwrap(),
         value: (!word.contains('-')).then_some(0),
-        producer: word.trim_start_matches(|it: char| !it.is_ascii_digit()).parse().unwrap_or(0),
+        producer: word
+            .trim_start_matches(|letter: char| !letter.is_ascii_digit())
+            .parse()
+            .unwrap_or(0),
         base,
     });
     let mut model = Model::new(items.collect(), replicas[0].len(), replicas.len());
@@ -185,7 +193,7 @@ fn model(history: &str, replicas: &[&str]) -> Model {
             sign.is_ascii_alphabetic()
         });
     }
-    model.starts = replicas.iter().map(|it| it.matches('<').count() as i64).collect();
+    model.starts = replicas.iter().map(|pattern| pattern.matches('<').count() as i64).collect();
     model
 }
 
@@ -196,14 +204,14 @@ fn compared(model: &Model, rules: Rules) -> Findings {
 fn check(rules: Rules, history: &str, replicas: &[&str], expected: &str) -> Findings {
     let found = compared(&model(history, replicas), rules);
     let mut named = vec![("differing".to_owned(), &found.differing), ("gone".into(), &found.gone)];
-    for (place, of) in found.replicas.iter().enumerate() {
+    for (place, replica) in found.replicas.iter().enumerate() {
         let kinds =
-            ["lacks", "tombstones", "markers", "disputed"].map(|it| format!("{place} {it}"));
+            ["lacks", "tombstones", "markers", "disputed"].map(|kind| format!("{place} {kind}"));
         named.extend(kinds.into_iter().zip([
-            &of.lacking,
-            &of.tombstones,
-            &of.markers,
-            &of.disputed,
+            &replica.lacking,
+            &replica.tombstones,
+            &replica.markers,
+            &replica.disputed,
         ]));
     }
     named.retain(|(_, offsets)| !offsets.is_empty());
@@ -282,7 +290,10 @@ fn only_a_whole_replica_is_a_source() {
         assert_eq!(one_whole.cure(trusted), Cure::Copy { damaged: 0b011 });
     }
     let none_whole = check(COMPACTED, "a b c", &[".xx", "x.x"], "0 lacks 0; 1 lacks 1");
-    assert_eq!([None, Some(0)].map(|it| none_whole.cure(it)), [Cure::NoneWhole, Cure::NoneWhole]);
+    assert_eq!(
+        [None, Some(0)].map(|trusted| none_whole.cure(trusted)),
+        [Cure::NoneWhole, Cure::NoneWhole]
+    );
     let both = check(PLAIN, "a b c", &["xx.", "xyx", "xxx"], "differing 1; 0 lacks 2");
     assert_eq!(both.cure(Some(0)), Cure::NoneWhole);
     assert_eq!(both.cure(Some(2)), Cure::Copy { damaged: 0b011 });
@@ -296,9 +307,11 @@ fn histories() -> impl Strategy<Value = Vec<Item>> {
         for ((key, value, producer, joins), base) in drawn.into_iter().zip(0..) {
             let mut item = Item { key, value, producer, base };
             if item.is_marker() {
-                (item.value, item.producer) = (Some(0), producer.max(1));
+                item.value = Some(0);
+                item.producer = producer.max(1);
             } else if let Some(last) = items.last().filter(|last| joins && !last.is_marker()) {
-                (item.base, item.producer) = (last.base, last.producer);
+                item.base = last.base;
+                item.producer = last.producer;
             }
             items.push(item);
         }
