@@ -21,9 +21,9 @@ use clap::{Args, Subcommand, ValueEnum};
 
 use millrace_tools::failure::Failure;
 
-/// What a bench ends with when it measured, and found records failed or lost.
+/// The exit code of a bench that has measured, but found failed or lost records.
 const RECORDS_LOST: u8 = 2;
-/// What a shell gives for a command that Ctrl-C ended.
+/// The exit code that a shell gives a command that Ctrl-C ended.
 const INTERRUPTED: u8 = 130;
 
 /// Measure a cluster, or the disk below it.

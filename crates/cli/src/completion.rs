@@ -35,7 +35,7 @@ enum Shell {
     Fish,
 }
 
-/// Runs the command.
+/// Runs `millrace completion`.
 pub fn run(args: &CompletionArgs, grammar: Command) -> Result<(), Failure> {
     let (generator, verb_function) = match args.shell {
         Shell::Bash => (clap_complete::Shell::Bash, BASH_VERB),

@@ -63,7 +63,7 @@ struct ExplainArgs {
     bootstrap: Bootstrap,
 }
 
-/// Runs the command.
+/// Runs `millrace config explain`.
 pub async fn run(ConfigArgs { action, output }: ConfigArgs) -> Result<(), Failure> {
     let Action::Explain(args) = action;
     let refuse = |error: ConfigError| Failure::new(error.0);

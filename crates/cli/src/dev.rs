@@ -17,7 +17,7 @@ use crate::console;
 const READY: &str = "Kafka Server started";
 const START_LIMIT: Duration = Duration::from_secs(30);
 const STOP_LIMIT: Duration = Duration::from_secs(20);
-/// From a broker's client port to its controller port and to its HTTP port.
+/// The distance from a broker's client port to its controller port.
 const CONTROLLER_PORTS_FROM: u16 = 10_000;
 const HTTP_PORTS_FROM: u16 = 20_000;
 const DEFAULT_PORT: u16 = 9092;
@@ -81,7 +81,7 @@ impl DevArgs {
         each.collect::<Vec<_>>().join(",")
     }
 
-    /// The first broker serves the console.
+    /// The console's properties for broker `index`. Only the first broker serves the console.
     fn console_properties(&self, index: u16) -> String {
         if self.no_console || index != 1 {
             return String::new();
@@ -236,7 +236,7 @@ impl Broker {
         let pid =
             self.process.id().and_then(|pid| rustix::process::Pid::from_raw(pid.cast_signed()));
         if let Some(pid) = pid {
-            // It may have ended by itself.
+            // The broker may have ended already.
             let _ = rustix::process::kill_process(pid, rustix::process::Signal::TERM);
         }
     }

@@ -53,7 +53,7 @@ pub struct Options {
     add_scram: Vec<Secret>,
 }
 
-/// Runs the command.
+/// Runs `millrace format`.
 pub fn run(FormatArgs { options: args, output }: FormatArgs) -> Result<(), Failure> {
     let (config, _) = node_config::load(Some(&args.config), &[])?;
     let options = FormatOptions {

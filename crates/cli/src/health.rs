@@ -27,7 +27,7 @@ pub struct HealthArgs {
     bootstrap: Bootstrap,
 }
 
-/// Runs the command.
+/// Runs `millrace health`.
 pub async fn run(args: HealthArgs) -> Result<(), Failure> {
     if args.bootstrap.bootstrap_server.is_some() || args.bootstrap.command_config.is_some() {
         return ask_listener(&args.bootstrap).await;

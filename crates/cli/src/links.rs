@@ -58,7 +58,7 @@ pub fn run(args: &LinksArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Also true of a link that points to nothing.
+/// Whether `path` exists, also as a link that points to nothing.
 fn exists(path: &Path) -> bool {
     path.symlink_metadata().is_ok()
 }

@@ -16,18 +16,18 @@ const LOOK: Duration = Duration::from_secs(2);
 /// A node that takes less processor time between two checks is idle, in milliseconds.
 const REST_MS: usize = 100;
 
-/// How often memory is returned after a load: buffers for readers of the newest records become free a few
-/// seconds later.
+/// How many times memory is returned after a load. Once is not enough: buffers for readers of the
+/// newest records become free a few seconds later.
 const TIMES: u32 = 4;
 
-/// Raised when every thread is to return its free memory.
+/// A counter that rises each time all threads are to return their free memory.
 static ASKED: AtomicU64 = AtomicU64::new(0);
 
 thread_local! {
     static DONE: Cell<u64> = const { Cell::new(0) };
 }
 
-/// Called by each thread that has nothing to do.
+/// Returns this thread's free memory if that was asked for. Each thread calls it when it parks.
 pub fn at_park() {
     let asked = ASKED.load(Ordering::Relaxed);
     if DONE.replace(asked) != asked {
@@ -36,7 +36,8 @@ pub fn at_park() {
     }
 }
 
-/// Runs as long as the node.
+/// Asks all threads to return their free memory whenever the node becomes idle. Runs as long as the
+/// node.
 pub async fn give_back_at_rest() {
     let mut rest = Rest::default();
     loop {
@@ -47,11 +48,11 @@ pub async fn give_back_at_rest() {
     }
 }
 
-/// Whether the node is idle.
+/// Detects that the node is idle.
 #[derive(Default)]
 struct Rest {
     used_ms: usize,
-    /// At how many checks in a row it was idle.
+    /// The number of checks in a row that found the node idle.
     quiet: u32,
 }
 

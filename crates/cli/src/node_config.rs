@@ -10,8 +10,8 @@ use millrace_config::{Config, ConfigError, Sources, environment};
 use millrace_host::properties::{self, Properties};
 use millrace_tools::failure::Failure;
 
-/// Confluent's image writes the environment to this file, so scripts name it to mean the container's
-/// settings. Here it has only what a script has appended.
+/// Confluent's image writes the environment to this file, so scripts name it to mean the
+/// container's settings. In Millrace's image it has only what a script has appended.
 const CONFLUENT_FILE: &str = "/etc/kafka/kafka.properties";
 
 /// Bitnami's variables with a shell command, and the variable that gets its output.
@@ -31,14 +31,13 @@ const CLIENT_FILES: [&str; 2] = [
 /// A node's settings, and the warnings about them.
 type Loaded = (Config, Vec<String>);
 
-/// Reads the settings of `file`, of a container where there is no file, and of the environment.
-/// `NAME=VALUE` in `overrides` goes before them. Returns with them the warnings to log. Needs a
-/// runtime.
+/// Reads the settings of `file`, or of a container if there is no file, and of the environment.
+/// `NAME=VALUE` in `overrides` wins over them. Also returns the warnings to log. Needs a runtime.
 pub fn load(file: Option<&Path>, overrides: &[String]) -> Result<Loaded, Failure> {
     load_by(Config::load, file, overrides)
 }
 
-/// As [`load`], with another function that checks the settings.
+/// Reads a node's settings as [`load`] does, but checks them with `check`.
 pub fn load_by(
     check: fn(&Sources) -> Result<Loaded, ConfigError>,
     file: Option<&Path>,
@@ -51,7 +50,7 @@ pub fn load_by(
     check(&sources).map_err(|error| Failure::new(error.to_string()))
 }
 
-/// The same settings by their source, not checked yet.
+/// Reads a node's settings by their source, without checking them.
 pub fn sources(file: Option<&Path>, overrides: &[String]) -> Result<Sources, Failure> {
     let mut variables: Properties = std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
@@ -104,7 +103,8 @@ fn run_commands(variables: &mut Properties) -> Result<(), Failure> {
     Ok(())
 }
 
-/// An existing file stays as it is, since it may be mounted.
+/// Writes the client properties to `CLIENT_FILES`. An existing file stays as it is, since it may be
+/// mounted.
 fn write_client_files(sources: &mut Sources) {
     for path in CLIENT_FILES {
         let file = File::options().write(true).create_new(true).mode(0o600).open(path);

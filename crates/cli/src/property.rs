@@ -17,7 +17,7 @@ pub struct PropertyArgs {
     name: String,
 }
 
-/// Runs the command.
+/// Runs `millrace property`.
 pub fn run(args: &PropertyArgs) -> Result<(), Failure> {
     let properties = GivenProperties::read(Some(&args.file))?;
     if let Some(value) = properties.peek(&args.name) {

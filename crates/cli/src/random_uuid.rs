@@ -4,7 +4,7 @@ use millrace_tools::failure::Failure;
 use millrace_tools::output::Output;
 use serde_json::json;
 
-/// Runs the command.
+/// Runs `millrace random-uuid`.
 pub fn run(output: Output) -> Result<(), Failure> {
     let id = millrace_client::this_host().random.uuid().to_string();
     output.print(&id, &json!({"uuid": id}));

@@ -59,7 +59,7 @@ struct CheckArgs {
     rights: RightsArgs,
 }
 
-/// Runs the command.
+/// Runs `millrace security check`.
 pub async fn run(SecurityArgs { verb: Verb::Check(args) }: SecurityArgs) -> Result<(), Failure> {
     explanation::begin(args.output);
     let actions = args.rights.actions()?;

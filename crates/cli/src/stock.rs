@@ -65,7 +65,8 @@ impl StockTool {
         [self.name.to_owned()].into_iter().chain(script)
     }
 
-    /// Tools have moved between Kafka's packages, so each of these packages is accepted.
+    /// Finds a tool by its Java class. Tools have moved between Kafka's packages, so each of these
+    /// packages is accepted.
     fn of_class(class: &str) -> Result<StockTool, Failure> {
         let inside_kafka = class.trim_start_matches("org.apache.").strip_prefix("kafka.");
         let simple_name = inside_kafka.and_then(|name| name.rsplit('.').next());
@@ -78,7 +79,7 @@ impl StockTool {
 }
 
 impl Call {
-    /// `None` if neither the program nor its first argument has a stock name.
+    /// Reads a command line; `None` if neither the program nor its first argument has a stock name.
     ///
     /// # Errors
     /// If Millrace lacks the tool.
@@ -136,9 +137,10 @@ impl Call {
         Ok(())
     }
 
-    /// Reads the arguments by the grammar of `millrace`, and words mistakes as the stock tool does.
+    /// Reads the arguments by the grammar of `millrace`, and reports mistakes in the stock tool's
+    /// words.
     pub fn parse(self, mut grammar: clap::Command) -> Result<ArgMatches, Failure> {
-        // These two are health checks. All others stand on Java's clients, which wait.
+        // Health checks fail at once. Other tools wait for a broker, as Java's clients do.
         if !["api-versions", "cub"].contains(&self.verb) {
             connect::wait_for_brokers();
         }

@@ -45,7 +45,7 @@ enum Action {
     RandomUuid,
 }
 
-/// Runs the command.
+/// Runs `millrace storage`.
 pub async fn run(StorageArgs { action, output }: StorageArgs) -> Result<(), Failure> {
     match action {
         Action::Info { config } => {

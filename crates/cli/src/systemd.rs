@@ -23,7 +23,7 @@ fn send(socket: &OsStr, state: &str) -> io::Result<()> {
         [b'@', name @ ..] => SocketAddrUnix::new_abstract_name(name)?,
         _ => SocketAddrUnix::new(socket)?,
     };
-    // This runs beside the quorum, which must not wait for systemd.
+    // The caller runs beside the quorum, which must not wait for systemd.
     sendto(UnixDatagram::unbound()?, state.as_bytes(), SendFlags::DONTWAIT, &address)?;
     Ok(())
 }

@@ -14,7 +14,8 @@ use crate::{java, text_file};
 /// The name of an option, and whether it is given.
 pub type Given = (&'static str, bool);
 
-/// Why a verb stopped. Each of Kafka's tools has its own frame around the error of a call.
+/// Why a verb stopped. A failed call is kept as it is, because each of Kafka's tools reports it in
+/// other words.
 #[derive(Debug)]
 pub enum AdminError {
     /// The verb refused its input.
@@ -24,7 +25,7 @@ pub enum AdminError {
 }
 
 impl AdminError {
-    /// The failure of the command; `word` makes that of a failed call.
+    /// The failure of the command. `word` turns the error of a failed call into one.
     pub fn worded(self, word: impl FnOnce(ClientError) -> Failure) -> Failure {
         match self {
             AdminError::Refused(failure) => failure,

@@ -25,7 +25,8 @@ pub fn failure(error: &clap::Error) -> Failure {
 pub fn lenient(command: Command) -> Command {
     let has_version = command.get_arguments().any(|option| is_named(option, "version"));
     let command = if has_version { command } else { command.version(env!("CARGO_PKG_VERSION")) };
-    // This is the old name of --bootstrap-server, except in tools where it selects brokers.
+    // --broker-list is the old name of --bootstrap-server, except in tools where it selects
+    // brokers.
     let has_broker_list = command.get_arguments().any(|option| is_named(option, "broker-list"));
     command
         .mut_args(|option| match option.get_long() {
@@ -73,7 +74,7 @@ fn double_single_dashes(mut command: &Command, arguments: &mut [OsString]) {
     }
 }
 
-/// The arguments of one verb, from words with blanks between them.
+/// Parses the arguments of one verb from a line in which blanks separate them.
 #[cfg(test)]
 pub fn parse_args<T: clap::Args>(line: &str) -> T {
     let arguments = ["verb"].into_iter().chain(line.split_whitespace()).map(OsString::from);

@@ -25,7 +25,7 @@ const CODECS: [Compression; 5] = [
     Compression::Zstd,
 ];
 
-/// Uses the properties of a producer.
+/// Takes a producer's properties out of `given`, and returns its options.
 pub fn producer_options(given: &mut GivenProperties) -> Result<ProducerOptions, Failure> {
     let defaults = ProducerOptions::default();
     let acks = choice(given, "acks", ACKS)?.unwrap_or(defaults.acks);
@@ -62,7 +62,7 @@ pub fn producer_options(given: &mut GivenProperties) -> Result<ProducerOptions, 
     })
 }
 
-/// Uses the properties of fetches. `now` is for `auto.offset.reset=by_duration:`.
+/// Takes the properties of fetches out of `given`. `now` is for `auto.offset.reset=by_duration:`.
 pub fn consumer_options(
     given: &mut GivenProperties,
     now: Timestamp,
@@ -80,7 +80,7 @@ pub fn consumer_options(
     })
 }
 
-/// Uses the properties of a member of a group.
+/// Takes the properties of a group's member out of `given`, and returns its options.
 pub fn group_options(
     given: &mut GivenProperties,
     group: &str,
@@ -169,14 +169,14 @@ fn assignor(class: &str) -> Result<Assignor, Failure> {
     }
 }
 
-/// Uses a property that is `true` or `false`.
+/// Takes a property that is `true` or `false` out of `given`.
 pub fn boolean(given: &mut GivenProperties, name: &str) -> Result<Option<bool>, Failure> {
     let Some(text) = given.take(name) else { return Ok(None) };
     let parsed = text.trim().to_ascii_lowercase().parse().map(Some);
     parsed.map_err(|_| refusal(name, &text, "Expected value to be either true or false"))
 }
 
-/// Uses a property that is a number of milliseconds.
+/// Takes a property that is a number of milliseconds out of `given`.
 pub fn span(given: &mut GivenProperties, name: &str, default_ms: u32) -> Result<Duration, Failure> {
     let ms = int(given, name, 0)?.map_or(default_ms, i32::cast_unsigned);
     Ok(Duration::from_millis(ms.into()))

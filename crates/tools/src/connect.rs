@@ -17,7 +17,7 @@ use crate::wait_notice::tell_long_waits;
 /// How long a call may take, retries included, where no property says otherwise.
 const CALL_LIMIT: Duration = Duration::from_secs(30);
 
-/// The same in Java's clients (`default.api.timeout.ms`).
+/// How long a call may take in Java's clients, retries included (`default.api.timeout.ms`).
 const JAVA_CALL_LIMIT: Duration = Duration::from_secs(60);
 
 static WAITS_FOR_BROKERS: AtomicBool = AtomicBool::new(false);
@@ -43,7 +43,8 @@ impl Bootstrap {
         self.cluster_within(command, None)
     }
 
-    /// The same with a limit for each call, which wins over that of the properties.
+    /// A client as from [`Bootstrap::cluster`], with a limit for each call that wins over that of
+    /// the properties.
     pub fn cluster_within(
         &self,
         command: &str,
@@ -55,7 +56,8 @@ impl Bootstrap {
         Ok(cluster)
     }
 
-    /// The same for a command that has read its properties; uses those of the connection.
+    /// A client of this cluster, for a command that has read its properties. Takes those of the
+    /// connection out of `properties`.
     pub fn cluster_with(
         &self,
         command: &str,
@@ -127,8 +129,8 @@ fn kafka_opts() -> String {
     std::env::var("KAFKA_OPTS").unwrap_or_default()
 }
 
-/// Uses the properties of TLS and SASL. Those that `security.protocol` rules out mean nothing, in
-/// Kafka's clients too.
+/// Takes the properties of TLS and SASL out of `properties`. Those that `security.protocol` rules
+/// out mean nothing, in Kafka's clients too.
 fn read_security(machine: &Host, properties: &mut GivenProperties) -> Result<Security, Failure> {
     let used = RefCell::new(Vec::new());
     let lookup = |name: &str| {
@@ -173,7 +175,8 @@ mod tests {
     async fn security_properties_without_effect_are_left_for_the_warning() {
         let plain = check(&["security.protocol=PLAINTEXT", PLAIN]).unwrap();
         assert_eq!(plain.peek("sasl.mechanism"), None);
-        // Without a protocol a person may think that this secures something.
+        // Without a protocol the property stays for a warning: a person may think that it secures
+        // something.
         assert_eq!(check(&[PLAIN]).unwrap().peek("sasl.mechanism"), Some("PLAIN"));
         let misspelt = check(&[SASL, PLAIN, JAAS, "sasl.mechanisms=x"]).unwrap();
         assert_eq!(

@@ -5,7 +5,7 @@ use millrace_model::Timestamp;
 use crate::failure::Failure;
 
 const LETTERS: &str = "GyMLdDFEuaHkKhmsSzZX";
-/// Their meaning depends on the locale.
+/// The pattern letters of weeks, which are refused because their meaning depends on the locale.
 const WEEK_LETTERS: &str = "YwW";
 
 const MONTHS: [&str; 12] = [

@@ -10,7 +10,8 @@ use crate::connect::Bootstrap;
 use crate::output::Output;
 
 thread_local! {
-    /// A command runs on one thread.
+    /// The format that `begin` has chosen. A thread-local is enough, since a command runs on one
+    /// thread.
     static OUTPUT: Cell<Output> = Cell::default();
 }
 
@@ -32,7 +33,7 @@ pub fn say(label: &str, text: impl Display) {
     OUTPUT.get().print(line, &json!({"label": label, "text": text}));
 }
 
-/// A word that a shell takes as it is.
+/// Quotes a word, if needed, so that a shell takes it as it is.
 pub fn quoted(word: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.,:/=@".contains(c);
     if !word.is_empty() && word.chars().all(is_plain) {

@@ -8,9 +8,9 @@ use millrace_security::SettingError;
 /// Why a command did not do what it was asked.
 #[derive(Debug)]
 pub struct Failure {
-    /// What to tell, in the words of the stock tool where it has some.
+    /// The message for the user, in the words of the stock tool where it has some.
     pub message: String,
-    /// What the process ends with.
+    /// The exit code of the process.
     pub exit_code: u8,
 }
 
@@ -35,7 +35,7 @@ impl Failure {
         Failure::new(format!("Option \"[{option}]\" can't be used with option \"[{other}]\""))
     }
 
-    /// The same failure with another exit code.
+    /// Replaces the exit code of the failure.
     #[must_use]
     pub fn with_exit_code(self, exit_code: u8) -> Failure {
         Failure { exit_code, ..self }

@@ -41,7 +41,7 @@ pub fn exception(error: &ClientError) -> String {
     format!("{}: {}", class(code), message(error))
 }
 
-/// The same for an error that a Java future has wrapped.
+/// What `toString()` returns for an error that a Java future has wrapped.
 pub fn execution_exception(error: &ClientError) -> String {
     format!("java.util.concurrent.ExecutionException: {}", exception(error))
 }
@@ -82,7 +82,8 @@ pub fn sort_as_hash_map<T>(items: &mut [T], hash: impl Fn(&T) -> i32) {
     sort_as_hash_map_of(16, items, hash);
 }
 
-/// The same for a `new HashMap<>(capacity)`.
+/// Sorts items as a `new HashMap<>(capacity)` returns them after they were put in in their present
+/// order.
 pub fn sort_as_hash_map_of<T>(capacity: usize, items: &mut [T], hash: impl Fn(&T) -> i32) {
     // The table doubles when it is more than three quarters full.
     let buckets = capacity.max((items.len() * 4).div_ceil(3)).next_power_of_two();

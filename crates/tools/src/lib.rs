@@ -1,5 +1,5 @@
-//! The commands that talk to a cluster as a client: one file for each, with the options, the output
-//! and the exit codes of Kafka's tool of the same purpose.
+//! The commands that talk to a cluster as a client: one module in [`commands`] for each, with the
+//! options, the output and the exit codes of Kafka's tool of the same purpose.
 //!
 //! A verb is a struct of arguments, an async `run`, and a row of [`Tool`]. It connects with
 //! [`connect`], prints through [`output`], and words errors with [`failure`] and [`java`].

@@ -21,7 +21,7 @@ pub type Plan = BTreeMap<TopicPartition, Offset>;
 /// What may stand between two cells.
 const DELIMITERS: [u8; 3] = [b',', b';', b'\t'];
 
-/// The lines of these plans.
+/// Writes plans as CSV. With `with_groups`, each line begins with the group's id.
 pub fn to_csv(plans: &BTreeMap<String, Plan>, with_groups: bool) -> Result<String, csv::Error> {
     let mut writer = WriterBuilder::new().from_writer(Vec::new());
     for (group, plan) in plans {

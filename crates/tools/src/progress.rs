@@ -12,12 +12,12 @@ const TICK: Duration = Duration::from_millis(250);
 pub struct Progress(ProgressBar);
 
 impl Progress {
-    /// Counts things. With a `total` it shows a bar and the remaining time.
+    /// Progress that counts items. With a `total` it shows a bar and the remaining time.
     pub fn new(label: &str, total: Option<u64>) -> Progress {
         Progress::counting(label, total, "{human_pos}", "{human_len}")
     }
 
-    /// The same for bytes.
+    /// Progress that counts bytes. With a `total` it shows a bar and the remaining time.
     pub fn bytes(label: &str, total: Option<u64>) -> Progress {
         Progress::counting(label, total, "{bytes}", "{total_bytes}")
     }

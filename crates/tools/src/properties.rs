@@ -24,8 +24,8 @@ impl GivenProperties {
         properties.map(GivenProperties).map_err(|error| Failure::new(error.to_string()))
     }
 
-    /// The same with `NAME=VALUE` arguments, which replace what a file says. As in Kafka, a name alone
-    /// has an empty value.
+    /// Adds `NAME=VALUE` arguments, which replace what a file says. As in Kafka, a name alone has
+    /// an empty value.
     pub fn with_arguments(mut self, arguments: &[String]) -> GivenProperties {
         for argument in arguments {
             let (name, value) = argument.split_once('=').unwrap_or((argument, ""));
@@ -43,7 +43,7 @@ impl GivenProperties {
         Ok(())
     }
 
-    /// Sets a property, as an option does that wins over files.
+    /// Sets a property, replacing a given value: an option wins over files.
     pub fn set(&mut self, name: &str, value: impl ToString) {
         self.0.insert(name.to_owned(), value.to_string());
     }
@@ -58,28 +58,28 @@ impl GivenProperties {
         self.0.get(name).map(String::as_str)
     }
 
-    /// Uses a property.
+    /// Removes and returns a property, which then counts as used.
     pub fn take(&mut self, name: &str) -> Option<String> {
         self.0.remove(name)
     }
 
-    /// Uses a property whose value has a type.
+    /// Takes a property, and parses its value.
     pub fn take_parsed<T: FromStr>(&mut self, name: &str) -> Result<Option<T>, Failure> {
         let parse = |value: String| value.trim().parse().map_err(|_| invalid(name, &value));
         self.take(name).map(parse).transpose()
     }
 
-    /// Uses a property that is a number of milliseconds.
+    /// Takes a property that is a number of milliseconds.
     pub fn take_ms(&mut self, name: &str) -> Result<Option<Duration>, Failure> {
         Ok(self.take_parsed(name)?.map(Duration::from_millis))
     }
 
-    /// Uses a property of Kafka's console tools that is `true` or anything else.
+    /// Takes a flag of Kafka's console tools: any value but `true` means false.
     pub fn take_flag(&mut self, name: &str, default: bool) -> bool {
         self.take(name).map_or(default, |value| value.trim().eq_ignore_ascii_case("true"))
     }
 
-    /// Uses all properties whose names begin like this.
+    /// Marks all properties whose names begin with `prefix` as used.
     pub fn take_all(&mut self, prefix: &str) {
         self.0.retain(|name, _| !name.starts_with(prefix));
     }
@@ -92,7 +92,7 @@ impl GivenProperties {
     }
 }
 
-/// A value that a property cannot have, in Kafka's words.
+/// The failure for a value that a property cannot have, in Kafka's words.
 pub fn invalid(name: &str, value: &str) -> Failure {
     Failure::new(format!("Invalid value {value} for configuration {name}"))
 }

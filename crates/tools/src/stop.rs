@@ -24,12 +24,12 @@ impl Stop {
         Stop::on(&[SignalKind::interrupt(), SignalKind::terminate()])
     }
 
-    /// The same for Ctrl-C only.
+    /// Listens for Ctrl-C from now on, on the current runtime.
     pub fn on_interrupt() -> Stop {
         Stop::on(&[SignalKind::interrupt()])
     }
 
-    /// The same for these signals.
+    /// Listens for the signals `kinds` from now on, on the current runtime.
     pub fn on(kinds: &[SignalKind]) -> Stop {
         let stop = watch::Sender::new(None);
         for kind in kinds {
@@ -50,7 +50,7 @@ impl Stop {
         Stop(stop)
     }
 
-    /// Whether to stop.
+    /// Whether a signal has asked the command to stop.
     pub fn is_set(&self) -> bool {
         self.exit_code().is_some()
     }

@@ -3,7 +3,7 @@
 /// Rows of text below a header.
 #[derive(Debug)]
 pub struct Table {
-    /// The first row is the header.
+    /// All rows; the first is the header.
     rows: Vec<Vec<String>>,
 }
 
@@ -18,12 +18,12 @@ impl Table {
         self.rows.push(cells.into_iter().map(|cell| cell.to_string()).collect());
     }
 
-    /// Each cell is padded and followed by a tab (`ToolsUtils.prettyPrintTable`).
+    /// The table with each cell padded and followed by a tab (`ToolsUtils.prettyPrintTable`).
     pub fn tabbed(&self) -> String {
         self.lay_out(&[], "\t", "\t\n")
     }
 
-    /// Cells are padded to at least `min_widths` characters, with one space between them.
+    /// The table with cells padded to at least `min_widths` characters, and one space between them.
     pub fn spaced(&self, min_widths: &[usize]) -> String {
         self.lay_out(min_widths, " ", "\n")
     }

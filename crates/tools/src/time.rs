@@ -1,4 +1,4 @@
-//! Moments and spans as the stock tool takes them.
+//! Moments and spans as Kafka's tools take them.
 
 use millrace_model::Timestamp;
 
@@ -45,8 +45,8 @@ pub fn datetime(text: &str) -> Result<i64, Failure> {
     Ok(days(year, month, day) * DAY_MS + clock_ms - offset_ms(zone).ok_or_else(refuse)?)
 }
 
-/// Days from 1970-01-01 to a date of the Gregorian calendar; years are counted from March on, so
-/// that the day of a leap year is the last.
+/// Days from 1970-01-01 to a date of the Gregorian calendar. Years are counted from March on, so
+/// that a leap day is the last day of its year.
 fn days(year: i64, month: i64, day: i64) -> i64 {
     let year = if month <= 2 { year - 1 } else { year };
     let era = year.div_euclid(400);

@@ -19,7 +19,7 @@ impl TopicFilter {
         regex.map(TopicFilter).map_err(refuse)
     }
 
-    /// Whether a topic is meant.
+    /// Whether the whole name of a topic matches the expression.
     pub fn matches(&self, topic: &str) -> bool {
         self.0.is_match(topic)
     }

@@ -1,4 +1,4 @@
-//! Tells a person on standard error why a command does not get on.
+//! Tells a person on standard error what a command is waiting for.
 
 use std::time::Duration;
 

@@ -49,7 +49,8 @@ pub fn impose(given: &mut GivenProperties, name: &str, value: impl ToString) {
     given.set(name, value);
 }
 
-/// Uses the properties of a producer and its connections, and warns of the others.
+/// Connects with the properties of a producer and its connections, and warns of all other
+/// properties.
 pub fn connect_producer(
     bootstrap: &Bootstrap,
     command: &str,
@@ -108,7 +109,8 @@ pub struct Reader {
 }
 
 impl Reader {
-    /// Uses the properties of a consumer and its connections, and warns of the others.
+    /// Connects with the properties of a consumer and its connections, and warns of all other
+    /// properties.
     pub fn connect(
         bootstrap: &Bootstrap,
         command: &str,

@@ -53,7 +53,7 @@ pub struct ProducerArgs {
 }
 
 impl ProducerArgs {
-    /// The options for the client.
+    /// The options of the client's producer. Fails if a batch does not fit into the buffer.
     pub fn options(&self) -> Result<ProducerOptions, Failure> {
         if self.batch_size > self.buffer_memory {
             let message = "--batch-size must not be larger than --buffer-memory";
@@ -84,7 +84,7 @@ impl ProducerArgs {
         })
     }
 
-    /// The options for a report.
+    /// The options as JSON, for the settings in a report.
     pub fn settings(&self) -> Value {
         json!({
             "producers": self.producers,

@@ -52,7 +52,7 @@ pub struct ConsumeArgs {
     report_args: ReportArgs,
 }
 
-/// Runs the command.
+/// Runs `millrace bench consume`.
 pub async fn run(args: ConsumeArgs) -> Result<(), Failure> {
     let cluster = args.bootstrap.cluster("bench-consume")?;
     let topic = cluster.wait_topic_ready(&args.topic, false).await;

@@ -47,7 +47,7 @@ pub struct DiskArgs {
     report_args: ReportArgs,
 }
 
-/// A file that is gone when the bench is over, however it ends.
+/// A file that is removed when the bench ends, also after an error.
 struct Scratch {
     path: PathBuf,
     file: File,
@@ -57,7 +57,7 @@ impl Scratch {
     fn new(directory: &Path, index: u16) -> Result<Scratch, Failure> {
         let name = format!("millrace-bench-{}-{index}.tmp", std::process::id());
         let path = directory.join(name);
-        // Never something that was there before.
+        // Never open an existing file: the bench would overwrite and remove it.
         let file = OpenOptions::new().write(true).create_new(true).open(&path);
         let file = file.map_err(|error| at(&path, &error))?;
         Ok(Scratch { path, file })
@@ -74,7 +74,7 @@ fn at(path: &Path, error: &std::io::Error) -> Failure {
     Failure::new(format!("{}: {error}", path.display()))
 }
 
-/// Runs the command.
+/// Runs `millrace bench disk`.
 pub fn run(args: &DiskArgs) -> Result<(), Failure> {
     let chunk = letters(args.chunk as usize);
     let each = args.megabytes * 1_000_000 / u64::from(args.files);
@@ -132,7 +132,8 @@ fn print(args: &DiskArgs, bytes: u64, seconds: f64, syncs: &Latencies) {
     report.print(&args.report_args);
 }
 
-/// Writes so many bytes; how many it were, and how long each chunk took.
+/// Writes whole chunks until at least `bytes` are written. Returns the bytes written, and the
+/// latency of each chunk.
 fn write(
     scratch: &mut Scratch,
     bytes: u64,

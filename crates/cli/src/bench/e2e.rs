@@ -24,7 +24,8 @@ use millrace_tools::failure::Failure;
 use millrace_tools::measure::Pool;
 use millrace_tools::stop::Stop;
 
-/// Run, producer, number there and due time, which every value begins with.
+/// The size of the mark that begins each value: the run's id, the producer, the record's number at
+/// that producer, and its due time.
 const MARK_BYTES: usize = 8 + 4 + 8 + 8;
 /// How long after the last acknowledgement a record may still come.
 const GRACE: Duration = Duration::from_secs(10);
@@ -55,7 +56,7 @@ pub struct E2eArgs {
     report_args: ReportArgs,
 }
 
-/// Runs the command.
+/// Runs `millrace bench e2e`.
 pub async fn run(args: E2eArgs) -> Result<(), Failure> {
     if args.load.record_size < MARK_BYTES {
         let message = format!("--record-size must be at least {MARK_BYTES}");
@@ -130,7 +131,7 @@ fn settings(args: &E2eArgs, partitions: usize) -> serde_json::Value {
     settings
 }
 
-/// Consumers at the end of their partitions.
+/// Creates the consumers, each at the end of its share of the partitions.
 async fn tails(
     args: &E2eArgs,
     cluster: &millrace_client::ClusterClient,
@@ -149,9 +150,9 @@ async fn tails(
 
 /// What producers and consumers of one run know of each other.
 struct Run {
-    /// Tells this run's records from others'.
+    /// Distinguishes the records of this run from other records in the topic.
     id: u64,
-    /// Due times are counted from here.
+    /// The moment from which due times are counted.
     epoch: Instant,
     seen: Mutex<Numbers>,
     acked: Mutex<Numbers>,
@@ -186,7 +187,8 @@ fn locked(numbers: &Mutex<Numbers>) -> MutexGuard<'_, Numbers> {
 }
 
 impl Run {
-    /// Values that begin with what is needed to recognise them.
+    /// A function that makes values of this size, each beginning with the mark that `recognise`
+    /// reads.
     fn mark(self: Arc<Run>, bytes: usize) -> super::load::Mark {
         let pool = Pool::new(bytes);
         Arc::new(move |producer, number, due| {
@@ -237,7 +239,7 @@ impl Run {
         Ok(())
     }
 
-    /// Waits until consumers have everything that was acknowledged, or too long.
+    /// Waits until the consumers have read each acknowledged record, but at most for `GRACE`.
     async fn wait_for_the_last(&self) {
         let deadline = Instant::now() + GRACE;
         while self.compare().0 > 0 && Instant::now() < deadline {
@@ -300,7 +302,7 @@ mod tests {
             }
         }
         locked(&run.seen).note(0, 9);
-        // Read, although no acknowledgement came.
+        // This record was read, although no acknowledgement came.
         locked(&run.seen).note(1, 0);
         assert_eq!(run.compare(), (1, 1));
     }

@@ -9,7 +9,7 @@ use super::stats::BenchStats;
 /// Erases what stands on the terminal's line.
 const ERASE: &str = "\r\x1b[K";
 
-/// A line that is rewritten each second; gone when dropped.
+/// A status line that is rewritten each second, and erased when this value is dropped.
 pub struct Live(Option<tokio::task::JoinHandle<()>>);
 
 impl Live {

@@ -16,7 +16,7 @@ use millrace_tools::failure::Failure;
 use millrace_tools::measure::Pacer;
 use millrace_tools::stop::Stop;
 
-/// The largest value.
+/// The largest `--record-size`.
 const MAX_RECORD_BYTES: usize = 1 << 20;
 
 /// How much is written, and how fast.
@@ -64,20 +64,22 @@ pub struct Load {
     pub options: ProducerOptions,
     pub topic: String,
     pub args: LoadArgs,
-    /// Records a second of all producers; as fast as they go where there is none.
+    /// Records a second of all producers together; `None` for no limit.
     pub rate: Option<f64>,
     pub producers: usize,
     pub stats: BenchStats,
     pub stop: Stop,
 }
 
-/// Makes a record's value from the worker, the number there, and when it is due.
+/// Makes a record's value from the worker's index, the record's number at that worker, and its due
+/// time.
 pub type Mark = Arc<dyn Fn(usize, u64, Instant) -> Bytes + Send + Sync>;
-/// Called for each acknowledged record with the worker and the number there.
+/// Called for each acknowledged record, with the worker's index and the record's number at that
+/// worker.
 pub type Acknowledged = Arc<dyn Fn(usize, u64) + Send + Sync>;
 
 impl Load {
-    /// Writes until all is acknowledged or failed.
+    /// Writes the records, and waits until each is acknowledged or has failed.
     pub async fn run(self, mark: Mark, acknowledged: Option<Acknowledged>) -> Result<(), Failure> {
         let counted = Arc::new(AtomicU64::new(0));
         let mut threads = Vec::new();

@@ -46,7 +46,7 @@ pub struct ProduceArgs {
     report_args: ReportArgs,
 }
 
-/// Runs the command.
+/// Runs `millrace bench produce`.
 pub async fn run(args: ProduceArgs) -> Result<(), Failure> {
     let options = args.producer.options()?;
     let cluster = args.bootstrap.cluster("bench-produce")?;
@@ -89,7 +89,7 @@ pub async fn run(args: ProduceArgs) -> Result<(), Failure> {
     verdict(&stats, 0, &stop)
 }
 
-/// Records a second; none where there is no limit.
+/// Reads `--throughput` as records a second; `None` for -1, which means no limit.
 pub fn rate(given: f64) -> Result<Option<f64>, Failure> {
     match given {
         -1.0 => Ok(None),

@@ -20,7 +20,7 @@ pub struct Report {
 }
 
 impl Report {
-    /// The result of this tool, which was given these settings.
+    /// An empty report of `tool`, which ran with `settings`.
     pub fn of(tool: &str, settings: Value) -> Report {
         let mut json = serde_json::Map::new();
         json.insert("tool".to_owned(), tool.into());
@@ -28,7 +28,7 @@ impl Report {
         Report { text: Vec::new(), json }
     }
 
-    /// Adds a line, and the fields that say the same.
+    /// Adds a line to the text, and the same figures as fields to the JSON.
     pub fn line(&mut self, label: &'static str, text: String, fields: &[(&str, Value)]) {
         self.text.push((label, text));
         for (name, value) in fields {
@@ -36,7 +36,7 @@ impl Report {
         }
     }
 
-    /// Counts and rates of what fell into the window.
+    /// Adds the counts and rates of the measured window.
     pub fn throughput(&mut self, stats: &BenchStats) {
         let totals = stats.totals();
         let seconds = stats.window().length(totals.last, Instant::now());
@@ -62,7 +62,8 @@ impl Report {
         );
     }
 
-    /// Percentiles under this name.
+    /// Adds percentiles, as the line `label` and the JSON field `field`. Adds nothing without
+    /// latencies.
     pub fn latencies(&mut self, label: &'static str, field: &str, latencies: &Latencies) {
         if latencies.is_empty() {
             return;
@@ -82,13 +83,13 @@ impl Report {
         self.line(label, text, &[(field, Value::Object(fields))]);
     }
 
-    /// How much of the processors this process took.
+    /// Adds how many cores this process kept busy.
     pub fn client(&mut self, cores: f64) {
         let text = format!("{cores:.2} cores");
         self.line("this client", text, &[("client_cores", rounded(cores))]);
     }
 
-    /// Prints it.
+    /// Prints the report as text or JSON.
     pub fn print(self, report_args: &ReportArgs) {
         match report_args.output {
             Output::Json => println!("{}", Value::Object(self.json)),
@@ -101,7 +102,8 @@ impl Report {
     }
 }
 
-/// How a bench ends once its result is printed.
+/// Fails if records failed or were lost, or the bench was interrupted. Call it after the report is
+/// printed.
 pub fn verdict(stats: &BenchStats, lost: u64, stop: &Stop) -> Result<(), Failure> {
     let failed = stats.totals().failed;
     let failure = |message, exit_code| Err(Failure { message, exit_code });
@@ -129,24 +131,24 @@ pub fn merge(to: &mut Value, from: Value) {
     }
 }
 
-/// To a few digits, which is all that a measurement holds.
+/// Rounds to three decimals; a measurement is no more exact than that.
 pub fn rounded(number: f64) -> Value {
     json!((number * 1000.0).round() / 1000.0)
 }
 
-/// Processor time of this process, to be asked before and after.
+/// Measures the processor time that this process uses.
 pub struct ProcessorTime {
     since: Instant,
     used: Duration,
 }
 
 impl ProcessorTime {
-    /// From now on.
+    /// Begins to measure.
     pub fn start() -> ProcessorTime {
         ProcessorTime { since: Instant::now(), used: used() }
     }
 
-    /// How many cores were busy on average since.
+    /// How many cores were busy on average since the start.
     pub fn cores(&self) -> f64 {
         let elapsed = self.since.elapsed().as_secs_f64().max(1e-6);
         used().saturating_sub(self.used).as_secs_f64() / elapsed

@@ -1,28 +1,28 @@
-//! Which records count.
+//! The window of time whose records count in a bench.
 
 use std::time::{Duration, Instant};
 
-/// What is measured: not the warm-up, and not what comes after the end.
+/// The measured time: from the end of the warm-up to the end of the bench.
 #[derive(Clone, Copy, Debug)]
 pub struct Window {
     start: Instant,
-    /// `None` where records are counted rather than time.
+    /// The end of the window; `None` if the bench ends after a number of records.
     end: Option<Instant>,
 }
 
 impl Window {
-    /// `length` after the warm-up.
+    /// A window that begins after the warm-up and lasts for `length`.
     pub fn timed(now: Instant, warm_up: Duration, length: Duration) -> Window {
         let start = now + warm_up;
         Window { start, end: Some(start + length) }
     }
 
-    /// Everything after the warm-up.
+    /// A window that begins after the warm-up and has no end.
     pub fn open(now: Instant, warm_up: Duration) -> Window {
         Window { start: now + warm_up, end: None }
     }
 
-    /// When it begins.
+    /// When the window begins.
     pub fn start(&self) -> Instant {
         self.start
     }
@@ -32,13 +32,13 @@ impl Window {
         self.end.is_some_and(|end| now >= end)
     }
 
-    /// Whether the latency of a record counts that was meant to be sent then.
+    /// Whether the latency of a record counts, if the record was due at `intended`.
     pub fn counts_start(&self, intended: Instant) -> bool {
         intended >= self.start && !self.is_over(intended)
     }
 
-    /// Whether a record counts for the throughput: by when it was done in a window of time, so that
-    /// what queued up before and what still queues at the end make up for each other.
+    /// Whether a record counts for the throughput. In a timed window the time of its completion
+    /// decides, so that the records queued at the start make up for those still queued at the end.
     pub fn counts_end(&self, intended: Instant, done: Instant) -> bool {
         match self.end {
             Some(end) => done >= self.start && done < end,
@@ -46,7 +46,8 @@ impl Window {
         }
     }
 
-    /// How long it was, given when the last record was done.
+    /// The length of the window so far. A window without an end lasts until `last`, when its last
+    /// record was done.
     pub fn length(&self, last: Option<Instant>, now: Instant) -> Duration {
         let end = match self.end {
             Some(end) => end.min(now),

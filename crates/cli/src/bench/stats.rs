@@ -9,13 +9,13 @@ use millrace_tools::measure::Latencies;
 
 use super::schedule::Window;
 
-/// Counts of a bench, shared by all who do its work; clones share them.
+/// The counts of a bench, which all its workers update. Clones share the counts.
 #[derive(Clone)]
 pub struct BenchStats(Arc<SharedStats>);
 
 struct SharedStats {
     window: Window,
-    /// One for each worker, so that they do not wait for one another.
+    /// One part for each worker, so that workers do not wait for one another.
     parts: Vec<Mutex<Part>>,
     sent: AtomicU64,
     settled: AtomicU64,
@@ -30,34 +30,34 @@ struct Part {
     total: Totals,
 }
 
-/// What was counted.
+/// The counts of a whole bench.
 #[derive(Clone, Default)]
 pub struct Totals {
     /// Latencies of all records of the window.
     pub latencies: Latencies,
     /// Records of the window that were acknowledged or read.
     pub records: u64,
-    /// Their bytes.
+    /// The bytes of the counted records.
     pub bytes: u64,
     /// Records, of the window or not, that failed.
     pub failed: u64,
-    /// When the last of the window was done.
+    /// When the last record of the window was done.
     pub last: Option<Instant>,
 }
 
-/// What one second brought.
+/// The counts of one second, for the live line.
 #[derive(Default)]
 pub struct Second {
-    /// Latencies.
+    /// The latencies of the records that were done in this second.
     pub latencies: Latencies,
-    /// Records done.
+    /// The records that were acknowledged or read in this second.
     pub records: u64,
-    /// Their bytes.
+    /// The bytes of the counted records.
     pub bytes: u64,
 }
 
 impl BenchStats {
-    /// Counts for so many workers, of what falls into `window`.
+    /// Empty counts for `workers` workers. The totals cover `window`.
     pub fn new(window: Window, workers: usize) -> BenchStats {
         BenchStats(Arc::new(SharedStats {
             window,
@@ -68,7 +68,7 @@ impl BenchStats {
         }))
     }
 
-    /// What is counted.
+    /// The window that the totals cover.
     pub fn window(&self) -> &Window {
         &self.0.window
     }
@@ -78,12 +78,12 @@ impl BenchStats {
         part.lock()
     }
 
-    /// A record is handed over.
+    /// Counts a record that is handed to a producer.
     pub fn sent(&self) {
         self.0.sent.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// A record is done that was meant to be sent at `intended`.
+    /// Counts a completed record that was due at `intended`.
     pub fn done(&self, worker: usize, intended: Instant, bytes: u64) {
         let now = Instant::now();
         let latency = now.saturating_duration_since(intended);
@@ -104,7 +104,7 @@ impl BenchStats {
         self.0.settled.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// So many records came at once, of which no latency is known.
+    /// Counts records that were read together and have no latency.
     pub fn read(&self, worker: usize, records: u64, bytes: u64) {
         let now = Instant::now();
         let mut part = self.part(worker);
@@ -117,7 +117,7 @@ impl BenchStats {
         }
     }
 
-    /// A record has failed.
+    /// Counts a failed record, and keeps the first error.
     pub fn failed(&self, worker: usize, why: &dyn std::fmt::Display) {
         self.part(worker).total.failed += 1;
         let mut first = self.0.first_error.lock();
@@ -125,7 +125,7 @@ impl BenchStats {
         self.0.settled.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Records handed over whose fate is not known yet.
+    /// How many sent records have no outcome yet.
     pub fn unsettled(&self) -> u64 {
         let settled = self.0.settled.load(Ordering::Relaxed);
         self.0.sent.load(Ordering::Relaxed).saturating_sub(settled)
@@ -136,7 +136,7 @@ impl BenchStats {
         self.0.first_error.lock().clone()
     }
 
-    /// What was done since the last call.
+    /// Takes the counts since the last call.
     pub fn second(&self) -> Second {
         let mut all = Second::default();
         for worker in 0..self.0.parts.len() {
@@ -148,7 +148,7 @@ impl BenchStats {
         all
     }
 
-    /// What was done in the window.
+    /// The totals of all workers.
     pub fn totals(&self) -> Totals {
         let mut all = Totals::default();
         for worker in 0..self.0.parts.len() {
@@ -185,7 +185,7 @@ mod tests {
         stats.sent();
         stats.failed(0, &"why");
         let totals = stats.totals();
-        // A rate is of what came in the window, latencies are of what began in it.
+        // A rate counts the records that ended in the window, a latency those that began in it.
         assert_eq!((totals.records, totals.bytes, totals.failed), (3, 21, 1));
         assert!(totals.latencies.max_ms() < 1000.0 && !totals.latencies.is_empty());
         assert_eq!(totals.latencies.len(), 2);

@@ -28,7 +28,7 @@ pub struct TopicArgs {
 }
 
 impl TopicArgs {
-    /// The topic, with a leader for every partition.
+    /// Creates the topic if it is missing, and waits until each partition has a leader.
     pub async fn ready(&self, cluster: &ClusterClient) -> Result<TopicMetadata, Failure> {
         let seen = cluster.fetch_topic(&self.topic, false).await;
         if matches!(&seen, Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition)) {
@@ -50,7 +50,7 @@ impl TopicArgs {
         ready.map_err(|error| self.failure(&error))
     }
 
-    /// Deletes the topic if that was asked for.
+    /// Deletes the topic if `--delete-topic` is given.
     pub async fn end(&self, cluster: &ClusterClient) -> Result<(), Failure> {
         if !self.delete_topic {
             return Ok(());

@@ -9,7 +9,7 @@ use millrace_tools::explanation::{quoted, say};
 pub struct Proposal<'a> {
     pub setting: &'a Setting,
     pub value: Option<&'a str>,
-    /// The topic or group.
+    /// The topic or group whose setting would change.
     pub owner: Option<&'a str>,
     pub broker: Option<BrokerId>,
     /// The options with which a command reaches the cluster.

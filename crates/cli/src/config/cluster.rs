@@ -23,8 +23,8 @@ const BROKER_PLACES: &Places = &[
     (Source::Static, "in the node's properties or environment"),
 ];
 
-/// The different states of a setting, each after the words for where it holds. `owner` is a topic
-/// or group. Warns of brokers that do not answer.
+/// The distinct readings of a setting, each with a label that says where it applies. `owner` is a
+/// topic or group. Warns of brokers that do not answer.
 pub async fn read(
     cluster: &ClusterClient,
     setting: &Setting,

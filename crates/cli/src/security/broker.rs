@@ -13,7 +13,7 @@ use millrace_tools::failure::Failure;
 
 use crate::node_config;
 
-/// One broker, which stands for all.
+/// The broker whose settings stand for those of all brokers in a check.
 pub struct Broker {
     /// The administrator's client.
     pub cluster: ClusterClient,
@@ -21,9 +21,10 @@ pub struct Broker {
     pub options: String,
     /// The broker's settings.
     pub config: Config,
-    /// Whether the settings come from a file. Paths and URLs that a broker told are never opened.
+    /// Whether the settings come from a file. Paths and URLs that a broker has reported are never
+    /// opened.
     pub is_from_file: bool,
-    /// The settings whose values the broker did not tell.
+    /// The settings whose values the broker did not report.
     pub hidden: BTreeSet<String>,
 }
 

@@ -156,7 +156,8 @@ pub async fn explain(
     Err(Failure::new(format!("denied: {} of {}", denied.len(), actions.len())))
 }
 
-/// CreateTopics and DeleteTopics ask for their right on the cluster first.
+/// Decides an action as a broker does: CreateTopics and DeleteTopics ask for their right on the
+/// cluster first.
 async fn decide(judge: &Judge, acls: &[Acl], action: Action<'_>) -> Rule {
     if action.kind == ResourceKind::Topic
         && matches!(action.operation, Operation::Create | Operation::Delete)

@@ -8,7 +8,7 @@ use millrace_tools::failure::Failure;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Parser {
     JoptSimple,
-    /// With the name that the tool gives itself.
+    /// The library argparse4j, with the name that the tool gives itself.
     Argparse4j(&'static str),
     /// A script. Its mistakes keep the words of `millrace`.
     Own,
@@ -24,7 +24,8 @@ impl Parser {
         }
     }
 
-    /// Where the stock tool prints all its options, this names `--help`.
+    /// The failure for a mistake, in this parser's words. Where the stock tool prints all its
+    /// options, the message points to `--help`.
     pub(super) fn failure(self, error: &Error, verb: &clap::Command) -> Failure {
         let sentence = match self {
             Parser::JoptSimple => of_joptsimple(error),

@@ -38,7 +38,7 @@ impl Browser {
         Browser { headers: format!("{}{header}\r\n", self.headers), ..self.clone() }
     }
 
-    /// `line` is a method and a path.
+    /// Sends one request. `line` is a method and a path.
     async fn send(&self, line: &str, body: &str) -> HttpResponse {
         let mut stream = this_host().network.connect("127.0.0.1", self.port).await.unwrap();
         if let Some(tls) = &self.tls {
@@ -59,7 +59,7 @@ impl Browser {
         HttpResponse { status: head[9..12].parse().unwrap(), head: head.to_owned(), body }
     }
 
-    /// A GET if `body` is null, else a POST.
+    /// Calls the API: with a GET if `body` is null, else with a POST.
     async fn call(&self, path: &str, body: &Value) -> HttpResponse {
         match body {
             Value::Null => self.send(&format!("GET /api/{path}"), "").await,

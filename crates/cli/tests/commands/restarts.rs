@@ -69,7 +69,7 @@ fn a_restart_is_over_when_the_replicas_have_caught_up() {
     let describe = "millrace topics --bootstrap-server $SERVER --describe -o json";
     nodes[2].check(&format!("{describe} | tr -d ' \\n'"), 0, &[r#""isr":[1,2,3]"#]);
 
-    // All stop at once, and the leader does not come back.
+    // All nodes stop at once, and the leader does not come back.
     nodes.iter_mut().for_each(|node| _ = node.process.kill());
     nodes[1..].iter_mut().for_each(start_again);
     nodes[1..].iter().for_each(|node| wait_answer(node, "/ready?in-sync", " 200 "));

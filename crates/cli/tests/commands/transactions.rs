@@ -15,7 +15,7 @@ use millrace_testkit::wait;
 
 use crate::{MINUTE, Node};
 
-/// Asks until the error code is 0.
+/// Repeats a request until the error code of its response is 0.
 async fn call<R: KafkaRequest>(
     cluster: &ClusterClient,
     request: R,

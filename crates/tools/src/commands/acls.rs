@@ -41,7 +41,7 @@ pub struct AclsArgs {
     output: Output,
 }
 
-/// Runs the command.
+/// Runs `millrace acls`.
 pub async fn run(args: AclsArgs) -> Result<(), Failure> {
     exactly_one(
         &[args.list, args.add, args.remove],

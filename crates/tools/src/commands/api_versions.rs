@@ -17,7 +17,7 @@ pub struct ApiVersionsArgs {
     output: Output,
 }
 
-/// Runs the command.
+/// Runs `millrace api-versions`.
 pub async fn run(args: ApiVersionsArgs) -> Result<(), Failure> {
     print(&args.bootstrap.cluster("api-versions")?, args.output).await
 }

@@ -48,7 +48,7 @@ pub struct ClientMetricsArgs {
     output: Output,
 }
 
-/// Runs the command.
+/// Runs `millrace client-metrics`.
 pub async fn run(args: ClientMetricsArgs) -> Result<(), Failure> {
     check(&args)?;
     let cluster = args.bootstrap.cluster("client-metrics")?;

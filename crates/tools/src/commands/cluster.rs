@@ -62,7 +62,7 @@ enum Verb {
     },
 }
 
-/// Runs the command.
+/// Runs `millrace cluster`.
 pub async fn run(args: ClusterArgs) -> Result<(), Failure> {
     let cluster = connect(&args)?;
     let output = args.output;

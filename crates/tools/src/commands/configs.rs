@@ -38,7 +38,7 @@ pub struct ConfigsArgs {
     output: Output,
 }
 
-/// Runs the command.
+/// Runs `millrace configs`.
 pub async fn run(args: ConfigsArgs) -> Result<(), Failure> {
     exactly_one(
         &[args.describe, args.alter],

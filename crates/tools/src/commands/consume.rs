@@ -122,7 +122,7 @@ impl ConsumeArgs {
         }
     }
 
-    /// After how long without a record to end.
+    /// How long the command waits for a record before it ends.
     fn idle_limit(&self) -> Option<Duration> {
         self.timeout_ms.and_then(|limit| u64::try_from(limit).ok()).map(Duration::from_millis)
     }
@@ -201,7 +201,7 @@ async fn read(
     Ok(reader.end().await?)
 }
 
-/// Ends after `limit`; what the client was waiting for then.
+/// Sleeps for `limit`, or for ever without one. Returns what the client is waiting for then.
 async fn idle_for(limit: Option<Duration>, cluster: &ClusterClient) -> Option<Wait> {
     match limit {
         Some(limit) => tokio::time::sleep(limit).await,

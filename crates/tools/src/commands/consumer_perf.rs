@@ -181,7 +181,7 @@ fn caught(error: ClientError) -> Failure {
     Failure::new(java::message(&error))
 }
 
-/// What was read so far.
+/// Counts what the consumer has read so far.
 struct Counter {
     began: (Instant, Timestamp),
     records: u64,

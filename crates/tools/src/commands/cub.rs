@@ -53,7 +53,7 @@ struct ReadyArgs {
     security_protocol: Option<String>,
 }
 
-/// Runs the command.
+/// Runs `cub kafka-ready`.
 pub async fn run(
     CubArgs { check: Check::KafkaReady(args), output }: CubArgs,
 ) -> Result<(), Failure> {
@@ -80,7 +80,8 @@ pub async fn run(
     Err(Failure::new(format!("Expected {expected} brokers but found only {}{cause}", found.len())))
 }
 
-/// Even a refused login is tried again: the script beside this one may still create the user.
+/// Waits until the cluster has `expected` brokers. Even a refused login is tried again: another
+/// script may still create the user.
 async fn wait(cluster: &ClusterClient, expected: usize, last_error: &mut Option<ClientError>) {
     let progress = Progress::new("brokers", Some(expected as u64));
     loop {

@@ -65,7 +65,7 @@ pub struct DelegationTokensArgs {
     output: Output,
 }
 
-/// Runs the command.
+/// Runs `millrace delegation-tokens`.
 pub async fn run(args: DelegationTokensArgs) -> Result<(), Failure> {
     check(&args)?;
     let cluster = args.bootstrap.cluster("delegation-tokens")?;
@@ -184,7 +184,7 @@ fn document(token: &DelegationToken) -> Value {
     })
 }
 
-/// To the minute: `2030-01-31T12:00`.
+/// A time in UTC, to the minute: `2030-01-31T12:00`.
 fn date(time: Timestamp) -> String {
     let mut text = time.to_utc();
     text.truncate(text.len() - ":00Z".len());

@@ -41,7 +41,7 @@ pub struct DoctorArgs {
     output: Output,
 }
 
-/// Runs the command.
+/// Runs `millrace doctor`.
 pub async fn run(args: DoctorArgs) -> Result<(), Failure> {
     let timeout = Duration::from_millis(args.timeout.into());
     let cluster = args.bootstrap.cluster_within("doctor", Some(timeout))?;

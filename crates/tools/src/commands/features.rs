@@ -98,7 +98,7 @@ struct DowngradeMode {
 
 type Levels = BTreeMap<String, i16>;
 
-/// Runs the command.
+/// Runs `millrace features`.
 pub async fn run(args: FeaturesArgs) -> Result<(), Failure> {
     let output = args.output;
     match &args.verb {
@@ -232,8 +232,8 @@ async fn update(
     refuse_if(failed > 0, format!("{failed} out of {} operation(s) failed.", levels.len()))
 }
 
-/// A release of Kafka names features that Millrace announces only at level 0. They would make the
-/// whole update fail.
+/// Leaves out the features that the cluster supports only at level 0. A release of Kafka names such
+/// features, and they would make the whole update fail.
 async fn leave_out_absent(
     cluster: &ClusterClient,
     levels: &mut Levels,

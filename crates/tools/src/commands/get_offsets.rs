@@ -48,7 +48,7 @@ pub struct GetOffsetsArgs {
     output: Output,
 }
 
-/// Runs the command.
+/// Runs `millrace get-offsets`.
 pub async fn run(args: GetOffsetsArgs) -> Result<(), Failure> {
     warn_of_options(&[
         ("offsets", args.offsets.is_some()),
@@ -87,7 +87,8 @@ async fn print_offsets(args: &GetOffsetsArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// At least one partition. The stock tool sorts them as text, so 10 comes before 2.
+/// The wanted partitions; fails if there is none. The stock tool sorts them as text, so 10 comes
+/// before 2.
 async fn partitions(
     cluster: &ClusterClient,
     wanted: &Wanted,
@@ -128,7 +129,7 @@ fn parse_time(text: &str) -> Result<i64, Failure> {
     }
 }
 
-/// Which partitions are asked for: any of these rules.
+/// The partitions that are asked for: those that match any of the rules.
 struct Wanted(Vec<Rule>);
 
 struct Rule {

@@ -128,7 +128,7 @@ struct Reset {
     export: bool,
 }
 
-/// Runs the command.
+/// Runs `millrace groups`.
 pub async fn run(args: GroupsArgs) -> Result<(), Failure> {
     let actions = [
         args.action.list,
@@ -187,7 +187,7 @@ fn validate_regex(expression: &str, output: Output) {
     );
 }
 
-/// Marks a failure that is told on standard output, as the stock tool does.
+/// The exit code that marks a failure to be printed on standard output, as the stock tool does.
 const TOLD: u8 = 0;
 
 /// A failure of the cluster, in Java's words.
@@ -195,7 +195,7 @@ fn java_failure(error: &ClientError) -> Failure {
     Failure { message: java::exception(error), exit_code: TOLD }
 }
 
-/// What the combinations of options must hold to (Kafka class `ConsumerGroupCommandOptions`).
+/// Checks that the options go together (Kafka class `ConsumerGroupCommandOptions`).
 fn check(args: &GroupsArgs) -> Result<(), Failure> {
     let action = &args.action;
     let has_groups = args.all_groups || !args.group.is_empty();
@@ -295,7 +295,8 @@ async fn delete(cluster: &ClusterClient, args: &GroupsArgs) -> Result<(), Failur
     Ok(())
 }
 
-/// Java's client has words of its own if it may not even look for the coordinator.
+/// The text for a failed deletion. Java's client has words of its own if it may not even look for
+/// the coordinator.
 async fn deletion_error(cluster: &ClusterClient, group: &str, error: &ClientError) -> String {
     let code = ErrorCode::GroupAuthorizationFailed;
     if error.code() != Some(code) || cluster.coordinator(group).await.is_ok() {

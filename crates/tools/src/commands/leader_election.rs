@@ -61,7 +61,7 @@ struct ListedPartition {
     partition: i32,
 }
 
-/// Runs the command.
+/// Runs `millrace leader-election`.
 pub async fn run(mut args: LeaderElectionArgs) -> Result<(), Failure> {
     let (election, name) = match args.election_type {
         Some(Election::Preferred) => (ElectionType::Preferred, "PREFERRED"),
@@ -93,7 +93,7 @@ pub async fn run(mut args: LeaderElectionArgs) -> Result<(), Failure> {
     Err(Failure::new(why))
 }
 
-/// `None` stands for all partitions.
+/// The partitions that the options name; `None` stands for all partitions.
 fn chosen_partitions(args: &LeaderElectionArgs) -> Result<Option<Vec<TopicPartition>>, Failure> {
     exactly_one(
         &[args.topic.is_some(), args.all_topic_partitions, args.path_to_json_file.is_some()],

@@ -31,7 +31,7 @@ pub struct LogDirsArgs {
     output: Output,
 }
 
-/// The fields of these structs are in the order in which Kafka's tool prints them.
+/// The printed JSON. Its fields, and those of its parts, are in the order of Kafka's tool.
 #[derive(Serialize)]
 struct Report {
     brokers: Vec<Broker>,
@@ -62,7 +62,7 @@ struct Replica {
     is_future: bool,
 }
 
-/// Runs the command.
+/// Runs `millrace log-dirs`.
 pub async fn run(args: LogDirsArgs) -> Result<(), Failure> {
     let topics = args.topic_list.unwrap_or_default();
     let topics = BTreeSet::from_iter(topics.split(',').filter(|topic| !topic.is_empty()));

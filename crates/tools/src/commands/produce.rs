@@ -23,9 +23,9 @@ use crate::properties::{GivenProperties, warn_of_options};
 use crate::stop::Stop;
 use lines::LineReader;
 
-/// Lines read ahead of the brokers.
+/// The most lines that are read ahead of the producer.
 const LINES_AHEAD: usize = 4096;
-/// Records whose acknowledgement is awaited at once.
+/// The most records that wait for their acknowledgement at once.
 const UNACKNOWLEDGED: usize = 20_000;
 
 /// Write lines of standard input to a topic.
@@ -180,7 +180,7 @@ fn connect(args: &ProduceArgs) -> Result<(ClusterClient, ProducerOptions), Failu
     Ok((cluster, options))
 }
 
-/// The records that are sent, oldest first.
+/// The sent records that wait for their acknowledgement, oldest first.
 #[derive(Default)]
 struct Pending {
     waiting: VecDeque<oneshot::Receiver<Result<RecordMetadata, Arc<ClientError>>>>,
@@ -188,7 +188,8 @@ struct Pending {
 }
 
 impl Pending {
-    /// Waits until at most `count` records lack an acknowledgement. Cancelling forgets none.
+    /// Waits until at most `count` records lack an acknowledgement. If the wait is cancelled, no
+    /// record is forgotten.
     async fn settle_down_to(&mut self, count: usize) -> Result<(), Failure> {
         while self.waiting.len() > count {
             let outcome = (&mut self.waiting[0]).await;

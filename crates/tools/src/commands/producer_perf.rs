@@ -101,7 +101,7 @@ pub async fn run(args: ProducerPerfArgs) -> Result<(), Failure> {
     let written = stop.or(Box::pin(load.write(&args))).await;
     let producer = &load.writer.producer;
     if written.is_err() || stop.is_set() {
-        // If this fails too, the coordinator aborts the transaction when its time is over.
+        // If the abort fails too, the coordinator aborts the transaction when its time is over.
         let _ = tokio::time::timeout(ABORT_LIMIT, producer.abort_transaction()).await;
     }
     written?;

@@ -48,7 +48,7 @@ struct DescribeArgs {
     human_readable: bool,
 }
 
-/// Runs the command.
+/// Runs `millrace quorum`.
 pub async fn run(args: QuorumArgs) -> Result<(), Failure> {
     match &args.command {
         QuorumCommand::Describe(what) => describe(&args, what).await,

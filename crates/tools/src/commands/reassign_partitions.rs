@@ -72,7 +72,7 @@ pub struct ReassignArgs {
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Runs the command.
+/// Runs `millrace reassign-partitions`.
 pub async fn run(args: ReassignArgs) -> Result<(), Failure> {
     check(&args)?;
     let document = act(&args).await.map_err(|error| match error {

@@ -32,7 +32,7 @@ pub struct RecordsArgs {
     output: Output,
 }
 
-/// Runs the command.
+/// Runs `millrace records`.
 pub async fn run(args: RecordsArgs) -> Result<(), Failure> {
     let mut wanted = parse(&text_file::read(&args.offset_json_file)?)?;
     java::sort_as_hash_map(&mut wanted, |(topic, index, _)| java::partition_hash(topic, *index));

@@ -34,7 +34,7 @@ const DEBUGGING_CONSUMER_ID: i32 = -2;
 /// The newest version of Fetch that names topics.
 const FETCH_VERSION: i16 = 12;
 
-/// Bytes of one broker's answer.
+/// The most bytes in one broker's answer to a fetch.
 const MAX_FETCH_BYTES: i32 = 50 << 20;
 
 /// The pause after a round that verified nothing, as when a replica is down.
@@ -82,7 +82,7 @@ struct Partition {
     replicas: Vec<BrokerId>,
     /// The first offset that is not compared yet.
     next: Offset,
-    /// The highest that a replica has reported.
+    /// The highest high watermark that a replica has reported.
     high_watermark: Offset,
     /// Whether the last round lacked a replica. Such a partition is fetched last, or its batches,
     /// which come again and again, could fill every answer.
@@ -253,7 +253,8 @@ impl Verifier {
         Ok(verified)
     }
 
-    /// Fails if the offsets differ, because the batches after that cannot be paired.
+    /// Prints a pair of batches that differ. Fails if their offsets differ, because the batches
+    /// after them cannot be paired.
     fn print_difference(
         &self,
         (topic, index): &TopicPartition,

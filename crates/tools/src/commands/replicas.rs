@@ -88,12 +88,12 @@ struct VerifyArgs {
 struct Tally {
     examined: usize,
     damaged: BTreeSet<TopicPartition>,
-    /// Those with a replica that was not compared, or with an unfinished repair.
+    /// The partitions with a replica that was not compared, or with an unfinished repair.
     incomplete: BTreeSet<TopicPartition>,
     repaired: usize,
 }
 
-/// Runs the command.
+/// Runs `millrace replicas verify`.
 ///
 /// # Errors
 /// With exit code 1 if a partition stays damaged, else with 2 if a replica was not compared.
@@ -189,7 +189,7 @@ struct Repairer<'a> {
     examiner: &'a Examiner,
     args: &'a VerifyArgs,
     output: Output,
-    /// Until the first repair, a signal ends the process at once.
+    /// Listens for signals from the first repair on. Until then, a signal ends the process at once.
     stop: Option<Stop>,
 }
 

@@ -17,7 +17,7 @@ use crate::output::Output;
 use crate::progress::Progress;
 use crate::{java, plan_file};
 
-/// How the names of the topics end that Kafka Streams creates.
+/// A regular expression for the endings of the names of the topics that Kafka Streams creates.
 const INTERNAL_ENDINGS: &str = "-(changelog|repartition|subscription-(registration|response)-topic|\
     KTABLE-FK-JOIN-SUBSCRIPTION-(REGISTRATION|RESPONSE)-[0-9]+-topic)$";
 
@@ -80,7 +80,7 @@ pub async fn run(mut args: StreamsResetArgs) -> Result<(), Failure> {
     }
 }
 
-/// Returns the given topics that do not exist.
+/// Resets the application. Returns the given topics that do not exist.
 async fn reset<'a>(
     cluster: &ClusterClient,
     args: &'a StreamsResetArgs,
@@ -93,7 +93,7 @@ async fn reset<'a>(
         output.line("----Dry run displays the actions which will be performed when running Streams Reset Tool----");
     }
     let missing = announce(args, &topics);
-    // Unlike Kafka's tool, this one checks the list before it changes an offset.
+    // Unlike Kafka's tool, check the list of internal topics before any offset changes.
     let internal = internal_topics(args, &topics)?;
     let plan = offsets::plan(cluster, args, &topics).await?;
     if !plan.is_empty() {

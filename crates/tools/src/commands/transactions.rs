@@ -76,7 +76,7 @@ enum Verb {
     },
 }
 
-/// Runs the command.
+/// Runs `millrace transactions`.
 pub async fn run(args: TransactionsArgs) -> Result<(), Failure> {
     let cluster = args.bootstrap.cluster("transactions")?;
     let output = args.output;

@@ -14,7 +14,7 @@ use crate::explanation::{self, connection_options, say};
 use crate::failure::Failure;
 use crate::output::Output;
 
-/// Open transactions of a partition that are looked up. The oldest ones matter.
+/// The most open transactions of a partition that are looked up. The oldest ones matter.
 const MAX_EXPLAINED: usize = 10;
 
 /// Look into transactions.
@@ -51,7 +51,7 @@ struct Partition {
     open: Vec<OpenTransaction>,
 }
 
-/// Runs the command.
+/// Runs `millrace txn explain`.
 pub async fn run(args: TxnArgs) -> Result<(), Failure> {
     explanation::begin(args.output);
     let Verb::Explain { subject, bootstrap } = args.verb;
@@ -90,7 +90,8 @@ impl Explainer {
 
     async fn partition(&self, topic: &str, index: i32) -> Result<Partition, ClientError> {
         let open = self.cluster.open_transactions(topic, index).await?;
-        // In this order, so that records that arrive between the two do not count as held back.
+        // Ask for the high watermark first, so that records that arrive between the two calls do
+        // not count as held back.
         let high_watermark = self.cluster.list_offset(topic, index, LATEST).await?;
         let last_stable = self.cluster.list_visible_offset(topic, index, LATEST, true).await?;
         Ok(Partition { last_stable, high_watermark: high_watermark.max(last_stable), open })

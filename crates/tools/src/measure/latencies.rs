@@ -7,10 +7,10 @@ use serde_json::{Value, json};
 
 /// Latencies are kept in microseconds, to three digits.
 const DIGITS: u8 = 3;
-/// Everything longer counts as this long.
+/// The longest latency that is kept. Longer ones count as this long.
 const LONGEST: Duration = Duration::from_secs(3600);
 
-/// Latencies; percentiles in milliseconds.
+/// A histogram of latencies, which gives percentiles in milliseconds.
 #[derive(Clone, Debug)]
 pub struct Latencies(Histogram<u64>);
 
@@ -22,45 +22,45 @@ impl Default for Latencies {
 }
 
 impl Latencies {
-    /// Adds one.
+    /// Adds a latency.
     pub fn note(&mut self, latency: Duration) {
         let micros = u64::try_from(latency.as_micros()).unwrap_or(u64::MAX);
         self.0.saturating_record(micros);
     }
 
-    /// Returns all, and leaves none.
+    /// Returns the latencies, and leaves the histogram empty.
     pub fn take(&mut self) -> Latencies {
         let taken = self.clone();
         self.0.reset();
         taken
     }
 
-    /// Adds all of another's.
+    /// Adds all latencies of `other`.
     pub fn add(&mut self, other: &Latencies) {
         self.0.add(&other.0).expect("all have the same bounds and digits");
     }
 
-    /// How many there are.
+    /// The number of latencies.
     pub fn len(&self) -> u64 {
         self.0.len()
     }
 
-    /// Whether there are none.
+    /// Whether there is no latency.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// The latency that so many percent do not exceed.
+    /// The latency that `percent` percent of the latencies do not exceed.
     pub fn percentile_ms(&self, percent: f64) -> f64 {
         self.0.value_at_quantile(percent / 100.0) as f64 / 1000.0
     }
 
-    /// The largest.
+    /// The largest latency.
     pub fn max_ms(&self) -> f64 {
         self.0.max() as f64 / 1000.0
     }
 
-    /// The mean.
+    /// The mean latency.
     pub fn mean_ms(&self) -> f64 {
         self.0.mean() / 1000.0
     }

@@ -22,7 +22,7 @@ impl Pool {
     }
 }
 
-/// Letters as `kafka-producer-perf-test.sh` makes them, so that they compress as well.
+/// Random letters as `kafka-producer-perf-test.sh` makes them, so that they compress equally well.
 pub fn letters(bytes: usize) -> Vec<u8> {
     // A quick generator (xorshift); nothing depends on its quality.
     let mut state = 0x9e37_79b9_7f4a_7c15_u64;

@@ -13,7 +13,7 @@ pub fn ratio(sum: f64, divisor: f64) -> f64 {
 /// The metrics of one group. Rates and means cover the whole run.
 pub struct Metrics {
     pub group: &'static str,
-    /// Sorted by name.
+    /// The name and the value of each metric, sorted by name.
     pub values: Vec<(&'static str, f64)>,
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-/// A lower rate of records a second counts as 0.
+/// The lowest rate, in records a second, that does not count as 0.
 const MIN_RATE: f64 = 1e-9;
 
 /// A loop that need not wait lets the client's tasks run after this many records.
@@ -16,7 +16,7 @@ pub struct Pacer {
 }
 
 impl Pacer {
-    /// Worker `index` of `workers`, which together send `rate` records a second.
+    /// The schedule of worker `index` of `workers`, which together send `rate` records a second.
     pub fn new(now: Instant, rate: Option<f64>, index: usize, workers: usize) -> Pacer {
         let interval = rate.map(|rate| Duration::from_secs_f64(workers as f64 / rate));
         let offset = interval
@@ -45,13 +45,13 @@ impl Pacer {
 
 /// Paces a loop that shares its thread with the client. Its timer is exact to a millisecond.
 pub struct Throttle {
-    /// `None` for a rate of 0, at which only the first record is sent.
+    /// The schedule; `None` for a rate of 0, at which only the first record is sent.
     pacer: Option<Pacer>,
     records: u64,
 }
 
 impl Throttle {
-    /// So many records a second; a negative rate is no limit.
+    /// A throttle for `rate` records a second; a negative rate is no limit.
     pub fn new(rate: f64) -> Throttle {
         let is_zero = (0.0..MIN_RATE).contains(&rate);
         let pacer =

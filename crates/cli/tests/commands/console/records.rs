@@ -1,4 +1,4 @@
-//! Searches bring each record once and in order, and decode it.
+//! The console's searches return each record once and in order, and decode it.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
@@ -28,7 +28,8 @@ async fn times(browser: &Browser, query: &str, mut cursor: Value) -> Vec<i64> {
     }
 }
 
-/// Some records are larger than a fetch, so that a backward search guesses wrong.
+/// The record with this timestamp. Some records are larger than a fetch, so that a backward search
+/// guesses wrong.
 fn record(time: i64) -> ProducerRecord {
     let padding = " ".repeat(if time % 47 == 0 { 40_000 } else { 0 });
     ProducerRecord {

@@ -140,7 +140,7 @@ impl RuleArgs {
         Ok(acls)
     }
 
-    /// The same for `--add`, which takes no filters.
+    /// The rules of each resource for `--add`, which takes no filters and needs a principal.
     pub fn to_add(&self) -> Result<Acls, Failure> {
         let name = pattern_name(self.resource_pattern_type);
         refuse_if(

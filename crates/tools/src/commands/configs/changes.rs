@@ -32,7 +32,7 @@ pub struct Changes {
 }
 
 impl ChangeArgs {
-    /// Which of these options are given.
+    /// The options of `--alter`, each with whether it is given.
     pub fn given(&self) -> [Given; 3] {
         [
             ("add-config", self.add_config.is_some()),
@@ -77,7 +77,7 @@ impl Changes {
     }
 }
 
-/// As in Kafka, a value loses all its brackets.
+/// Reads the list of `--add-config`. As in Kafka, a value loses all its brackets.
 fn parse_list(list: &str) -> Result<BTreeMap<String, String>, Failure> {
     let parse = |pair| match split_outside_brackets(pair, '=')[..] {
         [key, value] => {
@@ -91,7 +91,8 @@ fn parse_list(list: &str) -> Result<BTreeMap<String, String>, Failure> {
     split_outside_brackets(list.trim_end_matches(','), ',').into_iter().map(parse).collect()
 }
 
-/// A separator is inside brackets if the next bracket after it closes.
+/// Splits `text` at each separator outside brackets. A separator is inside brackets if the next
+/// bracket after it closes.
 fn split_outside_brackets(text: &str, separator: char) -> Vec<&str> {
     let mut is_inside = false;
     let mut parts = Vec::from_iter(text.rsplit(|c| {

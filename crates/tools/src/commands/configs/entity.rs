@@ -82,7 +82,8 @@ pub enum EntityType {
 pub struct Entity {
     /// One type, or users and clients.
     pub types: Vec<EntityType>,
-    /// An empty name means the default. A type without a name means all its entities.
+    /// The names, in the order of `types`. An empty name means the default. A type without a name
+    /// means all its entities.
     pub names: Vec<String>,
 }
 
@@ -207,7 +208,8 @@ impl EntityType {
         }
     }
 
-    /// The kind of resource with its settings; `None` for the types that have quotas instead.
+    /// The kind of resource that holds this type's settings; `None` for the types that have quotas
+    /// instead.
     pub fn resource(self) -> Option<ConfigKind> {
         match self {
             Topics => Some(ConfigKind::Topic),
@@ -230,7 +232,7 @@ impl fmt::Display for EntityType {
     }
 }
 
-// The derived parser would lose the order between the two options.
+// Written by hand: a derived parser would lose the order of --entity-name and --entity-default.
 impl Args for EntityNames {
     fn augment_args(command: Command) -> Command {
         let option = |name: &'static str| Arg::new(name).long(name).action(ArgAction::Append);

@@ -9,7 +9,7 @@ use crate::failure::Failure;
 use crate::output::Output;
 use crate::properties::GivenProperties;
 
-/// Kafka's own deserializers, of which only the name of the class counts.
+/// The package of Kafka's own deserializers. Only the name of such a class counts; no class is run.
 const PACKAGE: &str = "org.apache.kafka.common.serialization.";
 
 pub(super) struct RecordFormat {
@@ -34,7 +34,7 @@ pub(super) struct RecordFormat {
     skips_malformed: bool,
 }
 
-/// What bytes stand for.
+/// The type of a key or value, as its deserializer names it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum DataType {
     /// Text, or anything else; printed as it is.

@@ -19,11 +19,12 @@ pub(super) enum Formatter {
 }
 
 impl Formatter {
-    /// The classes have moved between Kafka's packages, so each of these packages is accepted.
+    /// Finds a formatter by its Java class. The classes have moved between Kafka's packages, so
+    /// each of these packages is accepted.
     pub(super) fn of_class(class: &str) -> Result<Formatter, Failure> {
         let inside_kafka = class.trim_start_matches("org.apache.").strip_prefix("kafka.");
         match inside_kafka.and_then(|name| name.rsplit(['.', '$']).next()).unwrap_or(class) {
-            // The second also logs each record, at a level that the stock tool hides.
+            // LoggingMessageFormatter also logs each record, at a level that the stock tool hides.
             "DefaultMessageFormatter" | "LoggingMessageFormatter" => Ok(Formatter::Default),
             "NoOpMessageFormatter" => Ok(Formatter::NoOp),
             "OffsetsMessageFormatter" => {

@@ -21,7 +21,7 @@ enum Source {
 }
 
 impl Reader {
-    /// Waits until a topic that is named has leaders.
+    /// Creates a reader. If one topic is named, it first waits until that topic has leaders.
     pub(super) async fn new(
         cluster: &ClusterClient,
         settings: Settings,

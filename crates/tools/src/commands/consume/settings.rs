@@ -20,7 +20,7 @@ const MAX_WAIT: Duration = Duration::from_millis(500);
 const CLASSIC_ONLY: [&str; 3] =
     ["partition.assignment.strategy", "session.timeout.ms", "heartbeat.interval.ms"];
 
-/// How to read.
+/// What the console consumer reads, and how.
 #[derive(Debug)]
 pub(super) struct Settings {
     pub(super) topics: Topics,
@@ -38,7 +38,7 @@ pub(super) struct Settings {
     pub(super) options: ConsumerOptions,
 }
 
-/// What to read.
+/// The topics to read.
 #[derive(Debug)]
 pub(super) enum Topics {
     One(String),
@@ -46,7 +46,8 @@ pub(super) enum Topics {
 }
 
 impl Settings {
-    /// Uses the properties of consumers that have an effect here. `now` is for `by_duration`.
+    /// Takes the consumer properties that have an effect out of `given`. `now` is for
+    /// `by_duration`.
     pub(super) fn new(
         args: &ConsumeArgs,
         group: Option<String>,

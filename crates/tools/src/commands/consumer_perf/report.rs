@@ -11,7 +11,7 @@ use crate::output::Output;
 pub(super) struct Sample {
     pub(super) time: Timestamp,
     pub(super) records: u64,
-    /// Of keys and values.
+    /// The bytes of keys and values.
     pub(super) bytes: u64,
     pub(super) rebalance_ms: u64,
 }
@@ -48,7 +48,8 @@ impl Report {
         self.output.print(format_args!("{}, 0, {columns}", self.dates.format(to.time)), &document);
     }
 
-    /// JSON always has the total. `metrics_of` is the client id, if metrics are wanted.
+    /// Prints the total: as text only if `has_line`, as JSON always. `metrics_of` is the client id,
+    /// if metrics are wanted.
     pub(super) fn print_total(
         &self,
         from: &Sample,

@@ -26,7 +26,7 @@ pub struct Facts {
     pub cluster_id: String,
     /// The time by the median of the brokers' clocks.
     pub now: Timestamp,
-    /// `--max-delay`.
+    /// The value of `--max-delay`.
     pub max_delay_ms: i64,
     /// All registered brokers.
     pub brokers: BTreeMap<BrokerId, Broker>,
@@ -49,12 +49,12 @@ pub struct Facts {
 pub struct Broker {
     pub rack: Option<String>,
     pub is_fenced: bool,
-    /// Why this command got no answer from it.
+    /// Why this command got no answer from the broker.
     pub silence: Option<String>,
     pub report: Option<NodeReport>,
     pub clock: Option<Clock>,
     pub directories: BTreeMap<String, Directory>,
-    /// The highest level that it supports of each feature.
+    /// The highest level of each feature that the broker supports.
     pub features: BTreeMap<String, i16>,
     pub settings: Settings,
 }
@@ -63,7 +63,7 @@ pub struct Broker {
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Clock {
     pub ahead_ms: i64,
-    /// Half the round trip.
+    /// The possible error of `ahead_ms`: half the round trip.
     pub uncertainty_ms: i64,
 }
 
@@ -71,11 +71,11 @@ pub struct Clock {
 #[derive(Default)]
 pub struct Directory {
     pub state: DirectoryReport,
-    /// 0 or less if not known.
+    /// The size of the file system; 0 or less if not known.
     pub total_bytes: i64,
     pub free_bytes: i64,
     pub replica_bytes: BTreeMap<TopicPartition, i64>,
-    /// Whether it takes no new replicas, as during a drain.
+    /// Whether the directory takes no new replicas, as during a drain.
     pub is_cordoned: bool,
 }
 
@@ -91,7 +91,7 @@ pub enum Quorum {
     Voters(BTreeMap<BrokerId, Option<i64>>),
 }
 
-/// A partition.
+/// The leader and the replicas of a partition.
 #[derive(Default)]
 pub struct Partition {
     pub leader: Option<BrokerId>,
@@ -107,32 +107,32 @@ pub struct Partition {
 #[derive(Default)]
 pub struct Settings(pub Vec<ConfigEntry>);
 
-/// A group.
+/// The state and the lag of a group.
 #[derive(Default)]
 pub struct Group {
-    /// Kafka's name of its state.
+    /// Kafka's name of the group's state.
     pub state: String,
     pub rebalances: Option<RebalanceReport>,
-    /// The partitions that it has not read to their end.
+    /// The partitions that the group has not read to their end.
     pub lags: BTreeMap<TopicPartition, Lag>,
 }
 
-/// The offsets of a partition from a group's position on.
+/// How many offsets of a partition a group has not read.
 #[derive(Default)]
 pub struct Lag {
-    /// Those below the log start offset.
+    /// Unread offsets below the log start offset.
     pub deleted: i64,
-    /// Those in the log, up to the last stable offset.
+    /// Unread offsets in the log, up to the last stable offset.
     pub unread: i64,
-    /// The unread ones that are older than `--max-delay`.
+    /// Unread offsets in the log that are older than `--max-delay`.
     pub overdue: i64,
 }
 
-/// Records that were open before and after their coordinator was asked.
+/// A transaction whose records were open both before and after its coordinator was asked.
 #[derive(Default)]
 pub struct Transaction {
     pub first_offsets: BTreeMap<TopicPartition, Offset>,
-    /// `None` if no coordinator shows the producer.
+    /// The coordinator's description; `None` if no coordinator shows the producer.
     pub described: Option<TransactionDescription>,
 }
 
@@ -166,12 +166,12 @@ impl Facts {
 }
 
 impl Broker {
-    /// Whether it answers, and the controller counts it as alive.
+    /// Whether the broker answers, and the controller counts it as alive.
     pub fn serves(&self) -> bool {
         !self.is_fenced && self.silence.is_none()
     }
 
-    /// Whether it says that it has no contact with a controller.
+    /// Whether the broker reports that it has no contact with a controller.
     pub fn lacks_controller(&self) -> bool {
         self.report.as_ref().is_some_and(|report| report.lacks_controller)
     }

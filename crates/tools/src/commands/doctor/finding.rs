@@ -54,7 +54,7 @@ pub struct Finding {
     pub check: Check,
     /// What is wrong, and where.
     pub problem: String,
-    /// What follows from it.
+    /// The consequences of the problem.
     pub effects: Vec<String>,
     /// What helps, the best first.
     pub steps: Vec<Step>,
@@ -81,25 +81,25 @@ impl Check {
         Finding { severity, check: self, problem, effects: Vec::new(), steps: Vec::new() }
     }
 
-    /// The same as a warning.
+    /// A finding of this kind with the severity of a warning.
     pub fn warning(self, problem: String) -> Finding {
         self.found(Severity::Warning, problem)
     }
 
-    /// Its name in the output and in `--ignore`.
+    /// The check's name in the output and in `--ignore`.
     pub fn name(self) -> String {
         self.to_possible_value().expect("no check is hidden").get_name().to_owned()
     }
 }
 
 impl Finding {
-    /// The same with one effect more.
+    /// Adds an effect to the finding.
     pub fn effect(mut self, effect: &str) -> Finding {
         self.effects.push(effect.to_owned());
         self
     }
 
-    /// The same with one step more.
+    /// Adds a piece of advice to the finding, with its commands.
     pub fn step(mut self, advice: &str, commands: impl IntoIterator<Item = String>) -> Finding {
         self.steps.push(Step { advice: advice.to_owned(), commands: Vec::from_iter(commands) });
         self

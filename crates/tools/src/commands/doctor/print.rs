@@ -8,7 +8,7 @@ use super::wording::counted;
 use crate::admin::join;
 use crate::explanation::{paragraph, say};
 
-/// Findings of one check, and commands of one step, in the text. JSON has all.
+/// The most findings of one check, and commands of one step, that the text shows. JSON has all.
 const MAX_SHOWN: usize = 5;
 
 /// Prints the findings, what was not checked, and a summary.
@@ -36,7 +36,7 @@ pub fn text(facts: &Facts, findings: &[Finding]) {
     say("Result", format!("{verdict} in cluster {} ({})", facts.cluster_id, seen.join(", ")));
 }
 
-/// The same as one document.
+/// The findings and what was not checked, as one JSON document.
 pub fn document(facts: &Facts, findings: &[Finding], status: &str) -> Value {
     let step = |step: &Step| json!({"advice": step.advice, "commands": step.commands});
     let findings = findings.iter().map(|finding| {

@@ -8,13 +8,13 @@ use serde_json::{Value, json};
 use crate::admin::{join, partition_name};
 use crate::explanation::quoted;
 
-/// Names that a sentence lists.
+/// The most names that a sentence lists.
 const MAX_NAMES: usize = 3;
 
-/// Partitions in one command, so that a terminal takes the line.
+/// The most partitions in one command, so that a terminal takes the line.
 const MAX_PLANNED: usize = 25;
 
-/// Writes commands with these options of the connection.
+/// Writes command lines. It holds the options with which they reach the cluster.
 pub struct Commands(pub String);
 
 impl Commands {
@@ -23,7 +23,7 @@ impl Commands {
         format!("millrace {verb} {} {arguments}", self.0).trim_end().to_owned()
     }
 
-    /// Changes settings of a topic.
+    /// The command that changes settings of a topic.
     pub fn alter_topic(&self, topic: &str, change: &str) -> String {
         self.line("configs", &format!("--alter --topic {} {change}", quoted(topic)))
     }
@@ -54,7 +54,7 @@ pub fn named(noun: &str, names: impl IntoIterator<Item: Display>) -> String {
     }
 }
 
-/// The same for partitions. Those of internal topics come last.
+/// Lists partitions as [`named`] does. Partitions of internal topics come last.
 pub fn partitions(partitions: &[&TopicPartition]) -> String {
     let (internal, others): (Vec<_>, Vec<_>) =
         partitions.iter().copied().partition(|(topic, _)| topic.starts_with("__"));

@@ -1,4 +1,4 @@
-//! The feature levels of each release of Kafka (class `Feature`). These questions need no cluster.
+//! The feature levels of each release of Kafka (class `Feature`). Looking them up needs no cluster.
 
 use millrace_model::release;
 use serde_json::{Value, json};
@@ -36,7 +36,7 @@ pub fn feature_dependencies(features: &[String], output: Output) -> Result<(), F
     print_dependencies(features.iter().map(|text| parse_level(text)), output)
 }
 
-/// The same with the errors of `kafka-storage.sh`.
+/// Prints what each `NAME=LEVEL` requires, with the errors of `kafka-storage.sh`.
 pub fn feature_dependencies_for_storage(
     features: &[String],
     output: Output,

@@ -70,7 +70,7 @@ fn document(group: &GroupDescription, rows: &[Row]) -> Value {
     })
 }
 
-/// Tells what the state means; whether there is anything to show.
+/// Prints what the group's state means. Returns whether there are rows to show.
 fn tell_state(group: &GroupDescription, rows: usize) -> bool {
     let id = &group.id;
     match group.state.as_str() {

@@ -51,7 +51,7 @@ pub struct AllGroupsArgs {
     output: Output,
 }
 
-/// Whether it is a group of consumers, or one that only has offsets.
+/// Whether a group is one of consumers, or only has offsets.
 pub fn is_of_consumers(group: &GroupListing) -> bool {
     match group.kind.to_lowercase().as_str() {
         "consumer" => true,

@@ -80,7 +80,7 @@ pub(super) async fn reset(cluster: &ClusterClient, args: &GroupsArgs) -> Result<
     Ok(())
 }
 
-/// The scope and the way must be clear before a cluster is asked.
+/// Checks that the options name the scope and the way of the reset, before the cluster is asked.
 fn check(args: &GroupsArgs) -> Result<(), Failure> {
     let reset = &args.reset;
     let mut ways = vec![
@@ -203,7 +203,8 @@ async fn check_partitions(
     Ok(())
 }
 
-/// Kafka's sentence does not name the topic, so a line on standard error does.
+/// The failure for an error about a topic. Kafka's sentence does not name the topic, so a line on
+/// standard error does.
 fn of_topic(topic: &str, error: &ClientError) -> Failure {
     eprintln!("ERROR topic {topic:?}: {error}");
     Failure::new(java::message(error)).with_exit_code(TOLD)
@@ -218,7 +219,7 @@ async fn at(
     offset.map_err(|error| java_failure(&error))
 }
 
-/// The first record as new as this, else the end.
+/// The offset of the first record at or after `timestamp`, or else the end of the log.
 async fn since(
     cluster: &ClusterClient,
     partition: &TopicPartition,
@@ -236,7 +237,7 @@ async fn since(
     at(cluster, partition, LATEST).await
 }
 
-/// The same with every offset moved to the nearest that the log has.
+/// Moves each offset of a plan to the nearest one that the log has.
 async fn within_range(cluster: &ClusterClient, plan: Plan) -> Result<Plan, Failure> {
     let mut moved = Plan::new();
     for (partition, offset) in plan {

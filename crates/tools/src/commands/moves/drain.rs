@@ -16,7 +16,8 @@ use crate::failure::Failure;
 /// How often the command looks whether a broker has stopped.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// A stopping broker is fenced a moment before its end, and would register again until then.
+/// How long a broker must be fenced to count as stopped. A stopping broker is fenced a moment
+/// before its end, and would register again until then.
 const FENCED_FOR: Duration = Duration::from_secs(1);
 
 /// Take brokers out of a cluster.
@@ -41,7 +42,7 @@ enum Verb {
     },
 }
 
-/// Runs the command.
+/// Runs `millrace broker drain`.
 pub async fn run(args: BrokerArgs) -> Result<(), Failure> {
     let Verb::Drain { mut ids, stop_timeout, options } = args.verb;
     ids.sort_unstable();

@@ -45,15 +45,15 @@ pub struct MoveArgs {
     pub output: Output,
 }
 
-/// One run of such a command.
+/// One run of a drain or a rebalance.
 pub struct Job {
-    /// Its options.
+    /// The options of the command.
     pub args: MoveArgs,
-    /// Its client.
+    /// The client of the cluster.
     pub cluster: ClusterClient,
-    /// Its state file.
+    /// The state file of the command.
     pub journal: Journal,
-    /// Until the first move, a signal ends the process at once.
+    /// Listens for signals from the first move on. Until then, a signal ends the process at once.
     stop: OnceCell<Stop>,
     moved: usize,
 }
@@ -85,7 +85,8 @@ impl Job {
         Ok(self.cluster.retry("the brokers", || survey::whole(&self.cluster)).await?)
     }
 
-    /// The moves that restore what the journal has, but for changed replication factors.
+    /// The moves that restore the replicas in the journal. Partitions whose replication factor has
+    /// changed are left out.
     pub fn way_back(&mut self, layout: &Layout) -> Result<Vec<Move>, Failure> {
         self.journal.notes.finished = false;
         let moves = Vec::from_iter(self.journal.notes.partitions.iter().filter_map(|origin| {
@@ -102,7 +103,8 @@ impl Job {
         }
     }
 
-    /// Shows a plan, and returns whether to carry it out. Only a `question` needs a yes.
+    /// Shows a plan, and returns whether to carry it out. The user must confirm only if there is a
+    /// `question`.
     pub fn propose(
         &self,
         layout: &Layout,

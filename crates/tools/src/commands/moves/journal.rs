@@ -14,7 +14,7 @@ use crate::admin::{read_json, refuse_if};
 use crate::commands::reassign_partitions::plan::numbers;
 use crate::failure::Failure;
 
-/// The file and what it holds.
+/// The state file of a command, and its content.
 pub struct Journal {
     /// What the next [`Journal::save`] writes.
     pub notes: Notes,
@@ -23,7 +23,7 @@ pub struct Journal {
     lock: Option<File>,
 }
 
-/// The content of the file.
+/// The content of the state file.
 #[derive(Default, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Notes {
@@ -41,11 +41,11 @@ pub struct Notes {
 /// Where a partition was.
 #[derive(Clone, Deserialize, Serialize)]
 pub struct Origin {
-    /// Its topic.
+    /// The topic's name.
     pub topic: String,
-    /// Its number.
+    /// The partition's index.
     pub partition: i32,
-    /// Its brokers.
+    /// The brokers that had the replicas.
     pub replicas: Vec<i32>,
 }
 
@@ -54,17 +54,17 @@ pub struct Origin {
 pub struct Throttled {
     /// The broker or topic.
     pub resource: Resource,
-    /// Its own settings for leaders and for followers before the command.
+    /// The resource's own throttle settings, for leaders and for followers, before the command.
     pub before: [Option<String>; 2],
 }
 
-/// What has settings of a throttle.
+/// A broker or topic, which has the settings of a throttle.
 #[derive(Clone, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Resource {
-    /// It has the rates.
+    /// A broker, whose settings hold the rates.
     Broker(i32),
-    /// It has the lists of replicas.
+    /// A topic, whose settings list the throttled replicas.
     Topic(String),
 }
 

@@ -17,20 +17,20 @@ pub struct Layout {
 /// One broker.
 #[derive(Clone, Debug, Default)]
 pub struct Broker {
-    /// Brokers without a rack count as one rack.
+    /// The broker's rack. Brokers without a rack count as one rack.
     pub rack: Option<String>,
-    /// Whether it can take replicas.
+    /// Whether the broker can take replicas.
     pub state: State,
 }
 
 /// What a broker can do.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum State {
-    /// It runs and takes new replicas.
+    /// The broker runs and takes new replicas.
     Open,
-    /// It runs and takes none.
+    /// The broker runs, but takes no new replicas.
     Cordoned,
-    /// It is fenced or not registered.
+    /// The broker is fenced or not registered.
     #[default]
     Down,
 }
@@ -38,24 +38,24 @@ pub enum State {
 /// One partition.
 #[derive(Clone, Debug, Default)]
 pub struct Partition {
-    /// The preferred leader comes first.
+    /// The replicas, the preferred leader first.
     pub replicas: Vec<BrokerId>,
     /// The replicas on a broker that is down or in a directory that has failed.
     pub offline: Vec<BrokerId>,
     /// The present leader.
     pub leader: Option<BrokerId>,
-    /// The size of its largest replica.
+    /// The size of the partition's largest replica.
     pub bytes: u64,
 }
 
 /// New replicas or a new leader for a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Move {
-    /// The partition.
+    /// The partition that moves.
     pub partition: TopicPartition,
-    /// Its replicas before.
+    /// The replicas before the move.
     pub from: Vec<BrokerId>,
-    /// Its replicas afterwards. The first is to lead.
+    /// The replicas after the move. The first is to lead.
     pub to: Vec<BrokerId>,
     /// The size of one replica.
     pub bytes: u64,
@@ -64,11 +64,11 @@ pub struct Move {
 /// What a broker carries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Load {
-    /// Its replicas.
+    /// The number of replicas on the broker.
     pub replicas: u64,
-    /// The partitions that it leads.
+    /// The number of partitions that the broker leads.
     pub leaders: u64,
-    /// The size of its replicas.
+    /// The total size of the broker's replicas.
     pub bytes: u64,
 }
 

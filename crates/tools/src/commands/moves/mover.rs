@@ -19,7 +19,7 @@ use crate::admin::{join, partition_name};
 use crate::failure::Failure;
 use crate::stop::Stop;
 
-/// The pause between two looks at a batch doubles from the first to the second of these.
+/// The first and the longest pause between two looks at a batch. The pause doubles each time.
 const PAUSES: [Duration; 2] = [Duration::from_millis(20), Duration::from_millis(500)];
 
 /// For so long, a broker that shows no trace of a move may just be behind the controller.
@@ -38,7 +38,7 @@ pub struct Pace {
     batch: u16,
 }
 
-/// Returns when the moves have ended, or a signal has come.
+/// Carries out `moves`. Returns when they have ended, or a signal has come.
 pub async fn run(
     cluster: &ClusterClient,
     journal: &mut Journal,
@@ -149,7 +149,7 @@ async fn cancel(cluster: &ClusterClient, journal: &Journal) -> Result<(), Client
     }));
     let cancels = Vec::from_iter(origins.iter().map(|(name, _)| (name, None)));
     let results = match cluster.alter_reassignments(&cancels, true).await {
-        // Without this right the command has begun no move.
+        // Without the right to cancel moves, the command cannot have begun any.
         Err(error) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => return Ok(()),
         results => results?,
     };

@@ -7,7 +7,7 @@ use super::planner;
 use crate::admin::refuse_if;
 use crate::failure::Failure;
 
-/// Runs the command.
+/// Runs `millrace rebalance`.
 pub async fn run(args: MoveArgs) -> Result<(), Failure> {
     let mut job = Job::open("rebalance", args).await?;
     let path = job.journal.path().display();
@@ -25,7 +25,8 @@ pub async fn run(args: MoveArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// A plan without a broker that is only restarting would have to be taken back afterwards.
+/// Plans a rebalance, but not while a broker with replicas is down: if that broker is only
+/// restarting, the plan would have to be taken back afterwards.
 fn plan(layout: &Layout) -> Result<Vec<Move>, Failure> {
     match layout.loads().iter().find(|(id, load)| layout.is_down(**id) && load.replicas > 0) {
         Some((id, _)) => Err(Failure::new(format!(

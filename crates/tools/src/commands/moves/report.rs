@@ -9,7 +9,7 @@ use crate::commands::reassign_partitions::plan::{numbers, plural};
 use crate::output::Output;
 use crate::table::Table;
 
-/// Moves that the text lists. JSON has them all.
+/// The most moves that the text lists. JSON has them all.
 const MAX_LISTED: usize = 10;
 
 /// Prints the plan. Its JSON is also a plan for `kafka-reassign-partitions.sh`.

@@ -28,7 +28,7 @@ pub async fn whole(cluster: &ClusterClient) -> Result<Layout, ClientError> {
     Ok(layout)
 }
 
-/// The same without sizes and cordons, for all topics or for those of `topics` that exist.
+/// The layout without sizes and cordons, for all topics or for those of `topics` that exist.
 pub async fn places(
     cluster: &ClusterClient,
     topics: Option<BTreeSet<&str>>,

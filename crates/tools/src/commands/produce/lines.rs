@@ -39,7 +39,8 @@ impl LineReader {
         Ok(reader)
     }
 
-    /// Marks that are alike could not be told apart in a line.
+    /// Refuses separators and markers that are equal, because they could not be told apart in a
+    /// line.
     fn check_marks(&self) -> Result<(), Failure> {
         let headers = [
             ("headers.delimiter", &self.headers_delimiter),

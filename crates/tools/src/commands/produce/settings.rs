@@ -8,7 +8,7 @@ use crate::client_options;
 use crate::failure::Failure;
 use crate::properties::GivenProperties;
 
-/// Uses the producer properties that have an effect here.
+/// Takes the producer properties that have an effect out of `given`, and returns the options.
 pub(super) fn producer_options(
     args: &ProduceArgs,
     given: &mut GivenProperties,

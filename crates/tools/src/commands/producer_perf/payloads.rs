@@ -82,13 +82,13 @@ enum Values {
         bytes: usize,
         seed: u64,
     },
-    /// Not empty.
+    /// The values of `--payload-file`; at least one.
     Listed(Vec<Bytes>),
     Numbers,
 }
 
 impl Payloads {
-    /// `args` must be free of mistakes.
+    /// Prepares the keys and values. `args` must be free of mistakes.
     pub(super) fn new(args: &PayloadArgs, output: Output) -> Result<Payloads, Failure> {
         let random = Random::from_seed(args.random_seed.cast_unsigned());
         let values = match (args.record_size.map(|bytes| bytes as usize), &args.payload_file) {
@@ -129,7 +129,7 @@ fn read(file: &Path, delimiter: &str, output: Output) -> Result<Vec<Bytes>, Fail
     Ok(values)
 }
 
-/// As Java's `Scanner`: a delimiter at either end of the text makes no empty value.
+/// Splits `text` as Java's `Scanner` does: a delimiter at either end makes no empty value.
 fn split(text: &str, delimiter: &str) -> Result<Vec<Bytes>, Failure> {
     let refuse = |_| Failure::new(format!("--payload-delimiter {delimiter} is an invalid regex."));
     let delimiter = Regex::new(delimiter).map_err(refuse)?;

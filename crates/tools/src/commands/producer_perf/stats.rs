@@ -12,9 +12,9 @@ use crate::progress::Progress;
 
 pub(super) struct Stats {
     total: Period,
-    /// Without the records of the warm-up, once these are sent.
+    /// The records after the warm-up; `None` until the warm-up is sent.
     steady: Option<Period>,
-    /// Since the last report.
+    /// The records since the last report.
     window: Period,
     failed: u64,
     interval: Duration,

@@ -81,7 +81,8 @@ impl AddArgs {
     }
 }
 
-/// The file of `--command-config` has the properties of both the controller and the client.
+/// Reads the file of `--command-config`, which has the properties of both the new controller and
+/// the client.
 fn read_configuration(at: &AnyBootstrap) -> Result<(Candidate, ClusterClient), Failure> {
     let Bootstrap { bootstrap_server, command_config } = at.brokers.clone();
     if command_config.is_none() {

@@ -44,7 +44,7 @@ pub struct ExecuteArgs {
 }
 
 impl ExecuteArgs {
-    /// Which of these options are given.
+    /// The options of `--execute`, each with whether it is given.
     pub fn given(&self) -> [Given; 4] {
         [
             ("additional", self.additional),
@@ -226,7 +226,7 @@ async fn move_logs(
     }
 }
 
-/// Returns the moves that have begun.
+/// Asks the brokers to move logs between directories. Returns the moves that have begun.
 async fn try_moves(
     cluster: &ClusterClient,
     moves: &BTreeMap<Replica, String>,

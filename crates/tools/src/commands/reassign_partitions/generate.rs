@@ -68,9 +68,9 @@ fn read_topics(path: &Path) -> Result<Vec<String>, Failure> {
     Ok(topics)
 }
 
-/// The brokers take turns as leaders. A follower goes to the rack with the fewest replicas of the
-/// partition, and there to the broker with the fewest replicas of all. Ties rotate, so that the
-/// partitions of a failed leader go to different brokers.
+/// Assigns the partitions to `brokers`, which take turns as leaders. A follower goes to the rack
+/// with the fewest replicas of the partition, and there to the broker with the fewest replicas of
+/// all. Ties rotate, so that the partitions of a failed leader go to different brokers.
 fn spread(current: &Assignment, brokers: &[BrokerNode]) -> Result<Assignment, Failure> {
     let count = brokers.len();
     let with_rack = brokers.iter().filter(|broker| broker.rack.is_some()).count();

@@ -165,7 +165,7 @@ pub fn numbers(brokers: &[BrokerId]) -> Vec<i32> {
     brokers.iter().map(|broker| broker.get()).collect()
 }
 
-/// The ending of a noun for so many things.
+/// The plural ending of a noun for `count` things.
 pub fn plural(count: usize) -> &'static str {
     if count == 1 { "" } else { "s" }
 }

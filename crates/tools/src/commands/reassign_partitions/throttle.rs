@@ -13,14 +13,14 @@ use crate::java;
 use crate::output::Output;
 use crate::progress::Progress;
 
-/// The bytes a second that a broker sends to throttled replicas.
+/// The setting for the bytes a second that a broker sends to throttled replicas.
 pub const LEADER_RATE: &str = "leader.replication.throttled.rate";
-/// The bytes a second that it receives for them.
+/// The setting for the bytes a second that a broker receives for throttled replicas.
 pub const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
 const LOG_DIR_RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
-/// The replicas of a topic that send at a limited rate.
+/// The setting that lists the replicas of a topic that send at a limited rate.
 pub const LEADER_REPLICAS: &str = "leader.replication.throttled.replicas";
-/// Those that receive at a limited rate.
+/// The setting that lists the replicas of a topic that receive at a limited rate.
 pub const FOLLOWER_REPLICAS: &str = "follower.replication.throttled.replicas";
 
 /// The replicas that copy records between brokers.
@@ -30,7 +30,7 @@ pub struct Transfers {
     brokers: BTreeSet<BrokerId>,
 }
 
-/// Replicas as `PARTITION:BROKER`.
+/// The replicas of one topic that send and receive, as `PARTITION:BROKER`.
 #[derive(Debug, Default)]
 struct TopicTransfers {
     sources: BTreeSet<String>,
@@ -38,7 +38,8 @@ struct TopicTransfers {
 }
 
 impl Transfers {
-    /// Those of a plan and of the active reassignments, because a topic has one list for both.
+    /// The transfers of a plan and of the active reassignments, because a topic has one list for
+    /// both.
     pub fn of(
         proposed: &Assignment,
         current: &Assignment,
@@ -68,7 +69,7 @@ impl Transfers {
         self.brokers.extend(sources.iter().chain(targets));
     }
 
-    /// Limits them to `rate` bytes a second on each broker.
+    /// Limits the transfers to `rate` bytes a second on each broker.
     pub async fn limit(&self, cluster: &ClusterClient, rate: &str) -> Result<(), ClientError> {
         let progress = Progress::new("topics", Some(self.topics.len() as u64));
         for (name, topic) in &self.topics {
@@ -133,7 +134,8 @@ pub async fn clear(
     outcome
 }
 
-/// Skips offline brokers with a warning, so that replicas can be moved away from a failed broker.
+/// Changes settings of brokers. Skips offline brokers with a warning, so that replicas can be moved
+/// away from a failed broker.
 async fn alter_brokers(
     cluster: &ClusterClient,
     brokers: &BTreeSet<BrokerId>,

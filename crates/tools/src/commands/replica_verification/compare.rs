@@ -72,7 +72,8 @@ mod tests {
 
     use super::*;
 
-    /// Each word is a batch, each letter a record. The high watermark is 4.
+    /// Builds a replica's answer. Each word of `log` is a batch, each letter a record. The high
+    /// watermark is 4.
     fn replica(log: &str) -> Fetched {
         let mut bytes = Vec::new();
         let mut base_offset = Offset::ZERO;

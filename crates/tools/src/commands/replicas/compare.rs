@@ -56,7 +56,7 @@ pub async fn compare(logs: &impl Logs, rules: Rules) -> Result<Findings, Unreada
     Ok(findings)
 }
 
-/// Demands each record of each replica.
+/// Compares logs without compaction, where each replica must have each record.
 async fn compare_all(
     logs: &impl Logs,
     rules: Rules,
@@ -97,7 +97,8 @@ async fn compare_all(
     Ok(())
 }
 
-/// Demands the newest record of each key in one share.
+/// Compares one share of the keys of compacted logs, where each replica must have the newest record
+/// of each key.
 async fn compare_share(
     logs: &impl Logs,
     rules: Rules,

@@ -27,9 +27,9 @@ pub struct Examined {
     pub name: TopicPartition,
     /// The replicas that were compared, at their places in `findings`.
     pub compared: Vec<BrokerId>,
-    /// The other replicas, each with the reason.
+    /// The replicas that were not compared, each with the reason.
     pub unread: BTreeMap<BrokerId, String>,
-    /// `None` if no replica was read.
+    /// The differences between the compared replicas; `None` if no replica was read.
     pub findings: Option<Findings>,
 }
 

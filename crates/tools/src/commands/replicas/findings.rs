@@ -8,7 +8,7 @@ use super::offsets::Offsets;
 /// The differences between the replicas of a partition that compaction and retention do not explain.
 #[derive(Clone, Debug, Default)]
 pub struct Findings {
-    /// By the place of each replica.
+    /// What is wrong with each replica, by its place.
     pub replicas: Vec<ReplicaFindings>,
     /// Offsets at which replicas have different records.
     pub differing: Offsets,
@@ -23,12 +23,12 @@ pub struct Findings {
 pub struct ReplicaFindings {
     /// Records that another replica has, and this one must have.
     pub lacking: Offsets,
-    /// Tombstones that it lacks while it has an older record of their key.
+    /// Tombstones that the replica lacks while it has an older record of their key.
     pub tombstones: Offsets,
-    /// Markers that it lacks while it has records of their transaction.
+    /// Markers that the replica lacks while it has records of their transaction.
     pub markers: Offsets,
-    /// Old records that it has and at least half of the replicas lack. Either those have lost the
-    /// records, or this one has lost the tombstones that the others have removed since.
+    /// Old records that the replica has and at least half of the replicas lack. Either those have
+    /// lost the records, or this one has lost the tombstones that the others have removed since.
     pub disputed: Offsets,
 }
 
@@ -52,12 +52,12 @@ impl ReplicaFindings {
 }
 
 impl Findings {
-    /// No difference between so many replicas.
+    /// Findings without a difference, for `count` replicas.
     pub fn none(count: usize) -> Findings {
         Findings { replicas: vec![ReplicaFindings::default(); count], ..Findings::default() }
     }
 
-    /// Notes it if the replicas have different records at the offset of an entry.
+    /// Notes the offset of an entry if the replicas have different records there.
     pub fn note_versions(&mut self, entry: &Entry) {
         if !entry.versions.is_empty() {
             self.differing.add(entry.offset);
@@ -76,8 +76,9 @@ impl Findings {
         self.cure(None) == Cure::Needless && self.gone.is_empty()
     }
 
-    /// The cure. `trusted` is the place of the replica that the operator takes for right where the
-    /// records do not show it. Even that replica is never a source if it lacks something.
+    /// How the partition can be healed. `trusted` is the place of the replica that the operator
+    /// takes for right where the records do not show it. Even that replica is never a source if it
+    /// lacks something.
     pub fn cure(&self, trusted: Option<usize>) -> Cure {
         let all = Set::MAX >> (Set::BITS as usize - self.replicas.len());
         let mut whole = 0;

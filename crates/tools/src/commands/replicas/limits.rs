@@ -29,13 +29,13 @@ pub const CLOCK_MARGIN_MS: i64 = 3_600_000;
 /// may only mean that its log changed during the read.
 pub const EMPTY_ANSWERS: usize = 10;
 
-/// The pause before a question is repeated.
+/// The pause before a request is repeated.
 pub const PAUSE: Duration = Duration::from_millis(50);
 
 /// The pause between two looks at a replica that is being copied.
 pub const COPY_PAUSE: Duration = Duration::from_millis(250);
 
-/// For so long the command waits for a copy that does not grow.
+/// How long the command waits for a copy that does not grow.
 pub const STALL_LIMIT: Duration = Duration::from_secs(120);
 
 /// How often one replica is copied again before the command gives up.

@@ -46,7 +46,7 @@ pub trait Logs {
 /// Why a comparison did not come to its end.
 #[derive(Debug)]
 pub struct Unreadable {
-    /// The replica at fault, if it is one.
+    /// The place of the replica at fault, if a single replica is.
     pub place: Option<usize>,
     pub why: String,
 }
@@ -80,19 +80,19 @@ pub struct Entry {
     pub offset: i64,
     /// The replicas that have a record at this offset.
     pub holders: Set,
-    /// If those records differ, the replicas of each content; otherwise empty.
+    /// If the replicas' records differ, the replicas of each content; otherwise empty.
     pub versions: Vec<Set>,
     /// A hash of the key.
     pub key: Option<u128>,
     pub is_tombstone: bool,
     /// The type of a transaction's marker.
     pub marker: Option<ControlType>,
-    /// In milliseconds since 1970.
+    /// The record's timestamp, in milliseconds since 1970.
     pub timestamp: i64,
 }
 
 impl<'a, L: Logs> Merge<'a, L> {
-    /// Begins at an offset.
+    /// A merge of `logs` that begins at the offset `from`.
     pub fn new(logs: &'a L, from: i64) -> Merge<'a, L> {
         Merge { logs, from, streams: vec![(from, VecDeque::new()); logs.count()] }
     }

@@ -10,7 +10,7 @@ use super::limits::{MAX_PRINTED_RANGES, MAX_RANGES};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Offsets(Vec<Range>);
 
-/// `count` of the offsets from `first` to `last`.
+/// A range from `first` to `last`, of which `count` offsets were added.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Range {
     first: i64,
@@ -24,7 +24,8 @@ impl Offsets {
         self.add_all(offset, offset);
     }
 
-    /// The same for all offsets from `first` to `last`; none if `last` is smaller.
+    /// Adds all offsets from `first` to `last`, which were not added before; none if `last` is
+    /// smaller.
     pub fn add_all(&mut self, first: i64, last: i64) {
         if first > last {
             return;
@@ -56,7 +57,7 @@ impl Offsets {
         self.0.iter().map(|range| range.count).sum()
     }
 
-    /// Whether there is none.
+    /// Whether there is no offset.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

@@ -33,9 +33,9 @@ use crate::stop::Stop;
 pub struct Repair<'a> {
     pub examiner: &'a Examiner,
     pub name: &'a TopicPartition,
-    /// See `--trust`.
+    /// The broker of `--trust`, whose replica is right where the records do not show it.
     pub trusted: Option<BrokerId>,
-    /// See `--upgraded`.
+    /// Whether `--upgraded` is given: all brokers can copy a log that begins within a batch.
     pub is_upgraded: bool,
     pub stop: &'a Stop,
     pub output: Output,
@@ -111,7 +111,8 @@ impl Repair<'_> {
         }
     }
 
-    /// Steps 2 to 5. `replicas` are those that were compared.
+    /// Removes a damaged replica and has it copied again: steps 2 to 5 of a repair. `replicas` are
+    /// those that were compared.
     async fn copy(
         &self,
         journal: &mut Journal,
@@ -137,7 +138,8 @@ impl Repair<'_> {
             json!({"event": "copying", "broker": damaged.get(), "from": source.get()}),
         );
         if let Err(why) = self.reassign(&staying, true).await {
-            // The removal must not end at some later time, without its return.
+            // Cancel the removal. Otherwise it could end later, and nothing would add the replica
+            // again.
             return self.reassign(&reordered, true).await.and(Err(why));
         }
         self.bring_back(&staying, damaged, whole).await
@@ -183,15 +185,16 @@ impl Repair<'_> {
         )
     }
 
-    /// Step 5.
+    /// Adds the `absent` replica again once its log is deleted, and waits for the copy: step 5 of a
+    /// repair.
     async fn bring_back(
         &self,
         staying: &[BrokerId],
         absent: BrokerId,
         whole: &[BrokerId],
     ) -> Result<(), Failure> {
-        // A broker that learns of both changes at once keeps its log. If the wait fails, the
-        // replica comes back as it is, and the next comparison shows that.
+        // A broker that learns of the removal and the return at once keeps its log. If the wait
+        // fails, the replica comes back as it is, and the next comparison shows that.
         let began = Instant::now();
         while !matches!(self.examiner.size_on(self.name, absent).await, Ok(None))
             && began.elapsed() < self.cluster().request_timeout()
@@ -226,7 +229,8 @@ impl Repair<'_> {
         }
     }
 
-    /// Waits until one of `wanted` leads, and returns it. The first replica is one of them.
+    /// Waits until one of `wanted` leads, and returns it. The preferred leader must be one of
+    /// `wanted`.
     async fn lead_by(&self, wanted: &[BrokerId]) -> Result<BrokerId, Failure> {
         let began = Instant::now();
         loop {
@@ -300,14 +304,15 @@ impl Repair<'_> {
                 if !self.is_moving().await? {
                     return Ok(());
                 }
-                // A removal that still waits would end at some later time, without its return.
+                // Cancel a removal that still waits. Otherwise it could end later, and nothing
+                // would add the replica again.
                 self.reassign(&state.replicas, true).await?;
                 self.unless_stopped(self.wait_for_copy(last, whole)).await
             }
         }
     }
 
-    /// Step 6.
+    /// Restores the original order of the replicas and the preferred leader: step 6 of a repair.
     async fn finish(&self, journal: &mut Journal) -> Result<(), Failure> {
         let Some(original) = self.origin(journal) else { return Ok(()) };
         let present = self.state().await?.replicas;

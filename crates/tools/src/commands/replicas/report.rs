@@ -1,4 +1,4 @@
-//! Words what a comparison has found.
+//! Puts the findings of a comparison into text and JSON.
 
 use serde_json::{Value, json};
 

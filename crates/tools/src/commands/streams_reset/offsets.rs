@@ -74,7 +74,7 @@ pub(super) async fn plan(
     Ok(plan)
 }
 
-/// In the order in which Kafka's tool prints them.
+/// The partitions of `topics`, in the order in which Kafka's tool prints them.
 async fn partitions(
     cluster: &ClusterClient,
     topics: Vec<&String>,

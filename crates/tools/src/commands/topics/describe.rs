@@ -123,7 +123,7 @@ async fn moves(cluster: &ClusterClient) -> BTreeMap<String, Vec<OngoingPartition
         Ok(Ok(answer)) => {
             answer.topics.into_iter().map(|topic| (topic.name, topic.partitions)).collect()
         }
-        // Kafka before 2.4.
+        // Kafka before 2.4 cannot list reassignments.
         Ok(Err(ClientError::NoCommonVersion { .. })) => BTreeMap::new(),
         _ => {
             eprintln!("WARN: the controller does not answer, so reassignments are not shown");
@@ -154,7 +154,7 @@ impl Shown {
         self.moves.iter().find(|moving| moving.partition_index == partition.index)
     }
 
-    /// Replicas that a reassignment adds do not count yet (KIP-352).
+    /// The number of replicas, without those that a reassignment is adding (KIP-352).
     fn replication_factor(&self, partition: &PartitionDescription) -> usize {
         let adding = self.move_of(partition).map_or(&[][..], |moving| &moving.adding_replicas);
         partition.replicas.iter().filter(|id| !adding.contains(&id.get())).count()
@@ -166,7 +166,7 @@ impl Shown {
             java::string_hash(name)
         });
         let TopicDescription { name, id, partitions, .. } = &self.topic;
-        // Kafka before 2.8 has no ids.
+        // Kafka before 2.8 has no topic ids.
         let id = if id.0.is_zero() { String::new() } else { format!("\tTopicId: {id}") };
         format!(
             "Topic: {name}{id}\tPartitionCount: {}\tReplicationFactor: {}\tConfigs: {}",

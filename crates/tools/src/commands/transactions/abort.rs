@@ -96,7 +96,7 @@ fn given_marker(args: &AbortArgs) -> Result<AbortMarker, Failure> {
     })
 }
 
-/// In the words of Kafka's `AbortTransactionHandler`.
+/// The failure for a refused marker, in the words of Kafka's `AbortTransactionHandler`.
 fn refusal(partition: &str, marker: AbortMarker, error: &ClientError) -> Failure {
     let AbortMarker { producer_id, producer_epoch, coordinator_epoch } = marker;
     let spec = format!(

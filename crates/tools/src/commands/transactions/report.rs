@@ -36,7 +36,7 @@ pub fn failed(action: &str, why: &str) -> Failure {
     Failure::new(format!("Failed to {action}: {why}. Enable debug logging for additional detail."))
 }
 
-/// The same with the message of the call's error.
+/// A function that turns the error of a call into the sentence of [`failed`].
 pub fn call_failed(action: &str) -> impl Fn(ClientError) -> Failure {
     move |error| failed(action, &java::message(&error))
 }

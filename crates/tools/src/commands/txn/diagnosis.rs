@@ -17,7 +17,8 @@ pub struct Diagnosis {
 }
 
 impl Diagnosis {
-    /// By the coordinator's state. `tool` is `kafka-transactions.sh` with its connection options.
+    /// Diagnoses a transaction by its state at the coordinator. `tool` is `kafka-transactions.sh`
+    /// with its connection options.
     pub fn of(transaction: &TransactionDescription, now: Timestamp, tool: &str) -> Diagnosis {
         let marker = match transaction.state.as_str() {
             "Ongoing" => return Diagnosis::of_ongoing(transaction, now, tool),
@@ -39,8 +40,8 @@ impl Diagnosis {
         )
     }
 
-    /// For records that are open in a partition from `first_offset` on, before and after their
-    /// coordinator gave `described`.
+    /// Diagnoses records that are open in a partition from `first_offset` on, both before and after
+    /// their coordinator gave `described`.
     pub fn of_open(
         partition: &TopicPartition,
         first_offset: Offset,
@@ -70,12 +71,12 @@ impl Diagnosis {
         Diagnosis { command: Some(command), ..diagnosis }
     }
 
-    /// For a transaction that is not open.
+    /// The diagnosis of a transaction that is not open.
     pub fn ended() -> Diagnosis {
         Diagnosis::new("nothing", "nothing: the transaction is not open now")
     }
 
-    /// For a transaction whose coordinator could not be asked.
+    /// The diagnosis of a transaction whose coordinator could not be asked.
     pub fn unanswered(error: &ClientError) -> Diagnosis {
         Diagnosis::new(
             &format!("the coordinator's answer: {error}"),
@@ -83,7 +84,7 @@ impl Diagnosis {
         )
     }
 
-    /// Prints it.
+    /// Prints what is missing, the advice and its command.
     pub fn print(&self) {
         say("Missing", &self.missing);
         say("To do", &self.to_do);

@@ -87,7 +87,8 @@ pub async fn run(args: VerifiableConsumerArgs) -> Result<(), Failure> {
     reader.close(Duration::from_millis(args.close_timeout)).await;
     Event::ShutdownComplete.print();
     if !is_stopped {
-        // Kafka's tool prints this from its shutdown hook, which also runs after a normal end.
+        // Kafka's tool prints this event from its shutdown hook, which also runs after a normal
+        // end.
         Event::ShutdownRequested.print();
     }
     stop.verdict()
@@ -118,7 +119,8 @@ fn connect(args: &VerifiableConsumerArgs) -> Result<Reader, Failure> {
     Reader::connect(&args.bootstrap, "verifiable-consumer", given, &args.group_id)
 }
 
-/// A signal does not cut a commit short: a test must learn what became of it.
+/// Reads and commits until the last record or a signal. A signal does not cut a commit short: a
+/// test must learn what became of it.
 async fn read(
     reader: &mut Reader,
     args: &VerifiableConsumerArgs,
@@ -157,7 +159,8 @@ fn print_record(record: &ConsumerRecord) {
     Event::RecordData(Record { key, value, position }).print();
 }
 
-/// `run` has at least one record.
+/// Marks the records of one partition as processed, and sums them up. `run` has at least one
+/// record.
 fn process<'a>(member: &mut GroupConsumer, run: &'a [ConsumerRecord]) -> Consumed<'a> {
     let last = &run[run.len() - 1];
     member.mark_processed(last);

@@ -7,7 +7,8 @@ use millrace_model::BrokerId;
 
 use crate::commands::doctor::facts::{Broker, Directory, Facts, Partition, Quorum};
 
-/// A median sync from this on is slow. Healthy disks take some milliseconds, busy ones some tens.
+/// A disk is slow if its median sync takes this long. Healthy disks take some milliseconds, busy
+/// ones some tens.
 const SLOW_SYNC_MS: u32 = 100;
 
 /// A file system with less free space than this is nearly full.
@@ -17,18 +18,18 @@ const LOW_SPACE_PERCENT: i64 = 10;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fault<'a> {
     Down,
-    /// It answers clients, but has no session with the controller.
+    /// The broker answers clients, but has no session with the controller.
     CutOff,
-    /// It has a session with the controller, but does not answer this command.
+    /// The broker has a session with the controller, but does not answer this command.
     Unreachable,
     DiskFailed(&'a str),
     DiskFull(&'a str),
     DiskNearlyFull(&'a str),
     DiskSlow(&'a str),
     Damaged,
-    /// Its replica is offline or does not lead, and the broker shows no reason.
+    /// A replica is offline or does not lead, and its broker shows no reason.
     Idle,
-    /// Its replica is out of sync, and the broker shows no reason.
+    /// A replica is out of sync, and its broker shows no reason.
     Behind,
 }
 
@@ -90,7 +91,8 @@ pub fn faults_of(facts: &Facts, id: BrokerId) -> Vec<Fault<'_>> {
     faults
 }
 
-/// Whether a broker is gone. Without a controller none is fenced, so silence decides then.
+/// Whether a broker is gone. Without a controller no broker is fenced, so silence alone decides
+/// then.
 pub fn is_down(facts: &Facts, id: BrokerId) -> bool {
     let is_lost = matches!(facts.quorum, Quorum::Lost);
     facts

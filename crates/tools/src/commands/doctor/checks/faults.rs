@@ -203,7 +203,8 @@ impl Case<'_> {
         finding
     }
 
-    /// A drain needs a leader to copy from, and another broker for each replica.
+    /// Adds the advice to drain the broker, if a drain can work: it needs a leader to copy from,
+    /// and another broker for each replica.
     fn offer_drain(&self, finding: Finding, condition: &str) -> Finding {
         let open = self.facts.open_brokers();
         let mut hosted = self

@@ -9,7 +9,7 @@ use crate::commands::doctor::facts::{Facts, Partition};
 use crate::commands::doctor::finding::{Check, Finding};
 use crate::commands::doctor::wording::{Commands, counted};
 
-/// How far a broker may be from the mean.
+/// How far the number of partitions that a broker leads may be from the mean.
 const TOLERANCE_PERCENT: usize = 30;
 
 /// A smaller difference between two brokers comes by chance from the placement of a few topics.

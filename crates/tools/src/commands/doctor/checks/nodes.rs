@@ -12,16 +12,16 @@ use crate::commands::doctor::wording::{Commands, named};
 use crate::commands::txn::diagnosis::{moment, span};
 use crate::explanation::quoted;
 
-/// Clocks under NTP differ by milliseconds.
+/// How far a clock may be from the median. Clocks under NTP differ by milliseconds.
 const MAX_CLOCK_DIFFERENCE_MS: i64 = 2_000;
 
 const DAY_MS: i64 = 24 * 60 * 60 * 1_000;
 
-/// The time left at which a broker begins to warn in its log too.
+/// A certificate with less time left gets a warning. A broker then begins to warn in its log too.
 const CERTIFICATE_WARNING_MS: i64 = 30 * DAY_MS;
 const CERTIFICATE_CRITICAL_MS: i64 = 7 * DAY_MS;
 
-/// A quorum with fixed voters stays at level 0 by choice.
+/// The feature that need not be finalized: a quorum with fixed voters stays at level 0 by choice.
 const OPTIONAL_FEATURE: &str = "kraft.version";
 
 /// Compares each clock with the median.

@@ -12,7 +12,8 @@ use crate::commands::doctor::wording::{Commands, named};
 /// The replication factor that is advised.
 const SAFE_REPLICAS: usize = 3;
 
-/// From the replicas and the brokers that could take one, to better replicas if these are at risk.
+/// Takes a partition's replicas and the brokers that could take one. Returns safer replicas if the
+/// present ones are at risk.
 type Remedy = fn(&Facts, &[BrokerId], Vec<BrokerId>) -> Option<Vec<BrokerId>>;
 
 const RISKS: [(Check, &str, &str, Remedy); 2] = [

@@ -10,7 +10,7 @@ use crate::commands::doctor::wording::{Commands, named, partitions};
 struct Danger {
     check: Check,
     key: &'static str,
-    /// Gets the settings and the replication factor.
+    /// Whether a topic with these settings and this replication factor has the danger.
     applies: fn(&Settings, usize) -> bool,
     value: &'static str,
     effect: &'static str,
@@ -141,7 +141,7 @@ pub fn is_throttled(facts: &Facts, topic: &str) -> bool {
     facts.topics.get(topic).is_some_and(lists)
 }
 
-/// The command that empties these lists.
+/// The command that deletes a topic's lists of throttled replicas.
 pub fn lift_throttle(commands: &Commands, topic: &str) -> String {
     commands.alter_topic(topic, &format!("--delete-config {}", keys::THROTTLED_REPLICAS.join(",")))
 }

@@ -82,7 +82,7 @@ async fn visit_new(cluster: &ClusterClient, listed: &[DescribeClusterBroker], vi
 async fn visit(client: &ClusterClient, node: &BrokerNode) -> Result<Visit, ClientError> {
     let connection = client.connect(node).await?;
     let limit = client.request_timeout();
-    // This names the mistake if the address is a controller's.
+    // This check names the mistake if the address is a controller's.
     connection.version_of::<MetadataRequest>(i16::MAX)?;
     let version = connection.version_of::<DescribeClusterRequest>(i16::MAX);
     let request = DescribeClusterRequest {
@@ -107,7 +107,8 @@ async fn visit(client: &ClusterClient, node: &BrokerNode) -> Result<Visit, Clien
 }
 
 impl Visit {
-    /// The epoch of the features is the offset of the broker's metadata.
+    /// Orders brokers by how new their metadata is. A broker with a controller ranks higher; then
+    /// the epoch of the features decides, which is the offset of the broker's metadata.
     fn freshness(&self) -> (bool, i64) {
         let has_controller = self.report.as_ref().is_none_or(|report| !report.lacks_controller);
         (has_controller, self.versions.finalized_features_epoch)

@@ -24,7 +24,8 @@ const WITH_TOPIC_NAMES: i16 = 9;
 /// The first version of OffsetFetch that takes several groups.
 const WITH_SEVERAL_GROUPS: i16 = 8;
 
-/// All groups. Lag ends at the last stable offset, so a hanging transaction is not blamed on them.
+/// Gathers all groups. Lag ends at the last stable offset, so that no group is blamed for a hanging
+/// transaction.
 pub async fn gather(survey: &Survey, facts: &Facts, offsets: &Offsets) -> BTreeMap<String, Group> {
     let unfenced = facts.brokers.iter().filter(|(_, broker)| !broker.is_fenced);
     let asking = unfenced.map(|(id, _)| coordinated_by(survey, *id, offsets));

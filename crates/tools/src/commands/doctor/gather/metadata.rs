@@ -111,7 +111,7 @@ async fn quorum(survey: &Survey, source: BrokerId) -> Option<Quorum> {
         return Some(Quorum::Lost);
     }
     let voters = survey.is_ok(QUORUM, log.error_code).then_some(&log.current_voters)?;
-    // All times are by the leader's clock, and its own is the present.
+    // All times are by the leader's clock, and the leader's own last fetch is the present.
     let now_ms =
         voters.iter().find(|voter| voter.replica_id == log.leader_id)?.last_fetch_timestamp;
     let ages = voters.iter().map(|voter| {

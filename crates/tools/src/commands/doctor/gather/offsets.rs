@@ -22,7 +22,8 @@ pub type ByPartition = BTreeMap<TopicPartition, i64>;
 pub struct Offsets {
     pub log_start: ByPartition,
     pub high_watermark: ByPartition,
-    /// Asked for later, so it is below the high watermark only if a transaction was open.
+    /// The last stable offsets. They are asked for after the high watermarks, so one is below its
+    /// high watermark only if a transaction was open.
     pub last_stable: ByPartition,
 }
 
@@ -34,7 +35,7 @@ enum OffsetRequest {
 }
 
 impl Offsets {
-    /// Asks for the bounds.
+    /// Asks the leaders for the bounds of all logs.
     pub async fn gather(survey: &Survey, facts: &Facts) -> Offsets {
         let all = Vec::from_iter(facts.partitions.keys());
         Offsets {
@@ -45,8 +46,8 @@ impl Offsets {
     }
 }
 
-/// The first offsets that are younger than `--max-delay`; `i64::MAX` where all are older. The search
-/// reads from disks, so it is for sorted partitions that are in doubt.
+/// The first offsets that are younger than `--max-delay`; `i64::MAX` where all are older. The
+/// search reads from disks, so pass only the partitions that are in doubt, and in sorted order.
 pub async fn first_recent(
     survey: &Survey,
     facts: &Facts,

@@ -12,7 +12,8 @@ use millrace_protocol::messages::describe_configs_request::{
 
 use crate::commands::doctor::facts::Settings;
 
-/// Topics, groups or partitions in one request, so that its answer comes within the timeout.
+/// The most topics, groups or partitions in one request, so that its answer comes within the
+/// timeout.
 pub const BATCH: usize = 500;
 
 /// What a call is for.
@@ -31,7 +32,7 @@ impl Subject {
     }
 }
 
-/// The brokers that answer, and the notes so far.
+/// The brokers that answer, and notes of what could not be checked.
 pub struct Survey {
     pub cluster: ClusterClient,
     answering: RefCell<BTreeMap<BrokerId, BrokerNode>>,
@@ -63,7 +64,7 @@ impl Survey {
         None
     }
 
-    /// Asks a broker.
+    /// Sends a request to a broker. If that fails, it notes why and returns `None`.
     pub async fn ask<R: KafkaRequest>(
         &self,
         id: BrokerId,
@@ -73,7 +74,7 @@ impl Survey {
         self.ask_up_to_version(id, subject, request, i16::MAX).await
     }
 
-    /// The same in no version above `version`.
+    /// Sends a request as [`Survey::ask`] does, in no version above `version`.
     pub async fn ask_up_to_version<R: KafkaRequest>(
         &self,
         id: BrokerId,
@@ -85,7 +86,7 @@ impl Survey {
         let limit = self.cluster.request_timeout();
         let answer = connection.call_up_to_version(request, version, limit).await;
         if let Err(error) = &answer {
-            // The next answer would wait behind this one.
+            // On this connection the next answer would wait behind the missing one.
             connection.close();
             self.failed(subject, error);
         }
@@ -129,7 +130,7 @@ impl Survey {
                 | ErrorCode::GroupAuthorizationFailed
                 | ErrorCode::TransactionalIdAuthorizationFailed,
             ) => self.denied(subject),
-            // It was deleted meanwhile.
+            // The topic or group was deleted meanwhile.
             Some(ErrorCode::UnknownTopicOrPartition | ErrorCode::GroupIdNotFound) => {}
             _ => self.skip(subject, error.to_string()),
         }
@@ -145,7 +146,7 @@ impl Survey {
         self.unchecked.borrow_mut().entry(reason).or_default().insert(subject.name);
     }
 
-    /// All notes.
+    /// The subjects that were not checked, by reason.
     pub fn into_unchecked(self) -> BTreeMap<String, BTreeSet<&'static str>> {
         self.unchecked.into_inner()
     }

@@ -9,11 +9,12 @@ use super::offsets::{Offsets, first_recent};
 use super::survey::{Subject, Survey};
 use crate::commands::doctor::facts::{Facts, Transaction};
 
-/// The calls that follow once a partition is held back.
+/// The subject of the calls that follow once a partition is held back.
 pub const SUBJECT: Subject =
     Subject { name: "old open transactions", right: "Read on their topics" };
 
-/// Producers whose coordinator is asked, one after the other. The oldest producer ids come first.
+/// The most producers whose coordinators are asked, one after the other. The oldest producer ids
+/// come first.
 const MAX_PRODUCERS: usize = 100;
 
 type Transactions = BTreeMap<ProducerId, Transaction>;

@@ -85,7 +85,7 @@ impl Meter {
     }
 }
 
-/// A broker that does not answer counts with nothing.
+/// The bytes that the `running` moves have copied. A broker that does not answer counts as 0.
 async fn copied_so_far(cluster: &ClusterClient, running: &[&Move]) -> u64 {
     let mut copied = 0;
     for id in BTreeSet::from_iter(running.iter().flat_map(|planned| planned.added())) {

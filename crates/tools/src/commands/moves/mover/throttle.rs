@@ -107,7 +107,8 @@ async fn write(
     written.or_else(ignore_gone)
 }
 
-/// Topics may be deleted and brokers unregistered at any time.
+/// Treats a missing topic or broker as success: topics may be deleted and brokers unregistered at
+/// any time.
 pub fn ignore_gone<T: Default>(error: ClientError) -> Result<T, ClientError> {
     match error.code() {
         Some(ErrorCode::UnknownTopicOrPartition | ErrorCode::BrokerIdNotRegistered) => {

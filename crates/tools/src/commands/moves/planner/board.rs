@@ -22,25 +22,25 @@ pub struct Board<'a> {
 
 /// A partition.
 pub struct Row<'a> {
-    /// Its topic and number.
+    /// The partition's topic and index.
     pub name: &'a TopicPartition,
-    /// Its state before the plan.
+    /// The partition's state before the plan.
     pub found: &'a Partition,
-    /// The index of its topic.
+    /// The index of the partition's topic.
     pub topic: usize,
-    /// Its planned brokers, the leader first.
+    /// The planned brokers of the partition, the leader first.
     pub replicas: Vec<usize>,
 }
 
 /// A broker.
 pub struct Node {
-    /// Its id.
+    /// The broker's id.
     pub id: BrokerId,
-    /// Its planned load.
+    /// The broker's planned load.
     pub load: Load,
-    /// Its planned partitions.
+    /// The partitions that are planned on the broker.
     pub rows: BTreeSet<usize>,
-    /// How many of them each topic has.
+    /// For each topic, how many of its partitions are planned on the broker.
     pub of_topic: Vec<i32>,
     rack: usize,
 }

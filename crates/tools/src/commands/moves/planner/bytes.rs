@@ -7,13 +7,13 @@ use super::board::Board;
 /// Two brokers are even if they differ by less than this share of the mean. Sizes change all the time.
 const TOLERANCE_PERCENT: u64 = 10;
 
-/// Or if they differ by less than this.
+/// Two brokers that differ by less than this are even, however small the mean is.
 const MIN_TOLERANCE_BYTES: u64 = 1 << 20;
 
 /// An exchange is worth its copies if the two sizes differ by this share of the larger.
 const MIN_GAIN_PERCENT: u64 = 10;
 
-/// Returns whether a replica moved.
+/// Evens the bytes of the open brokers. Returns whether a replica moved.
 pub fn even(board: &mut Board<'_>) -> bool {
     let total: u64 = board.open.iter().map(|node| board.nodes[*node].load.bytes).sum();
     let mean = total / board.open.len().max(1) as u64;
@@ -36,7 +36,7 @@ fn exchange(board: &mut Board<'_>, [heavy, light]: [usize; 2], mean: u64, tolera
         if gap <= tolerance || [more, less].map(|load| load.bytes.cmp(&mean)) != sides {
             break;
         }
-        // If the two change places, the gap is still halved.
+        // Even if the heavy broker becomes the lighter one, the gap is still halved.
         let least_return = size.saturating_sub(gap / 4 * 3);
         let needs_return = least_return > 0 || more.replicas <= less.replicas;
         let returned = returns.range((least_return, 0)..).next().copied().filter(|_| needs_return);
@@ -56,7 +56,7 @@ fn exchange(board: &mut Board<'_>, [heavy, light]: [usize; 2], mean: u64, tolera
     has_moved
 }
 
-/// The partitions that may go from one broker to the other, after their sizes.
+/// The partitions that may go from one broker to the other, as size and row, the smallest first.
 fn movable(board: &Board<'_>, from: usize, to: usize) -> BTreeSet<(u64, usize)> {
     let rows = board.nodes[from].rows.iter().filter(|row| board.may_shift(**row, from, to));
     rows.map(|row| (board.rows[*row].found.bytes, *row)).collect()

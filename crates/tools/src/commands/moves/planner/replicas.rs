@@ -7,7 +7,7 @@ use millrace_model::BrokerId;
 
 use super::board::Board;
 
-/// Replicas that are compared for one move. Comparing all would take quadratic time.
+/// The most replicas that are compared for one move. Comparing all would take quadratic time.
 const SAMPLE: usize = 32;
 
 /// Empties the `leaving` brokers, the largest partition first. Fails with a partition that finds no

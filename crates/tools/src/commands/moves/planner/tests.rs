@@ -11,8 +11,8 @@ use proptest::test_runner::RngSeed;
 use super::{drain, rebalance};
 use crate::commands::moves::layout::{Broker, Layout, Load, Move, Partition, State};
 
-/// Each letter is the rack of a broker, a capital that of a cordoned one. A partition is its brokers
-/// and its MiB; a topic has twelve.
+/// Builds a layout. Each letter of `racks` is the rack of a broker, a capital that of a cordoned
+/// one. A partition is its brokers and its MiB; a topic has twelve partitions.
 fn layout(racks: &str, partitions: impl IntoIterator<Item = (Vec<i32>, u64)>) -> Layout {
     let brokers = (0..).zip(racks.chars()).map(|(id, rack)| {
         let state = if rack.is_uppercase() { State::Cordoned } else { State::Open };

@@ -34,14 +34,14 @@ pub enum Kind {
 #[derive(Debug)]
 pub struct Suspect {
     pub kind: Kind,
-    /// In milliseconds since 1970.
+    /// The record's timestamp, in milliseconds since 1970.
     pub timestamp: i64,
-    /// The replicas that had it in the first reading.
+    /// The replicas that had the record in the first reading.
     pub holders: Set,
-    /// The replicas that had it in the second reading.
+    /// The replicas that had the record in the second reading.
     pub confirmed: Set,
-    /// The replicas that had, in the second reading, an older record of its key, or a record of
-    /// the transaction that it ends.
+    /// The replicas that had, in the second reading, an older record of the same key, or a record
+    /// of the transaction that this marker ends.
     pub with_older: Set,
 }
 
@@ -51,23 +51,24 @@ pub struct Suspects<'a> {
     limit: usize,
     all: Set,
     hasher: &'a RandomState,
-    /// By key and offset.
+    /// The suspects, by key and offset.
     found: BTreeMap<(u128, i64), Suspect>,
     /// For each open transaction and each key with a suspect, the offset of its newest record.
     undecided: BTreeMap<(ProducerId, u128), i64>,
     open: BTreeMap<ProducerId, Open>,
     /// The offset behind the last batch.
     next: i64,
-    /// No offset behind this one and before `next` is missing on all replicas.
+    /// The last offset before `next` that may be missing on all replicas; -1 if there is none.
     last_gap: i64,
 }
 
 /// The batches of a producer since its last marker that was read.
 #[derive(Default)]
 struct Open {
-    /// The offset of the first one.
+    /// The offset of the producer's first such batch.
     first: i64,
-    /// The offset of the last one that has a record, by the place of each replica.
+    /// For the place of each replica, the offset of the producer's last batch that has a record
+    /// there.
     last: BTreeMap<usize, i64>,
 }
 
@@ -173,7 +174,7 @@ impl<'a> Suspects<'a> {
         self.found.is_empty()
     }
 
-    /// The suspects with their offsets, which rise.
+    /// The suspects with their offsets, in rising order of offsets.
     pub fn iter(&self) -> impl Iterator<Item = (i64, &Suspect)> {
         let mut all =
             Vec::from_iter(self.found.iter().map(|((_, offset), suspect)| (*offset, suspect)));

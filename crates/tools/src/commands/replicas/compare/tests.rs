@@ -21,7 +21,7 @@ const PLAIN: Rules = Rules {
 };
 const COMPACTED: Rules = Rules { is_compacted: true, ..PLAIN };
 
-/// Each tombstone may have been removed.
+/// Rules under which any tombstone may have been removed.
 const OLD: Rules = Rules { forgotten_before_ms: i64::MAX, ..COMPACTED };
 
 /// A record, or with the key `C` or `A` the marker of a commit or an abort. Its timestamp is its offset.
@@ -29,9 +29,9 @@ const OLD: Rules = Rules { forgotten_before_ms: i64::MAX, ..COMPACTED };
 struct Item {
     key: char,
     value: Option<u8>,
-    /// The producer of its transaction; 0 for none.
+    /// The producer of the record's transaction; 0 for none.
     producer: i64,
-    /// The offset of its batch.
+    /// The offset of the record's batch.
     base: i64,
 }
 
@@ -47,10 +47,10 @@ enum Event {
 struct Model {
     logs: RefCell<Vec<Log>>,
     starts: Vec<i64>,
-    /// All records, and how many of them are written.
+    /// All records, written or not; `end` says how many are written.
     history: Vec<Item>,
     end: RefCell<i64>,
-    /// One of them happens before each read.
+    /// The changes still to come. One happens before each read.
     events: RefCell<Vec<Event>>,
 }
 
