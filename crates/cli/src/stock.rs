@@ -65,7 +65,8 @@ impl StockTool {
         [self.name.to_owned()].into_iter().chain(script)
     }
 
-    /// Tools have moved between Kafka's packages, so each of these packages is accepted.
+    /// Finds a tool by its Java class. Tools have moved between Kafka's packages, so each of these
+    /// packages is accepted.
     fn of_class(class: &str) -> Result<StockTool, Failure> {
         let inside_kafka = class.trim_start_matches("org.apache.").strip_prefix("kafka.");
         let simple_name = inside_kafka.and_then(|name| name.rsplit('.').next());
@@ -78,29 +79,30 @@ impl StockTool {
 }
 
 impl Call {
-    /// `None` if neither the program nor its first argument has a stock name.
+    /// Reads a command line; `None` if neither the program nor its first argument has a stock name.
     ///
     /// # Errors
     /// If Millrace lacks the tool.
-    pub fn of(words: &[OsString]) -> Result<Option<Call>, Failure> {
+    pub fn of(arguments: &[OsString]) -> Result<Option<Call>, Failure> {
         let named = |(index, word): (usize, &OsString)| {
             let name = Path::new(word).file_name()?.to_str()?;
             let tool = StockTool::all().find(|tool| tool.names().any(|own| own == name))?;
-            Some((tool, &words[index + 1..]))
+            Some((tool, &arguments[index + 1..]))
         };
-        let Some((mut tool, mut arguments)) = words.iter().enumerate().take(2).find_map(named)
+        let Some((mut tool, mut tool_arguments)) =
+            arguments.iter().enumerate().take(2).find_map(named)
         else {
             return Ok(None);
         };
         let takes_launch_options = tool.name == RUN_CLASS || tool.verb == Ok("start");
-        let is_daemon = takes_launch_options && take_launch_options(&mut arguments);
+        let is_daemon = takes_launch_options && take_launch_options(&mut tool_arguments);
         if tool.name == RUN_CLASS
-            && let Some(class) = arguments.split_off_first()
+            && let Some(class) = tool_arguments.split_off_first()
         {
             tool = StockTool::of_class(&class.to_string_lossy())?;
         }
         let verb = tool.verb.map_err(|reason| Failure::new(format!("{} {reason}", tool.name)))?;
-        Ok(Some(Call { verb, parser: tool.parser, is_daemon, arguments: arguments.to_vec() }))
+        Ok(Some(Call { verb, parser: tool.parser, is_daemon, arguments: tool_arguments.to_vec() }))
     }
 
     /// Whether the call needs [`Call::launch`]. A node always runs as `millrace start`, which
@@ -135,9 +137,10 @@ impl Call {
         Ok(())
     }
 
-    /// Reads the arguments by the grammar of `millrace`, and words mistakes as the stock tool does.
+    /// Reads the arguments by the grammar of `millrace`, and reports mistakes in the stock tool's
+    /// words.
     pub fn parse(self, mut grammar: clap::Command) -> Result<ArgMatches, Failure> {
-        // These two are health checks. All others stand on Java's clients, which wait.
+        // Health checks fail at once. Other tools wait for a broker, as Java's clients do.
         if !["api-versions", "cub"].contains(&self.verb) {
             connect::wait_for_brokers();
         }
@@ -150,8 +153,9 @@ impl Call {
             grammar = grammar.mut_subcommand(self.verb, |verb| verb.arg(stray));
         }
         let verb = grammar.find_subcommand(self.verb).cloned().unwrap_or_default();
-        let words = ["millrace", self.verb].into_iter().map(OsString::from).chain(self.arguments);
-        let matches = arguments::parse(grammar, words.collect()).map_err(|error| {
+        let arguments =
+            ["millrace", self.verb].into_iter().map(OsString::from).chain(self.arguments);
+        let matches = arguments::parse(grammar, arguments.collect()).map_err(|error| {
             if error.kind() == ErrorKind::DisplayVersion {
                 println!("{KAFKA_VERSION} (Millrace {})", env!("CARGO_PKG_VERSION"));
                 return Failure::silent(0);

@@ -45,7 +45,8 @@ fn relay(mut client: TcpStream, port: u16, too_new: &Sender<(i16, i16)>) -> io::
     let mut node = TcpStream::connect(("127.0.0.1", port))?;
     loop {
         let request = read_frame(&mut client)?;
-        let [key, version] = [4, 6].map(|at| i16::from_be_bytes([request[at], request[at + 1]]));
+        let key = i16::from_be_bytes([request[4], request[5]]);
+        let version = i16::from_be_bytes([request[6], request[7]]);
         if key == ApiKey::ApiVersions.code() {
             let correlation_id = i32::from_be_bytes(request[8..12].try_into().unwrap());
             client.write_all(&versions(version, correlation_id))?;
@@ -63,7 +64,9 @@ fn relay(mut client: TcpStream, port: u16, too_new: &Sender<(i16, i16)>) -> io::
 fn start() -> (Node, Receiver<(i16, i16)>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let proxy = listener.local_addr().unwrap();
-    let [controller, open, old] = [(); 3].map(|()| ports::free());
+    let controller = ports::free();
+    let open = ports::free();
+    let old = ports::free();
     let (sender, too_new) = mpsc::channel();
     thread::spawn(move || {
         for client in listener.incoming().flatten() {
@@ -118,7 +121,7 @@ fn commands_work_with_the_versions_of_kafka_2_1_or_say_what_is_missing() {
     check("log-dirs --describe", 0, &["t-0"]);
     check("get-offsets --topic t", 0, &["t:0:3"]);
     check("get-offsets --topic t --time max-timestamp", 1, &["too old for offsets at the special"]);
-    // As Kafka's tool, this one ends with 0 after an error.
+    // Like Kafka's tool, `groups` ends with 0 after an error.
     check("groups --list --state Empty", 0, &["too old for StatesFilter"]);
     check("reassign-partitions --list", 1, &["does not support ListPartitionReassignments"]);
     check("topics --delete --topic t", 0, &[]);

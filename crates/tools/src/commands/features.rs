@@ -98,7 +98,7 @@ struct DowngradeMode {
 
 type Levels = BTreeMap<String, i16>;
 
-/// Runs the command.
+/// Runs `millrace features`.
 pub async fn run(args: FeaturesArgs) -> Result<(), Failure> {
     let output = args.output;
     match &args.verb {
@@ -174,12 +174,14 @@ async fn describe(args: &FeaturesArgs, node: Option<i32>) -> Result<(), Failure>
             "finalizedVersionLevel": finalized,
             "epoch": epoch,
         }));
-        let [min, max, finalized] =
-            [min, max, finalized].map(|level| match release::name_of(level) {
-                _ if name != METADATA_VERSION => level.to_string(),
-                Some(release) => release.to_owned(),
-                None => format!("UNKNOWN {level}"),
-            });
+        let shown = |level| match release::name_of(level) {
+            _ if name != METADATA_VERSION => level.to_string(),
+            Some(release) => release.to_owned(),
+            None => format!("UNKNOWN {level}"),
+        };
+        let min = shown(min);
+        let max = shown(max);
+        let finalized = shown(finalized);
         let epoch = epoch.map_or_else(|| "-".to_owned(), |epoch| epoch.to_string());
         args.output.line(format!(
             "Feature: {name:40}  SupportedMinVersion: {min:15}  SupportedMaxVersion: {max:15}  \
@@ -230,8 +232,8 @@ async fn update(
     refuse_if(failed > 0, format!("{failed} out of {} operation(s) failed.", levels.len()))
 }
 
-/// A release of Kafka names features that Millrace announces only at level 0. They would make the
-/// whole update fail.
+/// Leaves out the features that the cluster supports only at level 0. A release of Kafka names such
+/// features, and they would make the whole update fail.
 async fn leave_out_absent(
     cluster: &ClusterClient,
     levels: &mut Levels,

@@ -34,7 +34,7 @@ const DEBUGGING_CONSUMER_ID: i32 = -2;
 /// The newest version of Fetch that names topics.
 const FETCH_VERSION: i16 = 12;
 
-/// Bytes of one broker's answer.
+/// The most bytes in one broker's answer to a fetch.
 const MAX_FETCH_BYTES: i32 = 50 << 20;
 
 /// The pause after a round that verified nothing, as when a replica is down.
@@ -82,7 +82,7 @@ struct Partition {
     replicas: Vec<BrokerId>,
     /// The first offset that is not compared yet.
     next: Offset,
-    /// The highest that a replica has reported.
+    /// The highest high watermark that a replica has reported.
     high_watermark: Offset,
     /// Whether the last round lacked a replica. Such a partition is fetched last, or its batches,
     /// which come again and again, could fill every answer.
@@ -135,9 +135,13 @@ async fn find_partitions(
             let next =
                 next.map_err(|error| Failure::new(format!("{topic}-{}: {error}", found.index)))?;
             let replicas = found.replicas.clone();
-            let fetched = Vec::new();
-            let partition =
-                Partition { replicas, next, high_watermark: next, is_blocked: false, fetched };
+            let partition = Partition {
+                replicas,
+                next,
+                high_watermark: next,
+                is_blocked: false,
+                fetched: Vec::new(),
+            };
             partitions.insert((topic.clone(), found.index), partition);
         }
     }
@@ -249,7 +253,8 @@ impl Verifier {
         Ok(verified)
     }
 
-    /// Fails if the offsets differ, because the batches after that cannot be paired.
+    /// Prints a pair of batches that differ. Fails if their offsets differ, because the batches
+    /// after them cannot be paired.
     fn print_difference(
         &self,
         (topic, index): &TopicPartition,

@@ -88,12 +88,12 @@ struct VerifyArgs {
 struct Tally {
     examined: usize,
     damaged: BTreeSet<TopicPartition>,
-    /// Those with a replica that was not compared, or with an unfinished repair.
+    /// The partitions with a replica that was not compared, or with an unfinished repair.
     incomplete: BTreeSet<TopicPartition>,
     repaired: usize,
 }
 
-/// Runs the command.
+/// Runs `millrace replicas verify`.
 ///
 /// # Errors
 /// With exit code 1 if a partition stays damaged, else with 2 if a replica was not compared.
@@ -111,7 +111,8 @@ pub async fn run(args: ReplicasArgs) -> Result<(), Failure> {
     let names = choose(&cluster, &verify).await?;
     let once_compacted = verify.once_compacted.as_deref().map(TopicFilter::new).transpose()?;
     let examiner = Examiner { cluster, once_compacted, progress: Progress::bytes("read", None) };
-    let begun = journal.notes.partitions.iter().map(|it| (it.topic.clone(), it.partition));
+    let begun =
+        journal.notes.partitions.iter().map(|origin| (origin.topic.clone(), origin.partition));
     let mut tally = Tally { incomplete: begun.collect(), ..Tally::default() };
     let mut repairer = Repairer { examiner: &examiner, args: &verify, output, stop: None };
     // A partition that lacks a replica does not wait for the reading of all others.
@@ -188,7 +189,7 @@ struct Repairer<'a> {
     examiner: &'a Examiner,
     args: &'a VerifyArgs,
     output: Output,
-    /// Until the first repair, a signal ends the process at once.
+    /// Listens for signals from the first repair on. Until then, a signal ends the process at once.
     stop: Option<Stop>,
 }
 

@@ -140,7 +140,7 @@ impl RuleArgs {
         Ok(acls)
     }
 
-    /// The same for `--add`, which takes no filters.
+    /// The rules of each resource for `--add`, which takes no filters and needs a principal.
     pub fn to_add(&self) -> Result<Acls, Failure> {
         let name = pattern_name(self.resource_pattern_type);
         refuse_if(
@@ -164,7 +164,9 @@ impl RuleArgs {
                 (self.consumer, ResourceKind::Topic, &[Read, Describe]),
                 (self.consumer, ResourceKind::Group, &[Read]),
             ];
-            let wanted = roles.into_iter().filter(|(is_given, of, _)| *is_given && *of == kind);
+            let wanted = roles
+                .into_iter()
+                .filter(|(is_given, role_kind, _)| *is_given && *role_kind == kind);
             return Ok(wanted.flat_map(|(_, _, operations)| operations).copied().collect());
         }
         if self.operation.is_empty() {

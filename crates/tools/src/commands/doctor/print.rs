@@ -8,7 +8,7 @@ use super::wording::counted;
 use crate::admin::join;
 use crate::explanation::{paragraph, say};
 
-/// Findings of one check, and commands of one step, in the text. JSON has all.
+/// The most findings of one check, and commands of one step, that the text shows. JSON has all.
 const MAX_SHOWN: usize = 5;
 
 /// Prints the findings, what was not checked, and a summary.
@@ -23,7 +23,7 @@ pub fn text(facts: &Facts, findings: &[Finding]) {
     for (reason, subjects) in &facts.unchecked {
         say("Not checked", format!("{}: {reason}", join(subjects, ", ")));
     }
-    let count = |severity| findings.iter().filter(|it| it.severity == severity).count();
+    let count = |severity| findings.iter().filter(|finding| finding.severity == severity).count();
     let verdict = match (count(Severity::Critical), count(Severity::Warning)) {
         (0, 0) => "no problem found".to_owned(),
         (critical, warnings) => format!("{critical} critical, {}", counted(warnings, "warning")),
@@ -36,7 +36,7 @@ pub fn text(facts: &Facts, findings: &[Finding]) {
     say("Result", format!("{verdict} in cluster {} ({})", facts.cluster_id, seen.join(", ")));
 }
 
-/// The same as one document.
+/// The findings and what was not checked, as one JSON document.
 pub fn document(facts: &Facts, findings: &[Finding], status: &str) -> Value {
     let step = |step: &Step| json!({"advice": step.advice, "commands": step.commands});
     let findings = findings.iter().map(|finding| {

@@ -7,7 +7,7 @@ use millrace_model::Offset;
 use millrace_model::special_timestamps::{EARLIEST, LATEST};
 use serde_json::json;
 
-use super::{GroupsArgs, TOLD, partitions_of, told, wanted};
+use super::{GroupsArgs, TOLD, java_failure, partitions_of, wanted};
 use crate::failure::Failure;
 use crate::java;
 use crate::output::Output;
@@ -38,7 +38,7 @@ pub(super) async fn reset(cluster: &ClusterClient, args: &GroupsArgs) -> Result<
             Err(error) if error.code() == Some(millrace_model::ErrorCode::GroupIdNotFound) => {
                 "Dead".to_owned()
             }
-            Err(error) => return Err(told(&error)),
+            Err(error) => return Err(java_failure(&error)),
         };
         if !matches!(state.as_str(), "Empty" | "Dead") {
             args.output.note(format!(
@@ -61,7 +61,7 @@ pub(super) async fn reset(cluster: &ClusterClient, args: &GroupsArgs) -> Result<
         };
         if execute && !plan.is_empty() {
             let committed = cluster.commit_offsets(&group, &plan).await;
-            committed.map_err(|error| told(&error))?;
+            committed.map_err(|error| java_failure(&error))?;
         }
         plans.insert(group, plan);
     }
@@ -80,7 +80,7 @@ pub(super) async fn reset(cluster: &ClusterClient, args: &GroupsArgs) -> Result<
     Ok(())
 }
 
-/// The scope and the way must be clear before a cluster is asked.
+/// Checks that the options name the scope and the way of the reset, before the cluster is asked.
 fn check(args: &GroupsArgs) -> Result<(), Failure> {
     let reset = &args.reset;
     let mut ways = vec![
@@ -126,7 +126,7 @@ fn read_plans(
 async fn plan(cluster: &ClusterClient, args: &GroupsArgs, group: &str) -> Result<Plan, Failure> {
     let reset = &args.reset;
     let committed = cluster.committed_offsets(group).await;
-    let committed = committed.map_err(|error| told(&error))?;
+    let committed = committed.map_err(|error| java_failure(&error))?;
     let partitions: Vec<TopicPartition> = if args.all_topics {
         committed.keys().cloned().collect()
     } else {
@@ -159,7 +159,9 @@ async fn plan(cluster: &ClusterClient, args: &GroupsArgs, group: &str) -> Result
             Offset(current.get().saturating_add(by))
         } else if let Some(timestamp) = timestamp {
             since(cluster, &partition, timestamp, args.output).await?
-        } else if let (true, Some(current)) = (reset.to_current, current) {
+        } else if reset.to_current
+            && let Some(current) = current
+        {
             current
         } else if reset.to_earliest {
             at(cluster, &partition, EARLIEST).await?
@@ -201,7 +203,8 @@ async fn check_partitions(
     Ok(())
 }
 
-/// Kafka's sentence does not name the topic, so a line on standard error does.
+/// The failure for an error about a topic. Kafka's sentence does not name the topic, so a line on
+/// standard error does.
 fn of_topic(topic: &str, error: &ClientError) -> Failure {
     eprintln!("ERROR topic {topic:?}: {error}");
     Failure::new(java::message(error)).with_exit_code(TOLD)
@@ -213,10 +216,10 @@ async fn at(
     timestamp: i64,
 ) -> Result<Offset, Failure> {
     let offset = cluster.list_offset(topic, *index, timestamp).await;
-    offset.map_err(|error| told(&error))
+    offset.map_err(|error| java_failure(&error))
 }
 
-/// The first record as new as this, else the end.
+/// The offset of the first record at or after `timestamp`, or else the end of the log.
 async fn since(
     cluster: &ClusterClient,
     partition: &TopicPartition,
@@ -234,7 +237,7 @@ async fn since(
     at(cluster, partition, LATEST).await
 }
 
-/// The same with every offset moved to the nearest that the log has.
+/// Moves each offset of a plan to the nearest one that the log has.
 async fn within_range(cluster: &ClusterClient, plan: Plan) -> Result<Plan, Failure> {
     let mut moved = Plan::new();
     for (partition, offset) in plan {

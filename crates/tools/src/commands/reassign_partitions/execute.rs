@@ -44,7 +44,7 @@ pub struct ExecuteArgs {
 }
 
 impl ExecuteArgs {
-    /// Which of these options are given.
+    /// The options of `--execute`, each with whether it is given.
     pub fn given(&self) -> [Given; 4] {
         [
             ("additional", self.additional),
@@ -155,8 +155,9 @@ async fn set_throttles(
     args: &ExecuteArgs,
     output: Output,
 ) -> Result<(), ClientError> {
-    let [between_brokers, between_dirs] = [args.throttle, args.replica_alter_log_dirs_throttle]
-        .map(|rate| rate.filter(|rate| *rate >= 0).map(|rate| rate.to_string()));
+    let rate_text = |rate: Option<i64>| rate.filter(|rate| *rate >= 0).map(|rate| rate.to_string());
+    let between_brokers = rate_text(args.throttle);
+    let between_dirs = rate_text(args.replica_alter_log_dirs_throttle);
     if between_brokers.is_some() || between_dirs.is_some() {
         output.note(
             "Warning: You must run --verify periodically, until the reassignment completes, to \
@@ -225,7 +226,7 @@ async fn move_logs(
     }
 }
 
-/// Returns the moves that have begun.
+/// Asks the brokers to move logs between directories. Returns the moves that have begun.
 async fn try_moves(
     cluster: &ClusterClient,
     moves: &BTreeMap<Replica, String>,

@@ -33,9 +33,9 @@ use crate::stop::Stop;
 pub struct Repair<'a> {
     pub examiner: &'a Examiner,
     pub name: &'a TopicPartition,
-    /// See `--trust`.
+    /// The broker of `--trust`, whose replica is right where the records do not show it.
     pub trusted: Option<BrokerId>,
-    /// See `--upgraded`.
+    /// Whether `--upgraded` is given: all brokers can copy a log that begins within a batch.
     pub is_upgraded: bool,
     pub stop: &'a Stop,
     pub output: Output,
@@ -111,7 +111,8 @@ impl Repair<'_> {
         }
     }
 
-    /// Steps 2 to 5. `replicas` are those that were compared.
+    /// Removes a damaged replica and has it copied again: steps 2 to 5 of a repair. `replicas` are
+    /// those that were compared.
     async fn copy(
         &self,
         journal: &mut Journal,
@@ -126,7 +127,8 @@ impl Repair<'_> {
             journal.notes.partitions.push(Origin { topic, partition, replicas: numbers(replicas) });
             journal.save()?;
         }
-        let others = replicas.iter().filter(|it| !whole.contains(it) && **it != damaged);
+        let others =
+            replicas.iter().filter(|broker| !whole.contains(broker) && **broker != damaged);
         let staying = Vec::from_iter(whole.iter().chain(others).copied());
         let reordered = [&staying[..], &[damaged]].concat();
         self.reassign(&reordered, false).await?;
@@ -136,7 +138,8 @@ impl Repair<'_> {
             json!({"event": "copying", "broker": damaged.get(), "from": source.get()}),
         );
         if let Err(why) = self.reassign(&staying, true).await {
-            // The removal must not end at some later time, without its return.
+            // Cancel the removal. Otherwise it could end later, and nothing would add the replica
+            // again.
             return self.reassign(&reordered, true).await.and(Err(why));
         }
         self.bring_back(&staying, damaged, whole).await
@@ -152,11 +155,11 @@ impl Repair<'_> {
         )?;
         let directories = cluster.retry("the logs", || cluster.describe_log_dirs(damaged)).await?;
         refuse_if(
-            directories.iter().all(|it| it.is_cordoned || it.error.is_some()),
+            directories.iter().all(|directory| directory.is_cordoned || directory.error.is_some()),
             format!("broker {damaged} is cordoned and would not get its replica back; uncordon it"),
         )?;
         let settings = self.examiner.settings(&self.name.0).await?.unwrap_or_default();
-        let minimum = settings.get("min.insync.replicas").and_then(|it| it.parse().ok());
+        let minimum = settings.get("min.insync.replicas").and_then(|value| value.parse().ok());
         if minimum.is_some_and(|minimum: usize| minimum >= replicas.len()) {
             let name = partition_name(self.name);
             eprintln!(
@@ -182,15 +185,16 @@ impl Repair<'_> {
         )
     }
 
-    /// Step 5.
+    /// Adds the `absent` replica again once its log is deleted, and waits for the copy: step 5 of a
+    /// repair.
     async fn bring_back(
         &self,
         staying: &[BrokerId],
         absent: BrokerId,
         whole: &[BrokerId],
     ) -> Result<(), Failure> {
-        // A broker that learns of both changes at once keeps its log. If the wait fails, the
-        // replica comes back as it is, and the next comparison shows that.
+        // A broker that learns of the removal and the return at once keeps its log. If the wait
+        // fails, the replica comes back as it is, and the next comparison shows that.
         let began = Instant::now();
         while !matches!(self.examiner.size_on(self.name, absent).await, Ok(None))
             && began.elapsed() < self.cluster().request_timeout()
@@ -225,11 +229,14 @@ impl Repair<'_> {
         }
     }
 
-    /// Waits until one of `wanted` leads, and returns it. The first replica is one of them.
+    /// Waits until one of `wanted` leads, and returns it. The preferred leader must be one of
+    /// `wanted`.
     async fn lead_by(&self, wanted: &[BrokerId]) -> Result<BrokerId, Failure> {
         let began = Instant::now();
         loop {
-            if let Some(leader) = self.state().await?.leader.filter(|it| wanted.contains(it)) {
+            if let Some(leader) =
+                self.state().await?.leader.filter(|leader| wanted.contains(leader))
+            {
                 return Ok(leader);
             }
             refuse_if(
@@ -297,14 +304,15 @@ impl Repair<'_> {
                 if !self.is_moving().await? {
                     return Ok(());
                 }
-                // A removal that still waits would end at some later time, without its return.
+                // Cancel a removal that still waits. Otherwise it could end later, and nothing
+                // would add the replica again.
                 self.reassign(&state.replicas, true).await?;
                 self.unless_stopped(self.wait_for_copy(last, whole)).await
             }
         }
     }
 
-    /// Step 6.
+    /// Restores the original order of the replicas and the preferred leader: step 6 of a repair.
     async fn finish(&self, journal: &mut Journal) -> Result<(), Failure> {
         let Some(original) = self.origin(journal) else { return Ok(()) };
         let present = self.state().await?.replicas;
@@ -342,7 +350,8 @@ impl Repair<'_> {
 
     /// Prints a line about the partition, or `document` with the partition's name.
     pub fn tell(&self, text: &str, mut document: serde_json::Value) {
-        (document["topic"], document["partition"]) = (json!(self.name.0), json!(self.name.1));
+        document["topic"] = json!(self.name.0);
+        document["partition"] = json!(self.name.1);
         let line = format!("{}: {text}.", partition_name(self.name));
         self.examiner.progress.suspend(|| self.output.print(line, &document));
     }

@@ -47,7 +47,8 @@ pub async fn gather(survey: &mut Survey, facts: &mut Facts) -> Result<BrokerId, 
         return Err(Failure::new(format!("{problem}{}", why.unwrap_or_default())));
     };
     let finalized = newest.versions.finalized_features.iter();
-    facts.features = finalized.map(|it| (it.name.clone(), it.max_version_level)).collect();
+    facts.features =
+        finalized.map(|feature| (feature.name.clone(), feature.max_version_level)).collect();
     facts.cluster_id.clone_from(&newest.cluster.cluster_id);
     let registered = newest.cluster.brokers.clone();
     visit_new(&survey.cluster, &registered, &mut visits).await;
@@ -81,7 +82,7 @@ async fn visit_new(cluster: &ClusterClient, listed: &[DescribeClusterBroker], vi
 async fn visit(client: &ClusterClient, node: &BrokerNode) -> Result<Visit, ClientError> {
     let connection = client.connect(node).await?;
     let limit = client.request_timeout();
-    // This names the mistake if the address is a controller's.
+    // This check names the mistake if the address is a controller's.
     connection.version_of::<MetadataRequest>(i16::MAX)?;
     let version = connection.version_of::<DescribeClusterRequest>(i16::MAX);
     let request = DescribeClusterRequest {
@@ -94,7 +95,8 @@ async fn visit(client: &ClusterClient, node: &BrokerNode) -> Result<Visit, Clien
     let uncertainty_ms = (client.host().clock.wall().get() - asked_ms) / 2;
     ClientError::check(cluster.error_code, cluster.error_message.clone())?;
     let report: Option<NodeReport> = report::read(&cluster.unknown_tagged_fields);
-    let ahead = report.as_ref().map(|it| it.wall_ms.saturating_sub(asked_ms + uncertainty_ms));
+    let ahead =
+        report.as_ref().map(|report| report.wall_ms.saturating_sub(asked_ms + uncertainty_ms));
     let clock = ahead.map(|ahead_ms| Clock { ahead_ms, uncertainty_ms });
     let request = ApiVersionsRequest {
         client_software_name: "millrace".to_owned(),
@@ -105,7 +107,8 @@ async fn visit(client: &ClusterClient, node: &BrokerNode) -> Result<Visit, Clien
 }
 
 impl Visit {
-    /// The epoch of the features is the offset of the broker's metadata.
+    /// Orders brokers by how new their metadata is. A broker with a controller ranks higher; then
+    /// the epoch of the features decides, which is the offset of the broker's metadata.
     fn freshness(&self) -> (bool, i64) {
         let has_controller = self.report.as_ref().is_none_or(|report| !report.lacks_controller);
         (has_controller, self.versions.finalized_features_epoch)
@@ -128,7 +131,10 @@ fn broker_of(listed: &DescribeClusterBroker, visit: &Result<Visit, ClientError>)
     let states = report.iter().flat_map(|report| report.directories.clone());
     let directories =
         states.map(|state| (state.path.clone(), Directory { state, ..Directory::default() }));
-    let features = versions.supported_features.iter().map(|it| (it.name.clone(), it.max_version));
+    let features = versions
+        .supported_features
+        .iter()
+        .map(|feature| (feature.name.clone(), feature.max_version));
     let directories = directories.collect();
     let features = features.collect();
     Broker { report: report.clone(), clock: *clock, directories, features, ..broker }

@@ -22,34 +22,39 @@ pub type ByPartition = BTreeMap<TopicPartition, i64>;
 pub struct Offsets {
     pub log_start: ByPartition,
     pub high_watermark: ByPartition,
-    /// Asked for later, so it is below the high watermark only if a transaction was open.
+    /// The last stable offsets. They are asked for after the high watermarks, so one is below its
+    /// high watermark only if a transaction was open.
     pub last_stable: ByPartition,
 }
 
 #[derive(Clone, Copy)]
-enum Question {
+enum OffsetRequest {
     /// A timestamp, [`EARLIEST`] or [`LATEST`].
     At(i64),
     LastStable,
 }
 
 impl Offsets {
-    /// Asks for the bounds.
+    /// Asks the leaders for the bounds of all logs.
     pub async fn gather(survey: &Survey, facts: &Facts) -> Offsets {
         let all = Vec::from_iter(facts.partitions.keys());
         Offsets {
-            log_start: list(survey, facts, &all, Question::At(EARLIEST)).await,
-            high_watermark: list(survey, facts, &all, Question::At(LATEST)).await,
-            last_stable: list(survey, facts, &all, Question::LastStable).await,
+            log_start: list(survey, facts, &all, OffsetRequest::At(EARLIEST)).await,
+            high_watermark: list(survey, facts, &all, OffsetRequest::At(LATEST)).await,
+            last_stable: list(survey, facts, &all, OffsetRequest::LastStable).await,
         }
     }
 }
 
-/// The first offsets that are younger than `--max-delay`; `i64::MAX` where all are older. The search
-/// reads from disks, so it is for sorted partitions that are in doubt.
-pub async fn first_recent(survey: &Survey, facts: &Facts, of: &[&TopicPartition]) -> ByPartition {
+/// The first offsets that are younger than `--max-delay`; `i64::MAX` where all are older. The
+/// search reads from disks, so pass only the partitions that are in doubt, and in sorted order.
+pub async fn first_recent(
+    survey: &Survey,
+    facts: &Facts,
+    partitions: &[&TopicPartition],
+) -> ByPartition {
     let since_ms = facts.now.get().saturating_sub(facts.max_delay_ms).max(0);
-    let mut found = list(survey, facts, of, Question::At(since_ms)).await;
+    let mut found = list(survey, facts, partitions, OffsetRequest::At(since_ms)).await;
     found.values_mut().filter(|offset| **offset < 0).for_each(|offset| *offset = i64::MAX);
     found
 }
@@ -58,15 +63,15 @@ async fn list(
     survey: &Survey,
     facts: &Facts,
     partitions: &[&TopicPartition],
-    question: Question,
+    wanted: OffsetRequest,
 ) -> ByPartition {
     let mut by_leader: BTreeMap<BrokerId, Vec<&TopicPartition>> = BTreeMap::new();
     for partition in partitions {
-        if let Some(leader) = facts.partitions.get(*partition).and_then(|it| it.leader) {
+        if let Some(leader) = facts.partitions.get(*partition).and_then(|state| state.leader) {
             by_leader.entry(leader).or_default().push(partition);
         }
     }
-    let asking = by_leader.iter().map(|(leader, led)| list_at(survey, *leader, led, question));
+    let asking = by_leader.iter().map(|(leader, led)| list_at(survey, *leader, led, wanted));
     join_all(asking).await.into_iter().flatten().collect()
 }
 
@@ -74,30 +79,38 @@ async fn list_at(
     survey: &Survey,
     leader: BrokerId,
     led: &[&TopicPartition],
-    question: Question,
+    wanted: OffsetRequest,
 ) -> ByPartition {
     let mut found = ByPartition::new();
     for batch in led.chunks(BATCH) {
-        let Some(answer) = survey.ask(leader, SUBJECT, &request(batch, question)).await else {
+        let Some(answer) = survey.ask(leader, SUBJECT, &request(batch, wanted)).await else {
             break;
         };
         for topic in answer.topics {
-            let listed = topic.partitions.iter().filter(|it| survey.is_ok(SUBJECT, it.error_code));
-            found.extend(listed.map(|it| ((topic.name.clone(), it.partition_index), it.offset)));
+            let listed = topic
+                .partitions
+                .iter()
+                .filter(|partition| survey.is_ok(SUBJECT, partition.error_code));
+            found.extend(listed.map(|partition| {
+                ((topic.name.clone(), partition.partition_index), partition.offset)
+            }));
         }
     }
     found
 }
 
-fn request(partitions: &[&TopicPartition], question: Question) -> ListOffsetsRequest {
-    let (timestamp, isolation_level) = match question {
-        Question::At(timestamp) => (timestamp, 0),
-        Question::LastStable => (LATEST, 1),
+fn request(partitions: &[&TopicPartition], wanted: OffsetRequest) -> ListOffsetsRequest {
+    let (timestamp, isolation_level) = match wanted {
+        OffsetRequest::At(timestamp) => (timestamp, 0),
+        OffsetRequest::LastStable => (LATEST, 1),
     };
     let ask =
         |partition_index| ListOffsetsPartition { partition_index, timestamp, ..Default::default() };
     let topics = partitions.chunk_by(|one, other| one.0 == other.0).map(|of_topic| {
-        ListOffsetsTopic::new(of_topic[0].0.clone(), of_topic.iter().map(|it| ask(it.1)).collect())
+        ListOffsetsTopic::new(
+            of_topic[0].0.clone(),
+            of_topic.iter().map(|partition| ask(partition.1)).collect(),
+        )
     });
     let topics = topics.collect();
     ListOffsetsRequest { replica_id: -1, isolation_level, topics, ..Default::default() }

@@ -9,11 +9,12 @@ use super::offsets::{Offsets, first_recent};
 use super::survey::{Subject, Survey};
 use crate::commands::doctor::facts::{Facts, Transaction};
 
-/// The calls that follow once a partition is held back.
+/// The subject of the calls that follow once a partition is held back.
 pub const SUBJECT: Subject =
     Subject { name: "old open transactions", right: "Read on their topics" };
 
-/// Producers whose coordinator is asked, one after the other. The oldest producer ids come first.
+/// The most producers whose coordinators are asked, one after the other. The oldest producer ids
+/// come first.
 const MAX_PRODUCERS: usize = 100;
 
 type Transactions = BTreeMap<ProducerId, Transaction>;
@@ -29,8 +30,9 @@ pub async fn gather(
     };
     let held = Vec::from_iter(offsets.last_stable.keys().filter(is_held));
     let mut recent = first_recent(survey, facts, &held).await;
-    recent
-        .retain(|partition, first| offsets.last_stable.get(partition).is_some_and(|it| it < first));
+    recent.retain(|partition, first| {
+        offsets.last_stable.get(partition).is_some_and(|stable| stable < first)
+    });
     if recent.is_empty() {
         return Ok(Transactions::new());
     }
@@ -65,7 +67,9 @@ async fn holders(
     for (partition, producers) in survey.cluster.describe_producers(partitions, None).await? {
         // Retention may have moved the last stable offset beyond the first record.
         let holding = 0..=offsets.last_stable.get(&partition).copied().unwrap_or(-1);
-        for open in producers.iter().filter(|it| holding.contains(&it.current_txn_start_offset)) {
+        for open in
+            producers.iter().filter(|producer| holding.contains(&producer.current_txn_start_offset))
+        {
             let transaction = found.entry(ProducerId(open.producer_id)).or_default();
             transaction
                 .first_offsets

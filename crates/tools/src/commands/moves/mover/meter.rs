@@ -73,7 +73,8 @@ impl Meter {
             self.line_at = now + LINE_INTERVAL;
             let moved = self.moved_partitions;
             let partitions = self.partitions;
-            let [copied, bytes] = [copied, self.bytes].map(HumanBytes);
+            let copied = HumanBytes(copied);
+            let bytes = HumanBytes(self.bytes);
             self.say(&format!("Moved {moved} of {partitions} partitions, {copied} of {bytes}."));
         }
     }
@@ -84,7 +85,7 @@ impl Meter {
     }
 }
 
-/// A broker that does not answer counts with nothing.
+/// The bytes that the `running` moves have copied. A broker that does not answer counts as 0.
 async fn copied_so_far(cluster: &ClusterClient, running: &[&Move]) -> u64 {
     let mut copied = 0;
     for id in BTreeSet::from_iter(running.iter().flat_map(|planned| planned.added())) {
