@@ -1,6 +1,6 @@
 //! Why a request fails, and the status that says so.
 
-use hyper::StatusCode;
+use axum::http::StatusCode;
 use millrace_client::ClientError;
 use millrace_model::ErrorCode;
 

@@ -2,8 +2,8 @@
 
 use std::net::IpAddr;
 
-use hyper::HeaderMap;
-use hyper::http::uri::Authority;
+use axum::http::HeaderMap;
+use axum::http::uri::Authority;
 
 use crate::error::{Kind, Result};
 

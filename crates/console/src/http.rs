@@ -2,14 +2,16 @@
 
 mod login;
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+use axum::Router;
 use axum::body::{Body, to_bytes};
-use hyper::body::Incoming;
-use hyper::header::{CONTENT_TYPE, HeaderValue};
-use hyper::http::request::Parts;
-use hyper::{Method, Request};
+use axum::extract::{ConnectInfo, Request};
+use axum::http::Method;
+use axum::http::header::{CONTENT_TYPE, HeaderValue};
+use axum::http::request::Parts;
+use axum::response::Response;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
@@ -19,8 +21,6 @@ use crate::guard;
 use crate::limits::{MAX_BODY_BYTES, MAX_LOGIN_BYTES, READ_TIMEOUT, REQUEST_TIMEOUT};
 use crate::params::Params;
 use crate::state::State;
-
-type Response = hyper::Response<Body>;
 
 /// The path, media type and content of each file of the pages.
 static FILES: &[(&str, &str, &[u8])] = include!(concat!(env!("OUT_DIR"), "/files.rs"));
@@ -32,8 +32,14 @@ struct Visit {
     head: Parts,
 }
 
-/// The answer to a request from `peer`.
-pub async fn answer(state: Arc<State>, peer: IpAddr, request: Request<Incoming>) -> Response {
+/// Everything that the console's port serves.
+pub fn routes(state: Arc<State>) -> Router {
+    Router::new().fallback(move |ConnectInfo(peer): ConnectInfo<SocketAddr>, request: Request| {
+        Box::pin(answer(state, peer.ip().to_canonical(), request))
+    })
+}
+
+async fn answer(state: Arc<State>, peer: IpAddr, request: Request) -> Response {
     let (head, body) = request.into_parts();
     let visit = Visit { state, peer, head };
     let outcome = timeout(REQUEST_TIMEOUT, visit.route(body)).await.unwrap_or_else(|_| {
@@ -52,7 +58,7 @@ pub async fn answer(state: Arc<State>, peer: IpAddr, request: Request<Incoming>)
 }
 
 impl Visit {
-    async fn route(&self, body: Incoming) -> Result<Response> {
+    async fn route(&self, body: Body) -> Result<Response> {
         let Parts { method, uri, headers, .. } = &self.head;
         let advertised = self.state.broker.address().map(|(host, _)| host);
         let names = self.state.settings.allowed_hosts.iter().chain(&advertised);
@@ -74,7 +80,7 @@ impl Visit {
         }
     }
 
-    async fn call(&self, (fields, handler): api::Route, body: Incoming) -> Result<Response> {
+    async fn call(&self, (fields, handler): api::Route, body: Body) -> Result<Response> {
         let state = &self.state;
         let session = self.session().ok_or_else(|| Kind::Login.because("Log in first."))?;
         let is_change = self.head.method != Method::GET;
@@ -104,8 +110,8 @@ impl Visit {
     }
 }
 
-async fn read(body: Incoming, max_bytes: usize, fields: &str) -> Result<Params> {
-    match timeout(READ_TIMEOUT, to_bytes(Body::new(body), max_bytes)).await {
+async fn read(body: Body, max_bytes: usize, fields: &str) -> Result<Params> {
+    match timeout(READ_TIMEOUT, to_bytes(body, max_bytes)).await {
         Ok(Ok(bytes)) => Params::of_body(&bytes, fields),
         Ok(Err(_)) => Err(Kind::TooLarge.because(format!("A body may have {max_bytes} bytes."))),
         Err(_) => Err(Kind::Invalid.because("The body did not arrive in time.")),

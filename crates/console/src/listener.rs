@@ -1,16 +1,13 @@
 //! The console's port: connections that are bounded in number and in time, with or without TLS.
 
-use std::convert::Infallible;
-use std::pin::Pin;
+use std::future::pending;
+use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
-use hyper::server::conn::http1;
-use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
+use futures::future::BoxFuture;
+use millrace_host::http::{HttpLimits, HttpListener, HttpTls};
 use millrace_host::tls::Lookup;
-use millrace_host::{BoxListener, BoxStream, Host};
-use tokio::sync::Semaphore;
+use millrace_host::{BoxStream, Host};
 use tokio::time::timeout;
 
 use crate::broker::{Broker, KafkaListener};
@@ -20,9 +17,15 @@ use crate::limits::{
 };
 use crate::settings::{LISTENER, Settings};
 use crate::state::State;
+use crate::stores::Stores;
 
-/// The pause after a failed accept, as when the process has too many open files.
-const ACCEPT_RETRY: Duration = Duration::from_millis(100);
+const LIMITS: HttpLimits = HttpLimits {
+    connections: MAX_CONNECTIONS,
+    head_bytes: Some(MAX_HEAD_BYTES),
+    head_timeout: Some(READ_TIMEOUT),
+    connection_age: Some(MAX_CONNECTION_AGE),
+    closing_timeout: Some(REQUEST_TIMEOUT.saturating_add(READ_TIMEOUT)),
+};
 
 /// A console that does not listen yet.
 pub struct Console(State);
@@ -63,47 +66,26 @@ impl Console {
         state.settings.port = address.port();
         let state = Arc::new(state);
         state.host.tasks.spawn(state.clone().sweep());
-        state.host.tasks.spawn(accept(state.clone(), socket));
+        let mut listener = HttpListener::new(socket, LIMITS);
+        if let Some(key) = &state.key {
+            listener = listener.with_tls(ConsoleTls(key.clone()));
+        }
+        let tasks = state.host.tasks.clone();
+        tasks.spawn(listener.serve(http::routes(state), tasks.clone(), pending()));
         Ok(format!("{scheme}://{address}"))
     }
 }
 
-async fn accept(state: Arc<State>, mut socket: BoxListener) {
-    let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS));
-    while let Ok(permit) = permits.clone().acquire_owned().await {
-        let Ok(stream) = socket.accept().await else {
-            tokio::time::sleep(ACCEPT_RETRY).await;
-            continue;
-        };
-        let serving = serve(state.clone(), stream);
-        state.host.tasks.spawn(async move {
-            serving.await;
-            drop(permit);
-        });
-    }
-}
+/// TLS with the console's key as its files are now.
+struct ConsoleTls(Arc<Stores>);
 
-/// Browsers drop connections all the time, so failures are not logged.
-async fn serve(state: Arc<State>, mut stream: BoxStream) {
-    let Ok(peer) = stream.peer_address() else { return };
-    if let Some(key) = &state.key {
-        let tls = key.current().await;
-        let Ok(Ok((encrypted, _))) = timeout(READ_TIMEOUT, tls.accept(stream)).await else {
-            return;
-        };
-        stream = encrypted;
-    }
-    let service = service_fn(move |request| {
-        let answer = Box::pin(http::answer(state.clone(), peer.ip().to_canonical(), request));
-        async { Ok::<_, Infallible>(answer.await) }
-    });
-    let mut connection = http1::Builder::new()
-        .timer(TokioTimer::new())
-        .header_read_timeout(READ_TIMEOUT)
-        .max_buf_size(MAX_HEAD_BYTES)
-        .serve_connection(TokioIo::new(stream), service);
-    if timeout(MAX_CONNECTION_AGE, &mut connection).await.is_err() {
-        Pin::new(&mut connection).graceful_shutdown();
-        let _ = timeout(REQUEST_TIMEOUT + READ_TIMEOUT, connection).await;
+impl HttpTls for ConsoleTls {
+    /// Browsers drop connections all the time, so failures are not logged.
+    fn accept(&self, stream: BoxStream, _peer: SocketAddr) -> BoxFuture<'_, Option<BoxStream>> {
+        Box::pin(async move {
+            let tls = self.0.current().await;
+            let (encrypted, _) = timeout(READ_TIMEOUT, tls.accept(stream)).await.ok()?.ok()?;
+            Some(encrypted)
+        })
     }
 }

@@ -3,7 +3,7 @@
 use std::str::FromStr;
 
 use axum::extract::Query;
-use hyper::Uri;
+use axum::http::Uri;
 use serde_json::{Map, Value};
 
 use crate::error::{Error, Kind, Result};

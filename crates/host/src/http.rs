@@ -1,8 +1,10 @@
-//! A small HTTP/1.1 client for one server: of a key set, a decision service or backups.
+//! HTTP/1.1 in both directions. [`HttpListener`] serves every HTTP port of a node.
 //!
+//! [`HttpClient`] is a small client for one server: of a key set, a decision service or backups.
 //! Time and size of an answer are bounded. Only [`HttpClient::get`] follows redirects, and only a
 //! client that asks for it uses a proxy.
 
+mod listener;
 mod proxy;
 mod redirect;
 #[cfg(test)]
@@ -28,6 +30,7 @@ use tokio::time::Instant;
 
 use crate::tls::Tls;
 use crate::{Host, Mutex};
+pub use listener::{HttpLimits, HttpListener, HttpTls};
 
 /// A connection is not used again after this long: a firewall may have dropped it without a word.
 const MAX_IDLE: Duration = Duration::from_secs(30);

@@ -3,7 +3,7 @@
 //! The broker uses the outside world only through this crate, so that one seed can drive a whole
 //! cluster: [`Host::real`] is the actual machine, and a simulation provides its own parts. This crate
 //! knows neither partitions nor brokers. [`properties`] and [`providers`] read settings before there
-//! is a host. [`tls`] encrypts streams, [`mod@http`] asks web services, and [`gssapi`] logs in with
+//! is a host. [`tls`] encrypts streams, [`mod@http`] asks and serves HTTP, and [`gssapi`] logs in with
 //! Kerberos.
 
 mod active_clock;

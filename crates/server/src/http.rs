@@ -17,11 +17,11 @@ use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use futures::future::BoxFuture;
-use millrace_host::BoxListener;
+use millrace_host::http::HttpListener;
+use millrace_host::{BoxListener, Tasks};
 use millrace_model::Secret;
 use tokio_util::sync::CancellationToken;
 
-use connections::LimitedListener;
 use millrace_config::{Config, broker};
 
 /// The node that the listener reports on.
@@ -104,11 +104,12 @@ impl Access {
     }
 }
 
-/// Serves until `stopping` is cancelled.
+/// Serves on `tasks` until `stopping` is cancelled.
 pub async fn serve(
     listener: BoxListener,
     health: Arc<dyn Health>,
     access: Access,
+    tasks: Tasks,
     stopping: CancellationToken,
 ) {
     let with_names = access.shows_names;
@@ -118,7 +119,8 @@ pub async fn serve(
         .route("/metrics", get(move |health, headers| metrics(health, headers, with_names)))
         .layer(middleware::from_fn_with_state(access, guard))
         .with_state(health);
-    LimitedListener::new(listener).serve(routes, stopping).await;
+    let listener = HttpListener::new(listener, connections::LIMITS);
+    listener.serve(routes, tasks, stopping.cancelled_owned()).await;
 }
 
 /// Stands before every route, so that a new route is closed unless it is named here.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use hyper::header::{COOKIE, SET_COOKIE};
+use axum::http::header::{COOKIE, SET_COOKIE};
 use millrace_client::Sasl;
 use millrace_host::log_limited;
 use millrace_model::{Principal, Secret};

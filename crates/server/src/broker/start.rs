@@ -108,7 +108,9 @@ impl Broker {
             let serving = node.lifecycle.serving.subscribe();
             let health = Arc::new(NodeHealth { node: node.clone(), serving });
             let access = http::Access::new(&resources.config, node.authorizer.is_enabled());
-            let task = http::serve(http.socket, health, access, node.lifecycle.stopping.clone());
+            let stopping = node.lifecycle.stopping.clone();
+            let task =
+                http::serve(http.socket, health, access, node.host.control.clone(), stopping);
             node.host.spawn_essential(&node.host.control, "HTTP listener", task);
         }
         Ok(Broker { node, peers, ports: resources.ports, http_port })

@@ -16,9 +16,10 @@ use axum::routing::get;
 use millrace_config::valid::{invalid, split_address};
 use millrace_config::{Key, Settings, broker};
 use millrace_host::Host;
+use millrace_host::http::HttpListener;
 use millrace_host::tls::Tls;
 
-use super::connections::LimitedListener;
+use super::connections::{LIMITS, PortTls};
 use crate::listener::BoundListener;
 use crate::node::Node;
 
@@ -28,7 +29,7 @@ const CHAIN: Key = broker::MILLRACE_HTTP_AGENT_SSL_KEYSTORE_CERTIFICATE_CHAIN.un
 const TRUSTED: Key = broker::MILLRACE_HTTP_AGENT_SSL_TRUSTSTORE_CERTIFICATES.untyped();
 
 /// The bound listeners of the agent; mostly none.
-pub struct Agent(Vec<LimitedListener>);
+pub struct Agent(Vec<HttpListener>);
 
 impl Agent {
     /// Binds the listeners that `settings` name.
@@ -46,7 +47,11 @@ impl Agent {
                 .ok_or_else(|| invalid(key.name, text, "it must be of the form host:port"))?;
             let bound =
                 BoundListener::bind(host, &host.control, key.name, (&address, port)).await?;
-            listeners.push(LimitedListener::new(bound.socket).with_tls(tls, &host.control));
+            let listener = HttpListener::new(bound.socket, LIMITS);
+            listeners.push(match tls {
+                Some(tls) => listener.with_tls(PortTls::new(tls, &host.control)),
+                None => listener,
+            });
         }
         Ok(Agent(listeners))
     }
@@ -63,7 +68,8 @@ impl Agent {
                 .route("/v1/ready/", get(ready))
                 .layer(map_response(close))
                 .with_state(node.clone());
-            let task = listener.serve(routes, node.lifecycle.stopping.clone());
+            let stop = node.lifecycle.stopping.clone().cancelled_owned();
+            let task = listener.serve(routes, node.host.control.clone(), stop);
             node.host.spawn_essential(&node.host.control, "agent listener", task);
         }
     }
