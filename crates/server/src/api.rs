@@ -176,8 +176,15 @@ pub enum Handler {
         handle: fn(Context, Bytes) -> ResponseBodyFuture,
         /// Makes the response if forwarding fails.
         refuse: ErrorResponder,
+        /// What the receiving node does first, in this order. Most APIs have no such step.
+        before_forwarding: &'static [ForwardingStep],
     },
 }
+
+/// Work of the receiving node on a request for the controller. It gets the request's body, the
+/// API's responder, and the remaining steps with the forwarding, which run only if it awaits them.
+pub type ForwardingStep =
+    fn(Context, Bytes, ErrorResponder, ResponseBodyFuture) -> ResponseBodyFuture;
 
 /// Makes the answer for a request that was denied, or that no controller answered.
 pub type ErrorResponder = fn(&Context, &Bytes, Refusal) -> Result<Bytes, RequestError>;

@@ -15,8 +15,6 @@ use millrace_protocol::header::{RequestHeader, decode_request_header, start_resp
 use millrace_quorum::ForwardError;
 use tokio::time::Instant;
 
-use super::loggers;
-use crate::api::common::tls_settings;
 use crate::api::{
     API_TABLE, Access, Api, Caller, Context, ErrorResponder, Handler, PipelinedRequest,
     RequestError, RequestFrame, ResponseBodyFuture, ResponseFuture, api_versions,
@@ -85,10 +83,14 @@ impl ClientService {
             Handler::Serial(handle) => {
                 Box::pin(answer(api, handle, context, frame.split_off(body_at).freeze()))
             }
-            Handler::Controller { refuse, .. } => {
+            Handler::Controller { refuse, before_forwarding, .. } => {
                 let body = frame.split_off(body_at).freeze();
                 let forwarded = forward_or_refuse(context.clone(), key, body.clone(), refuse);
-                loggers::intercept(context, body, Box::pin(forwarded))
+                let mut rest: ResponseBodyFuture = Box::pin(forwarded);
+                for step in before_forwarding.iter().rev() {
+                    rest = step(context.clone(), body.clone(), refuse, rest);
+                }
+                rest
             }
         };
         let meter = self.context.meter.clone();
@@ -180,9 +182,6 @@ async fn forward_or_refuse(
     body: Bytes,
     refuse: ErrorResponder,
 ) -> Result<Bytes, RequestError> {
-    if let Err(why) = tls_settings::check(&context, key, &body).await {
-        return refuse(&context, &body, why);
-    }
     let forwarded = forward(&context, key, context.api_version, body.clone(), FORWARD_LIMIT).await;
     forwarded.or_else(|error| {
         let code = match error {

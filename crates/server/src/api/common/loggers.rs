@@ -6,7 +6,6 @@
 use bytes::Bytes;
 use millrace_metadata::Refusal;
 use millrace_model::{BrokerId, ErrorCode, Operation};
-use millrace_protocol::api::ApiKey;
 use millrace_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
 use millrace_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
@@ -15,7 +14,9 @@ use tracing::level_filters::LevelFilter;
 
 use super::alterations::{Altered, authorize, check_shape, refuse};
 use crate::api::incremental_alter_configs::{APPEND, DELETE, SET, SUBTRACT, read, respond};
-use crate::api::{Context, ResponseBodyFuture, code_and_message, decode, duplicates, encode};
+use crate::api::{
+    Context, ErrorResponder, ResponseBodyFuture, code_and_message, decode, duplicates, encode,
+};
 use crate::telemetry::logging::{self, LEVEL_NAMES, ROOT};
 
 /// `ConfigResource.Type.BROKER_LOGGER`.
@@ -40,16 +41,14 @@ pub fn describe(own: BrokerId, name: &str) -> Result<Vec<DescribeConfigsResource
     }
 }
 
-/// Answers the loggers in a request for the controller. `forwarded` runs only if the request has other
-/// resources too. The controller refuses the loggers, and this node's results replace the refusals.
+/// Answers the loggers in an IncrementalAlterConfigs request. `forwarded` runs unless the request has
+/// only loggers. The controller refuses the loggers, and this node's results replace the refusals.
 pub fn intercept(
     context: Context,
     body: Bytes,
+    _refuse: ErrorResponder,
     forwarded: ResponseBodyFuture,
 ) -> ResponseBodyFuture {
-    if context.api_key != ApiKey::IncrementalAlterConfigs {
-        return forwarded;
-    }
     Box::pin(async move {
         let version = context.api_version;
         let request: IncrementalAlterConfigsRequest = decode(&body, version)?;

@@ -3,6 +3,7 @@
 use millrace_model::Operation;
 use millrace_protocol::api::ApiKey;
 
+use super::{loggers, tls_settings};
 use crate::api::{Access, Api, Handler, ListenerKind, Listeners, decode};
 
 /// The `refuse` of an API, over bytes.
@@ -52,9 +53,12 @@ macro_rules! serial {
     }};
 }
 
-/// An API that the active controller answers.
+/// An API that the active controller answers. A row may name steps of the receiving node.
 macro_rules! at_controller {
-    ($key:ident, $module:ident, $($access:tt)+) => {{
+    (
+        $key:ident, $module:ident, $access:ident $(($operation:ident))?
+        $(, before_forwarding = [$($step:path),+])?
+    ) => {{
         use crate::api::$module::{VERSIONS, handle, refuse};
         let handler = Handler::Controller {
             handle: |context, body| {
@@ -66,9 +70,10 @@ macro_rules! at_controller {
                 })
             },
             refuse: refuse!($module),
+            before_forwarding: &[$($($step),+)?],
         };
         let listeners = Listeners::Both;
-        let access = access!($module, $($access)+);
+        let access = access!($module, $access $(($operation))?);
         Api { key: ApiKey::$key, versions: VERSIONS, listeners, access, handler }
     }};
 }
@@ -104,7 +109,12 @@ pub static API_TABLE: &[Api] = &[
     at_controller!(CreateAcls, create_acls, Cluster(Alter)),
     at_controller!(DeleteAcls, delete_acls, Cluster(Alter)),
     serial!(DescribeConfigs, describe_configs, Both, ByResource),
-    at_controller!(AlterConfigs, alter_configs, ByResource),
+    at_controller!(
+        AlterConfigs,
+        alter_configs,
+        ByResource,
+        before_forwarding = [tls_settings::check]
+    ),
     serial!(AlterReplicaLogDirs, alter_replica_log_dirs, Broker, Cluster(Alter)),
     serial!(DescribeLogDirs, describe_log_dirs, Broker, Cluster(Describe)),
     serial!(SaslAuthenticate, sasl_authenticate, Both, Open),
@@ -115,7 +125,12 @@ pub static API_TABLE: &[Api] = &[
     serial!(DescribeDelegationToken, describe_delegation_token, Both, ByResource),
     serial!(DeleteGroups, delete_groups, Broker, ByResource),
     at_controller!(ElectLeaders, elect_leaders, ByResource),
-    at_controller!(IncrementalAlterConfigs, incremental_alter_configs, ByResource),
+    at_controller!(
+        IncrementalAlterConfigs,
+        incremental_alter_configs,
+        ByResource,
+        before_forwarding = [loggers::intercept, tls_settings::check]
+    ),
     at_controller!(AlterPartitionReassignments, alter_partition_reassignments, Cluster(Alter)),
     serial!(ListPartitionReassignments, list_partition_reassignments, Both, Cluster(Describe)),
     serial!(OffsetDelete, offset_delete, Broker, ByResource),

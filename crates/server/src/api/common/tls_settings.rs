@@ -1,6 +1,7 @@
 //! Checks new TLS settings of this broker before their request goes to the controller, which cannot
 //! read this broker's files (Kafka method `ConfigAdminManager.preprocess`).
 
+use bytes::Bytes;
 use millrace_config::{configs_of, fold_case};
 use millrace_metadata::{Refusal, Resource};
 use millrace_model::Operation;
@@ -10,16 +11,32 @@ use millrace_protocol::messages::incremental_alter_configs_request::IncrementalA
 
 use super::alterations::refuse;
 use crate::api::incremental_alter_configs::{DELETE, SET};
-use crate::api::{Context, decode};
+use crate::api::{Context, ErrorResponder, ResponseBodyFuture, decode};
 
 /// The names of settings with their new values; `None` deletes one.
 type Changes = Vec<(String, Option<String>)>;
+
+/// Forwards an AlterConfigs or IncrementalAlterConfigs request, unless its TLS settings cannot work.
+pub fn check(
+    context: Context,
+    body: Bytes,
+    respond_with_error: ErrorResponder,
+    forwarded: ResponseBodyFuture,
+) -> ResponseBodyFuture {
+    Box::pin(async move {
+        match try_new_settings(&context, &body).await {
+            Ok(()) => forwarded.await,
+            Err(why) => respond_with_error(&context, &body, why),
+        }
+    })
+}
 
 /// Passes every request that names no TLS setting of this broker.
 ///
 /// # Errors
 /// INVALID_REQUEST if a listener could not work with the new settings.
-pub async fn check(context: &Context, key: ApiKey, body: &[u8]) -> Result<(), Refusal> {
+async fn try_new_settings(context: &Context, body: &[u8]) -> Result<(), Refusal> {
+    let key = context.api_key;
     let own = Resource::broker(context.node.id);
     let changes = changes_of(&own, key, context.api_version, body).unwrap_or_default();
     // A client without the right must not learn about files. The controller denies its request.
