@@ -11,6 +11,7 @@ pub(super) mod groups;
 pub(super) mod internal;
 pub(super) mod loggers;
 pub(super) mod mutations;
+pub(super) mod partition_reader;
 pub(super) mod rights;
 pub(super) mod security_decisions;
 pub(super) mod table;

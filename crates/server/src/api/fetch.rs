@@ -7,8 +7,8 @@
 //! The records of all answers share `MAX_RECORDS_BYTES_IN_FLIGHT`. The more of it is in use, the
 //! smaller are new answers. Clients that stop reading give it back (`connection/records`).
 //!
-//! Consumers get no batches without records (`empty_batches`), and those count neither for `min_bytes`
-//! nor for quotas. The replica id -2 gets the log as it is stored.
+//! Consumers get no batches without records (`partition_reader/empty_batches`), and those count neither
+//! for `min_bytes` nor for quotas. The replica id -2 gets the log as it is stored.
 //!
 //! - 4: last stable offset, aborted transactions (KIP-98); 5: log start offset;
 //! - 7: incremental sessions (KIP-227); 9: the client's leader epoch (KIP-320); 10: zstd (KIP-110);
@@ -25,7 +25,6 @@
 //! Kafka's replica verification tool is a consumer that may ask followers. Tiered storage: there is
 //! none.
 
-mod empty_batches;
 mod preferred;
 mod read;
 mod request;

@@ -18,10 +18,10 @@ use millrace_replication::{FetchIsolation, ReadRequest, ReadResult, Replica, Wai
 use millrace_storage::{ReadError, ReadPlan};
 use tokio::time::Instant;
 
-use super::empty_batches::{Bounds, Selection, SkipBudget};
 use super::request::FetchParams;
 use super::{preferred, rights};
 use crate::api::common::errors::{ReplicaLookup, code_of_read, replica_of};
+use crate::api::common::partition_reader::empty_batches::{Bounds, Selection, SkipBudget};
 use crate::api::{Context, known_epoch};
 use crate::net::connection::memory::MemoryReservation;
 use crate::net::connection::records::ResponseRecords;

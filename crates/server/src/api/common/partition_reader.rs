@@ -1,0 +1,3 @@
+//! Reads the records of one partition for a consumer.
+
+pub mod empty_batches;
