@@ -39,6 +39,10 @@ pub const MAX_ARRAY_ELEMENTS: u32 = 1_000_000;
 /// Answers have no such limit, since they grow with the cluster.
 pub const MAX_REQUEST_ELEMENTS: u32 = 1_500_000;
 
+/// Most partitions of one Fetch request. Each takes several times the memory of another request's
+/// element, and no broker has as many.
+pub const MAX_FETCH_PARTITIONS: u32 = MAX_REQUEST_ELEMENTS / 6;
+
 /// Most tagged fields of one struct in a message, as in Kafka.
 pub const MAX_TAGGED_FIELDS: u32 = 10_000;
 

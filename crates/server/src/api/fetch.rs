@@ -31,7 +31,7 @@ mod request;
 mod response;
 mod rights;
 
-use millrace_model::limits::MAX_REQUEST_ELEMENTS;
+use millrace_model::limits::MAX_FETCH_PARTITIONS;
 use millrace_model::{ErrorCode, Operation};
 use millrace_protocol::DecodeError;
 use millrace_protocol::messages::fetch_request::FetchRequest;
@@ -44,10 +44,6 @@ use request::FetchParams;
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (4, 18);
 
-/// Most partitions of one request. Each takes several times the memory of another request's element,
-/// and no broker has as many.
-const MAX_PARTITIONS: u32 = MAX_REQUEST_ELEMENTS / 6;
-
 /// Reads the request; its answer may wait concurrently with other requests.
 ///
 /// # Errors
@@ -56,8 +52,8 @@ pub fn begin(context: Context, request: RequestFrame) -> Result<PipelinedRequest
     let decoded: FetchRequest<'_> = decode(&request.frame[request.body_at..], context.api_version)?;
     let count: usize = decoded.topics.iter().map(|topic| topic.partitions.len()).sum();
     let count = u32::try_from(count).unwrap_or(u32::MAX);
-    if count > MAX_PARTITIONS {
-        return Err(DecodeError::CountAboveLimit { count, limit: MAX_PARTITIONS }.into());
+    if count > MAX_FETCH_PARTITIONS {
+        return Err(DecodeError::CountAboveLimit { count, limit: MAX_FETCH_PARTITIONS }.into());
     }
     let params = FetchParams::of(&decoded, context.api_version);
     let correlation_id = request.correlation_id;

@@ -65,6 +65,7 @@ const ALIASES: &[(&str, &str)] = &[
     ("millrace_coordinator_runtime.transactions", "millrace_server.transactions"),
     ("millrace_coordinator_runtime", "millrace_server.coordinator"),
     ("millrace_server.access", "millrace_server"),
+    ("millrace_server.api.common.partition_reader", "millrace_server.api.fetch.read"),
     ("millrace_server.api.common", "millrace_server.api"),
     ("millrace_server.broker.format", "millrace_server.format"),
     ("millrace_server.broker.reconcile", "millrace_server.reconcile"),

@@ -1,3 +1,307 @@
-//! Reads the records of one partition for a consumer.
+//! Reads the records of one partition for a consumer. It knows no request or response of an API.
+//!
+//! Records in the log's memory are shared, not copied; others are read from the disk. Each read
+//! reserves its records in the node's memory budget, and gets smaller as that budget fills.
 
-pub mod empty_batches;
+mod empty_batches;
+
+use bytes::Bytes;
+use millrace_host::log_limited;
+use millrace_metadata::Image;
+use millrace_model::limits::{MIN_SKIPPED_BYTES, RECORDS_PIECE_BYTES};
+use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, Offset};
+use millrace_protocol::batch::batches;
+use millrace_replication::{FetchIsolation, ReadRequest, Replica};
+use millrace_storage::{AbortedTransaction, ReadError, ReadPlan};
+
+use super::errors::code_of_read;
+use crate::net::connection::memory::MemoryReservation;
+use crate::node::Node;
+use empty_batches::Bounds;
+pub use empty_batches::{Selection, SkipBudget};
+
+/// How often one read of a partition is planned, if its segment leaves the log each time.
+const READ_ATTEMPTS: usize = 3;
+
+/// Reads partitions for one request of a consumer.
+pub struct PartitionReader<'a> {
+    /// The broker that has the replicas.
+    pub node: &'a Node,
+    /// The cluster's metadata at the start of the request.
+    pub image: &'a Image,
+    /// Whether a read ends at the last stable offset, and names its aborted transactions.
+    pub read_committed: bool,
+    /// Whether a follower may serve a read (KIP-392).
+    pub allow_follower: bool,
+    /// Whether the client inspects this very replica. It then gets empty batches too, and is served
+    /// by a replica that has stopped following.
+    pub as_stored: bool,
+    /// Names another broker at which the consumer should read a partition from an offset.
+    pub preferred_replica: &'a (dyn Fn(&Replica, Offset) -> Option<BrokerId> + Sync),
+}
+
+/// What a consumer wants of one partition.
+pub struct PartitionRequest<'a> {
+    /// The partition's replica on this broker.
+    pub replica: &'a Replica,
+    /// The first offset to read.
+    pub from: Offset,
+    /// Most bytes of batches.
+    pub max_bytes: usize,
+    /// Whether the response has no records yet. The read then returns its first batch even if that
+    /// is larger than `max_bytes`, and waits for memory if none is free.
+    pub at_least_one: bool,
+    /// The leader epoch that the consumer knows.
+    pub current_leader_epoch: Option<LeaderEpoch>,
+    /// The leader epoch of the record before `from`, as the consumer knows it (KIP-320).
+    pub last_fetched_epoch: Option<LeaderEpoch>,
+}
+
+/// The result of reading a partition once.
+pub struct PartitionRead {
+    /// What the read found besides batches, or why it failed.
+    pub outcome: Result<PartitionStatus, ErrorCode>,
+    /// The batches for the consumer.
+    pub batches: Selection,
+    /// The size of `batches`.
+    pub bytes: usize,
+    /// The memory that `batches` hold.
+    pub reservation: MemoryReservation,
+    /// Whether the consumer must be answered at once, since a wait would not bring more records.
+    pub must_answer: bool,
+}
+
+/// A partition at the time of a read.
+pub struct PartitionStatus {
+    /// The high watermark.
+    pub high_watermark: Offset,
+    /// The last stable offset.
+    pub last_stable: Offset,
+    /// The first offset of the log.
+    pub log_start: Offset,
+    /// If the consumer's position diverges from the log: the last common epoch, and its end offset.
+    pub diverging: Option<(LeaderEpoch, Offset)>,
+    /// The broker at which the consumer should read instead. The read has no batches then.
+    pub preferred_replica: Option<BrokerId>,
+    /// The aborted transactions in the batches; empty without `read_committed`.
+    pub aborted: Vec<AbortedTransaction>,
+}
+
+impl PartitionRead {
+    /// The size of the batches if they have a record, else 0. An empty batch alone must not end a
+    /// consumer's wait, or a client that cannot pass that batch would spin.
+    pub fn record_bytes(&self) -> usize {
+        if self.batches.has_records { self.bytes } else { 0 }
+    }
+
+    /// The offset after the last batch.
+    pub fn next_offset(&self) -> Option<Offset> {
+        let last = batches(self.batches.parts.last()?).filter_map(Result::ok).last()?;
+        last.header().ok().map(|header| header.next_offset())
+    }
+
+    /// Takes `batches`, which lie in a read of `loaded` bytes. A read without records holds no
+    /// memory, since the request may wait for memory for its next partition.
+    fn hold(&mut self, mut batches: Selection, loaded: usize) {
+        let held = if batches.has_records {
+            loaded
+        } else {
+            batches.detach();
+            0
+        };
+        self.reservation.grow_to(held);
+        self.reservation.shrink_to(held);
+        self.bytes = batches.parts.iter().map(Bytes::len).sum();
+        self.batches = batches;
+    }
+}
+
+impl PartitionReader<'_> {
+    /// Reads a partition, and reads on for as long as it finds only empty batches. All partitions
+    /// of one response share `budget`.
+    pub async fn read(
+        &self,
+        request: &PartitionRequest<'_>,
+        budget: &mut SkipBudget,
+    ) -> PartitionRead {
+        budget.begin_partition();
+        let mut from = request.from;
+        loop {
+            let mut read = self.read_from(request, from).await;
+            let Some(skipped) = read.batches.skipped.take() else { return read };
+            if budget.spend(skipped.read_bytes) {
+                from = skipped.next;
+                continue;
+            }
+            if budget.is_spent_on_partition() {
+                // Most clients go on behind an empty batch. With no batch at all, none would.
+                read.bytes = skipped.batch.len();
+                read.batches.parts.push(skipped.batch);
+            }
+            return PartitionRead { must_answer: true, ..read };
+        }
+    }
+
+    /// The result for a partition that cannot be read.
+    pub fn failed(&self, error: ErrorCode) -> PartitionRead {
+        self.without_records(Err(error), true)
+    }
+
+    async fn read_from(&self, request: &PartitionRequest<'_>, from: Offset) -> PartitionRead {
+        let mut attempts_left = READ_ATTEMPTS;
+        loop {
+            attempts_left -= 1;
+            match self.try_read(request, from).await {
+                Err(_) if attempts_left > 0 => {}
+                // If all attempts fail, a follower is being truncated. The client will ask again.
+                Ok(read) | Err(read) => return read,
+            }
+        }
+    }
+
+    /// Plans a read and loads its batches.
+    ///
+    /// # Errors
+    /// A result without records, if the segment left the log in between. A new plan finds its
+    /// successor, or the error for the client.
+    async fn try_read(
+        &self,
+        request: &PartitionRequest<'_>,
+        from: Offset,
+    ) -> Result<PartitionRead, PartitionRead> {
+        let PartitionRequest { replica, at_least_one, .. } = *request;
+        if self.has_stopped_following(replica) {
+            return Ok(self.failed(ErrorCode::NotLeaderOrFollower));
+        }
+        let preferred_replica = (self.preferred_replica)(replica, request.from);
+        let is_redirected = preferred_replica.is_some();
+        let memory = &self.node.records_memory;
+        let share = (memory.free_bytes() / 2).max(RECORDS_PIECE_BYTES);
+        let max_bytes = request.max_bytes.min(share);
+        let read = match replica.read(&self.read_request(request, from, max_bytes, is_redirected)) {
+            Ok(read) => read,
+            Err(failure) => return Ok(self.failed(code_of_read(&failure))),
+        };
+        let status = PartitionStatus {
+            high_watermark: read.high_watermark,
+            last_stable: read.last_stable,
+            log_start: read.log_start,
+            diverging: read.diverging,
+            preferred_replica,
+            aborted: Vec::new(),
+        };
+        let mut found = self.without_records(Ok(status), is_redirected || read.diverging.is_some());
+        if read.plan.is_empty() {
+            return Ok(found);
+        }
+        // If memory limits the read, waiting for more records would not help.
+        found.must_answer |= share < request.max_bytes;
+        if memory.free_bytes() == 0 {
+            if !at_least_one {
+                return Ok(found);
+            }
+            memory.wait_for_room().await;
+        }
+        found.reservation.grow_to(read.plan.len());
+        let (parts, aborted) = match self.load(replica, read.plan).await {
+            Ok(loaded) => loaded,
+            Err(ReadError::Changed | ReadError::OutOfRange { .. } | ReadError::Deleted) => {
+                found.reservation.shrink_to(0);
+                return Err(found);
+            }
+            Err(error) => return Ok(self.unreadable(request, &error)),
+        };
+        if let Ok(status) = &mut found.outcome {
+            status.aborted = aborted;
+        }
+        let loaded = parts.iter().map(Bytes::len).sum();
+        let end = if self.read_committed { read.last_stable } else { read.high_watermark };
+        let batches = if self.as_stored {
+            Selection::of_all(parts)
+        } else {
+            Selection::for_consumer(parts, Bounds { end, max_bytes, at_least_one })
+        };
+        found.hold(batches, loaded);
+        Ok(found)
+    }
+
+    /// Loads and verifies the batches, with their aborted transactions if the consumer needs them.
+    /// Not every client verifies checksums, and the checksum does not cover a batch's offset.
+    async fn load(
+        &self,
+        replica: &Replica,
+        plan: ReadPlan,
+    ) -> Result<(Vec<Bytes>, Vec<AbortedTransaction>), ReadError> {
+        if self.read_committed {
+            replica.log().load_with_aborted(plan).await
+        } else {
+            Ok((plan.load_verified(&self.node.host.tasks).await?, Vec::new()))
+        }
+    }
+
+    /// Whether the replica is out of sync and has no room to catch up. A consumer that stays with
+    /// it, as aiokafka does with a former leader, would get no further records and no error.
+    fn has_stopped_following(&self, replica: &Replica) -> bool {
+        let is_out_of_sync = || {
+            let partition = self.image.partition(replica.id());
+            partition.is_some_and(|partition| !partition.isr.contains(&self.node.id))
+        };
+        replica.open_log().is_some_and(|log| log.lacks_space())
+            && !self.as_stored
+            && is_out_of_sync()
+    }
+
+    /// `from` lies behind the requested offset if the reader has skipped empty batches.
+    fn read_request(
+        &self,
+        request: &PartitionRequest<'_>,
+        from: Offset,
+        max_bytes: usize,
+        is_redirected: bool,
+    ) -> ReadRequest {
+        let max_bytes = if is_redirected {
+            // A client that is redirected to another replica gets offsets but no records.
+            0
+        } else if from > request.from {
+            // Small limits must not make a run of empty batches take one read for each.
+            max_bytes.max(MIN_SKIPPED_BYTES)
+        } else {
+            max_bytes
+        };
+        ReadRequest {
+            from,
+            max_bytes,
+            at_least_one: request.at_least_one && !is_redirected,
+            upper: if self.read_committed {
+                FetchIsolation::LastStable
+            } else {
+                FetchIsolation::HighWatermark
+            },
+            current_leader_epoch: request.current_leader_epoch,
+            last_fetched_epoch: request.last_fetched_epoch.filter(|_| from == request.from),
+            allow_follower: self.allow_follower,
+        }
+    }
+
+    fn unreadable(&self, request: &PartitionRequest<'_>, error: &ReadError) -> PartitionRead {
+        let id = request.replica.id();
+        let topic = self.image.topic(id.topic).map_or("", |topic| topic.name.as_str());
+        let partition = id.index;
+        let offset = request.from;
+        log_limited!(warn, format!("{topic}-{partition}"), topic, partition, %offset, %error,
+            "cannot read records for a consumer; check the disk of this partition");
+        self.failed(match error {
+            ReadError::Damaged { .. } => ErrorCode::CorruptMessage,
+            _ => ErrorCode::KafkaStorageError,
+        })
+    }
+
+    fn without_records(
+        &self,
+        outcome: Result<PartitionStatus, ErrorCode>,
+        must_answer: bool,
+    ) -> PartitionRead {
+        let reservation = MemoryReservation::empty(&self.node.records_memory);
+        PartitionRead { outcome, batches: Selection::default(), bytes: 0, reservation, must_answer }
+    }
+}

@@ -5,10 +5,12 @@ use std::collections::BTreeSet;
 use millrace_metadata::Image;
 use millrace_model::{BrokerId, ErrorCode};
 use millrace_protocol::messages::fetch_response::{
-    FetchResponse, FetchableTopicResponse, NodeEndpoint, PartitionData,
+    AbortedTransaction, EpochEndOffset, FetchResponse, FetchableTopicResponse, NodeEndpoint,
+    PartitionData,
 };
 
 use crate::api::Context;
+use crate::api::common::partition_reader::PartitionStatus;
 use crate::node::endpoint;
 use crate::node::fetch_sessions::{FetchPartition, TopicRef};
 
@@ -44,6 +46,45 @@ pub fn respond(
         node_endpoints: endpoints(&image, &leaders, context.listener()),
         ..Default::default()
     }
+}
+
+/// The entry of one partition, without its records.
+pub fn partition_data(
+    partition_index: i32,
+    outcome: Result<PartitionStatus, ErrorCode>,
+    read_committed: bool,
+) -> PartitionData {
+    let status = match outcome {
+        Ok(status) => status,
+        Err(error) => {
+            return PartitionData {
+                partition_index,
+                error_code: error.code(),
+                high_watermark: -1,
+                last_stable_offset: -1,
+                log_start_offset: -1,
+                ..Default::default()
+            };
+        }
+    };
+    let aborted = status.aborted.iter().map(|transaction| AbortedTransaction {
+        producer_id: transaction.producer.get(),
+        first_offset: transaction.first.get(),
+        ..Default::default()
+    });
+    let mut data = PartitionData {
+        partition_index,
+        high_watermark: status.high_watermark.get(),
+        last_stable_offset: status.last_stable.get(),
+        log_start_offset: status.log_start.get(),
+        aborted_transactions: read_committed.then(|| aborted.collect()),
+        preferred_read_replica: status.preferred_replica.map_or(-1, BrokerId::get),
+        ..Default::default()
+    };
+    if let Some((epoch, end)) = status.diverging {
+        data.diverging_epoch = EpochEndOffset::new(epoch.get(), end.get());
+    }
+    data
 }
 
 fn topic_response((topic, partitions): (TopicRef, Vec<PartitionData>)) -> FetchableTopicResponse {
