@@ -36,15 +36,15 @@ pub struct State {
     pub anonymous: Option<Arc<Session>>,
     pub sessions: Mutex<Sessions>,
     pub cursors: Mutex<Cursors>,
-    pub requests: Turns,
-    pub searches: Turns,
-    pub logins: Turns,
+    pub requests: ConcurrencyLimit,
+    pub searches: ConcurrencyLimit,
+    pub logins: ConcurrencyLimit,
     /// Wakes [`State::sweep`].
     used: Notify,
 }
 
 /// Bounds the work of one kind that runs at once.
-pub struct Turns(Arc<Semaphore>);
+pub struct ConcurrencyLimit(Arc<Semaphore>);
 
 impl State {
     /// Opens the stores that the settings name. Blocks. The error is a sentence for the operator.
@@ -62,7 +62,7 @@ impl State {
             Stores::open(&host, trust)
         });
         let is_open = listener.mechanisms.is_empty();
-        let turns = |count| Turns(Arc::new(Semaphore::new(count)));
+        let limit = |count| ConcurrencyLimit(Arc::new(Semaphore::new(count)));
         Ok(State {
             key: settings.key.clone().map(|key| Stores::open(&host, key)).transpose()?,
             trust: trust.transpose()?,
@@ -70,9 +70,9 @@ impl State {
             anonymous: is_open.then(|| Session::new(Principal::anonymous(), None)),
             sessions: Mutex::default(),
             cursors: Mutex::default(),
-            requests: turns(MAX_REQUESTS),
-            searches: turns(MAX_SEARCHES),
-            logins: turns(MAX_LOGINS),
+            requests: limit(MAX_REQUESTS),
+            searches: limit(MAX_SEARCHES),
+            logins: limit(MAX_LOGINS),
             used: Notify::new(),
             host,
             settings,
@@ -119,7 +119,7 @@ impl State {
     }
 }
 
-impl Turns {
+impl ConcurrencyLimit {
     /// Waits for a turn, which lasts until the permit is dropped.
     pub async fn take(&self) -> Result<OwnedSemaphorePermit> {
         match tokio::time::timeout(QUEUE_TIMEOUT, self.0.clone().acquire_owned()).await {
