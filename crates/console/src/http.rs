@@ -17,8 +17,8 @@ use tokio::time::timeout;
 
 use crate::api::{self, Call};
 use crate::error::{Kind, Result};
-use crate::guard;
 use crate::limits::{MAX_BODY_BYTES, MAX_LOGIN_BYTES, READ_TIMEOUT, REQUEST_TIMEOUT};
+use crate::login::guard;
 use crate::params::Params;
 use crate::state::State;
 

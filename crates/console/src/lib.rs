@@ -9,15 +9,15 @@
 
 mod api;
 mod broker;
+mod concurrency;
 mod error;
-mod guard;
 mod http;
 mod limits;
 mod listener;
+mod login;
 mod params;
 mod registry;
 mod search;
-mod sessions;
 mod settings;
 mod state;
 mod stores;

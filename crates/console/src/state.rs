@@ -5,16 +5,15 @@ use std::sync::Arc;
 use millrace_client::{ClusterClient, Security};
 use millrace_host::{Host, Mutex};
 use millrace_model::Principal;
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
+use tokio::sync::Notify;
 
 use crate::broker::{Broker, KafkaListener};
+use crate::concurrency::ConcurrencyLimit;
 use crate::error::{Kind, Result};
-use crate::limits::{
-    BROKER_TIMEOUT, MAX_LOGINS, MAX_REQUESTS, MAX_SEARCHES, QUEUE_TIMEOUT, SWEEP_INTERVAL,
-};
+use crate::limits::{BROKER_TIMEOUT, MAX_LOGINS, MAX_REQUESTS, MAX_SEARCHES, SWEEP_INTERVAL};
+use crate::login::sessions::{Session, Sessions};
 use crate::registry::Registry;
 use crate::search::Cursors;
-use crate::sessions::{Session, Sessions};
 use crate::settings::Settings;
 use crate::stores::Stores;
 
@@ -43,9 +42,6 @@ pub struct State {
     used: Notify,
 }
 
-/// Bounds the work of one kind that runs at once.
-pub struct ConcurrencyLimit(Arc<Semaphore>);
-
 impl State {
     /// Opens the stores that the settings name. Blocks. The error is a sentence for the operator.
     pub fn open(
@@ -62,7 +58,6 @@ impl State {
             Stores::open(&host, trust)
         });
         let is_open = listener.mechanisms.is_empty();
-        let limit = |count| ConcurrencyLimit(Arc::new(Semaphore::new(count)));
         Ok(State {
             key: settings.key.clone().map(|key| Stores::open(&host, key)).transpose()?,
             trust: trust.transpose()?,
@@ -70,9 +65,9 @@ impl State {
             anonymous: is_open.then(|| Session::new(Principal::anonymous(), None)),
             sessions: Mutex::default(),
             cursors: Mutex::default(),
-            requests: limit(MAX_REQUESTS),
-            searches: limit(MAX_SEARCHES),
-            logins: limit(MAX_LOGINS),
+            requests: ConcurrencyLimit::new(MAX_REQUESTS),
+            searches: ConcurrencyLimit::new(MAX_SEARCHES),
+            logins: ConcurrencyLimit::new(MAX_LOGINS),
             used: Notify::new(),
             host,
             settings,
@@ -115,16 +110,6 @@ impl State {
             if has_sessions || has_cursors || client.is_some() {
                 self.used.notify_one();
             }
-        }
-    }
-}
-
-impl ConcurrencyLimit {
-    /// Waits for a turn, which lasts until the permit is dropped.
-    pub async fn take(&self) -> Result<OwnedSemaphorePermit> {
-        match tokio::time::timeout(QUEUE_TIMEOUT, self.0.clone().acquire_owned()).await {
-            Ok(permit) => Ok(permit.expect("the semaphore is never closed")),
-            Err(_) => Err(Kind::Busy.because("The console is busy; try again in a moment.")),
         }
     }
 }

@@ -11,9 +11,9 @@ use serde_json::json;
 
 use super::{Response, Visit, json_response};
 use crate::error::{Kind, Result};
-use crate::guard::{browser_address, header};
+use crate::login::guard::{browser_address, header};
+use crate::login::sessions::Session;
 use crate::params::{Params, invalid};
-use crate::sessions::Session;
 
 /// The fields of a login.
 pub const FIELDS: &str = "mechanism user password token";

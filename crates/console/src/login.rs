@@ -1,0 +1,4 @@
+//! Logins over HTTP.
+
+pub mod guard;
+pub mod sessions;
