@@ -16,6 +16,7 @@ mod users;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::http::Method;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use millrace_client::{ClientError, ClusterClient, TopicMetadata, TopicPartition};
@@ -37,18 +38,25 @@ pub struct Call {
     pub params: Params,
 }
 
-/// The names of a request's fields, separated by spaces, and its handler.
-pub type Route = (&'static str, fn(Call) -> BoxFuture<'static, Result<Value>>);
+/// One route of the API. A path has one method.
+pub struct Route {
+    pub method: Method,
+    /// Without `/api/`.
+    pub path: &'static str,
+    /// The names of a request's fields, separated by spaces.
+    pub fields: &'static str,
+    pub handler: fn(Call) -> BoxFuture<'static, Result<Value>>,
+}
 
 macro_rules! routes {
     ($($method:ident $path:literal => $handler:path, $fields:expr;)*) => {
-        /// The route of a method and a path.
-        pub fn route(method: &str, path: &str) -> Option<Route> {
-            match (method, path) {
-                $((stringify!($method), $path) => Some(($fields, |call| $handler(call).boxed())),)*
-                _ => None,
-            }
-        }
+        /// All routes of the API.
+        pub static ROUTES: &[Route] = &[$(Route {
+            method: Method::$method,
+            path: $path,
+            fields: $fields,
+            handler: |call| $handler(call).boxed(),
+        },)*];
     };
 }
 

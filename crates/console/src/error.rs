@@ -1,8 +1,11 @@
 //! Why a request fails, and the status that says so.
 
+use axum::Json;
 use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
 use millrace_client::ClientError;
 use millrace_model::ErrorCode;
+use serde_json::json;
 
 /// The result of a request or of a step in it.
 pub type Result<T> = std::result::Result<T, Error>;
@@ -58,6 +61,13 @@ impl Kind {
             Kind::Unavailable => (StatusCode::BAD_GATEWAY, "unavailable"),
             Kind::Timeout => (StatusCode::GATEWAY_TIMEOUT, "timeout"),
         }
+    }
+}
+
+impl IntoResponse for Error {
+    fn into_response(self) -> Response {
+        let (status, name) = self.kind.status();
+        (status, Json(json!({"error": name, "message": self.message}))).into_response()
     }
 }
 

@@ -1,135 +1,86 @@
-//! Answers one request. Every check that a handler relies on is made here, before the handler runs.
+//! The console's routes behind the login layer: the files of the pages, and the API.
 
-mod login;
-
-use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use axum::Router;
-use axum::body::{Body, to_bytes};
-use axum::extract::{ConnectInfo, Request};
-use axum::http::Method;
-use axum::http::header::{CONTENT_TYPE, HeaderValue};
-use axum::http::request::Parts;
-use axum::response::Response;
-use serde_json::{Value, json};
-use tokio::time::timeout;
+use axum::extract::Request;
+use axum::http::header::CONTENT_TYPE;
+use axum::http::{Method, Uri};
+use axum::response::{IntoResponse, Response};
+use axum::routing::any;
+use axum::{Extension, Json, Router};
+use serde_json::Value;
 
-use crate::api::{self, Call};
-use crate::error::{Kind, Result};
-use crate::limits::{MAX_BODY_BYTES, MAX_LOGIN_BYTES, READ_TIMEOUT, REQUEST_TIMEOUT};
-use crate::login::guard;
+use crate::api::{Call, ROUTES, Route};
+use crate::error::{Error, Kind, Result};
+use crate::limits::MAX_BODY_BYTES;
+use crate::login::{self, Site, Visitor};
 use crate::params::Params;
 use crate::state::State;
+
+const API_PREFIX: &str = "/api/";
 
 /// The path, media type and content of each file of the pages.
 static FILES: &[(&str, &str, &[u8])] = include!(concat!(env!("OUT_DIR"), "/files.rs"));
 
-/// A request without its body.
-struct Visit {
-    state: Arc<State>,
-    peer: IpAddr,
-    head: Parts,
-}
-
 /// Everything that the console's port serves.
-pub fn routes(state: Arc<State>) -> Router {
-    Router::new().fallback(move |ConnectInfo(peer): ConnectInfo<SocketAddr>, request: Request| {
-        Box::pin(answer(state, peer.ip().to_canonical(), request))
-    })
+pub fn routes(state: &Arc<State>) -> Router {
+    let mut routes = Router::new().fallback(file);
+    for route in ROUTES {
+        let state = state.clone();
+        let handler = move |Extension(visitor): Extension<Arc<Visitor>>, request: Request| {
+            call(state, route, visitor, request)
+        };
+        // With `get` or `post`, axum would serve HEAD too, and answer other methods with 405.
+        routes = routes.route(&format!("{API_PREFIX}{}", route.path), any(handler));
+    }
+    let site = Site {
+        api_prefix: API_PREFIX,
+        allowed_hosts: state.settings.allowed_hosts.clone(),
+        is_https: state.key.is_some(),
+        port: state.settings.port,
+        features: vec![
+            ("allow_changes", state.settings.allow_changes.into()),
+            ("schema_registry", state.registry.is_some().into()),
+        ],
+    };
+    login::protect(routes, state.logins.clone(), site)
 }
 
-async fn answer(state: Arc<State>, peer: IpAddr, request: Request) -> Response {
+/// Makes the checks that every handler of the API relies on, and runs the handler.
+async fn call(
+    state: Arc<State>,
+    route: &'static Route,
+    visitor: Arc<Visitor>,
+    request: Request,
+) -> Result<Json<Value>> {
     let (head, body) = request.into_parts();
-    let visit = Visit { state, peer, head };
-    let outcome = timeout(REQUEST_TIMEOUT, visit.route(body)).await.unwrap_or_else(|_| {
-        Err(Kind::Timeout.because("The cluster did not answer in time; a change may still happen."))
-    });
-    let mut response = outcome.unwrap_or_else(|error| {
-        let (status, name) = error.kind.status();
-        let mut response = json_response(&json!({"error": name, "message": error.message}));
-        *response.status_mut() = status;
-        response
-    });
-    for (name, value) in guard::ANSWER_HEADERS {
-        response.headers_mut().insert(name, HeaderValue::from_static(value));
+    if head.method != route.method {
+        return Err(unknown(&head.method, &head.uri));
     }
-    response
-}
-
-impl Visit {
-    async fn route(&self, body: Body) -> Result<Response> {
-        let Parts { method, uri, headers, .. } = &self.head;
-        let advertised = self.state.broker.address().map(|(host, _)| host);
-        let names = self.state.settings.allowed_hosts.iter().chain(&advertised);
-        guard::check_host(headers, names.map(String::as_str))?;
-        let unknown =
-            || Kind::NotFound.because(format!("The console has no {method} {}.", uri.path()));
-        let Some(path) = uri.path().strip_prefix("/api/") else {
-            let reads = matches!(*method, Method::GET | Method::HEAD);
-            return file(uri.path()).filter(|_| reads).ok_or_else(unknown);
-        };
-        guard::check_origin(headers)?;
-        match (method.as_str(), path) {
-            ("GET", "session") => Ok(self.describe_session(self.session().as_deref())),
-            ("POST", "login") => {
-                self.log_in(&read(body, MAX_LOGIN_BYTES, login::FIELDS).await?).await
-            }
-            ("POST", "logout") => Ok(self.log_out()),
-            (method, _) => self.call(api::route(method, path).ok_or_else(unknown)?, body).await,
-        }
+    let person = visitor.logged_in()?;
+    let is_change = head.method != Method::GET;
+    if is_change && !state.settings.allow_changes {
+        return Err(Kind::ReadOnly.because(
+            "This console is read-only; millrace.console.allow.changes=true allows changes.",
+        ));
     }
-
-    async fn call(&self, (fields, handler): api::Route, body: Body) -> Result<Response> {
-        let state = &self.state;
-        let session = self.session().ok_or_else(|| Kind::Login.because("Log in first."))?;
-        let is_change = self.head.method != Method::GET;
-        if is_change && !state.settings.allow_changes {
-            return Err(Kind::ReadOnly.because(
-                "This console is read-only; millrace.console.allow.changes=true allows changes.",
-            ));
-        }
-        let _turn = state.requests.take().await?;
-        let params = if is_change {
-            read(body, MAX_BODY_BYTES, fields).await?
-        } else {
-            Params::of_query(&self.head.uri, fields)?
-        };
-        let handled = async {
-            let client = state.client(&session).await?;
-            self.check_address(&session)?;
-            handler(Call { state: state.clone(), client, params }).await
-        };
-        let answer = handled.await.inspect_err(|error| match error.kind {
-            Kind::Login => state.sessions.lock().remove(&session),
-            // The client would go on asking the broker that has failed.
-            Kind::Timeout | Kind::Unavailable => session.drop_client(),
-            _ => {}
-        })?;
-        Ok(json_response(&answer))
-    }
+    let _turn = state.requests.take().await?;
+    let params = if is_change {
+        Params::receive(body, MAX_BODY_BYTES, route.fields).await?
+    } else {
+        Params::of_query(&head.uri, route.fields)?
+    };
+    person.with_client(|client| (route.handler)(Call { state, client, params })).await.map(Json)
 }
 
-async fn read(body: Body, max_bytes: usize, fields: &str) -> Result<Params> {
-    match timeout(READ_TIMEOUT, to_bytes(body, max_bytes)).await {
-        Ok(Ok(bytes)) => Params::of_body(&bytes, fields),
-        Ok(Err(_)) => Err(Kind::TooLarge.because(format!("A body may have {max_bytes} bytes."))),
-        Err(_) => Err(Kind::Invalid.because("The body did not arrive in time.")),
-    }
+async fn file(method: Method, uri: Uri) -> Result<Response> {
+    let path = if uri.path() == "/" { "/index.html" } else { uri.path() };
+    let reads = matches!(method, Method::GET | Method::HEAD);
+    let found = FILES.iter().find(|(known, ..)| *known == path).filter(|_| reads);
+    let (_, media_type, content) = found.ok_or_else(|| unknown(&method, &uri))?;
+    Ok(([(CONTENT_TYPE, *media_type)], *content).into_response())
 }
 
-fn file(path: &str) -> Option<Response> {
-    let path = if path == "/" { "/index.html" } else { path };
-    let (_, media_type, content) = FILES.iter().find(|(known, ..)| *known == path)?;
-    Some(response(media_type, Body::from(*content)))
-}
-
-fn json_response(value: &Value) -> Response {
-    response("application/json", value.to_string().into())
-}
-
-fn response(media_type: &'static str, body: Body) -> Response {
-    let mut response = Response::new(body);
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(media_type));
-    response
+fn unknown(method: &Method, uri: &Uri) -> Error {
+    Kind::NotFound.because(format!("The console has no {method} {}.", uri.path()))
 }

@@ -4,8 +4,8 @@
 //! looks, so the brokers' ACLs, quotas and audit log apply. It learns about the process that it
 //! runs in only through [`Broker`].
 //!
-//! A request passes `listener` (connections, TLS), `guard` (other sites), `http` (session, limits)
-//! and a handler in `api`. `search` reads records, with the schemas of `registry`.
+//! A request passes `listener` (limits, TLS), the layer `login` (other sites, sessions), a route in
+//! `http` and a handler in `api`. `search` reads records, with the schemas of `registry`.
 
 mod api;
 mod broker;

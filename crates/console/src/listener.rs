@@ -56,7 +56,7 @@ impl Console {
             |why| format!("The console cannot listen at {host}:{port}: {why}; change {LISTENER}.");
         let socket = state.host.network.listen(host, *port).await.map_err(unbound)?;
         let address = socket.local_address().map_err(unbound)?;
-        if state.key.is_none() && state.anonymous.is_none() && !address.ip().is_loopback() {
+        if state.key.is_none() && state.logins.are_required() && !address.ip().is_loopback() {
             return Err(format!(
                 "The console would take passwords without TLS; give {LISTENER} https:// or a \
                  loopback address."
@@ -71,7 +71,7 @@ impl Console {
             listener = listener.with_tls(ConsoleTls(key.clone()));
         }
         let tasks = state.host.tasks.clone();
-        tasks.spawn(listener.serve(http::routes(state), tasks.clone(), pending()));
+        tasks.spawn(listener.serve(http::routes(&state), tasks.clone(), pending()));
         Ok(format!("{scheme}://{address}"))
     }
 }

@@ -2,12 +2,14 @@
 
 use std::str::FromStr;
 
+use axum::body::{Body, to_bytes};
 use axum::extract::Query;
 use axum::http::Uri;
 use serde_json::{Map, Value};
+use tokio::time::timeout;
 
 use crate::error::{Error, Kind, Result};
-use crate::limits::{DEFAULT_PAGE_ROWS, MAX_BODY_ENTRIES, MAX_PAGE_ROWS};
+use crate::limits::{DEFAULT_PAGE_ROWS, MAX_BODY_ENTRIES, MAX_PAGE_ROWS, READ_TIMEOUT};
 
 /// Named values. A field that is null counts as missing.
 pub struct Params(Map<String, Value>);
@@ -31,8 +33,18 @@ impl Params {
         Params::new(Value::from_iter(pairs), known)
     }
 
-    /// The fields of a body.
-    pub fn of_body(body: &[u8], known: &str) -> Result<Params> {
+    /// The fields of a body, which must arrive in time and have at most `max_bytes`.
+    pub async fn receive(body: Body, max_bytes: usize, known: &str) -> Result<Params> {
+        match timeout(READ_TIMEOUT, to_bytes(body, max_bytes)).await {
+            Ok(Ok(bytes)) => Params::of_body(&bytes, known),
+            Ok(Err(_)) => {
+                Err(Kind::TooLarge.because(format!("A body may have {max_bytes} bytes.")))
+            }
+            Err(_) => Err(Kind::Invalid.because("The body did not arrive in time.")),
+        }
+    }
+
+    fn of_body(body: &[u8], known: &str) -> Result<Params> {
         if count_entries(body) > MAX_BODY_ENTRIES {
             return Err(Kind::TooLarge.because("The request has too many entries; split it."));
         }

@@ -47,7 +47,7 @@ pub async fn describe(Call { state, client, .. }: Call) -> Result<Value> {
     Ok(json!({
         "id": cluster.id,
         "version": env!("CARGO_PKG_VERSION"),
-        "node": state.listener.node.get(),
+        "node": state.logins.listener.node.get(),
         "controller": controller,
         "topics": topics.len(),
         "partitions": partitions().count(),

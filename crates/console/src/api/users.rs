@@ -58,7 +58,7 @@ async fn finish(Call { state, client, params }: &Call, exists: bool) -> Result<V
         Ok(users.values().flatten().any(|(known, _)| *known == hash) == exists)
     };
     let answer = once_shown(is_shown).await;
-    state.sessions.lock().drop_clients(&Principal::user(user));
+    state.logins.drop_clients(&Principal::user(user));
     answer
 }
 

@@ -61,6 +61,7 @@ const LOGGERS: &[&str] = &[
 /// logger. The first row that fits holds. Operators have these names in their scripts.
 const ALIASES: &[(&str, &str)] = &[
     ("millrace_config", "millrace_server.config"),
+    ("millrace_console.login.visitor", "millrace_console.http.login"),
     ("millrace_coordinator_runtime.producer_ids", "millrace_server.producer_ids"),
     ("millrace_coordinator_runtime.transactions", "millrace_server.transactions"),
     ("millrace_coordinator_runtime", "millrace_server.coordinator"),
