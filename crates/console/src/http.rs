@@ -84,3 +84,68 @@ async fn file(method: Method, uri: Uri) -> Result<Response> {
 fn unknown(method: &Method, uri: &Uri) -> Error {
     Kind::NotFound.because(format!("The console has no {method} {}.", uri.path()))
 }
+
+#[cfg(test)]
+mod tests {
+    use std::net::IpAddr;
+    use std::time::Duration;
+
+    use millrace_host::http::HttpClient;
+    use millrace_host::{Host, Tasks};
+    use millrace_model::{BrokerId, Principal};
+    use millrace_security::Mechanism;
+
+    use crate::{Broker, Console, KafkaListener, LISTENER};
+
+    /// A broker that does not serve clients yet.
+    struct Starting;
+
+    impl Broker for Starting {
+        fn address(&self) -> Option<(String, u16)> {
+            None
+        }
+
+        fn bypassed_acl(&self, _: &Principal, _: Option<IpAddr>) -> Option<String> {
+            None
+        }
+    }
+
+    #[tokio::test]
+    async fn the_origin_is_checked_before_the_route_and_the_route_before_the_session() {
+        let tasks = Tasks::on(tokio::runtime::Handle::current());
+        let host = Host::real(tasks.clone(), tasks);
+        let listener = KafkaListener {
+            node: BrokerId(1),
+            mechanisms: vec![Mechanism::Plain],
+            subject_claim: String::new(),
+            trust: None,
+        };
+        let settings = |name: &str| (name == LISTENER).then_some("http://127.0.0.1:0");
+        let console = Console::new(host.clone(), &settings, listener, Box::new(Starting)).unwrap();
+        let url = console.start().await.unwrap();
+        let client = HttpClient::new(&host, &url, None, Duration::from_secs(30), 1 << 20).unwrap();
+        let own_page = [("x-millrace-console", "1")];
+        for (method, path, status_of_own_page, status_of_other_site) in [
+            ("GET", "/", 200, 200),
+            ("HEAD", "/", 200, 200),
+            ("POST", "/", 404, 404),
+            ("GET", "/api", 404, 404),
+            ("GET", "/api/", 404, 403),
+            ("GET", "/api/session", 200, 403),
+            ("GET", "/api/login", 404, 403),
+            ("POST", "/api/logout", 200, 403),
+            ("GET", "/api/topics", 401, 403),
+            ("GET", "/api/topics/", 404, 403),
+            ("GET", "/%61pi/topics", 404, 404),
+            ("HEAD", "/api/topics", 404, 403),
+            ("POST", "/api/topics", 404, 403),
+            ("POST", "/api/topics/create", 401, 403),
+        ] {
+            let status = async |headers: &[(&str, &str)]| {
+                client.call(method, path, headers, "".into()).await.unwrap().0
+            };
+            assert_eq!(status(&own_page).await, status_of_own_page, "{method} {path}");
+            assert_eq!(status(&[]).await, status_of_other_site, "{method} {path}");
+        }
+    }
+}
