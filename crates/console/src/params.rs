@@ -104,7 +104,9 @@ impl Params {
     pub fn take_list(&mut self, name: &str, known: &str) -> Result<Vec<Params>> {
         match self.0.remove(name) {
             None | Some(Value::Null) => Ok(Vec::new()),
-            Some(Value::Array(items)) => items.into_iter().map(|i| Params::new(i, known)).collect(),
+            Some(Value::Array(items)) => {
+                items.into_iter().map(|item| Params::new(item, known)).collect()
+            }
             Some(_) => Err(invalid(name, "must be an array")),
         }
     }
@@ -113,7 +115,9 @@ impl Params {
     pub fn pairs(&self, name: &str) -> Result<Vec<(&str, Option<&str>)>> {
         match self.get(name) {
             None => Ok(Vec::new()),
-            Some(Value::Object(pairs)) if pairs.values().all(|v| v.is_string() || v.is_null()) => {
+            Some(Value::Object(pairs))
+                if pairs.values().all(|value| value.is_string() || value.is_null()) =>
+            {
                 Ok(pairs.iter().map(|(key, value)| (key.as_str(), value.as_str())).collect())
             }
             Some(_) => Err(invalid(name, "must be an object of strings")),

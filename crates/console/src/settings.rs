@@ -29,8 +29,9 @@ pub struct Settings {
 impl Settings {
     /// Reads a node's settings. The error is a sentence for the operator.
     pub fn read(lookup: Lookup<'_>) -> Result<Settings, String> {
-        let given =
-            |name: &str| lookup(&format!("millrace.console.{name}")).filter(|v| !v.is_empty());
+        let given = |name: &str| {
+            lookup(&format!("millrace.console.{name}")).filter(|value| !value.is_empty())
+        };
         let store = |prefix| {
             let names = tls::SETTINGS.into_iter().filter(|name| name.starts_with(prefix));
             BTreeMap::from_iter(names.filter_map(|name| Some((name.into(), given(name)?.into()))))

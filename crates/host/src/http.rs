@@ -303,7 +303,7 @@ fn reason_in(body: &[u8]) -> String {
     let body: Value = serde_json::from_slice(body).unwrap_or_default();
     let parts = ["error", "error_description", "message"].map(|name| body[name].as_str());
     let reason = parts.into_iter().flatten().flat_map(|part| ": ".chars().chain(part.chars()));
-    reason.take(MAX_REASON_CHARS).map(|it| if it.is_control() { ' ' } else { it }).collect()
+    reason.take(MAX_REASON_CHARS).map(|char| if char.is_control() { ' ' } else { char }).collect()
 }
 
 fn is_https(url: &Uri) -> bool {

@@ -48,7 +48,8 @@ impl ClientService {
         let RequestHeader { api_key: key, api_version: version, correlation_id, client_id, .. } =
             decode_request_header(&mut reader)?;
         let body_at = frame.len() - reader.remaining();
-        (self.context.api_key, self.context.api_version) = (key, version);
+        self.context.api_key = key;
+        self.context.api_version = version;
         if self.context.caller.client_id.as_deref() != client_id {
             self.context.caller.client_id = client_id.map(Arc::from);
         }

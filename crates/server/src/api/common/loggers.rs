@@ -52,16 +52,19 @@ pub fn intercept(
     Box::pin(async move {
         let version = context.api_version;
         let request: IncrementalAlterConfigsRequest = decode(&body, version)?;
-        let loggers = Vec::from_iter(request.resources.iter().filter(|of| is_logger(of)));
+        let loggers =
+            Vec::from_iter(request.resources.iter().filter(|resource| is_logger(resource)));
         let mut response = match loggers.len() {
             0 => return forwarded.await,
             all if all == request.resources.len() => respond(&request, vec![Ok(()); all]),
             _ => decode(&forwarded.await?, version)?,
         };
-        let keys = Vec::from_iter(loggers.iter().map(|of| (BROKER_LOGGER, &*of.resource_name)));
+        let keys =
+            Vec::from_iter(loggers.iter().map(|logger| (BROKER_LOGGER, &*logger.resource_name)));
         let twice = duplicates(keys.iter().copied());
         let granted = authorize(&context, Operation::AlterConfigs, keys).await;
-        let answers = response.responses.iter_mut().filter(|of| of.resource_type == BROKER_LOGGER);
+        let answers =
+            response.responses.iter_mut().filter(|answer| answer.resource_type == BROKER_LOGGER);
         for ((resource, granted), answer) in loggers.into_iter().zip(granted).zip(answers) {
             let asked = read(resource);
             let result = granted

@@ -66,12 +66,16 @@ fn changes_of(own: &Resource, key: ApiKey, version: i16, body: &[u8]) -> Option<
     match key {
         ApiKey::AlterConfigs => {
             let all = decode::<AlterConfigsRequest>(body, version).ok()?.resources;
-            let own = all.into_iter().find(|of| is_own(of.resource_type, &of.resource_name))?;
+            let own = all
+                .into_iter()
+                .find(|resource| is_own(resource.resource_type, &resource.resource_name))?;
             Some(own.configs.into_iter().map(|config| (config.name, config.value)).collect())
         }
         ApiKey::IncrementalAlterConfigs => {
             let all = decode::<IncrementalAlterConfigsRequest>(body, version).ok()?.resources;
-            let own = all.into_iter().find(|of| is_own(of.resource_type, &of.resource_name))?;
+            let own = all
+                .into_iter()
+                .find(|resource| is_own(resource.resource_type, &resource.resource_name))?;
             let changes =
                 own.configs.into_iter().filter_map(|config| match config.config_operation {
                     SET => Some((config.name, config.value)),

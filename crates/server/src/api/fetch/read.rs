@@ -85,7 +85,8 @@ pub async fn read_when_ready(
                 return answer(context, params, targets, reads);
             }
             targets.iter_mut().for_each(FetchTarget::rewind);
-            (seen_before, min_bytes) = (0, 0);
+            seen_before = 0;
+            min_bytes = 0;
             continue;
         }
         targets.iter_mut().zip(&reads).for_each(|(target, read)| target.advance(read));

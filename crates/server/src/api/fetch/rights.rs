@@ -20,7 +20,7 @@ pub async fn wait_for_verdicts(context: &Context, requested: &[FetchPartition]) 
             TopicRef::Id(id) => image.topic(*id).map(|topic| topic.name.as_str()),
         };
         pending.extend(
-            name.and_then(|it| context.undecided(Operation::Read, ResourceKind::Topic, it)),
+            name.and_then(|name| context.undecided(Operation::Read, ResourceKind::Topic, name)),
         );
     }
     for verdict in pending {

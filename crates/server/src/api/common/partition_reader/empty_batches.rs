@@ -57,7 +57,9 @@ impl Selection {
     pub fn for_consumer(parts: Vec<Bytes>, bounds: Bounds) -> Selection {
         let read_bytes = parts.iter().map(Bytes::len).sum();
         let fits = read_bytes <= bounds.max_bytes;
-        if fits && parts.iter().flat_map(|part| batches(part).flatten()).all(|it| !it.is_empty()) {
+        let has_no_empty_batch =
+            |part: &Bytes| batches(part).flatten().all(|batch| !batch.is_empty());
+        if fits && parts.iter().all(has_no_empty_batch) {
             return Selection::of_all(parts);
         }
         let mut selection = Selection::default();
@@ -88,7 +90,9 @@ impl Selection {
                     selection.push(part, run);
                     return selection;
                 }
-                (taken, extent, run.end) = (taken + header.size, extent + header.size, position);
+                taken += header.size;
+                extent += header.size;
+                run.end = position;
                 selection.has_records |= !batch.is_empty();
             }
             selection.push(part, run);
@@ -180,7 +184,7 @@ mod tests {
         assert_eq!(found.parts.concat(), expected);
         assert_eq!(found.has_records, expected.len() > HEADER_BYTES);
         let next = staying.is_empty().then_some(Offset(log.len() as i64));
-        assert_eq!(found.skipped.map(|it| it.next), next);
+        assert_eq!(found.skipped.map(|skipped| skipped.next), next);
 
         let mut stored = log[staying.first().copied().unwrap_or(0)..].concat();
         found.omitted.into_iter().rev().for_each(|bytes| drop(stored.drain(bytes)));
