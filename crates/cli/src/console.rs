@@ -15,10 +15,10 @@ use crate::memory;
 /// In a broker's log, the console's URL follows these words.
 pub const ANNOUNCEMENT: &str = "the console is at ";
 
-/// For searches, logins and name lookups. They end when idle.
+/// Threads for searches, logins and name lookups. They end when idle.
 const BLOCKING_THREADS: usize = 4;
 
-/// The console's threads. It serves until this is dropped.
+/// The console's threads. The console serves until this value is dropped.
 pub struct Threads(Option<Runtime>);
 
 struct OwnBroker(Arc<ConsoleListener>);

@@ -33,7 +33,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// A request that has passed all checks.
 pub struct Call {
     pub state: Arc<State>,
-    /// Has the login of the person who asks.
+    /// A client with the login of the person who asks.
     pub client: ClusterClient,
     pub params: Params,
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 /// Open HTTP connections. A browser uses six.
 pub const MAX_CONNECTIONS: usize = 256;
-/// For a TLS handshake, for the head of the next request, and for a body.
+/// The time for a TLS handshake, for the head of the next request, and for a body.
 pub const READ_TIMEOUT: Duration = Duration::from_secs(15);
 /// A connection ends at this age, also if the browser has stopped reading.
 pub const MAX_CONNECTION_AGE: Duration = Duration::from_secs(60);
@@ -12,23 +12,23 @@ pub const MAX_CONNECTION_AGE: Duration = Duration::from_secs(60);
 pub const MAX_HEAD_BYTES: usize = 32 << 10;
 /// The body of a login, which has room for a large token.
 pub const MAX_LOGIN_BYTES: usize = 32 << 10;
-/// Any other body. The reset of 10,000 partitions with the longest topic names fits.
+/// The body of a change. The reset of 10,000 partitions with the longest topic names fits.
 pub const MAX_BODY_BYTES: usize = 4 << 20;
 /// Objects, arrays and their entries in a body, which cost far more memory than their text.
 pub const MAX_BODY_ENTRIES: usize = 100_000;
 /// Requests that run at once. Others wait for [`QUEUE_TIMEOUT`].
 pub const MAX_REQUESTS: usize = 8;
-/// Searches among them.
+/// Searches that run at once. Each also counts towards [`MAX_REQUESTS`].
 pub const MAX_SEARCHES: usize = 2;
 /// Logins that run at once. They take no turn from a person who has logged in.
 pub const MAX_LOGINS: usize = 2;
 /// How long a request waits for its turn.
 pub const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
-/// For a whole request.
+/// The time for a whole request.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-/// For one call to a broker.
+/// The time for one call to a broker.
 pub const BROKER_TIMEOUT: Duration = Duration::from_secs(10);
-/// For a call whose answer a page can do without.
+/// The time for a call whose answer a page can do without.
 pub const OPTIONAL_CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the answer to a change waits until the broker shows the change.
 pub const CHANGE_VISIBLE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -63,9 +63,9 @@ pub const MAX_TOPIC_NAME_BYTES: usize = 249;
 
 /// A search answers with a cursor after this long.
 pub const SEARCH_TIME: Duration = Duration::from_secs(2);
-/// The same after so many fetched bytes.
+/// A search answers with a cursor after it has fetched this many bytes.
 pub const SEARCH_BYTES: usize = 64 << 20;
-/// The same once its matches have so much text.
+/// A search answers with a cursor once its matches have this much text.
 pub const MATCH_BYTES: usize = 2 << 20;
 /// Partitions in one lookup by time.
 pub const LOOKUPS_AT_ONCE: usize = 256;
@@ -77,11 +77,11 @@ pub const MAX_FETCH_BYTES: usize = 1 << 20;
 pub const MAX_BATCH_BYTES: usize = 64 << 20;
 /// Records of one batch that a scan holds.
 pub const MAX_SCANNED_RECORDS: usize = 1 << 16;
-/// For the scan of one fetch.
+/// The time for the scan of one fetch.
 pub const SCAN_TIME: Duration = Duration::from_millis(500);
 /// The text of a key, of a value, and of all headers, in a list of records.
 pub const PREVIEW_BYTES: usize = 16 << 10;
-/// The same for a record that is asked for in full.
+/// The text of a key, of a value, and of all headers, of a record that is asked for in full.
 pub const FULL_BYTES: usize = 1 << 20;
 /// Headers that a record is shown with.
 pub const MAX_SHOWN_HEADERS: usize = 1000;
@@ -94,7 +94,7 @@ pub const MAX_CURSOR_PARTITIONS: usize = 200_000;
 /// A cursor ends at this age.
 pub const MAX_CURSOR_AGE: Duration = Duration::from_secs(15 * 60);
 
-/// For one schema with all that it refers to.
+/// The time to fetch one schema with all that it refers to.
 pub const REGISTRY_TIMEOUT: Duration = Duration::from_secs(3);
 /// Schemas that one request fetches. Binary data can look like many different schema ids.
 pub const MAX_SCHEMA_LOOKUPS: usize = 32;

@@ -75,7 +75,7 @@ impl Params {
         parsed.map(Some).map_err(|_| invalid(name, "must be a whole number within its range"))
     }
 
-    /// The same if it is required.
+    /// A required integer, written as a number or as a string.
     pub fn number<T: FromStr>(&self, name: &str) -> Result<T> {
         self.optional_number(name)?.ok_or_else(|| invalid(name, "is missing"))
     }

@@ -38,7 +38,7 @@ pub struct Registry {
     preferred: AtomicUsize,
     authorization: Option<Secret>,
     trust: Option<Arc<Stores>>,
-    /// With their names and the times of their fetches, the oldest first.
+    /// The cached schemas with their names and the times of their fetches, the oldest first.
     cache: Mutex<VecDeque<(Lookup, Instant, Fetched)>>,
 }
 

@@ -36,7 +36,7 @@ pub struct Search<'a> {
     pub client: &'a ClusterClient,
     pub topic: &'a str,
     pub filter: Arc<Filter>,
-    /// Scans hold it too, since they go on if the browser hangs up.
+    /// The search's turn. Its scans hold the turn too, since they go on if the browser hangs up.
     pub turn: Arc<OwnedSemaphorePermit>,
     pub found: Found,
 }

@@ -10,19 +10,19 @@ pub const LISTENER: &str = "millrace.console.listener";
 
 /// The settings of a console that is on.
 pub struct Settings {
-    /// Where it listens; empty for all interfaces.
+    /// The address at which the console listens; empty for all interfaces.
     pub host: String,
-    /// 0 lets the system choose.
+    /// The console's port; 0 lets the system choose.
     pub port: u16,
-    /// The `ssl.*` settings of its key, if it serves HTTPS.
+    /// The `ssl.*` settings of the console's key, if it serves HTTPS.
     pub key: Option<BTreeMap<String, Secret>>,
     /// The `ssl.truststore.*` settings for the brokers and the schema registry.
     pub trust: BTreeMap<String, Secret>,
     pub allow_changes: bool,
-    /// Names by which browsers may reach it.
+    /// Names by which browsers may reach the console.
     pub allowed_hosts: Vec<String>,
     pub registry_url: Option<String>,
-    /// `user:password`.
+    /// The login at the schema registry, as `user:password`.
     pub registry_login: Option<Secret>,
 }
 

@@ -14,7 +14,7 @@ use crate::limits::STORE_RELOAD_INTERVAL;
 pub struct Stores {
     host: Host,
     settings: BTreeMap<String, Secret>,
-    /// With the fingerprint of what it was made from.
+    /// The TLS in use, with the fingerprint of the stores that it was made from.
     opened: Mutex<(Tls, Vec<u8>)>,
     compared_at: Mutex<Instant>,
 }

@@ -38,7 +38,7 @@ const MAX_IDLE: Duration = Duration::from_secs(30);
 /// How much of a server's own words an error repeats.
 const MAX_REASON_CHARS: usize = 300;
 
-/// Firewalls of web services refuse requests without one.
+/// Firewalls of web services refuse requests without a user agent.
 const OWN_USER_AGENT: &str = concat!("millrace/", env!("CARGO_PKG_VERSION"));
 
 type Failure = Box<dyn Error + Send + Sync>;
@@ -74,12 +74,12 @@ impl HttpError {
 pub struct HttpClient {
     host: Host,
     url: Uri,
-    /// Always there for `https:`. For `http:` only a redirect uses it.
+    /// An `https:` URL always has TLS. For an `http:` URL only a redirect uses it.
     tls: Option<Tls>,
     proxies: Option<Arc<Matcher>>,
     timeout: Duration,
     max_body_bytes: usize,
-    /// Each with the end of its last request.
+    /// The kept connections, each with the time at which its last request ended.
     idle: Mutex<Vec<(Connection, Instant)>>,
 }
 

@@ -130,7 +130,7 @@ pub struct Context {
 /// The rights that the requests of an API need.
 #[derive(Clone, Copy)]
 pub enum Access {
-    /// None.
+    /// No right is needed.
     Open,
     /// An operation on the cluster. The dispatcher checks it, and answers a denial by the responder.
     Cluster(Operation, ErrorResponder),
@@ -151,15 +151,15 @@ pub enum Listeners {
 
 /// One line of the table.
 pub struct Api {
-    /// Which API.
+    /// The API's key.
     pub key: ApiKey,
     /// The versions that are served and advertised.
     pub versions: (i16, i16),
-    /// Where it is served.
+    /// The listeners that serve the API.
     pub listeners: Listeners,
-    /// The rights that it needs.
+    /// The rights that a request needs.
     pub access: Access,
-    /// Its handler.
+    /// Where and how a request runs.
     pub handler: Handler,
 }
 
@@ -172,7 +172,7 @@ pub enum Handler {
     Serial(fn(Context, Bytes) -> ResponseBodyFuture),
     /// Runs alone on its connection, on the active controller.
     Controller {
-        /// Answers, on the active controller.
+        /// Answers the request on the active controller.
         handle: fn(Context, Bytes) -> ResponseBodyFuture,
         /// Makes the response if forwarding fails.
         refuse: ErrorResponder,
@@ -207,9 +207,9 @@ pub enum PipelinedRequest {
 pub struct RequestFrame {
     /// Header and body.
     pub frame: BytesMut,
-    /// Where the body begins.
+    /// The position of the body in `frame`.
     pub body_at: usize,
-    /// The answer carries the same number.
+    /// The number by which the client matches the response to its request.
     pub correlation_id: i32,
 }
 
@@ -254,8 +254,8 @@ impl Context {
         Ok(writer.into_bytes())
     }
 
-    /// The same as a whole response: length, header and body. The body has a hole for each of
-    /// `records`, in their order.
+    /// Writes a whole response (length, header and body), and counts its errors. The body has a
+    /// hole for each of `records`, in their order.
     fn reply<T: Message>(
         &self,
         correlation_id: i32,

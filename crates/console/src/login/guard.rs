@@ -7,7 +7,8 @@ use axum::http::uri::Authority;
 
 use crate::error::{Kind, Result};
 
-/// Part of every answer. A page runs only the console's own scripts, and cannot make markup of text.
+/// The headers of every answer. With them a page runs only the console's own scripts, and cannot
+/// make markup of text.
 pub const ANSWER_HEADERS: [(&str, &str); 6] = [
     (
         "content-security-policy",

@@ -17,9 +17,9 @@ use crate::limits::{
 pub struct Session {
     /// The name that the brokers know the person by.
     pub principal: Principal,
-    /// `None` at an open listener.
+    /// The person's credential; `None` at an open listener.
     pub login: Option<Arc<Sasl>>,
-    /// With the time at which it was made.
+    /// The session's client, with the time at which it was made.
     client: Mutex<Option<(ClusterClient, Instant)>>,
 }
 
@@ -40,7 +40,7 @@ impl Session {
         Arc::new(Session { principal, login: login.map(Arc::new), client: Mutex::default() })
     }
 
-    /// The session's client. One that is too old is dropped.
+    /// The session's client. A client that is too old is dropped.
     pub fn client(&self, now: Instant) -> Option<ClusterClient> {
         let mut client = self.client.lock();
         client.take_if(|(_, made_at)| now - *made_at >= MAX_CLIENT_AGE);

@@ -22,7 +22,7 @@ pub enum Order {
 /// The first record of a search.
 #[derive(Clone, Copy)]
 pub enum Start {
-    /// The newest or the oldest.
+    /// The newest or the oldest record, by the order of the search.
     Edge,
     Offset(i64),
     /// Milliseconds since 1970; not negative.
@@ -72,7 +72,7 @@ impl Position {
         all.map(|offsets| i128::from(offsets.end - offsets.start)).sum()
     }
 
-    /// For how many partitions it holds memory.
+    /// For how many partitions the position holds memory.
     pub(super) fn size(&self) -> usize {
         self.logs.capacity() + self.partitions.capacity()
     }

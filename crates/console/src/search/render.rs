@@ -17,7 +17,7 @@ const PART_OVERHEAD_BYTES: usize = 128;
 /// How bytes are to be read.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum View {
-    /// By their schema if they name one, else by their look.
+    /// Bytes are read by their schema if they name one, else by their look.
     Auto,
     Text,
     Json,
@@ -45,9 +45,9 @@ pub struct Filter {
 struct Part<'a> {
     bytes: &'a [u8],
     view: View,
-    /// The end of its subject in the registry.
+    /// The end of the field's subject in the registry.
     role: &'static str,
-    /// The value of the header that names its schema.
+    /// The value of the header that names the field's schema.
     schema_header: Option<&'a [u8]>,
 }
 

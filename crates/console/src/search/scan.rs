@@ -17,7 +17,7 @@ use crate::limits::{MATCH_BYTES, MAX_BATCH_BYTES, MAX_SCANNED_RECORDS, SCAN_TIME
 pub struct Scan {
     pub partition: i32,
     pub runs: Vec<Bytes>,
-    /// Records outside of these are ignored.
+    /// The scan ignores records outside of these offsets.
     pub offsets: Range<i64>,
     pub order: Order,
     /// The scan ends at this many matches.

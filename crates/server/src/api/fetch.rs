@@ -71,7 +71,7 @@ async fn fetch(
     params: FetchParams,
 ) -> Result<(FetchResponse, Vec<ResponseRecords>), ErrorCode> {
     // Without ClusterAction, each partition is refused by itself, as in Kafka.
-    // So it is before version 7, whose response has no error of its own.
+    // Before version 7 each partition is refused too, since the response has no error of its own.
     if params.replica_id >= 0
         && context.api_version >= 7
         && context.authorize_cluster(Operation::ClusterAction).await.is_ok()

@@ -19,13 +19,13 @@ const SETTING: Key<key::Text> = broker::MILLRACE_CONSOLE_BROKER_LISTENER_NAME;
 
 /// The listener of which the console is a client.
 pub struct ConsoleListener {
-    /// Its name.
+    /// The listener's name.
     pub name: String,
-    /// Its logins that a person can type. Empty if it is open.
+    /// The listener's mechanisms whose credential a person can type. Empty if it is open.
     pub mechanisms: Vec<Mechanism>,
     /// `sasl.oauthbearer.sub.claim.name`.
     pub subject_claim: String,
-    /// If it has TLS, its `ssl.*` settings without those of its key.
+    /// If the listener has TLS, its `ssl.*` settings without those of its key.
     pub trust: Option<BTreeMap<String, Secret>>,
     node: Arc<Node>,
     bound: (String, u16),
@@ -35,7 +35,7 @@ impl ConsoleListener {
     /// The listener that the settings of a broker select. `port_of` gives a listener's port.
     ///
     /// # Errors
-    /// If they select none, or one at which no person can log in through a browser.
+    /// If the settings select no listener, or one at which no person can log in through a browser.
     pub fn of(
         node: &Arc<Node>,
         port_of: &dyn Fn(&str) -> Option<u16>,

@@ -18,18 +18,18 @@ use tokio::time::Instant;
 /// A topic as the request names it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TopicRef {
-    /// Up to version 12.
+    /// Fetch names topics by name up to version 12.
     Name(Arc<str>),
-    /// From version 13 on.
+    /// Fetch names topics by id from version 13 on.
     Id(TopicId),
 }
 
 /// A partition that a client fetches.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FetchPartition {
-    /// Which topic.
+    /// The partition's topic.
     pub topic: TopicRef,
-    /// Which partition of it.
+    /// The partition's number within its topic.
     pub index: i32,
     /// The first offset to read.
     pub offset: i64,
@@ -55,9 +55,9 @@ impl FetchPartition {
 /// The session part of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SessionRequest {
-    /// 0 for no session yet.
+    /// The session's id; 0 if the client has no session yet.
     pub id: i32,
-    /// 0 to begin one, -1 for none or to end it, else the number of the request in it.
+    /// The number of the request in its session. 0 begins a session; -1 ends it or asks for none.
     pub epoch: i32,
     /// Whether topics are named by id.
     pub uses_topic_ids: bool,
@@ -75,16 +75,16 @@ pub struct SessionFetch {
 /// How the answer to a request is made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FetchContext {
-    /// Holds every partition.
+    /// There is no session, and the answer holds every partition.
     Sessionless,
-    /// Holds every partition; a session begins, if there is room.
+    /// The answer holds every partition. A session begins if the cache has room.
     Full {
         /// Whether topics are named by id.
         uses_topic_ids: bool,
     },
-    /// Holds changed partitions only.
+    /// The answer holds only the partitions that changed.
     Incremental {
-        /// Which session.
+        /// The session's id.
         id: i32,
         /// The session epoch of the next request.
         next_epoch: i32,

@@ -1,4 +1,4 @@
-//! The table itself: one line for each API that is served.
+//! The table of APIs: one line for each API that is served.
 
 use millrace_model::Operation;
 use millrace_protocol::api::ApiKey;
@@ -16,7 +16,7 @@ macro_rules! refuse {
     };
 }
 
-/// The last column of a row.
+/// The rights that a row names.
 macro_rules! access {
     ($module:ident, Cluster($operation:ident)) => {
         Access::Cluster(Operation::$operation, refuse!($module))
@@ -163,7 +163,7 @@ pub fn apis_served_on(kind: ListenerKind) -> impl Iterator<Item = &'static Api> 
 }
 
 impl Api {
-    /// Whether a kind of listener serves it.
+    /// Whether a kind of listener serves this API.
     pub fn is_served_on(&self, kind: ListenerKind) -> bool {
         match self.listeners {
             Listeners::Broker => kind == ListenerKind::Broker,

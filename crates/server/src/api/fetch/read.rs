@@ -26,7 +26,7 @@ use crate::node::fetch_sessions::FetchPartition;
 pub struct Fetched {
     /// The partitions; none if the client is above its quota.
     pub results: Vec<(FetchPartition, PartitionData)>,
-    /// The records of those that have some, in the same order.
+    /// The records that fill the holes in `results`, in the order of the partitions.
     pub records: Vec<ResponseRecords>,
     /// How long the client must wait.
     pub throttle_time_ms: i32,

@@ -39,9 +39,9 @@ pub struct Selection {
 
 /// The empty batch behind which a read goes on.
 pub struct Skipped {
-    /// The batch.
+    /// The bytes of the empty batch.
     pub batch: Bytes,
-    /// The offset behind it.
+    /// The offset after the empty batch.
     pub next: Offset,
     /// The size of the whole read.
     pub read_bytes: usize,
@@ -130,7 +130,7 @@ pub struct SkipBudget {
 }
 
 impl SkipBudget {
-    /// The next reads are of another partition.
+    /// Begins the count for the next partition.
     pub fn begin_partition(&mut self) {
         self.spent_on_partition = 0;
     }
