@@ -2,12 +2,14 @@
 
 use std::str::FromStr;
 
+use axum::body::{Body, to_bytes};
 use axum::extract::Query;
-use hyper::Uri;
+use axum::http::Uri;
 use serde_json::{Map, Value};
+use tokio::time::timeout;
 
 use crate::error::{Error, Kind, Result};
-use crate::limits::{DEFAULT_PAGE_ROWS, MAX_BODY_ENTRIES, MAX_PAGE_ROWS};
+use crate::limits::{DEFAULT_PAGE_ROWS, MAX_BODY_ENTRIES, MAX_PAGE_ROWS, READ_TIMEOUT};
 
 /// Named values. A field that is null counts as missing.
 pub struct Params(Map<String, Value>);
@@ -31,8 +33,18 @@ impl Params {
         Params::new(Value::from_iter(pairs), known)
     }
 
-    /// The fields of a body.
-    pub fn of_body(body: &[u8], known: &str) -> Result<Params> {
+    /// The fields of a body, which must arrive in time and have at most `max_bytes`.
+    pub async fn receive(body: Body, max_bytes: usize, known: &str) -> Result<Params> {
+        match timeout(READ_TIMEOUT, to_bytes(body, max_bytes)).await {
+            Ok(Ok(bytes)) => Params::of_body(&bytes, known),
+            Ok(Err(_)) => {
+                Err(Kind::TooLarge.because(format!("A body may have {max_bytes} bytes.")))
+            }
+            Err(_) => Err(Kind::Invalid.because("The body did not arrive in time.")),
+        }
+    }
+
+    fn of_body(body: &[u8], known: &str) -> Result<Params> {
         if count_entries(body) > MAX_BODY_ENTRIES {
             return Err(Kind::TooLarge.because("The request has too many entries; split it."));
         }
@@ -63,7 +75,7 @@ impl Params {
         parsed.map(Some).map_err(|_| invalid(name, "must be a whole number within its range"))
     }
 
-    /// The same if it is required.
+    /// A required integer, written as a number or as a string.
     pub fn number<T: FromStr>(&self, name: &str) -> Result<T> {
         self.optional_number(name)?.ok_or_else(|| invalid(name, "is missing"))
     }
@@ -92,7 +104,9 @@ impl Params {
     pub fn take_list(&mut self, name: &str, known: &str) -> Result<Vec<Params>> {
         match self.0.remove(name) {
             None | Some(Value::Null) => Ok(Vec::new()),
-            Some(Value::Array(items)) => items.into_iter().map(|i| Params::new(i, known)).collect(),
+            Some(Value::Array(items)) => {
+                items.into_iter().map(|item| Params::new(item, known)).collect()
+            }
             Some(_) => Err(invalid(name, "must be an array")),
         }
     }
@@ -101,7 +115,9 @@ impl Params {
     pub fn pairs(&self, name: &str) -> Result<Vec<(&str, Option<&str>)>> {
         match self.get(name) {
             None => Ok(Vec::new()),
-            Some(Value::Object(pairs)) if pairs.values().all(|v| v.is_string() || v.is_null()) => {
+            Some(Value::Object(pairs))
+                if pairs.values().all(|value| value.is_string() || value.is_null()) =>
+            {
                 Ok(pairs.iter().map(|(key, value)| (key.as_str(), value.as_str())).collect())
             }
             Some(_) => Err(invalid(name, "must be an object of strings")),

@@ -10,27 +10,28 @@ pub const LISTENER: &str = "millrace.console.listener";
 
 /// The settings of a console that is on.
 pub struct Settings {
-    /// Where it listens; empty for all interfaces.
+    /// The address at which the console listens; empty for all interfaces.
     pub host: String,
-    /// 0 lets the system choose.
+    /// The console's port; 0 lets the system choose.
     pub port: u16,
-    /// The `ssl.*` settings of its key, if it serves HTTPS.
+    /// The `ssl.*` settings of the console's key, if it serves HTTPS.
     pub key: Option<BTreeMap<String, Secret>>,
     /// The `ssl.truststore.*` settings for the brokers and the schema registry.
     pub trust: BTreeMap<String, Secret>,
     pub allow_changes: bool,
-    /// Names by which browsers may reach it.
+    /// Names by which browsers may reach the console.
     pub allowed_hosts: Vec<String>,
     pub registry_url: Option<String>,
-    /// `user:password`.
+    /// The login at the schema registry, as `user:password`.
     pub registry_login: Option<Secret>,
 }
 
 impl Settings {
     /// Reads a node's settings. The error is a sentence for the operator.
     pub fn read(lookup: Lookup<'_>) -> Result<Settings, String> {
-        let given =
-            |name: &str| lookup(&format!("millrace.console.{name}")).filter(|v| !v.is_empty());
+        let given = |name: &str| {
+            lookup(&format!("millrace.console.{name}")).filter(|value| !value.is_empty())
+        };
         let store = |prefix| {
             let names = tls::SETTINGS.into_iter().filter(|name| name.starts_with(prefix));
             BTreeMap::from_iter(names.filter_map(|name| Some((name.into(), given(name)?.into()))))

@@ -1,8 +1,10 @@
-//! A small HTTP/1.1 client for one server: of a key set, a decision service or backups.
+//! HTTP/1.1 in both directions. [`HttpListener`] serves every HTTP port of a node.
 //!
+//! [`HttpClient`] is a small client for one server: of a key set, a decision service or backups.
 //! Time and size of an answer are bounded. Only [`HttpClient::get`] follows redirects, and only a
 //! client that asks for it uses a proxy.
 
+mod listener;
 mod proxy;
 mod redirect;
 #[cfg(test)]
@@ -28,6 +30,7 @@ use tokio::time::Instant;
 
 use crate::tls::Tls;
 use crate::{Host, Mutex};
+pub use listener::{HttpLimits, HttpListener, HttpTls};
 
 /// A connection is not used again after this long: a firewall may have dropped it without a word.
 const MAX_IDLE: Duration = Duration::from_secs(30);
@@ -35,7 +38,7 @@ const MAX_IDLE: Duration = Duration::from_secs(30);
 /// How much of a server's own words an error repeats.
 const MAX_REASON_CHARS: usize = 300;
 
-/// Firewalls of web services refuse requests without one.
+/// Firewalls of web services refuse requests without a user agent.
 const OWN_USER_AGENT: &str = concat!("millrace/", env!("CARGO_PKG_VERSION"));
 
 type Failure = Box<dyn Error + Send + Sync>;
@@ -71,12 +74,12 @@ impl HttpError {
 pub struct HttpClient {
     host: Host,
     url: Uri,
-    /// Always there for `https:`. For `http:` only a redirect uses it.
+    /// An `https:` URL always has TLS. For an `http:` URL only a redirect uses it.
     tls: Option<Tls>,
     proxies: Option<Arc<Matcher>>,
     timeout: Duration,
     max_body_bytes: usize,
-    /// Each with the end of its last request.
+    /// The kept connections, each with the time at which its last request ended.
     idle: Mutex<Vec<(Connection, Instant)>>,
 }
 
@@ -300,7 +303,7 @@ fn reason_in(body: &[u8]) -> String {
     let body: Value = serde_json::from_slice(body).unwrap_or_default();
     let parts = ["error", "error_description", "message"].map(|name| body[name].as_str());
     let reason = parts.into_iter().flatten().flat_map(|part| ": ".chars().chain(part.chars()));
-    reason.take(MAX_REASON_CHARS).map(|it| if it.is_control() { ' ' } else { it }).collect()
+    reason.take(MAX_REASON_CHARS).map(|char| if char.is_control() { ' ' } else { char }).collect()
 }
 
 fn is_https(url: &Uri) -> bool {

@@ -7,8 +7,8 @@
 //! The records of all answers share `MAX_RECORDS_BYTES_IN_FLIGHT`. The more of it is in use, the
 //! smaller are new answers. Clients that stop reading give it back (`connection/records`).
 //!
-//! Consumers get no batches without records (`empty_batches`), and those count neither for `min_bytes`
-//! nor for quotas. The replica id -2 gets the log as it is stored.
+//! Consumers get no batches without records (`partition_reader/empty_batches`), and those count neither
+//! for `min_bytes` nor for quotas. The replica id -2 gets the log as it is stored.
 //!
 //! - 4: last stable offset, aborted transactions (KIP-98); 5: log start offset;
 //! - 7: incremental sessions (KIP-227); 9: the client's leader epoch (KIP-320); 10: zstd (KIP-110);
@@ -25,14 +25,13 @@
 //! Kafka's replica verification tool is a consumer that may ask followers. Tiered storage: there is
 //! none.
 
-mod empty_batches;
 mod preferred;
 mod read;
 mod request;
 mod response;
 mod rights;
 
-use millrace_model::limits::MAX_REQUEST_ELEMENTS;
+use millrace_model::limits::MAX_FETCH_PARTITIONS;
 use millrace_model::{ErrorCode, Operation};
 use millrace_protocol::DecodeError;
 use millrace_protocol::messages::fetch_request::FetchRequest;
@@ -45,10 +44,6 @@ use request::FetchParams;
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (4, 18);
 
-/// Most partitions of one request. Each takes several times the memory of another request's element,
-/// and no broker has as many.
-const MAX_PARTITIONS: u32 = MAX_REQUEST_ELEMENTS / 6;
-
 /// Reads the request; its answer may wait concurrently with other requests.
 ///
 /// # Errors
@@ -57,8 +52,8 @@ pub fn begin(context: Context, request: RequestFrame) -> Result<PipelinedRequest
     let decoded: FetchRequest<'_> = decode(&request.frame[request.body_at..], context.api_version)?;
     let count: usize = decoded.topics.iter().map(|topic| topic.partitions.len()).sum();
     let count = u32::try_from(count).unwrap_or(u32::MAX);
-    if count > MAX_PARTITIONS {
-        return Err(DecodeError::CountAboveLimit { count, limit: MAX_PARTITIONS }.into());
+    if count > MAX_FETCH_PARTITIONS {
+        return Err(DecodeError::CountAboveLimit { count, limit: MAX_FETCH_PARTITIONS }.into());
     }
     let params = FetchParams::of(&decoded, context.api_version);
     let correlation_id = request.correlation_id;
@@ -76,7 +71,7 @@ async fn fetch(
     params: FetchParams,
 ) -> Result<(FetchResponse, Vec<ResponseRecords>), ErrorCode> {
     // Without ClusterAction, each partition is refused by itself, as in Kafka.
-    // So it is before version 7, whose response has no error of its own.
+    // Before version 7 each partition is refused too, since the response has no error of its own.
     if params.replica_id >= 0
         && context.api_version >= 7
         && context.authorize_cluster(Operation::ClusterAction).await.is_ok()

@@ -1,8 +1,9 @@
-//! The table itself: one line for each API that is served.
+//! The table of APIs: one line for each API that is served.
 
 use millrace_model::Operation;
 use millrace_protocol::api::ApiKey;
 
+use super::{loggers, tls_settings};
 use crate::api::{Access, Api, Handler, ListenerKind, Listeners, decode};
 
 /// The `refuse` of an API, over bytes.
@@ -15,7 +16,7 @@ macro_rules! refuse {
     };
 }
 
-/// The last column of a row.
+/// The rights that a row names.
 macro_rules! access {
     ($module:ident, Cluster($operation:ident)) => {
         Access::Cluster(Operation::$operation, refuse!($module))
@@ -52,9 +53,12 @@ macro_rules! serial {
     }};
 }
 
-/// An API that the active controller answers.
+/// An API that the active controller answers. A row may name steps of the receiving node.
 macro_rules! at_controller {
-    ($key:ident, $module:ident, $($access:tt)+) => {{
+    (
+        $key:ident, $module:ident, $access:ident $(($operation:ident))?
+        $(, before_forwarding = [$($step:path),+])?
+    ) => {{
         use crate::api::$module::{VERSIONS, handle, refuse};
         let handler = Handler::Controller {
             handle: |context, body| {
@@ -66,9 +70,10 @@ macro_rules! at_controller {
                 })
             },
             refuse: refuse!($module),
+            before_forwarding: &[$($($step),+)?],
         };
         let listeners = Listeners::Both;
-        let access = access!($module, $($access)+);
+        let access = access!($module, $access $(($operation))?);
         Api { key: ApiKey::$key, versions: VERSIONS, listeners, access, handler }
     }};
 }
@@ -104,7 +109,12 @@ pub static API_TABLE: &[Api] = &[
     at_controller!(CreateAcls, create_acls, Cluster(Alter)),
     at_controller!(DeleteAcls, delete_acls, Cluster(Alter)),
     serial!(DescribeConfigs, describe_configs, Both, ByResource),
-    at_controller!(AlterConfigs, alter_configs, ByResource),
+    at_controller!(
+        AlterConfigs,
+        alter_configs,
+        ByResource,
+        before_forwarding = [tls_settings::check]
+    ),
     serial!(AlterReplicaLogDirs, alter_replica_log_dirs, Broker, Cluster(Alter)),
     serial!(DescribeLogDirs, describe_log_dirs, Broker, Cluster(Describe)),
     serial!(SaslAuthenticate, sasl_authenticate, Both, Open),
@@ -115,7 +125,12 @@ pub static API_TABLE: &[Api] = &[
     serial!(DescribeDelegationToken, describe_delegation_token, Both, ByResource),
     serial!(DeleteGroups, delete_groups, Broker, ByResource),
     at_controller!(ElectLeaders, elect_leaders, ByResource),
-    at_controller!(IncrementalAlterConfigs, incremental_alter_configs, ByResource),
+    at_controller!(
+        IncrementalAlterConfigs,
+        incremental_alter_configs,
+        ByResource,
+        before_forwarding = [loggers::intercept, tls_settings::check]
+    ),
     at_controller!(AlterPartitionReassignments, alter_partition_reassignments, Cluster(Alter)),
     serial!(ListPartitionReassignments, list_partition_reassignments, Both, Cluster(Describe)),
     serial!(OffsetDelete, offset_delete, Broker, ByResource),
@@ -148,7 +163,7 @@ pub fn apis_served_on(kind: ListenerKind) -> impl Iterator<Item = &'static Api> 
 }
 
 impl Api {
-    /// Whether a kind of listener serves it.
+    /// Whether a kind of listener serves this API.
     pub fn is_served_on(&self, kind: ListenerKind) -> bool {
         match self.listeners {
             Listeners::Broker => kind == ListenerKind::Broker,
