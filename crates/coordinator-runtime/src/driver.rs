@@ -26,21 +26,21 @@ const MAX_SLEEP: Duration = Duration::from_secs(60);
 const CUT_OFF_RECHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The answer to a caller; errors are those of the log, and NOT_COORDINATOR.
-pub(super) type Answer<K> = Result<<K as CoordinatorKind>::Response, ErrorCode>;
+pub(super) type ResponseResult<K> = Result<<K as CoordinatorKind>::Response, ErrorCode>;
 
 /// A request in the driver's queue.
 pub(super) struct QueuedRequest<K: CoordinatorKind> {
     pub(super) request: K::Request,
     pub(super) connection: Option<ProducerConnection>,
-    pub(super) reply: oneshot::Sender<Answer<K>>,
+    pub(super) reply: oneshot::Sender<ResponseResult<K>>,
 }
 
 /// The result of trying to decide a request in the caller's task.
 pub(super) enum InlineResult<K: CoordinatorKind> {
     /// The request is answered.
-    Answered(Answer<K>),
+    Answered(ResponseResult<K>),
     /// The request is decided, and the answer waits for a commit.
-    Pending(oneshot::Receiver<Answer<K>>),
+    Pending(oneshot::Receiver<ResponseResult<K>>),
     /// The request must go through the driver's queue.
     MustQueue(K::Request),
 }
@@ -67,9 +67,9 @@ pub(super) struct Driver<K: CoordinatorKind, L> {
     pub(super) shard: K::Shard,
     /// The end of the log, as far as the shard has applied it.
     pub(super) log_end: Offset,
-    callers: BTreeMap<ReplyTo, oneshot::Sender<Answer<K>>>,
+    callers: BTreeMap<ReplyTo, oneshot::Sender<ResponseResult<K>>>,
     /// The caller whose task runs the decision, and its answer.
-    inline_caller: Option<(ReplyTo, Option<Answer<K>>)>,
+    inline_caller: Option<(ReplyTo, Option<ResponseResult<K>>)>,
     last_caller: u64,
     connections: NewestConnections,
     pending: PendingBatch<K::Record, K::Response>,
@@ -370,7 +370,7 @@ impl<K: CoordinatorKind, L: CoordinatorLog> Driver<K, L> {
         Ok(())
     }
 
-    fn answer(&mut self, to: ReplyTo, answer: Answer<K>) {
+    fn answer(&mut self, to: ReplyTo, answer: ResponseResult<K>) {
         if let Some((inline_caller, inline_answer)) = &mut self.inline_caller
             && *inline_caller == to
         {

@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 use tokio_util::sync::DropGuard;
 
 use crate::connections::ProducerConnection;
-use crate::driver::{Answer, Driver, DriverTimes, InlineResult, QueuedRequest};
+use crate::driver::{Driver, DriverTimes, InlineResult, QueuedRequest, ResponseResult};
 use crate::handle::{Command, ShardHandle};
 use crate::kind::{CoordinatorKind, ShardId};
 use crate::log::ReplicaLog;
@@ -116,7 +116,7 @@ impl<K: CoordinatorKind> Coordinator<K> {
     /// NOT_COORDINATOR if another broker leads the partition, or begins to while the request waits;
     /// COORDINATOR_LOAD_IN_PROGRESS; the log's error if it refused the records; REQUEST_TIMED_OUT
     /// if the records may or may not be committed.
-    pub async fn call(&self, partition: i32, request: K::Request) -> Answer<K> {
+    pub async fn call(&self, partition: i32, request: K::Request) -> ResponseResult<K> {
         self.call_if(partition, Conditions::default(), request).await
     }
 
@@ -129,7 +129,7 @@ impl<K: CoordinatorKind> Coordinator<K> {
         partition: i32,
         Conditions { epoch, mut connection }: Conditions,
         request: K::Request,
-    ) -> Answer<K> {
+    ) -> ResponseResult<K> {
         let handle = self.handle(partition, epoch).ok_or(ErrorCode::NotCoordinator)?;
         // If the shard could not be loaded, the queue is closed and the send below fails.
         if !handle.is_loaded() && !handle.requests.is_closed() {

@@ -15,7 +15,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tokio_util::sync::DropGuard;
 
-use crate::driver::{Answer, Driver, InlineResult, QueuedRequest};
+use crate::driver::{Driver, InlineResult, QueuedRequest, ResponseResult};
 use crate::handle::{Command, ShardHandle};
 use fake_log::FakeLog;
 use sums::{SumRequest, Sums};
@@ -28,7 +28,7 @@ struct RunningDriver {
     driver: JoinHandle<()>,
 }
 
-type PendingAnswer = oneshot::Receiver<Answer<Sums>>;
+type PendingResponse = oneshot::Receiver<ResponseResult<Sums>>;
 
 fn start(log: &Arc<FakeLog>) -> RunningDriver {
     let began = Instant::now();
@@ -40,7 +40,7 @@ fn start(log: &Arc<FakeLog>) -> RunningDriver {
 }
 
 impl RunningDriver {
-    fn send(&self, request: SumRequest) -> PendingAnswer {
+    fn send(&self, request: SumRequest) -> PendingResponse {
         let (reply, answer) = oneshot::channel();
         let call = QueuedRequest { request, connection: None, reply };
         assert!(self.handle.requests.try_send(call).is_ok());
@@ -52,7 +52,7 @@ impl RunningDriver {
         self.handle.try_inline(request, &mut None)
     }
 
-    async fn ask(&self, request: SumRequest) -> Answer<Sums> {
+    async fn ask(&self, request: SumRequest) -> ResponseResult<Sums> {
         let answer = self.send(request).await;
         answer.unwrap_or(Err(ErrorCode::NotCoordinator))
     }

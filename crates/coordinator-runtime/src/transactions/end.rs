@@ -15,7 +15,7 @@ use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, PartitionId, Planted, Tim
 use millrace_storage::{Marker, MarkerSource};
 use tokio::time::{Instant, timeout_at};
 
-use super::wire::{self, Answer, End, Kind};
+use super::wire::{self, End, ExchangeResponse, Kind};
 use super::{Leadership, Transactions};
 use crate::append_errors::code_of_append;
 use crate::{CoordinatorKind, Groups, ShardId, TransactionalIds};
@@ -77,7 +77,7 @@ impl Transactions {
         producer: Producer,
         partitions: &[Leadership],
         end: End,
-    ) -> Answer {
+    ) -> ExchangeResponse {
         let started = Timestamp(end.started_ms);
         let marker = Marker {
             producer: producer.id,
@@ -87,7 +87,7 @@ impl Transactions {
             source: MarkerSource::Coordinator { started, new_client: end.epoch_raised },
         };
         let written = partitions.iter().map(|(id, epoch)| self.write_marker(*id, *epoch, marker));
-        wire::answer(join_all(written).await.into_iter().map(Result::err))
+        wire::response(join_all(written).await.into_iter().map(Result::err))
     }
 
     /// The coordinator's side. Returns when all partitions have confirmed, or the shard is deposed.
@@ -128,7 +128,7 @@ impl Ending {
         let sending = async {
             let answer = match leader {
                 Some(leader) => self.ask(leader, &leaderships).await,
-                None => Answer::default(),
+                None => ExchangeResponse::default(),
             };
             let waited = self.transactions.host.clock.now() - self.since;
             let mut confirmed = Vec::new();
@@ -157,7 +157,7 @@ impl Ending {
         names
     }
 
-    async fn ask(&self, leader: BrokerId, partitions: &[Leadership]) -> Answer {
+    async fn ask(&self, leader: BrokerId, partitions: &[Leadership]) -> ExchangeResponse {
         let transaction = &self.markers.transaction;
         let end = End {
             started_ms: transaction.started.get(),

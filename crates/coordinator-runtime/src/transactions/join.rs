@@ -7,7 +7,7 @@ use millrace_coordinator::txn::{AddPartitions, Change, Producer, Request, Respon
 use millrace_model::{ErrorCode, PartitionId, ProducerEpoch, ProducerId, Timestamp};
 use millrace_storage::Joined;
 
-use super::wire::{self, Answer, Join, Kind};
+use super::wire::{self, ExchangeResponse, Join, Kind};
 use super::{Leadership, Transactions, check_brokers, partition_of};
 use crate::Conditions;
 use crate::append_errors::code_of_append;
@@ -59,7 +59,7 @@ impl Transactions {
             Ok(()) if verifies => self.ask_coordinator(writer, &asked).await.unwrap_or_default(),
             checked => {
                 let error = checked.err().map(|(error, _)| error);
-                wire::answer(asked.iter().map(|_| error))
+                wire::response(asked.iter().map(|_| error))
             }
         };
         let started = verifies.then_some(Timestamp(answer.started_ms));
@@ -84,7 +84,7 @@ impl Transactions {
         &self,
         writer: TransactionalWriter<'_>,
         partitions: &[Leadership],
-    ) -> Option<Answer> {
+    ) -> Option<ExchangeResponse> {
         let image = self.quorum.image();
         let id = partition_of(&image, writer.transactional_id)?;
         let shard = image.partition(id)?;
@@ -106,9 +106,9 @@ impl Transactions {
         producer: Producer,
         partitions: &[Leadership],
         join: Join,
-    ) -> Answer {
+    ) -> ExchangeResponse {
         let decided = self.decide_join(producer, partitions, join).await;
-        decided.unwrap_or_else(|error| wire::answer(partitions.iter().map(|_| Some(error))))
+        decided.unwrap_or_else(|error| wire::response(partitions.iter().map(|_| Some(error))))
     }
 
     async fn decide_join(
@@ -116,7 +116,7 @@ impl Transactions {
         producer: Producer,
         partitions: &[Leadership],
         Join { transactional_id, verify_only }: Join,
-    ) -> Result<Answer, ErrorCode> {
+    ) -> Result<ExchangeResponse, ErrorCode> {
         const RETRY: ErrorCode = ErrorCode::CoordinatorNotAvailable;
         let image = self.quorum.image();
         let shard = partition_of(&image, &transactional_id).ok_or(RETRY)?;
@@ -136,7 +136,11 @@ impl Transactions {
             _ => return Err(RETRY),
         };
         let error = |name| added.missing.contains(name).then_some(ErrorCode::TransactionAbortable);
-        let answer = wire::answer(names.iter().map(error));
-        Ok(Answer { started_ms: added.started.get(), coordinator_epoch: epoch.get(), ..answer })
+        let answer = wire::response(names.iter().map(error));
+        Ok(ExchangeResponse {
+            started_ms: added.started.get(),
+            coordinator_epoch: epoch.get(),
+            ..answer
+        })
     }
 }

@@ -18,7 +18,7 @@ use millrace_rpc::{
 };
 use tokio::sync::{mpsc, oneshot};
 
-use super::wire::{self, Answer, Kind, Question};
+use super::wire::{self, ExchangeRequest, ExchangeResponse, Kind};
 use super::{Leadership, Transactions};
 
 const METHOD: &str = "Exchange";
@@ -26,7 +26,7 @@ const METHOD: &str = "Exchange";
 /// How long a question waits for its answer. The other broker may itself wait for a second.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 
-type Asked = (Question, oneshot::Sender<Answer>);
+type Asked = (ExchangeRequest, oneshot::Sender<ExchangeResponse>);
 
 /// The streams to other brokers.
 pub(super) struct Peers {
@@ -54,15 +54,13 @@ impl Transactions {
         producer: Producer,
         partitions: &[Leadership],
         kind: Kind,
-    ) -> Answer {
+    ) -> ExchangeResponse {
         let answer = async {
             if broker == self.node {
                 return Some(self.answer(producer, partitions, kind).await);
             }
             let (reply, answer) = oneshot::channel();
-            self.queue(broker)
-                .try_send((wire::question(producer, partitions, kind), reply))
-                .ok()?;
+            self.queue(broker).try_send((wire::request(producer, partitions, kind), reply)).ok()?;
             answer.await.ok()
         };
         tokio::time::timeout(ANSWER_TIMEOUT, answer).await.ok().flatten().unwrap_or_default()
@@ -73,7 +71,7 @@ impl Transactions {
         producer: Producer,
         partitions: &'a [Leadership],
         kind: Kind,
-    ) -> BoxFuture<'a, Answer> {
+    ) -> BoxFuture<'a, ExchangeResponse> {
         match kind {
             Kind::Join(join) => Box::pin(self.answer_join(producer, partitions, join)),
             Kind::End(end) => Box::pin(self.answer_end(producer, partitions, end)),
@@ -108,11 +106,11 @@ async fn exchange(channel: PeerChannel, mut asked: mpsc::Receiver<Asked>) -> Res
     let opened = channel.open(Service::SERVICE, METHOD, outgoing, limit);
     let opened = opened.map_ok(|messages| {
         stream::try_unfold(messages, |mut messages| async {
-            Ok(messages.next::<Answer>().await?.map(|answer| (answer, messages)))
+            Ok(messages.next::<ExchangeResponse>().await?.map(|answer| (answer, messages)))
         })
     });
     let mut answers = pin!(opened.try_flatten_stream());
-    let mut waiting: BTreeMap<u64, oneshot::Sender<Answer>> = BTreeMap::new();
+    let mut waiting: BTreeMap<u64, oneshot::Sender<ExchangeResponse>> = BTreeMap::new();
     let mut number = 0;
     loop {
         tokio::select! {
@@ -128,7 +126,7 @@ async fn exchange(channel: PeerChannel, mut asked: mpsc::Receiver<Asked>) -> Res
                 let Some((question, reply)) = next else { return Ok(()) };
                 number += 1;
                 waiting.insert(number, reply);
-                let sent = sender.send(encode_message(&Question { number, ..question }));
+                let sent = sender.send(encode_message(&ExchangeRequest { number, ..question }));
                 sent.map_err(|_| Status::unavailable("the peer reads no more questions"))?;
             }
         }
@@ -139,13 +137,13 @@ async fn exchange(channel: PeerChannel, mut asked: mpsc::Receiver<Asked>) -> Res
 struct Service(Arc<Transactions>);
 
 impl Service {
-    async fn answer_one(self, question: Question) -> Answer {
+    async fn answer_one(self, question: ExchangeRequest) -> ExchangeResponse {
         let number = question.number;
         let answer = match wire::parse(question) {
             Some((producer, partitions, kind)) => self.0.answer(producer, &partitions, kind).await,
-            None => Answer::default(),
+            None => ExchangeResponse::default(),
         };
-        Answer { number, ..answer }
+        ExchangeResponse { number, ..answer }
     }
 }
 
@@ -159,7 +157,7 @@ impl StreamingService for Service {
         }
         let stopped = self.0.stopping.clone().cancelled_owned();
         let questions = stream::unfold(call.messages, |mut messages| async {
-            Some((messages.next::<Question>().await.ok()??, messages))
+            Some((messages.next::<ExchangeRequest>().await.ok()??, messages))
         });
         let answers = questions.map(move |question| self.clone().answer_one(question));
         let answers = answers.buffer_unordered(MAX_TRANSACTION_QUESTIONS).take_until(stopped);
@@ -183,8 +181,11 @@ mod tests {
         const MAX_MESSAGE_BYTES: usize = Service::MAX_MESSAGE_BYTES;
 
         async fn answer(self, mut call: IncomingCall) -> Result<OutgoingMessages, Status> {
-            let number = call.messages.next::<Question>().await?.unwrap().number;
-            Ok(Box::pin(stream::iter([encode_message(&Answer { number, ..Answer::default() })])))
+            let number = call.messages.next::<ExchangeRequest>().await?.unwrap().number;
+            Ok(Box::pin(stream::iter([encode_message(&ExchangeResponse {
+                number,
+                ..ExchangeResponse::default()
+            })])))
         }
     }
 
@@ -206,7 +207,7 @@ mod tests {
         let channels = PeerChannels::new(identity(2), host.clone());
         let (queue, asked) = mpsc::channel(1);
         let (reply, answer) = oneshot::channel();
-        queue.try_send((Question::default(), reply)).unwrap();
+        queue.try_send((ExchangeRequest::default(), reply)).unwrap();
 
         let exchanging = exchange(channels.channel_to_address("127.0.0.1", port), asked);
         let _ = tokio::time::timeout(Duration::from_secs(30), exchanging).await.unwrap();

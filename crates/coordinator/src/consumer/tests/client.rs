@@ -38,7 +38,7 @@ impl Subscription {
 /// Whether an answer reaches the client.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Heard {
-    Answer,
+    Response,
     Nothing,
 }
 
@@ -170,7 +170,7 @@ impl Client {
             request.topic_partitions = Some(owned.collect());
         }
         let asked = bench.ask(&self.id, 1, Call::ConsumerGroupHeartbeat(request));
-        let answer = bench.replies.remove(&asked).filter(|_| heard == Heard::Answer);
+        let answer = bench.replies.remove(&asked).filter(|_| heard == Heard::Response);
         let Some(Response::ConsumerGroupHeartbeat(answer)) = answer else {
             self.says_all = true;
             return;
@@ -234,7 +234,7 @@ impl Client {
         for _ in 0..2 {
             let request = self.join_request(bench);
             let asked = bench.ask(&self.id, 9, Call::JoinGroup(request));
-            let answer = bench.replies.remove(&asked).filter(|_| heard == Heard::Answer);
+            let answer = bench.replies.remove(&asked).filter(|_| heard == Heard::Response);
             let Some(Response::JoinGroup(answer)) = answer else {
                 self.says_all = true;
                 return;

@@ -130,9 +130,9 @@ impl World {
 
     fn step(&mut self, step: Step) {
         match step {
-            Step::Beat(who) => self.beat(who, true, Heard::Answer),
+            Step::Beat(who) => self.beat(who, true, Heard::Response),
             Step::BeatUnheard(who) => self.beat(who, true, Heard::Nothing),
-            Step::BeatBusy(who) => self.beat(who, false, Heard::Answer),
+            Step::BeatBusy(who) => self.beat(who, false, Heard::Response),
             Step::Subscribe(who, what) => self.clients[who].subscribe(what),
             Step::Leave(who) => self.clients[who].leave(&mut self.bench),
             Step::Vanish(who) => {
@@ -224,7 +224,7 @@ impl World {
         for _ in 0..200 {
             let before = (self.bench.log.len(), self.clients.clone());
             for who in 0..CLIENTS {
-                self.beat(who, true, Heard::Answer);
+                self.beat(who, true, Heard::Response);
                 if self.bench.log.len() > before.0 {
                     self.check();
                 }

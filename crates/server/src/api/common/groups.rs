@@ -63,12 +63,12 @@ pub async fn try_partition<R: CallVariant>(
 
 /// Sends a request about several groups to their coordinators, each with the groups that it has.
 /// Groups on which the client lacks `operation` are refused.
-pub async fn ask_each<R: CallVariant<Response = Vec<Answer>>, Answer>(
+pub async fn ask_each<R: CallVariant<Response = Vec<GroupResponse>>, GroupResponse>(
     context: &Context,
     operation: Operation,
     groups: Vec<String>,
     request: fn(Vec<String>) -> R,
-) -> Vec<Answer> {
+) -> Vec<GroupResponse> {
     let names = groups.iter().map(String::as_str);
     let grants = context.authorize_each(operation, ResourceKind::Group, names).await;
     let (groups, denied): (Vec<_>, _) = groups.into_iter().partition(|group| grants.allows(group));
