@@ -6,7 +6,7 @@
 //! 1. `heartbeat`: validates the request and finds the member (`lookup`; `upgrade` where the group
 //!    is still a classic one)
 //! 2. The member's new data becomes a record; expressions are resolved (`expressions`);
-//!    the group's epoch grows if subscriptions or topics changed (`draft`, `topic_hash`).
+//!    the group's epoch grows if subscriptions or topics changed (`draft`, `group/topic_hash.rs`).
 //! 3. The target of that epoch is computed (`target`, [`crate::assignor`]).
 //! 4. The member takes one step towards its target (`reconcile`).
 //!
@@ -38,7 +38,6 @@ mod replay;
 mod target;
 #[cfg(test)]
 mod tests;
-mod topic_hash;
 mod upgrade;
 
 pub(crate) use classic_join::join;
@@ -48,4 +47,3 @@ pub use describe::DescribeConsumerGroups;
 pub(crate) use expire::{expire, start_timers};
 pub(crate) use leave::leave;
 pub(crate) use replay::replay;
-pub(crate) use topic_hash::TopicHashes;

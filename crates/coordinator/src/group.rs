@@ -21,7 +21,9 @@ pub(crate) mod state;
 mod streaks;
 pub(crate) mod sync;
 pub(crate) mod timers;
+pub(crate) mod topic_hash;
 pub(crate) mod topics;
+pub(crate) mod view;
 mod visible_topics;
 
 pub use crate::consumer::DescribeConsumerGroups;

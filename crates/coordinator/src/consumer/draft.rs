@@ -6,11 +6,11 @@ use std::sync::Arc;
 use millrace_model::ErrorCode;
 
 use super::consumer_group::ConsumerGroup;
-use super::{records, topic_hash};
-use crate::group::Record;
+use super::records;
 use crate::group::decision::Decision;
 use crate::group::state::{Effects, SoftState};
 use crate::group::topics::Context;
+use crate::group::{Record, topic_hash};
 
 /// An error for the client, with its message.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -10,12 +10,13 @@ use millrace_model::{ErrorCode, Timestamp};
 
 use super::draft::{ApiError, GroupDraft};
 use super::member::{ClassicMemberInfo, ConsumerGroupMember, OwnedPartitions};
-use super::{consumer_protocol, records, topic_hash};
+use super::{consumer_protocol, records};
 use crate::assignor::Partitions;
-use crate::group::Topics;
 use crate::group::classic::{self, ClassicGroup};
-use crate::group::decision::{Decision, GroupView};
+use crate::group::decision::Decision;
 use crate::group::topics::Context;
+use crate::group::view::GroupView;
+use crate::group::{Topics, topic_hash};
 use crate::wire::{ConsumerProtocolAssignment, ConsumerProtocolSubscription};
 
 /// Why a group cannot be upgraded: the end of the error message for the client.

@@ -11,8 +11,9 @@ use millrace_model::limits::{MAX_GROUP_OFFSETS, RECORD_OVERHEAD_BYTES};
 use millrace_model::{ErrorCode, ProducerEpoch, ProducerId, TopicId};
 
 use super::classic::{ClassicGroupState, ClassicGroupView};
-use super::decision::{Caller, Decision, GroupView, Outcome};
+use super::decision::{Caller, Decision, Outcome};
 use super::request::append_error_code;
+use super::view::GroupView;
 use super::{GroupRequest, Record};
 use crate::wire::offset_commit_response::{
     OffsetCommitResponsePartition, OffsetCommitResponseTopic,

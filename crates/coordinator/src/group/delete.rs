@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use millrace_model::ErrorCode;
 
-use super::decision::{Caller, Decision, GroupView, Outcome};
+use super::decision::{Caller, Decision, Outcome};
+use super::view::GroupView;
 use super::{GroupRequest, offsets};
 use crate::wire::delete_groups_response::DeletableGroupResult;
 use crate::wire::offset_delete_response::{

@@ -7,7 +7,8 @@ use millrace_model::ErrorCode;
 
 use super::GroupRequest;
 use super::classic::{ClassicGroupState, ClassicGroupView};
-use super::decision::{Caller, Decision, GroupView, Outcome};
+use super::decision::{Caller, Decision, Outcome};
+use super::view::GroupView;
 use crate::wire::describe_groups_response::DescribedGroup;
 
 /// DescribeGroups, of these groups; the broker adds the authorized operations.

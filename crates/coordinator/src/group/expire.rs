@@ -9,10 +9,11 @@ use millrace_model::limits::{MAX_SWEEP_OFFSETS, MAX_SWEEP_RECORDS};
 use millrace_model::{Timestamp, TopicId, TopicName};
 
 use super::classic::{ActiveGroup, ClassicGroupState, ClassicGroupView};
-use super::decision::{Decision, GroupView};
+use super::decision::Decision;
 use super::offsets::{self, CommittedOffset, Offsets};
 use super::state::{ReplicatedState, Timer};
 use super::topics::Context;
+use super::view::GroupView;
 use super::{GroupId, Record};
 use crate::consumer;
 

@@ -6,10 +6,11 @@
 use millrace_model::{ErrorCode, Planted, Uuid};
 
 use super::GroupRequest;
-use super::decision::{Caller, Decision, GroupView, Outcome};
+use super::decision::{Caller, Decision, Outcome};
 use super::offsets::{CommittedOffset, Offsets};
 use super::request::append_error_code;
 use super::topics::Topics;
+use super::view::GroupView;
 use crate::wire::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
 use crate::wire::offset_fetch_response::{
     OffsetFetchResponseGroup, OffsetFetchResponsePartitions, OffsetFetchResponseTopics,

@@ -5,8 +5,9 @@ use millrace_model::ErrorCode;
 use millrace_protocol::report;
 
 use super::classic::{CONSUMER_PROTOCOL_TYPE, ClassicGroupState};
-use super::decision::{Caller, Decision, GroupView, Outcome};
+use super::decision::{Caller, Decision, Outcome};
 use super::state::{ReplicatedState, SoftState};
+use super::view::GroupView;
 use super::{GroupId, GroupRequest, GroupStateCounts};
 use crate::wire::ListGroupsRequest;
 use crate::wire::list_groups_response::ListedGroup;

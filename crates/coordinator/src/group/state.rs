@@ -10,6 +10,7 @@ use super::classic::{ClassicGroup, ClassicGroupState, RecordedGroup};
 use super::offsets::Offsets;
 use super::streaks::Streaks;
 use super::timers::Timers;
+use super::topic_hash::TopicHashes;
 use super::{GroupCounters, GroupId, MemberId, Record, Response};
 use crate::consumer;
 
@@ -60,7 +61,7 @@ pub(crate) struct SoftState {
     pub counters: GroupCounters,
     pub streaks: Streaks,
     /// Cached hashes of topics; a changed hash starts a new epoch of a consumer group.
-    pub topic_hashes: consumer::TopicHashes,
+    pub topic_hashes: TopicHashes,
 }
 
 /// One group's soft state.

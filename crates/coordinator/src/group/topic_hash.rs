@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use twox_hash::XxHash3_64;
 
-use super::consumer_group::ConsumerGroup;
-use crate::group::{Topic, Topics};
+use super::{Topic, Topics};
+use crate::consumer::ConsumerGroup;
 
 /// Version of the hash's format.
 const MAGIC: u8 = 0;
@@ -22,7 +22,7 @@ pub(crate) struct TopicHashes {
 }
 
 /// The hash of all topics that the group subscribes to and that exist; 0 for none.
-pub(super) fn metadata_hash(
+pub(crate) fn metadata_hash(
     state: &ConsumerGroup,
     topics: &dyn Topics,
     hashes: &mut TopicHashes,
