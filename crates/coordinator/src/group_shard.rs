@@ -86,7 +86,15 @@ impl Shard for GroupShard {
                 self.replicated.groups.insert(id, Group::Classic(recorded));
             }
             Record::GroupMetadata(key, None) => self.remove_classic_group(&key.group),
-            other => consumer::replay(&mut self.replicated.groups, &other),
+            Record::ConsumerGroupMetadata(..)
+            | Record::ConsumerGroupPartitionMetadata(..)
+            | Record::ConsumerGroupMemberMetadata(..)
+            | Record::ConsumerGroupTargetAssignmentMetadata(..)
+            | Record::ConsumerGroupTargetAssignmentMember(..)
+            | Record::ConsumerGroupCurrentMemberAssignment(..)
+            | Record::ConsumerGroupRegularExpression(..) => {
+                consumer::replay(&mut self.replicated.groups, &record);
+            }
         }
     }
 

@@ -29,6 +29,12 @@
 //! A new leader reads the log, gives each record to [`Shard::replay`] (and the markers of
 //! transactions to [`Shard::replay_marker`]), then [`Input::Loaded`], and serves.
 //!
+//! # Types of groups
+//!
+//! A type of group is a folder (`group/classic`, `consumer`) and a variant of `Group` and of
+//! `GroupView`. The APIs that all types share ask `group/view.rs`. `group_shard.rs` gives each
+//! record to its type by name.
+//!
 //! # Invariants
 //!
 //! - **A generation or epoch of a group never goes back**, and no partition belongs to two members

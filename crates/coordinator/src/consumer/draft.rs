@@ -94,7 +94,8 @@ impl<'a> GroupDraft<'a> {
             return;
         }
         let hashes = &mut self.soft.topic_hashes;
-        let hash = topic_hash::metadata_hash(&self.state, self.context.topics, hashes);
+        let subscribed = self.state.indexes.topics.keys();
+        let hash = topic_hash::metadata_hash(subscribed, self.context.topics, hashes);
         if wanted || hash != self.state.metadata_hash {
             self.add_record(records::group_epoch(self.id, self.state.epoch + 1, hash));
             self.soft.counters.consumer_rebalances += 1;

@@ -32,7 +32,7 @@ pub(super) fn create_or_upgrade<'a>(
     shard: &'a mut Decision<'_>,
     id: &'a str,
 ) -> Result<GroupDraft<'a>, ApiError> {
-    let Some(GroupView::Classic(view)) = shard.find(id) else {
+    let Some(view) = shard.find(id).and_then(GroupView::as_classic) else {
         return Ok(GroupDraft::new(shard, id, None));
     };
     let restore = || ClassicGroup::new(shard.replicated.classic(id), shard.context.wall);
@@ -95,7 +95,8 @@ fn convert(draft: &mut GroupDraft<'_>, group: &ClassicGroup) -> Result<(), Obsta
     for (member_id, member, _) in &members {
         draft.add_record(records::member_metadata(id, member_id, member));
     }
-    let hash = topic_hash::metadata_hash(&draft.state, topics, &mut draft.soft.topic_hashes);
+    let subscribed = draft.state.indexes.topics.keys();
+    let hash = topic_hash::metadata_hash(subscribed, topics, &mut draft.soft.topic_hashes);
     draft.add_record(records::group_epoch(id, epoch, hash));
     for (member_id, _, assigned) in &members {
         draft.add_record(records::target_assignment(id, member_id, assigned));

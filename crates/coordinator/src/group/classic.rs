@@ -9,12 +9,13 @@
 mod classic_group;
 mod group_state;
 mod member;
+mod offsets;
 mod rebalance;
 mod subscription;
 
 use millrace_model::Timestamp;
 
-use super::Record;
+use super::{GroupStateCounts, Record};
 use crate::wire::{GroupMetadataKey, GroupMetadataValue};
 
 pub(crate) use classic_group::{ClassicGroup, join_error_reply, sync_error_reply};
@@ -72,6 +73,16 @@ impl ClassicGroupView<'_> {
     /// Whether its members are consumers.
     pub fn uses_consumer_protocol(self) -> bool {
         self.protocol_type == Some(CONSUMER_PROTOCOL_TYPE)
+    }
+
+    /// Counts the group among the groups of its state.
+    pub fn count(self, states: &mut GroupStateCounts) {
+        match self.state {
+            ClassicGroupState::Empty => states.classic_empty += 1,
+            ClassicGroupState::PreparingRebalance { .. } => states.classic_preparing_rebalance += 1,
+            ClassicGroupState::CompletingRebalance => states.classic_completing_rebalance += 1,
+            ClassicGroupState::Stable => states.classic_stable += 1,
+        }
     }
 }
 

@@ -10,7 +10,6 @@
 use millrace_model::limits::{MAX_GROUP_OFFSETS, RECORD_OVERHEAD_BYTES};
 use millrace_model::{ErrorCode, ProducerEpoch, ProducerId, TopicId};
 
-use super::classic::{ClassicGroupState, ClassicGroupView};
 use super::decision::{Caller, Decision, Outcome};
 use super::request::append_error_code;
 use super::view::GroupView;
@@ -195,35 +194,15 @@ fn validate<'a>(
     let partitions = offsets.map(|offset| (offset.topic_id, offset.partition));
     let knows_new_codes = committer.version >= if transactional { 6 } else { 9 };
     match group {
-        Some(GroupView::Consumer(group)) => match group.validate_commit(committer, partitions) {
+        Some(group) => match group.validate_commit(committer, partitions) {
             Err(ErrorCode::StaleMemberEpoch) if transactional && !knows_new_codes => {
                 Err(ErrorCode::IllegalGeneration)
             }
             other => other,
         },
-        Some(GroupView::Classic(view)) => validate_classic(view, committer),
         None if knows_new_codes => Err(ErrorCode::GroupIdNotFound),
         None => Err(ErrorCode::IllegalGeneration),
     }
-}
-
-/// Kafka method `ClassicGroup.validateOffsetCommit`.
-fn validate_classic(
-    view: ClassicGroupView<'_>,
-    committer: &Committer<'_>,
-) -> Result<(), ErrorCode> {
-    if committer.generation >= 0 || !committer.member.is_empty() || committer.instance.is_some() {
-        let group = view.active.ok_or(ErrorCode::UnknownMemberId)?;
-        group.validate(committer.member, committer.instance)?;
-        group.check_generation(committer.generation)?;
-    } else if !committer.transactional {
-        return Err(ErrorCode::UnknownMemberId);
-    }
-    // The member has joined the new generation and commits offsets of the old one.
-    if view.state == ClassicGroupState::CompletingRebalance && !committer.transactional {
-        return Err(ErrorCode::RebalanceInProgress);
-    }
-    Ok(())
 }
 
 /// Writes a record for each offset, or sets the error code that is paired with it.

@@ -29,7 +29,7 @@ pub struct Decision<'a> {
 }
 
 impl Decision<'_> {
-    /// The group with this id, of either type.
+    /// The group with this id, of any type.
     pub(crate) fn find(&self, id: &str) -> Option<GroupView<'_>> {
         GroupView::find(self.replicated, self.soft, id)
     }

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use millrace_model::ErrorCode;
 
 use super::decision::{Caller, Decision, Outcome};
-use super::view::GroupView;
 use super::{GroupRequest, offsets};
 use crate::wire::delete_groups_response::DeletableGroupResult;
 use crate::wire::offset_delete_response::{
@@ -53,12 +52,7 @@ impl GroupRequest for OffsetDeleteRequest {
         let id = self.group_id.as_str();
         let known = &shard.replicated.offsets;
         let group = shard.find(id).ok_or(ErrorCode::GroupIdNotFound)?;
-        if let GroupView::Classic(view) = group
-            && !view.is_empty()
-            && !view.uses_consumer_protocol()
-        {
-            return Err(ErrorCode::NonEmptyGroup);
-        }
+        group.validate_offset_delete()?;
         let mut records = Vec::new();
         let mut topics = Vec::with_capacity(self.topics.len());
         for topic in &self.topics {

@@ -28,9 +28,9 @@ impl GroupRequest for DescribeGroups {
     }
 
     fn handle(&self, shard: &mut Decision<'_>, caller: &Caller) -> Outcome<Self::Response> {
-        let describe = |id: &String| match shard.find(id) {
-            Some(GroupView::Classic(view)) => alive(id, view),
-            Some(GroupView::Consumer(_)) => dead(id, "is not a classic group", caller),
+        let describe = |id: &String| match shard.find(id).map(GroupView::as_classic) {
+            Some(Some(view)) => alive(id, view),
+            Some(None) => dead(id, "is not a classic group", caller),
             None => dead(id, "not found", caller),
         };
         Ok(Some(self.0.iter().map(describe).collect()))

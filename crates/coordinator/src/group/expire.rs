@@ -8,7 +8,7 @@ use std::time::Duration;
 use millrace_model::limits::{MAX_SWEEP_OFFSETS, MAX_SWEEP_RECORDS};
 use millrace_model::{Timestamp, TopicId, TopicName};
 
-use super::classic::{ActiveGroup, ClassicGroupState, ClassicGroupView};
+use super::classic::ActiveGroup;
 use super::decision::Decision;
 use super::offsets::{self, CommittedOffset, Offsets};
 use super::state::{ReplicatedState, Timer};
@@ -193,11 +193,7 @@ fn expire_group(shard: &mut Decision<'_>, id: &str, slice: &mut SweepSlice) {
     }
     let all_expired = expire_offsets(shard, id, group, slice);
     let expired = slice.records.len() - before;
-    let is_unused = match group {
-        GroupView::Classic(ClassicGroupView { active: Some(group), .. }) => group.is_unused(),
-        _ => group.is_empty(),
-    };
-    if all_expired && is_unused && !shard.replicated.offsets.has_open_transaction(id) {
+    if all_expired && group.is_unused() && !shard.replicated.offsets.has_open_transaction(id) {
         slice.records.extend(group.tombstones(id));
     }
     shard.soft.counters.offset_expirations += expired as u64;
@@ -239,7 +235,7 @@ fn expire_offsets(
     slice: &mut SweepSlice,
 ) -> bool {
     let Some(topics) = shard.replicated.offsets.committed_of(id) else { return true };
-    let Some(base) = ExpirationBase::of(group) else { return false };
+    let Some(base) = group.expiration_base() else { return false };
     let mut all = true;
     for (topic, partitions) in topics {
         slice.examined += partitions.len();
@@ -264,7 +260,7 @@ fn expire_offsets(
 
 /// The time from which an offset's retention counts (Kafka class `OffsetExpirationConditionImpl`).
 #[derive(Clone, Copy)]
-enum ExpirationBase {
+pub(crate) enum ExpirationBase {
     /// Since the group lost its last member.
     GroupEmptySince(Timestamp),
     /// Since it was committed.
@@ -272,19 +268,6 @@ enum ExpirationBase {
 }
 
 impl ExpirationBase {
-    /// `None` if the group's offsets do not expire.
-    fn of(group: GroupView<'_>) -> Option<Self> {
-        let GroupView::Classic(view) = group else { return Some(Self::CommitTime) };
-        let knows_subscriptions = view.uses_consumer_protocol()
-            && view.active.is_some_and(|group| group.subscribed_topics.is_some());
-        match (view.protocol_type, view.state, view.since) {
-            (Some(_), ClassicGroupState::Empty, Some(since)) => Some(Self::GroupEmptySince(since)),
-            (None, _, _) | (_, ClassicGroupState::Empty, None) => Some(Self::CommitTime),
-            (_, ClassicGroupState::Stable, _) if knows_subscriptions => Some(Self::CommitTime),
-            _ => None,
-        }
-    }
-
     fn is_expired(self, committed: &CommittedOffset, context: Context<'_>) -> bool {
         if let Some(expires) = committed.expires_at {
             return context.wall >= expires;

@@ -10,7 +10,6 @@ use super::decision::{Caller, Decision, Outcome};
 use super::offsets::{CommittedOffset, Offsets};
 use super::request::append_error_code;
 use super::topics::Topics;
-use super::view::GroupView;
 use crate::wire::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
 use crate::wire::offset_fetch_response::{
     OffsetFetchResponseGroup, OffsetFetchResponsePartitions, OffsetFetchResponseTopics,
@@ -53,8 +52,8 @@ impl GroupRequest for FetchOffsets {
         let group = request.group_id.as_str();
         let offsets = &shard.replicated.offsets;
         let view = shard.find(group);
-        if let Some(GroupView::Consumer(state)) = view {
-            state.validate_fetch(request.member_id.as_deref(), request.member_epoch)?;
+        if let Some(view) = view {
+            view.validate_fetch(request.member_id.as_deref(), request.member_epoch)?;
         }
         let cluster = shard.context.topics;
         let reader = Reader { offsets, cluster, group, is_known: view.is_some(), require_stable };

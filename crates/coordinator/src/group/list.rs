@@ -4,7 +4,6 @@
 use millrace_model::ErrorCode;
 use millrace_protocol::report;
 
-use super::classic::{CONSUMER_PROTOCOL_TYPE, ClassicGroupState};
 use super::decision::{Caller, Decision, Outcome};
 use super::state::{ReplicatedState, SoftState};
 use super::view::GroupView;
@@ -55,17 +54,11 @@ fn all_groups<'a>(
 }
 
 fn listed((id, group): (&GroupId, GroupView<'_>)) -> ListedGroup {
-    let (state, kind, protocol_type) = match group {
-        GroupView::Consumer(group) => (group.state_name(), "consumer", CONSUMER_PROTOCOL_TYPE),
-        GroupView::Classic(view) => {
-            (view.state.name(), "classic", view.protocol_type.unwrap_or(""))
-        }
-    };
     ListedGroup {
         group_id: id.to_string(),
-        protocol_type: protocol_type.to_owned(),
-        group_state: state.to_owned(),
-        group_type: kind.to_owned(),
+        protocol_type: group.protocol_type().to_owned(),
+        group_state: group.state_name().to_owned(),
+        group_type: group.type_name().to_owned(),
         ..Default::default()
     }
 }
@@ -74,17 +67,7 @@ fn listed((id, group): (&GroupId, GroupView<'_>)) -> ListedGroup {
 pub(crate) fn states(replicated: &ReplicatedState, soft: &SoftState) -> GroupStateCounts {
     let mut states = GroupStateCounts { offsets: replicated.offsets.count(), ..Default::default() };
     for (_, group) in all_groups(replicated, soft) {
-        match group {
-            GroupView::Consumer(group) => group.count(&mut states),
-            GroupView::Classic(view) => match view.state {
-                ClassicGroupState::Empty => states.classic_empty += 1,
-                ClassicGroupState::PreparingRebalance { .. } => {
-                    states.classic_preparing_rebalance += 1
-                }
-                ClassicGroupState::CompletingRebalance => states.classic_completing_rebalance += 1,
-                ClassicGroupState::Stable => states.classic_stable += 1,
-            },
-        }
+        group.count(&mut states);
     }
     states
 }

@@ -9,7 +9,6 @@ use std::sync::Arc;
 use twox_hash::XxHash3_64;
 
 use super::{Topic, Topics};
-use crate::consumer::ConsumerGroup;
 
 /// Version of the hash's format.
 const MAGIC: u8 = 0;
@@ -21,9 +20,9 @@ pub(crate) struct TopicHashes {
     hashes: BTreeMap<Arc<str>, Option<u64>>,
 }
 
-/// The hash of all topics that the group subscribes to and that exist; 0 for none.
-pub(crate) fn metadata_hash(
-    state: &ConsumerGroup,
+/// The hash of the `subscribed` topics that exist; 0 for none. The names must ascend.
+pub(crate) fn metadata_hash<'a>(
+    subscribed: impl IntoIterator<Item = &'a Arc<str>>,
     topics: &dyn Topics,
     hashes: &mut TopicHashes,
 ) -> i64 {
@@ -32,7 +31,7 @@ pub(crate) fn metadata_hash(
         hashes.hashes.clear();
     }
     let mut input = HashInput::default();
-    for name in state.indexes.topics.keys() {
+    for name in subscribed {
         let compute = || topics.by_name(name).map(|topic| topic_hash(name, topic, topics));
         if let Some(hash) = *hashes.hashes.entry(name.clone()).or_insert_with(compute) {
             input.long(hash as i64);
@@ -126,14 +125,9 @@ mod tests {
     fn topics_and_groups_are_hashed_as_kafka_does() {
         let orders = Orders.by_name("orders").unwrap();
         assert_eq!(topic_hash("orders", orders, &Orders) as i64, -583733526234811413);
-        let mut state = ConsumerGroup::default();
-        let hash =
-            |state: &ConsumerGroup| metadata_hash(state, &Orders, &mut TopicHashes::default());
-        assert_eq!(hash(&state), 0);
-        for name in ["orders", "unknown"] {
-            state.indexes.topics.insert(name.into(), 1);
-        }
-        assert_eq!(hash(&state), 4787655378384214837);
+        let hash = |names: &[Arc<str>]| metadata_hash(names, &Orders, &mut TopicHashes::default());
+        assert_eq!(hash(&[]), 0);
+        assert_eq!(hash(&["orders".into(), "unknown".into()]), 4787655378384214837);
     }
 
     /// Values that hash4j 0.22 gives for the same calls.

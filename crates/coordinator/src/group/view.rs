@@ -1,11 +1,18 @@
 //! What the APIs that all types of groups share may ask of a group.
+//!
+//! Listing, deleting, offsets and expiry go through [`GroupView`] and name no type. Each `match` here
+//! names every type, so the compiler lists what a new type must answer.
 
-use super::Record;
-use super::classic::{self, ClassicGroup, ClassicGroupView};
+use millrace_model::{ErrorCode, TopicId};
+
+use super::classic::{self, CONSUMER_PROTOCOL_TYPE, ClassicGroup, ClassicGroupView};
+use super::commit::Committer;
+use super::expire::ExpirationBase;
 use super::state::{Group, ReplicatedState, SoftState};
+use super::{GroupStateCounts, Record};
 use crate::consumer::ConsumerGroup;
 
-/// A group of either type, read-only.
+/// A group of any type, read-only.
 #[derive(Clone, Copy)]
 pub(crate) enum GroupView<'a> {
     Classic(ClassicGroupView<'a>),
@@ -23,6 +30,46 @@ impl<'a> GroupView<'a> {
         soft.classic(id).map(ClassicGroup::view).or(recorded).map(Self::Classic)
     }
 
+    /// The group, if it is a classic group.
+    pub fn as_classic(self) -> Option<ClassicGroupView<'a>> {
+        match self {
+            Self::Classic(group) => Some(group),
+            Self::Consumer(_) => None,
+        }
+    }
+
+    /// The name of the group's type in ListGroups.
+    pub fn type_name(self) -> &'static str {
+        match self {
+            Self::Classic(_) => "classic",
+            Self::Consumer(_) => "consumer",
+        }
+    }
+
+    /// The name of the group's state in ListGroups.
+    pub fn state_name(self) -> &'static str {
+        match self {
+            Self::Classic(group) => group.state.name(),
+            Self::Consumer(group) => group.state_name(),
+        }
+    }
+
+    /// The protocol type of the group's members; empty for a group that only commits offsets.
+    pub fn protocol_type(self) -> &'a str {
+        match self {
+            Self::Classic(group) => group.protocol_type.unwrap_or(""),
+            Self::Consumer(_) => CONSUMER_PROTOCOL_TYPE,
+        }
+    }
+
+    /// Counts the group among the groups of its type and state.
+    pub fn count(self, states: &mut GroupStateCounts) {
+        match self {
+            Self::Classic(group) => group.count(states),
+            Self::Consumer(group) => group.count(states),
+        }
+    }
+
     /// Whether the group has no members.
     pub fn is_empty(self) -> bool {
         match self {
@@ -31,11 +78,55 @@ impl<'a> GroupView<'a> {
         }
     }
 
+    /// Whether the group may be deleted once its last offset has expired.
+    pub fn is_unused(self) -> bool {
+        match self {
+            Self::Classic(ClassicGroupView { active: Some(group), .. }) => group.is_unused(),
+            Self::Classic(_) | Self::Consumer(_) => self.is_empty(),
+        }
+    }
+
     /// Whether a member subscribes to this topic.
     pub fn is_subscribed(self, topic: &str) -> bool {
         match self {
             Self::Classic(group) => group.active.is_some_and(|group| group.is_subscribed(topic)),
             Self::Consumer(group) => group.indexes.topics.contains_key(topic),
+        }
+    }
+
+    /// Whether this caller may commit offsets of these partitions.
+    pub fn validate_commit(
+        self,
+        committer: &Committer<'_>,
+        partitions: impl Iterator<Item = (TopicId, i32)>,
+    ) -> Result<(), ErrorCode> {
+        match self {
+            Self::Classic(group) => group.validate_commit(committer),
+            Self::Consumer(group) => group.validate_commit(committer, partitions),
+        }
+    }
+
+    /// Whether a caller that names this member id and epoch may fetch offsets.
+    pub fn validate_fetch(self, member: Option<&str>, epoch: i32) -> Result<(), ErrorCode> {
+        match self {
+            Self::Classic(_) => Ok(()),
+            Self::Consumer(group) => group.validate_fetch(member, epoch),
+        }
+    }
+
+    /// Whether OffsetDelete may delete the offsets of topics that no member subscribes to.
+    pub fn validate_offset_delete(self) -> Result<(), ErrorCode> {
+        match self {
+            Self::Classic(group) => group.validate_offset_delete(),
+            Self::Consumer(_) => Ok(()),
+        }
+    }
+
+    /// The time from which the retention of the group's offsets counts; `None` if they do not expire.
+    pub fn expiration_base(self) -> Option<ExpirationBase> {
+        match self {
+            Self::Classic(group) => group.expiration_base(),
+            Self::Consumer(_) => Some(ExpirationBase::CommitTime),
         }
     }
 
