@@ -13,9 +13,11 @@ use millrace_metadata::{Broker, Delta, Image, Partition};
 use millrace_model::{PartitionId, TopicId, TopicName};
 use millrace_protocol::compression::Compression;
 use millrace_protocol::hash::java_string_hash;
+use millrace_protocol::messages::create_topics_request::CreatableTopic;
 
 use crate::group_settings::group_settings;
 use crate::kind::{CoordinatorKind, DriverOptions, EncodedRecord};
+use crate::topics;
 
 /// The group coordinator.
 pub struct Groups {
@@ -107,7 +109,12 @@ impl CoordinatorKind for Groups {
     type ClusterSnapshot = ClusterSnapshot;
     type Metrics = GroupShardMetrics;
 
+    const NAME: &str = "group";
     const TOPIC: &str = OffsetsTopic::NAME;
+
+    fn new_topic(config: &Config) -> CreatableTopic {
+        topics::group_offsets(config)
+    }
 
     fn options(&self) -> DriverOptions {
         let settings = &self.cluster().config.settings;

@@ -7,8 +7,10 @@ use bytes::Bytes;
 use millrace_config::Config;
 use millrace_coordinator::{ReplyTo, Shard};
 use millrace_metadata::{Delta, Image};
-use millrace_model::LeaderEpoch;
+use millrace_model::{LeaderEpoch, PartitionId};
 use millrace_protocol::compression::Compression;
+use millrace_protocol::hash::partition_for_group;
+use millrace_protocol::messages::create_topics_request::CreatableTopic;
 
 /// A partition of an internal topic, and the leader epoch in which its shard was loaded.
 pub type ShardId = (i32, LeaderEpoch);
@@ -37,11 +39,23 @@ pub trait CoordinatorKind: Send + Sync + 'static {
     /// Metrics of a shard.
     type Metrics: Send + 'static;
 
+    /// The coordinator's label in metrics.
+    const NAME: &'static str;
+
     /// The internal topic.
     const TOPIC: &'static str;
 
     /// How many ticks may follow each other before requests have their turn.
     const TICKS_AT_ONCE: usize = 1;
+
+    /// The partitions, replication factor and settings with which [`Self::TOPIC`] is created.
+    fn new_topic(config: &Config) -> CreatableTopic;
+
+    /// The partition that holds a key, such as a group id; `None` if the topic does not exist.
+    fn partition_of(image: &Image, key: &str) -> Option<PartitionId> {
+        let topic = image.topic_named(Self::TOPIC)?;
+        Some(PartitionId { topic: topic.id, index: partition_for_group(key, topic.partitions) })
+    }
 
     /// The settings of this kind's drivers.
     fn options(&self) -> DriverOptions;

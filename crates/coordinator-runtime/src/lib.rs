@@ -20,6 +20,7 @@
 pub mod append_errors;
 mod batch;
 mod connections;
+mod coordinators;
 mod driver;
 mod group_settings;
 mod groups;
@@ -29,6 +30,7 @@ mod load;
 mod log;
 pub mod producer_ids;
 mod service;
+mod topics;
 mod transactional_ids;
 pub mod transactions;
 
@@ -36,9 +38,10 @@ pub mod transactions;
 mod tests;
 
 pub use connections::ProducerConnection;
+pub use coordinators::Coordinators;
 pub use driver::DriverTimes;
 pub use groups::{GroupShardMetrics, Groups};
 pub use kind::{CoordinatorKind, DriverOptions, EncodedRecord, ShardId};
 pub use log::{CoordinatorLog, LeadershipLost, LogOffsets, LogReadError, ReplicaLog};
-pub use service::{Conditions, Coordinator, DriverCounts};
+pub use service::{Conditions, Coordinator, DriverMetrics};
 pub use transactional_ids::TransactionalIds;

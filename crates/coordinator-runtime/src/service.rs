@@ -39,8 +39,11 @@ pub struct Conditions {
 }
 
 /// The drivers of one coordinator at one instant.
-#[derive(Default)]
-pub struct DriverCounts {
+pub struct DriverMetrics {
+    /// The coordinator's label in metrics.
+    pub name: &'static str,
+    /// How long the drivers have waited for loads and commits.
+    pub times: Arc<DriverTimes>,
     /// Drivers that take requests.
     pub active: usize,
     /// Drivers that still read their log.
@@ -61,7 +64,7 @@ struct PartitionDriver<K: CoordinatorKind> {
 
 impl<K: CoordinatorKind> Coordinator<K> {
     /// A coordinator without partitions.
-    pub fn new(kind: K, host: Host, replicas: Replicas) -> Coordinator<K> {
+    pub(crate) fn new(kind: K, host: Host, replicas: Replicas) -> Coordinator<K> {
         Coordinator {
             kind: Arc::new(kind),
             host,
@@ -73,7 +76,7 @@ impl<K: CoordinatorKind> Coordinator<K> {
     }
 
     /// Starts and ends drivers for a new image. Call it after the replicas have been updated.
-    pub fn update(&self, config: &Arc<Config>, image: &Arc<Image>, delta: &Delta) {
+    pub(crate) fn update(&self, config: &Arc<Config>, image: &Arc<Image>, delta: &Delta) {
         self.kind.update(config, image, delta);
         let topic = image.topic_named(K::TOPIC);
         let partitions = topic.into_iter().flat_map(|topic| image.partitions_of(topic.id));
@@ -209,8 +212,15 @@ impl<K: CoordinatorKind> Coordinator<K> {
     }
 
     /// How many drivers are in which state, and how many requests wait for them.
-    pub fn driver_counts(&self) -> DriverCounts {
-        let mut counts = DriverCounts::default();
+    pub(crate) fn driver_metrics(&self) -> DriverMetrics {
+        let mut counts = DriverMetrics {
+            name: K::NAME,
+            times: self.times.clone(),
+            active: 0,
+            loading: 0,
+            failed: 0,
+            queued_requests: 0,
+        };
         for PartitionDriver { handle, .. } in self.drivers.read().values() {
             counts.queued_requests += handle.requests.max_capacity() - handle.requests.capacity();
             match (handle.requests.is_closed(), handle.is_loaded()) {
@@ -222,13 +232,8 @@ impl<K: CoordinatorKind> Coordinator<K> {
         counts
     }
 
-    /// How long the drivers have waited for loads and commits.
-    pub fn driver_times(&self) -> &DriverTimes {
-        &self.times
-    }
-
     /// Ends all drivers; waiting requests get NOT_COORDINATOR.
-    pub fn stop(&self) {
+    pub(crate) fn stop(&self) {
         let mut drivers = self.drivers.write();
         self.stopped.store(true, Ordering::Release);
         drivers.clear();

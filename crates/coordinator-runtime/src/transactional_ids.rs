@@ -13,9 +13,11 @@ use millrace_metadata::{Delta, Image, Resource, ResourceKind};
 use millrace_model::Planted;
 use millrace_protocol::compression::Compression;
 use millrace_protocol::hash::java_string_hash;
+use millrace_protocol::messages::create_topics_request::CreatableTopic;
 use tokio::sync::mpsc;
 
 use crate::kind::{CoordinatorKind, DriverOptions, EncodedRecord, ShardId};
+use crate::topics;
 
 /// How long an answer waits for the high watermark. The client then asks again.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -59,8 +61,13 @@ impl CoordinatorKind for TransactionalIds {
     type ClusterSnapshot = Settings;
     type Metrics = TransactionCounts;
 
+    const NAME: &str = "transaction";
     const TOPIC: &str = millrace_model::topic_names::TRANSACTION_STATE;
     const TICKS_AT_ONCE: usize = 128;
+
+    fn new_topic(config: &Config) -> CreatableTopic {
+        topics::transaction_state(config)
+    }
 
     fn options(&self) -> DriverOptions {
         let compression = Compression::None;

@@ -19,14 +19,13 @@ use millrace_config::{Config, broker};
 use millrace_host::{Host, log_limited};
 use millrace_metadata::{Delta, Image, feature_names};
 use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, PartitionId};
-use millrace_protocol::hash::partition_for_group;
 use millrace_quorum::Quorum;
 use millrace_replication::Replicas;
 use millrace_rpc::PeerChannels;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-use crate::{Coordinator, CoordinatorKind, Groups, TransactionalIds};
+use crate::{Coordinator, Groups, TransactionalIds};
 pub use join::TransactionalWriter;
 use peers::Peers;
 
@@ -59,7 +58,7 @@ pub struct Transactions {
 
 impl Transactions {
     /// Starts without partitions.
-    pub fn start(
+    pub(crate) fn start(
         config: Arc<Config>,
         host: Host,
         quorum: Quorum,
@@ -93,14 +92,14 @@ impl Transactions {
     }
 
     /// Follows a new image. Call it after the replicas have been updated.
-    pub fn update(&self, config: &Arc<Config>, image: &Arc<Image>, delta: &Delta) {
+    pub(crate) fn update(&self, config: &Arc<Config>, image: &Arc<Image>, delta: &Delta) {
         let verifies = config.settings.get(broker::TRANSACTION_PARTITION_VERIFICATION_ENABLE);
         self.verifies_partitions.store(verifies, Ordering::Relaxed);
         self.coordinator.update(config, image, delta);
     }
 
     /// Ends all tasks. The next coordinators send the markers that are missing.
-    pub fn stop(&self) {
+    pub(crate) fn stop(&self) {
         self.coordinator.stop();
         self.stopping.cancel();
     }
@@ -126,15 +125,6 @@ impl Transactions {
             std::future::pending().await
         }
     }
-}
-
-/// The partition of `__transaction_state` that holds a transactional id, if the topic exists.
-pub fn partition_of(image: &Image, transactional_id: &str) -> Option<PartitionId> {
-    let topic = image.topic_named(TransactionalIds::TOPIC)?;
-    Some(PartitionId {
-        topic: topic.id,
-        index: partition_for_group(transactional_id, topic.partitions),
-    })
 }
 
 /// Checks that every registered broker can write markers and hide aborted records.

@@ -148,8 +148,7 @@ impl Broker {
         self.node.quorum.resign().await;
         // Waiting group members get NOT_COORDINATOR and look for the new coordinator.
         if let Some(broker) = self.node.broker.get() {
-            broker.groups.stop();
-            broker.transactions.stop();
+            broker.coordinators.stop();
         }
         lifecycle.closing.cancel();
         lifecycle.connections.close();

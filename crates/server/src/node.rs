@@ -5,9 +5,8 @@ pub(crate) mod fetch_sessions;
 use std::sync::{Arc, OnceLock};
 
 use millrace_config::Config;
+use millrace_coordinator_runtime::Coordinators;
 use millrace_coordinator_runtime::producer_ids::ProducerIds;
-use millrace_coordinator_runtime::transactions::Transactions;
-use millrace_coordinator_runtime::{Coordinator, Groups};
 use millrace_host::Host;
 use millrace_metadata::{Broker, Image, Listener};
 use millrace_model::{BrokerId, ImageVersion, Incarnation};
@@ -90,10 +89,8 @@ pub struct BrokerServices {
     pub fetch_sessions: FetchSessionCache,
     /// The block of producer ids this broker hands out from.
     pub producer_ids: ProducerIds,
-    /// Groups of consumers.
-    pub groups: Arc<Coordinator<Groups>>,
-    /// Transactional ids, and the markers of their transactions.
-    pub transactions: Arc<Transactions>,
+    /// The coordinators of groups and transactions.
+    pub coordinators: Coordinators,
     /// Held while an internal topic is being made.
     pub(crate) internal_topic_creation: tokio::sync::Mutex<()>,
     /// The session with the controller, once it has begun.

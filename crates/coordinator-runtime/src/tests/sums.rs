@@ -9,6 +9,7 @@ use millrace_coordinator::{Effects, Input, Now, RecordOrigin, ReplyTo, Shard, Tr
 use millrace_metadata::{Delta, Image};
 use millrace_model::{ProducerEpoch, ProducerId, Timestamp};
 use millrace_protocol::compression::Compression;
+use millrace_protocol::messages::create_topics_request::CreatableTopic;
 
 use crate::{CoordinatorKind, DriverOptions, EncodedRecord};
 
@@ -116,7 +117,12 @@ impl CoordinatorKind for Sums {
     type ClusterSnapshot = ();
     type Metrics = usize;
 
+    const NAME: &str = "sums";
     const TOPIC: &str = "__sums";
+
+    fn new_topic(_config: &Config) -> CreatableTopic {
+        CreatableTopic { name: Self::TOPIC.to_owned(), ..Default::default() }
+    }
 
     fn options(&self) -> DriverOptions {
         DriverOptions {

@@ -8,9 +8,9 @@ use millrace_model::{ErrorCode, PartitionId, ProducerEpoch, ProducerId, Timestam
 use millrace_storage::Joined;
 
 use super::wire::{self, ExchangeResponse, Join, Kind};
-use super::{Leadership, Transactions, check_brokers, partition_of};
-use crate::Conditions;
+use super::{Leadership, Transactions, check_brokers};
 use crate::append_errors::code_of_append;
+use crate::{Conditions, CoordinatorKind, TransactionalIds};
 
 /// The producer of a transactional Produce or TxnOffsetCommit.
 #[derive(Clone, Copy, Debug)]
@@ -86,7 +86,7 @@ impl Transactions {
         partitions: &[Leadership],
     ) -> Option<ExchangeResponse> {
         let image = self.quorum.image();
-        let id = partition_of(&image, writer.transactional_id)?;
+        let id = TransactionalIds::partition_of(&image, writer.transactional_id)?;
         let shard = image.partition(id)?;
         let coordinator = shard.leader?;
         let leadership = [(id, shard.leader_epoch)];
@@ -119,7 +119,7 @@ impl Transactions {
     ) -> Result<ExchangeResponse, ErrorCode> {
         const RETRY: ErrorCode = ErrorCode::CoordinatorNotAvailable;
         let image = self.quorum.image();
-        let shard = partition_of(&image, &transactional_id).ok_or(RETRY)?;
+        let shard = TransactionalIds::partition_of(&image, &transactional_id).ok_or(RETRY)?;
         let epoch = image.partition(shard).ok_or(RETRY)?.leader_epoch;
         let mut names = Vec::new();
         for (id, _) in partitions {

@@ -43,7 +43,7 @@ impl Peers {
 
 impl Transactions {
     /// The gRPC service for other brokers.
-    pub fn routes(self: &Arc<Self>) -> Routes {
+    pub(crate) fn routes(self: &Arc<Self>) -> Routes {
         streaming_routes(Service(self.clone()))
     }
 

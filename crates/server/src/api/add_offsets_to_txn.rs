@@ -3,6 +3,7 @@
 //! - 2: PRODUCER_FENCED (KIP-588); 3: flexible; 4: TRANSACTION_ABORTABLE (KIP-890).
 
 use millrace_coordinator::txn::{AddPartitions, Producer};
+use millrace_coordinator_runtime::Groups;
 use millrace_model::{ErrorCode, Operation, ResourceKind};
 use millrace_protocol::messages::add_offsets_to_txn_request::AddOffsetsToTxnRequest;
 use millrace_protocol::messages::add_offsets_to_txn_response::AddOffsetsToTxnResponse;
@@ -31,7 +32,7 @@ async fn add(context: &Context, request: &AddOffsetsToTxnRequest) -> Result<(), 
     authorize_writer(context, id).await?;
     context.authorize(Operation::Read, ResourceKind::Group, group).await?;
     // Clients look for the group's coordinator only after this request.
-    internal::create_missing(context, GROUP_OFFSETS).await;
+    internal::create_missing::<Groups>(context).await;
     let image = context.node.image();
     let index = groups::partition_of(context, &image, group);
     find_partition(&image, GROUP_OFFSETS, index).map_err(|_| ErrorCode::CoordinatorNotAvailable)?;

@@ -10,16 +10,16 @@
 //! Left out: coordinators of share groups. Their keys are answered with COORDINATOR_NOT_AVAILABLE.
 
 use millrace_coordinator_runtime::transactions::check_brokers;
+use millrace_coordinator_runtime::{CoordinatorKind, Groups, TransactionalIds};
 use millrace_metadata::Image;
-use millrace_model::{ErrorCode, Operation, PartitionId, ResourceKind};
-use millrace_protocol::hash::partition_for_group;
+use millrace_model::{ErrorCode, Operation, ResourceKind};
 use millrace_protocol::messages::find_coordinator_request::FindCoordinatorRequest;
 use millrace_protocol::messages::find_coordinator_response::{
     Coordinator, FindCoordinatorResponse,
 };
 
 use super::Context;
-use crate::api::common::internal::{self, GROUP_OFFSETS, TRANSACTION_STATE};
+use crate::api::common::internal;
 use crate::node::endpoint;
 
 /// The versions that are served.
@@ -41,9 +41,10 @@ pub async fn handle(context: &Context, request: FindCoordinatorRequest) -> FindC
     let keys = if is_batched { request.coordinator_keys } else { vec![request.key] };
     let refuse_all = |error, why| keys.iter().map(|key| refused(key, error, why)).collect();
     let mut coordinators = match (request.key_type, context.api_version) {
-        (GROUP, _) => find(context, ResourceKind::Group, GROUP_OFFSETS, &keys).await,
+        (GROUP, _) => find::<Groups>(context, ResourceKind::Group, &keys, |_| Ok(())).await,
         (TRANSACTION, _) => {
-            find(context, ResourceKind::TransactionalId, TRANSACTION_STATE, &keys).await
+            find::<TransactionalIds>(context, ResourceKind::TransactionalId, &keys, check_brokers)
+                .await
         }
         (SHARE, 6..) => match context.authorize_cluster(Operation::ClusterAction).await {
             Ok(_) => refuse_all(ErrorCode::CoordinatorNotAvailable, NOT_AVAILABLE),
@@ -60,38 +61,39 @@ pub async fn handle(context: &Context, request: FindCoordinatorRequest) -> FindC
     FindCoordinatorResponse { error_code, error_message, node_id, host, port, ..Default::default() }
 }
 
-async fn find(
+/// The coordinators of keys of one kind. A missing topic is created if `may_create` allows that.
+async fn find<K: CoordinatorKind>(
     context: &Context,
     kind: ResourceKind,
-    topic: &'static str,
     keys: &[String],
+    may_create: fn(&Image) -> Result<(), (ErrorCode, String)>,
 ) -> Vec<Coordinator> {
     let names = keys.iter().map(String::as_str);
     let grants = context.authorize_each(Operation::Describe, kind, names).await;
     let mut possible = Ok(());
     let image = context.node.image();
-    if image.topic_named(topic).is_none() && keys.iter().any(|key| grants.allows(key)) {
-        if topic == TRANSACTION_STATE {
-            possible = check_brokers(&image);
-        }
+    if image.topic_named(K::TOPIC).is_none() && keys.iter().any(|key| grants.allows(key)) {
+        possible = may_create(&image);
         if possible.is_ok() {
-            internal::create_missing(context, topic).await;
+            internal::create_missing::<K>(context).await;
         }
     }
     let image = context.node.image();
     let found = keys.iter().map(|key| match (grants.get(key), &possible) {
         (Err(error), _) => refused(key, error, None),
         (_, Err((error, why))) => refused(key, *error, Some(why)),
-        _ => coordinator(context, &image, topic, key)
+        _ => coordinator::<K>(context, &image, key)
             .unwrap_or_else(|| refused(key, ErrorCode::CoordinatorNotAvailable, NOT_AVAILABLE)),
     });
     found.collect()
 }
 
-fn coordinator(context: &Context, image: &Image, topic: &str, key: &str) -> Option<Coordinator> {
-    let topic = image.topic_named(topic)?;
-    let index = partition_for_group(key, topic.partitions);
-    let leader = image.partition(PartitionId { topic: topic.id, index })?.leader?;
+fn coordinator<K: CoordinatorKind>(
+    context: &Context,
+    image: &Image,
+    key: &str,
+) -> Option<Coordinator> {
+    let leader = image.partition(K::partition_of(image, key)?)?.leader?;
     let (_, listener) = endpoint(image, leader, context.listener())?;
     let key = key.to_owned();
     let host = listener.host.clone();

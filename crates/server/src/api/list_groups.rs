@@ -18,7 +18,7 @@ pub const VERSIONS: (i16, i16) = (0, 5);
 
 /// Lists the groups of this broker.
 pub async fn handle(context: &Context, request: ListGroupsRequest) -> ListGroupsResponse {
-    let partitions = context.node.broker().groups.partitions().into_iter();
+    let partitions = context.node.broker().coordinators.groups.partitions().into_iter();
     let asked = partitions.map(|partition| try_partition(context, partition, request.clone()));
     let mut response = ListGroupsResponse::default();
     for answer in join_all(asked).await {

@@ -41,7 +41,7 @@ async fn list(
     request: ListTransactionsRequest,
 ) -> Result<Vec<TransactionState>, ErrorCode> {
     let request = Request::List(Arc::new(Filter::of(request)?));
-    let coordinator = &context.node.broker().transactions.coordinator;
+    let coordinator = &context.node.broker().coordinators.transactions.coordinator;
     let shards = coordinator.partitions().into_iter();
     let mut listed = Vec::new();
     for answer in join_all(shards.map(|shard| coordinator.call(shard, request.clone()))).await {

@@ -100,12 +100,13 @@ async fn commit(
         epoch: producer.epoch,
         new_client: version >= NEW_CLIENT_SINCE,
     };
-    broker.transactions.join(writer, &[partition]).await[0]?;
+    broker.coordinators.transactions.join(writer, &[partition]).await[0]?;
     let is_ordered = !writer.new_client && !Planted::LateOffsetsDecided.is_here();
     let connection = is_ordered.then(|| connection_of(context, writer.transactional_id, producer));
     let client = ClientInfo { version, ..ClientInfo::default() };
     let request = Request { client, call: request.into() };
-    let response = broker.groups.call_if(index, Conditions { epoch: None, connection }, request);
+    let response =
+        broker.coordinators.groups.call_if(index, Conditions { epoch: None, connection }, request);
     let response = TxnOffsetCommitRequest::from_response(response.await?);
     Ok(response.expect("a shard answers each request with its own response"))
 }

@@ -68,7 +68,7 @@ async fn write(
         commit: sent.transaction_result,
         source: MarkerSource::Tool,
     };
-    context.node.broker().transactions.write_marker(id, leader_epoch, marker).await?;
+    context.node.broker().coordinators.transactions.write_marker(id, leader_epoch, marker).await?;
     let verb = if marker.commit { "committed" } else { "aborted" };
     let producer = marker.producer;
     let what = format_args!("{verb} the transaction of producer {producer} in {name}-{index}");

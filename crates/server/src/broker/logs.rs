@@ -1,11 +1,10 @@
-//! Opens the logs and starts the replicas and the group coordinator.
+//! Opens the logs and starts the replicas and the coordinators.
 
 use std::sync::{Arc, OnceLock};
 
 use millrace_config::{broker, millis_or_zero};
+use millrace_coordinator_runtime::Coordinators;
 use millrace_coordinator_runtime::producer_ids::ProducerIds;
-use millrace_coordinator_runtime::transactions::Transactions;
-use millrace_coordinator_runtime::{Coordinator, Groups};
 use millrace_model::BrokerEpoch;
 use millrace_replication::{Events, ReplicaOptions, ReplicaSettings, Replicas};
 use millrace_storage::{RecoveryReport, StorageError, Store, StoreOptions};
@@ -67,20 +66,16 @@ pub(super) async fn open(
     if let Some(why) = fatal_failure(&store.directories(), &config.metadata_log_dir) {
         return Err(StartError(why));
     }
-    let groups = Groups::new(node.config());
-    let groups = Arc::new(Coordinator::new(groups, host.clone(), replicas.clone()));
     let broker = BrokerServices {
         fetch_sessions: FetchSessionCache::new(config.limits.fetch_sessions, host.random.clone()),
         producer_ids: ProducerIds::default(),
-        transactions: Transactions::start(
+        coordinators: Coordinators::start(
             node.config(),
             host.clone(),
             node.quorum.clone(),
             replicas.clone(),
-            groups.clone(),
             resources.channels.clone(),
         ),
-        groups,
         internal_topic_creation: tokio::sync::Mutex::default(),
         store,
         replicas,

@@ -86,8 +86,7 @@ impl Reconciler {
             leader_rate,
         ));
         broker.replicas.update(cluster_view(image, own_epoch), assigned, removed);
-        broker.groups.update(&config, image, delta);
-        broker.transactions.update(&config, image, delta);
+        broker.coordinators.update(&config, image, delta);
         self.node.metrics.cluster_changed(delta);
     }
 

@@ -92,8 +92,8 @@ impl Broker {
             let clean_shutdown = logs::open(&resources, &node).await?;
             // Only one of two merged routers may have a fallback.
             let replication = node.broker().replicas.routes().into_axum_router().reset_fallback();
-            let transactions = node.broker().transactions.routes().into_axum_router();
-            let routes = replication.merge(transactions.reset_fallback());
+            let coordinators = node.broker().coordinators.routes().into_axum_router();
+            let routes = replication.merge(coordinators.reset_fallback());
             let routes = routes.merge(node.quorum.routes().into_axum_router());
             peers.push(serve(of_brokers, routes.into()));
             watchers::register(&resources, &node, clean_shutdown);

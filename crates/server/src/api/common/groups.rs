@@ -4,18 +4,19 @@ use std::collections::BTreeMap;
 
 use futures::future::join_all;
 use millrace_coordinator::group::{self, CallVariant, Request};
+use millrace_coordinator_runtime::{CoordinatorKind, Groups};
 use millrace_metadata::Image;
 use millrace_model::{ErrorCode, Operation, ResourceKind};
 
-use super::internal::GROUP_OFFSETS;
 use crate::access::authorize::java_address;
 use crate::api::Context;
 
-/// The partition of `__consumer_offsets` that a group belongs to.
+/// The partition of `__consumer_offsets` that a group belongs to, also before that topic exists.
 pub fn partition_of(context: &Context, image: &Image, group: &str) -> i32 {
-    let topic = image.topic_named(GROUP_OFFSETS);
-    let configured = || context.node.config().offsets.partitions;
-    group::partition_of(group, topic.map_or_else(configured, |topic| topic.partitions))
+    match Groups::partition_of(image, group) {
+        Some(partition) => partition.index,
+        None => group::partition_of(group, context.node.config().offsets.partitions),
+    }
 }
 
 /// Like [`ask`], for a request that needs Read on its group and no other right.
@@ -57,7 +58,7 @@ pub async fn try_partition<R: CallVariant>(
     request: R,
 ) -> Result<R::Response, ErrorCode> {
     let request = Request { client: client_info::<R>(context), call: request.into() };
-    let response = context.node.broker().groups.call(partition, request).await?;
+    let response = context.node.broker().coordinators.groups.call(partition, request).await?;
     Ok(R::from_response(response).expect("a shard answers each request with its own response"))
 }
 

@@ -1,8 +1,10 @@
 //! Shared by the transaction APIs: sends a request to the coordinator of its transactional id.
 
 use millrace_coordinator::txn::{AddPartitions, Added, Change, Producer, Request, Response};
-use millrace_coordinator_runtime::transactions::{check_brokers, partition_of};
-use millrace_coordinator_runtime::{Conditions, ProducerConnection};
+use millrace_coordinator_runtime::transactions::check_brokers;
+use millrace_coordinator_runtime::{
+    Conditions, CoordinatorKind, ProducerConnection, TransactionalIds,
+};
 use millrace_host::log_limited;
 use millrace_metadata::Image;
 use millrace_model::{ErrorCode, Operation, PartitionId, ProducerId, ResourceKind};
@@ -34,9 +36,9 @@ pub async fn ask(
     if id.is_empty() {
         return Err(ErrorCode::InvalidRequest);
     }
-    let shard = partition_of(image, id).ok_or(ErrorCode::NotCoordinator)?;
+    let shard = TransactionalIds::partition_of(image, id).ok_or(ErrorCode::NotCoordinator)?;
     let epoch = image.partition(shard).map(|partition| partition.leader_epoch);
-    let coordinator = &context.node.broker().transactions.coordinator;
+    let coordinator = &context.node.broker().coordinators.transactions.coordinator;
     let response = coordinator.call_if(shard.index, Conditions { epoch, connection }, request);
     match response.await.map_err(undecided)? {
         Response::Refused(error) => Err(error),

@@ -60,7 +60,7 @@ pub async fn join(context: &Context, produce: &mut ProduceBatches) {
     }
     let new_client = context.api_version >= FIRST_VERSION_THAT_ADDS;
     let writer = TransactionalWriter { transactional_id, producer, epoch, new_client };
-    let results = context.node.broker().transactions.join(writer, &ids).await;
+    let results = context.node.broker().coordinators.transactions.join(writer, &ids).await;
     for (partition, result) in asked.into_iter().zip(results) {
         partition.not_joined = result.err();
     }

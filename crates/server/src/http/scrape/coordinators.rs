@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use millrace_coordinator::group::GroupStateCounts;
 use millrace_coordinator::txn::{State, TransactionCounts};
-use millrace_coordinator_runtime::{Coordinator, CoordinatorKind, GroupShardMetrics, ShardId};
+use millrace_coordinator_runtime::{DriverMetrics, GroupShardMetrics, ShardId};
 use millrace_model::{BrokerId, Offset, PartitionId};
 use millrace_storage::StoreMetrics;
 use tokio::time::timeout;
@@ -44,9 +44,9 @@ pub(super) struct Coordinators {
 impl Coordinators {
     pub(super) async fn ask(node: &Node, with_names: bool) -> Coordinators {
         let Some(broker) = node.broker.get() else { return Coordinators::default() };
-        let groups = broker.groups.collect_metrics();
+        let groups = broker.coordinators.groups.collect_metrics();
         let groups = timeout(ANSWER_TIMEOUT, groups).await.unwrap_or_default();
-        let transactions = broker.transactions.coordinator.collect_metrics();
+        let transactions = broker.coordinators.transactions.coordinator.collect_metrics();
         let transactions = timeout(ANSWER_TIMEOUT, transactions).await.unwrap_or_default();
         let mut answers = Coordinators { groups, transactions, ends: Vec::new() };
         let image = node.image();
@@ -76,17 +76,19 @@ impl Coordinators {
         );
         // Only a broker has logs.
         let open = store.open_transactions.values();
-        let late = open.filter(|at| at.after(node.broker().transactions.late_after()) < now);
+        let late =
+            open.filter(|at| at.after(node.broker().coordinators.transactions.late_after()) < now);
         page.set(catalog::PARTITIONS_WITH_LATE_TRANSACTIONS, late.count());
         let Some(broker) = node.broker.get() else { return };
-        let transactions = &broker.transactions;
+        let transactions = &broker.coordinators.transactions;
         page.set(catalog::TRANSACTION_VERIFICATIONS, transactions.joins.load(Relaxed));
         page.set(
             catalog::TRANSACTION_VERIFICATION_FAILURES,
             transactions.failed_joins.load(Relaxed),
         );
-        write_drivers("transaction", &transactions.coordinator, page);
-        write_drivers("group", &broker.groups, page);
+        for drivers in broker.coordinators.driver_metrics() {
+            write_drivers(&drivers, page);
+        }
     }
 
     fn write_groups(&self, node: &Node, page: &mut Page) {
@@ -118,16 +120,15 @@ impl Coordinators {
     }
 }
 
-/// Writes the state of a coordinator's drivers, with `name` as their label.
-fn write_drivers<K: CoordinatorKind>(name: &str, coordinator: &Coordinator<K>, page: &mut Page) {
-    let counts = coordinator.driver_counts();
-    page.add(catalog::COORDINATOR_PARTITIONS, &[&name, &"active"], counts.active);
-    page.add(catalog::COORDINATOR_PARTITIONS, &[&name, &"loading"], counts.loading);
-    page.add(catalog::COORDINATOR_PARTITIONS, &[&name, &"failed"], counts.failed);
-    page.add(catalog::COORDINATOR_QUEUED_REQUESTS, &[&name], counts.queued_requests);
-    let times = coordinator.driver_times();
-    page.histogram(catalog::COORDINATOR_LOAD_SECONDS, &[&name], &times.loads);
-    page.histogram(catalog::COORDINATOR_COMMIT_SECONDS, &[&name], &times.commits);
+/// Writes the state of a coordinator's drivers.
+fn write_drivers(drivers: &DriverMetrics, page: &mut Page) {
+    let name = drivers.name;
+    page.add(catalog::COORDINATOR_PARTITIONS, &[&name, &"active"], drivers.active);
+    page.add(catalog::COORDINATOR_PARTITIONS, &[&name, &"loading"], drivers.loading);
+    page.add(catalog::COORDINATOR_PARTITIONS, &[&name, &"failed"], drivers.failed);
+    page.add(catalog::COORDINATOR_QUEUED_REQUESTS, &[&name], drivers.queued_requests);
+    page.histogram(catalog::COORDINATOR_LOAD_SECONDS, &[&name], &drivers.times.loads);
+    page.histogram(catalog::COORDINATOR_COMMIT_SECONDS, &[&name], &drivers.times.commits);
 }
 
 /// Reads the replicas here that are in sync, and asks each leader of the other partitions once.
