@@ -230,13 +230,13 @@ impl<K: CoordinatorKind, L: CoordinatorLog> Driver<K, L> {
     }
 
     /// Takes a decision that may concern any group.
-    pub(super) fn decide_exclusively(&mut self, input: Input<K::Request, K::ClusterEvent>) {
+    pub(super) fn decide_exclusively(&mut self, input: Input<K::Request, K::Event>) {
         self.flush();
         self.decide(None, input);
         self.flush();
     }
 
-    fn decide(&mut self, conflict_key: Option<i32>, input: Input<K::Request, K::ClusterEvent>) {
+    fn decide(&mut self, conflict_key: Option<i32>, input: Input<K::Request, K::Event>) {
         let cluster = self.kind.cluster();
         let view = self.kind.view(&cluster);
         let effects = self.shard.handle(input, self.now(), view);

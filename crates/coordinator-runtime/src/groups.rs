@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use millrace_config::{Config, OffsetsTopic, broker, or_zero};
 use millrace_coordinator::group::{
-    ClusterEvent, ClusterView, GroupCounters, GroupStateCounts, Record, RecordError, Request,
-    Response, Settings, Topic, Topics,
+    ClusterView, Event, GroupCounters, GroupStateCounts, Record, RecordError, Request, Response,
+    Settings, Topic, Topics,
 };
 use millrace_coordinator::{GroupShard, Shard};
 use millrace_host::{RwLock, log_limited};
@@ -105,7 +105,7 @@ impl CoordinatorKind for Groups {
     type Request = Request;
     type Response = Response;
     type Record = Record;
-    type ClusterEvent = ClusterEvent;
+    type Event = Event;
     type ClusterSnapshot = ClusterSnapshot;
     type Metrics = GroupShardMetrics;
 
@@ -148,10 +148,10 @@ impl CoordinatorKind for Groups {
         }
     }
 
-    fn cluster_events(&self, delta: &Delta) -> Vec<ClusterEvent> {
+    fn events(&self, delta: &Delta) -> Vec<Event> {
         let deleted = delta.topics_deleted.iter();
         let deleted: Vec<_> = deleted.map(|topic| (topic.name.clone(), topic.id)).collect();
-        if deleted.is_empty() { Vec::new() } else { vec![ClusterEvent::TopicsDeleted(deleted)] }
+        if deleted.is_empty() { Vec::new() } else { vec![Event::TopicsDeleted(deleted)] }
     }
 
     fn collect_metrics(&self, shard: &GroupShard) -> GroupShardMetrics {

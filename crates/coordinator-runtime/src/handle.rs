@@ -89,8 +89,8 @@ impl<K: CoordinatorKind, L: CoordinatorLog> ShardHandle<K, L> {
 
 /// Messages to a driver from within the broker.
 pub(super) enum Command<K: CoordinatorKind> {
-    /// The cluster has changed.
-    ClusterEvent(K::ClusterEvent),
+    /// The cluster has changed, or the broker has done work for the shard.
+    Event(K::Event),
     /// A transaction ends in this partition.
     AppendMarker(Marker, oneshot::Sender<Result<Offset, AppendFailure>>),
     /// Metrics are collected.
@@ -169,8 +169,8 @@ impl<K: CoordinatorKind, L: CoordinatorLog> DriverTask<K, L> {
         }
         match event {
             DriverEvent::Requests => driver.handle_requests(inbox),
-            DriverEvent::Command(Command::ClusterEvent(event)) => {
-                driver.decide_exclusively(Input::ClusterEvent(event))
+            DriverEvent::Command(Command::Event(event)) => {
+                driver.decide_exclusively(Input::Event(event))
             }
             DriverEvent::Command(Command::CollectMetrics(reply)) => {
                 // The request for metrics may have been cancelled.

@@ -22,7 +22,7 @@ pub trait CoordinatorKind: Send + Sync + 'static {
             Request = Self::Request,
             Response = Self::Response,
             Record = Self::Record,
-            ClusterEvent = Self::ClusterEvent,
+            Event = Self::Event,
         > + Default
         + Send
         + 'static;
@@ -32,8 +32,8 @@ pub trait CoordinatorKind: Send + Sync + 'static {
     type Response: Send + 'static;
     /// A record of the log.
     type Record: Send + 'static;
-    /// A change of the cluster that shards must act on.
-    type ClusterEvent: Send + 'static;
+    /// News that a shard must act on: a change of the cluster, or work that the broker has done.
+    type Event: Send + 'static;
     /// The topics and settings that decisions use.
     type ClusterSnapshot: Send + Sync + 'static;
     /// Metrics of a shard.
@@ -73,7 +73,7 @@ pub trait CoordinatorKind: Send + Sync + 'static {
     fn update(&self, config: &Arc<Config>, image: &Arc<Image>, delta: &Delta);
 
     /// The events of a change of the cluster, for every shard.
-    fn cluster_events(&self, delta: &Delta) -> Vec<Self::ClusterEvent>;
+    fn events(&self, delta: &Delta) -> Vec<Self::Event>;
 
     /// The current metrics of this shard.
     fn collect_metrics(&self, shard: &Self::Shard) -> Self::Metrics;

@@ -97,9 +97,9 @@ impl<K: CoordinatorKind> Coordinator<K> {
             }
         }
         for driver in drivers.values() {
-            for event in self.kind.cluster_events(delta) {
+            for event in self.kind.events(delta) {
                 // The driver may have ended.
-                let _ = driver.handle.commands.send(Command::ClusterEvent(event));
+                let _ = driver.handle.commands.send(Command::Event(event));
             }
         }
     }
@@ -154,8 +154,8 @@ impl<K: CoordinatorKind> Coordinator<K> {
     }
 
     /// Gives an event to one shard, if that still runs.
-    pub fn notify(&self, shard: ShardId, event: K::ClusterEvent) {
-        self.command(shard, Command::ClusterEvent(event));
+    pub fn notify(&self, shard: ShardId, event: K::Event) {
+        self.command(shard, Command::Event(event));
     }
 
     /// Appends a transaction's marker through a shard, which sees it in the order of the log.

@@ -267,7 +267,7 @@ async fn deadlines_and_cluster_events_reach_the_shard() {
     let waiting = running.send(SumRequest::WaitUntil(Timestamp(90_000)));
     assert_eq!(waiting.await.unwrap(), Ok(-1));
     assert_eq!(began.elapsed(), Duration::from_secs(90));
-    assert!(running.handle.commands.send(Command::ClusterEvent(7)).is_ok());
+    assert!(running.handle.commands.send(Command::Event(7)).is_ok());
     settle().await;
     assert_eq!(running.ask(SumRequest::Get(7)).await, Ok(7));
     let (reply, measured) = oneshot::channel();

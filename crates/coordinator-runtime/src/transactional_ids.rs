@@ -57,7 +57,7 @@ impl CoordinatorKind for TransactionalIds {
     type Request = Request;
     type Response = Response;
     type Record = Record;
-    type ClusterEvent = Confirmed;
+    type Event = Confirmed;
     type ClusterSnapshot = Settings;
     type Metrics = TransactionCounts;
 
@@ -90,7 +90,7 @@ impl CoordinatorKind for TransactionalIds {
     }
 
     /// The sender of markers follows the images itself.
-    fn cluster_events(&self, _: &Delta) -> Vec<Confirmed> {
+    fn events(&self, _: &Delta) -> Vec<Confirmed> {
         Vec::new()
     }
 

@@ -34,7 +34,7 @@ pub use id::{GroupId, InstanceId, MemberId};
 pub use metrics::{GroupCounters, GroupStateCounts};
 pub use offsets::CommittedOffset;
 pub use record::{Record, RecordError};
-pub use request::{Call, CallVariant, ClientInfo, ClusterEvent, GroupRequest, Request, Response};
+pub use request::{Call, CallVariant, ClientInfo, Event, GroupRequest, Request, Response};
 pub use settings::{GroupSettings, MigrationPolicy, Settings};
 pub use topics::{ClusterView, Topic, Topics};
 pub use visible_topics::VisibleTopics;

@@ -10,8 +10,8 @@ use crate::group::expire::{self, OffsetSweeper};
 use crate::group::state::{Effects, Group, ReplicatedState, SoftState};
 use crate::group::topics::Context;
 use crate::group::{
-    ClusterEvent, ClusterView, CommittedOffset, GroupCounters, GroupId, GroupStateCounts, Record,
-    Request, Response, list,
+    ClusterView, CommittedOffset, Event, GroupCounters, GroupId, GroupStateCounts, Record, Request,
+    Response, list,
 };
 use crate::shard::{Input, Now, RecordOrigin, Shard, TransactionMarker};
 
@@ -27,15 +27,10 @@ impl Shard for GroupShard {
     type Request = Request;
     type Response = Response;
     type Record = Record;
-    type ClusterEvent = ClusterEvent;
+    type Event = Event;
     type ClusterView<'a> = ClusterView<'a>;
 
-    fn handle(
-        &mut self,
-        input: Input<Request, ClusterEvent>,
-        now: Now,
-        view: ClusterView<'_>,
-    ) -> Effects {
+    fn handle(&mut self, input: Input<Request, Event>, now: Now, view: ClusterView<'_>) -> Effects {
         let ClusterView { topics, settings } = view;
         let mut shard = Decision {
             replicated: &self.replicated,
@@ -51,7 +46,7 @@ impl Shard for GroupShard {
                     shard.soft.reschedule(group);
                 }
             }
-            Input::ClusterEvent(ClusterEvent::TopicsDeleted(topics)) => {
+            Input::Event(Event::TopicsDeleted(topics)) => {
                 self.offset_sweeper.add_deleted_topics(topics);
                 self.offset_sweeper.step(&mut shard);
             }

@@ -14,7 +14,7 @@ impl ReplyTo {
 
 /// What a shard is asked to decide on.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Input<Request, ClusterEvent> {
+pub enum Input<Request, Event> {
     /// A caller's request.
     Request {
         /// The caller that waits for the answer.
@@ -22,8 +22,8 @@ pub enum Input<Request, ClusterEvent> {
         /// The request.
         request: Request,
     },
-    /// A change of the cluster, which needs no answer.
-    ClusterEvent(ClusterEvent),
+    /// News from the broker, which needs no answer.
+    Event(Event),
     /// The whole log has been replayed, and this shard now leads. Comes once, before any other
     /// input.
     Loaded,
@@ -109,15 +109,15 @@ pub trait Shard {
     type Response;
     /// A record of the log.
     type Record;
-    /// A change of the cluster that shards must act on.
-    type ClusterEvent;
+    /// News that a shard must act on: a change of the cluster, or work that the broker has done.
+    type Event;
     /// What a decision may look at beside the shard's own state: settings and the cluster's topics.
     type ClusterView<'a>: Copy;
 
     /// Decides on one input.
     fn handle(
         &mut self,
-        input: Input<Self::Request, Self::ClusterEvent>,
+        input: Input<Self::Request, Self::Event>,
         now: Now,
         view: Self::ClusterView<'_>,
     ) -> Effects<Self::Record, Self::Response>;

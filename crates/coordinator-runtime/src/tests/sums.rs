@@ -46,7 +46,7 @@ impl Shard for SumShard {
     type Request = SumRequest;
     type Response = i64;
     type Record = (i32, i64);
-    type ClusterEvent = i64;
+    type Event = i64;
     type ClusterView<'a> = ();
 
     fn handle(
@@ -58,7 +58,7 @@ impl Shard for SumShard {
         let sum = |subject| self.sums.get(&subject).copied().unwrap_or(0);
         match input {
             Input::Loaded => Effects::default(),
-            Input::ClusterEvent(number) => Effects {
+            Input::Event(number) => Effects {
                 records: vec![(i32::try_from(number).unwrap(), number)],
                 ..Effects::default()
             },
@@ -113,7 +113,7 @@ impl CoordinatorKind for Sums {
     type Request = SumRequest;
     type Response = i64;
     type Record = (i32, i64);
-    type ClusterEvent = i64;
+    type Event = i64;
     type ClusterSnapshot = ();
     type Metrics = usize;
 
@@ -140,7 +140,7 @@ impl CoordinatorKind for Sums {
 
     fn update(&self, _config: &Arc<Config>, _image: &Arc<Image>, _delta: &Delta) {}
 
-    fn cluster_events(&self, _delta: &Delta) -> Vec<i64> {
+    fn events(&self, _delta: &Delta) -> Vec<i64> {
         Vec::new()
     }
 

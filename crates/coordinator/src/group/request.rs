@@ -174,7 +174,7 @@ group_requests! {
 /// A change of the cluster that a shard must act on. New topics and partitions need no event: the
 /// shard notices them by the version of its view.
 #[derive(Clone, Debug, PartialEq)]
-pub enum ClusterEvent {
+pub enum Event {
     /// These topics were deleted: their offsets are deleted too.
     TopicsDeleted(Vec<(TopicName, TopicId)>),
 }

@@ -43,7 +43,7 @@ impl Shard for TransactionShard {
     type Request = Request;
     type Response = Response;
     type Record = Record;
-    type ClusterEvent = Confirmed;
+    type Event = Confirmed;
     type ClusterView<'a> = Settings;
 
     fn handle(&mut self, input: Input<Request, Confirmed>, now: Now, view: Settings) -> Effects {
@@ -64,7 +64,7 @@ impl Shard for TransactionShard {
                 let lines = all.filter_map(|(id, one)| filter.list(id, &one.transaction, now.wall));
                 Effects::reply(reply_to, Response::Listed(lines.collect()))
             }
-            Input::ClusterEvent(confirmed) => {
+            Input::Event(confirmed) => {
                 self.decide(&confirmed.id, |decision| decision.confirm(&confirmed))
             }
             Input::Loaded => self.resume(now, view),

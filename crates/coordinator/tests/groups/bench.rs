@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use millrace_coordinator::group::{
-    Call, ClientInfo, ClusterEvent, ClusterView, Record, Request, Response, Settings, Topic, Topics,
+    self, Call, ClientInfo, ClusterView, Record, Request, Response, Settings, Topic, Topics,
 };
 use millrace_coordinator::{
     Effects, GroupShard, Input, Now, RecordOrigin, ReplyTo, Shard, TransactionMarker,
@@ -80,8 +80,8 @@ impl Bench {
         (reply_to, self.give(Input::Request { reply_to, request }))
     }
 
-    pub fn notice(&mut self, notice: ClusterEvent) -> Vec<Event> {
-        self.give(Input::ClusterEvent(notice))
+    pub fn notice(&mut self, notice: group::Event) -> Vec<Event> {
+        self.give(Input::Event(notice))
     }
 
     /// Lets the time pass until `to`, with a tick at each deadline, as a broker does.
@@ -124,7 +124,7 @@ impl Bench {
         self.validate();
     }
 
-    fn give(&mut self, input: Input<Request, ClusterEvent>) -> Vec<Event> {
+    fn give(&mut self, input: Input<Request, group::Event>) -> Vec<Event> {
         let view = ClusterView { topics: &self.topics, settings: &self.settings };
         let now = Now { steady: self.now, wall: Timestamp(self.now.get() + self.wall_ahead_ms) };
         let effects = self.shard.handle(input, now, view);

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use millrace_coordinator::Shard;
-use millrace_coordinator::group::{Call, Response};
+use millrace_coordinator::group::{self, Call, Response};
 use millrace_model::Timestamp;
 use millrace_model::limits::{
     MAX_GROUP_SUBSCRIPTION_BYTES, MAX_PENDING_MEMBERS, MAX_SWEEP_RECORDS,
@@ -173,12 +173,11 @@ fn thousands_of_old_offsets_go_in_slices_and_others_have_their_turn() {
 
 #[test]
 fn a_deleted_topic_goes_in_slices_too() {
-    use millrace_coordinator::group::ClusterEvent;
     let mut bench = unwatched();
     bench.topics.create("t", 5_000);
     bench.ask(8, "a", commit("g", "t", 5_000));
     let deleted = bench.topics.delete("t").expect("just made");
-    let first = bench.notice(ClusterEvent::TopicsDeleted(vec![deleted]));
+    let first = bench.notice(group::Event::TopicsDeleted(vec![deleted]));
     assert_eq!(first.len(), MAX_SWEEP_RECORDS);
     bench.pass(Timestamp(START.get() + 1_000));
     assert_eq!(bench.shard.states().offsets, 0);

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use millrace_coordinator::ReplyTo;
 use millrace_coordinator::group::{
-    Call, ClusterEvent, DeleteGroups, DescribeGroups, FetchOffsets, Response,
+    self, Call, DeleteGroups, DescribeGroups, FetchOffsets, Response,
 };
 use millrace_model::Timestamp;
 use millrace_protocol::messages as wire;
@@ -143,7 +143,7 @@ impl Player {
             }
             "drop" => {
                 let dropped = self.bench.topics.delete(who).expect("a topic");
-                self.bench.notice(ClusterEvent::TopicsDeleted(vec![dropped]))
+                self.bench.notice(group::Event::TopicsDeleted(vec![dropped]))
             }
             "drop-unnoticed" => {
                 self.bench.topics.delete(who).expect("a topic");

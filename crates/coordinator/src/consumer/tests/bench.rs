@@ -146,7 +146,7 @@ impl Bench {
         self.now = end;
     }
 
-    fn decide(&mut self, input: Input<Request, crate::group::ClusterEvent>) {
+    fn decide(&mut self, input: Input<Request, crate::group::Event>) {
         let now = Now { steady: Timestamp(self.now), wall: Timestamp(self.now + self.wall_ahead) };
         let view = ClusterView { topics: &self.topics, settings: &self.settings };
         let effects = self.groups.handle(input, now, view);

@@ -62,7 +62,7 @@ impl Bench {
                 let started =
                     words.get(2).map_or_else(|| self.newest().started, |_| Timestamp(number(2)));
                 let partitions = partitions(words[1]);
-                self.input(Input::ClusterEvent(Confirmed { id: "t".into(), started, partitions }));
+                self.input(Input::Event(Confirmed { id: "t".into(), started, partitions }));
             }
             "sleep" => {
                 self.steady += number(1);
