@@ -7,7 +7,6 @@
 use std::collections::BTreeSet;
 
 use bytes::BytesMut;
-use millrace_coordinator::ReplyTo;
 use millrace_model::{ProducerEpoch, ProducerId, Timestamp};
 use millrace_protocol::batch::{BatchBuilder, BatchOptions, HEADER_BYTES};
 use millrace_protocol::compression::{Compression, CompressionError};
@@ -15,11 +14,11 @@ use millrace_protocol::compression::{Compression, CompressionError};
 use crate::kind::EncodedRecord;
 
 /// Decisions whose records have not been appended yet.
-pub(super) struct PendingBatch<Record, Response> {
+pub(super) struct PendingBatch<Record, Delivery> {
     /// Records in the order in which they were decided.
     pub(super) records: Vec<Record>,
-    /// The answers to send once the records are committed.
-    pub(super) replies: Vec<(ReplyTo, Response)>,
+    /// The replies and work to deliver once the records are committed.
+    pub(super) deliveries: Vec<Delivery>,
     /// The transaction of the records; they then belong to one decision.
     pub(super) producer: Option<(ProducerId, ProducerEpoch)>,
     encoded: Vec<EncodedRecord>,
@@ -29,11 +28,11 @@ pub(super) struct PendingBatch<Record, Response> {
     conflicts_with_all: bool,
 }
 
-impl<Record, Response> Default for PendingBatch<Record, Response> {
+impl<Record, Delivery> Default for PendingBatch<Record, Delivery> {
     fn default() -> Self {
         PendingBatch {
             records: Vec::new(),
-            replies: Vec::new(),
+            deliveries: Vec::new(),
             producer: None,
             encoded: Vec::new(),
             bytes: 0,
@@ -43,7 +42,7 @@ impl<Record, Response> Default for PendingBatch<Record, Response> {
     }
 }
 
-impl<Record, Response> PendingBatch<Record, Response> {
+impl<Record, Delivery> PendingBatch<Record, Delivery> {
     pub(super) fn is_empty(&self) -> bool {
         self.records.is_empty()
     }
@@ -67,7 +66,7 @@ impl<Record, Response> PendingBatch<Record, Response> {
         &mut self,
         conflict_key: Option<i32>,
         records: impl IntoIterator<Item = (Record, EncodedRecord)>,
-        replies: Vec<(ReplyTo, Response)>,
+        deliveries: Vec<Delivery>,
     ) {
         match conflict_key {
             Some(conflict_key) => _ = self.conflict_keys.insert(conflict_key),
@@ -78,7 +77,7 @@ impl<Record, Response> PendingBatch<Record, Response> {
             self.encoded.push(encoded);
             self.records.push(record);
         }
-        self.replies.extend(replies);
+        self.deliveries.extend(deliveries);
     }
 
     /// All records as one batch.

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use millrace_coordinator::{Input, Now, RecordOrigin, ReplyTo, Shard, TransactionMarker};
+use millrace_coordinator::{Delivery, Input, Now, RecordOrigin, ReplyTo, Shard, TransactionMarker};
 use millrace_host::{Clock, Histogram, log_limited};
 use millrace_model::{ErrorCode, Offset, Timestamp};
 use millrace_replication::AppendFailure;
@@ -27,6 +27,9 @@ const CUT_OFF_RECHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The answer to a caller; errors are those of the log, and NOT_COORDINATOR.
 pub(super) type ResponseResult<K> = Result<<K as CoordinatorKind>::Response, ErrorCode>;
+
+/// A reply or a piece of work of a shard of this kind.
+type DeliveryOf<K> = Delivery<<K as CoordinatorKind>::Response, <K as CoordinatorKind>::Work>;
 
 /// A request in the driver's queue.
 pub(super) struct QueuedRequest<K: CoordinatorKind> {
@@ -72,8 +75,8 @@ pub(super) struct Driver<K: CoordinatorKind, L> {
     inline_caller: Option<(ReplyTo, Option<ResponseResult<K>>)>,
     last_caller: u64,
     connections: NewestConnections,
-    pending: PendingBatch<K::Record, K::Response>,
-    uncommitted_replies: VecDeque<UncommittedReplies<K::Response>>,
+    pending: PendingBatch<K::Record, DeliveryOf<K>>,
+    uncommitted: VecDeque<Uncommitted<K>>,
     /// The high watermark; `None` while this broker is cut off, since it may be out of date.
     high_watermark: Option<Offset>,
     /// When the driver's task wakes up if nothing happens.
@@ -82,12 +85,12 @@ pub(super) struct Driver<K: CoordinatorKind, L> {
     is_closed: bool,
 }
 
-/// Answers that wait for the high watermark.
-struct UncommittedReplies<Response> {
-    /// The offset that it must reach.
+/// Replies and work that wait for the high watermark.
+struct Uncommitted<K: CoordinatorKind> {
+    /// The offset that the high watermark must reach.
     end: Offset,
     deadline: Instant,
-    replies: Vec<(ReplyTo, Response)>,
+    deliveries: Vec<DeliveryOf<K>>,
 }
 
 impl<K: CoordinatorKind, L: CoordinatorLog> Driver<K, L> {
@@ -108,7 +111,7 @@ impl<K: CoordinatorKind, L: CoordinatorLog> Driver<K, L> {
             last_caller: 0,
             connections: NewestConnections::default(),
             pending: PendingBatch::default(),
-            uncommitted_replies: VecDeque::new(),
+            uncommitted: VecDeque::new(),
             high_watermark: None,
             is_closed: false,
         }
@@ -172,7 +175,7 @@ impl<K: CoordinatorKind, L: CoordinatorLog> Driver<K, L> {
             let wait = deadline.get().saturating_sub(self.now().steady.get());
             now + Duration::from_millis(u64::try_from(wait).unwrap_or(0))
         });
-        let answers = match (self.uncommitted_replies.front(), self.high_watermark) {
+        let answers = match (self.uncommitted.front(), self.high_watermark) {
             (Some(_), None) => now + CUT_OFF_RECHECK_INTERVAL,
             (Some(first), Some(_)) => first.deadline,
             (None, _) => longest,
@@ -239,9 +242,10 @@ impl<K: CoordinatorKind, L: CoordinatorLog> Driver<K, L> {
     fn decide(&mut self, conflict_key: Option<i32>, input: Input<K::Request, K::Event>) {
         let cluster = self.kind.cluster();
         let view = self.kind.view(&cluster);
-        let effects = self.shard.handle(input, self.now(), view);
+        let mut effects = self.shard.handle(input, self.now(), view);
+        let deliveries = effects.take_deliveries();
         if effects.records.is_empty() {
-            return self.answer_at(self.log_end, effects.replies);
+            return self.deliver_at(self.log_end, deliveries);
         }
         if effects.producer.is_some() || !effects.atomic {
             self.flush();
@@ -252,7 +256,7 @@ impl<K: CoordinatorKind, L: CoordinatorLog> Driver<K, L> {
             Err(why) => {
                 log_limited!(error, K::TOPIC, topic = K::TOPIC, %why,
                     "cannot encode a coordinator's record; the request fails");
-                return self.refuse(effects.replies, ErrorCode::UnknownServerError);
+                return self.refuse(deliveries, ErrorCode::UnknownServerError);
             }
         };
         let bytes = encoded.iter().map(EncodedRecord::size).sum();
@@ -262,9 +266,9 @@ impl<K: CoordinatorKind, L: CoordinatorLog> Driver<K, L> {
                 self.flush();
             }
             self.pending.producer = effects.producer;
-            self.pending.add(conflict_key, records, effects.replies);
+            self.pending.add(conflict_key, records, deliveries);
         } else {
-            self.add_divisible(conflict_key, records, effects.replies);
+            self.add_divisible(conflict_key, records, deliveries);
         }
         if effects.producer.is_some() {
             self.flush();
@@ -276,18 +280,18 @@ impl<K: CoordinatorKind, L: CoordinatorLog> Driver<K, L> {
         &mut self,
         conflict_key: Option<i32>,
         records: impl Iterator<Item = (K::Record, EncodedRecord)>,
-        replies: Vec<(ReplyTo, K::Response)>,
+        deliveries: Vec<DeliveryOf<K>>,
     ) {
         let limit = self.log.max_batch_bytes();
         for (record, encoded) in records {
             if !self.pending.has_room(encoded.size(), limit)
                 && let Err(code) = self.append_pending()
             {
-                return self.refuse(replies, code);
+                return self.refuse(deliveries, code);
             }
             self.pending.add(conflict_key, [(record, encoded)], Vec::new());
         }
-        self.pending.replies.extend(replies);
+        self.pending.deliveries.extend(deliveries);
     }
 
     /// Appends the pending records; if that fails, their callers get the error.
@@ -315,59 +319,73 @@ impl<K: CoordinatorKind, L: CoordinatorLog> Driver<K, L> {
                     self.shard.replay(record, RecordOrigin { offset, producer });
                 }
                 self.log_end = end;
-                self.answer_at(end, pending.replies);
+                self.deliver_at(end, pending.deliveries);
                 Ok(())
             }
             Err(failure) => {
                 log_limited!(info, K::TOPIC, topic = K::TOPIC, partition = self.partition,
                     %failure, "the log refused a coordinator's records; clients will retry");
                 let code = code_of_append(&failure);
-                self.refuse(pending.replies, code);
+                self.refuse(pending.deliveries, code);
                 Err(code)
             }
         }
     }
 
-    fn refuse(&mut self, replies: Vec<(ReplyTo, K::Response)>, error: ErrorCode) {
-        for (to, _) in replies {
-            self.answer(to, Err(error));
+    /// Gives the callers an error, and drops the work: its records are not in the log.
+    fn refuse(&mut self, deliveries: Vec<DeliveryOf<K>>, error: ErrorCode) {
+        for delivery in deliveries {
+            if let Delivery::Reply(to, _) = delivery {
+                self.answer(to, Err(error));
+            }
         }
     }
 
-    /// Sends answers once the high watermark has reached `end`.
-    fn answer_at(&mut self, end: Offset, mut replies: Vec<(ReplyTo, K::Response)>) {
-        let committed = self.high_watermark >= Some(end);
-        for (to, response) in replies.extract_if(.., |(to, _)| committed || K::skips_commit(*to)) {
-            self.answer(to, Ok(response));
+    /// Delivers replies and work once the high watermark has reached `end`.
+    fn deliver_at(&mut self, end: Offset, mut deliveries: Vec<DeliveryOf<K>>) {
+        if self.high_watermark >= Some(end) {
+            return deliveries.into_iter().for_each(|delivery| self.deliver(delivery));
         }
-        if replies.is_empty() {
+        for early in deliveries.extract_if(.., |delivery| K::skips_commit(delivery)) {
+            self.deliver(early);
+        }
+        if deliveries.is_empty() {
             return;
         }
         let deadline = self.clock.now() + self.options.commit_timeout;
-        self.uncommitted_replies.push_back(UncommittedReplies { end, deadline, replies });
+        self.uncommitted.push_back(Uncommitted { end, deadline, deliveries });
     }
 
-    /// Sends the answers that are committed, and REQUEST_TIMED_OUT for those that waited too long.
+    /// Delivers what is committed. A caller that has waited too long gets REQUEST_TIMED_OUT; work
+    /// waits on.
     pub(super) fn answer_committed(&mut self) -> Result<(), LeadershipLost> {
         let offsets = self.log.offsets()?;
         self.high_watermark = (!offsets.is_cut_off).then_some(offsets.high_watermark);
         let now = self.clock.now();
         let high_watermark = self.high_watermark;
-        let is_due = |first: &mut UncommittedReplies<_>| {
-            Some(first.end) <= high_watermark || first.deadline <= now
-        };
-        while let Some(first) = self.uncommitted_replies.pop_front_if(is_due) {
+        let is_due =
+            |first: &mut Uncommitted<K>| Some(first.end) <= high_watermark || first.deadline <= now;
+        while let Some(first) = self.uncommitted.pop_front_if(is_due) {
             let committed = Some(first.end) <= high_watermark;
             self.times.commits.observe(now + self.options.commit_timeout - first.deadline);
-            for (to, response) in first.replies {
-                match to {
-                    _ if committed => self.answer(to, Ok(response)),
-                    ReplyTo::BROKER => self.answer_at(self.log_end, vec![(to, response)]),
-                    _ => self.answer(to, Err(ErrorCode::RequestTimedOut)),
+            for delivery in first.deliveries {
+                match delivery {
+                    _ if committed => self.deliver(delivery),
+                    Delivery::Work(_) => self.deliver_at(self.log_end, vec![delivery]),
+                    Delivery::Reply(to, _) => self.answer(to, Err(ErrorCode::RequestTimedOut)),
                 }
             }
         }
         Ok(())
+    }
+
+    fn deliver(&mut self, delivery: DeliveryOf<K>) {
+        match delivery {
+            Delivery::Reply(to, response) => self.answer(to, Ok(response)),
+            Delivery::Work(work) => {
+                self.kind.after_commit((self.partition, self.log.epoch()), work)
+            }
+        }
     }
 
     fn answer(&mut self, to: ReplyTo, answer: ResponseResult<K>) {
@@ -378,8 +396,6 @@ impl<K: CoordinatorKind, L: CoordinatorLog> Driver<K, L> {
         } else if let Some(caller) = self.callers.remove(&to) {
             // The caller may have disconnected.
             let _ = caller.send(answer);
-        } else if let (ReplyTo::BROKER, Ok(response)) = (to, answer) {
-            self.kind.committed((self.partition, self.log.epoch()), response);
         }
     }
 }

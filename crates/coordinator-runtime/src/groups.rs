@@ -1,5 +1,6 @@
 //! The group coordinator: shards of groups over `__consumer_offsets`.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 
 use millrace_config::{Config, OffsetsTopic, broker, or_zero};
@@ -16,7 +17,7 @@ use millrace_protocol::hash::java_string_hash;
 use millrace_protocol::messages::create_topics_request::CreatableTopic;
 
 use crate::group_settings::group_settings;
-use crate::kind::{CoordinatorKind, DriverOptions, EncodedRecord};
+use crate::kind::{CoordinatorKind, DriverOptions, EncodedRecord, ShardId};
 use crate::topics;
 
 /// The group coordinator.
@@ -106,6 +107,7 @@ impl CoordinatorKind for Groups {
     type Response = Response;
     type Record = Record;
     type Event = Event;
+    type Work = Infallible;
     type ClusterSnapshot = ClusterSnapshot;
     type Metrics = GroupShardMetrics;
 
@@ -169,6 +171,10 @@ impl CoordinatorKind for Groups {
 
     fn can_run_inline(&self, request: &Request) -> bool {
         request.call.runs_inline()
+    }
+
+    fn after_commit(&self, _shard: ShardId, work: Infallible) {
+        match work {}
     }
 
     fn encode(&self, record: &Record) -> Result<EncodedRecord, String> {

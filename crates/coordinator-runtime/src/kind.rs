@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use millrace_config::Config;
-use millrace_coordinator::{ReplyTo, Shard};
+use millrace_coordinator::{Delivery, Shard};
 use millrace_metadata::{Delta, Image};
 use millrace_model::{LeaderEpoch, PartitionId};
 use millrace_protocol::compression::Compression;
@@ -23,6 +23,7 @@ pub trait CoordinatorKind: Send + Sync + 'static {
             Response = Self::Response,
             Record = Self::Record,
             Event = Self::Event,
+            Work = Self::Work,
         > + Default
         + Send
         + 'static;
@@ -34,6 +35,8 @@ pub trait CoordinatorKind: Send + Sync + 'static {
     type Record: Send + 'static;
     /// News that a shard must act on: a change of the cluster, or work that the broker has done.
     type Event: Send + 'static;
+    /// What the broker does for a shard after a commit.
+    type Work: Send + 'static;
     /// The topics and settings that decisions use.
     type ClusterSnapshot: Send + Sync + 'static;
     /// Metrics of a shard.
@@ -87,11 +90,12 @@ pub trait CoordinatorKind: Send + Sync + 'static {
     /// decision is quick, and gains little from sharing a batch with other requests.
     fn can_run_inline(&self, request: &Self::Request) -> bool;
 
-    /// Takes a reply to [`ReplyTo::BROKER`], once the records before it are committed.
-    fn committed(&self, _shard: ShardId, _response: Self::Response) {}
+    /// Begins a shard's work, whose records are committed. The driver is locked meanwhile, so this
+    /// must not wait.
+    fn after_commit(&self, shard: ShardId, work: Self::Work);
 
-    /// Whether a planted bug sends this reply early.
-    fn skips_commit(_to: ReplyTo) -> bool {
+    /// Whether a planted bug delivers this reply or work before its commit.
+    fn skips_commit(_delivery: &Delivery<Self::Response, Self::Work>) -> bool {
         false
     }
 

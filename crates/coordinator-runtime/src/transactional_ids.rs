@@ -6,8 +6,9 @@ use std::time::Duration;
 use millrace_config::{Config, broker, configs_of, topic};
 use millrace_coordinator::txn::{
     Confirmed, Markers, Record, Request, Response, Settings, TransactionCounts, TransactionShard,
+    Work,
 };
-use millrace_coordinator::{ReplyTo, Shard};
+use millrace_coordinator::{Delivery, Shard};
 use millrace_host::{RwLock, log_limited};
 use millrace_metadata::{Delta, Image, Resource, ResourceKind};
 use millrace_model::Planted;
@@ -58,6 +59,7 @@ impl CoordinatorKind for TransactionalIds {
     type Response = Response;
     type Record = Record;
     type Event = Confirmed;
+    type Work = Work;
     type ClusterSnapshot = Settings;
     type Metrics = TransactionCounts;
 
@@ -111,11 +113,11 @@ impl CoordinatorKind for TransactionalIds {
         !matches!(request, Request::List(_))
     }
 
-    fn committed(&self, shard: ShardId, response: Response) {
-        match response {
+    fn after_commit(&self, shard: ShardId, work: Work) {
+        match work {
             // The receiver ends when the broker stops.
-            Response::Markers(markers) => _ = self.decided.send((shard, markers)),
-            Response::TimedOut(id) => {
+            Work::SendMarkers(markers) => _ = self.decided.send((shard, markers)),
+            Work::LogTimeout(id) => {
                 log_limited!(
                     info,
                     shard.0,
@@ -124,14 +126,13 @@ impl CoordinatorKind for TransactionalIds {
                      transaction.timeout.ms"
                 );
             }
-            other => debug_assert!(false, "{other:?} is not for the broker"),
         }
     }
 
-    fn skips_commit(to: ReplyTo) -> bool {
-        match to {
-            ReplyTo::BROKER => Planted::MarkersBeforeCommit.is_here(),
-            _ => Planted::AnswersBeforeCommit.is_here(),
+    fn skips_commit(delivery: &Delivery<Response, Work>) -> bool {
+        match delivery {
+            Delivery::Work(_) => Planted::MarkersBeforeCommit.is_here(),
+            Delivery::Reply(..) => Planted::AnswersBeforeCommit.is_here(),
         }
     }
 

@@ -1,6 +1,8 @@
 //! The shard of all groups of one partition of `__consumer_offsets`: dispatches inputs and applies
 //! records.
 
+use std::convert::Infallible;
+
 use millrace_model::Timestamp;
 
 use crate::consumer;
@@ -28,6 +30,7 @@ impl Shard for GroupShard {
     type Response = Response;
     type Record = Record;
     type Event = Event;
+    type Work = Infallible;
     type ClusterView<'a> = ClusterView<'a>;
 
     fn handle(&mut self, input: Input<Request, Event>, now: Now, view: ClusterView<'_>) -> Effects {

@@ -20,7 +20,8 @@
 //!    state read-only, soft state to change (timers, waiting callers), and a context: the time, the
 //!    settings, the cluster's topics.
 //! 3. The shard returns [`Effects`]: records, and answers. A JoinGroup may get its answer many
-//!    inputs later, from the decision that completes the rebalance.
+//!    inputs later, from the decision that completes the rebalance. Work for the broker, such as a
+//!    transaction's markers, is in [`Effects::after_commit`]; its result returns as [`Input::Event`].
 //! 4. The broker appends the records as one batch, calls [`Shard::replay`] for each with its
 //!    offset, and sends the answers when the high watermark has passed the end of the log.
 //! 5. The broker sends [`Input::Tick`] at [`Shard::next_deadline`] for sessions that end,
@@ -55,4 +56,6 @@ pub mod txn;
 mod wire;
 
 pub use group_shard::GroupShard;
-pub use shard::{Effects, Input, Now, RecordOrigin, ReplyTo, Shard, TransactionMarker};
+pub use shard::{
+    AfterCommit, Delivery, Effects, Input, Now, RecordOrigin, ReplyTo, Shard, TransactionMarker,
+};

@@ -1,16 +1,13 @@
 //! Decide, append, replay: the contract between a coordinator and what drives it.
 
+use std::convert::Infallible;
+
 use millrace_model::{Offset, ProducerEpoch, ProducerId, Timestamp};
 
 /// Identifies a waiting caller. It is opaque, so that a decision can store it with a waiting member
 /// and answer much later.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReplyTo(pub u64);
-
-impl ReplyTo {
-    /// The broker itself, for work that must wait for a commit. Such a reply never times out.
-    pub const BROKER: ReplyTo = ReplyTo(u64::MAX);
-}
 
 /// What a shard is asked to decide on.
 #[derive(Clone, Debug, PartialEq)]
@@ -31,10 +28,10 @@ pub enum Input<Request, Event> {
     Tick,
 }
 
-/// The result of a decision, in this order: append the records, apply them, and send the replies
-/// once the high watermark covers the log end at the time of the decision.
+/// The result of a decision, in this order: append the records, apply them, and deliver replies
+/// and work once the high watermark covers the log end at the time of the decision.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Effects<Record, Response> {
+pub struct Effects<Record, Response, Work = Infallible> {
     /// Records to append.
     pub records: Vec<Record>,
     /// Whether the records must be in one batch. If not, the driver may split them into several
@@ -45,18 +42,60 @@ pub struct Effects<Record, Response> {
     pub producer: Option<(ProducerId, ProducerEpoch)>,
     /// Answers. Reads wait like writes, so that no client sees state that could still be lost.
     pub replies: Vec<(ReplyTo, Response)>,
+    /// Work for the broker. Unlike a reply it never times out: it waits for the commit as long as
+    /// the shard runs. If the records cannot be appended, it is dropped.
+    pub after_commit: Vec<AfterCommit<Work>>,
 }
 
-impl<Record, Response> Default for Effects<Record, Response> {
+/// Work that the broker must not begin before the decision's records are committed.
+#[derive(Clone, Debug, PartialEq)]
+pub struct AfterCommit<Work> {
+    work: Work,
+    /// How many of the decision's replies are delivered before this work.
+    replies_before: usize,
+}
+
+/// A reply or a piece of work, on its way out of a shard.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Delivery<Response, Work> {
+    /// A response for a waiting caller.
+    Reply(ReplyTo, Response),
+    /// Work for the broker.
+    Work(Work),
+}
+
+impl<Record, Response, Work> Default for Effects<Record, Response, Work> {
     fn default() -> Self {
-        Effects { records: Vec::new(), atomic: true, producer: None, replies: Vec::new() }
+        Effects {
+            records: Vec::new(),
+            atomic: true,
+            producer: None,
+            replies: Vec::new(),
+            after_commit: Vec::new(),
+        }
     }
 }
 
-impl<Record, Response> Effects<Record, Response> {
+impl<Record, Response, Work> Effects<Record, Response, Work> {
     /// Effects that consist of one answer.
     pub fn reply(to: ReplyTo, response: Response) -> Self {
         Effects { replies: vec![(to, response)], ..Effects::default() }
+    }
+
+    /// Has the broker do `work` after the commit.
+    pub fn push_after_commit(&mut self, work: Work) {
+        self.after_commit.push(AfterCommit { work, replies_before: self.replies.len() });
+    }
+
+    /// Takes out the replies and the work, in the order in which they were decided.
+    pub fn take_deliveries(&mut self) -> Vec<Delivery<Response, Work>> {
+        let replies = std::mem::take(&mut self.replies).into_iter();
+        let mut deliveries: Vec<_> =
+            replies.map(|(to, response)| Delivery::Reply(to, response)).collect();
+        for (work_before, next) in self.after_commit.drain(..).enumerate() {
+            deliveries.insert(next.replies_before + work_before, Delivery::Work(next.work));
+        }
+        deliveries
     }
 }
 
@@ -111,6 +150,8 @@ pub trait Shard {
     type Record;
     /// News that a shard must act on: a change of the cluster, or work that the broker has done.
     type Event;
+    /// What the broker does for the shard after a commit; [`Infallible`] if there is nothing.
+    type Work;
     /// What a decision may look at beside the shard's own state: settings and the cluster's topics.
     type ClusterView<'a>: Copy;
 
@@ -120,7 +161,7 @@ pub trait Shard {
         input: Input<Self::Request, Self::Event>,
         now: Now,
         view: Self::ClusterView<'_>,
-    ) -> Effects<Self::Record, Self::Response>;
+    ) -> Effects<Self::Record, Self::Response, Self::Work>;
 
     /// Applies a record.
     fn replay(&mut self, record: Self::Record, origin: RecordOrigin);
@@ -131,4 +172,23 @@ pub trait Shard {
     /// When the shard needs [`Input::Tick`] next, by the steady clock; `None` for never. It may
     /// change with every input.
     fn next_deadline(&self) -> Option<Timestamp>;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Delivery::{Reply, Work};
+    use super::*;
+
+    #[test]
+    fn replies_and_work_are_delivered_in_the_order_of_the_decision() {
+        let mut effects = Effects::<(), char, u8>::default();
+        effects.push_after_commit(1);
+        effects.replies.push((ReplyTo(7), 'a'));
+        effects.push_after_commit(2);
+        effects.push_after_commit(3);
+        effects.replies.push((ReplyTo(8), 'b'));
+        let expected = [Work(1), Reply(ReplyTo(7), 'a'), Work(2), Work(3), Reply(ReplyTo(8), 'b')];
+        assert_eq!(effects.take_deliveries(), expected);
+        assert_eq!(effects, Effects::default());
+    }
 }

@@ -1,6 +1,7 @@
 //! A shard that adds numbers by subject.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -11,7 +12,7 @@ use millrace_model::{ProducerEpoch, ProducerId, Timestamp};
 use millrace_protocol::compression::Compression;
 use millrace_protocol::messages::create_topics_request::CreatableTopic;
 
-use crate::{CoordinatorKind, DriverOptions, EncodedRecord};
+use crate::{CoordinatorKind, DriverOptions, EncodedRecord, ShardId};
 
 /// A subject whose records cannot be read again.
 pub const BROKEN: i32 = 666;
@@ -47,6 +48,7 @@ impl Shard for SumShard {
     type Response = i64;
     type Record = (i32, i64);
     type Event = i64;
+    type Work = Infallible;
     type ClusterView<'a> = ();
 
     fn handle(
@@ -83,6 +85,7 @@ impl Shard for SumShard {
                     records: numbers.into_iter().map(|n| (subject, n)).collect(),
                     atomic,
                     producer: producer.map(|id| (ProducerId(id), ProducerEpoch(0))),
+                    after_commit: Vec::new(),
                 },
             },
         }
@@ -114,6 +117,7 @@ impl CoordinatorKind for Sums {
     type Response = i64;
     type Record = (i32, i64);
     type Event = i64;
+    type Work = Infallible;
     type ClusterSnapshot = ();
     type Metrics = usize;
 
@@ -157,6 +161,10 @@ impl CoordinatorKind for Sums {
 
     fn can_run_inline(&self, request: &SumRequest) -> bool {
         !matches!(request, SumRequest::GetAll)
+    }
+
+    fn after_commit(&self, _shard: ShardId, work: Infallible) {
+        match work {}
     }
 
     fn encode(&self, (subject, number): &(i32, i64)) -> Result<EncodedRecord, String> {

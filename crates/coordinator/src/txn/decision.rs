@@ -7,7 +7,7 @@ use std::sync::Arc;
 use millrace_model::limits::MAX_TRANSACTION_WAITERS;
 use millrace_model::{ErrorCode, Timestamp};
 
-use super::{Change, Record, Response, Settings, State, TopicPartition, Transaction};
+use super::{Change, Record, Response, Settings, State, TopicPartition, Transaction, Work};
 use crate::shard::{Effects, Now, ReplyTo};
 
 /// How long a request waits for the end of a transaction before it gets CONCURRENT_TRANSACTIONS.
@@ -43,7 +43,7 @@ pub(super) struct Decision<'a> {
     pub soft: &'a mut SoftState,
     pub now: Now,
     pub settings: Settings,
-    pub effects: Effects<Record, Response>,
+    pub effects: Effects<Record, Response, Work>,
 }
 
 impl Decision<'_> {

@@ -4,8 +4,8 @@
 use millrace_model::{ErrorCode, Planted, Timestamp};
 
 use super::decision::Decision;
-use super::{Outcome, Record, Response, Settings, State, Transaction};
-use crate::shard::{Now, ReplyTo};
+use super::{Outcome, Record, Response, Settings, State, Transaction, Work};
+use crate::shard::Now;
 
 /// If the log refuses a record that no client asked for, it is written again after this long.
 const RETRY_MS: i64 = 200;
@@ -47,7 +47,7 @@ impl Decision<'_> {
             }
             State::Ongoing => {
                 self.write(current.fenced(Outcome::Abort, Some(current.producer)));
-                self.effects.replies.push((ReplyTo::BROKER, Response::TimedOut(self.id.clone())));
+                self.effects.push_after_commit(Work::LogTimeout(self.id.clone()));
             }
             State::Prepare(outcome) => self.complete(&current, outcome),
             State::Empty | State::Complete(_) => {

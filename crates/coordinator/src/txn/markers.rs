@@ -6,8 +6,7 @@ use std::sync::Arc;
 use millrace_model::{Planted, Timestamp};
 
 use super::decision::Decision;
-use super::{Outcome, Response, State, TopicPartition, Transaction};
-use crate::shard::ReplyTo;
+use super::{Outcome, State, TopicPartition, Transaction, Work};
 
 /// A transaction whose markers the broker must send until every partition has confirmed (rule 9).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,7 +36,7 @@ impl Decision<'_> {
             && let State::Prepare(_) = current.state
         {
             let markers = Markers { id: self.id.clone(), transaction: current.clone() };
-            self.effects.replies.push((ReplyTo::BROKER, Response::Markers(markers)));
+            self.effects.push_after_commit(Work::SendMarkers(markers));
         }
     }
 

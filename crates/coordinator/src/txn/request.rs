@@ -45,10 +45,15 @@ pub enum Response {
     Described(describe_transactions_response::TransactionState),
     /// The transactional ids that pass the filter.
     Listed(Vec<list_transactions_response::TransactionState>),
-    /// For [`crate::ReplyTo::BROKER`]: markers to send.
-    Markers(Markers),
-    /// For [`crate::ReplyTo::BROKER`]: the transaction of this id was aborted by its timeout.
-    TimedOut(Arc<str>),
+}
+
+/// What the broker does for a shard once the decision's records are committed (rule 1).
+#[derive(Clone, Debug, PartialEq)]
+pub enum Work {
+    /// Send a transaction's markers.
+    SendMarkers(Markers),
+    /// Log that the transaction of this id was aborted by its timeout.
+    LogTimeout(Arc<str>),
 }
 
 /// The broker's settings that decisions use.

@@ -9,11 +9,12 @@ use millrace_model::{ErrorCode, Timestamp};
 use super::decision::{Decision, SoftState};
 use super::describe::describe;
 use super::{
-    Confirmed, Record, Request, Response, Settings, State, Transaction, TransactionCounts, expire,
+    Confirmed, Record, Request, Response, Settings, State, Transaction, TransactionCounts, Work,
+    expire,
 };
 use crate::shard::{Input, Now, RecordOrigin, Shard, TransactionMarker};
 
-type Effects = crate::shard::Effects<Record, Response>;
+type Effects = crate::shard::Effects<Record, Response, Work>;
 
 /// The transactional ids of one partition. A tick handles one id.
 #[derive(Debug, Default)]
@@ -44,6 +45,7 @@ impl Shard for TransactionShard {
     type Response = Response;
     type Record = Record;
     type Event = Confirmed;
+    type Work = Work;
     type ClusterView<'a> = Settings;
 
     fn handle(&mut self, input: Input<Request, Confirmed>, now: Now, view: Settings) -> Effects {
@@ -113,7 +115,8 @@ impl TransactionShard {
         for (id, mut entry) in std::mem::take(&mut self.entries) {
             entry.soft.deadline = expire::deadline(&entry.transaction, now, settings);
             self.put(id.clone(), entry);
-            effects.replies.extend(self.decide(&id, |decision| decision.send_markers()).replies);
+            let resent = self.decide(&id, |decision| decision.send_markers());
+            effects.after_commit.extend(resent.after_commit);
         }
         effects
     }

@@ -17,7 +17,7 @@ use millrace_model::{Offset, Planted, ProducerId, Timestamp};
 use millrace_protocol::messages::list_transactions_request::ListTransactionsRequest;
 
 use crate::txn::*;
-use crate::{Input, Now, RecordOrigin, ReplyTo, Shard};
+use crate::{Delivery, Input, Now, RecordOrigin, ReplyTo, Shard};
 
 const SETTINGS: Settings =
     Settings { max_timeout_ms: 9_000, id_expiration_ms: 3_000, max_batch_bytes: 300 };
@@ -111,7 +111,8 @@ impl Bench {
 
     fn input(&mut self, input: Input<Request, Confirmed>) {
         let now = Now { steady: Timestamp(self.steady), wall: Timestamp(self.wall) };
-        let effects = self.shard.handle(input, now, SETTINGS);
+        let mut effects = self.shard.handle(input, now, SETTINGS);
+        let deliveries = effects.take_deliveries();
         if !effects.records.is_empty() && std::mem::take(&mut self.refuses) {
             return self.seen.push("not appended".to_owned());
         }
@@ -126,7 +127,10 @@ impl Bench {
             self.shard.replay(record.clone(), ORIGIN);
             self.log.push(record);
         }
-        self.seen.extend(effects.replies.into_iter().map(|(_, response)| render(response)));
+        self.seen.extend(deliveries.into_iter().map(|delivery| match delivery {
+            Delivery::Reply(_, response) => render(response),
+            Delivery::Work(work) => render_work(work),
+        }));
     }
 }
 
@@ -193,10 +197,15 @@ fn render(response: Response) -> String {
             format!("{} since {} [{topics}]", one.transaction_state, one.transaction_start_time_ms)
         }
         Response::Listed(lines) => format!("{} listed", lines.len()),
-        Response::Markers(markers) => {
+    }
+}
+
+fn render_work(work: Work) -> String {
+    match work {
+        Work::SendMarkers(markers) => {
             format!("markers {}", letters(&markers.transaction.partitions))
         }
-        Response::TimedOut(_) => "timed out".to_owned(),
+        Work::LogTimeout(_) => "timed out".to_owned(),
     }
 }
 
