@@ -3,7 +3,7 @@
 //!
 //! - `join`: before a transaction's first batch, the leader asks the coordinator;
 //! - `end`: after its outcome is committed, the coordinator has the leaders write markers;
-//! - `peers`: carries both questions to other brokers;
+//! - `peers`: carries both requests to other brokers;
 //! - `wire`: their form in `proto/transactions.proto`.
 
 mod end;
@@ -21,13 +21,12 @@ use millrace_metadata::{Delta, Image, feature_names};
 use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, PartitionId};
 use millrace_quorum::Quorum;
 use millrace_replication::Replicas;
-use millrace_rpc::PeerChannels;
+use millrace_rpc::{ExchangeClient, PeerChannels};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use crate::{Coordinator, Groups, TransactionalIds};
 pub use join::TransactionalWriter;
-use peers::Peers;
 
 /// As in Kafka, a transaction counts as late this long after the longest timeout.
 const LATE_AFTER: Duration = Duration::from_secs(5 * 60);
@@ -48,7 +47,7 @@ pub struct Transactions {
     quorum: Quorum,
     replicas: Replicas,
     groups: Arc<Coordinator<Groups>>,
-    peers: Peers,
+    peers: ExchangeClient<peers::Service>,
     /// `transaction.partition.verification.enable`.
     verifies_partitions: AtomicBool,
     /// `transaction.max.timeout.ms`.
@@ -77,7 +76,7 @@ impl Transactions {
             quorum,
             replicas,
             groups,
-            peers: Peers::new(channels),
+            peers: ExchangeClient::new(channels),
             verifies_partitions: true.into(),
             max_timeout: config.settings.get(broker::TRANSACTION_MAX_TIMEOUT_MS),
             stopping: CancellationToken::new(),

@@ -5,6 +5,8 @@
 //! - [`PeerServer`] serves them on a connection. [`is_peer_connection`] recognizes such a
 //!   connection by its first bytes, and [`PrefixedStream`] puts those back.
 //! - [`StreamingService`] and [`PeerChannel::open`] stream long messages without copying them.
+//! - An [`Exchange`] carries many small requests on one stream for each peer, and matches the
+//!   responses to them by number.
 //! - [`PeerChannels`] connects to a peer at the first call, with one connection for each
 //!   [`ChannelPurpose`], and connects again after a failure. [`PeerChannel::connection_state`]
 //!   reports broken connections. A [`Dial`] adds TLS and SASL, which this crate does not know.
@@ -16,6 +18,7 @@ mod calls;
 mod channel;
 mod channels;
 mod dial;
+mod exchange;
 mod executor;
 mod identity;
 mod pieces;
@@ -35,6 +38,7 @@ pub use calls::{
 pub use channel::{ConnectionFailure, ConnectionState, PeerChannel};
 pub use channels::{ChannelPurpose, PeerChannels};
 pub use dial::{Callee, Dial, PeerListener};
+pub use exchange::{Exchange, ExchangeClient, ExchangeStream, exchange_routes};
 pub use identity::{NodeIdentity, PeerIdentity};
 pub use pieces::{PieceWriter, encode_message};
 pub use prefixed_stream::{PrefixedStream, is_peer_connection};
