@@ -84,10 +84,12 @@ impl NewestConnections {
 
     /// Closes all connections, since this broker's next shard would not know their order.
     pub(super) fn close_all(&mut self) {
-        for (connection, _) in std::mem::take(&mut self.newest).values() {
-            if !Planted::OldConnectionsKept.is_here() {
-                connection.close();
-            }
+        let newest = std::mem::take(&mut self.newest);
+        if Planted::OldConnectionsKept.is_here() {
+            return;
+        }
+        for (connection, _) in newest.values() {
+            connection.close();
         }
     }
 }

@@ -100,7 +100,11 @@ impl Transactions {
         while let Some(partitions) = unsent {
             // Rule 9: one image gives both the right to coordinate and the leader epochs.
             let image = ending.transactions.quorum.image();
-            if !ending.coordinates(&image) && !Planted::EndFromTwoImages.is_here() {
+            let mut coordinates = ending.coordinates(&image);
+            if Planted::EndFromTwoImages.is_here() {
+                coordinates = true;
+            }
+            if !coordinates {
                 return;
             }
             let (by_leader, deleted) = by_leader(&image, partitions);

@@ -120,9 +120,11 @@ impl Reader<'_> {
         partition: i32,
         committed: Option<&CommittedOffset>,
     ) -> OffsetFetchResponsePartitions {
-        let unstable = self.require_stable
-            && self.offsets.is_pending(self.group, topic, partition)
-            && !Planted::UnstableOffsetsServed.is_here();
+        let mut unstable =
+            self.require_stable && self.offsets.is_pending(self.group, topic, partition);
+        if Planted::UnstableOffsetsServed.is_here() {
+            unstable = false;
+        }
         let committed = committed.filter(|_| !unstable);
         OffsetFetchResponsePartitions {
             partition_index: partition,

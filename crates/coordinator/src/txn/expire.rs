@@ -13,8 +13,10 @@ const RETRY_MS: i64 = 200;
 /// When this state changes without a request, by the steady clock. A record from a coordinator whose
 /// clock was ahead does not make the wait longer than the timeout.
 pub(super) fn deadline(of: &Transaction, now: Now, settings: Settings) -> Option<Timestamp> {
+    if Planted::NoTransactionTimeout.is_here() && of.state == State::Ongoing {
+        return None;
+    }
     let (since, limit_ms) = match of.state {
-        State::Ongoing if Planted::NoTransactionTimeout.is_here() => return None,
         State::Ongoing => (of.started, of.timeout_ms),
         State::Prepare(_) => return of.partitions.is_empty().then_some(now.steady),
         State::Empty | State::Complete(_) => (of.updated, settings.id_expiration_ms),
@@ -41,10 +43,10 @@ impl Decision<'_> {
         let Some(current) = self.current.clone() else { return };
         // Applying the record replaces this deadline.
         self.soft.deadline = Some(Timestamp(self.now.steady.get() + RETRY_MS));
+        if Planted::TimeoutKeepsEpoch.is_here() && current.state == State::Ongoing {
+            return self.write(current.with_state(State::Prepare(Outcome::Abort)));
+        }
         match current.state {
-            State::Ongoing if Planted::TimeoutKeepsEpoch.is_here() => {
-                self.write(current.with_state(State::Prepare(Outcome::Abort)));
-            }
             State::Ongoing => {
                 self.write(current.fenced(Outcome::Abort, Some(current.producer)));
                 self.effects.push_after_commit(Work::LogTimeout(self.id.clone()));

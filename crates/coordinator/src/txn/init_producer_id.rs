@@ -32,22 +32,26 @@ impl InitProducerId {
         if let Some(named) = self.producer.filter(|_| !names_previous) {
             current.check(named).map_err(|_| ErrorCode::ProducerFenced)?;
         }
-        let keeps_epoch = Planted::InitKeepsEpoch.is_here();
-        let aborting = State::Prepare(Outcome::Abort);
+        if Planted::InitKeepsEpoch.is_here() && current.state == State::Ongoing {
+            decision.write(current.with_state(State::Prepare(Outcome::Abort)));
+            return Ok(None);
+        }
+        if Planted::PrepareNotFinal.is_here() && current.state == State::Prepare(Outcome::Commit) {
+            decision.write(current.fenced(Outcome::Abort, self.producer));
+            return Ok(None);
+        }
         match current.state {
             State::Empty if names_previous => {
                 return Ok(Some(Response::Producer(current.producer)));
             }
             State::Empty | State::Complete(_) => {
-                let next = current.producer.successor(self.fresh_id);
-                let next = if keeps_epoch { Some(current.producer) } else { next };
+                let mut next = current.producer.successor(self.fresh_id);
+                if Planted::InitKeepsEpoch.is_here() {
+                    next = Some(current.producer);
+                }
                 return Ok(Some(self.begin(decision, next, current.started)));
             }
-            State::Ongoing if keeps_epoch => decision.write(current.with_state(aborting)),
             State::Ongoing => decision.write(current.fenced(Outcome::Abort, self.producer)),
-            State::Prepare(Outcome::Commit) if Planted::PrepareNotFinal.is_here() => {
-                decision.write(current.fenced(Outcome::Abort, self.producer));
-            }
             State::Prepare(_) => {}
         }
         Ok(None)

@@ -49,7 +49,10 @@ impl Decision<'_> {
         for partition in &confirmed.partitions {
             self.soft.unconfirmed.remove(partition);
         }
-        if self.soft.unconfirmed.is_empty() || Planted::MarkersNotAwaited.is_here() {
+        if Planted::MarkersNotAwaited.is_here() {
+            return self.advance();
+        }
+        if self.soft.unconfirmed.is_empty() {
             self.advance();
         }
     }

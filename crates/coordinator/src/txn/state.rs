@@ -70,7 +70,10 @@ impl Producer {
 
     /// Whether a client may have this epoch. The last epoch is kept for fencing (rule 4).
     pub(super) fn is_usable(self) -> bool {
-        self.epoch.get() < i16::MAX || Planted::NoRoomToFence.is_here()
+        if Planted::NoRoomToFence.is_here() {
+            return true;
+        }
+        self.epoch.get() < i16::MAX
     }
 
     /// The same id with the next epoch.
@@ -83,8 +86,10 @@ impl Producer {
         if self.epoch.get() < i16::MAX && self.raised().is_usable() {
             return Some(self.raised());
         }
-        let id = if Planted::ProducerIdNotRenewed.is_here() { self.id } else { fresh_id? };
-        Some(Producer::new(id.get(), 0))
+        if Planted::ProducerIdNotRenewed.is_here() {
+            return Some(Producer::new(self.id.get(), 0));
+        }
+        Some(Producer::new(fresh_id?.get(), 0))
     }
 }
 
@@ -122,11 +127,12 @@ impl State {
     }
 
     pub(super) fn may_become(self, next: State) -> bool {
+        if Planted::PrepareNotFinal.is_here() && matches!(self, State::Prepare(_)) {
+            return true;
+        }
         match self {
             State::Ongoing => next.is_open(),
-            State::Prepare(outcome) => {
-                next == State::Complete(outcome) || Planted::PrepareNotFinal.is_here()
-            }
+            State::Prepare(outcome) => next == State::Complete(outcome),
             State::Empty | State::Complete(_) => {
                 matches!(next, State::Empty | State::Ongoing | State::Complete(Outcome::Abort))
             }

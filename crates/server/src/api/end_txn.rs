@@ -35,7 +35,10 @@ async fn end(context: &Context, request: &EndTxnRequest) -> Result<Producer, Err
     let producer = Producer::new(request.producer_id, request.producer_epoch);
     let outcome = if request.committed { Outcome::Commit } else { Outcome::Abort };
     let new_client = context.api_version >= NEW_CLIENT_SINCE;
-    let old_client = (!new_client && !Planted::LateEndDecided.is_here()).then_some(producer);
+    let mut old_client = (!new_client).then_some(producer);
+    if Planted::LateEndDecided.is_here() {
+        old_client = None;
+    }
     let end = |fresh_id| Change::End(End { producer, outcome, new_client, fresh_id });
     ask_for_producer(context, &request.transactional_id, old_client, end).await
 }

@@ -101,7 +101,10 @@ async fn commit(
         new_client: version >= NEW_CLIENT_SINCE,
     };
     broker.coordinators.transactions.join(writer, &[partition]).await[0]?;
-    let is_ordered = !writer.new_client && !Planted::LateOffsetsDecided.is_here();
+    let mut is_ordered = !writer.new_client;
+    if Planted::LateOffsetsDecided.is_here() {
+        is_ordered = false;
+    }
     let connection = is_ordered.then(|| connection_of(context, writer.transactional_id, producer));
     let client = ClientInfo { version, ..ClientInfo::default() };
     let request = Request { client, call: request.into() };
