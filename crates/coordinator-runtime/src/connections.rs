@@ -41,7 +41,8 @@ impl ProducerConnection {
         library: Option<&str>,
     ) -> Self {
         let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(transactional_id);
-        let is_known = |name: &str| LIBRARIES_WITHOUT_POOL.iter().any(|it| name.starts_with(it));
+        let is_known =
+            |name: &str| LIBRARIES_WITHOUT_POOL.iter().any(|prefix| name.starts_with(prefix));
         let may_be_pooled = !library.is_some_and(is_known);
         ProducerConnection { instance: (producer, hash), connection, may_be_pooled }
     }
@@ -110,7 +111,8 @@ mod tests {
     #[test]
     fn connections_that_may_be_pooled_stay_open() {
         let mut connections = NewestConnections::default();
-        let [older, newer] = [1, 2].map(ConnectionHandle::new);
+        let older = ConnectionHandle::new(1);
+        let newer = ConnectionHandle::new(2);
         let sent = |on: &ConnectionHandle, library| {
             Some(ProducerConnection::new("t", Producer::new(7, 0), on.clone(), library))
         };
@@ -128,7 +130,10 @@ mod tests {
     #[test]
     fn only_the_newest_open_connection_of_a_client_counts() {
         let mut connections = NewestConnections::default();
-        let [late, first, second, other] = [1, 2, 3, 4].map(ConnectionHandle::new);
+        let late = ConnectionHandle::new(1);
+        let first = ConnectionHandle::new(2);
+        let second = ConnectionHandle::new(3);
+        let other = ConnectionHandle::new(4);
         assert!(connections.admit(sent("t", 7, &first)));
         assert!(connections.admit(sent("t", 7, &second)));
         assert!(first.is_closed());
@@ -142,7 +147,8 @@ mod tests {
     #[test]
     fn idle_clients_are_forgotten_first() {
         let mut connections = NewestConnections::default();
-        let [late, busy] = [1, 2].map(ConnectionHandle::new);
+        let late = ConnectionHandle::new(1);
+        let busy = ConnectionHandle::new(2);
         for producer in (1..).take(MAX_PRODUCER_CONNECTIONS) {
             assert!(connections.admit(sent("t", 0, &busy)));
             assert!(connections.admit(sent("t", producer, &busy)));

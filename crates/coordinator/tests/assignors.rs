@@ -336,7 +336,9 @@ fn large_groups_are_assigned_quickly() {
 
 #[test]
 fn the_assignment_does_not_depend_on_the_addresses_of_subscriptions() {
-    let [shared, one, two] = [1, 2, 3].map(|byte| TopicId(Uuid([byte; 16])));
+    let shared = TopicId(Uuid([1; 16]));
+    let one = TopicId(Uuid([2; 16]));
+    let two = TopicId(Uuid([3; 16]));
     let topics = Topics(BTreeMap::from([(shared, vec![vec!["r".to_owned()]])]));
     let owned = &Partitions::default();
     let lists = [[shared, one], [shared, two], [shared, one]];

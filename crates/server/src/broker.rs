@@ -130,7 +130,8 @@ impl Broker {
         let Some(broker) = self.node.broker.get() else { return };
         let current = self.node.image().version();
         let mut reconciled = self.node.lifecycle.reconciled.subscribe();
-        let _ = reconciled.wait_for(|version| version.is_none_or(|it| it >= current)).await;
+        let _ =
+            reconciled.wait_for(|version| version.is_none_or(|version| version >= current)).await;
         broker.replicas.wait_for_deletions().await;
     }
 

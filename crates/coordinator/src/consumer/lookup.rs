@@ -82,9 +82,10 @@ fn replace_static_member(
 /// Checks the epoch of a request: the member's current one, or the previous one if the last answer
 /// may be lost.
 fn check_epoch(member: &ConsumerGroupMember, claim: MemberClaim<'_>) -> Result<(), ApiError> {
-    let (Some(received), known) = (claim.epoch, member.epoch) else {
+    let Some(received) = claim.epoch else {
         return Ok(());
     };
+    let known = member.epoch;
     let is_retry = received == member.previous_epoch && owns_only_assigned(claim.owned, member);
     if received == JOIN_EPOCH || received == known || (received < known && is_retry) {
         return Ok(());

@@ -137,8 +137,10 @@ impl ConsumerGroup {
         let Some(member) = self.members.get_mut(id).map(Arc::make_mut) else { return };
         self.indexes.remove_held_partitions(member);
         let Some(value) = value else {
-            (member.epoch, member.previous_epoch) = (-1, -1);
-            (member.assigned, member.pending_revocation) = (Arc::default(), Arc::default());
+            member.epoch = -1;
+            member.previous_epoch = -1;
+            member.assigned = Arc::default();
+            member.pending_revocation = Arc::default();
             return;
         };
         let held = |recorded| Arc::new(OwnedPartitions::from_record(recorded, value.member_epoch));

@@ -75,7 +75,8 @@ impl Offsets {
 
     /// Whether a transaction holds an offset for this partition.
     pub fn is_pending(&self, group: &str, topic: &str, partition: i32) -> bool {
-        self.pending_of(group).any(|of| of.get(topic).is_some_and(|of| of.contains_key(&partition)))
+        let mut by_transaction = self.pending_of(group).filter_map(|topics| topics.get(topic));
+        by_transaction.any(|partitions| partitions.contains_key(&partition))
     }
 
     /// Whether a transaction with offsets of this group is open.

@@ -58,7 +58,8 @@ impl Streaks {
         if self.0.len() < MAX_REBALANCE_STREAKS {
             return;
         }
-        let worth = |group: &&GroupId| self.current(group, now).map(|it| (it.count, it.last));
+        let worth =
+            |group: &&GroupId| self.current(group, now).map(|streak| (streak.count, streak.last));
         if let Some(least) = self.0.keys().min_by_key(worth).cloned() {
             self.0.remove(&least);
         }

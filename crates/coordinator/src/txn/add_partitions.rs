@@ -46,7 +46,9 @@ impl AddPartitions {
         if current.state != State::Ongoing {
             // Rule 5.
             added.started = decision.now.wall.max(Timestamp(current.started.get() + 1));
-            (next.started, next.previous, next.epoch_raised) = (added.started, None, false);
+            next.started = added.started;
+            next.previous = None;
+            next.epoch_raised = false;
         }
         next.partitions.append(&mut added.missing);
         // If the log refused the record of its end, the transaction would stay open for ever.

@@ -65,7 +65,8 @@ impl End {
             next.next_id = (successor != next.producer).then_some(successor.id);
         } else {
             // No partition was added. The new epoch keeps out batches that are still under way.
-            (next.state, next.producer) = (State::Complete(Outcome::Abort), successor);
+            next.state = State::Complete(Outcome::Abort);
+            next.producer = successor;
         }
         decision.write(next);
         Ok(Some(Response::Producer(successor)))

@@ -12,14 +12,18 @@ const RETRY_MS: i64 = 200;
 
 /// When this state changes without a request, by the steady clock. A record from a coordinator whose
 /// clock was ahead does not make the wait longer than the timeout.
-pub(super) fn deadline(of: &Transaction, now: Now, settings: Settings) -> Option<Timestamp> {
-    if Planted::NoTransactionTimeout.is_here() && of.state == State::Ongoing {
+pub(super) fn deadline(
+    transaction: &Transaction,
+    now: Now,
+    settings: Settings,
+) -> Option<Timestamp> {
+    if Planted::NoTransactionTimeout.is_here() && transaction.state == State::Ongoing {
         return None;
     }
-    let (since, limit_ms) = match of.state {
-        State::Ongoing => (of.started, of.timeout_ms),
-        State::Prepare(_) => return of.partitions.is_empty().then_some(now.steady),
-        State::Empty | State::Complete(_) => (of.updated, settings.id_expiration_ms),
+    let (since, limit_ms) = match transaction.state {
+        State::Ongoing => (transaction.started, transaction.timeout_ms),
+        State::Prepare(_) => return transaction.partitions.is_empty().then_some(now.steady),
+        State::Empty | State::Complete(_) => (transaction.updated, settings.id_expiration_ms),
     };
     let passed_ms = now.wall.get().saturating_sub(since.get()).max(0);
     Some(Timestamp(now.steady.get() + i64::from(limit_ms).saturating_sub(passed_ms).max(0)))

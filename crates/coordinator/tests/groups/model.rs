@@ -293,7 +293,8 @@ impl World {
                 }
             }
             let World { clients, owners, .. } = self;
-            let client = clients.iter_mut().enumerate().find(|(_, it)| it.waits == Some(to));
+            let client =
+                clients.iter_mut().enumerate().find(|(_, client)| client.waits == Some(to));
             if let Some((index, client)) = client {
                 client.waits = None;
                 hear(index, client, response, owners);
@@ -438,20 +439,20 @@ impl Client {
 /// The leader gives each member its part, with the generation it belongs to.
 fn share_out(answer: &wire::join_group_response::JoinGroupResponse) -> Vec<(String, String)> {
     let count = answer.members.len();
-    let of = |(place, member): (usize, &wire::join_group_response::JoinGroupResponseMember)| {
+    let share = |(place, member): (usize, &wire::join_group_response::JoinGroupResponseMember)| {
         let own = (0..PARTITIONS).filter(|partition| *partition as usize % count == place);
         let own: Vec<String> = own.map(|partition| partition.to_string()).collect();
         let assignment = format!("{};{}", answer.generation_id, own.join(","));
         (member.member_id.clone(), assignment)
     };
-    answer.members.iter().enumerate().map(of).collect()
+    answer.members.iter().enumerate().map(share).collect()
 }
 
 /// The partitions of an assignment, which must be of this generation.
 fn owned(assignment: &str, generation: i32) -> BTreeMap<i32, i64> {
-    let (of, partitions) = assignment.split_once(';').unwrap_or(("", ""));
-    if !of.is_empty() {
-        assert_eq!(of, generation.to_string(), "an assignment of another generation");
+    let (assigned_in, partitions) = assignment.split_once(';').unwrap_or(("", ""));
+    if !assigned_in.is_empty() {
+        assert_eq!(assigned_in, generation.to_string(), "an assignment of another generation");
     }
     let partitions = partitions.split(',').filter(|text| !text.is_empty());
     partitions.map(|text| (text.parse().expect("a number"), 0)).collect()

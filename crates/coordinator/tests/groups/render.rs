@@ -43,7 +43,8 @@ fn text(bytes: &[u8]) -> String {
         [] => "-".to_owned(),
         [0, 1, subscription @ ..] => {
             let mut reader = Reader::new(subscription);
-            let topics = ConsumerProtocolSubscription::decode(&mut reader, 1).map(|it| it.topics);
+            let topics =
+                ConsumerProtocolSubscription::decode(&mut reader, 1).map(|decoded| decoded.topics);
             format!("@{}", topics.expect("of a test").join("+"))
         }
         text => String::from_utf8_lossy(text).into_owned(),
@@ -95,15 +96,15 @@ fn of_offsets(response: &Response) -> Option<String> {
     match response {
         Response::OffsetCommit(answer) => {
             for topic in &answer.topics {
-                for of in &topic.partitions {
-                    part(&topic.name, of.partition_index, code(of.error_code).into());
+                for partition in &topic.partitions {
+                    part(&topic.name, partition.partition_index, code(partition.error_code).into());
                 }
             }
         }
         Response::TxnOffsetCommit(answer) => {
             for topic in &answer.topics {
-                for of in &topic.partitions {
-                    part(&topic.name, of.partition_index, code(of.error_code).into());
+                for partition in &topic.partitions {
+                    part(&topic.name, partition.partition_index, code(partition.error_code).into());
                 }
             }
         }
@@ -112,8 +113,8 @@ fn of_offsets(response: &Response) -> Option<String> {
         }
         Response::OffsetDelete(answer) => {
             for topic in &answer.topics {
-                for of in &topic.partitions {
-                    part(&topic.name, of.partition_index, code(of.error_code).into());
+                for partition in &topic.partitions {
+                    part(&topic.name, partition.partition_index, code(partition.error_code).into());
                 }
             }
         }
@@ -122,12 +123,16 @@ fn of_offsets(response: &Response) -> Option<String> {
         }
         Response::OffsetFetch(answer) => {
             for topic in &answer.topics {
-                for of in &topic.partitions {
-                    let what = match of.error_code {
-                        0 => fetched(of.committed_offset, of.committed_leader_epoch, &of.metadata),
+                for partition in &topic.partitions {
+                    let what = match partition.error_code {
+                        0 => fetched(
+                            partition.committed_offset,
+                            partition.committed_leader_epoch,
+                            &partition.metadata,
+                        ),
                         error => code(error).to_owned(),
                     };
-                    part(&topic.name, of.partition_index, what);
+                    part(&topic.name, partition.partition_index, what);
                 }
             }
         }

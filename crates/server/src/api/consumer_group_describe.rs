@@ -53,5 +53,7 @@ async fn hide_denied_topics(context: &Context, groups: &mut [DescribedGroup]) {
 fn assigned_topics(group: &DescribedGroup) -> impl Iterator<Item = &str> {
     let members = group.members.iter();
     let assignments = members.flat_map(|member| [&member.assignment, &member.target_assignment]);
-    assignments.flat_map(|of| &of.topic_partitions).map(|topic| topic.topic_name.as_str())
+    assignments
+        .flat_map(|assignment| &assignment.topic_partitions)
+        .map(|topic| topic.topic_name.as_str())
 }

@@ -23,7 +23,9 @@ pub const VERSIONS: (i16, i16) = (0, 9);
 /// Adds a member to its group.
 pub async fn handle(context: &Context, request: JoinGroupRequest) -> JoinGroupResponse {
     let group = request.group_id.clone();
-    let offered: usize = request.protocols.iter().map(|it| it.name.len() + it.metadata.len()).sum();
+    let protocols = request.protocols.iter();
+    let offered: usize =
+        protocols.map(|protocol| protocol.name.len() + protocol.metadata.len()).sum();
     let mut response = ask_as_member(context, request).await;
     if response.error_code == ErrorCode::GroupMaxSizeReached.code() {
         let why = format!(

@@ -79,7 +79,8 @@ fn resolve(
     let error = granted.err().unwrap_or(ErrorCode::UnknownTopicOrPartition);
     let known = granted.ok().and(known);
     if let Some(known) = known {
-        (topic.name, topic.topic_id) = (known.name.as_str().to_owned(), known.id.0);
+        topic.name = known.name.as_str().to_owned();
+        topic.topic_id = known.id.0;
     }
     let find = |index| image.partition(PartitionId { topic: known?.id, index });
     let missing = topic.partitions.extract_if(.., |p| find(p.partition_index).is_none());

@@ -55,8 +55,11 @@ impl Broker {
 
     async fn open(config: Config, host: Host) -> Result<Broker, StartError> {
         let mut security = load_security(&config, &host).await.map_err(|why| StartError(why.0))?;
-        let opening = (config.clone(), host.clone());
-        let opened = host.control.blocking(move || format::open(&opening.0, &opening.1));
+        let opened = host.control.blocking({
+            let config = config.clone();
+            let host = host.clone();
+            move || format::open(&config, &host)
+        });
         let directories = opened.await.map_err(|error| StartError(error.0))?;
         security.formatted_users.clone_from(&directories.bootstrap.users);
         let security = Arc::new(security);

@@ -22,14 +22,14 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 type GroupState = (&'static str, &'static str, fn(&GroupStateCounts) -> u64);
 
 const GROUP_STATES: [GroupState; 8] = [
-    ("classic", "empty", |of| of.classic_empty),
-    ("classic", "preparing_rebalance", |of| of.classic_preparing_rebalance),
-    ("classic", "completing_rebalance", |of| of.classic_completing_rebalance),
-    ("classic", "stable", |of| of.classic_stable),
-    ("consumer", "empty", |of| of.consumer_empty),
-    ("consumer", "assigning", |of| of.consumer_assigning),
-    ("consumer", "reconciling", |of| of.consumer_reconciling),
-    ("consumer", "stable", |of| of.consumer_stable),
+    ("classic", "empty", |counts| counts.classic_empty),
+    ("classic", "preparing_rebalance", |counts| counts.classic_preparing_rebalance),
+    ("classic", "completing_rebalance", |counts| counts.classic_completing_rebalance),
+    ("classic", "stable", |counts| counts.classic_stable),
+    ("consumer", "empty", |counts| counts.consumer_empty),
+    ("consumer", "assigning", |counts| counts.consumer_assigning),
+    ("consumer", "reconciling", |counts| counts.consumer_reconciling),
+    ("consumer", "stable", |counts| counts.consumer_stable),
 ];
 
 /// The answers of the shards.
@@ -93,13 +93,13 @@ impl Coordinators {
 
     fn write_groups(&self, node: &Node, page: &mut Page) {
         let mut totals = node.metrics.groups.lock();
-        self.groups.iter().for_each(|(shard, of)| totals.add(*shard, &of.counters));
+        self.groups.iter().for_each(|(shard, metrics)| totals.add(*shard, &metrics.counters));
         totals.write(page);
-        let states = || self.groups.iter().map(|(_, of)| &of.states);
+        let states = || self.groups.iter().map(|(_, metrics)| &metrics.states);
         for (kind, state, count) in GROUP_STATES {
             page.add(catalog::GROUPS, &[&kind, &state], states().map(count).sum::<u64>());
         }
-        let offsets: u64 = states().map(|of| of.offsets).sum();
+        let offsets: u64 = states().map(|counts| counts.offsets).sum();
         page.set(catalog::GROUP_OFFSETS, offsets);
         page.add(
             catalog::LEFT_OUT,
@@ -116,7 +116,7 @@ impl Coordinators {
     }
 
     fn offsets(&self) -> impl Iterator<Item = &(String, String, i32, i64)> {
-        self.groups.iter().flat_map(|(_, of)| &of.offsets)
+        self.groups.iter().flat_map(|(_, metrics)| &metrics.offsets)
     }
 }
 
@@ -143,7 +143,7 @@ async fn high_watermarks(
     for id in ids {
         let Some(partition) = image.partition(id) else { continue };
         if let Some(replica) = replicas.get(id).filter(|_| partition.isr.contains(&node.id)) {
-            ends.insert(id, replica.offsets(None, true).ok().map(|of| of.high_watermark));
+            ends.insert(id, replica.offsets(None, true).ok().map(|offsets| offsets.high_watermark));
         } else if let Some(leader) = partition.leader {
             by_leader.entry(leader).or_default().push(id);
         }
