@@ -51,7 +51,7 @@ impl ProducerConnection {
 /// The newest connection of each old client of one shard.
 #[derive(Default)]
 pub(super) struct NewestConnections {
-    /// Each with the count of requests at its last use.
+    /// Each client's connection, with the value that `requests` had at its last use.
     newest: BTreeMap<Instance, (ConnectionHandle, u64)>,
     requests: u64,
 }

@@ -51,9 +51,9 @@ pub(super) enum InlineResult<K: CoordinatorKind> {
 /// What the drivers of one coordinator have waited for.
 #[derive(Default)]
 pub struct DriverTimes {
-    /// For the load of a shard.
+    /// How long each shard took to load.
     pub loads: Histogram,
-    /// For the commit of a batch.
+    /// How long replies and work waited for their commit.
     pub commits: Histogram,
 }
 

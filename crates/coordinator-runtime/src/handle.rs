@@ -123,7 +123,7 @@ impl<K: CoordinatorKind, L: CoordinatorLog> DriverTask<K, L> {
         driver.decide_exclusively(Input::Loaded);
         let topic = K::TOPIC;
         let partition = driver.partition;
-        // Only this task sets it.
+        // Only this task sets `handle.driver`, so setting it cannot fail.
         let _ = self.handle.driver.set(Mutex::new(driver));
         let mut inbox = Vec::new();
         while let Some(until) = self.schedule_wakeup() {

@@ -29,7 +29,7 @@ pub trait CoordinatorKind: Send + Sync + 'static {
         + 'static;
     /// A caller's request.
     type Request: Send + 'static;
-    /// The answer to it.
+    /// The response to a request.
     type Response: Send + 'static;
     /// A record of the log.
     type Record: Send + 'static;
@@ -102,13 +102,13 @@ pub trait CoordinatorKind: Send + Sync + 'static {
     /// Encodes a record for the log.
     ///
     /// # Errors
-    /// If it does not fit the format. The decision fails then.
+    /// If the record does not fit the format. The decision fails then.
     fn encode(&self, record: &Self::Record) -> Result<EncodedRecord, String>;
 
     /// Decodes a record of the log; `None` for an unknown type, which is skipped.
     ///
     /// # Errors
-    /// If it is malformed. The partition cannot be served then.
+    /// If the record is malformed. The partition cannot be served then.
     fn decode(&self, key: &[u8], value: Option<&[u8]>) -> Result<Option<Self::Record>, String>;
 }
 
@@ -133,7 +133,7 @@ pub struct EncodedRecord {
 }
 
 impl EncodedRecord {
-    /// Its approximate size in a batch.
+    /// The record's approximate size in a batch, in bytes.
     pub fn size(&self) -> usize {
         /// Lengths, deltas and attributes of a record, at most.
         const OVERHEAD: usize = 24;

@@ -14,11 +14,11 @@ use millrace_storage::{AppendError, Marker, ReadError};
 /// The offsets of a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogOffsets {
-    /// The first offset.
+    /// The offset of the log's first record.
     pub log_start: Offset,
     /// The offset the next record gets.
     pub log_end: Offset,
-    /// Everything below is committed.
+    /// All records below this offset are committed.
     pub high_watermark: Offset,
     /// Whether this broker is cut off, so that another one may lead without its knowledge.
     pub is_cut_off: bool,
@@ -41,7 +41,7 @@ pub enum LogReadError {
 
 /// A partition that this broker leads, in one leader epoch.
 pub trait CoordinatorLog: Send + Sync + 'static {
-    /// That epoch.
+    /// The leader epoch that this log is bound to.
     fn epoch(&self) -> LeaderEpoch;
 
     /// Returns when this broker leads the partition in this epoch.
@@ -66,13 +66,13 @@ pub trait CoordinatorLog: Send + Sync + 'static {
     /// Appends a batch with acks=all; returns the new end of the log.
     ///
     /// # Errors
-    /// Nothing is appended then.
+    /// If the log refuses the batch. Nothing is appended.
     fn append(&self, batch: BytesMut) -> Result<Offset, AppendFailure>;
 
     /// Appends a transaction's marker. Returns its offset, or `None` if that transaction had ended.
     ///
     /// # Errors
-    /// Nothing is appended then.
+    /// If the log refuses the marker. Nothing is appended.
     fn end_transaction(&self, marker: Marker) -> Result<Option<Offset>, AppendFailure>;
 
     /// The largest batch the log takes.

@@ -123,10 +123,10 @@ impl<K: CoordinatorKind> Coordinator<K> {
         self.call_if(partition, Conditions::default(), request).await
     }
 
-    /// Like [`Coordinator::call`].
+    /// Sends a request to the shard of a partition, which decides it only if the conditions hold.
     ///
     /// # Errors
-    /// Also NOT_COORDINATOR if a condition does not hold.
+    /// Those of [`Coordinator::call`], and NOT_COORDINATOR if a condition does not hold.
     pub async fn call_if(
         &self,
         partition: i32,
@@ -162,7 +162,7 @@ impl<K: CoordinatorKind> Coordinator<K> {
     /// Returns the offset that must be committed.
     ///
     /// # Errors
-    /// Nothing is appended then.
+    /// If the shard no longer runs, or the log refuses the marker. Nothing is appended.
     pub async fn append_marker(
         &self,
         shard: ShardId,

@@ -91,7 +91,8 @@ impl CoordinatorKind for TransactionalIds {
         }
     }
 
-    /// The sender of markers follows the images itself.
+    /// No change of the cluster concerns the shards: the sender of markers follows the images
+    /// itself.
     fn events(&self, _: &Delta) -> Vec<Confirmed> {
         Vec::new()
     }

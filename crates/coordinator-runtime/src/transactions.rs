@@ -28,7 +28,7 @@ use tokio_util::sync::CancellationToken;
 use crate::{Coordinator, Groups, TransactionalIds};
 pub use join::TransactionalWriter;
 
-/// As in Kafka, a transaction counts as late this long after the longest timeout.
+/// As in Kafka, a transaction counts as late this long after `transaction.max.timeout.ms`.
 const LATE_AFTER: Duration = Duration::from_secs(5 * 60);
 
 /// A partition in one leader epoch.
@@ -40,7 +40,7 @@ pub struct Transactions {
     pub coordinator: Coordinator<TransactionalIds>,
     /// Partitions that have asked a coordinator to join a transaction.
     pub joins: AtomicU64,
-    /// Those that could not join.
+    /// Partitions that have asked a coordinator to join a transaction, and could not join.
     pub failed_joins: AtomicU64,
     node: BrokerId,
     host: Host,
@@ -56,7 +56,7 @@ pub struct Transactions {
 }
 
 impl Transactions {
-    /// Starts without partitions.
+    /// Starts the transaction coordinator, without partitions, and the task that sends its markers.
     pub(crate) fn start(
         config: Arc<Config>,
         host: Host,

@@ -26,7 +26,7 @@ impl Partitions {
         self.0.values().map(Vec::len).sum()
     }
 
-    /// Whether there is none.
+    /// Whether there are no partitions.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -62,16 +62,16 @@ impl Partitions {
 /// One member, as an assignor sees it.
 #[derive(Clone, Copy, Debug)]
 pub struct MemberSpec<'a> {
-    /// Its id.
+    /// The member's id.
     pub id: &'a str,
-    /// Its static identity, if it has one.
+    /// The member's static identity, if it has one.
     pub instance: Option<&'a str>,
-    /// The rack it runs on, if known.
+    /// The rack that the member runs on, if known.
     pub rack: Option<&'a str>,
-    /// Topics it subscribes to, ascending and without duplicates. Members that subscribe alike
-    /// share one slice: that is how an assignor recognises them.
+    /// Topics that the member subscribes to, ascending and without duplicates. Members that
+    /// subscribe alike share one slice: that is how an assignor recognises them.
     pub topics: &'a [TopicId],
-    /// What the last target gave it.
+    /// The partitions that the last target gave the member.
     pub owned: &'a Partitions,
 }
 
@@ -94,10 +94,10 @@ pub enum Assignor {
 }
 
 impl Assignor {
-    /// All of them, the default first (`group.consumer.assignors`).
+    /// All assignors, the default first (`group.consumer.assignors`).
     pub const ALL: [Assignor; 2] = [Assignor::Uniform, Assignor::Range];
 
-    /// Its name in requests and settings.
+    /// The assignor's name in requests and settings.
     pub fn name(self) -> &'static str {
         match self {
             Assignor::Uniform => "uniform",

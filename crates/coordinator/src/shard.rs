@@ -123,7 +123,7 @@ pub struct RecordOrigin {
 pub struct TransactionMarker {
     /// The producer whose transaction ended.
     pub producer: ProducerId,
-    /// Whether it committed.
+    /// Whether the transaction committed.
     pub committed: bool,
 }
 
@@ -144,7 +144,7 @@ pub struct TransactionMarker {
 pub trait Shard {
     /// A caller's request.
     type Request;
-    /// The answer to it.
+    /// The response to a request.
     type Response;
     /// A record of the log.
     type Record;

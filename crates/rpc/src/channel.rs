@@ -27,7 +27,8 @@ use crate::server::{KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT};
 /// How long connecting may take, with name resolution.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long TLS and the login may take after that. A login may have to ask a Kerberos server.
+/// How long TLS and the login may take on a new connection. A login may have to ask a Kerberos
+/// server.
 const AUTHENTICATION_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The authority in the URI of every call. It does not matter, since the connection has a peer

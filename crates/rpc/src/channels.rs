@@ -19,7 +19,7 @@ pub enum ChannelPurpose {
     Control,
     /// New batches of partitions, from memory.
     Replication,
-    /// Questions to transaction coordinators, and their markers.
+    /// Requests to transaction coordinators, and their markers.
     Transactions,
     /// Batches from disk for followers that lag.
     CatchUp,

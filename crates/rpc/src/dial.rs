@@ -11,14 +11,15 @@ use millrace_model::BrokerId;
 pub enum PeerListener {
     /// `controller.listener.names`: serves `Raft` and `Control`.
     Controller,
-    /// `inter.broker.listener.name`: serves the rest, and everything on a node without the other.
+    /// `inter.broker.listener.name`: serves all purposes but `Raft` and `Control`, and those too on
+    /// a node without a controller listener.
     Broker,
 }
 
 /// The peer that a channel has connected to.
 #[derive(Clone, Copy, Debug)]
 pub struct Callee<'a> {
-    /// Its id; `None` for a bootstrap server.
+    /// The peer's id; `None` for a bootstrap server.
     pub node: Option<BrokerId>,
     /// The listener whose services the channel calls.
     pub listener: PeerListener,

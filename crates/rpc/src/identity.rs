@@ -17,24 +17,24 @@ const TARGET_NODE: HeaderName = HeaderName::from_static("millrace-called");
 /// The identity that this node sends to its peers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeIdentity {
-    /// Its cluster. Calls from other clusters are refused.
+    /// This node's cluster. Calls from other clusters are refused.
     pub cluster_id: Arc<str>,
-    /// Its node id.
+    /// This node's id.
     pub node: BrokerId,
-    /// Its metadata directory. After the loss of a disk, the id is another one.
+    /// This node's metadata directory. After the loss of a disk, the id is another one.
     pub directory: DirectoryId,
-    /// The run of its process.
+    /// The run of this node's process.
     pub incarnation: Incarnation,
 }
 
 /// The identity of a caller. Services find it in the extensions of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerIdentity {
-    /// Its node id.
+    /// The caller's node id.
     pub node: BrokerId,
-    /// Its metadata directory.
+    /// The caller's metadata directory.
     pub directory: DirectoryId,
-    /// The run of its process.
+    /// The run of the caller's process.
     pub incarnation: Incarnation,
 }
 

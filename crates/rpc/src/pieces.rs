@@ -51,7 +51,7 @@ impl PieceWriter {
         self.done.push(value);
     }
 
-    /// The message.
+    /// Ends the message and returns its pieces.
     pub fn finish(mut self) -> Vec<Bytes> {
         if !self.open.is_empty() {
             self.done.push(self.open.freeze());
@@ -72,7 +72,7 @@ pub fn encode_message(message: &impl Message) -> Vec<Bytes> {
 /// Received bytes that are not decoded yet.
 #[derive(Default)]
 pub(crate) struct ReceiveBuffer {
-    /// None is empty.
+    /// The received pieces in their order. No piece is empty.
     pieces: VecDeque<Bytes>,
     len: usize,
 }

@@ -91,7 +91,8 @@ impl Broker {
         }
     }
 
-    /// Returns when clients are served, and each replica that can has been in sync since the start.
+    /// Returns when clients are served, and each replica that can catch up has been in sync since
+    /// the start.
     pub async fn caught_up(&self) {
         let mut behind = self.node.lifecycle.replicas_behind.subscribe();
         behind.wait_for(|count| *count == Some(0)).await.expect("the node holds the sender");

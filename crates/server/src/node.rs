@@ -30,7 +30,7 @@ use crate::telemetry::metrics::Metrics;
 pub struct Node {
     /// `node.id`.
     pub id: BrokerId,
-    /// The cluster it belongs to.
+    /// The cluster that the node belongs to.
     pub cluster_id: Arc<str>,
     /// This run of the process.
     pub incarnation: Incarnation,
@@ -38,7 +38,7 @@ pub struct Node {
     pub host: Host,
     /// The metadata quorum: images, decisions, forwarding.
     pub quorum: Quorum,
-    /// Set on a broker once its logs are open.
+    /// The parts that only a broker has; set once its logs are open.
     pub(crate) broker: OnceLock<BrokerServices>,
     /// Decides what clients may do.
     pub authorizer: Arc<Authorizer>,
@@ -54,7 +54,7 @@ pub struct Node {
     pub request_memory: Arc<MemoryBudget>,
     /// Memory for records in the answers of all connections.
     pub records_memory: Arc<MemoryBudget>,
-    /// The keys and certificates of its listeners.
+    /// The keys and certificates of the node's listeners.
     pub(crate) tls: Arc<NodeTls>,
     pub(crate) config: watch::Sender<Arc<Config>>,
     pub(crate) lifecycle: Lifecycle,
@@ -93,7 +93,7 @@ pub struct BrokerServices {
     pub coordinators: Coordinators,
     /// Held while an internal topic is being made.
     pub(crate) internal_topic_creation: tokio::sync::Mutex<()>,
-    /// The session with the controller, once it has begun.
+    /// The session with the controller; set when the broker begins to register.
     pub(crate) session: Arc<OnceLock<Arc<ControllerSession>>>,
 }
 
@@ -103,7 +103,7 @@ impl Node {
         self.quorum.image()
     }
 
-    /// The current settings: those it was started with, and dynamic changes.
+    /// The current settings: those that the node was started with, and dynamic changes.
     pub fn config(&self) -> Arc<Config> {
         self.config.borrow().clone()
     }

@@ -61,7 +61,7 @@ impl Transactions {
         let replica = self.replicas.get(id).ok_or(ErrorCode::NotLeaderOrFollower)?;
         let deadline = self.host.clock.now() + COMMIT_WAIT;
         let last = if replica.topic().as_str() == Groups::TOPIC {
-            // Rule 19.
+            // Rule 19: the group's shard must see the marker in the order of the log.
             let appended = self.groups.append_marker((id.index, epoch), marker);
             timeout_at(deadline, appended).await.map_err(|_| ErrorCode::RequestTimedOut)?
         } else {
@@ -71,7 +71,8 @@ impl Transactions {
         replica.wait_marker_committed(last.map_err(code)?, epoch, deadline).await.map_err(code)
     }
 
-    /// The leader's side. All markers are appended before any is awaited, so they share a sync.
+    /// Handles End as the partitions' leader. All markers are appended before any is awaited, so
+    /// they share a sync.
     pub(super) async fn answer_end(
         &self,
         producer: Producer,
@@ -90,7 +91,8 @@ impl Transactions {
         wire::response(join_all(written).await.into_iter().map(Result::err))
     }
 
-    /// The coordinator's side. Returns when all partitions have confirmed, or the shard is deposed.
+    /// Sends End to the leaders of a transaction's partitions. Returns when all partitions have
+    /// confirmed, or the shard is deposed.
     pub(super) async fn send_markers(self: Arc<Self>, shard: ShardId, markers: Markers) {
         let mut unsent = Some(markers.transaction.partitions.iter().cloned().collect());
         let since = self.host.clock.now();

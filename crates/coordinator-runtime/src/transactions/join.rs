@@ -15,13 +15,13 @@ use crate::{Conditions, CoordinatorKind, TransactionalIds};
 /// The producer of a transactional Produce or TxnOffsetCommit.
 #[derive(Clone, Copy, Debug)]
 pub struct TransactionalWriter<'a> {
-    /// Its transactional id.
+    /// The producer's transactional id.
     pub transactional_id: &'a str,
-    /// Its producer id.
+    /// The producer's id.
     pub producer: ProducerId,
-    /// Its epoch.
+    /// The producer's epoch.
     pub epoch: ProducerEpoch,
-    /// Whether it leaves adding partitions to the broker (KIP-890).
+    /// Whether the producer leaves adding partitions to the broker (KIP-890).
     pub new_client: bool,
 }
 
@@ -79,7 +79,8 @@ impl Transactions {
         results
     }
 
-    /// `None` if the transactional id has no coordinator, or gets another one meanwhile.
+    /// Sends Join to the writer's coordinator. Returns `None` if the transactional id has no
+    /// coordinator, or gets another one meanwhile.
     async fn ask_coordinator(
         &self,
         writer: TransactionalWriter<'_>,
@@ -100,7 +101,7 @@ impl Transactions {
         }
     }
 
-    /// The coordinator's side.
+    /// Handles Join as the coordinator: adds the partitions to the transaction, or verifies them.
     pub(super) async fn answer_join(
         &self,
         producer: Producer,

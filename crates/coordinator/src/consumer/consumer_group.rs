@@ -21,7 +21,7 @@ const TOPIC_NAME_OVERHEAD_BYTES: usize = 16;
 pub(crate) struct ConsumerGroup {
     /// Grows with each change of members, subscriptions or topics.
     pub epoch: i32,
-    /// The hash of the subscribed topics at that epoch.
+    /// The hash of the subscribed topics at the group's epoch.
     pub metadata_hash: i64,
     /// The epoch for which the targets were computed; -1 after their tombstone.
     pub assignment_epoch: i32,
@@ -42,7 +42,8 @@ pub(crate) struct ConsumerGroup {
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct ResolvedExpression {
     pub topics: Arc<BTreeSet<Arc<str>>>,
-    /// The version of the cluster's topics when it was resolved, as counted by that broker.
+    /// The version of the cluster's topics when the expression was resolved, as counted by the
+    /// broker that resolved it.
     pub version: i64,
     pub time: Timestamp,
 }
@@ -54,11 +55,10 @@ pub(crate) struct GroupIndexes {
     pub topics: BTreeMap<Arc<str>, u32>,
     /// Lists of names, with the number of members that share each.
     pub name_lists: BTreeMap<TopicNames, u32>,
-    /// Memory of these lists, the expressions' topics, and the members' own texts.
+    /// Memory of the lists of names, the expressions' topics, and the members' own texts.
     pub subscription_bytes: usize,
     /// Expressions, with the number of members that use each.
     pub expressions: BTreeMap<Arc<str>, u32>,
-    /// The static members.
     pub static_members: BTreeMap<InstanceId, MemberId>,
     /// The number of members that hold each partition. It is more than one only during the replay
     /// of a compacted log.
@@ -88,12 +88,12 @@ impl Default for ConsumerGroup {
 }
 
 impl ConsumerGroup {
-    /// Whether it has no members.
+    /// Whether the group has no members.
     pub fn is_empty(&self) -> bool {
         self.members.is_empty()
     }
 
-    /// The name of its state in ListGroups and ConsumerGroupDescribe.
+    /// The name of the group's state in ListGroups and ConsumerGroupDescribe.
     pub fn state_name(&self) -> &'static str {
         if self.members.is_empty() {
             "Empty"
@@ -106,7 +106,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// Counts it among the groups of its state.
+    /// Counts the group among the groups of its state.
     pub fn count(&self, states: &mut GroupStateCounts) {
         match self.state_name() {
             "Empty" => states.consumer_empty += 1,

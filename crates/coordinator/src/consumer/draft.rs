@@ -70,7 +70,6 @@ impl<'a> GroupDraft<'a> {
         self.records.push(record);
     }
 
-    /// Removes a member.
     pub fn remove_member(&mut self, member: &str) {
         for record in records::member_tombstones(self.id, member) {
             self.add_record(record);

@@ -35,11 +35,11 @@ pub(crate) struct ConsumerGroupMember {
     /// Topics by regular expression; empty for none.
     pub expression: Arc<str>,
     pub assignor: Option<String>,
-    /// The partitions that it may consume.
+    /// The partitions that the member may consume.
     pub assigned: Arc<OwnedPartitions>,
-    /// The partitions that it must revoke and may still own.
+    /// The partitions that the member must revoke and may still own.
     pub pending_revocation: Arc<OwnedPartitions>,
-    /// The data of its JoinGroup, if it uses the classic protocol.
+    /// The data of the member's JoinGroup, if it uses the classic protocol.
     pub classic: Option<Arc<ClassicMemberInfo>>,
 }
 
@@ -47,11 +47,11 @@ pub(crate) struct ConsumerGroupMember {
 /// records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MemberState {
-    /// It owns the target of its epoch.
+    /// The member owns the target of its epoch.
     Stable = 0,
-    /// It must revoke partitions before it can continue.
+    /// The member must revoke partitions before it can continue.
     UnrevokedPartitions = 1,
-    /// It waits for partitions that other members must release.
+    /// The member waits for partitions that other members must release.
     UnreleasedPartitions = 2,
     /// Written by a newer version.
     Unknown = 127,
@@ -90,17 +90,17 @@ impl Default for ConsumerGroupMember {
 }
 
 impl ConsumerGroupMember {
-    /// Whether it has reached the target of this epoch.
+    /// Whether the member has reached the target of this epoch.
     pub fn has_reached(&self, assignment_epoch: i32) -> bool {
         self.state == MemberState::Stable && self.epoch == assignment_epoch
     }
 
-    /// Whether it uses the classic protocol.
+    /// Whether the member uses the classic protocol.
     pub fn is_classic(&self) -> bool {
         self.classic.is_some()
     }
 
-    /// Memory of its texts, without the names it subscribes to.
+    /// Memory of the member's texts, without the names that it subscribes to.
     pub fn text_bytes(&self) -> usize {
         let optional = [&self.rack, &self.assignor];
         let optional = optional.into_iter().flatten().map(String::len).sum::<usize>();

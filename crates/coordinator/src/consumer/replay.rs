@@ -103,7 +103,7 @@ impl ConsumerGroup {
         let names = self.indexes.intern_names(&value.subscribed_topic_names);
         let expression = value.subscribed_topic_regex.as_deref().unwrap_or_default();
         let expression = self.indexes.intern_expression(expression);
-        // In records older than this field it is present and empty.
+        // In records older than `classic_member_metadata`, that field is present and empty.
         let classic = value.classic_member_metadata.as_ref().filter(|classic| {
             classic.session_timeout_ms != 0 || !classic.supported_protocols.is_empty()
         });

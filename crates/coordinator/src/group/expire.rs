@@ -187,7 +187,7 @@ fn expire_group(shard: &mut Decision<'_>, id: &str, slice: &mut SweepSlice) {
     let before = slice.records.len();
     delete_orphaned_offsets(shard, id, slice);
     if slice.records.len() > before {
-        // The next sweep sees the group without them.
+        // The next sweep sees the group without the orphaned offsets.
         shard.soft.counters.offset_deletions += (slice.records.len() - before) as u64;
         return;
     }
@@ -263,7 +263,7 @@ fn expire_offsets(
 pub(crate) enum ExpirationBase {
     /// Since the group lost its last member.
     GroupEmptySince(Timestamp),
-    /// Since it was committed.
+    /// Since the offset was committed.
     CommitTime,
 }
 

@@ -14,17 +14,18 @@ use crate::wire::{OffsetCommitKey, OffsetCommitValue};
 pub struct CommittedOffset {
     /// The next record to consume.
     pub offset: Offset,
-    /// The epoch of the record before it.
+    /// The leader epoch of the last consumed record.
     pub leader_epoch: LeaderEpoch,
-    /// The metadata that the client committed with it.
+    /// The metadata that the client committed with the offset.
     pub metadata: Box<str>,
-    /// When it was committed.
+    /// When the offset was committed.
     pub committed_at: Timestamp,
-    /// When it expires, if the request had a retention time (OffsetCommit before version 5).
+    /// When the offset expires, if the request had a retention time (OffsetCommit before version
+    /// 5).
     pub expires_at: Option<Timestamp>,
-    /// The topic's id when it was committed; zero in records written before Kafka 4.1.
+    /// The topic's id at the time of the commit; zero in records written before Kafka 4.1.
     pub topic_id: TopicId,
-    /// Where its record stands in the log.
+    /// Where the commit's record stands in the log.
     pub(crate) record_offset: Offset,
 }
 

@@ -31,7 +31,7 @@ pub struct ClientInfo {
 /// A request to the shard of its group.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Request {
-    /// The client that sent it.
+    /// The client that sent the request.
     pub client: ClientInfo,
     /// The API and its arguments.
     pub call: Call,

@@ -59,13 +59,13 @@ pub struct GroupSettings {
 /// (`group.consumer.migration.policy`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum MigrationPolicy {
-    /// Neither.
+    /// A group with members keeps its protocol.
     Disabled,
     /// From consumer to classic, when the last member of the consumer protocol leaves.
     Downgrade,
     /// From classic to consumer, when the first member of the consumer protocol joins.
     Upgrade,
-    /// Both.
+    /// From classic to consumer, and from consumer to classic.
     #[default]
     Bidirectional,
 }

@@ -28,9 +28,9 @@ pub(crate) struct ReplicatedState {
 /// A group, as the log has it. A group that only commits offsets is a classic one without members.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Group {
-    /// Its members agree on an assignment among themselves.
+    /// A group whose members agree on an assignment among themselves.
     Classic(RecordedGroup),
-    /// The coordinator assigns (KIP-848).
+    /// A group whose assignment the coordinator computes (KIP-848).
     Consumer(consumer::ConsumerGroup),
 }
 
@@ -90,7 +90,8 @@ pub(crate) enum Timer {
     Revocation(MemberId),
     /// A consumer group's member that joined by the classic protocol has had time to join again.
     ClassicJoin(MemberId),
-    /// The same member has had time to fetch its assignment.
+    /// A consumer group's member that joined by the classic protocol has had time to fetch its
+    /// assignment.
     ClassicSync(MemberId),
 }
 

@@ -130,7 +130,7 @@ mod tests {
         assert_eq!(hash(&["orders".into(), "unknown".into()]), 4787655378384214837);
     }
 
-    /// Values that hash4j 0.22 gives for the same calls.
+    /// The expected values come from hash4j 0.22, called with these texts and numbers.
     #[test]
     fn texts_and_numbers_are_hashed_as_hash4j_does() {
         let mut input = HashInput::default();

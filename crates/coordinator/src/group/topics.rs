@@ -11,14 +11,14 @@ use super::Settings;
 pub struct Topic {
     /// This incarnation's identity.
     pub id: TopicId,
-    /// How many partitions it has.
+    /// How many partitions the topic has.
     pub partitions: i32,
 }
 
 /// The cluster's topics at one moment; the broker implements it over its metadata image.
 pub trait Topics {
-    /// Grows whenever anything below may answer differently, so that groups can cache their
-    /// results.
+    /// Grows whenever another method of this trait may answer differently, so that groups can cache
+    /// their results.
     fn version(&self) -> u64;
 
     /// The topic of this name.

@@ -14,7 +14,7 @@ pub struct AddPartitions {
     pub producer: Producer,
     /// Partitions that exist.
     pub partitions: Vec<TopicPartition>,
-    /// Whether only to check that the transaction has them.
+    /// Whether only to check that the transaction has the partitions.
     pub verify_only: bool,
 }
 
@@ -44,7 +44,7 @@ impl AddPartitions {
         }
         let mut next = current.with_state(State::Ongoing);
         if current.state != State::Ongoing {
-            // Rule 5.
+            // Rule 5: a transaction's number is above the last one, also if the clock went back.
             added.started = decision.now.wall.max(Timestamp(current.started.get() + 1));
             next.started = added.started;
             next.previous = None;

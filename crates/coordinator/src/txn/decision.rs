@@ -74,7 +74,7 @@ impl Decision<'_> {
     /// Makes the answers wait for a commit, which a deposed coordinator never gets (rule 1). The
     /// record is a tombstone of the empty id, which no producer may have.
     pub fn confirm_leadership(&mut self) {
-        // It goes first, since `write` may replace the last record.
+        // The tombstone goes first, since `write` may replace the last record.
         self.effects.records.insert(0, Record { id: "".into(), transaction: None });
     }
 

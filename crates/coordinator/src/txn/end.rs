@@ -10,9 +10,9 @@ use super::{Outcome, Producer, Response, State, Transaction};
 pub struct End {
     /// The producer that the client named.
     pub producer: Producer,
-    /// What it asks for.
+    /// The outcome that the client asks for.
     pub outcome: Outcome,
-    /// Whether each of its transactions has an epoch of its own (EndTxn 5, KIP-890).
+    /// Whether each of the client's transactions has an epoch of its own (EndTxn 5, KIP-890).
     pub new_client: bool,
     /// An unused id, after [`Response::NeedsProducerId`].
     pub fresh_id: Option<ProducerId>,

@@ -30,7 +30,8 @@ pub(super) fn deadline(
 }
 
 impl Decision<'_> {
-    /// Does what is due.
+    /// Refuses requests that have waited too long, and advances the state if its deadline has
+    /// passed.
     pub fn tick(&mut self) {
         let now = self.now.steady;
         while let Some(waiter) = self.soft.waiters.pop_front_if(|waiter| waiter.until <= now) {

@@ -10,7 +10,7 @@ use super::{Outcome, Producer, Response, State, Transaction};
 /// An instance of a producer asks for a new epoch.
 #[derive(Clone, Copy, Debug)]
 pub struct InitProducerId {
-    /// How long its transactions may stay open.
+    /// How long the producer's transactions may stay open.
     pub timeout_ms: i32,
     /// What a running instance has now (KIP-360); `None` for a new instance.
     pub producer: Option<Producer>,

@@ -60,7 +60,7 @@ impl Filter {
 /// The transactional ids of one shard, for metrics.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TransactionCounts {
-    /// Their number by the name of their state.
+    /// The number of transactional ids in each state, by the name of the state.
     pub by_state: BTreeMap<&'static str, i64>,
     /// When the oldest transaction began that is not complete.
     pub oldest_open: Option<Timestamp>,

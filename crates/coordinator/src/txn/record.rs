@@ -25,7 +25,7 @@ const RAISES_EPOCH: i16 = 2;
 pub struct Record {
     /// The transactional id.
     pub id: Arc<str>,
-    /// Its state; `None` forgets the id.
+    /// The id's state; `None` forgets the id.
     pub transaction: Option<Arc<Transaction>>,
 }
 

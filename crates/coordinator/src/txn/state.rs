@@ -20,20 +20,20 @@ pub struct Producer {
 /// How a transaction ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// Readers see all of it.
+    /// Readers see all records of the transaction.
     Commit,
-    /// Readers of committed records see none of it.
+    /// Readers of committed records see no record of the transaction.
     Abort,
 }
 
 /// How far the newest transaction of an id has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
-    /// The producer has not begun one since InitProducerId.
+    /// The producer has not begun a transaction since InitProducerId.
     Empty,
-    /// It is open.
+    /// The transaction is open.
     Ongoing,
-    /// Its outcome is final, and markers are being written.
+    /// The transaction's outcome is final, and markers are being written.
     Prepare(Outcome),
     /// Every partition has the marker.
     Complete(Outcome),
@@ -52,13 +52,13 @@ pub struct Transaction {
     pub timeout_ms: i32,
     /// How far the transaction has come.
     pub state: State,
-    /// Its partitions, until it is complete.
+    /// The transaction's partitions, until it is complete.
     pub partitions: BTreeSet<TopicPartition>,
-    /// When it began. This is also its number (rule 5).
+    /// When the transaction began. This is also its number (rule 5).
     pub started: Timestamp,
     /// When this state was written.
     pub updated: Timestamp,
-    /// Whether the producer's epoch was raised to end it.
+    /// Whether the producer's epoch was raised to end the transaction.
     pub epoch_raised: bool,
 }
 

@@ -48,7 +48,7 @@ async fn list(
         match answer {
             Ok(Response::Listed(more)) => listed.extend(more),
             Ok(other) => unreachable!("a shard answered List with {other:?}"),
-            // The next coordinator lists these ids.
+            // The partition has moved; its new coordinator lists its ids.
             Err(ErrorCode::NotCoordinator) => {}
             Err(error) => return Err(undecided(error)),
         }

@@ -81,7 +81,7 @@ pub(super) async fn open(
         replicas,
         session,
     };
-    // It is set only here.
+    // Only this line sets `node.broker`, so setting it cannot fail.
     let _ = node.broker.set(broker);
     Ok(report.clean_shutdown)
 }

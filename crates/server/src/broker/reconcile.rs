@@ -28,7 +28,7 @@ use crate::node::Node;
 
 /// Keeps the replicas of this broker in line with the newest image.
 pub struct Reconciler {
-    /// This broker.
+    /// The node whose replicas follow the images.
     pub node: Arc<Node>,
     /// Connections to other brokers, which need their addresses.
     pub channels: PeerChannels,
@@ -118,7 +118,8 @@ impl Reconciler {
         let own = &self.node.id;
         // After a start or in a new leader epoch, no acknowledgement of this replica counts.
         let has_missed_changes = before.is_none_or(|before| {
-            // Without a leader, an earlier call had to keep the log.
+            // While the partition had no leader, this log could have been the last copy. Check it
+            // again now.
             after.leader_epoch > before.leader_epoch
                 && (after.partition_epoch > before.partition_epoch.next()
                     || before.leader.is_none())

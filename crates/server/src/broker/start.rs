@@ -189,7 +189,7 @@ async fn join_quorum(resources: &NodeResources) -> Result<Arc<Node>, StartError>
         config,
         lifecycle: Lifecycle::default(),
     });
-    // This is the only place that sets it.
+    // Only this line sets `forwarding.node`, so setting it cannot fail.
     let _ = forwarding.node.set(Arc::downgrade(&node));
     let loading = node.authorizer.clone().load(node.quorum.images(), node.id, node.incarnation);
     node.spawn("ACL loading", loading);

@@ -33,7 +33,6 @@ impl<'a> Racks<'a> {
         self.names.len()
     }
 
-    /// The member's rack.
     pub(super) fn rack_of(&self, member: usize) -> Option<usize> {
         self.of_member[member]
     }

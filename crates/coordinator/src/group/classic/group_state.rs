@@ -19,7 +19,7 @@ pub(crate) enum ClassicGroupState {
 pub(crate) struct InitialDelay {
     /// Length of the current wait.
     pub delay_ms: i32,
-    /// How much it may still be extended.
+    /// How much the wait may still be extended.
     pub remaining_ms: i32,
     /// Whether a member has joined during the current wait, so that it is extended.
     pub extended: bool,

@@ -28,7 +28,7 @@ pub(crate) struct ClassicGroupMember {
     pub awaiting_join: Option<ReplyTo>,
     /// The request that waits for the leader's assignment.
     pub awaiting_sync: Option<ReplyTo>,
-    /// Whether it does not know its member id yet, so that it cannot send heartbeats.
+    /// Whether the member does not know its id yet, so that it cannot send heartbeats.
     pub is_new: bool,
 }
 

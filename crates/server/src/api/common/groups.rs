@@ -19,7 +19,8 @@ pub fn partition_of(context: &Context, image: &Image, group: &str) -> i32 {
     }
 }
 
-/// Like [`ask`], for a request that needs Read on its group and no other right.
+/// Checks that the client has Read on the request's group, and sends the request to the group's
+/// coordinator; errors are in the response.
 pub async fn ask_as_member<R: CallVariant>(context: &Context, request: R) -> R::Response {
     let group = request.group().unwrap_or_default();
     if let Err(error) = context.authorize(Operation::Read, ResourceKind::Group, group).await {

@@ -15,10 +15,10 @@ use tokio::time::timeout;
 use crate::node::Node;
 use crate::telemetry::metrics::{Page, catalog};
 
-/// How long shards and other brokers may take to answer. Their series are missing otherwise.
+/// How long a scrape waits for shards and other brokers. The series of a late answer are left out.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Type, state, groups.
+/// A type of group, one of its states, and how to read the number of groups in that state.
 type GroupState = (&'static str, &'static str, fn(&GroupStateCounts) -> u64);
 
 const GROUP_STATES: [GroupState; 8] = [
@@ -32,7 +32,7 @@ const GROUP_STATES: [GroupState; 8] = [
     ("consumer", "stable", |counts| counts.consumer_stable),
 ];
 
-/// The answers of the shards.
+/// The metrics that this broker's shards have reported for one scrape.
 #[derive(Default)]
 pub(super) struct Coordinators {
     groups: Vec<(ShardId, GroupShardMetrics)>,
