@@ -25,7 +25,8 @@ use millrace_rpc::{ExchangeClient, PeerChannels};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-use crate::{Coordinator, Groups, TransactionalIds};
+use crate::service::Coordinator;
+use crate::{Groups, TransactionalIds};
 pub use join::TransactionalWriter;
 
 /// As in Kafka, a transaction counts as late this long after `transaction.max.timeout.ms`.

@@ -12,7 +12,7 @@ use millrace_replication::AppendFailure;
 use millrace_storage::{AppendError, Marker};
 use tokio::sync::Notify;
 
-use crate::{CoordinatorLog, LeadershipLost, LogOffsets, LogReadError};
+use crate::log::{CoordinatorLog, LeadershipLost, LogOffsets, LogReadError};
 
 #[derive(Clone, Copy, PartialEq)]
 enum Role {

@@ -12,7 +12,7 @@ use millrace_model::{ProducerEpoch, ProducerId, Timestamp};
 use millrace_protocol::compression::Compression;
 use millrace_protocol::messages::create_topics_request::CreatableTopic;
 
-use crate::{CoordinatorKind, DriverOptions, EncodedRecord, ShardId};
+use crate::kind::{CoordinatorKind, DriverOptions, EncodedRecord, ShardId};
 
 /// A subject whose records cannot be read again.
 pub const BROKEN: i32 = 666;
