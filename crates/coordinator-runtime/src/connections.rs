@@ -41,7 +41,8 @@ impl ProducerConnection {
         library: Option<&str>,
     ) -> Self {
         let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(transactional_id);
-        let is_known = |name: &str| LIBRARIES_WITHOUT_POOL.iter().any(|it| name.starts_with(it));
+        let is_known =
+            |name: &str| LIBRARIES_WITHOUT_POOL.iter().any(|prefix| name.starts_with(prefix));
         let may_be_pooled = !library.is_some_and(is_known);
         ProducerConnection { instance: (producer, hash), connection, may_be_pooled }
     }
@@ -50,7 +51,7 @@ impl ProducerConnection {
 /// The newest connection of each old client of one shard.
 #[derive(Default)]
 pub(super) struct NewestConnections {
-    /// Each with the count of requests at its last use.
+    /// Each client's connection, with the value that `requests` had at its last use.
     newest: BTreeMap<Instance, (ConnectionHandle, u64)>,
     requests: u64,
 }
@@ -84,10 +85,12 @@ impl NewestConnections {
 
     /// Closes all connections, since this broker's next shard would not know their order.
     pub(super) fn close_all(&mut self) {
-        for (connection, _) in std::mem::take(&mut self.newest).values() {
-            if !Planted::OldConnectionsKept.is_here() {
-                connection.close();
-            }
+        let newest = std::mem::take(&mut self.newest);
+        if Planted::OldConnectionsKept.is_here() {
+            return;
+        }
+        for (connection, _) in newest.values() {
+            connection.close();
         }
     }
 }
@@ -108,7 +111,8 @@ mod tests {
     #[test]
     fn connections_that_may_be_pooled_stay_open() {
         let mut connections = NewestConnections::default();
-        let [older, newer] = [1, 2].map(ConnectionHandle::new);
+        let older = ConnectionHandle::new(1);
+        let newer = ConnectionHandle::new(2);
         let sent = |on: &ConnectionHandle, library| {
             Some(ProducerConnection::new("t", Producer::new(7, 0), on.clone(), library))
         };
@@ -126,7 +130,10 @@ mod tests {
     #[test]
     fn only_the_newest_open_connection_of_a_client_counts() {
         let mut connections = NewestConnections::default();
-        let [late, first, second, other] = [1, 2, 3, 4].map(ConnectionHandle::new);
+        let late = ConnectionHandle::new(1);
+        let first = ConnectionHandle::new(2);
+        let second = ConnectionHandle::new(3);
+        let other = ConnectionHandle::new(4);
         assert!(connections.admit(sent("t", 7, &first)));
         assert!(connections.admit(sent("t", 7, &second)));
         assert!(first.is_closed());
@@ -140,7 +147,8 @@ mod tests {
     #[test]
     fn idle_clients_are_forgotten_first() {
         let mut connections = NewestConnections::default();
-        let [late, busy] = [1, 2].map(ConnectionHandle::new);
+        let late = ConnectionHandle::new(1);
+        let busy = ConnectionHandle::new(2);
         for producer in (1..).take(MAX_PRODUCER_CONNECTIONS) {
             assert!(connections.admit(sent("t", 0, &busy)));
             assert!(connections.admit(sent("t", producer, &busy)));

@@ -1,11 +1,12 @@
 //! The group coordinator: shards of groups over `__consumer_offsets`.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 
 use millrace_config::{Config, OffsetsTopic, broker, or_zero};
 use millrace_coordinator::group::{
-    ClusterEvent, ClusterView, GroupCounters, GroupStateCounts, Record, RecordError, Request,
-    Response, Settings, Topic, Topics,
+    ClusterView, Event, GroupCounters, GroupStateCounts, Record, RecordError, Request, Response,
+    Settings, Topic, Topics,
 };
 use millrace_coordinator::{GroupShard, Shard};
 use millrace_host::{RwLock, log_limited};
@@ -13,9 +14,11 @@ use millrace_metadata::{Broker, Delta, Image, Partition};
 use millrace_model::{PartitionId, TopicId, TopicName};
 use millrace_protocol::compression::Compression;
 use millrace_protocol::hash::java_string_hash;
+use millrace_protocol::messages::create_topics_request::CreatableTopic;
 
 use crate::group_settings::group_settings;
-use crate::kind::{CoordinatorKind, DriverOptions, EncodedRecord};
+use crate::kind::{CoordinatorKind, DriverOptions, EncodedRecord, ShardId};
+use crate::topics;
 
 /// The group coordinator.
 pub struct Groups {
@@ -103,11 +106,17 @@ impl CoordinatorKind for Groups {
     type Request = Request;
     type Response = Response;
     type Record = Record;
-    type ClusterEvent = ClusterEvent;
+    type Event = Event;
+    type Work = Infallible;
     type ClusterSnapshot = ClusterSnapshot;
     type Metrics = GroupShardMetrics;
 
+    const NAME: &str = "group";
     const TOPIC: &str = OffsetsTopic::NAME;
+
+    fn new_topic(config: &Config) -> CreatableTopic {
+        topics::group_offsets(config)
+    }
 
     fn options(&self) -> DriverOptions {
         let settings = &self.cluster().config.settings;
@@ -141,10 +150,10 @@ impl CoordinatorKind for Groups {
         }
     }
 
-    fn cluster_events(&self, delta: &Delta) -> Vec<ClusterEvent> {
+    fn events(&self, delta: &Delta) -> Vec<Event> {
         let deleted = delta.topics_deleted.iter();
         let deleted: Vec<_> = deleted.map(|topic| (topic.name.clone(), topic.id)).collect();
-        if deleted.is_empty() { Vec::new() } else { vec![ClusterEvent::TopicsDeleted(deleted)] }
+        if deleted.is_empty() { Vec::new() } else { vec![Event::TopicsDeleted(deleted)] }
     }
 
     fn collect_metrics(&self, shard: &GroupShard) -> GroupShardMetrics {
@@ -162,6 +171,10 @@ impl CoordinatorKind for Groups {
 
     fn can_run_inline(&self, request: &Request) -> bool {
         request.call.runs_inline()
+    }
+
+    fn after_commit(&self, _shard: ShardId, work: Infallible) {
+        match work {}
     }
 
     fn encode(&self, record: &Record) -> Result<EncodedRecord, String> {

@@ -89,8 +89,8 @@ impl<K: CoordinatorKind, L: CoordinatorLog> ShardHandle<K, L> {
 
 /// Messages to a driver from within the broker.
 pub(super) enum Command<K: CoordinatorKind> {
-    /// The cluster has changed.
-    ClusterEvent(K::ClusterEvent),
+    /// The cluster has changed, or the broker has done work for the shard.
+    Event(K::Event),
     /// A transaction ends in this partition.
     AppendMarker(Marker, oneshot::Sender<Result<Offset, AppendFailure>>),
     /// Metrics are collected.
@@ -123,7 +123,7 @@ impl<K: CoordinatorKind, L: CoordinatorLog> DriverTask<K, L> {
         driver.decide_exclusively(Input::Loaded);
         let topic = K::TOPIC;
         let partition = driver.partition;
-        // Only this task sets it.
+        // Only this task sets `handle.driver`, so setting it cannot fail.
         let _ = self.handle.driver.set(Mutex::new(driver));
         let mut inbox = Vec::new();
         while let Some(until) = self.schedule_wakeup() {
@@ -169,8 +169,8 @@ impl<K: CoordinatorKind, L: CoordinatorLog> DriverTask<K, L> {
         }
         match event {
             DriverEvent::Requests => driver.handle_requests(inbox),
-            DriverEvent::Command(Command::ClusterEvent(event)) => {
-                driver.decide_exclusively(Input::ClusterEvent(event))
+            DriverEvent::Command(Command::Event(event)) => {
+                driver.decide_exclusively(Input::Event(event))
             }
             DriverEvent::Command(Command::CollectMetrics(reply)) => {
                 // The request for metrics may have been cancelled.

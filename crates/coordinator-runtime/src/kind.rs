@@ -5,10 +5,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use millrace_config::Config;
-use millrace_coordinator::{ReplyTo, Shard};
+use millrace_coordinator::{Delivery, Shard};
 use millrace_metadata::{Delta, Image};
-use millrace_model::LeaderEpoch;
+use millrace_model::{LeaderEpoch, PartitionId};
 use millrace_protocol::compression::Compression;
+use millrace_protocol::hash::partition_for_group;
+use millrace_protocol::messages::create_topics_request::CreatableTopic;
 
 /// A partition of an internal topic, and the leader epoch in which its shard was loaded.
 pub type ShardId = (i32, LeaderEpoch);
@@ -20,28 +22,43 @@ pub trait CoordinatorKind: Send + Sync + 'static {
             Request = Self::Request,
             Response = Self::Response,
             Record = Self::Record,
-            ClusterEvent = Self::ClusterEvent,
+            Event = Self::Event,
+            Work = Self::Work,
         > + Default
         + Send
         + 'static;
     /// A caller's request.
     type Request: Send + 'static;
-    /// The answer to it.
+    /// The response to a request.
     type Response: Send + 'static;
     /// A record of the log.
     type Record: Send + 'static;
-    /// A change of the cluster that shards must act on.
-    type ClusterEvent: Send + 'static;
+    /// News that a shard must act on: a change of the cluster, or work that the broker has done.
+    type Event: Send + 'static;
+    /// What the broker does for a shard after a commit.
+    type Work: Send + 'static;
     /// The topics and settings that decisions use.
     type ClusterSnapshot: Send + Sync + 'static;
     /// Metrics of a shard.
     type Metrics: Send + 'static;
+
+    /// The coordinator's label in metrics.
+    const NAME: &'static str;
 
     /// The internal topic.
     const TOPIC: &'static str;
 
     /// How many ticks may follow each other before requests have their turn.
     const TICKS_AT_ONCE: usize = 1;
+
+    /// The partitions, replication factor and settings with which [`Self::TOPIC`] is created.
+    fn new_topic(config: &Config) -> CreatableTopic;
+
+    /// The partition that holds a key, such as a group id; `None` if the topic does not exist.
+    fn partition_of(image: &Image, key: &str) -> Option<PartitionId> {
+        let topic = image.topic_named(Self::TOPIC)?;
+        Some(PartitionId { topic: topic.id, index: partition_for_group(key, topic.partitions) })
+    }
 
     /// The settings of this kind's drivers.
     fn options(&self) -> DriverOptions;
@@ -59,7 +76,7 @@ pub trait CoordinatorKind: Send + Sync + 'static {
     fn update(&self, config: &Arc<Config>, image: &Arc<Image>, delta: &Delta);
 
     /// The events of a change of the cluster, for every shard.
-    fn cluster_events(&self, delta: &Delta) -> Vec<Self::ClusterEvent>;
+    fn events(&self, delta: &Delta) -> Vec<Self::Event>;
 
     /// The current metrics of this shard.
     fn collect_metrics(&self, shard: &Self::Shard) -> Self::Metrics;
@@ -73,24 +90,25 @@ pub trait CoordinatorKind: Send + Sync + 'static {
     /// decision is quick, and gains little from sharing a batch with other requests.
     fn can_run_inline(&self, request: &Self::Request) -> bool;
 
-    /// Takes a reply to [`ReplyTo::BROKER`], once the records before it are committed.
-    fn committed(&self, _shard: ShardId, _response: Self::Response) {}
+    /// Begins a shard's work, whose records are committed. The driver is locked meanwhile, so this
+    /// must not wait.
+    fn after_commit(&self, shard: ShardId, work: Self::Work);
 
-    /// Whether a planted bug sends this reply early.
-    fn skips_commit(_to: ReplyTo) -> bool {
+    /// Whether a planted bug delivers this reply or work before its commit.
+    fn skips_commit(_delivery: &Delivery<Self::Response, Self::Work>) -> bool {
         false
     }
 
     /// Encodes a record for the log.
     ///
     /// # Errors
-    /// If it does not fit the format. The decision fails then.
+    /// If the record does not fit the format. The decision fails then.
     fn encode(&self, record: &Self::Record) -> Result<EncodedRecord, String>;
 
     /// Decodes a record of the log; `None` for an unknown type, which is skipped.
     ///
     /// # Errors
-    /// If it is malformed. The partition cannot be served then.
+    /// If the record is malformed. The partition cannot be served then.
     fn decode(&self, key: &[u8], value: Option<&[u8]>) -> Result<Option<Self::Record>, String>;
 }
 
@@ -115,7 +133,7 @@ pub struct EncodedRecord {
 }
 
 impl EncodedRecord {
-    /// Its approximate size in a batch.
+    /// The record's approximate size in a batch, in bytes.
     pub fn size(&self) -> usize {
         /// Lengths, deltas and attributes of a record, at most.
         const OVERHEAD: usize = 24;

@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 use tokio_util::sync::DropGuard;
 
 use crate::connections::ProducerConnection;
-use crate::driver::{Answer, Driver, DriverTimes, InlineResult, QueuedRequest};
+use crate::driver::{Driver, DriverTimes, InlineResult, QueuedRequest, ResponseResult};
 use crate::handle::{Command, ShardHandle};
 use crate::kind::{CoordinatorKind, ShardId};
 use crate::log::ReplicaLog;
@@ -39,8 +39,11 @@ pub struct Conditions {
 }
 
 /// The drivers of one coordinator at one instant.
-#[derive(Default)]
-pub struct DriverCounts {
+pub struct DriverMetrics {
+    /// The coordinator's label in metrics.
+    pub name: &'static str,
+    /// How long the drivers have waited for loads and commits.
+    pub times: Arc<DriverTimes>,
     /// Drivers that take requests.
     pub active: usize,
     /// Drivers that still read their log.
@@ -61,7 +64,7 @@ struct PartitionDriver<K: CoordinatorKind> {
 
 impl<K: CoordinatorKind> Coordinator<K> {
     /// A coordinator without partitions.
-    pub fn new(kind: K, host: Host, replicas: Replicas) -> Coordinator<K> {
+    pub(crate) fn new(kind: K, host: Host, replicas: Replicas) -> Coordinator<K> {
         Coordinator {
             kind: Arc::new(kind),
             host,
@@ -73,7 +76,7 @@ impl<K: CoordinatorKind> Coordinator<K> {
     }
 
     /// Starts and ends drivers for a new image. Call it after the replicas have been updated.
-    pub fn update(&self, config: &Arc<Config>, image: &Arc<Image>, delta: &Delta) {
+    pub(crate) fn update(&self, config: &Arc<Config>, image: &Arc<Image>, delta: &Delta) {
         self.kind.update(config, image, delta);
         let topic = image.topic_named(K::TOPIC);
         let partitions = topic.into_iter().flat_map(|topic| image.partitions_of(topic.id));
@@ -94,9 +97,9 @@ impl<K: CoordinatorKind> Coordinator<K> {
             }
         }
         for driver in drivers.values() {
-            for event in self.kind.cluster_events(delta) {
+            for event in self.kind.events(delta) {
                 // The driver may have ended.
-                let _ = driver.handle.commands.send(Command::ClusterEvent(event));
+                let _ = driver.handle.commands.send(Command::Event(event));
             }
         }
     }
@@ -116,20 +119,20 @@ impl<K: CoordinatorKind> Coordinator<K> {
     /// NOT_COORDINATOR if another broker leads the partition, or begins to while the request waits;
     /// COORDINATOR_LOAD_IN_PROGRESS; the log's error if it refused the records; REQUEST_TIMED_OUT
     /// if the records may or may not be committed.
-    pub async fn call(&self, partition: i32, request: K::Request) -> Answer<K> {
+    pub async fn call(&self, partition: i32, request: K::Request) -> ResponseResult<K> {
         self.call_if(partition, Conditions::default(), request).await
     }
 
-    /// Like [`Coordinator::call`].
+    /// Sends a request to the shard of a partition, which decides it only if the conditions hold.
     ///
     /// # Errors
-    /// Also NOT_COORDINATOR if a condition does not hold.
+    /// Those of [`Coordinator::call`], and NOT_COORDINATOR if a condition does not hold.
     pub async fn call_if(
         &self,
         partition: i32,
         Conditions { epoch, mut connection }: Conditions,
         request: K::Request,
-    ) -> Answer<K> {
+    ) -> ResponseResult<K> {
         let handle = self.handle(partition, epoch).ok_or(ErrorCode::NotCoordinator)?;
         // If the shard could not be loaded, the queue is closed and the send below fails.
         if !handle.is_loaded() && !handle.requests.is_closed() {
@@ -151,15 +154,15 @@ impl<K: CoordinatorKind> Coordinator<K> {
     }
 
     /// Gives an event to one shard, if that still runs.
-    pub fn notify(&self, shard: ShardId, event: K::ClusterEvent) {
-        self.command(shard, Command::ClusterEvent(event));
+    pub fn notify(&self, shard: ShardId, event: K::Event) {
+        self.command(shard, Command::Event(event));
     }
 
     /// Appends a transaction's marker through a shard, which sees it in the order of the log.
     /// Returns the offset that must be committed.
     ///
     /// # Errors
-    /// Nothing is appended then.
+    /// If the shard no longer runs, or the log refuses the marker. Nothing is appended.
     pub async fn append_marker(
         &self,
         shard: ShardId,
@@ -209,8 +212,15 @@ impl<K: CoordinatorKind> Coordinator<K> {
     }
 
     /// How many drivers are in which state, and how many requests wait for them.
-    pub fn driver_counts(&self) -> DriverCounts {
-        let mut counts = DriverCounts::default();
+    pub(crate) fn driver_metrics(&self) -> DriverMetrics {
+        let mut counts = DriverMetrics {
+            name: K::NAME,
+            times: self.times.clone(),
+            active: 0,
+            loading: 0,
+            failed: 0,
+            queued_requests: 0,
+        };
         for PartitionDriver { handle, .. } in self.drivers.read().values() {
             counts.queued_requests += handle.requests.max_capacity() - handle.requests.capacity();
             match (handle.requests.is_closed(), handle.is_loaded()) {
@@ -222,13 +232,8 @@ impl<K: CoordinatorKind> Coordinator<K> {
         counts
     }
 
-    /// How long the drivers have waited for loads and commits.
-    pub fn driver_times(&self) -> &DriverTimes {
-        &self.times
-    }
-
     /// Ends all drivers; waiting requests get NOT_COORDINATOR.
-    pub fn stop(&self) {
+    pub(crate) fn stop(&self) {
         let mut drivers = self.drivers.write();
         self.stopped.store(true, Ordering::Release);
         drivers.clear();

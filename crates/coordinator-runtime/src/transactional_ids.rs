@@ -6,16 +6,19 @@ use std::time::Duration;
 use millrace_config::{Config, broker, configs_of, topic};
 use millrace_coordinator::txn::{
     Confirmed, Markers, Record, Request, Response, Settings, TransactionCounts, TransactionShard,
+    Work,
 };
-use millrace_coordinator::{ReplyTo, Shard};
+use millrace_coordinator::{Delivery, Shard};
 use millrace_host::{RwLock, log_limited};
 use millrace_metadata::{Delta, Image, Resource, ResourceKind};
 use millrace_model::Planted;
 use millrace_protocol::compression::Compression;
 use millrace_protocol::hash::java_string_hash;
+use millrace_protocol::messages::create_topics_request::CreatableTopic;
 use tokio::sync::mpsc;
 
 use crate::kind::{CoordinatorKind, DriverOptions, EncodedRecord, ShardId};
+use crate::topics;
 
 /// How long an answer waits for the high watermark. The client then asks again.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -55,12 +58,18 @@ impl CoordinatorKind for TransactionalIds {
     type Request = Request;
     type Response = Response;
     type Record = Record;
-    type ClusterEvent = Confirmed;
+    type Event = Confirmed;
+    type Work = Work;
     type ClusterSnapshot = Settings;
     type Metrics = TransactionCounts;
 
+    const NAME: &str = "transaction";
     const TOPIC: &str = millrace_model::topic_names::TRANSACTION_STATE;
     const TICKS_AT_ONCE: usize = 128;
+
+    fn new_topic(config: &Config) -> CreatableTopic {
+        topics::transaction_state(config)
+    }
 
     fn options(&self) -> DriverOptions {
         let compression = Compression::None;
@@ -82,8 +91,9 @@ impl CoordinatorKind for TransactionalIds {
         }
     }
 
-    /// The sender of markers follows the images itself.
-    fn cluster_events(&self, _: &Delta) -> Vec<Confirmed> {
+    /// No change of the cluster concerns the shards: the sender of markers follows the images
+    /// itself.
+    fn events(&self, _: &Delta) -> Vec<Confirmed> {
         Vec::new()
     }
 
@@ -104,11 +114,11 @@ impl CoordinatorKind for TransactionalIds {
         !matches!(request, Request::List(_))
     }
 
-    fn committed(&self, shard: ShardId, response: Response) {
-        match response {
+    fn after_commit(&self, shard: ShardId, work: Work) {
+        match work {
             // The receiver ends when the broker stops.
-            Response::Markers(markers) => _ = self.decided.send((shard, markers)),
-            Response::TimedOut(id) => {
+            Work::SendMarkers(markers) => _ = self.decided.send((shard, markers)),
+            Work::LogTimeout(id) => {
                 log_limited!(
                     info,
                     shard.0,
@@ -117,14 +127,13 @@ impl CoordinatorKind for TransactionalIds {
                      transaction.timeout.ms"
                 );
             }
-            other => debug_assert!(false, "{other:?} is not for the broker"),
         }
     }
 
-    fn skips_commit(to: ReplyTo) -> bool {
-        match to {
-            ReplyTo::BROKER => Planted::MarkersBeforeCommit.is_here(),
-            _ => Planted::AnswersBeforeCommit.is_here(),
+    fn skips_commit(delivery: &Delivery<Response, Work>) -> bool {
+        match delivery {
+            Delivery::Work(_) => Planted::MarkersBeforeCommit.is_here(),
+            Delivery::Reply(..) => Planted::AnswersBeforeCommit.is_here(),
         }
     }
 

@@ -3,7 +3,7 @@
 //!
 //! - `join`: before a transaction's first batch, the leader asks the coordinator;
 //! - `end`: after its outcome is committed, the coordinator has the leaders write markers;
-//! - `peers`: carries both questions to other brokers;
+//! - `peers`: carries both requests to other brokers;
 //! - `wire`: their form in `proto/transactions.proto`.
 
 mod end;
@@ -19,18 +19,17 @@ use millrace_config::{Config, broker};
 use millrace_host::{Host, log_limited};
 use millrace_metadata::{Delta, Image, feature_names};
 use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, PartitionId};
-use millrace_protocol::hash::partition_for_group;
 use millrace_quorum::Quorum;
 use millrace_replication::Replicas;
-use millrace_rpc::PeerChannels;
+use millrace_rpc::{ExchangeClient, PeerChannels};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-use crate::{Coordinator, CoordinatorKind, Groups, TransactionalIds};
+use crate::service::Coordinator;
+use crate::{Groups, TransactionalIds};
 pub use join::TransactionalWriter;
-use peers::Peers;
 
-/// As in Kafka, a transaction counts as late this long after the longest timeout.
+/// As in Kafka, a transaction counts as late this long after `transaction.max.timeout.ms`.
 const LATE_AFTER: Duration = Duration::from_secs(5 * 60);
 
 /// A partition in one leader epoch.
@@ -42,14 +41,14 @@ pub struct Transactions {
     pub coordinator: Coordinator<TransactionalIds>,
     /// Partitions that have asked a coordinator to join a transaction.
     pub joins: AtomicU64,
-    /// Those that could not join.
+    /// Partitions that have asked a coordinator to join a transaction, and could not join.
     pub failed_joins: AtomicU64,
     node: BrokerId,
     host: Host,
     quorum: Quorum,
     replicas: Replicas,
     groups: Arc<Coordinator<Groups>>,
-    peers: Peers,
+    peers: ExchangeClient<peers::Service>,
     /// `transaction.partition.verification.enable`.
     verifies_partitions: AtomicBool,
     /// `transaction.max.timeout.ms`.
@@ -58,8 +57,8 @@ pub struct Transactions {
 }
 
 impl Transactions {
-    /// Starts without partitions.
-    pub fn start(
+    /// Starts the transaction coordinator, without partitions, and the task that sends its markers.
+    pub(crate) fn start(
         config: Arc<Config>,
         host: Host,
         quorum: Quorum,
@@ -78,7 +77,7 @@ impl Transactions {
             quorum,
             replicas,
             groups,
-            peers: Peers::new(channels),
+            peers: ExchangeClient::new(channels),
             verifies_partitions: true.into(),
             max_timeout: config.settings.get(broker::TRANSACTION_MAX_TIMEOUT_MS),
             stopping: CancellationToken::new(),
@@ -93,14 +92,14 @@ impl Transactions {
     }
 
     /// Follows a new image. Call it after the replicas have been updated.
-    pub fn update(&self, config: &Arc<Config>, image: &Arc<Image>, delta: &Delta) {
+    pub(crate) fn update(&self, config: &Arc<Config>, image: &Arc<Image>, delta: &Delta) {
         let verifies = config.settings.get(broker::TRANSACTION_PARTITION_VERIFICATION_ENABLE);
         self.verifies_partitions.store(verifies, Ordering::Relaxed);
         self.coordinator.update(config, image, delta);
     }
 
     /// Ends all tasks. The next coordinators send the markers that are missing.
-    pub fn stop(&self) {
+    pub(crate) fn stop(&self) {
         self.coordinator.stop();
         self.stopping.cancel();
     }
@@ -126,15 +125,6 @@ impl Transactions {
             std::future::pending().await
         }
     }
-}
-
-/// The partition of `__transaction_state` that holds a transactional id, if the topic exists.
-pub fn partition_of(image: &Image, transactional_id: &str) -> Option<PartitionId> {
-    let topic = image.topic_named(TransactionalIds::TOPIC)?;
-    Some(PartitionId {
-        topic: topic.id,
-        index: partition_for_group(transactional_id, topic.partitions),
-    })
 }
 
 /// Checks that every registered broker can write markers and hide aborted records.

@@ -21,7 +21,9 @@ pub(crate) mod state;
 mod streaks;
 pub(crate) mod sync;
 pub(crate) mod timers;
+pub(crate) mod topic_hash;
 pub(crate) mod topics;
+pub(crate) mod view;
 mod visible_topics;
 
 pub use crate::consumer::DescribeConsumerGroups;
@@ -32,7 +34,7 @@ pub use id::{GroupId, InstanceId, MemberId};
 pub use metrics::{GroupCounters, GroupStateCounts};
 pub use offsets::CommittedOffset;
 pub use record::{Record, RecordError};
-pub use request::{Call, CallVariant, ClientInfo, ClusterEvent, GroupRequest, Request, Response};
+pub use request::{Call, CallVariant, ClientInfo, Event, GroupRequest, Request, Response};
 pub use settings::{GroupSettings, MigrationPolicy, Settings};
 pub use topics::{ClusterView, Topic, Topics};
 pub use visible_topics::VisibleTopics;

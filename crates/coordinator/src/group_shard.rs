@@ -1,6 +1,8 @@
 //! The shard of all groups of one partition of `__consumer_offsets`: dispatches inputs and applies
 //! records.
 
+use std::convert::Infallible;
+
 use millrace_model::Timestamp;
 
 use crate::consumer;
@@ -10,8 +12,8 @@ use crate::group::expire::{self, OffsetSweeper};
 use crate::group::state::{Effects, Group, ReplicatedState, SoftState};
 use crate::group::topics::Context;
 use crate::group::{
-    ClusterEvent, ClusterView, CommittedOffset, GroupCounters, GroupId, GroupStateCounts, Record,
-    Request, Response, list,
+    ClusterView, CommittedOffset, Event, GroupCounters, GroupId, GroupStateCounts, Record, Request,
+    Response, list,
 };
 use crate::shard::{Input, Now, RecordOrigin, Shard, TransactionMarker};
 
@@ -27,15 +29,11 @@ impl Shard for GroupShard {
     type Request = Request;
     type Response = Response;
     type Record = Record;
-    type ClusterEvent = ClusterEvent;
+    type Event = Event;
+    type Work = Infallible;
     type ClusterView<'a> = ClusterView<'a>;
 
-    fn handle(
-        &mut self,
-        input: Input<Request, ClusterEvent>,
-        now: Now,
-        view: ClusterView<'_>,
-    ) -> Effects {
+    fn handle(&mut self, input: Input<Request, Event>, now: Now, view: ClusterView<'_>) -> Effects {
         let ClusterView { topics, settings } = view;
         let mut shard = Decision {
             replicated: &self.replicated,
@@ -51,7 +49,7 @@ impl Shard for GroupShard {
                     shard.soft.reschedule(group);
                 }
             }
-            Input::ClusterEvent(ClusterEvent::TopicsDeleted(topics)) => {
+            Input::Event(Event::TopicsDeleted(topics)) => {
                 self.offset_sweeper.add_deleted_topics(topics);
                 self.offset_sweeper.step(&mut shard);
             }
@@ -86,7 +84,15 @@ impl Shard for GroupShard {
                 self.replicated.groups.insert(id, Group::Classic(recorded));
             }
             Record::GroupMetadata(key, None) => self.remove_classic_group(&key.group),
-            other => consumer::replay(&mut self.replicated.groups, &other),
+            Record::ConsumerGroupMetadata(..)
+            | Record::ConsumerGroupPartitionMetadata(..)
+            | Record::ConsumerGroupMemberMetadata(..)
+            | Record::ConsumerGroupTargetAssignmentMetadata(..)
+            | Record::ConsumerGroupTargetAssignmentMember(..)
+            | Record::ConsumerGroupCurrentMemberAssignment(..)
+            | Record::ConsumerGroupRegularExpression(..) => {
+                consumer::replay(&mut self.replicated.groups, &record);
+            }
         }
     }
 

@@ -91,7 +91,8 @@ impl Broker {
         }
     }
 
-    /// Returns when clients are served, and each replica that can has been in sync since the start.
+    /// Returns when clients are served, and each replica that can catch up has been in sync since
+    /// the start.
     pub async fn caught_up(&self) {
         let mut behind = self.node.lifecycle.replicas_behind.subscribe();
         behind.wait_for(|count| *count == Some(0)).await.expect("the node holds the sender");
@@ -130,7 +131,8 @@ impl Broker {
         let Some(broker) = self.node.broker.get() else { return };
         let current = self.node.image().version();
         let mut reconciled = self.node.lifecycle.reconciled.subscribe();
-        let _ = reconciled.wait_for(|version| version.is_none_or(|it| it >= current)).await;
+        let _ =
+            reconciled.wait_for(|version| version.is_none_or(|version| version >= current)).await;
         broker.replicas.wait_for_deletions().await;
     }
 
@@ -148,8 +150,7 @@ impl Broker {
         self.node.quorum.resign().await;
         // Waiting group members get NOT_COORDINATOR and look for the new coordinator.
         if let Some(broker) = self.node.broker.get() {
-            broker.groups.stop();
-            broker.transactions.stop();
+            broker.coordinators.stop();
         }
         lifecycle.closing.cancel();
         lifecycle.connections.close();

@@ -1,6 +1,7 @@
 //! A shard that adds numbers by subject.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -9,8 +10,9 @@ use millrace_coordinator::{Effects, Input, Now, RecordOrigin, ReplyTo, Shard, Tr
 use millrace_metadata::{Delta, Image};
 use millrace_model::{ProducerEpoch, ProducerId, Timestamp};
 use millrace_protocol::compression::Compression;
+use millrace_protocol::messages::create_topics_request::CreatableTopic;
 
-use crate::{CoordinatorKind, DriverOptions, EncodedRecord};
+use crate::kind::{CoordinatorKind, DriverOptions, EncodedRecord, ShardId};
 
 /// A subject whose records cannot be read again.
 pub const BROKEN: i32 = 666;
@@ -45,7 +47,8 @@ impl Shard for SumShard {
     type Request = SumRequest;
     type Response = i64;
     type Record = (i32, i64);
-    type ClusterEvent = i64;
+    type Event = i64;
+    type Work = Infallible;
     type ClusterView<'a> = ();
 
     fn handle(
@@ -57,7 +60,7 @@ impl Shard for SumShard {
         let sum = |subject| self.sums.get(&subject).copied().unwrap_or(0);
         match input {
             Input::Loaded => Effects::default(),
-            Input::ClusterEvent(number) => Effects {
+            Input::Event(number) => Effects {
                 records: vec![(i32::try_from(number).unwrap(), number)],
                 ..Effects::default()
             },
@@ -82,6 +85,7 @@ impl Shard for SumShard {
                     records: numbers.into_iter().map(|n| (subject, n)).collect(),
                     atomic,
                     producer: producer.map(|id| (ProducerId(id), ProducerEpoch(0))),
+                    after_commit: Vec::new(),
                 },
             },
         }
@@ -112,11 +116,17 @@ impl CoordinatorKind for Sums {
     type Request = SumRequest;
     type Response = i64;
     type Record = (i32, i64);
-    type ClusterEvent = i64;
+    type Event = i64;
+    type Work = Infallible;
     type ClusterSnapshot = ();
     type Metrics = usize;
 
+    const NAME: &str = "sums";
     const TOPIC: &str = "__sums";
+
+    fn new_topic(_config: &Config) -> CreatableTopic {
+        CreatableTopic { name: Self::TOPIC.to_owned(), ..Default::default() }
+    }
 
     fn options(&self) -> DriverOptions {
         DriverOptions {
@@ -134,7 +144,7 @@ impl CoordinatorKind for Sums {
 
     fn update(&self, _config: &Arc<Config>, _image: &Arc<Image>, _delta: &Delta) {}
 
-    fn cluster_events(&self, _delta: &Delta) -> Vec<i64> {
+    fn events(&self, _delta: &Delta) -> Vec<i64> {
         Vec::new()
     }
 
@@ -151,6 +161,10 @@ impl CoordinatorKind for Sums {
 
     fn can_run_inline(&self, request: &SumRequest) -> bool {
         !matches!(request, SumRequest::GetAll)
+    }
+
+    fn after_commit(&self, _shard: ShardId, work: Infallible) {
+        match work {}
     }
 
     fn encode(&self, (subject, number): &(i32, i64)) -> Result<EncodedRecord, String> {

@@ -15,7 +15,7 @@ use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, PartitionId, Planted, Tim
 use millrace_storage::{Marker, MarkerSource};
 use tokio::time::{Instant, timeout_at};
 
-use super::wire::{self, Answer, End, Kind};
+use super::wire::{self, End, ExchangeResponse, Kind};
 use super::{Leadership, Transactions};
 use crate::append_errors::code_of_append;
 use crate::{CoordinatorKind, Groups, ShardId, TransactionalIds};
@@ -61,7 +61,7 @@ impl Transactions {
         let replica = self.replicas.get(id).ok_or(ErrorCode::NotLeaderOrFollower)?;
         let deadline = self.host.clock.now() + COMMIT_WAIT;
         let last = if replica.topic().as_str() == Groups::TOPIC {
-            // Rule 19.
+            // Rule 19: the group's shard must see the marker in the order of the log.
             let appended = self.groups.append_marker((id.index, epoch), marker);
             timeout_at(deadline, appended).await.map_err(|_| ErrorCode::RequestTimedOut)?
         } else {
@@ -71,13 +71,14 @@ impl Transactions {
         replica.wait_marker_committed(last.map_err(code)?, epoch, deadline).await.map_err(code)
     }
 
-    /// The leader's side. All markers are appended before any is awaited, so they share a sync.
+    /// Handles End as the partitions' leader. All markers are appended before any is awaited, so
+    /// they share a sync.
     pub(super) async fn answer_end(
         &self,
         producer: Producer,
         partitions: &[Leadership],
         end: End,
-    ) -> Answer {
+    ) -> ExchangeResponse {
         let started = Timestamp(end.started_ms);
         let marker = Marker {
             producer: producer.id,
@@ -87,10 +88,11 @@ impl Transactions {
             source: MarkerSource::Coordinator { started, new_client: end.epoch_raised },
         };
         let written = partitions.iter().map(|(id, epoch)| self.write_marker(*id, *epoch, marker));
-        wire::answer(join_all(written).await.into_iter().map(Result::err))
+        wire::response(join_all(written).await.into_iter().map(Result::err))
     }
 
-    /// The coordinator's side. Returns when all partitions have confirmed, or the shard is deposed.
+    /// Sends End to the leaders of a transaction's partitions. Returns when all partitions have
+    /// confirmed, or the shard is deposed.
     pub(super) async fn send_markers(self: Arc<Self>, shard: ShardId, markers: Markers) {
         let mut unsent = Some(markers.transaction.partitions.iter().cloned().collect());
         let since = self.host.clock.now();
@@ -100,7 +102,11 @@ impl Transactions {
         while let Some(partitions) = unsent {
             // Rule 9: one image gives both the right to coordinate and the leader epochs.
             let image = ending.transactions.quorum.image();
-            if !ending.coordinates(&image) && !Planted::EndFromTwoImages.is_here() {
+            let mut coordinates = ending.coordinates(&image);
+            if Planted::EndFromTwoImages.is_here() {
+                coordinates = true;
+            }
+            if !coordinates {
                 return;
             }
             let (by_leader, deleted) = by_leader(&image, partitions);
@@ -128,7 +134,7 @@ impl Ending {
         let sending = async {
             let answer = match leader {
                 Some(leader) => self.ask(leader, &leaderships).await,
-                None => Answer::default(),
+                None => ExchangeResponse::default(),
             };
             let waited = self.transactions.host.clock.now() - self.since;
             let mut confirmed = Vec::new();
@@ -157,7 +163,7 @@ impl Ending {
         names
     }
 
-    async fn ask(&self, leader: BrokerId, partitions: &[Leadership]) -> Answer {
+    async fn ask(&self, leader: BrokerId, partitions: &[Leadership]) -> ExchangeResponse {
         let transaction = &self.markers.transaction;
         let end = End {
             started_ms: transaction.started.get(),

@@ -7,21 +7,21 @@ use millrace_coordinator::txn::{AddPartitions, Change, Producer, Request, Respon
 use millrace_model::{ErrorCode, PartitionId, ProducerEpoch, ProducerId, Timestamp};
 use millrace_storage::Joined;
 
-use super::wire::{self, Answer, Join, Kind};
-use super::{Leadership, Transactions, check_brokers, partition_of};
-use crate::Conditions;
+use super::wire::{self, ExchangeResponse, Join, Kind};
+use super::{Leadership, Transactions, check_brokers};
 use crate::append_errors::code_of_append;
+use crate::{Conditions, CoordinatorKind, TransactionalIds};
 
 /// The producer of a transactional Produce or TxnOffsetCommit.
 #[derive(Clone, Copy, Debug)]
 pub struct TransactionalWriter<'a> {
-    /// Its transactional id.
+    /// The producer's transactional id.
     pub transactional_id: &'a str,
-    /// Its producer id.
+    /// The producer's id.
     pub producer: ProducerId,
-    /// Its epoch.
+    /// The producer's epoch.
     pub epoch: ProducerEpoch,
-    /// Whether it leaves adding partitions to the broker (KIP-890).
+    /// Whether the producer leaves adding partitions to the broker (KIP-890).
     pub new_client: bool,
 }
 
@@ -59,7 +59,7 @@ impl Transactions {
             Ok(()) if verifies => self.ask_coordinator(writer, &asked).await.unwrap_or_default(),
             checked => {
                 let error = checked.err().map(|(error, _)| error);
-                wire::answer(asked.iter().map(|_| error))
+                wire::response(asked.iter().map(|_| error))
             }
         };
         let started = verifies.then_some(Timestamp(answer.started_ms));
@@ -79,14 +79,15 @@ impl Transactions {
         results
     }
 
-    /// `None` if the transactional id has no coordinator, or gets another one meanwhile.
+    /// Sends Join to the writer's coordinator. Returns `None` if the transactional id has no
+    /// coordinator, or gets another one meanwhile.
     async fn ask_coordinator(
         &self,
         writer: TransactionalWriter<'_>,
         partitions: &[Leadership],
-    ) -> Option<Answer> {
+    ) -> Option<ExchangeResponse> {
         let image = self.quorum.image();
-        let id = partition_of(&image, writer.transactional_id)?;
+        let id = TransactionalIds::partition_of(&image, writer.transactional_id)?;
         let shard = image.partition(id)?;
         let coordinator = shard.leader?;
         let leadership = [(id, shard.leader_epoch)];
@@ -100,15 +101,15 @@ impl Transactions {
         }
     }
 
-    /// The coordinator's side.
+    /// Handles Join as the coordinator: adds the partitions to the transaction, or verifies them.
     pub(super) async fn answer_join(
         &self,
         producer: Producer,
         partitions: &[Leadership],
         join: Join,
-    ) -> Answer {
+    ) -> ExchangeResponse {
         let decided = self.decide_join(producer, partitions, join).await;
-        decided.unwrap_or_else(|error| wire::answer(partitions.iter().map(|_| Some(error))))
+        decided.unwrap_or_else(|error| wire::response(partitions.iter().map(|_| Some(error))))
     }
 
     async fn decide_join(
@@ -116,10 +117,10 @@ impl Transactions {
         producer: Producer,
         partitions: &[Leadership],
         Join { transactional_id, verify_only }: Join,
-    ) -> Result<Answer, ErrorCode> {
+    ) -> Result<ExchangeResponse, ErrorCode> {
         const RETRY: ErrorCode = ErrorCode::CoordinatorNotAvailable;
         let image = self.quorum.image();
-        let shard = partition_of(&image, &transactional_id).ok_or(RETRY)?;
+        let shard = TransactionalIds::partition_of(&image, &transactional_id).ok_or(RETRY)?;
         let epoch = image.partition(shard).ok_or(RETRY)?.leader_epoch;
         let mut names = Vec::new();
         for (id, _) in partitions {
@@ -136,7 +137,11 @@ impl Transactions {
             _ => return Err(RETRY),
         };
         let error = |name| added.missing.contains(name).then_some(ErrorCode::TransactionAbortable);
-        let answer = wire::answer(names.iter().map(error));
-        Ok(Answer { started_ms: added.started.get(), coordinator_epoch: epoch.get(), ..answer })
+        let answer = wire::response(names.iter().map(error));
+        Ok(ExchangeResponse {
+            started_ms: added.started.get(),
+            coordinator_epoch: epoch.get(),
+            ..answer
+        })
     }
 }

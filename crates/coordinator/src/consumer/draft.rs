@@ -6,11 +6,11 @@ use std::sync::Arc;
 use millrace_model::ErrorCode;
 
 use super::consumer_group::ConsumerGroup;
-use super::{records, topic_hash};
-use crate::group::Record;
+use super::records;
 use crate::group::decision::Decision;
 use crate::group::state::{Effects, SoftState};
 use crate::group::topics::Context;
+use crate::group::{Record, topic_hash};
 
 /// An error for the client, with its message.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -70,7 +70,6 @@ impl<'a> GroupDraft<'a> {
         self.records.push(record);
     }
 
-    /// Removes a member.
     pub fn remove_member(&mut self, member: &str) {
         for record in records::member_tombstones(self.id, member) {
             self.add_record(record);
@@ -94,7 +93,8 @@ impl<'a> GroupDraft<'a> {
             return;
         }
         let hashes = &mut self.soft.topic_hashes;
-        let hash = topic_hash::metadata_hash(&self.state, self.context.topics, hashes);
+        let subscribed = self.state.indexes.topics.keys();
+        let hash = topic_hash::metadata_hash(subscribed, self.context.topics, hashes);
         if wanted || hash != self.state.metadata_hash {
             self.add_record(records::group_epoch(self.id, self.state.epoch + 1, hash));
             self.soft.counters.consumer_rebalances += 1;

@@ -103,7 +103,7 @@ impl ConsumerGroup {
         let names = self.indexes.intern_names(&value.subscribed_topic_names);
         let expression = value.subscribed_topic_regex.as_deref().unwrap_or_default();
         let expression = self.indexes.intern_expression(expression);
-        // In records older than this field it is present and empty.
+        // In records older than `classic_member_metadata`, that field is present and empty.
         let classic = value.classic_member_metadata.as_ref().filter(|classic| {
             classic.session_timeout_ms != 0 || !classic.supported_protocols.is_empty()
         });
@@ -137,8 +137,10 @@ impl ConsumerGroup {
         let Some(member) = self.members.get_mut(id).map(Arc::make_mut) else { return };
         self.indexes.remove_held_partitions(member);
         let Some(value) = value else {
-            (member.epoch, member.previous_epoch) = (-1, -1);
-            (member.assigned, member.pending_revocation) = (Arc::default(), Arc::default());
+            member.epoch = -1;
+            member.previous_epoch = -1;
+            member.assigned = Arc::default();
+            member.pending_revocation = Arc::default();
             return;
         };
         let held = |recorded| Arc::new(OwnedPartitions::from_record(recorded, value.member_epoch));

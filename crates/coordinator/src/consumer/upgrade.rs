@@ -10,12 +10,13 @@ use millrace_model::{ErrorCode, Timestamp};
 
 use super::draft::{ApiError, GroupDraft};
 use super::member::{ClassicMemberInfo, ConsumerGroupMember, OwnedPartitions};
-use super::{consumer_protocol, records, topic_hash};
+use super::{consumer_protocol, records};
 use crate::assignor::Partitions;
-use crate::group::Topics;
 use crate::group::classic::{self, ClassicGroup};
-use crate::group::decision::{Decision, GroupView};
+use crate::group::decision::Decision;
 use crate::group::topics::Context;
+use crate::group::view::GroupView;
+use crate::group::{Topics, topic_hash};
 use crate::wire::{ConsumerProtocolAssignment, ConsumerProtocolSubscription};
 
 /// Why a group cannot be upgraded: the end of the error message for the client.
@@ -31,7 +32,7 @@ pub(super) fn create_or_upgrade<'a>(
     shard: &'a mut Decision<'_>,
     id: &'a str,
 ) -> Result<GroupDraft<'a>, ApiError> {
-    let Some(GroupView::Classic(view)) = shard.find(id) else {
+    let Some(view) = shard.find(id).and_then(GroupView::as_classic) else {
         return Ok(GroupDraft::new(shard, id, None));
     };
     let restore = || ClassicGroup::new(shard.replicated.classic(id), shard.context.wall);
@@ -94,7 +95,8 @@ fn convert(draft: &mut GroupDraft<'_>, group: &ClassicGroup) -> Result<(), Obsta
     for (member_id, member, _) in &members {
         draft.add_record(records::member_metadata(id, member_id, member));
     }
-    let hash = topic_hash::metadata_hash(&draft.state, topics, &mut draft.soft.topic_hashes);
+    let subscribed = draft.state.indexes.topics.keys();
+    let hash = topic_hash::metadata_hash(subscribed, topics, &mut draft.soft.topic_hashes);
     draft.add_record(records::group_epoch(id, epoch, hash));
     for (member_id, _, assigned) in &members {
         draft.add_record(records::target_assignment(id, member_id, assigned));

@@ -7,7 +7,8 @@ use millrace_model::ErrorCode;
 
 use super::GroupRequest;
 use super::classic::{ClassicGroupState, ClassicGroupView};
-use super::decision::{Caller, Decision, GroupView, Outcome};
+use super::decision::{Caller, Decision, Outcome};
+use super::view::GroupView;
 use crate::wire::describe_groups_response::DescribedGroup;
 
 /// DescribeGroups, of these groups; the broker adds the authorized operations.
@@ -27,9 +28,9 @@ impl GroupRequest for DescribeGroups {
     }
 
     fn handle(&self, shard: &mut Decision<'_>, caller: &Caller) -> Outcome<Self::Response> {
-        let describe = |id: &String| match shard.find(id) {
-            Some(GroupView::Classic(view)) => alive(id, view),
-            Some(GroupView::Consumer(_)) => dead(id, "is not a classic group", caller),
+        let describe = |id: &String| match shard.find(id).map(GroupView::as_classic) {
+            Some(Some(view)) => alive(id, view),
+            Some(None) => dead(id, "is not a classic group", caller),
             None => dead(id, "not found", caller),
         };
         Ok(Some(self.0.iter().map(describe).collect()))

@@ -6,7 +6,7 @@
 use millrace_model::{ErrorCode, Planted, Uuid};
 
 use super::GroupRequest;
-use super::decision::{Caller, Decision, GroupView, Outcome};
+use super::decision::{Caller, Decision, Outcome};
 use super::offsets::{CommittedOffset, Offsets};
 use super::request::append_error_code;
 use super::topics::Topics;
@@ -52,8 +52,8 @@ impl GroupRequest for FetchOffsets {
         let group = request.group_id.as_str();
         let offsets = &shard.replicated.offsets;
         let view = shard.find(group);
-        if let Some(GroupView::Consumer(state)) = view {
-            state.validate_fetch(request.member_id.as_deref(), request.member_epoch)?;
+        if let Some(view) = view {
+            view.validate_fetch(request.member_id.as_deref(), request.member_epoch)?;
         }
         let cluster = shard.context.topics;
         let reader = Reader { offsets, cluster, group, is_known: view.is_some(), require_stable };
@@ -120,9 +120,11 @@ impl Reader<'_> {
         partition: i32,
         committed: Option<&CommittedOffset>,
     ) -> OffsetFetchResponsePartitions {
-        let unstable = self.require_stable
-            && self.offsets.is_pending(self.group, topic, partition)
-            && !Planted::UnstableOffsetsServed.is_here();
+        let mut unstable =
+            self.require_stable && self.offsets.is_pending(self.group, topic, partition);
+        if Planted::UnstableOffsetsServed.is_here() {
+            unstable = false;
+        }
         let committed = committed.filter(|_| !unstable);
         OffsetFetchResponsePartitions {
             partition_index: partition,

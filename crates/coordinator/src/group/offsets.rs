@@ -14,17 +14,18 @@ use crate::wire::{OffsetCommitKey, OffsetCommitValue};
 pub struct CommittedOffset {
     /// The next record to consume.
     pub offset: Offset,
-    /// The epoch of the record before it.
+    /// The leader epoch of the last consumed record.
     pub leader_epoch: LeaderEpoch,
-    /// The metadata that the client committed with it.
+    /// The metadata that the client committed with the offset.
     pub metadata: Box<str>,
-    /// When it was committed.
+    /// When the offset was committed.
     pub committed_at: Timestamp,
-    /// When it expires, if the request had a retention time (OffsetCommit before version 5).
+    /// When the offset expires, if the request had a retention time (OffsetCommit before version
+    /// 5).
     pub expires_at: Option<Timestamp>,
-    /// The topic's id when it was committed; zero in records written before Kafka 4.1.
+    /// The topic's id at the time of the commit; zero in records written before Kafka 4.1.
     pub topic_id: TopicId,
-    /// Where its record stands in the log.
+    /// Where the commit's record stands in the log.
     pub(crate) record_offset: Offset,
 }
 
@@ -75,7 +76,8 @@ impl Offsets {
 
     /// Whether a transaction holds an offset for this partition.
     pub fn is_pending(&self, group: &str, topic: &str, partition: i32) -> bool {
-        self.pending_of(group).any(|of| of.get(topic).is_some_and(|of| of.contains_key(&partition)))
+        let mut by_transaction = self.pending_of(group).filter_map(|topics| topics.get(topic));
+        by_transaction.any(|partitions| partitions.contains_key(&partition))
     }
 
     /// Whether a transaction with offsets of this group is open.

@@ -31,7 +31,7 @@ pub struct ClientInfo {
 /// A request to the shard of its group.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Request {
-    /// The client that sent it.
+    /// The client that sent the request.
     pub client: ClientInfo,
     /// The API and its arguments.
     pub call: Call,
@@ -174,7 +174,7 @@ group_requests! {
 /// A change of the cluster that a shard must act on. New topics and partitions need no event: the
 /// shard notices them by the version of its view.
 #[derive(Clone, Debug, PartialEq)]
-pub enum ClusterEvent {
+pub enum Event {
     /// These topics were deleted: their offsets are deleted too.
     TopicsDeleted(Vec<(TopicName, TopicId)>),
 }

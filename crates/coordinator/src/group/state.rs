@@ -10,6 +10,7 @@ use super::classic::{ClassicGroup, ClassicGroupState, RecordedGroup};
 use super::offsets::Offsets;
 use super::streaks::Streaks;
 use super::timers::Timers;
+use super::topic_hash::TopicHashes;
 use super::{GroupCounters, GroupId, MemberId, Record, Response};
 use crate::consumer;
 
@@ -27,9 +28,9 @@ pub(crate) struct ReplicatedState {
 /// A group, as the log has it. A group that only commits offsets is a classic one without members.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Group {
-    /// Its members agree on an assignment among themselves.
+    /// A group whose members agree on an assignment among themselves.
     Classic(RecordedGroup),
-    /// The coordinator assigns (KIP-848).
+    /// A group whose assignment the coordinator computes (KIP-848).
     Consumer(consumer::ConsumerGroup),
 }
 
@@ -60,7 +61,7 @@ pub(crate) struct SoftState {
     pub counters: GroupCounters,
     pub streaks: Streaks,
     /// Cached hashes of topics; a changed hash starts a new epoch of a consumer group.
-    pub topic_hashes: consumer::TopicHashes,
+    pub topic_hashes: TopicHashes,
 }
 
 /// One group's soft state.
@@ -89,7 +90,8 @@ pub(crate) enum Timer {
     Revocation(MemberId),
     /// A consumer group's member that joined by the classic protocol has had time to join again.
     ClassicJoin(MemberId),
-    /// The same member has had time to fetch its assignment.
+    /// A consumer group's member that joined by the classic protocol has had time to fetch its
+    /// assignment.
     ClassicSync(MemberId),
 }
 

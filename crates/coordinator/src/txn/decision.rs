@@ -7,7 +7,7 @@ use std::sync::Arc;
 use millrace_model::limits::MAX_TRANSACTION_WAITERS;
 use millrace_model::{ErrorCode, Timestamp};
 
-use super::{Change, Record, Response, Settings, State, TopicPartition, Transaction};
+use super::{Change, Record, Response, Settings, State, TopicPartition, Transaction, Work};
 use crate::shard::{Effects, Now, ReplyTo};
 
 /// How long a request waits for the end of a transaction before it gets CONCURRENT_TRANSACTIONS.
@@ -43,7 +43,7 @@ pub(super) struct Decision<'a> {
     pub soft: &'a mut SoftState,
     pub now: Now,
     pub settings: Settings,
-    pub effects: Effects<Record, Response>,
+    pub effects: Effects<Record, Response, Work>,
 }
 
 impl Decision<'_> {
@@ -74,7 +74,7 @@ impl Decision<'_> {
     /// Makes the answers wait for a commit, which a deposed coordinator never gets (rule 1). The
     /// record is a tombstone of the empty id, which no producer may have.
     pub fn confirm_leadership(&mut self) {
-        // It goes first, since `write` may replace the last record.
+        // The tombstone goes first, since `write` may replace the last record.
         self.effects.records.insert(0, Record { id: "".into(), transaction: None });
     }
 

@@ -10,9 +10,9 @@ use super::{Outcome, Producer, Response, State, Transaction};
 pub struct End {
     /// The producer that the client named.
     pub producer: Producer,
-    /// What it asks for.
+    /// The outcome that the client asks for.
     pub outcome: Outcome,
-    /// Whether each of its transactions has an epoch of its own (EndTxn 5, KIP-890).
+    /// Whether each of the client's transactions has an epoch of its own (EndTxn 5, KIP-890).
     pub new_client: bool,
     /// An unused id, after [`Response::NeedsProducerId`].
     pub fresh_id: Option<ProducerId>,
@@ -65,7 +65,8 @@ impl End {
             next.next_id = (successor != next.producer).then_some(successor.id);
         } else {
             // No partition was added. The new epoch keeps out batches that are still under way.
-            (next.state, next.producer) = (State::Complete(Outcome::Abort), successor);
+            next.state = State::Complete(Outcome::Abort);
+            next.producer = successor;
         }
         decision.write(next);
         Ok(Some(Response::Producer(successor)))

@@ -10,7 +10,7 @@ use super::{Outcome, Producer, Response, State, Transaction};
 /// An instance of a producer asks for a new epoch.
 #[derive(Clone, Copy, Debug)]
 pub struct InitProducerId {
-    /// How long its transactions may stay open.
+    /// How long the producer's transactions may stay open.
     pub timeout_ms: i32,
     /// What a running instance has now (KIP-360); `None` for a new instance.
     pub producer: Option<Producer>,
@@ -32,22 +32,26 @@ impl InitProducerId {
         if let Some(named) = self.producer.filter(|_| !names_previous) {
             current.check(named).map_err(|_| ErrorCode::ProducerFenced)?;
         }
-        let keeps_epoch = Planted::InitKeepsEpoch.is_here();
-        let aborting = State::Prepare(Outcome::Abort);
+        if Planted::InitKeepsEpoch.is_here() && current.state == State::Ongoing {
+            decision.write(current.with_state(State::Prepare(Outcome::Abort)));
+            return Ok(None);
+        }
+        if Planted::PrepareNotFinal.is_here() && current.state == State::Prepare(Outcome::Commit) {
+            decision.write(current.fenced(Outcome::Abort, self.producer));
+            return Ok(None);
+        }
         match current.state {
             State::Empty if names_previous => {
                 return Ok(Some(Response::Producer(current.producer)));
             }
             State::Empty | State::Complete(_) => {
-                let next = current.producer.successor(self.fresh_id);
-                let next = if keeps_epoch { Some(current.producer) } else { next };
+                let mut next = current.producer.successor(self.fresh_id);
+                if Planted::InitKeepsEpoch.is_here() {
+                    next = Some(current.producer);
+                }
                 return Ok(Some(self.begin(decision, next, current.started)));
             }
-            State::Ongoing if keeps_epoch => decision.write(current.with_state(aborting)),
             State::Ongoing => decision.write(current.fenced(Outcome::Abort, self.producer)),
-            State::Prepare(Outcome::Commit) if Planted::PrepareNotFinal.is_here() => {
-                decision.write(current.fenced(Outcome::Abort, self.producer));
-            }
             State::Prepare(_) => {}
         }
         Ok(None)

@@ -41,14 +41,14 @@ async fn list(
     request: ListTransactionsRequest,
 ) -> Result<Vec<TransactionState>, ErrorCode> {
     let request = Request::List(Arc::new(Filter::of(request)?));
-    let coordinator = &context.node.broker().transactions.coordinator;
+    let coordinator = &context.node.broker().coordinators.transactions.coordinator;
     let shards = coordinator.partitions().into_iter();
     let mut listed = Vec::new();
     for answer in join_all(shards.map(|shard| coordinator.call(shard, request.clone()))).await {
         match answer {
             Ok(Response::Listed(more)) => listed.extend(more),
             Ok(other) => unreachable!("a shard answered List with {other:?}"),
-            // The next coordinator lists these ids.
+            // The partition has moved; its new coordinator lists its ids.
             Err(ErrorCode::NotCoordinator) => {}
             Err(error) => return Err(undecided(error)),
         }

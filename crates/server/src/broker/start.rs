@@ -55,8 +55,11 @@ impl Broker {
 
     async fn open(config: Config, host: Host) -> Result<Broker, StartError> {
         let mut security = load_security(&config, &host).await.map_err(|why| StartError(why.0))?;
-        let opening = (config.clone(), host.clone());
-        let opened = host.control.blocking(move || format::open(&opening.0, &opening.1));
+        let opened = host.control.blocking({
+            let config = config.clone();
+            let host = host.clone();
+            move || format::open(&config, &host)
+        });
         let directories = opened.await.map_err(|error| StartError(error.0))?;
         security.formatted_users.clone_from(&directories.bootstrap.users);
         let security = Arc::new(security);
@@ -92,8 +95,8 @@ impl Broker {
             let clean_shutdown = logs::open(&resources, &node).await?;
             // Only one of two merged routers may have a fallback.
             let replication = node.broker().replicas.routes().into_axum_router().reset_fallback();
-            let transactions = node.broker().transactions.routes().into_axum_router();
-            let routes = replication.merge(transactions.reset_fallback());
+            let coordinators = node.broker().coordinators.routes().into_axum_router();
+            let routes = replication.merge(coordinators.reset_fallback());
             let routes = routes.merge(node.quorum.routes().into_axum_router());
             peers.push(serve(of_brokers, routes.into()));
             watchers::register(&resources, &node, clean_shutdown);
@@ -188,7 +191,7 @@ async fn join_quorum(resources: &NodeResources) -> Result<Arc<Node>, StartError>
         config,
         lifecycle: Lifecycle::default(),
     });
-    // This is the only place that sets it.
+    // Only this line sets `forwarding.node`, so setting it cannot fail.
     let _ = forwarding.node.set(Arc::downgrade(&node));
     let loading = node.authorizer.clone().load(node.quorum.images(), node.id, node.incarnation);
     node.spawn("ACL loading", loading);

@@ -4,21 +4,23 @@ use std::collections::BTreeMap;
 
 use futures::future::join_all;
 use millrace_coordinator::group::{self, CallVariant, Request};
+use millrace_coordinator_runtime::{CoordinatorKind, Groups};
 use millrace_metadata::Image;
 use millrace_model::{ErrorCode, Operation, ResourceKind};
 
-use super::internal::GROUP_OFFSETS;
 use crate::access::authorize::java_address;
 use crate::api::Context;
 
-/// The partition of `__consumer_offsets` that a group belongs to.
+/// The partition of `__consumer_offsets` that a group belongs to, also before that topic exists.
 pub fn partition_of(context: &Context, image: &Image, group: &str) -> i32 {
-    let topic = image.topic_named(GROUP_OFFSETS);
-    let configured = || context.node.config().offsets.partitions;
-    group::partition_of(group, topic.map_or_else(configured, |topic| topic.partitions))
+    match Groups::partition_of(image, group) {
+        Some(partition) => partition.index,
+        None => group::partition_of(group, context.node.config().offsets.partitions),
+    }
 }
 
-/// Like [`ask`], for a request that needs Read on its group and no other right.
+/// Checks that the client has Read on the request's group, and sends the request to the group's
+/// coordinator; errors are in the response.
 pub async fn ask_as_member<R: CallVariant>(context: &Context, request: R) -> R::Response {
     let group = request.group().unwrap_or_default();
     if let Err(error) = context.authorize(Operation::Read, ResourceKind::Group, group).await {
@@ -57,18 +59,18 @@ pub async fn try_partition<R: CallVariant>(
     request: R,
 ) -> Result<R::Response, ErrorCode> {
     let request = Request { client: client_info::<R>(context), call: request.into() };
-    let response = context.node.broker().groups.call(partition, request).await?;
+    let response = context.node.broker().coordinators.groups.call(partition, request).await?;
     Ok(R::from_response(response).expect("a shard answers each request with its own response"))
 }
 
 /// Sends a request about several groups to their coordinators, each with the groups that it has.
 /// Groups on which the client lacks `operation` are refused.
-pub async fn ask_each<R: CallVariant<Response = Vec<Answer>>, Answer>(
+pub async fn ask_each<R: CallVariant<Response = Vec<GroupResponse>>, GroupResponse>(
     context: &Context,
     operation: Operation,
     groups: Vec<String>,
     request: fn(Vec<String>) -> R,
-) -> Vec<Answer> {
+) -> Vec<GroupResponse> {
     let names = groups.iter().map(String::as_str);
     let grants = context.authorize_each(operation, ResourceKind::Group, names).await;
     let (groups, denied): (Vec<_>, _) = groups.into_iter().partition(|group| grants.allows(group));

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use millrace_coordinator::group::GroupStateCounts;
 use millrace_coordinator::txn::{State, TransactionCounts};
-use millrace_coordinator_runtime::{Coordinator, CoordinatorKind, GroupShardMetrics, ShardId};
+use millrace_coordinator_runtime::{DriverMetrics, GroupShardMetrics, ShardId};
 use millrace_model::{BrokerId, Offset, PartitionId};
 use millrace_storage::StoreMetrics;
 use tokio::time::timeout;
@@ -15,24 +15,24 @@ use tokio::time::timeout;
 use crate::node::Node;
 use crate::telemetry::metrics::{Page, catalog};
 
-/// How long shards and other brokers may take to answer. Their series are missing otherwise.
+/// How long a scrape waits for shards and other brokers. The series of a late answer are left out.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Type, state, groups.
+/// A type of group, one of its states, and how to read the number of groups in that state.
 type GroupState = (&'static str, &'static str, fn(&GroupStateCounts) -> u64);
 
 const GROUP_STATES: [GroupState; 8] = [
-    ("classic", "empty", |of| of.classic_empty),
-    ("classic", "preparing_rebalance", |of| of.classic_preparing_rebalance),
-    ("classic", "completing_rebalance", |of| of.classic_completing_rebalance),
-    ("classic", "stable", |of| of.classic_stable),
-    ("consumer", "empty", |of| of.consumer_empty),
-    ("consumer", "assigning", |of| of.consumer_assigning),
-    ("consumer", "reconciling", |of| of.consumer_reconciling),
-    ("consumer", "stable", |of| of.consumer_stable),
+    ("classic", "empty", |counts| counts.classic_empty),
+    ("classic", "preparing_rebalance", |counts| counts.classic_preparing_rebalance),
+    ("classic", "completing_rebalance", |counts| counts.classic_completing_rebalance),
+    ("classic", "stable", |counts| counts.classic_stable),
+    ("consumer", "empty", |counts| counts.consumer_empty),
+    ("consumer", "assigning", |counts| counts.consumer_assigning),
+    ("consumer", "reconciling", |counts| counts.consumer_reconciling),
+    ("consumer", "stable", |counts| counts.consumer_stable),
 ];
 
-/// The answers of the shards.
+/// The metrics that this broker's shards have reported for one scrape.
 #[derive(Default)]
 pub(super) struct Coordinators {
     groups: Vec<(ShardId, GroupShardMetrics)>,
@@ -44,9 +44,9 @@ pub(super) struct Coordinators {
 impl Coordinators {
     pub(super) async fn ask(node: &Node, with_names: bool) -> Coordinators {
         let Some(broker) = node.broker.get() else { return Coordinators::default() };
-        let groups = broker.groups.collect_metrics();
+        let groups = broker.coordinators.groups.collect_metrics();
         let groups = timeout(ANSWER_TIMEOUT, groups).await.unwrap_or_default();
-        let transactions = broker.transactions.coordinator.collect_metrics();
+        let transactions = broker.coordinators.transactions.coordinator.collect_metrics();
         let transactions = timeout(ANSWER_TIMEOUT, transactions).await.unwrap_or_default();
         let mut answers = Coordinators { groups, transactions, ends: Vec::new() };
         let image = node.image();
@@ -76,28 +76,30 @@ impl Coordinators {
         );
         // Only a broker has logs.
         let open = store.open_transactions.values();
-        let late = open.filter(|at| at.after(node.broker().transactions.late_after()) < now);
+        let late =
+            open.filter(|at| at.after(node.broker().coordinators.transactions.late_after()) < now);
         page.set(catalog::PARTITIONS_WITH_LATE_TRANSACTIONS, late.count());
         let Some(broker) = node.broker.get() else { return };
-        let transactions = &broker.transactions;
+        let transactions = &broker.coordinators.transactions;
         page.set(catalog::TRANSACTION_VERIFICATIONS, transactions.joins.load(Relaxed));
         page.set(
             catalog::TRANSACTION_VERIFICATION_FAILURES,
             transactions.failed_joins.load(Relaxed),
         );
-        write_drivers("transaction", &transactions.coordinator, page);
-        write_drivers("group", &broker.groups, page);
+        for drivers in broker.coordinators.driver_metrics() {
+            write_drivers(&drivers, page);
+        }
     }
 
     fn write_groups(&self, node: &Node, page: &mut Page) {
         let mut totals = node.metrics.groups.lock();
-        self.groups.iter().for_each(|(shard, of)| totals.add(*shard, &of.counters));
+        self.groups.iter().for_each(|(shard, metrics)| totals.add(*shard, &metrics.counters));
         totals.write(page);
-        let states = || self.groups.iter().map(|(_, of)| &of.states);
+        let states = || self.groups.iter().map(|(_, metrics)| &metrics.states);
         for (kind, state, count) in GROUP_STATES {
             page.add(catalog::GROUPS, &[&kind, &state], states().map(count).sum::<u64>());
         }
-        let offsets: u64 = states().map(|of| of.offsets).sum();
+        let offsets: u64 = states().map(|counts| counts.offsets).sum();
         page.set(catalog::GROUP_OFFSETS, offsets);
         page.add(
             catalog::LEFT_OUT,
@@ -114,20 +116,19 @@ impl Coordinators {
     }
 
     fn offsets(&self) -> impl Iterator<Item = &(String, String, i32, i64)> {
-        self.groups.iter().flat_map(|(_, of)| &of.offsets)
+        self.groups.iter().flat_map(|(_, metrics)| &metrics.offsets)
     }
 }
 
-/// Writes the state of a coordinator's drivers, with `name` as their label.
-fn write_drivers<K: CoordinatorKind>(name: &str, coordinator: &Coordinator<K>, page: &mut Page) {
-    let counts = coordinator.driver_counts();
-    page.add(catalog::COORDINATOR_PARTITIONS, &[&name, &"active"], counts.active);
-    page.add(catalog::COORDINATOR_PARTITIONS, &[&name, &"loading"], counts.loading);
-    page.add(catalog::COORDINATOR_PARTITIONS, &[&name, &"failed"], counts.failed);
-    page.add(catalog::COORDINATOR_QUEUED_REQUESTS, &[&name], counts.queued_requests);
-    let times = coordinator.driver_times();
-    page.histogram(catalog::COORDINATOR_LOAD_SECONDS, &[&name], &times.loads);
-    page.histogram(catalog::COORDINATOR_COMMIT_SECONDS, &[&name], &times.commits);
+/// Writes the state of a coordinator's drivers.
+fn write_drivers(drivers: &DriverMetrics, page: &mut Page) {
+    let name = drivers.name;
+    page.add(catalog::COORDINATOR_PARTITIONS, &[&name, &"active"], drivers.active);
+    page.add(catalog::COORDINATOR_PARTITIONS, &[&name, &"loading"], drivers.loading);
+    page.add(catalog::COORDINATOR_PARTITIONS, &[&name, &"failed"], drivers.failed);
+    page.add(catalog::COORDINATOR_QUEUED_REQUESTS, &[&name], drivers.queued_requests);
+    page.histogram(catalog::COORDINATOR_LOAD_SECONDS, &[&name], &drivers.times.loads);
+    page.histogram(catalog::COORDINATOR_COMMIT_SECONDS, &[&name], &drivers.times.commits);
 }
 
 /// Reads the replicas here that are in sync, and asks each leader of the other partitions once.
@@ -142,7 +143,7 @@ async fn high_watermarks(
     for id in ids {
         let Some(partition) = image.partition(id) else { continue };
         if let Some(replica) = replicas.get(id).filter(|_| partition.isr.contains(&node.id)) {
-            ends.insert(id, replica.offsets(None, true).ok().map(|of| of.high_watermark));
+            ends.insert(id, replica.offsets(None, true).ok().map(|offsets| offsets.high_watermark));
         } else if let Some(leader) = partition.leader {
             by_leader.entry(leader).or_default().push(id);
         }
