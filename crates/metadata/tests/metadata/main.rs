@@ -1,0 +1,18 @@
+//! The tests of this crate, from the outside.
+#![allow(clippy::unwrap_used, reason = "a test may stop at once")]
+
+mod acls;
+mod brokers;
+mod common;
+mod credentials;
+mod images;
+mod isr_changes;
+mod leadership;
+mod limits;
+mod model;
+mod quotas;
+mod records;
+mod releases;
+mod security_limits;
+mod settings;
+mod topics;
