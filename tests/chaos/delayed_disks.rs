@@ -1,4 +1,4 @@
-//! The simulation's churn (`tests/churn.rs`) on real processes, whose disk calls are delayed by a seed
+//! The simulation's churn (`tests/support/churn.rs`) on real processes, whose disk calls are delayed by a seed
 //! and which are killed, stopped and paused. It covers what the simulation does not model: real threads
 //! between any two instructions, and a real file system.
 //!
@@ -16,11 +16,11 @@ use millrace_host::disk::paced::{DELAY_NOTICE, DELAY_SEED_VARIABLE};
 use millrace_host::{Host, Random, Tasks};
 use millrace_testkit::process::tail;
 use millrace_testkit::{Cluster, NodeId, Options, wait};
+use millrace_tests::churn::files::{self, BrokerDisk, Partition};
+use millrace_tests::churn::{self, Churn, Plan};
 use millrace_tests::report;
 use tokio::runtime::{Builder, Runtime};
 
-use crate::churn::files::{self, BrokerDisk, Partition};
-use crate::churn::{self, Churn, Plan};
 use crate::fault::Chance;
 use crate::{minutes, say, seed};
 

@@ -1,17 +1,11 @@
 //! A cluster is backed up twice and restored into an empty one, with faults on the way. librdkafka
 //! reads the same records, offsets and group positions from both.
 
-#[path = "backup_restored/bucket.rs"]
 mod bucket;
-#[path = "backup_restored/clients.rs"]
 mod clients;
-#[path = "backup_restored/command.rs"]
 mod command;
-#[path = "backup_restored/history.rs"]
 mod history;
-#[path = "backup_restored/losses.rs"]
 mod losses;
-#[path = "backup_restored/parts.rs"]
 mod parts;
 
 use std::process::Command;

@@ -1,5 +1,5 @@
 //! Data directories that released versions wrote are opened whole: topics with their ids and
-//! settings, records, committed offsets, the cluster's id. They lie packed in `tests/formats`, one for
+//! settings, records, committed offsets, the cluster's id. They lie packed in `tests/cluster/formats`, one for
 //! each data format, beside the script that writes them. From format 2 on they also hold ACLs, SCRAM
 //! users, quotas and ended transactions. Delegation tokens and open transactions would expire.
 //! Format 3 has `metadata.version` 4.4-IV2, and an ACL for a range of addresses.
@@ -89,7 +89,7 @@ fn data_of_released_versions_opened() {
     if !Options::three().system.is_millrace() {
         return;
     }
-    let formats = Path::new(env!("CARGO_MANIFEST_DIR")).join("formats");
+    let formats = Path::new(env!("CARGO_MANIFEST_DIR")).join("cluster/formats");
     if let Some(archive) = std::env::var_os("MILLRACE_TEST_WRITES_FORMAT") {
         return write(&formats.join(archive));
     }

@@ -24,7 +24,7 @@ pub const CASES: &[Case] = &[
 const DUMP: &str = "kafka-dump-log.sh";
 
 fn partitions(bench: &mut Bench) {
-    let (ours, kafkas) = (unpack("tests/formats/2.tar.gz"), written_by_kafka());
+    let (ours, kafkas) = (unpack("tests/cluster/formats/2.tar.gz"), written_by_kafka());
     for (data, transactional) in [(&*ours.path().join("data"), "ledger"), (kafkas.path(), "txn")] {
         let of = |topic, suffix| format!("--files {}", files(data, topic, suffix));
         let lines = [

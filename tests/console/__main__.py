@@ -5,7 +5,7 @@ from pathlib import Path
 
 from playwright.sync_api import expect, sync_playwright
 
-sys.path.insert(1, str(Path(__file__).resolve().parent.parent))
+sys.path.insert(1, str(Path(__file__).resolve().parents[1] / "support"))
 import changes, messages, navigation, trouble
 from browser import Site, Tab
 from cluster import PATIENCE_S, Cluster

@@ -3,8 +3,6 @@
 mod book;
 mod cases;
 mod child;
-#[path = "../churn.rs"]
-mod churn;
 mod cluster;
 mod faults;
 mod invariants;
@@ -25,6 +23,7 @@ mod workload;
 
 use std::process::ExitCode;
 
+use millrace_tests::churn;
 use options::{Options, Task};
 use run::Plan;
 

@@ -4,11 +4,8 @@
 //! time everything must be whole again; then the load ends, everything is read back, and what was
 //! seen is judged.
 
-#[path = "run_alone.rs"]
 mod alone;
-#[path = "run_files.rs"]
 mod files;
-#[path = "run_transactions.rs"] // The script `run` has the name of this module's folder.
 mod transactions;
 
 use std::collections::BTreeMap;

@@ -24,7 +24,7 @@ pub fn too_many(tree: &Tree) -> Vec<String> {
 pub fn exceeding(tree: &Tree, limits: &[(&str, usize)]) -> Vec<String> {
     let mut found: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for source in tree.sources() {
-        let is_own = ["tests/tidy/words.rs", "tests/tidy.rs"].map(Path::new);
+        let is_own = ["tests/tidy/words.rs", "tests/tidy/main.rs"].map(Path::new);
         if is_own.contains(&source.path.as_path()) {
             continue;
         }

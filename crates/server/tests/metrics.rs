@@ -29,7 +29,7 @@ const CATALOG: &str = include_str!("../src/metrics/catalog.tsv");
 
 pub const HTTP: &str = "millrace.http.listener=127.0.0.1:0\n";
 
-/// A broker alone has no follower. `tests/monitoring` sees this metric.
+/// A broker alone has no follower. `tests/deploy/monitoring.py` sees this metric.
 const OF_FOLLOWERS: &str = "partition_follower_lag_records";
 
 /// Scrapes until the page has a line for each of `lines`, which lack `millrace_` and have `'` for

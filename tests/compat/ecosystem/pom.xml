@@ -1,5 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- Lists the jars that tests/ecosystem runs, with a profile for each class path; nothing is built from it. -->
+<!-- Lists the jars that tests/run ecosystem runs, with a profile for each class path; nothing is built from it. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>millrace.local</groupId>

@@ -1,4 +1,4 @@
-//! Which seeds have the workload that keeps the files of logs changing (`tests/churn.rs`), and its
+//! Which seeds have the workload that keeps the files of logs changing (`tests/support/churn.rs`), and its
 //! clients in the simulation.
 
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Pushes that stock clients do not send. `tests/strimzi` has those of the Java client.
+//! Pushes that stock clients do not send. `tests/deploy/strimzi.py` has those of the Java client.
 
 use std::time::Duration;
 

@@ -1,0 +1,388 @@
+"""Shows that each package runs the main job outside the checkout: three brokers, a topic, records
+written before and after its leader is killed, and all of them read.
+
+    tests/run packages quick            the Debian package, unpacked; no crate's build needs a file of another
+    tests/run packages deb              installed under systemd in containers, upgraded and purged; needs Docker
+    tests/run packages helm             the chart's pods as containers, with and without TLS; needs Docker and helm
+    tests/run packages cargo [--debug]  `cargo install` of the last commit, from a git URL and from .crate files
+
+MILLRACE_BIN names the binary to pack. `cargo` builds in CARGO_TARGET_DIR, if that is set.
+"""
+import base64
+import json
+import os
+import re
+import socket
+import subprocess
+import sys
+import tarfile
+import tempfile
+import time
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Any, Callable, Protocol
+
+TOP = Path(__file__).resolve().parents[2]
+BINARY = Path(os.environ.get("MILLRACE_BIN", TOP / "target/release/millrace")).resolve()
+CHART = TOP / "deploy/helm/millrace"
+CLUSTER_ID = "MillracePackagesTestAA"
+NODES = range(3)
+# The beginning of the names of this run's containers, images, volumes and networks.
+PREFIX = f"millrace-packages-{os.getpid()}"
+CLEANUP = ExitStack()
+
+Word = str | Path
+Json = dict[str, Any]
+
+
+class Failed(Exception):
+    """A command failed, or a state did not come."""
+
+
+def run(*command: Word, stdin: str = "", seconds: int = 300, status: int = 0) -> str:
+    """Returns standard output, or standard error if the expected status is not 0."""
+    done = subprocess.run(command, input=stdin, capture_output=True, text=True, timeout=seconds)
+    if done.returncode != status:
+        raise Failed(f"{' '.join(map(str, command))} ended with {done.returncode}\n{done.stdout}{done.stderr}")
+    return done.stderr if status else done.stdout
+
+
+def wait_for(what: str, is_so: Callable[[], object]) -> None:
+    deadline, why = time.monotonic() + 90, ""
+    while time.monotonic() < deadline:
+        try:
+            if is_so():
+                return
+        except Failed as error:
+            why = str(error)
+        time.sleep(0.2)
+    raise Failed(f"waited in vain for {what}\n{why}")
+
+
+class Cluster(Protocol):
+    """Brokers with the ids from 0 on."""
+
+    def tool(self, node: int, command: str, stdin: str = "") -> str:
+        """Runs a command of Kafka's bin/ against this node."""
+
+    def kill(self, node: int) -> None: ...
+
+    def start(self, node: int) -> None: ...
+
+
+def main_job(cluster: Cluster, title: str) -> None:
+    def partition(node: int) -> str:
+        return cluster.tool(node, "kafka-topics.sh --describe --topic orders")
+
+    def wait_in_sync(node: int) -> None:
+        wait_for("three replicas in sync", lambda: re.search(r"Isr: \d,\d,\d", partition(node)))
+
+    before, after = ("".join(f"{when} {n}\n" for n in range(500)) for when in ("before", "after"))
+    wait_for("three brokers", lambda: cluster.tool(0, "kafka-broker-api-versions").count("(id: ") >= 3)
+    cluster.tool(0, "kafka-topics --create --topic orders --replication-factor 3")
+    wait_in_sync(0)
+    cluster.tool(0, "kafka-console-producer --topic orders", before)
+    leader = int(re.findall(r"Leader: (\d)", partition(0))[0])
+    other = (leader + 1) % len(NODES)
+    cluster.kill(leader)
+    cluster.tool(other, "kafka-console-producer --topic orders", after)
+    read = cluster.tool(other, "kafka-console-consumer --topic orders --partition 0 --offset 0 --max-messages 1000")
+    assert read == before + after, read
+    cluster.start(leader)
+    wait_in_sync(leader)
+    print(f"ok: the main job, {title}", flush=True)
+
+
+def properties(node: int, clients: list[str], controllers: list[str]) -> str:
+    """The lines that make the package's server.properties that of one of three nodes."""
+    voters = ",".join(f"{n}@{address}" for n, address in enumerate(controllers))
+    return (f"node.id={node}\ncontroller.quorum.voters={voters}\nmin.insync.replicas=2\n"
+            f"listeners=PLAINTEXT://{clients[node]},CONTROLLER://{controllers[node]}\n"
+            f"advertised.listeners=PLAINTEXT://{clients[node]}\n")
+
+
+class Processes:
+    """Brokers on this machine, from a folder with the stock names."""
+
+    def __init__(self, commands: Path) -> None:
+        self.commands = commands
+        self.folder = Path(tempfile.mkdtemp(dir=Path.cwd()))
+        self.running: dict[int, subprocess.Popen[bytes]] = {}
+        # Outgoing connections come from 127.0.0.1, so they cannot take these ports.
+        with ExitStack() as held:
+            sockets = [held.enter_context(socket.create_server(("127.0.0.2", 0))) for _ in range(6)]
+            self.addresses = ["%s:%d" % bound.getsockname() for bound in sockets]
+        for node in NODES:
+            file = self.folder / f"{node}.properties"
+            file.write_text((TOP / "deploy/debian/server.properties").read_text()
+                            + properties(node, self.addresses[:3], self.addresses[3:])
+                            + f"log.dirs={self.folder}/{node}\nmillrace.http.listener=\n")
+            run(commands / "kafka-storage", "format", "-t", CLUSTER_ID, "-c", file)
+            self.start(node)
+            CLEANUP.callback(self.kill, node)
+
+    def tool(self, node: int, command: str, stdin: str = "") -> str:
+        name, *arguments = command.split()
+        return run(self.commands / name, "--bootstrap-server", self.addresses[node], *arguments, stdin=stdin)
+
+    def kill(self, node: int) -> None:
+        self.running[node].kill()
+        self.running[node].wait()
+
+    def start(self, node: int) -> None:
+        command = [self.commands / "kafka-server-start.sh", self.folder / f"{node}.properties"]
+        self.running[node] = subprocess.Popen(command, stdout=subprocess.DEVNULL)
+
+
+class Containers:
+    """Brokers in containers, on a network that reaches nothing else."""
+
+    def __init__(self, name: str) -> None:
+        self.name = f"{PREFIX}-{name}"
+        self.client_options = "--bootstrap-server $HOSTNAME:9092"
+        run("docker", "network", "create", "--internal", self.name)
+        CLEANUP.callback(run, "docker", "network", "rm", self.name)
+
+    def add(self, node: int, *options: Word) -> None:
+        name = f"{self.name}-{node}"
+        run("docker", "create", "--pull", "never", "--name", name, "--network", self.name, *options)
+        CLEANUP.callback(run, "docker", "rm", "--force", "--volumes", name)
+
+        def show_log(error: type[BaseException] | None, *_: object) -> None:
+            if error:
+                subprocess.run(["docker", "logs", "--tail", "15", name])
+
+        CLEANUP.push(show_log)
+        run("docker", "start", name)
+
+    def shell(self, node: int, script: str, stdin: str = "") -> str:
+        return run("docker", "exec", "-i", f"{self.name}-{node}", "bash", "-exc", script, stdin=stdin)
+
+    def tool(self, node: int, command: str, stdin: str = "") -> str:
+        return self.shell(node, f"{command} {self.client_options}", stdin)
+
+    def kill(self, node: int) -> None:
+        run("docker", "kill", f"{self.name}-{node}")
+
+    def start(self, node: int) -> None:
+        run("docker", "start", f"{self.name}-{node}")
+
+
+def build_package() -> str:
+    os.environ["DPKG_DEB_COMPRESSOR_TYPE"] = "none"
+    return run(TOP / "deploy/debian/build", BINARY, ".").strip()
+
+
+def missing_files(crate: Path) -> list[str]:
+    """The files that a crate's build names and the crate lacks. Tests may read the whole checkout."""
+    with tarfile.open(crate) as archive:
+        files = {member.name: file.read() for member in archive if (file := archive.extractfile(member))}
+    missing = []
+    for name, content in files.items():
+        if not re.match(r"[^/]+/(src/|build).*\.rs$", name) or "/tests" in name:
+            continue
+        code = content.decode().split("#[cfg(test)]\nmod tests {")[0]
+        named = re.findall(r'(?:include(?:_str|_bytes)?!\(\s*|#\[path = )"([^"]+)"', code)
+        if "/src/" not in name:
+            named += re.findall(r'"/?(\.\./[^"]*)"', code)
+        missing += [f"{name}: {path}" for path in named if os.path.normpath(f"{name}/../{path}") not in files]
+    return missing
+
+
+def quick() -> None:
+    run("dpkg-deb", "--extract", build_package(), "root")
+    main_job(Processes(Path("root/usr/bin").resolve()), "from the unpacked Debian package")
+    run(TOP / "deploy/cargo/package", "crates", "--allow-dirty", "--offline")
+    crates = list(Path("crates").glob("*.crate"))
+    missing = [file for crate in crates for file in missing_files(crate)]
+    assert crates and not missing, missing
+    version = run(BINARY, "--version").split()[1]
+    assert f"appVersion: {version}\n" in (CHART / "Chart.yaml").read_text(), "the chart names another version"
+    print(f"ok: {len(crates)} crates hold what their builds read")
+
+
+# systemd starts only the journal and the enabled service: the usual units would configure the kernel.
+SYSTEMD_IMAGE = r"""
+FROM debian:bookworm-slim
+RUN apt-get update && apt-get install -y --no-install-recommends systemd adduser bash-completion \
+    && rm -rf /lib/systemd/system/*.wants /etc/systemd/system/*.wants
+ENV container=docker
+CMD ["sh", "-c", "umount -R /sys/fs/cgroup && exec /lib/systemd/systemd --unit=multi-user.target"]
+"""
+MAIN_PID = "$(systemctl show --value --property MainPID millrace)"
+
+
+def deb() -> None:
+    package = build_package()
+    run("docker", "build", "--tag", PREFIX, "-", stdin=SYSTEMD_IMAGE, seconds=900)
+    CLEANUP.callback(run, "docker", "rmi", PREFIX)
+    machines = Containers("deb")
+    clients, controllers = ([f"node-{n}:{port}" for n in NODES] for port in (9092, 9093))
+    alone = len(NODES)
+    for node in (*NODES, alone):
+        # systemd mounts its control groups, and the file systems of the service.
+        machines.add(node, "--hostname", f"node-{node}", "--cap-add", "SYS_ADMIN", "--cgroupns", "private", "--tty",
+                     "--tmpfs", "/run", "--volume", f"{package}:/millrace.deb:ro", PREFIX)
+        wait_for("systemd", lambda: machines.shell(node, "systemctl is-active multi-user.target"))
+        machines.shell(node, "systemctl start systemd-journald; dpkg --install /millrace.deb")
+        if node != alone:
+            machines.shell(node, "cat >>/etc/millrace/server.properties", properties(node, clients, controllers))
+        machines.shell(node, f"echo CLUSTER_ID={CLUSTER_ID} >>/etc/default/millrace; systemctl enable millrace")
+        machines.shell(node, "systemctl start --no-block millrace")
+    main_job(machines, "under systemd")
+
+    def wait_ready() -> None:
+        wait_for("the node", lambda: machines.shell(alone, "millrace health --http 127.0.0.1:9644"))
+
+    machines.shell(alone, f"""
+        systemctl start millrace
+        millrace health --http 127.0.0.1:9644
+        test "$(stat -c %U /proc/{MAIN_PID})" = millrace
+        grep -E '^[^ ]+ / [^ ]+ ro,' /proc/{MAIN_PID}/mounts
+        test "$(stat -c %U:%G:%a /etc/millrace)" = root:millrace:750
+        . /usr/share/bash-completion/completions/kafka-topics.sh; complete -p kafka-topics.sh
+        kill -KILL {MAIN_PID}""")
+    wait_ready()
+    print(machines.shell(alone, "systemd-analyze security --offline=true millrace.service").splitlines()[-1])
+    machines.shell(alone, f"""
+        pid={MAIN_PID}
+        dpkg --install /millrace.deb
+        test $pid = {MAIN_PID}
+        grep {CLUSTER_ID} /etc/default/millrace
+        dpkg --purge millrace
+        test ! -e /proc/$pid -a ! -e /etc/millrace -a ! -e /usr/bin/kafka-topics
+        test -f /var/lib/millrace/data/.kafka_cleanshutdown
+        dpkg --install /millrace.deb
+        systemctl start millrace""")
+    wait_ready()
+    print("ok: a crashed node restarts, an upgrade keeps node and settings, a purge keeps the data")
+
+
+def render(values: Json, status: int = 0) -> str:
+    Path("values.json").write_text(json.dumps({"image": {"repository": PREFIX, "tag": "latest"}, **values}))
+    return run("helm", "template", "kafka", CHART, "--namespace", "shop", "--values", "values.json", status=status)
+
+
+def parse_yaml(text: str) -> list[Json]:
+    """Uses Helm's parser, through a chart that prints its input as JSON."""
+    Path("parser/templates").mkdir(parents=True, exist_ok=True)
+    Path("parser/Chart.yaml").write_text("{apiVersion: v2, name: parser, version: 1.0.0}")
+    Path("parser/input").write_text(text)
+    Path("parser/templates/all.yaml").write_text(
+        '{{ range .Files.Get "input" | splitList "\\n---\\n" }}\n---\n{{ fromYaml . | toJson }}\n{{ end }}')
+    return [json.loads(line) for line in run("helm", "template", "parser").splitlines() if line.startswith("{")]
+
+
+def tls_secret() -> dict[str, str]:
+    """Made as docs/install.md says."""
+    script = re.findall(r"```sh\n(openssl .*?)kubectl", (TOP / "docs/install.md").read_text(), re.S)[0]
+    run("sh", "-ec", script + "cat tls.key tls.crt >tls-combined.pem")
+    return {name: Path(name).read_text() for name in ("tls.key", "tls.crt", "ca.crt", "tls-combined.pem")}
+
+
+def pod_options(name: str, pod: Json, entries: dict[str, dict[str, str]]) -> list[Word]:
+    """What a kubelet makes of a pod, as options of `docker create`. `entries` has secrets and config maps."""
+    [container] = pod["containers"]
+    user, limits = "{runAsUser}:{runAsGroup}".format(**pod["securityContext"]), container["securityContext"]
+    options: list[Word] = ["--user", user, f"--read-only={limits['readOnlyRootFilesystem']}"]
+    options += [f"--cap-drop={capability}" for capability in limits["capabilities"]["drop"]]
+    for variable in container["env"]:
+        match variable.get("valueFrom"):
+            case {"fieldRef": {"fieldPath": "metadata.name"}}:
+                value = name
+            case {"secretKeyRef": secret}:
+                value = entries[secret["name"]][secret["key"]]
+            case _:
+                value = variable["value"]
+        options += ["--env", f"{variable['name']}={value}"]
+    volumes = {volume["name"]: volume for volume in pod["volumes"]}
+    for mount in container["volumeMounts"]:
+        if not (volume := volumes.get(mount["name"])):
+            options += ["--volume", mount["mountPath"]]
+            continue
+        source = volume["secret"]["secretName"] if "secret" in volume else volume["configMap"]["name"]
+        folder = Path(tempfile.mkdtemp(dir=Path.cwd()))
+        folder.chmod(0o755)
+        (folder / "..data").mkdir()
+        for file, text in entries[source].items():
+            (folder / "..data" / file).write_text(text)
+            (folder / file).symlink_to(f"..data/{file}")
+        options += ["--volume", f"{folder}:{mount['mountPath']}:ro"]
+    program, *arguments = container["command"]
+    return [*options, "--entrypoint", program, container["image"], *arguments]
+
+
+def run_pods(title: str, values: Json, client: str) -> None:
+    objects = {found["kind"]: found for found in parse_yaml(render(values))}
+    run("helm", "lint", "--strict", CHART, "--values", "values.json")
+    config, secret, spec = objects["ConfigMap"], objects["Secret"], objects["StatefulSet"]["spec"]
+    entries = {
+        "kafka-tls": tls_secret(),
+        config["metadata"]["name"]: config["data"],
+        secret["metadata"]["name"]: {key: base64.b64decode(text).decode() for key, text in secret["data"].items()},
+    }
+    pods, pod = Containers(title), spec["template"]["spec"]
+    for node in range(spec["replicas"]):
+        host = f"kafka-{node}.{spec['serviceName']}.shop.svc.cluster.local"
+        pods.add(node, "--hostname", host, "--network-alias", host, *pod_options(f"kafka-{node}", pod, entries))
+    [container] = pod["containers"]
+    ports = {port["name"]: port["containerPort"] for port in container["ports"]}
+    for node in range(spec["replicas"]):
+        for probe in ("startupProbe", "livenessProbe", "readinessProbe"):
+            get = container[probe]["httpGet"]
+            request = f"exec 3<>/dev/tcp/$HOSTNAME/{ports[get['port']]}; cat >&3; head -n 1 <&3"
+            wait_for(probe, lambda: " 200 " in pods.shell(node, request, f"GET {get['path']} HTTP/1.0\r\n\r\n"))
+        pods.shell(node, "test -f /data/logs/meta.properties; cat >/data/client.properties", client)
+    pods.client_options += " --command-config /data/client.properties"
+    main_job(pods, f"in the chart's pods ({title})")
+
+
+def helm() -> None:
+    assert "log.retention.ms=604800000\n" in render({"config": {"log.retention.ms": 604800000}})
+    assert "controllers is above replicas" in render({"replicas": 1}, status=1)
+    assert "0@queue-0.queue-nodes.shop." in render({"fullnameOverride": "queue"})
+    assert "no valid name of a Service" in render({"fullnameOverride": "1kafka.a"}, status=1)
+    assert "need tls.secretName" in render({"tls": {"clientAuth": "required"}}, status=1)
+    assert "secret" in render({"tls": {"secret": "kafka-tls"}}, status=1)
+    run(TOP / "tests/run", "image", "build", PREFIX, BINARY, seconds=900)
+    CLEANUP.callback(run, "docker", "rmi", PREFIX)
+    trust = "security.protocol=SSL\nssl.truststore.type=PEM\nssl.truststore.location=/etc/millrace/tls/ca.crt\n"
+    key = "ssl.keystore.type=PEM\nssl.keystore.location=/etc/millrace/tls/tls-combined.pem\n"
+    mutual = {"secretName": "kafka-tls", "combinedFile": "tls-combined.pem", "clientAuth": "required"}
+    run_pods("plaintext", {}, "")
+    run_pods("tls", {"tls": {"secretName": "kafka-tls"}}, trust)
+    run_pods("four-with-client-certificates", {"replicas": 4, "tls": mutual}, trust + key)
+
+
+def cargo() -> None:
+    options: list[Word] = ["--target-dir", os.environ.get("CARGO_TARGET_DIR", "target")]
+    if "--debug" in sys.argv:
+        options += ["--debug", "--config", TOP / "tests/build/dependencies.toml", "--config", "profile.dev.debug=false"]
+
+    def install(title: str, *command: Word) -> None:
+        root = Path(tempfile.mkdtemp(dir=Path.cwd()))
+        run(*command, "--root", root, *options, seconds=3600)
+        run(root / "bin/millrace", "links", root / "bin")
+        main_job(Processes(root / "bin"), title)
+
+    run("git", "clone", TOP, "clone")
+    run("clone/deploy/cargo/package", "crates")
+    run("rm", "-rf", "clone")
+    install("installed from .crate files", "crates/install")
+    install("installed from a git URL", "cargo", "install", "--locked", "--git", TOP.as_uri(), "millrace-cli")
+
+
+def main() -> None:
+    parts = {part.__name__: part for part in (quick, deb, helm, cargo)}
+    names = [word for word in sys.argv[1:] if word != "--debug"] or list(parts)
+    if not set(names) <= set(parts):
+        sys.exit(__doc__)
+    os.umask(0o022)
+    for name in names:
+        with tempfile.TemporaryDirectory() as folder, CLEANUP:
+            os.chdir(folder)
+            parts[name]()
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,268 @@
+"""One broker, Millrace or stock Kafka, for the Python scripts of the tests."""
+import os, re, signal, socket, struct, subprocess, time
+
+TOP = os.path.realpath(os.path.dirname(__file__) + "/../..")
+BINARY = os.environ.get("MILLRACE_BIN", TOP + "/target/release/millrace")
+KIT = TOP + "/tests/compat/kit"
+TICK = os.sysconf("SC_CLK_TCK")
+# What was started and may still run.
+STARTED: list[subprocess.Popen] = []
+# When the present run has to be done.
+DEADLINE = [float("inf")]
+
+
+class Late(Exception):
+    """A run took longer than it may."""
+
+
+def left():
+    """Seconds that the present run may still take."""
+    seconds = DEADLINE[0] - time.time()
+    if seconds <= 0:
+        raise Late
+    return seconds
+
+
+def begin(*args, **options):
+    process = subprocess.Popen(*args, **options)
+    STARTED.append(process)
+    return process
+
+
+def end_all():
+    while STARTED:
+        process = STARTED.pop()
+        if process.poll() is None:
+            process.kill()
+            process.wait()
+
+
+def run(command, **options):
+    """Runs a command to its end and returns what it prints."""
+    process = begin(command, stdout=subprocess.PIPE, text=True, **options)
+    try:
+        printed, _ = process.communicate(timeout=left())
+    except subprocess.TimeoutExpired:
+        raise Late from None
+    if process.returncode:
+        raise SystemExit(f"{' '.join(command)} ended with {process.returncode}")
+    return printed
+
+
+def free_port():
+    with socket.socket() as s:
+        s.bind(("127.0.0.1", 0))
+        return s.getsockname()[1]
+
+
+class Broker:
+    """One broker, controller too, with its own directory."""
+
+    process: subprocess.Popen
+
+    def __init__(self, system, folder, extra, binary=BINARY):
+        self.system, self.folder, self.binary = system, folder, binary
+        self.port, controller = free_port(), free_port()
+        self.data = folder + "/data"
+        os.makedirs(folder)
+        common = {
+            "process.roles": "broker,controller", "node.id": 1,
+            "listeners": f"PLAINTEXT://127.0.0.1:{self.port},CONTROLLER://127.0.0.1:{controller}",
+            "advertised.listeners": f"PLAINTEXT://127.0.0.1:{self.port}",
+            "controller.listener.names": "CONTROLLER",
+            "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT",
+            "log.dirs": self.data, "default.replication.factor": 1, "min.insync.replicas": 1,
+            "offsets.topic.replication.factor": 1, "auto.create.topics.enable": "false",
+            "num.recovery.threads.per.data.dir": 2,
+            "controller.quorum.voters": f"1@127.0.0.1:{controller}",
+        }
+        if system == "millrace":
+            common["millrace.durability"] = "page-cache"
+        common.update(extra)
+        self.properties = folder + "/server.properties"
+        with open(self.properties, "w") as out:
+            out.writelines(f"{key}={value}\n" for key, value in common.items())
+        what = [binary] if system == "millrace" else [KIT + "/run-class", "kafka.tools.StorageTool"]
+        what += ["format", "-t", "AAAAAAAAAAAAAAAAAAAAAQ", "-c", self.properties]
+        run(what)
+
+    def start(self):
+        if self.system == "millrace":
+            command, env = [self.binary, "start", self.properties], dict(os.environ)
+        else:
+            command = [KIT + "/run-class", "kafka.Kafka", self.properties]
+            log4j = f"-Dlog4j2.configurationFile={KIT}/server-log4j2.yaml"
+            env = dict(os.environ, KAFKA_HEAP_OPTS="-Xms1g -Xmx4g", KAFKA_LOG4J_OPTS=log4j,
+                       KAFKA_JVM_PERFORMANCE_OPTS="-XX:+UseG1GC")
+        with open(self.folder + "/output", "a") as out:
+            self.process = begin(command, stdout=out, stderr=out, env=env)
+
+    def wait_serving(self, partitions=0):
+        """Seconds until all partitions have a leader that answers where their logs end."""
+        began = time.time()
+        while left():
+            if self.process.poll() is not None:
+                raise SystemExit(f"{self.system} ended: see {self.folder}/output")
+            try:
+                if serves(self.port, partitions):
+                    return time.time() - began
+            except (OSError, EOFError, struct.error):
+                pass
+            time.sleep(0.01)
+
+    def end(self, how=signal.SIGTERM):
+        self.process.send_signal(how)
+        try:
+            self.process.wait(left())
+        except subprocess.TimeoutExpired:
+            raise Late from None
+
+    def cpu(self):
+        """Seconds of CPU that its process used."""
+        stat = open(f"/proc/{self.process.pid}/stat").read().rsplit(")", 1)[1].split()
+        return (int(stat[11]) + int(stat[12])) / TICK
+
+    def memory(self):
+        """Megabytes that its process holds itself now, and the most that it ever held."""
+        with open(f"/proc/{self.process.pid}/status") as lines:
+            found = dict(line.split(":", 1) for line in lines)
+        return [int(found[name].split()[0]) / 1024 for name in ("RssAnon", "VmHWM")]
+
+    def forget_peak(self):
+        """The most that it ever held is counted from now on."""
+        with open(f"/proc/{self.process.pid}/clear_refs", "w") as out:
+            out.write("5")
+
+    def create(self, topic, partitions, **configs):
+        named = [f"{name.replace('_', '.')}={value}" for name, value in configs.items()]
+        settings = [part for one in named for part in ("--config", one)]
+        run([BINARY, "topics", "--bootstrap-server", f"127.0.0.1:{self.port}", "--create", "--topic",
+             topic, "--partitions", str(partitions), "--replication-factor", "1", *settings])
+
+    def set(self, topic, name, value):
+        """Sets a property of a topic (IncrementalAlterConfigs 0)."""
+        text = lambda value: struct.pack(">h", len(value)) + value.encode()
+        config = text(name) + b"\0" + text(value)
+        resource = b"\2" + text(topic) + struct.pack(">i", 1) + config
+        answer = exchange(self.port, 44, 0, False, struct.pack(">i", 1) + resource + b"\0")
+        if struct.unpack_from(">h", answer, 8)[0]:
+            raise SystemExit(f"{name}={value} was refused: {answer!r}")
+
+    def segments(self, topic):
+        """Bytes of the segments of a topic, by the number of the partition and the base offset."""
+        found = {}
+        for folder in os.listdir(self.data):
+            named = re.fullmatch(re.escape(topic) + r"-(\d+)", folder)
+            if not named:
+                continue
+            for name in os.listdir(f"{self.data}/{folder}"):
+                if name.endswith(".log"):
+                    try:
+                        size = os.stat(f"{self.data}/{folder}/{name}").st_size
+                    except FileNotFoundError:
+                        continue
+                    found[int(named[1]), int(name[:-4])] = size
+        return found
+
+    def log_bytes(self, topic):
+        return sum(self.segments(topic).values())
+
+    def cleaned(self, topic):
+        """Below which offsets a topic's logs are compacted, by partition."""
+        try:
+            with open(self.data + "/cleaner-offset-checkpoint") as lines:
+                found = [line.split() for line in lines]
+        except FileNotFoundError:
+            return {}
+        return {int(line[1]): int(line[2]) for line in found if line[:1] == [topic]}
+
+
+def exchange(port, key, version, flexible, body):
+    """Sends one request, returns what follows the header of its answer."""
+    head = struct.pack(">hhih", key, version, 7, 1) + b"f" + (b"\0" if flexible else b"")
+    with socket.create_connection(("127.0.0.1", port), 30) as s:
+        frame = head + body
+        s.sendall(struct.pack(">i", len(frame)) + frame)
+        data, wanted = b"", 4
+        while len(data) < wanted:
+            more = s.recv(1 << 20)
+            if not more:
+                raise EOFError
+            data += more
+            if len(data) >= 4:
+                wanted = 4 + struct.unpack(">i", data[:4])[0]
+    return data[8:]
+
+
+def serves(port, partitions):
+    """Whether the broker leads so many partitions of topics named figures-*, by Metadata 1, and
+    answers ListOffsets 1 for the last of each topic."""
+    answer = exchange(port, 3, 1, False, struct.pack(">i", -1))
+    at = 0
+
+    def take(form):
+        nonlocal at
+        values = struct.unpack_from(">" + form, answer, at)
+        at += struct.calcsize(">" + form)
+        return values[0]
+
+    def text():
+        nonlocal at
+        size = take("h")
+        found = answer[at:at + max(size, 0)]
+        at += max(size, 0)
+        return found.decode()
+
+    for _ in range(take("i")):
+        take("i"), text(), take("i"), text()
+    take("i")
+    led, topics = 0, []
+    for _ in range(take("i")):
+        take("h")
+        name = text()
+        take("b")
+        count = take("i")
+        for _ in range(count):
+            error, _, leader = take("h"), take("i"), take("i")
+            for _ in range(2):
+                for _ in range(take("i")):
+                    take("i")
+            led += name.startswith("figures-") and error == 0 and leader == 1
+        if name.startswith("figures-"):
+            topics.append((name, count))
+    if led < partitions:
+        return False
+    for name, count in topics:
+        body = struct.pack(">iih", -1, 1, len(name)) + name.encode() + struct.pack(">i", count)
+        body += b"".join(struct.pack(">iq", index, -1) for index in range(count))
+        answer, at = exchange(port, 2, 1, False, body), 0
+        take("i"), text()
+        for _ in range(take("i")):
+            _, error, _, _ = take("i"), take("h"), take("q"), take("q")
+            if error:
+                return False
+    return True
+
+
+def start_cluster(system: str, folder: str, durability: str, binary: str = BINARY) -> list[Broker]:
+    """Three such brokers, which serve."""
+    ports = {node: (free_port(), free_port()) for node in (1, 2, 3)}
+    settings: dict[str, object] = {
+        "controller.quorum.voters": ",".join(f"{n}@127.0.0.1:{p[1]}" for n, p in ports.items()),
+        "default.replication.factor": 3, "min.insync.replicas": 2}
+    if system == "millrace":
+        settings["millrace.durability"] = durability
+    elif durability == "fsync":
+        settings["log.flush.interval.messages"] = 1
+    brokers = []
+    for node, (port, controller) in ports.items():
+        listener = f"PLAINTEXT://127.0.0.1:{port}"
+        own = {"node.id": node, "advertised.listeners": listener,
+               "listeners": f"{listener},CONTROLLER://127.0.0.1:{controller}"}
+        brokers.append(Broker(system, f"{folder}/{node}", settings | own, binary))
+        brokers[-1].port = port
+    for broker in brokers:
+        broker.start()
+    for broker in brokers:
+        broker.wait_serving()
+    return brokers

@@ -1,0 +1,230 @@
+//! Rules about the tree that a machine can check: who may use whom, what a pure crate may not
+//! touch, where the outside world may be touched at all, and how large things may grow. Each
+//! failure says why the rule exists. Build scripts, tests and generated code are exempt.
+
+mod arrows;
+mod circles;
+mod rules;
+mod seams;
+mod secrets;
+mod sizes;
+mod source;
+mod words;
+
+use source::Tree;
+
+/// Fails with every finding at once, so that one run shows all there is to mend.
+fn expect_none(findings: Vec<String>) {
+    assert!(findings.is_empty(), "{} finding(s):\n{}", findings.len(), findings.join("\n"));
+}
+
+#[test]
+fn crates_use_only_what_the_architecture_allows() {
+    expect_none(arrows::forbidden_arrows(&Tree::of_this_workspace()));
+}
+
+#[test]
+fn pure_crates_list_no_runtime_and_no_randomness() {
+    expect_none(arrows::impure_dependencies(&Tree::of_this_workspace()));
+}
+
+#[test]
+fn one_tls_provider_and_one_http_stack_are_linked() {
+    expect_none(arrows::duplicate_stacks(&arrows::linked_packages()));
+}
+
+#[test]
+fn only_host_names_rustls() {
+    expect_none(arrows::tls_outside_host(&Tree::of_this_workspace()));
+}
+
+#[test]
+fn secrets_are_compared_in_constant_time() {
+    expect_none(secrets::compared_openly(&Tree::of_this_workspace()));
+}
+
+#[test]
+fn pure_crates_name_no_clock_and_do_no_io() {
+    expect_none(seams::impure_sources(&Tree::of_this_workspace()));
+}
+
+#[test]
+fn only_host_touches_clock_network_disk_threads_and_chance() {
+    expect_none(seams::unseamed_sources(&Tree::of_this_workspace()));
+}
+
+#[test]
+fn every_select_is_biased() {
+    expect_none(seams::unbiased_selects(&Tree::of_this_workspace()));
+}
+
+#[test]
+fn every_file_says_what_it_is_for() {
+    expect_none(sizes::files_without_purpose(&Tree::of_this_workspace()));
+}
+
+#[test]
+fn a_function_fits_on_a_screen() {
+    expect_none(sizes::long_functions(&Tree::of_this_workspace()));
+}
+
+#[test]
+fn a_file_can_be_read_in_one_go() {
+    expect_none(sizes::long_files(&Tree::of_this_workspace()));
+}
+
+#[test]
+fn modules_are_files_beside_their_folder() {
+    expect_none(sizes::mod_files(&Tree::of_this_workspace()));
+}
+
+#[test]
+fn circles_of_modules_only_shrink() {
+    expect_none(circles::too_many(&Tree::of_this_workspace()));
+}
+
+#[test]
+fn vague_words_only_become_fewer() {
+    expect_none(words::too_many(&Tree::of_this_workspace()));
+}
+
+#[test]
+fn cited_rules_are_defined() {
+    expect_none(rules::undefined(&Tree::of_this_workspace()));
+}
+
+mod the_rules_themselves {
+    //! A rule that never fires is no rule: each is shown a small tree that breaks it.
+
+    use super::*;
+
+    fn tree(path: &str, text: &str) -> Tree {
+        Tree::of_texts(&[(path, text)])
+    }
+
+    #[test]
+    fn an_arrow_against_the_table_is_found() {
+        let manifest = "[dependencies]\nmillrace-metadata.workspace = true\n";
+        let found = arrows::forbidden_arrows(&tree("crates/replication/Cargo.toml", manifest));
+        assert_eq!(found.len(), 1, "{found:?}");
+        let allowed = "[dependencies]\nmillrace-model.workspace = true\n\
+                       [dev-dependencies]\nmillrace-metadata.workspace = true\n";
+        assert!(
+            arrows::forbidden_arrows(&tree("crates/replication/Cargo.toml", allowed)).is_empty()
+        );
+    }
+
+    #[test]
+    fn tokio_in_a_pure_crate_is_found() {
+        let manifest = "[dependencies]\ntokio-util = { version = \"1\" }\n";
+        assert_eq!(
+            arrows::impure_dependencies(&tree("crates/metadata/Cargo.toml", manifest)).len(),
+            1
+        );
+    }
+
+    #[test]
+    fn a_second_stack_and_rustls_outside_host_are_found() {
+        assert!(arrows::duplicate_stacks("h2 v1\nh2 v1 (*)\nringbuf v1\n").is_empty());
+        assert_eq!(arrows::duplicate_stacks("h2 v1\nh2 v2\nring v1\n").len(), 2);
+        let manifest = "[dependencies]\ntokio-rustls.workspace = true\n";
+        assert_eq!(arrows::tls_outside_host(&tree("crates/rpc/Cargo.toml", manifest)).len(), 1);
+        assert!(arrows::tls_outside_host(&tree("crates/host/Cargo.toml", manifest)).is_empty());
+    }
+
+    #[test]
+    fn a_comparison_of_an_exposed_secret_is_found() {
+        let found = |code| secrets::compared_openly(&tree("crates/security/src/a.rs", code)).len();
+        assert_eq!(found("key.expose().as_bytes() == sent"), 1);
+        assert_eq!(found("sent != self.key.expose() || sent.eq(key.expose())"), 2);
+        assert_eq!(found("let open = key.expose(); sent == open"), 1);
+        assert_eq!(found("hash(key.expose()) == stored && 8 == key.expose().len()"), 0);
+    }
+
+    #[test]
+    fn a_clock_is_found_in_code_and_not_in_words() {
+        let code = "//! x\nfn f() { let now = std::time::Instant::now(); }\n";
+        assert!(!seams::impure_sources(&tree("crates/model/src/a.rs", code)).is_empty());
+        assert_eq!(seams::unseamed_sources(&tree("crates/storage/src/a.rs", code)).len(), 1);
+        let words = "//! never Instant::now\nconst S: &str = \"SystemTime\"; // std::fs\n\
+                     #[cfg(test)]\nmod tests { fn f() { std::fs::read(\"x\"); } }\n";
+        assert!(seams::impure_sources(&tree("crates/model/src/a.rs", words)).is_empty());
+        assert!(seams::unseamed_sources(&tree("crates/storage/src/a.rs", words)).is_empty());
+    }
+
+    #[test]
+    fn an_unbiased_select_is_found() {
+        let bad = "//! x\nasync fn f() { tokio::select! { _ = a() => {} } }\n";
+        assert_eq!(seams::unbiased_selects(&tree("crates/server/src/a.rs", bad)).len(), 1);
+        let good = "//! x\nasync fn f() { tokio::select! {\n biased;\n _ = a() => {} } }\n";
+        assert!(seams::unbiased_selects(&tree("crates/server/src/a.rs", good)).is_empty());
+    }
+
+    #[test]
+    fn a_function_of_seventy_one_lines_is_found() {
+        let text = |lines| format!("//! x\nfn f() {{\n{}}}\n", "    g();\n".repeat(lines));
+        assert!(sizes::long_functions(&tree("crates/model/src/a.rs", &text(70))).is_empty());
+        assert_eq!(sizes::long_functions(&tree("crates/model/src/a.rs", &text(71))).len(), 1);
+    }
+
+    #[test]
+    fn a_file_is_measured_without_its_tests() {
+        let text = |lines| {
+            format!(
+                "//! x\n{}#[cfg(test)]\nmod tests {{\n{}}}\n",
+                "const A: u8 = 1;\n".repeat(lines),
+                "const B: u8 = 1;\n".repeat(500)
+            )
+        };
+        assert!(sizes::long_files(&tree("crates/model/src/a.rs", &text(599))).is_empty());
+        assert_eq!(sizes::long_files(&tree("crates/model/src/a.rs", &text(600))).len(), 1);
+    }
+
+    #[test]
+    fn modules_that_need_each_other_are_found() {
+        let found = |a: &str, b: &str, c: &str| {
+            let tree = Tree::of_texts(&[
+                (
+                    "crates/model/src/lib.rs",
+                    "//! x\nmod a; mod b; mod c;\npub use c::{Thing, Other};\n",
+                ),
+                ("crates/model/src/a.rs", a),
+                ("crates/model/src/b/part.rs", b),
+                ("crates/model/src/c.rs", c),
+            ]);
+            circles::exceeding(&tree, &[("model", 0)]).len()
+        };
+        assert_eq!(found("use crate::{b::x, c};", "use crate::Thing;", "use std::fmt;"), 0);
+        assert_eq!(found("use crate::b;", "use super::super::a::x;", ""), 1, "two modules");
+        assert_eq!(found("use super::b;", "use crate::{Thing};", "fn f() { crate::a::g() }"), 1);
+        assert_eq!(found("use crate::b;", "// crate::a\n", "use crate::c::Thing;"), 0);
+    }
+
+    #[test]
+    fn a_vague_word_is_found_in_comments_texts_and_names() {
+        let found = |text: &str| words::exceeding(&tree("crates/model/src/a.rs", text), &[]).len();
+        assert_eq!(found("//! Nobody waits.\n"), 1);
+        assert_eq!(found("//! x\nfn nobody_waits() {}\n"), 1);
+        assert_eq!(found("//! The client waits.\n"), 0);
+    }
+
+    #[test]
+    fn a_cited_rule_without_a_definition_is_found() {
+        let found = |text: &str| {
+            let protocol = "# Rules\n\n2. Leaders append.\n10. Followers obey.\n";
+            let tree = Tree::of_texts(&[("crates/a/src/a.rs", text), (rules::PROTOCOL, protocol)]);
+            rules::undefined(&tree).len()
+        };
+        assert_eq!(found("//! As rule 2 says, 7 times (rules 2 and 10).\n"), 0);
+        assert_eq!(found("//! Rule 3.\n"), 1);
+        assert_eq!(found("//! (rules 2, 4 to 10)\n"), 1);
+    }
+
+    #[test]
+    fn a_file_without_a_purpose_is_found() {
+        assert_eq!(
+            sizes::files_without_purpose(&tree("crates/model/src/a.rs", "use x;\n")).len(),
+            1
+        );
+    }
+}
