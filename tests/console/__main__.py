@@ -9,7 +9,7 @@ sys.path.insert(1, str(Path(__file__).resolve().parents[1] / "support"))
 import changes, messages, navigation, trouble
 from browser import Site, Tab
 from cluster import PATIENCE_S, Cluster
-from single_broker import DEADLINE, end_all
+from processes import DEADLINE, end_all
 
 Case = Callable[[Tab, Cluster], None]
 # The cases share one cluster, which those of `trouble` break.

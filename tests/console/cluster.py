@@ -1,13 +1,14 @@
 """Three brokers with logins and ACLs. Stock librdkafka fills them, and checks what the pages did."""
 import json, logging, secrets, socket, struct, time
-from collections.abc import Callable
 from contextlib import ExitStack
+from functools import partial
 from typing import Any
 
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 
-import registry
-from single_broker import BINARY, Broker, exchange, run
+import processes, registry
+from processes import run
+from single_broker import BINARY, Broker, exchange
 
 PASSWORD = secrets.token_hex(12)
 PATIENCE_S = 30
@@ -17,13 +18,7 @@ ORDERS = 600
 MARKUP = """<img src=x onerror="alert(1)"></td><script>alert('&amp;')</script>"""
 ODD_GROUPS = [MARKUP, "..", "a/b?c=%2F&d#e +ü", "__proto__"]
 QUIET = logging.Logger("librdkafka", logging.CRITICAL)
-
-
-def until(what: str, holds: Callable[[], object]) -> None:
-    deadline = time.monotonic() + PATIENCE_S
-    while not holds():
-        assert time.monotonic() < deadline, f"waited in vain until {what}"
-        time.sleep(0.05)
+until = partial(processes.until, seconds=PATIENCE_S)
 
 
 class Cluster:

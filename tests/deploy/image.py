@@ -13,7 +13,10 @@ from datetime import datetime
 from pathlib import Path
 from typing import Any
 
-TOP = Path(__file__).resolve().parents[2]
+import processes
+from processes import output_of, until
+
+TOP = Path(processes.TOP)
 CACHE = Path(os.environ.get("MILLRACE_TEST_CACHE", Path.home() / ".cache/millrace-tests"))
 REPLACED = re.compile(r"(apache/kafka(-native)?|confluentinc/cp-kafka|bitnami(legacy)?/kafka)([:@]|$)")
 
@@ -29,9 +32,7 @@ MODULES = {
 
 
 def docker(*arguments: str | Path, stdin: str = "") -> str:
-    done = subprocess.run(["docker", *arguments], input=stdin, text=True, capture_output=True, timeout=600)
-    assert done.returncode == 0, f"docker {arguments} failed:\n{done.stdout}{done.stderr}"
-    return done.stdout.strip()
+    return output_of("docker", *arguments, stdin=stdin, seconds=600).strip()
 
 
 def state(container: str) -> dict[str, Any]:
@@ -40,16 +41,20 @@ def state(container: str) -> dict[str, Any]:
 
 def wait_until_ready(container: str) -> datetime:
     """Waits for the log line and the health check. Returns the time of the line."""
-    deadline = time.monotonic() + 120
-    while True:
+    def ready_line() -> re.Match[str] | None:
         now = state(container)
         line = re.search(r"^(\S+) .*Kafka Server started", docker("logs", "--timestamps", container), re.MULTILINE)
         if line and ("Health" not in now or now["Health"]["Status"] == "healthy"):
-            return datetime.fromisoformat(line[1])
-        if not now["Running"] or time.monotonic() > deadline:
-            subprocess.run(["docker", "logs", "--tail", "30", container])
-            sys.exit(f"the container did not get ready: {now}")
-        time.sleep(0.3)
+            return line
+        assert now["Running"], f"the container has ended: {now}"
+        return None
+
+    try:
+        line = until("the container is ready", ready_line, seconds=120, pause=0.3)
+    except (AssertionError, TimeoutError):
+        subprocess.run(["docker", "logs", "--tail", "30", container])
+        raise
+    return datetime.fromisoformat(line[1])
 
 
 def build(image: str, binary: str) -> None:

@@ -1,9 +1,12 @@
 """The image's file tree, and containers of it without Docker. Needs root, BusyBox and netcat."""
-import contextlib, json, os, re, shutil, signal, subprocess, tempfile, time
+import contextlib, json, os, re, shutil, signal, subprocess, tempfile
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-TOP = Path(__file__).resolve().parents[2]
+import processes
+from processes import until
+
+TOP = Path(processes.TOP)
 BINARY = "usr/local/bin/millrace"
 PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 LIMIT_SECONDS = 60
@@ -67,13 +70,13 @@ class Container:
 
     def wait_for(self, pattern: str) -> None:
         """Waits until the main process has logged this."""
-        deadline = time.monotonic() + LIMIT_SECONDS
-        while True:
+        def is_logged() -> bool:
             has_ended = self.processes[-1].poll() is not None
-            if re.search(pattern, self.log()):
-                return
-            assert not has_ended and time.monotonic() < deadline, f"the log has no {pattern}"
-            time.sleep(0.02)
+            is_there = bool(re.search(pattern, self.log()))
+            assert is_there or not has_ended, f"the log has no {pattern}"
+            return is_there
+
+        until(f"the log has {pattern}", is_logged, LIMIT_SECONDS, pause=0.02)
 
     def run(self, command: Sequence[str], stdin: str = "", exit_code: int = 0) -> str:
         """Runs a command, as `docker exec` does. Returns its output, with errors if it is to fail."""

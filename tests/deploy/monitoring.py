@@ -2,14 +2,15 @@
 
 Needs prometheus, promtool, and a Python with tests/compat/requirements.txt.
 """
-import json, math, random, re, shutil, signal, socket, subprocess, tempfile, time
+import json, math, random, re, shutil, signal, subprocess, tempfile, time
 import urllib.parse, urllib.request
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from pathlib import Path
 
 from confluent_kafka import Consumer, Producer  # type: ignore[import-not-found]
 
-from single_broker import BINARY, DEADLINE, TOP, Broker, begin, end_all, run
+from processes import DEADLINE, TOP, begin, end_all, free_ports, run, until_none
+from single_broker import BINARY, Broker
 
 HOST = "127.0.0.1"
 SHIPPED = Path(TOP, "deploy/monitoring")
@@ -55,24 +56,6 @@ CASES: dict[str, list[tuple[str, str, str]]] = {
     "TransactionOpenTooLong": [("oldest_open_transaction_seconds", "60", "0+60")],
     "TransactionHanging": [("partitions_with_late_transactions", "0", "1")],
 }
-
-
-def free_ports() -> Iterator[int]:
-    """Below the range of outgoing connections, which could take a port before its server starts."""
-    for port in range(random.randrange(10000, 19000), 20000):
-        with socket.socket() as probe:
-            try:
-                probe.bind((HOST, port))
-            except OSError:
-                continue
-        yield port
-
-
-def until_none(what: str, wrong: Callable[[], object]) -> None:
-    end = time.monotonic() + 90
-    while found := wrong():
-        assert time.monotonic() < end, f"{what}: {found}"
-        time.sleep(0.1)
 
 
 class Rig:

@@ -17,12 +17,14 @@ import subprocess
 import sys
 import tarfile
 import tempfile
-import time
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Any, Callable, Protocol
 
-TOP = Path(__file__).resolve().parents[2]
+import processes
+from processes import Failed, output_of as run, until_none
+
+TOP = Path(processes.TOP)
 BINARY = Path(os.environ.get("MILLRACE_BIN", TOP / "target/release/millrace")).resolve()
 CHART = TOP / "deploy/helm/millrace"
 CLUSTER_ID = "MillracePackagesTestAA"
@@ -35,28 +37,15 @@ Word = str | Path
 Json = dict[str, Any]
 
 
-class Failed(Exception):
-    """A command failed, or a state did not come."""
-
-
-def run(*command: Word, stdin: str = "", seconds: int = 300, status: int = 0) -> str:
-    """Returns standard output, or standard error if the expected status is not 0."""
-    done = subprocess.run(command, input=stdin, capture_output=True, text=True, timeout=seconds)
-    if done.returncode != status:
-        raise Failed(f"{' '.join(map(str, command))} ended with {done.returncode}\n{done.stdout}{done.stderr}")
-    return done.stderr if status else done.stdout
-
-
 def wait_for(what: str, is_so: Callable[[], object]) -> None:
-    deadline, why = time.monotonic() + 90, ""
-    while time.monotonic() < deadline:
+    """Waits for a state. The commands that look for it may fail meanwhile."""
+    def wrong() -> object:
         try:
-            if is_so():
-                return
+            return None if is_so() else "not reached"
         except Failed as error:
-            why = str(error)
-        time.sleep(0.2)
-    raise Failed(f"waited in vain for {what}\n{why}")
+            return error
+
+    until_none(what, wrong, pause=0.2)
 
 
 class Cluster(Protocol):

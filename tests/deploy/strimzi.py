@@ -4,12 +4,13 @@ The mounted files have the properties of the operator's KafkaBrokerConfiguration
 and paths of this test. A mock stands in for the API server of Kubernetes, and
 Operator.java for the operator. A stock producer pushes its metrics (KIP-714).
 """
-import base64, http.client, http.server, json, os, random, re, shutil, socket, ssl, subprocess
-import tempfile, threading, time
+import base64, http.client, http.server, json, os, re, shutil, socket, ssl, subprocess
+import tempfile, threading
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from single_broker import BINARY, KIT, TOP, begin, end_all
+from processes import TOP, begin, end_all, free_ports, until
+from single_broker import BINARY, KIT
 
 HOST = "127.0.0.1"
 ROLES = ["controller", "broker,controller", "broker,controller", "broker"]
@@ -19,24 +20,6 @@ PROTOCOLS = {"CONTROLPLANE-9090": "SSL", "REPLICATION-9091": "SSL", "PLAIN-9092"
              "TLS-9093": "SSL", "EXTERNAL-9094": "SASL_SSL"}
 CONTROL, REPLICATION, PLAIN, TLS, EXTERNAL = PROTOCOLS
 FOLDER = Path(tempfile.mkdtemp(prefix="millrace-strimzi-"))
-
-
-def free_ports() -> Iterator[int]:
-    """Below the range of outgoing connections, which could take the port of a stopped node."""
-    for port in range(random.randrange(10000, 19000), 20000):
-        with socket.socket() as probe:
-            try:
-                probe.bind((HOST, port))
-            except OSError:
-                continue
-        yield port
-
-
-def until(what: str, holds: Callable[[], object]) -> None:
-    end = time.monotonic() + 60
-    while not holds():
-        assert time.monotonic() < end, f"waited in vain: {what}"
-        time.sleep(0.05)
 
 
 def write(path: Path, content: str | dict[str, str]) -> None:

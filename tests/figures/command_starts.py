@@ -11,7 +11,8 @@ import sys
 import tempfile
 import time
 
-from single_broker import BINARY, DEADLINE, Broker, end_all, run
+from processes import DEADLINE, end_all, run
+from single_broker import BINARY, Broker
 
 GOAL_MS = 20
 RUNS = 21

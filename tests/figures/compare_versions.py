@@ -10,7 +10,8 @@ import argparse, json, math, tempfile, time
 from concurrent.futures import ThreadPoolExecutor
 from statistics import mean, stdev
 
-from single_broker import DEADLINE, Broker, end_all, run, start_cluster
+from processes import DEADLINE, end_all, run
+from single_broker import Broker, start_cluster
 
 FLOOD = "produce --linger-ms 5 --batch-size 262144"
 LOADS = {

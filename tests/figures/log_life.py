@@ -22,7 +22,8 @@ measured phase prints one line of JSON. It takes some 15 minutes and 12 GB of di
 import argparse, json, os, random, resource, shutil, signal, socket, string, struct, subprocess
 import sys, tempfile, time
 
-from single_broker import BINARY, DEADLINE, Broker, Late, begin, end_all, exchange, left, run
+from processes import DEADLINE, Late, begin, end_all, left, run
+from single_broker import BINARY, Broker, exchange
 
 
 def keyed_lines(out, records, keys, size):

@@ -1,7 +1,8 @@
 """What /metrics costs with 10 and with 10,000 idle partitions on one broker; for docs/metrics.md."""
 import http.client, statistics, tempfile, time
 
-from single_broker import DEADLINE, Broker, end_all, free_port
+from processes import DEADLINE, end_all, free_port
+from single_broker import Broker
 
 SCRAPES = 300
 IDLE_SECONDS = 10

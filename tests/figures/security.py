@@ -20,7 +20,8 @@ from concurrent.futures import ThreadPoolExecutor
 from statistics import median
 from typing import Any
 
-from single_broker import BINARY, DEADLINE, Broker, Late, end_all, exchange, free_port, left, run
+from processes import DEADLINE, Late, end_all, free_port, left, run
+from single_broker import BINARY, Broker, exchange
 
 RECORD_BYTES = 1000
 CONNECTING_THREADS = 4

@@ -19,8 +19,8 @@ is one line of JSON. Brokers are ended and their data removed, whatever happens.
 import argparse, itertools, json, os, select, signal, socket, struct, subprocess, tempfile, time
 from concurrent.futures import ThreadPoolExecutor
 
-from single_broker import BINARY, DEADLINE, KIT, TOP, Broker, Late
-from single_broker import begin, end_all, left, run, start_cluster
+from processes import DEADLINE, TOP, Late, begin, end_all, left, run
+from single_broker import BINARY, KIT, Broker, start_cluster
 
 SHAPES = list(itertools.product((1, 100, 10_000), (1, 50)))
 CLIENTS = 16

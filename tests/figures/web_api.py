@@ -13,7 +13,8 @@ import tempfile
 import time
 from typing import Any
 
-from single_broker import BINARY, DEADLINE, Broker, end_all, free_port, left, run
+from processes import DEADLINE, end_all, free_port, left, run
+from single_broker import BINARY, Broker
 
 PARTITIONS = 10_000
 RECORDS = 50_000

@@ -1,58 +1,11 @@
 """One broker, Millrace or stock Kafka, for the Python scripts of the tests."""
 import os, re, signal, socket, struct, subprocess, time
 
-TOP = os.path.realpath(os.path.dirname(__file__) + "/../..")
+from processes import TOP, Late, begin, free_port, left, run
+
 BINARY = os.environ.get("MILLRACE_BIN", TOP + "/target/release/millrace")
 KIT = TOP + "/tests/compat/kit"
 TICK = os.sysconf("SC_CLK_TCK")
-# What was started and may still run.
-STARTED: list[subprocess.Popen] = []
-# When the present run has to be done.
-DEADLINE = [float("inf")]
-
-
-class Late(Exception):
-    """A run took longer than it may."""
-
-
-def left():
-    """Seconds that the present run may still take."""
-    seconds = DEADLINE[0] - time.time()
-    if seconds <= 0:
-        raise Late
-    return seconds
-
-
-def begin(*args, **options):
-    process = subprocess.Popen(*args, **options)
-    STARTED.append(process)
-    return process
-
-
-def end_all():
-    while STARTED:
-        process = STARTED.pop()
-        if process.poll() is None:
-            process.kill()
-            process.wait()
-
-
-def run(command, **options):
-    """Runs a command to its end and returns what it prints."""
-    process = begin(command, stdout=subprocess.PIPE, text=True, **options)
-    try:
-        printed, _ = process.communicate(timeout=left())
-    except subprocess.TimeoutExpired:
-        raise Late from None
-    if process.returncode:
-        raise SystemExit(f"{' '.join(command)} ended with {process.returncode}")
-    return printed
-
-
-def free_port():
-    with socket.socket() as s:
-        s.bind(("127.0.0.1", 0))
-        return s.getsockname()[1]
 
 
 class Broker:

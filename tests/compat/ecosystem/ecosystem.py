@@ -12,7 +12,8 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
-from single_broker import BINARY, DEADLINE, KIT, TOP, Broker, begin, end_all, free_port, left, run
+from processes import DEADLINE, TOP, begin, end_all, free_port, left, run, until
+from single_broker import BINARY, KIT, Broker
 
 SOURCES = Path(TOP, "tests/compat/ecosystem")
 CACHE = Path(os.environ.get("MILLRACE_TEST_CACHE", Path.home() / ".cache/millrace-tests"), "ecosystem")
@@ -62,11 +63,13 @@ class Program:
 
     def wait(self, what: str, is_done: Callable[[], object]) -> None:
         """Waits for something that the program is to do."""
-        deadline = time.time() + WAIT_SECONDS
-        while not is_done():
+        def is_reached() -> bool:
+            if is_done():
+                return True
             assert self.process.poll() is None, f"the program ended before {what}: see {self.log}"
-            assert time.time() < deadline, f"waited {WAIT_SECONDS} s for {what}: see {self.log}"
-            time.sleep(0.3)
+            return False
+
+        until(f"{what}; see {self.log}", is_reached, WAIT_SECONDS, pause=0.3)
 
     def wait_printed(self, text: str) -> None:
         self.wait(f"the line '{text}'", lambda: text in self.log.read_text())

@@ -15,7 +15,8 @@ On standard input it gets `consume`, which starts the consumer, or a number to s
 """
 import contextlib, dataclasses, os, shutil, subprocess, sys, threading, time
 
-from single_broker import KIT, begin, run
+from processes import begin, run
+from single_broker import KIT
 
 DRIVERS = os.path.dirname(os.path.realpath(__file__)) + "/drivers"
 CACHE = os.environ.get("MILLRACE_TEST_CACHE", os.path.expanduser("~/.cache/millrace-tests"))

@@ -1,8 +1,10 @@
 """A cluster of either system, and what an operator does to it."""
-import dataclasses, io, json, os, pathlib, struct, subprocess, time
+import dataclasses, functools, io, json, os, pathlib, struct, subprocess, time
 from typing import Callable
 
-from single_broker import BINARY, KIT, Broker, begin, exchange, free_port, run
+import processes
+from processes import begin, free_port, run
+from single_broker import BINARY, KIT, Broker, exchange
 
 # Seconds in which a cluster must reach a state, on a busy machine too.
 STATE_LIMIT = 180
@@ -15,14 +17,8 @@ OFFSET_FETCH = 9
 FIND_COORDINATOR = 10
 ALL_TOPICS = struct.pack(">i", -1)
 
-
-def until(what: str, is_reached: Callable[[], object]) -> None:
-    """Waits for a state, without which the scenario cannot go on."""
-    deadline = time.monotonic() + STATE_LIMIT
-    while not is_reached():
-        if time.monotonic() > deadline:
-            raise TimeoutError(f"not within {STATE_LIMIT} s: {what}")
-        time.sleep(0.1)
+# Waits for a state, without which the scenario cannot go on.
+until = functools.partial(processes.until, seconds=STATE_LIMIT, pause=0.1)
 
 
 @dataclasses.dataclass

@@ -17,7 +17,8 @@ Without a fault, franz-go also purges its topic and begins its sequences again. 
 """
 import argparse, collections, contextlib, os, socket, socketserver, struct, subprocess, sys, tempfile, threading, time
 
-from single_broker import BINARY, DEADLINE, KIT, TOP, Broker, end_all, run
+from processes import DEADLINE, TOP, end_all, run
+from single_broker import BINARY, KIT, Broker
 
 FAULTS = ["lost", "timed-out", "old"]
 PURGES = ["purged-100"]
