@@ -12,8 +12,8 @@ COPY . .
 ARG RUNTIME
 RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/src/target \
     if [ "$RUNTIME" != minimal ]; then export RUSTFLAGS="-C target-feature=+crt-static"; fi \
-    && cargo build --release --locked --package millrace-cli --target x86_64-unknown-linux-gnu \
-    && mkdir -p /out/data && strip -o /out/millrace target/x86_64-unknown-linux-gnu/release/millrace
+    && cargo build --profile dist --locked --package millrace-cli --target x86_64-unknown-linux-gnu \
+    && mkdir -p /out/data && strip -o /out/millrace target/x86_64-unknown-linux-gnu/dist/millrace
 
 FROM scratch AS prebuilt
 COPY dist/ /out/

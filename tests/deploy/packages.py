@@ -6,7 +6,7 @@ written before and after its leader is killed, and all of them read.
     tests/run packages helm             the chart's pods as containers, with and without TLS; needs Docker and helm
     tests/run packages cargo [--debug]  `cargo install` of the last commit, from a git URL and from .crate files
 
-MILLRACE_BIN names the binary to pack. `cargo` builds in CARGO_TARGET_DIR, if that is set.
+MILLRACE_BIN names the binary to pack (default: target/dist/millrace). `cargo` builds in CARGO_TARGET_DIR, if that is set.
 """
 import base64
 import json
@@ -25,7 +25,7 @@ import processes
 from processes import Failed, output_of as run, until_none
 
 TOP = Path(processes.TOP)
-BINARY = Path(os.environ.get("MILLRACE_BIN", TOP / "target/release/millrace")).resolve()
+BINARY = Path(os.environ.get("MILLRACE_BIN", TOP / "target/dist/millrace")).resolve()
 CHART = TOP / "deploy/helm/millrace"
 CLUSTER_ID = "MillracePackagesTestAA"
 NODES = range(3)
@@ -358,7 +358,8 @@ def cargo() -> None:
     run("clone/deploy/cargo/package", "crates")
     run("rm", "-rf", "clone")
     install("installed from .crate files", "crates/install")
-    install("installed from a git URL", "cargo", "install", "--locked", "--git", TOP.as_uri(), "millrace-cli")
+    profile = [] if "--debug" in sys.argv else ["--profile", "dist"]
+    install("installed from a git URL", "cargo", "install", "--locked", *profile, "--git", TOP.as_uri(), "millrace-cli")
 
 
 def main() -> None:

@@ -14,7 +14,7 @@
     --hold CMD   a command that each measured phase runs under, such as one that keeps others quiet
     --limit SECONDS   of one figure of one system (600); what takes longer is ended, and told of
 
-MILLRACE_BIN (default target/release/millrace) also makes the load, for both. Kafka is the kit of
+MILLRACE_BIN (default target/dist/millrace) also makes the load, for both. Kafka is the kit of
 tests/compat/kit (fetch once; Java 17). Both acknowledge from the page cache. Data lie in --out
 (default: a temporary directory) and are removed, and the brokers ended, whatever happens. Each
 measured phase prints one line of JSON. It takes some 15 minutes and 12 GB of disk for both systems.

@@ -11,7 +11,7 @@
     --limit SECONDS   of one system (240)
 
 Both brokers have StandardAuthorizer, RSA keys of 2,048 bits and TLS 1.3 with AES-256-GCM, and acknowledge
-from the page cache. MILLRACE_BIN (default target/release/millrace) also makes the load, for both; Python makes
+from the page cache. MILLRACE_BIN (default target/dist/millrace) also makes the load, for both; Python makes
 the handshakes. Clients share the machine with the broker, so on few cores CPU says more than a rate. Kafka is
 the kit of tests/compat/kit. Each figure is one line of JSON. The run needs 3 GB of disk in TMPDIR.
 """

@@ -13,7 +13,7 @@
     --limit 240 (seconds of one figure of one system)
 
 Topics have three replicas, and two must be in sync. MILLRACE_BIN names the binary (default
-target/release/millrace). Kafka and the client are the kit of tests/compat/kit (Java 17). Each result
+target/dist/millrace). Kafka and the client are the kit of tests/compat/kit (Java 17). Each result
 is one line of JSON. Brokers are ended and their data removed, whatever happens.
 """
 import argparse, itertools, json, os, select, signal, socket, struct, subprocess, tempfile, time
