@@ -1,8 +1,4 @@
 //! Fuzzes the entry point of the same name.
 #![no_main]
 
-#[allow(dead_code)]
-#[path = "../entry.rs"]
-mod entry;
-
-libfuzzer_sys::fuzz_target!(|input: &[u8]| entry::response(input));
+libfuzzer_sys::fuzz_target!(|input: &[u8]| millrace_protocol_fuzz::response(input));
