@@ -9,6 +9,7 @@ use millrace_testkit::{Cluster, Options, Process, Properties, system};
 use crate::golden::Golden;
 use crate::secured::{Keys, PASSWORD, SCRAM, password};
 use crate::tools::{Printed, Tools};
+use crate::warnings::Warnings;
 
 /// How long things may take on a busy machine.
 pub const MINUTE: Duration = Duration::from_secs(60);
@@ -20,6 +21,7 @@ pub struct Bench {
     tools: Tools,
     golden: Golden,
     keys: Option<Keys>,
+    has_faults: bool,
 }
 
 impl Bench {
@@ -28,14 +30,26 @@ impl Bench {
         Bench::around(Cluster::start(&Options::three()), None)
     }
 
-    /// The same with the secured node, at which tools log in as `admin`.
+    /// Starts a cluster whose brokers the cases kill. What a tool logs then depends on timing, on Kafka
+    /// too, so its warnings are not compared.
+    pub fn start_for_faults() -> Bench {
+        Bench { has_faults: true, ..Bench::start() }
+    }
+
+    /// Starts the secured node, at which tools log in as `admin`.
     pub fn start_secured() -> Bench {
         let keys = Keys::new();
         Bench::around(Cluster::start(&keys.options()), Some(keys))
     }
 
     fn around(cluster: Cluster, keys: Option<Keys>) -> Bench {
-        Bench { tools: Tools::default(), golden: Golden::of(&cluster), cluster, keys }
+        Bench {
+            tools: Tools::default(),
+            golden: Golden::of(&cluster),
+            cluster,
+            keys,
+            has_faults: false,
+        }
     }
 
     /// The same bench, on which every stock name stands for our binary.
@@ -66,7 +80,8 @@ impl Bench {
     }
 
     /// Runs Kafka's tool and ours as [`Bench::run`] does, and wants the same from both. Each line
-    /// may be repeated. A bench with our tools, or one that writes golden files, skips it.
+    /// may be repeated. A bench with our tools skips it. One that writes golden files runs only
+    /// Kafka's tool, for its warnings.
     pub fn both_each(&mut self, tool: &str, lines: &[impl AsRef<str>]) {
         let mismatches = lines.iter().map(AsRef::as_ref).filter_map(|line| {
             self.mismatch(&format!("{tool} {line}"), |bench| bench.run(tool, line))
@@ -86,7 +101,11 @@ impl Bench {
     /// The two tools may ask brokers of which only one knows the last change yet, so a mismatch
     /// counts only if it lasts.
     fn mismatch(&mut self, command: &str, run: impl Fn(&mut Bench) -> Printed) -> Option<String> {
-        if self.uses_own_tools() || self.golden.writes() {
+        if self.uses_own_tools() {
+            return None;
+        }
+        if self.golden.writes() {
+            run(self);
             return None;
         }
         let mut last = String::new();
@@ -103,6 +122,35 @@ impl Bench {
         let printed = run(self);
         self.tools.are_own = before;
         printed
+    }
+
+    /// Takes the standard error of a tool from [`Bench::own_jvm`], for [`Bench::judge_warnings`].
+    pub fn note_log(&mut self, tool: &str, errors: &str) {
+        if !self.uses_own_tools() {
+            self.tools.logs.push((tool.to_owned(), errors.to_owned()));
+        }
+    }
+
+    /// Compares the WARN and ERROR lines of stock tools since the last call with those that they
+    /// logged against stock Kafka, or writes them.
+    ///
+    /// # Panics
+    /// When there are other lines.
+    pub fn judge_warnings(&mut self, case: &str) {
+        let logs = std::mem::take(&mut self.tools.logs);
+        if self.has_faults {
+            return;
+        }
+        let folder = self.cluster.folder().display().to_string();
+        let mut warnings = Warnings::default();
+        for (tool, log) in logs {
+            warnings.add(&tool, &self.golden.alike(&log).replace(&folder, "<folder>"));
+        }
+        if self.golden.writes() {
+            warnings.write(case);
+        } else {
+            warnings.check(case);
+        }
     }
 
     /// The golden files.

@@ -45,8 +45,8 @@ pub fn fill(bench: &Bench, topic: &str) {
     piped(quick(bench, "kafka-console-producer.sh", topic), &input, Path::new("/dev/null"));
 }
 
-/// Runs a tool in its own JVM with this standard input; its standard output.
-fn piped(mut command: Command, input: &Path, output: &Path) {
+/// Runs a tool in its own JVM with this standard input and output. Returns its standard error.
+fn piped(mut command: Command, input: &Path, output: &Path) -> String {
     let open = |path: &Path| File::open(path).expect("the input is there");
     let errors = tempfile::NamedTempFile::new().expect("a temporary file");
     let child = command
@@ -58,6 +58,7 @@ fn piped(mut command: Command, input: &Path, output: &Path) {
     let status = ended_within(child, &format!("{command:?}"), TOOL_LIMIT);
     let said = fs::read_to_string(errors.path()).unwrap_or_default();
     assert!(status.success(), "{command:?} ended with {status}: {said}");
+    said
 }
 
 fn keys_and_values(bench: &mut Bench) {
@@ -78,7 +79,8 @@ fn keys_and_values(bench: &mut Bench) {
         "--reader-property",
         "key.separator=:",
     ]);
-    piped(bench.own_jvm("kafka-console-producer.sh", &producer), &input, &output);
+    let log = piped(bench.own_jvm("kafka-console-producer.sh", &producer), &input, &output);
+    bench.note_log("kafka-console-producer.sh", &log);
     let consumer = "--topic console --partition 0 --offset earliest --max-messages 5 --timeout-ms 30000 \
                     --formatter-property print.key=true --formatter-property print.offset=true \
                     --formatter-property print.partition=true --formatter-property key.separator=|";
@@ -161,7 +163,8 @@ fn hundred_megabytes(bench: &mut Bench) {
     let lines = write_text(&input).to_string();
     let bootstrap = bench.bootstrap();
     let producer = ["--bootstrap-server", &bootstrap, "--topic", "text"];
-    piped(bench.own_jvm("kafka-console-producer.sh", &producer), &input, &said);
+    let log = piped(bench.own_jvm("kafka-console-producer.sh", &producer), &input, &said);
+    bench.note_log("kafka-console-producer.sh", &log);
     let consumer = [
         "--bootstrap-server",
         &bootstrap,
@@ -174,7 +177,8 @@ fn hundred_megabytes(bench: &mut Bench) {
     ];
     let until = ["--max-messages", &lines, "--timeout-ms", "30000"];
     let consumer = bench.own_jvm("kafka-console-consumer.sh", &[&consumer[..], &until].concat());
-    piped(consumer, Path::new("/dev/null"), &output);
+    let log = piped(consumer, Path::new("/dev/null"), &output);
+    bench.note_log("kafka-console-consumer.sh", &log);
     assert_eq!(digest(&output), digest(&input), "what came out differs from what went in");
     let mut first = [0; 64];
     let read = File::open(&output).and_then(|mut file| file.read(&mut first));
@@ -214,6 +218,7 @@ fn verifiable_producer(bench: &mut Bench) {
     let arguments =
         ["--bootstrap-server", &bootstrap, "--topic", "verifiable", "--max-messages", "2000"];
     let output = finish(bench.own_jvm("kafka-verifiable-producer.sh", &arguments), MINUTE * 2);
+    bench.note_log("kafka-verifiable-producer.sh", &output);
     let acked = output.lines().filter(|line| line.contains("\"producer_send_success\"")).count();
     assert_eq!(acked, 2000, "{output:.2000}");
     assert!(

@@ -25,6 +25,7 @@ mod quick_start;
 mod secured;
 mod tools;
 mod transcript;
+mod warnings;
 
 mod tool_acls;
 mod tool_admin;
@@ -107,7 +108,7 @@ type List = (&'static str, &'static [&'static [Case]], fn() -> Bench);
 
 const LISTS: &[List] = &[
     ("kafka", CASES, Bench::start),
-    ("kafka", GROUP_CASES, Bench::start),
+    ("kafka", GROUP_CASES, Bench::start_for_faults),
     ("kafka", SECURED_CASES, Bench::start_secured),
     // These start many JVMs, so Kafka's tools run them only to write the golden files.
     ("golden", &[tool_load::TRANSCRIBED], Bench::start),
@@ -161,7 +162,10 @@ fn run(mut bench: Bench, cases: &[&Case]) -> Vec<String> {
         // `tests/support/runner` counts the time limit of the case from this line.
         println!("test {name} ... started");
         let began = Instant::now();
-        let sound = catch_unwind(AssertUnwindSafe(|| case(&mut bench))).is_ok();
+        let has_passed = catch_unwind(AssertUnwindSafe(|| case(&mut bench))).is_ok();
+        let logs_as_on_kafka =
+            catch_unwind(AssertUnwindSafe(|| bench.judge_warnings(&name))).is_ok();
+        let sound = has_passed && logs_as_on_kafka;
         if !sound {
             failures.push(name.clone());
         }

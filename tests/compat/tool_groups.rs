@@ -167,6 +167,7 @@ fn live_groups(bench: &mut Bench) {
         ];
         bench.both_each(TOOL, &questions.map(|question| format!("{question} --group {group}")));
         consumer.terminate(MINUTE);
+        bench.note_log("kafka-console-consumer.sh", &consumer.output());
     }
 }
 

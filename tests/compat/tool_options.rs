@@ -24,12 +24,13 @@ const WITH_TABLE: &str = "acls broker-api-versions client-metrics configs consol
     streams-application-reset topics";
 
 fn all_known(bench: &mut Bench) {
-    if bench.golden().writes() {
-        return;
-    }
     let mut unknown = Vec::new();
     for tool in WITH_TABLE.split(' ').map(|name| format!("kafka-{name}.sh")) {
         let Printed { output, errors, .. } = bench.run_bare(&tool, &["--help"]);
+        if bench.golden().writes() {
+            // Only the tool's warnings are wanted.
+            continue;
+        }
         let table = errors + &output;
         let words =
             table.lines().filter_map(|row| row.trim_start_matches("* ").split([' ', ',']).next());

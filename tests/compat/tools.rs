@@ -101,6 +101,8 @@ pub fn own_command(tool: &str, arguments: &[&str]) -> Command {
 pub struct Tools {
     /// Whether a stock name stands for our binary.
     pub are_own: bool,
+    /// The name and the log of each stock tool that has run.
+    pub logs: Vec<(String, String)>,
     jvm: Option<Jvm>,
 }
 
@@ -111,15 +113,16 @@ impl Tools {
     /// When it takes too long.
     pub fn run(&mut self, tool: &str, arguments: &[&str]) -> Printed {
         if self.are_own {
-            Printed::by(own_command(tool, arguments))
-        } else {
-            self.run_class(class_of(tool), arguments)
+            return Printed::by(own_command(tool, arguments));
         }
+        let (printed, log) = self.jvm.get_or_insert_with(Jvm::start).run(class_of(tool), arguments);
+        self.logs.push((tool.to_owned(), log));
+        printed
     }
 
-    /// The same for any class with a `main`.
+    /// The same for any class with a `main`. Its log is dropped.
     pub fn run_class(&mut self, class: &str, arguments: &[&str]) -> Printed {
-        self.jvm.get_or_insert_with(Jvm::start).run(class, arguments)
+        self.jvm.get_or_insert_with(Jvm::start).run(class, arguments).0
     }
 }
 
@@ -156,7 +159,8 @@ impl Jvm {
         Jvm { child, requests, answers }
     }
 
-    fn run(&mut self, class: &str, arguments: &[&str]) -> Printed {
+    /// What the class printed, and what it logged.
+    fn run(&mut self, class: &str, arguments: &[&str]) -> (Printed, String) {
         let mut request = class.to_owned();
         for argument in arguments.iter().filter(|argument| !argument.is_empty()) {
             request += &format!(" ={}", base64::encode(argument.as_bytes()));
@@ -171,11 +175,12 @@ impl Jvm {
             let encoded = parts.next().and_then(|part| part.strip_prefix('=')).unwrap_or_default();
             String::from_utf8_lossy(&base64::decode(encoded)).into_owned()
         };
-        Printed {
+        let printed = Printed {
             status: status.unwrap_or_else(|| panic!("no status in {answer:.200}")),
             output: text(),
             errors: text(),
-        }
+        };
+        (printed, text())
     }
 }
 

@@ -2,7 +2,7 @@
 // starting a JVM for each of a hundred calls would take minutes of processor time.
 //
 // A request is a line: the tool's class, then each argument in base64, separated by spaces. The
-// answer is a line: exit status, standard output and standard error, the latter two in base64.
+// answer is a line: exit status, then standard output, standard error and the log in base64.
 
 import java.io.BufferedReader;
 import java.io.ByteArrayInputStream;
@@ -23,11 +23,27 @@ public class ToolServer {
     static final class Ended extends Error {
     }
 
+    /** The log of the tool that started this thread. Threads that a tool leaves behind do not reach the next one's. */
+    static final InheritableThreadLocal<ByteArrayOutputStream> LOG = new InheritableThreadLocal<>();
+    /** Whether the present tool would have ended the JVM by now. */
+    static volatile boolean hasEnded;
+
+    static final class LogStream extends OutputStream {
+        @Override
+        public void write(int letter) {
+            if (!hasEnded && LOG.get() != null) {
+                LOG.get().write(letter);
+            }
+        }
+    }
+
     public static void main(String[] ignored) throws Exception {
         PrintStream answers = System.out;
         PrintStream realErrors = System.err;
-        // The log holds on to the stream of its first use, which must not be that of the first tool.
+        // The log holds on to the stream of its first use.
+        System.setErr(new PrintStream(new LogStream(), true, StandardCharsets.UTF_8));
         LoggerFactory.getLogger(ToolServer.class);
+        System.setErr(realErrors);
         BufferedReader requests = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
         String request;
         while ((request = requests.readLine()) != null) {
@@ -38,6 +54,8 @@ public class ToolServer {
             }
             ByteArrayOutputStream output = new ByteArrayOutputStream();
             ByteArrayOutputStream errors = new ByteArrayOutputStream();
+            LOG.set(new ByteArrayOutputStream());
+            hasEnded = false;
             System.setOut(new PrintStream(output, true, StandardCharsets.UTF_8));
             System.setErr(new PrintStream(errors, true, StandardCharsets.UTF_8));
             System.setIn(new ByteArrayInputStream(new byte[0]));
@@ -52,7 +70,8 @@ public class ToolServer {
             }
             Base64.Encoder encoder = Base64.getEncoder();
             answers.println(status + " =" + encoder.encodeToString(output.toByteArray())
-                    + " =" + encoder.encodeToString(errors.toByteArray()));
+                    + " =" + encoder.encodeToString(errors.toByteArray())
+                    + " =" + encoder.encodeToString(LOG.get().toByteArray()));
             answers.flush();
         }
         Runtime.getRuntime().halt(0);
@@ -63,6 +82,7 @@ public class ToolServer {
         Exit.Procedure end = (status, message) -> {
             if (first.compareAndSet(null, status)) {
                 // What a tool prints on its way out through our exception it would not have printed.
+                hasEnded = true;
                 System.setOut(new PrintStream(OutputStream.nullOutputStream()));
                 System.setErr(new PrintStream(OutputStream.nullOutputStream()));
             }
