@@ -12,6 +12,7 @@ On standard input it gets `consume`, which starts the consumer, or a number to s
     received PARTITION OFFSET START     START is the first eight bytes of the value, in hexadecimal
     error WHY                           the library has handed the consumer an error
     joined                              the consumer has got an assignment
+    metadata                            kafka-go only: a broker has answered the producer's request for Metadata
 """
 import contextlib, dataclasses, os, shutil, subprocess, sys, threading, time
 
@@ -82,6 +83,8 @@ class Report:
     # Of the consumer, each with its time.
     errors: list[tuple[float, str]] = dataclasses.field(default_factory=list)
     joins: int = 0
+    # When the producer of kafka-go got Metadata.
+    refreshes: list[float] = dataclasses.field(default_factory=list)
 
 
 class Application:
@@ -159,6 +162,8 @@ class Application:
             self.is_ready = True
         elif event == "joined":
             self.report.joins += 1
+        elif event == "metadata":
+            self.report.refreshes.append(now)
         elif event == "error":
             self.report.errors.append((now, rest))
         elif event in ("acknowledged", "failed"):

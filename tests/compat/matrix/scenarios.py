@@ -91,7 +91,7 @@ def stall(seconds: float, times: int) -> Callable[[Stage], None]:
 def rolling_restart(stage: Stage) -> None:
     stage.start_flow()
     for node in stage.cluster.nodes.values():
-        with stage.change_of_leaders():
+        with stage.change_of_leaders("stop"):
             node.end()
         come_back(stage, node)
 
@@ -123,9 +123,11 @@ def kill(stage: Stage) -> None:
 
 
 def come_back(stage: Stage, node: Node) -> None:
+    """Waits for the commits too. Otherwise the next fault would meet applications that still recover, on the quicker system only."""
     node.start()
     stage.cluster.wait_in_sync()
     stage.catch_up()
+    stage.wait_for_commits()
 
 
 def disk_near_full(stage: Stage) -> None:

@@ -13,11 +13,13 @@ WITHOUT_RETRIES = ["kafka-python-2.0"]
 WITH_COMMIT_ERRORS = ["kafka-go"]
 # Seconds in which a client has sent to each former leader, been refused, and asked for the new one.
 LEARNING = 1.0
+# Seconds in which kafka-go asks twice for Metadata. It asks at random times only, never after a refusal.
+TWO_REFRESHES = 12.0
 # Seconds of deliveries that one commit in flight may stand for.
 COMMITTING = 1.0
 
 # In an outage no broker runs.
-Cause = Literal["move", "kill", "outage"]
+Cause = Literal["move", "stop", "kill", "outage"]
 Counts = dict[str, int]
 # For each kind, the numbers of the records concerned, once for each time. Errors and rejoins have -1.
 Findings = dict[str, list[int]]
@@ -78,6 +80,8 @@ def by_chance(report: Report, changes: list[Change]) -> Counts:
 
     if report.client in WITHOUT_RETRIES:
         chance["failed"] = refused(found["failed"])
+    if report.refreshes:
+        chance["failed"] = sum(lacked_metadata(report, report.sent[number], changes) for number in found["failed"])
     if report.client not in IDEMPOTENT:
         chance["reordered"] = refused(found["reordered"])
         for number in set(found["doubled"]) & set(range(len(report.sent))):
@@ -91,6 +95,13 @@ def by_chance(report: Report, changes: list[Change]) -> Counts:
         unconnected = sum(outage.began <= at <= outage.ended + LEARNING for at, _ in report.errors)
         chance["errors"] = max(chance["errors"], unconnected)
     return chance
+
+
+def lacked_metadata(report: Report, sent: Sent, changes: list[Change]) -> bool:
+    """Whether a record failed after a broker's end, and the producer had got no Metadata since. `crowd` judges how often."""
+    ends = [change.ended for change in changes if change.cause in ("stop", "kill")]
+    latest_refresh = max((at for at in report.refreshes if at < sent.answered_at), default=0)
+    return any(latest_refresh < end < sent.answered_at < end + TWO_REFRESHES for end in ends)
 
 
 def reread_since_change(report: Report, changes: list[Change]) -> set[tuple[int, int]]:

@@ -2,8 +2,12 @@ package main
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
+	"net"
 	"strings"
+	"sync/atomic"
+	"time"
 
 	"github.com/segmentio/kafka-go"
 )
@@ -14,6 +18,7 @@ const backlog = 100_000
 func produceWithKafkaGo() func(string) {
 	// By default it asks for no acknowledgement.
 	writer := &kafka.Writer{Addr: kafka.TCP(brokers...), Topic: topic, RequiredAcks: kafka.RequireAll}
+	writer.Transport = &kafka.Transport{Dial: dialWatched}
 	writer.AllowAutoTopicCreation = option == "create-topic"
 	waiting := make(chan kafka.Message, backlog)
 	go func() {
@@ -71,4 +76,33 @@ func gather(waiting chan kafka.Message) []kafka.Message {
 		records = append(records, <-waiting)
 	}
 	return records
+}
+
+// A connection that reports each answer to a Metadata request.
+type watched struct {
+	net.Conn
+	awaitsMetadata atomic.Bool
+}
+
+// Dials as the library's default transport does.
+func dialWatched(ctx context.Context, network, address string) (net.Conn, error) {
+	connection, err := (&net.Dialer{Timeout: 3 * time.Second}).DialContext(ctx, network, address)
+	if err != nil {
+		return nil, err
+	}
+	return &watched{Conn: connection}, nil
+}
+
+func (connection *watched) Write(request []byte) (int, error) {
+	const metadata = 3
+	connection.awaitsMetadata.Store(len(request) >= 6 && binary.BigEndian.Uint16(request[4:]) == metadata)
+	return connection.Conn.Write(request)
+}
+
+func (connection *watched) Read(answer []byte) (int, error) {
+	count, err := connection.Conn.Read(answer)
+	if count > 0 && connection.awaitsMetadata.Swap(false) {
+		say("metadata")
+	}
+	return count, err
 }

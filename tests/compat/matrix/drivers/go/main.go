@@ -23,6 +23,9 @@ type library struct {
 }
 
 func main() {
+	if os.Args[1] == "crowd" {
+		runCrowd()
+	}
 	chosen := map[string]library{
 		"franz-go": {produceWithFranz, consumeWithFranz},
 		"sarama":   {produceWithSarama, consumeWithSarama},
