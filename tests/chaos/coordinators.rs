@@ -23,7 +23,8 @@ fn coordinators_killed_every_five_seconds() {
         [("chaos-cooperative", Protocol::Cooperative), ("chaos-consumer", Protocol::Consumer)];
     let runs = protocols.map(|(topic, protocol)| GroupRun::of_three(&cluster, topic, protocol));
     let began = Instant::now();
-    let (mut kills, mut longest) = (0, Duration::ZERO);
+    let mut kills = 0;
+    let mut longest = Duration::ZERO;
     while began.elapsed() < Duration::from_secs(60 * minutes()) {
         let run = &runs[kills % runs.len()];
         let coordinator = run.coordinator(&cluster);

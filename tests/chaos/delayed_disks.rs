@@ -37,7 +37,8 @@ const GROUP_OFFSETS: &str = "__consumer_offsets";
 
 #[test]
 fn files_of_logs_change_on_delayed_disks() {
-    let (first, minutes) = (seed(), minutes());
+    let first = seed();
+    let minutes = minutes();
     for seed in (first..).take((minutes * ROUNDS) as usize) {
         say(&format!("churn on delayed disks: CHAOS_SEED={seed}"));
         let mut round = Round::start(seed);
@@ -101,7 +102,8 @@ impl Round {
             std::thread::sleep(chance.millis(500, 4_000));
             self.expect_no_findings();
             let ids = self.cluster.ids();
-            let (id, lasts) = (ids[chance.below(ids.len())], chance.millis(0, 2_000));
+            let id = ids[chance.below(ids.len())];
+            let lasts = chance.millis(0, 2_000);
             match chance.below(6) {
                 0..3 => self.restart(&[id], lasts, "killed", Cluster::kill),
                 3 => self.restart(&ids, lasts / 10, "killed", Cluster::kill),

@@ -52,14 +52,16 @@ struct Writer {
 impl TransactionalLoad {
     /// Returns when every writer has committed.
     pub fn start(cluster: &Cluster) -> TransactionalLoad {
-        let (assignment, configs) = (Vec::new(), Vec::new());
+        let assignment = Vec::new();
+        let configs = Vec::new();
         let topic =
             NewTopic { name: TOPIC, partitions: PARTITIONS, replication: 3, assignment, configs };
         cluster.admin().create_topic(&topic).expect("a live cluster makes topics");
         cluster.wait_in_sync(TOPIC, PATIENCE);
         let stop = Arc::new(AtomicBool::new(false));
         let writers = WRITERS.map(|name| {
-            let (bootstrap, stop) = (cluster.bootstrap(), stop.clone());
+            let bootstrap = cluster.bootstrap();
+            let stop = stop.clone();
             let writer =
                 Writer { name, bootstrap, stop, committed: 0, in_doubt: false, instances: 0 };
             thread::spawn(|| writer.run())
@@ -81,7 +83,9 @@ impl TransactionalLoad {
     /// Stops the writers. The reader at the tail and a new one must see just what they committed.
     pub fn finish(self, cluster: &Cluster) {
         self.stop.store(true, Ordering::Relaxed);
-        let (mut expected, mut commits, mut instances) = (Counts::new(), 0, 0);
+        let mut expected = Counts::new();
+        let mut commits = 0;
+        let mut instances = 0;
         for thread in self.writers {
             let writer = wait::joined("a transactional writer", PATIENCE, thread);
             expected.extend((0..PARTITIONS).map(|index| (writer.key(index), writer.committed)));
@@ -124,7 +128,8 @@ impl Writer {
             if self.stop.load(Ordering::Relaxed) {
                 break;
             }
-            let (number, commits) = (self.committed + 1, round % 5 != 0);
+            let number = self.committed + 1;
+            let commits = round % 5 != 0;
             let value = if commits { number.to_string() } else { "never committed".to_owned() };
             producer.begin_transaction()?;
             for index in 0..PARTITIONS {

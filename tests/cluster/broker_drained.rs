@@ -30,7 +30,8 @@ fn broker_drained() {
     let mut workload = Workload::default().on(&[1, 2, 4]);
     workload.pace.per_second = 300;
     let mut run = Run::on("broker drained", cluster, &workload);
-    let (cluster, first) = (&mut run.cluster, workload.assignment(&[]));
+    let cluster = &mut run.cluster;
+    let first = workload.assignment(&[]);
     succeed(cluster, &format!("configs --broker 1 --alter --add-config {OWN_RATE}"));
     fail(cluster, "broker drain 9 --yes", "no broker 9");
     fail(cluster, "broker drain 3 4 5 --yes", "Too few brokers");

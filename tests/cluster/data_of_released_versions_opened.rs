@@ -139,7 +139,8 @@ fn write(archive: &Path) {
     for (name, partitions, codec, configs) in TOPICS {
         let mut configs = configs.to_vec();
         configs.push(("retention.ms", "-1"));
-        let (assignment, replication) = (Vec::new(), 1);
+        let assignment = Vec::new();
+        let replication = 1;
         let partitions = *partitions;
         let new = NewTopic { name, assignment, partitions, replication, configs };
         cluster.admin().create_topic(&new).expect("the topic is new");
@@ -169,7 +170,8 @@ fn write(archive: &Path) {
         write_acls(&cluster);
         write_users(&cluster);
         write_quotas(&cluster);
-        let (assignment, configs) = (Vec::new(), Vec::new());
+        let assignment = Vec::new();
+        let configs = Vec::new();
         let new = NewTopic { name: LEDGER, assignment, partitions: 1, replication: 1, configs };
         cluster.admin().create_topic(&new).expect("the topic is new");
         cluster.wait_in_sync(LEDGER, MINUTE);
@@ -196,7 +198,8 @@ fn produce(cluster: &Cluster, topic: &str, codec: &str, numbers: std::ops::Range
     let producer: ThreadedProducer<DefaultProducerContext> =
         settings.create().expect("the settings are right");
     for number in numbers {
-        let (key, value) = (format!("key-{}", number % 7), format!("value {number} of {topic}"));
+        let key = format!("key-{}", number % 7);
+        let value = format!("value {number} of {topic}");
         let record = BaseRecord::to(topic).key(&key).payload(&value);
         producer.send(record).expect("the queue has room");
     }
@@ -362,7 +365,8 @@ fn describe(cluster: &Cluster, format: u32) -> String {
     }
     let committed = consumer(cluster).committed_offsets(wanted, MINUTE);
     for element in committed.expect("the coordinator answers").elements() {
-        let (topic, partition) = (element.topic(), element.partition());
+        let topic = element.topic();
+        let partition = element.partition();
         let _ = writeln!(text, "committed {topic}-{partition} {:?}", element.offset());
     }
     if format >= 2 {
@@ -428,8 +432,10 @@ fn records(cluster: &Cluster, topic: &str, partitions: i32) -> String {
                         let bytes = |part: Option<&[u8]>| {
                             String::from_utf8_lossy(part.unwrap_or_default()).into_owned()
                         };
-                        let (key, value) = (bytes(record.key()), bytes(record.payload()));
-                        let (offset, time) = (record.offset(), record.timestamp().to_millis());
+                        let key = bytes(record.key());
+                        let value = bytes(record.payload());
+                        let offset = record.offset();
+                        let time = record.timestamp().to_millis();
                         let _ = writeln!(text, "{partition} {offset} {time:?} {key} {value}");
                     }
                     Some(Err(KafkaError::PartitionEOF(_))) => return Ok(()),

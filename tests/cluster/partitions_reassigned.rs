@@ -128,7 +128,8 @@ fn brokers_killed_while_partitions_move() {
     };
     run.cluster.wait_partitions(TOPIC, "the moves to end", MINUTE, |partitions| {
         let end = |of: &PartitionState| {
-            let (mut is, mut wanted) = (of.replicas.clone(), there(of.index).to_vec());
+            let mut is = of.replicas.clone();
+            let mut wanted = there(of.index).to_vec();
             // A cancel keeps the order of what is there, as in Kafka.
             if of.index < 2 {
                 is.sort_unstable();

@@ -28,7 +28,8 @@ fn options() -> Options {
 }
 
 fn create(cluster: &Cluster, name: &str, configs: &[(&str, &str)]) {
-    let (assignment, configs) = (vec![vec![1, 2, 3]], configs.to_vec());
+    let assignment = vec![vec![1, 2, 3]];
+    let configs = configs.to_vec();
     let topic = NewTopic { name, assignment, partitions: -1, replication: -1, configs };
     cluster.admin().create_topic(&topic).expect("the topic is new");
     cluster.wait_in_sync(name, MINUTE);
@@ -261,7 +262,8 @@ fn a_partition_takes_records_during_its_repair() {
     let mut settings = client(&cluster.bootstrap());
     let producer: BaseProducer =
         settings.set("enable.idempotence", "true").create().expect("it is valid");
-    let (mut run, mut written) = (cluster.start_tool("replicas verify --repair"), 4);
+    let mut run = cluster.start_tool("replicas verify --repair");
+    let mut written = 4;
     wait::until("the repair to end", 3 * MINUTE, || {
         let key = written.to_string();
         producer.send(BaseRecord::to("one").key(&key).payload("value")).expect("there is room");

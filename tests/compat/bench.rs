@@ -111,7 +111,8 @@ impl Bench {
         let mut last = String::new();
         for pause_ms in [0, 200, 2000] {
             std::thread::sleep(Duration::from_millis(pause_ms));
-            let (stock, own) = (run(self), self.as_own(&run));
+            let stock = run(self);
+            let own = self.as_own(&run);
             last = self.golden.mismatch(command, &stock, &own)?;
         }
         Some(last)
@@ -191,7 +192,8 @@ impl Bench {
     pub fn run_as(&mut self, credentials: &Properties, tool: &str, arguments: &str) -> Printed {
         let file = self.cluster.folder().join("client.properties");
         self.client("SASL").and(credentials).write(&file);
-        let (brokers, file) = (self.cluster.bootstrap_of("SASL"), file.display().to_string());
+        let brokers = self.cluster.bootstrap_of("SASL");
+        let file = file.display().to_string();
         let mut all = vec!["--bootstrap-server", &brokers, "--command-config", &file];
         all.extend(arguments.split(' '));
         self.tools.run(tool, &all)

@@ -44,7 +44,8 @@ fn check(bench: &mut Bench, client: Client) {
         .expect_success();
     let token = Token::create(bench, "--owner-principal User:alice");
     bench.make_spread_topic(&topic, 1);
-    let (other_authority, other_issuer) = (Authority::new("Shop CA"), Issuer::new());
+    let other_authority = Authority::new("Shop CA");
+    let other_issuer = Issuer::new();
 
     let mut attempts = with_certificates(&bench.keys().authority, &other_authority, client);
     attempts.extend(with_passwords());

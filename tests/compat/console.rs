@@ -110,7 +110,8 @@ fn write_text(path: &Path) -> u64 {
     }
     sources.sort();
     let mut out = BufWriter::new(File::create(path).expect("it can be made"));
-    let (mut bytes, mut lines) = (0, 0u64);
+    let mut bytes = 0;
+    let mut lines = 0u64;
     let foreign = [
         "Съешь ещё этих мягких французских булок",
         "いろはにほへと ちりぬるを",
@@ -141,7 +142,8 @@ fn write_text(path: &Path) -> u64 {
 fn digest(path: &Path) -> (u64, u64) {
     // FNV-1a over 64 bits beside the length: both files are ours, so it need not resist forgery.
     let mut file = BufReader::with_capacity(1 << 20, File::open(path).expect("it is there"));
-    let (mut hash, mut bytes) = (0xcbf2_9ce4_8422_2325u64, 0);
+    let mut hash = 0xcbf2_9ce4_8422_2325u64;
+    let mut bytes = 0;
     loop {
         let read = file.fill_buf().expect("it can be read");
         if read.is_empty() {

@@ -4,14 +4,18 @@
 /// A golden text without those parts. Standard error follows `-- standard error` or `2>`.
 pub fn gist(text: &str) -> String {
     let mut kept = String::new();
-    let (mut in_errors, mut in_usage, mut in_synopsis, mut in_trace) = (false, false, false, false);
+    let mut in_errors = false;
+    let mut in_usage = false;
+    let mut in_synopsis = false;
+    let mut in_trace = false;
     let mut previous = "";
     for whole in text.lines() {
         if whole.starts_with("$ ") || whole.starts_with("exit status ") {
             (in_errors, in_usage) = (false, false);
         }
         let marked = whole.strip_prefix("2> ").or_else(|| whole.strip_prefix("2>"));
-        let (line, is_error) = (marked.unwrap_or(whole), in_errors || marked.is_some());
+        let line = marked.unwrap_or(whole);
+        let is_error = in_errors || marked.is_some();
         in_errors |= line == "-- standard error";
         in_usage |= is_error && line.starts_with("Option ") && line.ends_with(" Description");
         in_synopsis =

@@ -146,8 +146,8 @@ fn without_uuids(line: &str) -> String {
 
 /// Lines that only one of two texts has, with those around them left out.
 fn difference(expected: &str, found: &str) -> String {
-    let (expected, found): (Vec<&str>, Vec<&str>) =
-        (expected.lines().collect(), found.lines().collect());
+    let expected: Vec<&str> = expected.lines().collect();
+    let found: Vec<&str> = found.lines().collect();
     let mut out = String::new();
     for line in &expected {
         if !found.contains(line) {
@@ -190,7 +190,8 @@ pub mod base64 {
     /// Text to bytes; what is no base64 is left out.
     pub fn decode(text: &str) -> Vec<u8> {
         let mut out = Vec::new();
-        let (mut number, mut bits) = (0u32, 0);
+        let mut number = 0u32;
+        let mut bits = 0;
         for byte in text.bytes() {
             let Some(value) = LETTERS.iter().position(|letter| *letter == byte) else {
                 continue;

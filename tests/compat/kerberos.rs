@@ -101,7 +101,8 @@ struct Realm {
 impl Realm {
     fn start() -> Realm {
         let mut realm = Realm { center: None, folder: TempDir::new().expect("a temporary folder") };
-        let (address, folder) = (format!("127.0.0.1:{}", ports::free()), realm.path(""));
+        let address = format!("127.0.0.1:{}", ports::free());
+        let folder = realm.path("");
         let configuration = format!(
             "[libdefaults]
              default_realm = TEST

@@ -145,7 +145,8 @@ fn main() -> ExitCode {
     for name in &failures {
         println!("    {name}");
     }
-    let (passed, failed) = (count - failures.len(), failures.len());
+    let passed = count - failures.len();
+    let failed = failures.len();
     let verdict = if failed == 0 { "ok" } else { "FAILED" };
     println!(
         "test result: {verdict}. {passed} passed; {failed} failed; 0 ignored; 0 measured; 0 filtered out"

@@ -107,7 +107,8 @@ pub fn start(bench: &Bench, line: &str) -> Process {
 /// Waits until a running process has printed these words.
 pub fn wait_printed(process: &mut Process, awaited: &str) {
     wait::until(awaited, MINUTE, || {
-        let (is_running, output) = (process.is_running(), process.output());
+        let is_running = process.is_running();
+        let output = process.output();
         assert!(is_running || output.contains(awaited), "no {awaited} in {output}");
         if output.contains(awaited) { Ok(()) } else { Err(output) }
     });

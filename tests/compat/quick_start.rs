@@ -50,7 +50,8 @@ impl Terminal {
     fn copy(&self, from: &Path, to: &Path) {
         fs::create_dir_all(to).expect("the directory is ours");
         for entry in fs::read_dir(from).expect("it is there").flatten() {
-            let (path, copy) = (entry.path(), to.join(entry.file_name()));
+            let path = entry.path();
+            let copy = to.join(entry.file_name());
             if path.is_dir() {
                 self.copy(&path, &copy);
             } else if path.extension().is_some_and(|is| is == "properties") {

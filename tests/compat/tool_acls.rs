@@ -77,7 +77,8 @@ fn options(bench: &mut Bench) {
         bench.run(TOOL, "--remove --force --topic asked").expect_success();
         return;
     }
-    let (address, input) = (bench.bootstrap(), bench.cluster.folder().join("answer"));
+    let address = bench.bootstrap();
+    let input = bench.cluster.folder().join("answer");
     let remove = ["--bootstrap-server", &address, "--remove", "--topic", "asked", "-o", "json"];
     for (answer, status, is_removed) in [("", 1, false), ("n\n", 0, false), ("y\n", 0, true)] {
         std::fs::write(&input, answer).expect("the folder is ours");

@@ -173,7 +173,8 @@ fn cluster_id(bench: &mut Bench) {
     bench.same_text("cluster-id", "kafka-cluster.sh cluster-id", &printed);
     let file = bench.cluster.folder().join("empty.properties").display().to_string();
     std::fs::write(&file, "").expect("the folder is ours");
-    let (brokers, controllers) = (bench.bootstrap(), bench.cluster.bootstrap_of("CONTROLLER"));
+    let brokers = bench.bootstrap();
+    let controllers = bench.cluster.bootstrap_of("CONTROLLER");
     for line in [
         format!("cluster-id -C {controllers} -c {file}"),
         format!("cluster-id -b {brokers} --config {file}"),
@@ -217,7 +218,8 @@ fn features(bench: &mut Bench) {
 
 /// On a node of its own, because the other cases need all features and brokers.
 fn lasting_changes(bench: &mut Bench) {
-    let (cluster, tool) = (Cluster::start(&Options::three().nodes(1)), "kafka-features.sh");
+    let cluster = Cluster::start(&Options::three().nodes(1));
+    let tool = "kafka-features.sh";
     for (change, said, level) in [
         ("downgrade --feature transaction.version=1", "downgraded to 1", 1),
         ("disable --feature transaction.version", "disabled", 0),
@@ -248,7 +250,8 @@ fn options(bench: &mut Bench) {
         let entry = |index| format!(r#"{{"topic":"chosen","partition":{index}}}"#);
         format!(r#"{{"partitions":[{}]}}"#, Vec::from_iter(indexes.iter().map(entry)).join(","))
     };
-    let (unclean, empty) = ("--election-type UNCLEAN", file("empty.properties", ""));
+    let unclean = "--election-type UNCLEAN";
+    let empty = file("empty.properties", "");
     let elections = [
         "--all-topic-partitions".to_owned(),
         unclean.to_owned(),

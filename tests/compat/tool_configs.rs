@@ -79,8 +79,8 @@ fn options(bench: &mut Bench) {
     bench.both_each(TOOL, OPTIONS);
     let file = bench.cluster.folder().join("options.properties");
     std::fs::write(&file, "# week\r\nsegment.jitter.ms : 77\r\n").expect("the folder is ours");
-    let (controllers, file) =
-        (bench.cluster.bootstrap_of("CONTROLLER"), file.display().to_string());
+    let controllers = bench.cluster.bootstrap_of("CONTROLLER");
+    let file = file.display().to_string();
     let at_controller = ["--bootstrap-controller", &controllers];
     let alter = ["--alter", "--topic", "options", "--add-config-file", &file];
     bench.run_bare(TOOL, &[&at_controller[..], &alter].concat()).expect_success();

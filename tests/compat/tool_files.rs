@@ -24,7 +24,8 @@ pub const CASES: &[Case] = &[
 const DUMP: &str = "kafka-dump-log.sh";
 
 fn partitions(bench: &mut Bench) {
-    let (ours, kafkas) = (unpack("tests/cluster/formats/2.tar.gz"), written_by_kafka());
+    let ours = unpack("tests/cluster/formats/2.tar.gz");
+    let kafkas = written_by_kafka();
     for (data, transactional) in [(&*ours.path().join("data"), "ledger"), (kafkas.path(), "txn")] {
         let of = |topic, suffix| format!("--files {}", files(data, topic, suffix));
         let lines = [
@@ -115,7 +116,8 @@ fn storage(bench: &mut Bench) {
         write(Path::new(&path), format!("{node}log.dirs={list}\n"));
         path
     };
-    let (one, other) = ("MkU3OEVBNTcwNTJENDM2Qg", "4L6g3nShT-eMCtK--X86sw");
+    let one = "MkU3OEVBNTcwNTJENDM2Qg";
+    let other = "4L6g3nShT-eMCtK--X86sw";
     let format = ["format", "-t", one, "-r", "3.9", "-c", &config("a")];
     let kafkas = bench.run_bare(TOOL, &format).expect_success().output;
     fs::remove_dir_all(folder.path().join("a")).expect("Kafka has made it");

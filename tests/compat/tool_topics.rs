@@ -46,7 +46,8 @@ fn replicas(line: &str) -> Vec<String> {
         found.unwrap_or_else(|| panic!("no {name} in {line}")).trim().to_owned()
     };
     let list = |name| field(name).split(',').map(str::to_owned).collect::<Vec<_>>();
-    let (replicas, in_sync) = (list("Replicas:"), list("Isr:"));
+    let replicas = list("Replicas:");
+    let in_sync = list("Isr:");
     let set = |of: &[String]| of.iter().cloned().collect::<BTreeSet<_>>();
     assert_eq!(set(&replicas).len(), 3, "{line}");
     assert_eq!(set(&replicas), set(&in_sync), "{line}");

@@ -135,7 +135,8 @@ fn ten_thousands_of_joins_fill_a_group_and_not_its_broker() {
     assert_eq!(count(&codes, MEMBER_ID_REQUIRED), 10_000);
     assert_eq!(count(&codes, GROUP_MAX_SIZE_REACHED), JOINS - 10_000);
     let codes = subscribe_to_anything(&mut wire, &mut witness);
-    let (joined, refused) = (count(&codes, 0), count(&codes, GROUP_MAX_SIZE_REACHED));
+    let joined = count(&codes, 0);
+    let refused = count(&codes, GROUP_MAX_SIZE_REACHED);
     assert_eq!(joined + refused, SUBSCRIBERS, "{codes:?}");
     // Sixteen MiB by a bit more than 44 KiB each.
     assert!((200..400).contains(&joined), "{joined} have joined");

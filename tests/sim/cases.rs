@@ -148,7 +148,8 @@ const CHURN: usize = 50;
 pub fn run(filter: Option<&str>) -> ExitCode {
     let cases = if OPTIMIZED { CASES } else { &CASES[..3] };
     let wanted = cases.iter().filter(|(name, _)| filter.is_none_or(|part| name.contains(part)));
-    let (mut passed, mut failed) = (0, 0);
+    let mut passed = 0;
+    let mut failed = 0;
     for (name, case) in wanted {
         let began = Instant::now();
         let outcome = case();
@@ -281,7 +282,8 @@ fn churn_seeds() -> Result<String, String> {
 
 /// Each scenario is sound, and fails with each of its planted bugs.
 fn transaction_scenarios() -> Result<String, String> {
-    let (mut found, mut failures) = (0, Vec::new());
+    let mut found = 0;
+    let mut failures = Vec::new();
     for (name, bugs, _) in scenarios::ALL {
         let run = child::run(FIRST_LEAN_SEED, &["--scenario", name]);
         failures.extend((!run.sound).then_some(run.report));

@@ -111,8 +111,9 @@ impl Jobs {
 
     /// What a process does around each call of its disk.
     pub fn pace(&self, seed: u64, disk: SimDisk) -> Pace {
-        let (owner, pauses, crashes) =
-            (self.clone(), Mutex::new(Pauses::new(seed)), disk.crashes());
+        let owner = self.clone();
+        let pauses = Mutex::new(Pauses::new(seed));
+        let crashes = disk.crashes();
         Arc::new(move |call| {
             if RUNNING.get().is_null() {
                 if pauses.lock().pause(call).is_some() {
@@ -183,7 +184,8 @@ fn begin(owner: Jobs, job: Box<dyn FnOnce() + Send>) -> u64 {
         RUNNING.set(ptr::null());
     });
     let number = NEXT_NUMBER.replace(NEXT_NUMBER.get() + 1);
-    let (runtime, wait) = (Handle::current(), Wait::Pause(Duration::ZERO));
+    let runtime = Handle::current();
+    let wait = Wait::Pause(Duration::ZERO);
     SUSPENDED
         .with_borrow_mut(|all| all.insert(number, Suspended { coroutine, owner, runtime, wait }));
     number

@@ -143,13 +143,15 @@ impl Machine {
     }
 
     fn host(&self) -> Host {
-        let (clock, offset) = (self.clock.clone(), self.wall_offset.clone());
+        let clock = self.clock.clone();
+        let offset = self.wall_offset.clone();
         let wall = move || {
             let now = (seal::BEGIN + clock.now()).as_millis();
             let now = i64::try_from(now).unwrap_or(i64::MAX);
             Timestamp(now + offset.load(Ordering::Relaxed))
         };
-        let (disk, random) = (self.disk_micros.clone(), self.random.clone());
+        let disk = self.disk_micros.clone();
+        let random = self.random.clone();
         let latency = move || {
             let least = disk.0.load(Ordering::Relaxed);
             let more = disk.1.load(Ordering::Relaxed);

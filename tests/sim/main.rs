@@ -66,7 +66,8 @@ fn one_seed(plan: Plan) -> ExitCode {
         trace::panicked(format!("{panic}\n{thread}"));
     }));
     trace::listen();
-    let (seed, planted) = (plan.seed, plan.planted.clone());
+    let seed = plan.seed;
+    let planted = plan.planted.clone();
     let scenario = plan.scenario.as_ref().map(|name| format!(" --scenario {name}"));
     let began = speed::Stopwatch::start();
     let running = std::thread::Builder::new()
@@ -85,7 +86,8 @@ fn one_seed(plan: Plan) -> ExitCode {
             }
             println!("seed {seed} failed: {why}");
             let planted = planted.map(|bug| format!(" --planted {bug}"));
-            let (planted, scenario) = (planted.unwrap_or_default(), scenario.unwrap_or_default());
+            let planted = planted.unwrap_or_default();
+            let scenario = scenario.unwrap_or_default();
             println!("to repeat it: {} --seed {seed}{scenario}{planted} --aloud", program());
             ExitCode::FAILURE
         }

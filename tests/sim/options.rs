@@ -72,10 +72,20 @@ impl Options {
     /// A sentence about what cannot be understood.
     pub fn parse(arguments: impl Iterator<Item = String>) -> Result<Options, String> {
         let mut words = arguments.peekable();
-        let (mut seed, mut soak, mut from, mut jobs) = (None, None, None, 1);
-        let (mut planted, mut seeds, mut filter) = (None, None, None);
-        let (mut aloud, mut most_faults, mut alone) = (false, None, None);
-        let (mut shrink, mut lean, mut only_churn, mut scenario) = (false, false, false, None);
+        let mut seed = None;
+        let mut soak = None;
+        let mut from = None;
+        let mut jobs = 1;
+        let mut planted = None;
+        let mut seeds = None;
+        let mut filter = None;
+        let mut aloud = false;
+        let mut most_faults = None;
+        let mut alone = None;
+        let mut shrink = false;
+        let mut lean = false;
+        let mut only_churn = false;
+        let mut scenario = None;
         while let Some(word) = words.next() {
             let mut number = |what: &str| -> Result<u64, String> {
                 let value = words.next().and_then(|word| word.parse().ok());

@@ -74,7 +74,8 @@ impl Rot {
 
 impl fmt::Display for Rot {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (path, base) = (self.was.path.display(), self.was.base);
+        let path = self.was.path.display();
+        let base = self.was.base;
         write!(out, "the batch at offset {base} of {path} rotted on broker {}", self.broker)
     }
 }

@@ -195,7 +195,9 @@ impl Run {
             let id = self.cluster.brokers[place].id;
             self.cluster.start(id);
         }
-        let (client, book, churn) = (self.client(), self.book.clone(), self.cluster.churn.clone());
+        let client = self.client();
+        let book = self.book.clone();
+        let churn = self.cluster.churn.clone();
         book.open().churns = churn.is_some();
         self.cluster.clients[0].start(|host| async move {
             let client = client(host);
@@ -259,7 +261,8 @@ impl Run {
     }
 
     fn client(&self) -> impl FnOnce(millrace_host::Host) -> Client + Send + 'static {
-        let (bootstrap, book) = (self.cluster.bootstrap(), self.book.clone());
+        let bootstrap = self.cluster.bootstrap();
+        let book = self.book.clone();
         let stage = self.stage.subscribe();
         move |host| Client::new(host, bootstrap, book, stage)
     }
@@ -350,7 +353,8 @@ impl Run {
             for (id, end) in of_topic {
                 let read = read(id.index).unwrap_or(0);
                 if read < end.get() {
-                    let (name, index) = (group.name, id.index);
+                    let name = group.name;
+                    let index = id.index;
                     unread.push(format!("{name} has read {read} of {index} up to {end}"));
                 }
             }
@@ -437,14 +441,18 @@ impl Run {
         }
         if let Some(image) = view.newest() {
             for broker in image.brokers() {
-                let (id, fenced, epoch) = (broker.id, broker.fenced, broker.epoch);
+                let id = broker.id;
+                let fenced = broker.fenced;
+                let epoch = broker.epoch;
                 lines.push(format!("registered: {id}, fenced {fenced}, epoch {epoch}"));
             }
             for (id, partition) in image.partitions() {
                 let name = image.topic(id.topic).map(|topic| topic.name.to_string());
                 let name = name.unwrap_or_default();
-                let (leader, epoch) = (partition.leader, partition.leader_epoch);
-                let (isr, elr) = (&partition.isr, &partition.elr);
+                let leader = partition.leader;
+                let epoch = partition.leader_epoch;
+                let isr = &partition.isr;
+                let elr = &partition.elr;
                 lines.push(format!(
                     "{name}-{}: leader {leader:?} in {epoch}, isr {isr:?}, elr {elr:?}",
                     id.index
@@ -453,7 +461,9 @@ impl Run {
         }
         for broker in &view.brokers {
             for (id, state) in &broker.replicas {
-                let (role, end, hw) = (state.role, state.log_end, state.high_watermark);
+                let role = state.role;
+                let end = state.log_end;
+                let hw = state.high_watermark;
                 let epoch = state.leader_epoch;
                 lines.push(format!(
                     "broker {}, {id}: {role:?} in {epoch}, ends at {end}, committed {hw}",

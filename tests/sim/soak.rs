@@ -51,7 +51,8 @@ pub fn run(limit: Duration, seeds: Option<u64>, first: Option<u64>, jobs: usize)
         }
     });
     let failed = soak.failed.into_inner().unwrap_or_default();
-    let (done, took) = (soak.done.into_inner(), soak.began.elapsed().as_secs());
+    let done = soak.done.into_inner();
+    let took = soak.began.elapsed().as_secs();
     println!("{done} seeds from {first} on in {took} s, {} failed: {failed:?}", failed.len());
     println!("{}", soak.speed.into_inner().unwrap_or_default());
     if failed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
@@ -78,7 +79,8 @@ impl Soak {
             let mut told = self.told.lock().expect("no worker panics");
             if told.elapsed() > TELL {
                 *told = Instant::now();
-                let (took, failed) = (self.began.elapsed().as_secs(), failed.len());
+                let took = self.began.elapsed().as_secs();
+                let failed = failed.len();
                 println!("{done} seeds from {} on in {took} s, {failed} failed", self.first);
             }
         }

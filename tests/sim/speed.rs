@@ -53,7 +53,8 @@ impl Speed {
 
 impl fmt::Display for Speed {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (simulated, worked) = (self.simulated.as_secs_f64(), self.worked.as_secs_f64());
+        let simulated = self.simulated.as_secs_f64();
+        let worked = self.worked.as_secs_f64();
         let times = simulated / worked.max(TICK.as_secs_f64());
         write!(
             out,

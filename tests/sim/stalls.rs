@@ -86,7 +86,9 @@ impl Network for StallingNetwork {
         }
         Box::pin(async move {
             let inner = self.inner.connect(host, port).await?;
-            let (stalls, own, peer) = (self.stalls.clone(), self.own.clone(), host.to_owned());
+            let stalls = self.stalls.clone();
+            let own = self.own.clone();
+            let peer = host.to_owned();
             let incoming = Traffic::Replication;
             Ok(Box::new(StallingStream { inner, stalls, own, peer, incoming, sent: 0 })
                 as BoxStream)

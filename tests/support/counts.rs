@@ -49,7 +49,8 @@ impl CountReader {
                 .map(|bytes| String::from_utf8_lossy(bytes.unwrap_or_default()));
             let count = self.counts.entry(key.to_string()).or_default();
             *count += 1;
-            let (partition, offset) = (record.partition(), record.offset());
+            let partition = record.partition();
+            let offset = record.offset();
             assert_eq!(value, count.to_string(), "{key}, partition {partition}, offset {offset}");
         }
         &self.counts

@@ -34,7 +34,8 @@ impl Tail {
         let consumer = consumer(&consumer_settings(bootstrap), topic, partitions);
         let asked_to_stop = stop.clone();
         let thread = thread::spawn(move || {
-            let (mut seen, mut corrupt) = (Vec::new(), Vec::new());
+            let mut seen = Vec::new();
+            let mut corrupt = Vec::new();
             while !asked_to_stop.load(Ordering::Relaxed) {
                 if let Some(Ok(message)) = consumer.poll(Duration::from_millis(50)) {
                     take(&message, &mut seen, &mut corrupt);
@@ -153,7 +154,8 @@ pub fn read_back(
     let consumer = consumer(&settings, topic, partitions);
     let began = Instant::now();
     let mut log: Log = (0..partitions).map(|p| (p, Vec::new())).collect();
-    let (mut seen, mut corrupt) = (Vec::new(), Vec::new());
+    let mut seen = Vec::new();
+    let mut corrupt = Vec::new();
     let mut ended = std::collections::BTreeSet::new();
     while ended.len() < partitions as usize {
         assert!(began.elapsed() < limit, "only the ends of {ended:?} were reached in {limit:?}");

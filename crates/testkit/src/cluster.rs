@@ -180,7 +180,8 @@ impl Cluster {
         let layout = node::Layout::of(options, &folder, &links);
         let ids = 1..=options.nodes as NodeId;
         let nodes = ids.map(|id| (id, Node::lay_out(&layout, id))).collect();
-        let (system, cluster_id) = (options.system.clone(), cluster_id.to_owned());
+        let system = options.system.clone();
+        let cluster_id = cluster_id.to_owned();
         Cluster { nodes, links, folder, system, cluster_id, keep: false }
     }
 

@@ -84,7 +84,9 @@ mod tests {
     fn what_is_noted_ends_with_the_program() {
         let notes = tempfile::tempdir().unwrap();
         let sleeper = || Command::new("sleep").arg("100").spawn().unwrap();
-        let (mut noted, mut other, mut reused) = (sleeper(), sleeper(), sleeper());
+        let mut noted = sleeper();
+        let mut other = sleeper();
+        let mut reused = sleeper();
         let started = crate::process::start_time(noted.id()).unwrap();
         fs::write(notes.path().join(format!("{}-{started}", noted.id())), "").unwrap();
         fs::write(notes.path().join(format!("{}-1", reused.id())), "").unwrap();

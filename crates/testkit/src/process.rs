@@ -69,7 +69,8 @@ impl Process {
     /// When it ends without that, or `limit` passes.
     pub fn wait_output(&mut self, text: &str, limit: Duration) {
         crate::wait::until(text, limit, || {
-            let (is_running, output) = (self.is_running(), self.output());
+            let is_running = self.is_running();
+            let output = self.output();
             assert!(is_running || output.contains(text), "it ended without '{text}':\n{output}");
             if output.contains(text) { Ok(()) } else { Err(output) }
         });
@@ -167,7 +168,8 @@ pub fn output_within(mut command: Command, limit: Duration) -> Output {
         pipe.recv_timeout(REMAINS)
             .unwrap_or_else(|_| panic!("the output of {what} did not end with it"))
     };
-    let (stdout, stderr) = (read(stdout), read(stderr));
+    let stdout = read(stdout);
+    let stderr = read(stderr);
     let Some(status) = status else {
         let said = [stdout, stderr].concat();
         let said = String::from_utf8_lossy(&said);

@@ -74,7 +74,8 @@ fn compare(name: &str, replicas: &[(NodeId, Result<Vec<Batch>, String>)]) -> Vec
         let from = from[0].max(from[1]);
         let tail =
             |log: &BTreeMap<i64, Batch>| log.range(from..).map(|(_, b)| *b).collect::<Vec<_>>();
-        let [ours, theirs] = [tail(model), tail(log)];
+        let ours = tail(model);
+        let theirs = tail(log);
         if ours != theirs {
             let at = ours.iter().zip(&theirs).position(|(one, other)| one != other);
             let at = at.unwrap_or_else(|| ours.len().min(theirs.len()));

@@ -33,7 +33,8 @@ pub struct Log {
 }
 
 pub fn create(cluster: &Cluster, name: &str, partitions: i32, configs: &[(&str, &str)]) {
-    let (assignment, configs) = (Vec::new(), configs.to_vec());
+    let assignment = Vec::new();
+    let configs = configs.to_vec();
     let topic = NewTopic { name, assignment, partitions, replication: 1, configs };
     cluster.admin().create_topic(&topic).expect("the topic is new");
     cluster.wait_in_sync(name, MINUTE);
@@ -55,7 +56,8 @@ pub fn writer(cluster: &Cluster, transactional_id: Option<&str>) -> Writer {
 pub fn send(producer: &Writer, topic: &str, partition: i32, numbers: Range<i64>) {
     producer.client().fetch_metadata(Some(topic), MINUTE).expect("the broker answers");
     for number in numbers {
-        let (key, value) = (format!("key-{}", number % 7), format!("{number} of {topic}"));
+        let key = format!("key-{}", number % 7);
+        let value = format!("{number} of {topic}");
         let headers = OwnedHeaders::new().insert(Header { key: "origin", value: Some(&value) });
         let mut record = BaseRecord::to(topic).partition(partition).key(&key).headers(headers);
         record.payload = (number % 9 != 0).then_some(&value);
@@ -100,7 +102,8 @@ fn consumer(cluster: &Cluster, isolation: &str) -> BaseConsumer {
 /// Reads partitions from their starts to their ends.
 pub fn read(cluster: &Cluster, partitions: &[(&str, i32)], isolation: &str) -> Vec<Log> {
     let consumer = consumer(cluster, isolation);
-    let (mut logs, mut assigned) = (Vec::new(), TopicPartitionList::new());
+    let mut logs = Vec::new();
+    let mut assigned = TopicPartitionList::new();
     for &(topic, index) in partitions {
         let (start, end) = wait::until("the offsets", MINUTE, || {
             consumer.fetch_watermarks(topic, index, MINUTE).map_err(|error| error.to_string())
@@ -109,7 +112,8 @@ pub fn read(cluster: &Cluster, partitions: &[(&str, i32)], isolation: &str) -> V
         logs.push(Log { start, end, records: Vec::new() });
     }
     consumer.assign(&assigned).expect("it is valid");
-    let (mut ended, mut errors) = (0, BTreeSet::new());
+    let mut ended = 0;
+    let mut errors = BTreeSet::new();
     while ended < logs.len() {
         match consumer.poll(MINUTE).unwrap_or_else(|| panic!("{errors:?} after {logs:?}")) {
             Err(KafkaError::PartitionEOF(_)) => ended += 1,

@@ -65,7 +65,8 @@ fn lost_records_are_noticed(cluster: &mut Cluster) {
     backup(cluster, "offsets 0 to 9 were deleted before a backup had them");
 
     // The broker goes back to an earlier state, and gets other records at the same offsets.
-    let (data, earlier) = (cluster.node(1).data().to_owned(), cluster.folder().join("earlier"));
+    let data = cluster.node(1).data().to_owned();
+    let earlier = cluster.folder().join("earlier");
     cluster.stop(1);
     assert!(
         Command::new("cp").arg("-r").args([&data, &earlier]).status().is_ok_and(|it| it.success())
@@ -154,7 +155,8 @@ fn one_of_two_backups_wins(cluster: &Cluster) {
 
 fn open_transaction_is_awaited(cluster: &Cluster) {
     create(cluster, "ledger", 1, &[]);
-    let (bucket, ledger) = (Bucket::start(), writer(cluster, Some("bookkeeper")));
+    let bucket = Bucket::start();
+    let ledger = writer(cluster, Some("bookkeeper"));
     ledger.begin_transaction().expect("no transaction is open");
     send(&ledger, "ledger", 0, 0..10);
     let backup = |options| bucket.lend(millrace(cluster, &format!("backup {PLACE} {options}")));

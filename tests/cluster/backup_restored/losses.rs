@@ -101,7 +101,8 @@ fn no_snapshot_builds_on_a_damaged_file() {
     if !Options::three().system.is_millrace() {
         return;
     }
-    let (cluster, bucket) = (start(), Bucket::start());
+    let cluster = start();
+    let bucket = Bucket::start();
     let run = |line: &str| bucket.lend(millrace(&cluster, line));
     let backup = format!("backup {PLACE} --topic orders --keep 1");
     succeeds(run(&backup), "Saved snapshot 1");

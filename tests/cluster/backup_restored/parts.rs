@@ -24,7 +24,8 @@ fn positions_are_behind_their_records_and_schemas_ahead() {
     if !Options::three().system.is_millrace() {
         return;
     }
-    let (cluster, bucket) = (start(), Bucket::start());
+    let cluster = start();
+    let bucket = Bucket::start();
     let producer = writer(&cluster, None);
     // More partitions than are copied at once lie before the positions in the order of names.
     create(&cluster, "_schemas", 1, &COMPACT);
@@ -61,7 +62,8 @@ fn groups_come_alone_and_topics_under_other_names() {
     }
     let cluster = start();
     let run = |line: &str| millrace(&cluster, line);
-    let (old, new) = ([("orders", 0)], [("copy", 0)]);
+    let old = [("orders", 0)];
+    let new = [("copy", 0)];
     create(&cluster, "orders", 1, &[("max.message.bytes", "123456")]);
     send(&writer(&cluster, None), "orders", 0, 0..10);
     clients::commit(&cluster, &[("orders", 0, 4)]);

@@ -62,7 +62,8 @@ pub fn report(path: &PathBuf) -> String {
             (Some(kafka), Some(ours)) => format!("{:.2}", median(ours) / median(kafka)),
             _ => String::new(),
         };
-        let (kafka, ours) = (cell("kafka"), cell("millrace"));
+        let kafka = cell("kafka");
+        let ours = cell("millrace");
         table += &format!("| {what} | {kafka} | {ours} | {ratio} |\n");
     }
     table

@@ -50,7 +50,8 @@ impl Load {
 
     /// Commits for a while; how many were answered.
     fn go_on(&mut self, span: Duration) -> u64 {
-        let (frames, good) = (&self.frames, &mut self.good);
+        let frames = &self.frames;
+        let good = &mut self.good;
         let mut commits = 0;
         let began = Instant::now();
         while began.elapsed() < span {

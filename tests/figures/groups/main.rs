@@ -82,7 +82,9 @@ fn main() {
     let mut out = system::top().join("target/group-figures.tsv");
     let mut only_report = false;
     let mut workloads = Vec::new();
-    let (mut connections, mut warm_up, mut measured) = (240, None, 10);
+    let mut connections = 240;
+    let mut warm_up = None;
+    let mut measured = 10;
     while let Some(word) = arguments.next() {
         let mut value = || arguments.next().unwrap_or_else(|| panic!("{word} what?"));
         match word.as_str() {

@@ -13,7 +13,8 @@ pub struct Check;
 
 impl Invariant for Check {
     fn judge(&mut self, _: &Cluster, book: &Book) -> Vec<String> {
-        let (book, mut findings) = (&book.transactions, Vec::new());
+        let book = &book.transactions;
+        let mut findings = Vec::new();
         for number in book.committed() {
             if book.all[number].commit == Commit::NotAsked {
                 findings.push(format!("a client saw transaction {number}: {:?}", book.all[number]));

@@ -19,7 +19,8 @@ impl Invariant for Check {
     fn watch(&mut self, view: &View) -> Vec<String> {
         let mut findings = Vec::new();
         for (broker, place, id, state) in view.transactional_replicas().filter(|_| view.is_calm) {
-            let (broker, first) = (broker.id, state.last_stable);
+            let broker = broker.id;
+            let first = state.last_stable;
             if first < state.high_watermark
                 && *self.0.entry((broker, id, first)).or_insert(view.now) + LIMIT < view.now
             {

@@ -19,8 +19,8 @@ impl Invariant for Check {
     fn judge(&mut self, cluster: &Cluster, book: &Book) -> Vec<String> {
         let mut findings = Vec::new();
         for place in LEDGERS {
-            let (name, hosts) =
-                (format!("{}-{}", place.0, place.1), &book.transactions.leaders[&place].replicas);
+            let name = format!("{}-{}", place.0, place.1);
+            let hosts = &book.transactions.leaders[&place].replicas;
             for broker in
                 cluster.brokers.iter().filter(|it| hosts.iter().any(|id| id.get() == it.id))
             {
@@ -36,12 +36,14 @@ impl Invariant for Check {
 
 impl Check {
     fn read(&mut self, log: &[u8]) -> Result<(), String> {
-        let (mut epochs, mut open) = (BTreeMap::new(), BTreeMap::new());
+        let mut epochs = BTreeMap::new();
+        let mut open = BTreeMap::new();
         for batch in batches(log) {
             let batch = batch.map_err(|error| error.to_string())?;
             let header = batch.header().map_err(|error| error.to_string())?;
-            let (at, producer, epoch) =
-                (header.base_offset, header.producer_id, header.producer_epoch);
+            let at = header.base_offset;
+            let producer = header.producer_id;
+            let epoch = header.producer_epoch;
             if epochs.insert(producer, epoch) > Some(epoch) {
                 return Err(format!("the epoch of producer {producer} goes back at {at}"));
             }

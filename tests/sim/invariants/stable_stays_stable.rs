@@ -16,7 +16,8 @@ impl Invariant for Check {
     fn watch(&mut self, view: &View) -> Vec<String> {
         let mut findings = Vec::new();
         for (broker, place, id, state) in view.transactional_replicas() {
-            let (epoch, stable) = (state.leader_epoch, state.last_stable);
+            let epoch = state.leader_epoch;
+            let stable = state.last_stable;
             let (newest, highest) = self.0.entry(id).or_insert((epoch, Offset::ZERO));
             if stable < *highest
                 && epoch >= *newest

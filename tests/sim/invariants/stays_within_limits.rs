@@ -22,10 +22,11 @@ impl Invariant for Check {
                     config.settings.value_by_name(name).and_then(|value| value.parse().ok());
                 value.expect("the setting is a number with a default")
             };
-            let (most_tails, most_files) =
-                (limit("millrace.tail.bytes"), limit("millrace.open.files"));
+            let most_tails = limit("millrace.tail.bytes");
+            let most_files = limit("millrace.open.files");
             let store = &broker.node.broker().store;
-            let (tails, files) = (store.tail_bytes(), store.open_files());
+            let tails = store.tail_bytes();
+            let files = store.open_files();
             if tails > most_tails {
                 findings.push(format!(
                     "broker {} holds {tails} bytes of tails, and may hold {}",

@@ -11,7 +11,8 @@ pub struct Check;
 
 impl Invariant for Check {
     fn judge(&mut self, _: &Cluster, book: &Book) -> Vec<String> {
-        let (book, mut findings) = (&book.transactions, Vec::new());
+        let book = &book.transactions;
+        let mut findings = Vec::new();
         for number in book.committed() {
             let transaction = &book.all[number];
             for (index, (place, offset)) in transaction.records.iter().enumerate() {

@@ -157,7 +157,8 @@ impl Run {
 
     /// Distant brokers keep their controller and their roles, and replace a controller that is killed.
     fn work_apart(&mut self) -> Result<(), String> {
-        let (roles, epoch) = (self.steady_roles()?, self.quorum_epoch());
+        let roles = self.steady_roles()?;
+        let epoch = self.quorum_epoch();
         let administered = self.book.open().administered;
         self.keep(&roles, Duration::from_secs(10))?;
         self.expect_quorum_epoch(epoch)?;
@@ -193,7 +194,8 @@ impl Run {
 
     /// Pauses of all brokers change no partition, elect no controller, and make no disk seem slow.
     fn pause_all(&mut self) -> Result<(), String> {
-        let (roles, epoch) = (self.steady_roles()?, self.quorum_epoch());
+        let roles = self.steady_roles()?;
+        let epoch = self.quorum_epoch();
         for pause in [1_800, 3_500, 12_000].map(Duration::from_millis) {
             event!("all brokers are paused for {pause:?}");
             self.cluster.brokers.iter_mut().for_each(|broker| broker.machine.paused = true);

@@ -59,7 +59,8 @@ impl Run {
         self.until("what was sent to arrive", HEALING, |run| {
             !run.cluster.network.is_retransmitting() && run.cluster.is_whole()
         })?;
-        let (client, book) = (self.client(), self.book.clone());
+        let client = self.client();
+        let book = self.book.clone();
         book.open().churns = true;
         self.cluster.clients[0].kill();
         self.cluster.clients[0].start(|host| async move {

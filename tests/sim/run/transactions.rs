@@ -15,7 +15,8 @@ impl Run {
     pub(super) fn play(&mut self, name: &str) -> Result<(), String> {
         let scenario = scenarios::ALL.iter().find(|(known, ..)| *known == name);
         let (.., steps) = scenario.ok_or_else(|| format!("{name} is no scenario"))?;
-        let (client, stalls) = (self.client(), self.cluster.stalls.clone());
+        let client = self.client();
+        let stalls = self.cluster.stalls.clone();
         self.book.open().under_way += 1;
         self.cluster.clients[0].start(|host| scenarios::play(client(host), stalls, steps));
         self.until("the scenario to end", SETTLING, |run| run.book.open().under_way == 0)
@@ -42,7 +43,8 @@ impl Run {
 
     /// Whether clients can find the leader of each partition.
     pub(super) fn knows_leaders(&self) -> bool {
-        let (view, book) = (View::of(&self.cluster), self.book.open());
+        let view = View::of(&self.cluster);
+        let book = self.book.open();
         let leaders = &book.transactions.leaders;
         transactions::topic_names().all(|name| {
             let topic = view.newest().and_then(|image| image.topic_named(name));
@@ -61,7 +63,8 @@ pub(super) fn note_leaders(view: &View, book: &mut TransactionBook) {
             && book.leaders.get(&place).is_none_or(|known| known.epoch <= epoch)
             && let Some(replica) = broker.node.broker().replicas.get(id)
         {
-            let (replicas, replica) = (state.replicas.clone(), Arc::downgrade(&replica));
+            let replicas = state.replicas.clone();
+            let replica = Arc::downgrade(&replica);
             book.leaders.insert(place, Leader { broker: broker.id, epoch, replicas, replica });
         }
     }

@@ -285,8 +285,11 @@ impl Pipeline {
         let batch = batches.find(|batch| !batch.is_under_way);
         let batch = batch.expect("it was seen just before");
         batch.is_under_way = true;
-        let (first, bytes) = (batch.first, batch.bytes.clone());
-        let (topic, partition, limit) = (self.topic.name, self.partition, self.limit);
+        let first = batch.first;
+        let bytes = batch.bytes.clone();
+        let topic = self.topic.name;
+        let partition = self.partition;
+        let limit = self.limit;
         let mut sending = Box::pin(async move {
             let request = ProduceRequest {
                 acks: -1,

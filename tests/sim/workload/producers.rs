@@ -105,8 +105,10 @@ impl One {
                 Err(error) => client.book.met("producing", &error),
             }
         }
-        let (book, topic) = (client.book.clone(), self.topic.name);
-        let (broken, counts) = (self.broken.clone(), self.counts);
+        let book = client.book.clone();
+        let topic = self.topic.name;
+        let broken = self.broken.clone();
+        let counts = self.counts;
         book.open().under_way += 1;
         client.host.tasks.spawn(async move {
             for (mark, answer) in answers {

@@ -195,7 +195,8 @@ async fn disturb(producer: &mut Producer, rng: &mut StdRng) {
 }
 
 async fn keep_electing(client: Client) {
-    let (mut rng, cluster) = (client.rng(5_100), client.cluster("elector"));
+    let mut rng = client.rng(5_100);
+    let cluster = client.cluster("elector");
     let places = [PLACES, IDS.map(coordinator_of), IDS.map(group_of)].concat();
     while client.stage() == Stage::Load {
         let mut replicas = vec![1, 2, 3];

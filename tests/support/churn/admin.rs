@@ -67,7 +67,8 @@ type Target = ((String, i32), PartitionMetadata);
 /// Does the duty until the load ends. Faults explain the errors; what an error may hide, such as a
 /// replica that never gets in sync, shows in the end.
 pub(super) async fn run(churn: Churn, duty: Duty) {
-    let (cluster, rng) = (churn.cluster("churn-admin"), churn.rng());
+    let cluster = churn.cluster("churn-admin");
+    let rng = churn.rng();
     let mut admin = Administrator { churn: churn.clone(), cluster, rng };
     let mut left_ms = 0;
     while churn.goes_on() {

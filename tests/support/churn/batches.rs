@@ -80,7 +80,8 @@ pub fn parse(bytes: &[u8]) -> Result<Vec<Batch>, String> {
 
 /// The batches before the first bytes that are none, and their size.
 pub fn parse_valid(bytes: &[u8]) -> (Vec<Batch>, usize) {
-    let (mut batches, mut position) = (Vec::new(), 0);
+    let mut batches = Vec::new();
+    let mut position = 0;
     while let Some((batch, size)) = parse_batch(&bytes[position..]) {
         batches.push(batch);
         position += size;

@@ -164,7 +164,8 @@ fn check_epochs<'a>(
 
 /// `None` if the broker rightly does not have the partition.
 fn read_replica(broker: &BrokerDisk, partition: &Partition) -> Result<Option<Replica>, String> {
-    let (disk, name) = (&*broker.disk, format!("{}-{}", partition.topic, partition.index));
+    let disk = &*broker.disk;
+    let name = format!("{}-{}", partition.topic, partition.index);
     let holders = broker.directories.iter().filter(|directory| disk.exists(&directory.join(&name)));
     let is_replica = partition.replicas.contains(&broker.broker);
     let directory = match (Vec::from_iter(holders).as_slice(), is_replica) {
@@ -213,7 +214,8 @@ fn read_segments(disk: &dyn Disk, folder: &Path) -> Result<(i64, Vec<Batch>), St
     if let Some(base) = bases(".index").range(first_base..).find(|base| !segments.contains(base)) {
         return Err(format!("a segment has an index and no batches: {base}"));
     }
-    let (mut all, mut end) = (Vec::new(), 0);
+    let mut all = Vec::new();
+    let mut end = 0;
     for base in segments {
         if base < end {
             return Err(format!("there is a stray segment: {base}, within one that ends at {end}"));

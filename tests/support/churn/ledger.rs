@@ -240,7 +240,8 @@ impl Log {
             return Err(format!("deleted records are back in the files: {start}..{before}"));
         }
         let end = self.end();
-        let (mut offsets, mut newest) = (BTreeSet::new(), BTreeMap::new());
+        let mut offsets = BTreeSet::new();
+        let mut newest = BTreeMap::new();
         for (offset, record) in batches.iter().flat_map(|batch| &batch.records) {
             if (start..end).contains(offset) {
                 self.place(*offset, record)?;

@@ -48,7 +48,8 @@ pub(super) async fn prepare(churn: &Churn, cluster: &ClusterClient) {
 
 /// Commits and checks offsets until the load ends.
 pub(super) async fn run(churn: Churn) {
-    let (cluster, mut rng) = (churn.cluster("churn-groups"), churn.rng());
+    let cluster = churn.cluster("churn-groups");
+    let mut rng = churn.rng();
     let mut offset = 0;
     while churn.goes_on() {
         let groups = 1 << rng.random_range(0..=GROUPS_POWER);
@@ -70,7 +71,8 @@ pub(super) async fn run(churn: Churn) {
 pub(super) async fn read_back(churn: Churn) {
     let cluster = churn.cluster("churn-groups");
     let groups = Vec::from_iter(churn.ledger.lock().groups.keys().cloned());
-    let (churn, cluster) = (&churn, &cluster);
+    let churn = &churn;
+    let cluster = &cluster;
     join_all(groups.iter().map(|group| async move {
         while let Err(error) = check(churn, cluster, group).await {
             churn.ledger.lock().pending.insert(group.clone(), format!("its coordinator: {error}"));
@@ -90,7 +92,8 @@ async fn commit(
 ) -> Result<(), ClientError> {
     let (_, connection) = cluster.coordinator(group).await?;
     let partition = OffsetCommitRequestPartition { committed_offset: offset, ..Default::default() };
-    let (name, partitions) = (Plan::PLAIN.to_owned(), vec![partition]);
+    let name = Plan::PLAIN.to_owned();
+    let partitions = vec![partition];
     let request = OffsetCommitRequest {
         group_id: group.to_owned(),
         generation_id_or_member_epoch: -1,

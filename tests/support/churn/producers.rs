@@ -46,7 +46,9 @@ pub(super) async fn run(churn: Churn, topic: Topic) {
 
 impl Producer {
     pub(super) fn new(churn: &Churn, cluster: &ClusterClient, topic: &Topic) -> Producer {
-        let (cluster, topic, rng) = (cluster.clone(), topic.clone(), churn.rng());
+        let cluster = cluster.clone();
+        let topic = topic.clone();
+        let rng = churn.rng();
         Producer { churn: churn.clone(), cluster, topic, rng, identity: None }
     }
 
@@ -81,7 +83,8 @@ impl Producer {
         let deletion = self.churn.ledger.lock().log(id, &self.topic).delete_acked;
         let deletion = deletion.filter(|it| it.leader_epoch == route.partition.leader_epoch);
         let batches = Vec::from_iter((0..batches).map(|_| self.next_batch(id)));
-        let (churn, topic) = (&self.churn, &self.topic);
+        let churn = &self.churn;
+        let topic = &self.topic;
         let connection = &connection;
         let sending = batches.iter().map(|(records, bytes)| async move {
             let answer = connection.call(&request(id, bytes, churn.timeout), churn.timeout).await?;
@@ -122,7 +125,8 @@ impl Producer {
     fn next_record(&mut self) -> Record {
         let mut ledger = self.churn.ledger.lock();
         ledger.serials += 1;
-        let (serial, rng) = (ledger.serials, &mut self.rng);
+        let serial = ledger.serials;
+        let rng = &mut self.rng;
         let key = match rng.random_range(0..10) {
             0..5 => rng.random_range(0..HOT_KEYS),
             5..8 => rng.random_range(0..WARM_KEYS),

@@ -38,7 +38,8 @@ struct Fetched {
 
 /// Reads here and there until the load ends.
 pub(super) async fn run(churn: Churn) {
-    let (cluster, mut rng) = (churn.cluster("churn-reader"), churn.rng());
+    let cluster = churn.cluster("churn-reader");
+    let mut rng = churn.rng();
     while churn.goes_on() {
         churn.pause(&mut rng, 1..10).await;
         let topic = churn.plan.topics.choose(&mut rng).expect("there are topics");
@@ -51,7 +52,8 @@ pub(super) async fn run(churn: Churn) {
             1..5 => start,
             _ => rng.random_range(start..=end.max(start)),
         };
-        let (max_bytes, isolation_level) = (1 << rng.random_range(6..11), rng.random_range(0..2));
+        let max_bytes = 1 << rng.random_range(6..11);
+        let isolation_level = rng.random_range(0..2);
         for _ in 0..rng.random_range(1..=MAX_FETCHES) {
             match source.fetch(from, max_bytes, isolation_level).await {
                 Ok(fetched) if fetched.next > from => from = fetched.next,
@@ -72,7 +74,8 @@ pub(super) async fn read_back(churn: Churn, topic: Topic) {
     let cluster = churn.cluster("churn-read-back");
     let wait_for = |what: String| churn.ledger.lock().pending.insert(topic.name.to_owned(), what);
     let mut producer = Producer::new(&churn, &cluster, &topic);
-    let (mut written, mut done) = (None, BTreeSet::new());
+    let mut written = None;
+    let mut done = BTreeSet::new();
     loop {
         let route = match route(&cluster, &topic).await {
             Ok(route) if written == Some(route.id) => route,
@@ -159,7 +162,8 @@ impl Source<'_> {
         ClientError::check(answer.error_code, None)?;
         let data = &answer.responses[0].partitions[0];
         let next = self.judge(from, data, deleted).unwrap_or_else(|what| {
-            let (name, broker) = (self.topic.name, self.broker);
+            let name = self.topic.name;
+            let broker = self.broker;
             let finding = format!("{what}; the fetch at {from} of {name} from broker {broker}");
             self.churn.ledger.lock().findings.push(finding);
             from

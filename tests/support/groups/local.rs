@@ -44,7 +44,8 @@ impl LocalMember {
         consumer.subscribe(&[topic]).expect("a topic can be wanted");
         let stop = Arc::new(AtomicBool::new(false));
         let said = Arc::new(Mutex::new(Said::default()));
-        let (asked_to_stop, shared) = (stop.clone(), said.clone());
+        let asked_to_stop = stop.clone();
+        let shared = said.clone();
         let thread = thread::spawn(move || {
             while !asked_to_stop.load(Ordering::Relaxed) {
                 turn(&consumer, &shared);

@@ -41,7 +41,8 @@ impl CommittedWatch {
         }
         let stop = Arc::new(AtomicBool::new(false));
         let seen = Arc::new(Mutex::new(Seen::default()));
-        let (asked_to_stop, shared) = (stop.clone(), seen.clone());
+        let asked_to_stop = stop.clone();
+        let shared = seen.clone();
         let thread = thread::spawn(move || {
             while !asked_to_stop.load(Ordering::Relaxed) {
                 let limit = Duration::from_secs(5);

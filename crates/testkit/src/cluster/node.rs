@@ -54,7 +54,8 @@ impl<'a> Layout<'a> {
         let mut ports = BTreeMap::new();
         for id in 1..=options.nodes as NodeId {
             let [client, internal, controller] = [(); 3].map(|()| listener_port());
-            let [mut internal_seen, mut controller_seen] = [internal, controller];
+            let mut internal_seen = internal;
+            let mut controller_seen = controller;
             if options.proxied {
                 [internal_seen, controller_seen] = [(); 2].map(|()| listener_port());
                 links.proxy(id, internal_seen, internal);

@@ -163,7 +163,8 @@ impl Producer {
         if self.is_new || !self.added.insert(place) {
             return Ok(());
         }
-        let (to, id) = ((coordinator_of(self.id), 3, Delivery::Prompt), self.id.to_owned());
+        let to = (coordinator_of(self.id), 3, Delivery::Prompt);
+        let id = self.id.to_owned();
         let (producer, epoch) = self.identity;
         if place == group_of(self.id) {
             let request = AddOffsetsToTxnRequest {
@@ -195,7 +196,8 @@ impl Producer {
     }
 
     async fn end(&mut self, committed: bool) -> Answer {
-        let (transactional_id, (producer_id, producer_epoch)) = (self.id.to_owned(), self.identity);
+        let transactional_id = self.id.to_owned();
+        let (producer_id, producer_epoch) = self.identity;
         let request = EndTxnRequest {
             transactional_id,
             producer_id,
@@ -264,7 +266,8 @@ impl Producer {
     fn checked<T>(&self, request: &str, answer: Answer<T>) -> Answer<T> {
         use ErrorCode::{InvalidProducerEpoch, ProducerFenced, RequestTimedOut};
         let Producer { id, identity, open, is_new, .. } = self;
-        let (age, error) = (if *is_new { "new" } else { "old" }, answer.as_ref().err());
+        let age = if *is_new { "new" } else { "old" };
+        let error = answer.as_ref().err();
         let what =
             format!("{request} of {age} {id} {identity:?} in transaction {open:?}: {error:?}");
         event!("{what}");

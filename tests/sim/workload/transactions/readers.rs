@@ -144,7 +144,8 @@ fn consume(data: PartitionData, reading: &mut Reading) -> i64 {
     for batch in batches(&bytes) {
         let batch = batch.expect("brokers send whole batches");
         let header = batch.header().expect("a batch has a header");
-        let (offset, producer) = (header.base_offset.get(), header.producer_id.get());
+        let offset = header.base_offset.get();
+        let producer = header.producer_id.get();
         skipped.extend(
             aborted.extract_if(.., |it| it.first_offset <= offset).map(|it| it.producer_id),
         );
