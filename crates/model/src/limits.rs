@@ -387,6 +387,12 @@ pub const MAX_REBALANCE_STREAKS: usize = 64;
 /// default of `max.poll.interval.ms`, which is the period of the most common loop.
 pub const REBALANCE_STREAK_PAUSE: std::time::Duration = std::time::Duration::from_secs(900);
 
+/// `millrace doctor` counts how often each broker was fenced within this time.
+pub const RECENT_FENCINGS_WITHIN: std::time::Duration = std::time::Duration::from_secs(10 * 60);
+
+/// The fencings that a broker remembers for `millrace doctor`, of all brokers together.
+pub const MAX_RECENT_FENCINGS: usize = 1_000;
+
 /// A topic or partition without traffic for this long has no series of its own on `/metrics`.
 pub const METRICS_IDLE_AFTER: std::time::Duration = std::time::Duration::from_secs(15 * 60);
 

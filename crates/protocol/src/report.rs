@@ -9,6 +9,9 @@ use crate::{DecodeError, EncodeError, ReadWire, Reader, TaggedFields, WriteWire,
 /// The tag of a report. It is far above the tags of Kafka, which count from 0.
 const TAG: u32 = 10_000;
 
+/// The tag of the [`FencingReport`]s beside a [`NodeReport`]. Older brokers do not send it.
+const FENCINGS_TAG: u32 = 10_001;
+
 macro_rules! reports {
     ($($(#[$doc:meta])* $name:ident { $($(#[$about:meta])* $field:ident: $type:ty,)* })*) => {$(
         $(#[$doc])*
@@ -49,6 +52,14 @@ reports! {
         directories: Vec<DirectoryReport>,
         /// The node's listeners with a certificate.
         certificates: Vec<CertificateReport>,
+    }
+
+    /// A broker that was fenced lately without having asked for it.
+    FencingReport {
+        /// The broker's id.
+        broker: i32,
+        /// How often the answering node has seen that within `RECENT_FENCINGS_WITHIN`.
+        count: u32,
     }
 
     /// A log directory.
@@ -106,15 +117,33 @@ pub fn is_asked(fields: &TaggedFields) -> bool {
 /// for the wire.
 pub fn answer(report: &impl WriteWire) -> TaggedFields {
     let mut fields = TaggedFields::default();
+    push(&mut fields, TAG, report);
+    fields
+}
+
+/// Adds the recent fencings to the tagged fields that hold a [`NodeReport`].
+pub fn add_fencings(fields: &mut TaggedFields, fencings: Vec<FencingReport>) {
+    push(fields, FENCINGS_TAG, &fencings);
+}
+
+fn push(fields: &mut TaggedFields, tag: u32, report: &impl WriteWire) {
     let mut writer = Writer::new();
     if report.write(&mut writer, 0, true).is_ok() {
-        fields.push(TAG, &writer.into_bytes());
+        fields.push(tag, &writer.into_bytes());
     }
-    fields
 }
 
 /// The report in the tagged fields of a response; `None` if it is missing or malformed.
 pub fn read<'a, T: ReadWire<'a>>(fields: &'a TaggedFields) -> Option<T> {
-    let (_, bytes) = fields.iter().find(|(tag, _)| *tag == TAG)?;
+    read_tag(fields, TAG)
+}
+
+/// The recent fencings in the tagged fields of a response; `None` if they are missing or malformed.
+pub fn read_fencings(fields: &TaggedFields) -> Option<Vec<FencingReport>> {
+    read_tag(fields, FENCINGS_TAG)
+}
+
+fn read_tag<'a, T: ReadWire<'a>>(fields: &'a TaggedFields, wanted: u32) -> Option<T> {
+    let (_, bytes) = fields.iter().find(|(tag, _)| *tag == wanted)?;
     T::read(&mut Reader::new(bytes), 0, true).ok()
 }

@@ -64,7 +64,7 @@ pub async fn handle(context: &Context, request: DescribeClusterRequest) -> Descr
     if report::is_asked(&request.unknown_tagged_fields)
         && context.authorize_cluster(Operation::Describe).await.is_ok()
     {
-        response.unknown_tagged_fields = report::answer(&node_report::of(&context.node));
+        response.unknown_tagged_fields = node_report::fields(&context.node);
     }
     response
 }

@@ -87,7 +87,7 @@ impl Reconciler {
         ));
         broker.replicas.update(cluster_view(image, own_epoch), assigned, removed);
         broker.coordinators.update(&config, image, delta);
-        self.node.metrics.cluster_changed(delta);
+        self.node.metrics.cluster_changed(delta, self.node.host.clock.now());
     }
 
     /// This broker's replicas whose assignment or settings changed, and those that it no longer has.

@@ -4,6 +4,7 @@
 //! **A request that succeeds costs atomic additions only.** Rarer events take a lock.
 
 pub(crate) mod catalog;
+mod fencings;
 mod groups;
 mod page;
 mod partition_health;
@@ -21,8 +22,10 @@ use millrace_metadata::{Delta, Partition, Recovery};
 use millrace_model::ErrorCode;
 use millrace_protocol::api::ApiKey;
 use millrace_replication::TopicTraffic;
+use tokio::time::Instant;
 
 use catalog::Metric;
+use fencings::RecentFencings;
 use groups::GroupTotals;
 pub(crate) use page::{Labels, Page, to_text_format};
 pub(crate) use partition_health::PartitionHealth;
@@ -47,6 +50,8 @@ pub struct Metrics {
     fetched_partitions: AtomicU64,
     expired_fetches: AtomicU64,
     lost_brokers: AtomicU64,
+    /// Which brokers were lost lately.
+    pub(crate) fencings: Mutex<RecentFencings>,
     /// The health of the partitions at the last scrape. Scrapes take turns by its lock.
     pub(crate) partition_health: Arc<tokio::sync::Mutex<PartitionHealth>>,
     /// The counters of groups at the last scrape.
@@ -181,7 +186,7 @@ impl Metrics {
     }
 
     /// This broker has applied a change of the cluster.
-    pub fn cluster_changed(&self, delta: &Delta) {
+    pub fn cluster_changed(&self, delta: &Delta, now: Instant) {
         let partitions = delta.partitions.iter();
         for kind in partitions
             .filter_map(|change| election(change.before.as_ref()?, change.after.as_ref()?))
@@ -195,7 +200,10 @@ impl Metrics {
         let lost = brokers.filter(|(before, after)| {
             !before.fenced && after.fenced && !before.shutting_down && !after.shutting_down
         });
-        self.lost_brokers.fetch_add(lost.count() as u64, Relaxed);
+        for (_, broker) in lost {
+            self.lost_brokers.fetch_add(1, Relaxed);
+            self.fencings.lock().note(broker.id, now);
+        }
     }
 
     /// The counted events in Prometheus' text format.

@@ -1,12 +1,21 @@
 //! What a node tells `millrace doctor` about itself. It waits for no disk and no other node.
 
-use millrace_protocol::report::{DirectoryReport, NodeReport};
+use millrace_protocol::TaggedFields;
+use millrace_protocol::report::{self, DirectoryReport, FencingReport, NodeReport};
 use millrace_storage::{DirectoryHealth, Store};
 
 use crate::node::Node;
 
-/// The report of this node.
-pub fn of(node: &Node) -> NodeReport {
+/// The tagged fields with all that this node reports.
+pub fn fields(node: &Node) -> TaggedFields {
+    let mut fields = report::answer(&of_itself(node));
+    let counts = node.metrics.fencings.lock().counts(node.host.clock.now());
+    let fencings = counts.into_iter().map(|(id, count)| FencingReport { broker: id.get(), count });
+    report::add_fencings(&mut fields, fencings.collect());
+    fields
+}
+
+fn of_itself(node: &Node) -> NodeReport {
     let store = node.broker.get().map(|broker| &broker.store);
     NodeReport {
         wall_ms: node.host.clock.wall().get(),

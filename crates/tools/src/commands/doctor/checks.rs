@@ -24,6 +24,7 @@ const CHECKS: &[fn(&Facts, &Commands) -> Vec<Finding>] = &[
     leaders::check,
     nodes::certificates,
     nodes::clocks,
+    nodes::flapping,
     nodes::upgrade,
     placement::check,
     quorum::check,

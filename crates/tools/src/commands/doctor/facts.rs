@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use millrace_client::admin::configs::ConfigEntry;
 use millrace_client::{TopicPartition, TransactionDescription};
 use millrace_model::{BrokerId, Offset, ProducerId, Timestamp};
-use millrace_protocol::report::{DirectoryReport, NodeReport, RebalanceReport};
+use millrace_protocol::report::{DirectoryReport, FencingReport, NodeReport, RebalanceReport};
 
 /// The names of the settings that are gathered.
 pub mod keys {
@@ -52,6 +52,8 @@ pub struct Broker {
     /// Why this command got no answer from the broker.
     pub silence: Option<String>,
     pub report: Option<NodeReport>,
+    /// The brokers that it has seen fenced lately; `None` if it does not report them.
+    pub fencings: Option<Vec<FencingReport>>,
     pub clock: Option<Clock>,
     pub directories: BTreeMap<String, Directory>,
     /// The highest level of each feature that the broker supports.

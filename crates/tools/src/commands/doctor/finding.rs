@@ -21,6 +21,7 @@ pub enum Check {
     BrokerDown,
     BrokerCutOff,
     BrokerUnreachable,
+    BrokerFlaps,
     DiskFailed,
     DiskFull,
     DiskSlow,

@@ -1,7 +1,8 @@
-//! The clocks, certificates and versions of the brokers.
+//! The clocks, certificates, versions and sessions of the brokers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use millrace_model::limits::RECENT_FENCINGS_WITHIN;
 use millrace_model::{BrokerId, Timestamp};
 use millrace_protocol::report::CertificateReport;
 
@@ -14,6 +15,9 @@ use crate::explanation::quoted;
 
 /// How far a clock may be from the median. Clocks under NTP differ by milliseconds.
 const MAX_CLOCK_DIFFERENCE_MS: i64 = 2_000;
+
+/// A crash or two within `RECENT_FENCINGS_WITHIN` are not yet a pattern.
+const FLAPPING_FENCINGS: u32 = 5;
 
 const DAY_MS: i64 = 24 * 60 * 60 * 1_000;
 
@@ -117,4 +121,29 @@ pub fn upgrade(facts: &Facts, commands: &Commands) -> Vec<Finding> {
     let arguments = format!("upgrade --feature {}", join(&levels, " --feature "));
     let advice = "once you need no way back to the older version, finalize it";
     vec![Check::Upgrade.warning(problem).step(advice, [commands.line("features", &arguments)])]
+}
+
+/// Finds brokers that are fenced again and again. The median of all reports counts, because a broker
+/// that has just started has seen too few fencings, or has replayed old ones.
+pub fn flapping(facts: &Facts, commands: &Commands) -> Vec<Finding> {
+    let reports =
+        Vec::from_iter(facts.brokers.values().filter_map(|broker| broker.fencings.as_ref()));
+    let finding = |id: &BrokerId| {
+        let mut counts = Vec::from_iter(reports.iter().map(|fencings| {
+            let of_broker = fencings.iter().find(|fencing| fencing.broker == id.get());
+            of_broker.map_or(0, |fencing| fencing.count)
+        }));
+        counts.sort_unstable();
+        let count = counts.get(counts.len() / 2).filter(|count| **count >= FLAPPING_FENCINGS)?;
+        let minutes = RECENT_FENCINGS_WITHIN.as_secs() / 60;
+        let problem = format!("broker {id} was fenced {count} times in the last {minutes} minutes");
+        let filter = "grep -o '^ *broker\\.[a-z.]*\\.ms=[^ ]*'";
+        let show = commands.line("configs", &format!("--describe --all --broker {id} | {filter}"));
+        let advice = "look in its log for crashes, pauses and lost links; if its machine stalls, raise \
+                      broker.session.timeout.ms on all nodes";
+        let effect =
+            "each time its leaders move, and producers without idempotence may write records twice";
+        Some(Check::BrokerFlaps.warning(problem).effect(effect).step(advice, [show]))
+    };
+    facts.brokers.keys().filter_map(finding).collect()
 }

@@ -2,7 +2,7 @@
 
 use millrace_client::admin::configs::ConfigEntry;
 use millrace_model::BrokerId;
-use millrace_protocol::report::{NodeReport, RebalanceReport};
+use millrace_protocol::report::{FencingReport, NodeReport, RebalanceReport};
 
 use crate::admin::join;
 use crate::commands::doctor::facts::{Broker, Clock, Facts, Lag, Partition, Quorum, keys};
@@ -195,4 +195,18 @@ fn advice_fits_the_cluster() {
     check("Warning upgrade", "older version runs on brokers 2, 3", |facts| {
         broker(facts, 1).features.insert("metadata.version".into(), 33);
     });
+}
+
+#[test]
+fn a_broker_flaps_if_most_brokers_have_seen_five_fencings() {
+    let seen = |counts: [u32; 3]| {
+        move |facts: &mut Facts| {
+            for (id, count) in (1..).zip(counts) {
+                broker(facts, id).fencings = Some(vec![FencingReport { broker: 2, count }]);
+            }
+        }
+    };
+    check("", "", seen([4, 4, 4]));
+    check("", "", seen([0, 30, 0]));
+    check("Warning broker-flaps", "broker 2 was fenced 5 times", seen([5, 0, 6]));
 }

@@ -124,7 +124,7 @@ fn node_of(listed: &DescribeClusterBroker) -> BrokerNode {
 fn broker_of(listed: &DescribeClusterBroker, visit: &Result<Visit, ClientError>) -> Broker {
     let broker =
         Broker { rack: listed.rack.clone(), is_fenced: listed.is_fenced, ..Broker::default() };
-    let Visit { versions, report, clock, .. } = match visit {
+    let Visit { cluster, versions, report, clock } = match visit {
         Ok(visit) => visit,
         Err(error) => return Broker { silence: Some(error.to_string()), ..broker },
     };
@@ -137,7 +137,8 @@ fn broker_of(listed: &DescribeClusterBroker, visit: &Result<Visit, ClientError>)
         .map(|feature| (feature.name.clone(), feature.max_version));
     let directories = directories.collect();
     let features = features.collect();
-    Broker { report: report.clone(), clock: *clock, directories, features, ..broker }
+    let fencings = report::read_fencings(&cluster.unknown_tagged_fields);
+    Broker { report: report.clone(), fencings, clock: *clock, directories, features, ..broker }
 }
 
 async fn add_details(survey: &Survey, id: BrokerId, broker: &mut Broker) {
