@@ -108,7 +108,7 @@ pub async fn explain(
     actions: &[Action<'_>],
 ) -> Result<(), Failure> {
     let Broker { config, cluster, .. } = broker;
-    let class = Some(config.settings.text(broker::AUTHORIZER_CLASS_NAME)).unwrap_or_default();
+    let class = config.settings.text(broker::AUTHORIZER_CLASS_NAME);
     if !broker.is_from_file && class.ends_with("OpaAuthorizer") {
         return Err(Failure::new(
             "a policy service decides; add --config with the broker's server.properties",
