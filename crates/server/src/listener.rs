@@ -1,11 +1,11 @@
 //! Accepts the connections of each listener, and logs clients and nodes in. This file counts the
 //! connections against `max.connections` and `max.connections.per.ip`.
 //!
-//! - [`admission`]: takes a new connection through TLS and its login, and reads the four bytes that
+//! - `admission`: takes a new connection through TLS and its login, and reads the four bytes that
 //!   tell a node from a client;
-//! - [`login`]: the logins of clients and nodes, and this node's login at others;
-//! - [`nodes`]: serves the connections of other nodes, if they have the right;
-//! - [`closing`]: reports a refused client, and closes without losing its last responses.
+//! - `login`: the logins of clients and nodes, and this node's login at others;
+//! - `nodes`: serves the connections of other nodes, if they have the right;
+//! - `closing`: reports a refused client, and closes without losing its last responses.
 
 mod admission;
 mod closing;

@@ -3,7 +3,7 @@
 //! - 2: flexible.
 //!
 //! The older way to alter settings: settings that a request does not name are deleted. See
-//! [`crate::api::common::alterations`] and IncrementalAlterConfigs.
+//! `common::alterations` and IncrementalAlterConfigs.
 
 use std::collections::BTreeMap;
 

@@ -3,7 +3,7 @@
 //! - 1: flexible.
 //!
 //! Changes single settings of topics, brokers, all brokers (the broker without a name), groups and
-//! client metrics subscriptions (KIP-339); see [`crate::api::common::alterations`]. The node that
+//! client metrics subscriptions (KIP-339); see `common::alterations`. The node that
 //! receives the request changes its own log levels (KIP-412), in `common/loggers.rs`.
 
 use millrace_config::fold_case;
