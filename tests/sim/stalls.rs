@@ -23,9 +23,9 @@ const OPENING_BYTES: usize = 1024;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Traffic {
     /// `Join` and `End`.
-    Questions,
+    TxnRequests,
     /// `Joined` and `Ended`.
-    Answers,
+    TxnResponses,
     /// A leader's batches.
     Replication,
 }
@@ -143,10 +143,10 @@ impl AsyncWrite for StallingStream {
     ) -> Poll<io::Result<usize>> {
         let mut windows = parts.iter().flat_map(|part| part.windows(TRANSACTIONS_PATH.len()));
         if self.sent < OPENING_BYTES && windows.any(|bytes| bytes == TRANSACTIONS_PATH) {
-            self.incoming = Traffic::Answers;
+            self.incoming = Traffic::TxnResponses;
         }
-        if self.incoming == Traffic::Answers {
-            ready!(self.stalls.poll((Traffic::Questions, &self.own, &self.peer), cx));
+        if self.incoming == Traffic::TxnResponses {
+            ready!(self.stalls.poll((Traffic::TxnRequests, &self.own, &self.peer), cx));
         }
         let written = ready!(Pin::new(&mut self.inner).poll_write_vectored(cx, parts))?;
         self.sent += written;

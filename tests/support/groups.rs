@@ -14,7 +14,7 @@ use millrace_testkit::{Cluster, wait};
 pub use members::{Client, Members, Protocol};
 pub use offsets::CommittedWatch;
 
-use crate::load::{Answers, Load, Pace};
+use crate::load::{Load, Pace, ProduceResponses};
 
 /// The internal topic of offsets.
 pub const OFFSETS: &str = "__consumer_offsets";
@@ -235,7 +235,7 @@ impl GroupRun {
 /// How a run of a group ended.
 pub struct Judged {
     /// What the producers were told.
-    pub answers: Answers,
+    pub answers: ProduceResponses,
     /// Broken promises.
     pub findings: Vec<String>,
 }

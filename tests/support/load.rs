@@ -60,7 +60,7 @@ impl Pace {
 
 /// What became of the records.
 #[derive(Clone, Debug, Default)]
-pub struct Answers {
+pub struct ProduceResponses {
     /// Acknowledged.
     pub acked: Vec<Placed>,
     /// When.
@@ -71,7 +71,7 @@ pub struct Answers {
     pub errors: BTreeMap<String, usize>,
 }
 
-type Shared = Arc<Mutex<Answers>>;
+type Shared = Arc<Mutex<ProduceResponses>>;
 
 /// Producers at work.
 pub struct Load {
@@ -101,12 +101,12 @@ impl Load {
     }
 
     /// What is known so far.
-    pub fn answers(&self) -> MutexGuard<'_, Answers> {
+    pub fn answers(&self) -> MutexGuard<'_, ProduceResponses> {
         lock(&self.answers)
     }
 
     /// Stops sending, waits until every record has its answer, and gives the answers.
-    pub fn finish(self) -> Answers {
+    pub fn finish(self) -> ProduceResponses {
         self.stop.store(true, Ordering::Relaxed);
         for thread in self.threads {
             wait::joined("a producer", FLUSHING + STOPPING, thread);
@@ -268,6 +268,6 @@ impl Task {
     }
 }
 
-fn lock(answers: &Shared) -> MutexGuard<'_, Answers> {
+fn lock(answers: &Shared) -> MutexGuard<'_, ProduceResponses> {
     answers.lock().expect("nothing panics under this lock")
 }

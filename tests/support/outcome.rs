@@ -5,14 +5,14 @@ use std::time::Duration;
 use millrace_testkit::Cluster;
 use millrace_testkit::history::Violation;
 
-use crate::load::Answers;
+use crate::load::ProduceResponses;
 
 /// How a run ended.
 pub struct Outcome {
     /// The cluster, healed.
     pub cluster: Cluster,
     /// What the producers were told.
-    pub answers: Answers,
+    pub answers: ProduceResponses,
     /// The longest silence on the partitions that the last fault hit.
     pub gap: Duration,
     /// Broken promises.

@@ -48,13 +48,13 @@ pub fn run(args: &ShellArgs) -> Result<(), Failure> {
         if io::stdin().read_line(&mut line)? == 0 || line.trim() == "exit" {
             return Ok(());
         }
-        session.run(&words(&line));
+        session.run(&arguments(&line));
     }
 }
 
 /// Splits a line at blanks that are neither quoted nor escaped.
-fn words(line: &str) -> Vec<String> {
-    let mut words = Vec::new();
+fn arguments(line: &str) -> Vec<String> {
+    let mut arguments = Vec::new();
     let mut word = String::new();
     let mut quote = None;
     let mut characters = line.trim().chars();
@@ -62,12 +62,12 @@ fn words(line: &str) -> Vec<String> {
         match character {
             '\\' if quote.is_none() => word.extend(characters.next()),
             '"' | '\'' if quote.is_none() => quote = Some(character),
-            ' ' | '\t' if quote.is_none() => words.push(std::mem::take(&mut word)),
+            ' ' | '\t' if quote.is_none() => arguments.push(std::mem::take(&mut word)),
             _ if quote == Some(character) => quote = None,
             _ => word.push(character),
         }
     }
-    words.push(word);
-    words.retain(|word| !word.is_empty());
-    words
+    arguments.push(word);
+    arguments.retain(|word| !word.is_empty());
+    arguments
 }

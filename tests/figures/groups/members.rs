@@ -56,13 +56,13 @@ pub struct Room {
 
 struct Seat {
     member: Member,
-    waits_for: Answer,
+    waits_for: AwaitedResponse,
     settled: bool,
     round: u8,
 }
 
 #[derive(Clone, Copy, PartialEq)]
-enum Answer {
+enum AwaitedResponse {
     None,
     Join,
     Sync,
@@ -83,7 +83,7 @@ impl Room {
         let who = Identity { group: group.to_owned(), ..Identity::default() };
         self.seats.push(Seat {
             member: Member { who, port },
-            waits_for: Answer::None,
+            waits_for: AwaitedResponse::None,
             settled: false,
             round: 0,
         });
@@ -107,7 +107,7 @@ impl Room {
         for (number, (seat, join)) in self.seats.iter_mut().zip(joins).enumerate() {
             seat.round = round;
             seat.settled = false;
-            seat.waits_for = Answer::Join;
+            seat.waits_for = AwaitedResponse::Join;
             self.mux.send(number, join);
         }
     }
@@ -134,7 +134,7 @@ impl Room {
         self.seats.chunks(size).all(|group| {
             let generation = group[0].member.who.generation;
             group.iter().all(|seat| {
-                let idle = seat.settled && seat.waits_for == Answer::None;
+                let idle = seat.settled && seat.waits_for == AwaitedResponse::None;
                 idle && seat.member.who.generation == generation
             })
         })
@@ -142,8 +142,8 @@ impl Room {
 
     fn beat(&mut self) {
         for (number, seat) in self.seats.iter_mut().enumerate() {
-            if seat.settled && seat.waits_for == Answer::None {
-                seat.waits_for = Answer::Beat;
+            if seat.settled && seat.waits_for == AwaitedResponse::None {
+                seat.waits_for = AwaitedResponse::Beat;
                 self.mux.send(number, &frames::heartbeat(&seat.member.who));
             }
         }
@@ -159,11 +159,11 @@ impl Seat {
     fn take(&mut self, frame: &[u8], topic: &str, out: &mut Vec<u8>) {
         let who = &mut self.member.who;
         let code = match self.waits_for {
-            Answer::Join => {
+            AwaitedResponse::Join => {
                 let joined = frames::answer::<JoinGroupRequest>(frame, frames::JOIN_VERSION);
                 if joined.error_code == 0 {
                     who.generation = joined.generation_id;
-                    self.waits_for = Answer::Sync;
+                    self.waits_for = AwaitedResponse::Sync;
                     out.extend(frames::sync(who, topic, &joined));
                     return;
                 }
@@ -174,22 +174,22 @@ impl Seat {
                     joined.error_code
                 }
             }
-            Answer::Sync => {
+            AwaitedResponse::Sync => {
                 frames::answer::<SyncGroupRequest>(frame, frames::SYNC_VERSION).error_code
             }
-            Answer::Beat => {
+            AwaitedResponse::Beat => {
                 frames::answer::<HeartbeatRequest>(frame, frames::HEARTBEAT_VERSION).error_code
             }
-            Answer::None => panic!("an answer without a request"),
+            AwaitedResponse::None => panic!("an answer without a request"),
         };
         match code {
             0 => {
                 self.settled = true;
-                self.waits_for = Answer::None;
+                self.waits_for = AwaitedResponse::None;
             }
             REBALANCE_IN_PROGRESS | LOAD_IN_PROGRESS | NOT_AVAILABLE | NOT_COORDINATOR => {
                 self.settled = false;
-                self.waits_for = Answer::Join;
+                self.waits_for = AwaitedResponse::Join;
                 out.extend(frames::join(who, topic, self.round));
             }
             code => panic!("{who:?} was told {code}"),

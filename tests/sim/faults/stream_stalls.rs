@@ -5,11 +5,11 @@ use rand::rngs::StdRng;
 
 use super::{Struck, running, seconds};
 use crate::cluster::Cluster;
-use crate::stalls::Traffic::{Answers, Questions, Replication};
+use crate::stalls::Traffic::{Replication, TxnRequests, TxnResponses};
 
 pub fn strike(cluster: &mut Cluster, rng: &mut StdRng) -> Option<Struck> {
     let from = running(cluster, rng)?;
-    let traffic = [Questions, Answers, Replication][rng.random_range(0..3)];
+    let traffic = [TxnRequests, TxnResponses, Replication][rng.random_range(0..3)];
     let spared = rng.random_range(1..=3);
     let receivers: Vec<i32> = (1..=3).filter(|id| ![from, spared].contains(id)).collect();
     receivers.iter().for_each(|to| cluster.stalls.hold(traffic, from, *to));

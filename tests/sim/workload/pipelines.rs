@@ -121,7 +121,7 @@ struct Batch {
 }
 
 /// The first sequence of a batch, and what became of it.
-type Answer = (i32, Result<i64, ClientError>);
+type ProduceResult = (i32, Result<i64, ClientError>);
 
 /// What one producer has to do with one partition, from its first batch on.
 struct Pipeline {
@@ -133,7 +133,7 @@ struct Pipeline {
     next: i32,
     /// In their order.
     batches: VecDeque<Batch>,
-    under_way: FuturesUnordered<BoxFuture<'static, Answer>>,
+    under_way: FuturesUnordered<BoxFuture<'static, ProduceResult>>,
     /// The last known leader.
     leader: Option<(TopicId, Connection)>,
     /// That was wrong.

@@ -27,7 +27,7 @@ use crate::cluster::{GROUP_OFFSETS, OFFSETS_PARTITIONS};
 use producer::Producer;
 pub use producer::{is_replaceable, label_of};
 pub use readers::marker_of;
-use wire::{Answer, Delivery};
+use wire::{Delivery, TxnResponse};
 
 /// Seeds from here on are lean: short, with one workload alone, and with faults in quick succession.
 pub const FIRST_LEAN_SEED: u64 = 1_000_000_000_000_000;
@@ -134,7 +134,7 @@ pub async fn conclude(client: Client) {
     client.book.open().under_way -= 1;
 }
 
-async fn commit_everywhere(producer: &mut Producer) -> Answer {
+async fn commit_everywhere(producer: &mut Producer) -> TxnResponse {
     producer.init().await?;
     for place in PLACES {
         producer.write(place).await?;
@@ -171,7 +171,7 @@ async fn keep_an_instance(client: Client, id: &'static str, mut rng: StdRng) {
     }
 }
 
-async fn transact(producer: &mut Producer, rng: &mut StdRng) -> Answer {
+async fn transact(producer: &mut Producer, rng: &mut StdRng) -> TxnResponse {
     for _ in 0..rng.random_range(1..5) {
         disturb(producer, rng).await;
         match PLACES.get(rng.random_range(0..=PLACES.len())) {

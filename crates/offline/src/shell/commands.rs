@@ -31,12 +31,12 @@ impl Session {
         Session { root, working_directory: "/".to_owned(), history: Vec::new(), output }
     }
 
-    pub fn run(&mut self, words: &[String]) {
-        let Some((command, arguments)) = words.split_first() else { return };
-        self.history.push(words.join(" "));
+    pub fn run(&mut self, arguments: &[String]) {
+        let Some((command, operands)) = arguments.split_first() else { return };
+        self.history.push(arguments.join(" "));
         let here = [".".to_owned()];
-        let paths = if arguments.is_empty() { &here } else { arguments };
-        match (command.as_str(), arguments) {
+        let paths = if operands.is_empty() { &here } else { operands };
+        match (command.as_str(), operands) {
             ("cat" | "tree" | "man", []) => self.output.note("too few arguments"),
             ("cat" | "tree", _) => paths.iter().for_each(|path| self.show(command, path)),
             ("find", _) => paths.iter().for_each(|path| self.find(path)),

@@ -26,7 +26,7 @@ use millrace_protocol::messages::txn_offset_commit_request::{
 };
 use millrace_protocol::messages::txn_offset_commit_response::TxnOffsetCommitResponse;
 
-use super::wire::{Answer, Delivery, REQUEST_TIMEOUT, Wire};
+use super::wire::{Delivery, REQUEST_TIMEOUT, TxnResponse, Wire};
 use super::{COMPACTED, LEDGERS, coordinator_of, group_of};
 use crate::book::transactions::{Commit, Label, Place, Transaction};
 use crate::trace::event;
@@ -67,18 +67,18 @@ impl Producer {
     }
 
     /// Gets an epoch as a new instance, and so fences all others.
-    pub async fn init(&mut self) -> Answer {
+    pub async fn init(&mut self) -> TxnResponse {
         self.raise_epoch((-1, -1)).await
     }
 
     /// Gives up the open transaction after an error, under a new epoch (KIP-360).
-    pub async fn recover(&mut self) -> Answer {
+    pub async fn recover(&mut self) -> TxnResponse {
         let may_abort = self.is_new && self.note(|open| open.commit == Commit::NotAsked).1;
         if may_abort { self.abort().await } else { self.raise_epoch(self.identity).await }
     }
 
     /// Writes one record.
-    pub async fn write(&mut self, place: Place) -> Answer {
+    pub async fn write(&mut self, place: Place) -> TxnResponse {
         self.add(place).await?;
         let ((number, index), batch) = self.next_batch(place);
         let to = self.route(place, 12);
@@ -115,7 +115,7 @@ impl Producer {
     }
 
     /// Sends the number of the transaction as the offset of its group.
-    pub async fn send_offset(&mut self) -> Answer {
+    pub async fn send_offset(&mut self) -> TxnResponse {
         self.add(group_of(self.id)).await?;
         let (number, ()) = self.note(|open| open.has_offset = true);
         let offset = TxnOffsetCommitRequestPartition {
@@ -141,7 +141,7 @@ impl Producer {
     }
 
     /// Commits the open transaction.
-    pub async fn commit(&mut self) -> Answer {
+    pub async fn commit(&mut self) -> TxnResponse {
         let (number, ()) = self.note(|open| open.commit = Commit::Asked);
         self.end(true).await?;
         self.client.book.open().transactions.all[number].commit = Commit::Confirmed;
@@ -149,7 +149,7 @@ impl Producer {
     }
 
     /// Aborts the open transaction.
-    pub async fn abort(&mut self) -> Answer {
+    pub async fn abort(&mut self) -> TxnResponse {
         self.end(false).await
     }
 
@@ -159,7 +159,7 @@ impl Producer {
     }
 
     /// Adds a partition to the transaction, if this is an old producer.
-    async fn add(&mut self, place: Place) -> Answer {
+    async fn add(&mut self, place: Place) -> TxnResponse {
         if self.is_new || !self.added.insert(place) {
             return Ok(());
         }
@@ -195,7 +195,7 @@ impl Producer {
         self.checked("AddPartitionsToTxn", added).map(drop)
     }
 
-    async fn end(&mut self, committed: bool) -> Answer {
+    async fn end(&mut self, committed: bool) -> TxnResponse {
         let transactional_id = self.id.to_owned();
         let (producer_id, producer_epoch) = self.identity;
         let request = EndTxnRequest {
@@ -222,7 +222,7 @@ impl Producer {
         Ok(())
     }
 
-    async fn raise_epoch(&mut self, (producer_id, producer_epoch): (i64, i16)) -> Answer {
+    async fn raise_epoch(&mut self, (producer_id, producer_epoch): (i64, i16)) -> TxnResponse {
         let request = InitProducerIdRequest {
             transactional_id: Some(self.id.to_owned()),
             transaction_timeout_ms: self.timeout.as_millis() as i32,
@@ -263,7 +263,7 @@ impl Producer {
     }
 
     /// A producer may be fenced, and may give up. Any other error is a finding.
-    fn checked<T>(&self, request: &str, answer: Answer<T>) -> Answer<T> {
+    fn checked<T>(&self, request: &str, answer: TxnResponse<T>) -> TxnResponse<T> {
         use ErrorCode::{InvalidProducerEpoch, ProducerFenced, RequestTimedOut};
         let Producer { id, identity, open, is_new, .. } = self;
         let age = if *is_new { "new" } else { "old" };
@@ -284,7 +284,7 @@ pub async fn produce(
     to: (Place, i16, Delivery),
     transactional_id: Option<&str>,
     batch: &[u8],
-) -> Answer<i64> {
+) -> TxnResponse<i64> {
     let (name, index) = to.0;
     let partition_data =
         vec![PartitionProduceData { index, records: Some(batch), ..Default::default() }];

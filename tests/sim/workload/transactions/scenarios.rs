@@ -15,7 +15,7 @@ use millrace_storage::{Joined, PreviousBatch};
 use tokio::time::{sleep, timeout};
 
 use super::producer::{Producer, produce};
-use super::wire::{Answer, Delivery, Wire};
+use super::wire::{Delivery, TxnResponse, Wire};
 use super::{COMPACTED, IDS, LEDGERS, TIMEOUT, coordinator_of, elect, group_of, readers};
 use crate::book::transactions::Place;
 use crate::stalls::{Stalls, Traffic};
@@ -146,7 +146,7 @@ struct Player {
 }
 
 impl Player {
-    async fn step(&mut self, words: &[&str]) -> Answer {
+    async fn step(&mut self, words: &[&str]) -> TxnResponse {
         let producer = &mut self.producer;
         match *words {
             ["init"] => producer.init().await?,
@@ -190,7 +190,7 @@ impl Player {
     }
 
     /// Writes the state of the transactional id with one epoch left, for the next coordinator to load.
-    async fn age(&self) -> Answer {
+    async fn age(&self) -> TxnResponse {
         fn versioned(message: &impl Message) -> Vec<u8> {
             [&[0, 0], &message.to_bytes(0).expect("it fits version 0")[..]].concat()
         }
@@ -230,7 +230,7 @@ impl Player {
     }
 
     /// Commits and aborts in turn while several compactions run.
-    async fn churn(&mut self) -> Answer {
+    async fn churn(&mut self) -> TxnResponse {
         for round in 0..40 {
             self.producer.write(COMPACTED).await?;
             self.producer.write(LEDGERS[0]).await?;
@@ -256,8 +256,8 @@ fn place(name: &str) -> Place {
 
 fn traffic(name: &str) -> Traffic {
     match name {
-        "questions" => Traffic::Questions,
-        "answers" => Traffic::Answers,
+        "questions" => Traffic::TxnRequests,
+        "answers" => Traffic::TxnResponses,
         "replication" => Traffic::Replication,
         _ => panic!("{name} is no traffic"),
     }

@@ -27,7 +27,7 @@ pub const BACKOFF: Duration = Duration::from_millis(25);
 const PATIENCE: Duration = Duration::from_millis(1500);
 
 /// The outcome of a request.
-pub type Answer<T = ()> = Result<T, ErrorCode>;
+pub type TxnResponse<T = ()> = Result<T, ErrorCode>;
 
 /// What becomes of a request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -62,7 +62,7 @@ impl Wire {
         (place, version, delivery): (Place, i16, Delivery),
         request: &impl Message,
         code: fn(&R) -> i16,
-    ) -> Answer<R> {
+    ) -> TxnResponse<R> {
         if delivery != Delivery::Prompt
             && let Some(stream) = self.streams.remove(&place)
         {
