@@ -142,7 +142,8 @@ impl Writer {
             if commits {
                 self.in_doubt = true;
                 producer.commit_transaction(CALL)?;
-                (self.committed, self.in_doubt) = (number, false);
+                self.committed = number;
+                self.in_doubt = false;
             } else if round < 50 {
                 producer.abort_transaction(CALL)?;
             } else {
@@ -160,7 +161,8 @@ impl Writer {
         let stored = if let Offset::Offset(number) = stored.offset() { number } else { 0 };
         let possible = self.committed..=self.committed + i64::from(self.in_doubt);
         assert!(possible.contains(&stored), "{}: {stored} is not in {possible:?}", self.name);
-        (self.committed, self.in_doubt) = (stored, false);
+        self.committed = stored;
+        self.in_doubt = false;
         Ok(())
     }
 

@@ -45,7 +45,9 @@ fn broker_drained() {
     drain.kill();
     succeed(cluster, "broker drain 4 --yes --batch 2 --throttle 1G --stop-timeout 0");
     // Broker 3 is as empty as broker 5, but in the rack of broker 1.
-    wait_at_rest(cluster, |all| all.iter().all(|of| of.contains(&5) && of.len() == 3));
+    wait_at_rest(cluster, |all| {
+        all.iter().all(|replicas| replicas.contains(&5) && replicas.len() == 3)
+    });
     succeed(cluster, "broker drain 4 --undo --yes");
     wait_at_rest(cluster, |replicas| replicas == first);
 
@@ -70,7 +72,7 @@ fn interrupted(cluster: &Cluster) {
     };
     cluster.admin().create_topic(&topic).expect("a topic");
     cluster.wait_partitions("new", "no replica on broker 4", MINUTE, |partitions| {
-        partitions.len() == 8 && partitions.iter().all(|of| !of.replicas.contains(&4))
+        partitions.len() == 8 && partitions.iter().all(|partition| !partition.replicas.contains(&4))
     });
     assert!(cluster.admin().reassign("new", &[(0, Some(vec![1, 4]))]).is_err());
     drain.signal(Signal::INT);
@@ -105,13 +107,13 @@ fn dead_and_replaced(cluster: &mut Cluster) {
         assert!(held.as_u64() >= Some(3), "{next}");
     }
     succeed(cluster, "rebalance --undo --yes");
-    wait_at_rest(cluster, |all| all.iter().all(|of| !of.contains(&4)));
+    wait_at_rest(cluster, |all| all.iter().all(|replicas| !replicas.contains(&4)));
 }
 
 /// Waits until all brokers show these replicas, and wants only the operator's throttle.
 fn wait_at_rest(cluster: &Cluster, is_right: impl Fn(Vec<Vec<NodeId>>) -> bool) {
     cluster.wait_partitions(TOPIC, "the replicas", MINUTE, |partitions| {
-        is_right(partitions.iter().map(|of| of.replicas.clone()).collect())
+        is_right(partitions.iter().map(|partition| partition.replicas.clone()).collect())
     });
     wait::until("the throttle to be gone", MINUTE, || match throttles(cluster) {
         left if left == [OWN_RATE] => Ok(()),

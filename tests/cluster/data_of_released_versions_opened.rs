@@ -439,7 +439,7 @@ fn records(cluster: &Cluster, topic: &str, partitions: i32) -> String {
                         let _ = writeln!(text, "{partition} {offset} {time:?} {key} {value}");
                     }
                     Some(Err(KafkaError::PartitionEOF(_))) => return Ok(()),
-                    other => return Err(format!("{:?}", other.map(|it| it.map(|_| ())))),
+                    other => return Err(format!("{:?}", other.map(|polled| polled.map(|_| ())))),
                 }
             }
         });

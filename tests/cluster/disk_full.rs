@@ -36,7 +36,8 @@ fn full(name: &str, pick: impl FnOnce(&Cluster) -> i32) {
     let admin = Admin::new(others.iter().map(|id| run.cluster.node(*id).client_port()).collect());
     wait::until("the leaders to leave the full disk", MINUTE, || {
         let partitions = admin.partitions(TOPIC)?;
-        let elsewhere = |of: &PartitionState| of.leader.is_some_and(|leader| leader != victim);
+        let elsewhere =
+            |partition: &PartitionState| partition.leader.is_some_and(|leader| leader != victim);
         if partitions.iter().all(elsewhere) { Ok(()) } else { Err(format!("{partitions:?}")) }
     });
     run.wait_progress(MINUTE);
@@ -48,7 +49,8 @@ fn full(name: &str, pick: impl FnOnce(&Cluster) -> i32) {
     run.cluster.wait_in_sync(TOPIC, MINUTE);
     // They come back by themselves.
     run.cluster.wait_partitions(TOPIC, "the preferred leaders", MINUTE, |partitions| {
-        let preferred = |of: &PartitionState| of.leader == of.replicas.first().copied();
+        let preferred =
+            |partition: &PartitionState| partition.leader == partition.replicas.first().copied();
         partitions.iter().all(preferred)
     });
     run.wait_progress(MINUTE);

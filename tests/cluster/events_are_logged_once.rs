@@ -71,7 +71,10 @@ fn levels_change(cluster: &mut Cluster) {
     cluster.tool_output(alter).expect("the same level");
     assert_eq!(cluster.node(1).output().matches("log level of root to WARN").count(), 1);
     for line in lines(cluster, 1).iter().filter(|line| line["level"] == "DEBUG") {
-        assert!(line["target"].as_str().is_some_and(|of| of.starts_with("millrace_rpc")), "{line}");
+        assert!(
+            line["target"].as_str().is_some_and(|target| target.starts_with("millrace_rpc")),
+            "{line}"
+        );
     }
 }
 

@@ -31,8 +31,8 @@ fn every_node_replaced() {
         let admin = run.cluster.admin();
         let all = [admin.partitions(TOPIC)?, admin.partitions("__consumer_offsets")?].concat();
         let is_even = (4..=7).all(|id| {
-            let held = all.iter().filter(|of| of.replicas.contains(&id)).count();
-            (held, all.iter().filter(|of| of.replicas[0] == id).count()) == (6, 2)
+            let held = all.iter().filter(|partition| partition.replicas.contains(&id)).count();
+            (held, all.iter().filter(|partition| partition.replicas[0] == id).count()) == (6, 2)
         });
         if is_even { Ok(()) } else { Err(format!("{all:?}")) }
     });

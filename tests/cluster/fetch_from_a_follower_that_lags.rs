@@ -48,7 +48,8 @@ fn fetch_from_a_follower_that_lags() {
     cluster.admin().create_topic(&topic).expect("a live cluster");
     cluster.wait_in_sync("lag", MINUTE);
     let bootstrap = cluster.bootstrap();
-    let [leader, follower] = [1, 3].map(|id| cluster.node(id).client_port());
+    let leader = cluster.node(1).client_port();
+    let follower = cluster.node(3).client_port();
     send_one(&bootstrap, "lag", 0, b"one", "all").expect("all replicas are there");
     wait::until("the follower to serve what it has", MINUTE, || {
         let answer = fetch(follower, 0);

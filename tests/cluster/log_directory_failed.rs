@@ -47,11 +47,11 @@ fn directories(cluster: &Cluster, id: NodeId) -> BTreeMap<PathBuf, i16> {
 /// Waits until exactly these replicas of the victim are out of sync and lead nothing.
 fn wait_lost(cluster: &Cluster, victim: NodeId, lost: &BTreeSet<i32>) {
     cluster.wait_partitions(TOPIC, "the lost replicas to be out", MINUTE, |partitions| {
-        let right = |of: &PartitionState| {
-            if lost.contains(&of.index) {
-                !of.isr.contains(&victim) && of.leader.is_some_and(|at| at != victim)
+        let right = |partition: &PartitionState| {
+            if lost.contains(&partition.index) {
+                !partition.isr.contains(&victim) && partition.leader.is_some_and(|at| at != victim)
             } else {
-                of.isr.len() == 3 && of.leader.is_some()
+                partition.isr.len() == 3 && partition.leader.is_some()
             }
         };
         partitions.iter().all(right)

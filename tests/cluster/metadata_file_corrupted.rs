@@ -25,7 +25,7 @@ fn metadata_files(data: &Path) -> Vec<PathBuf> {
             }
         }
     }
-    let length = |file: &PathBuf| file.metadata().map_or(0, |of| of.len());
+    let length = |file: &PathBuf| file.metadata().map_or(0, |metadata| metadata.len());
     files.sort_by_key(|file| std::cmp::Reverse(length(file)));
     files
 }

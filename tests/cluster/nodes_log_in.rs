@@ -16,7 +16,9 @@ fn options(mechanism: &str, module: &str) -> Options {
         "org.apache.kafka.common.security.{module} required username=node password=\"{PASSWORD}\" \
          user_node=\"{PASSWORD}\";"
     );
-    let jaas = |of| format!("listener.name.{of}.{}.sasl.jaas.config", mechanism.to_lowercase());
+    let jaas = |listener| {
+        format!("listener.name.{listener}.{}.sasl.jaas.config", mechanism.to_lowercase())
+    };
     Options::three()
         .with("offsets.topic.num.partitions", "1")
         .listener("INTERNAL", "SASL_PLAINTEXT")

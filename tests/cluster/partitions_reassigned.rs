@@ -39,9 +39,9 @@ fn reassign(run: &Run, partitions: impl Iterator<Item = i32>, to: Option<[NodeId
 
 /// Waits until nothing moves any more and the partitions lie where they should, all in sync.
 fn wait_there(run: &Run, there: impl Fn(i32) -> [NodeId; 2]) {
-    let arrived = |of: &PartitionState| {
-        let replicas = there(of.index);
-        of.replicas == replicas && of.isr == replicas.into()
+    let arrived = |partition: &PartitionState| {
+        let replicas = there(partition.index);
+        partition.replicas == replicas && partition.isr == replicas.into()
     };
     run.cluster.wait_partitions(TOPIC, "the replicas to be there", MINUTE, |partitions| {
         partitions.iter().all(arrived)
@@ -127,15 +127,15 @@ fn brokers_killed_while_partitions_move() {
         _ => [3, 4],
     };
     run.cluster.wait_partitions(TOPIC, "the moves to end", MINUTE, |partitions| {
-        let end = |of: &PartitionState| {
-            let mut is = of.replicas.clone();
-            let mut wanted = there(of.index).to_vec();
+        let end = |partition: &PartitionState| {
+            let mut is = partition.replicas.clone();
+            let mut wanted = there(partition.index).to_vec();
             // A cancel keeps the order of what is there, as in Kafka.
-            if of.index < 2 {
+            if partition.index < 2 {
                 is.sort_unstable();
                 wanted.sort_unstable();
             }
-            is == wanted && of.isr.len() == 2
+            is == wanted && partition.isr.len() == 2
         };
         partitions.iter().all(end)
     });

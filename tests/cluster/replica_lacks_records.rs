@@ -71,8 +71,10 @@ fn remove(cluster: &mut Cluster, broker: NodeId, segments: &[(&str, i64)]) {
 /// The bytes of all segments that a broker has of a topic.
 fn segments(cluster: &Cluster, broker: NodeId, topic: &str) -> Vec<u8> {
     let folder = cluster.node(broker).partition(&format!("{topic}-0"));
-    let paths = fs::read_dir(folder).expect("the replica exists").flatten().map(|it| it.path());
-    let mut logs = Vec::from_iter(paths.filter(|it| it.extension().is_some_and(|is| is == "log")));
+    let paths =
+        fs::read_dir(folder).expect("the replica exists").flatten().map(|entry| entry.path());
+    let mut logs =
+        Vec::from_iter(paths.filter(|path| path.extension().is_some_and(|is| is == "log")));
     logs.sort();
     logs.iter().flat_map(|path| fs::read(path).expect("it can be read")).collect()
 }
@@ -184,7 +186,7 @@ fn damage_is_named(cluster: &Cluster) {
     verify(cluster, "", 1, &expected);
     let printed = verify(cluster, "--topic one --partition 0 -o json", 1, &[]);
     let first: serde_json::Value =
-        printed.lines().next().and_then(|it| it.parse().ok()).expect("JSON");
+        printed.lines().next().and_then(|line| line.parse().ok()).expect("JSON");
     assert_eq!(first["replicas"][0]["broker"], 1);
     assert_eq!(
         first["replicas"][0]["lacking"],

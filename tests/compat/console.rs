@@ -64,7 +64,8 @@ fn piped(mut command: Command, input: &Path, output: &Path) -> String {
 fn keys_and_values(bench: &mut Bench) {
     bench.make_topic("console", vec![vec![1, 2, 3]], Vec::new());
     let folder = tempfile::tempdir().expect("a temporary directory");
-    let [input, output] = ["in", "out"].map(|name| folder.path().join(name));
+    let input = folder.path().join("in");
+    let output = folder.path().join("out");
     let mut lines = File::create(&input).expect("it can be made");
     for (key, value) in
         [("a", "one"), ("b", "zwei — три"), ("", "no key"), ("c", ""), ("a", "last")]
@@ -161,7 +162,9 @@ fn digest(path: &Path) -> (u64, u64) {
 fn hundred_megabytes(bench: &mut Bench) {
     bench.make_topic("text", vec![vec![2, 3, 1]], Vec::new());
     let folder = tempfile::tempdir().expect("a temporary directory");
-    let [input, said, output] = ["in", "said", "out"].map(|name| folder.path().join(name));
+    let input = folder.path().join("in");
+    let said = folder.path().join("said");
+    let output = folder.path().join("out");
     let lines = write_text(&input).to_string();
     let bootstrap = bench.bootstrap();
     let producer = ["--bootstrap-server", &bootstrap, "--topic", "text"];

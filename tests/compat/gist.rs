@@ -11,7 +11,8 @@ pub fn gist(text: &str) -> String {
     let mut previous = "";
     for whole in text.lines() {
         if whole.starts_with("$ ") || whole.starts_with("exit status ") {
-            (in_errors, in_usage) = (false, false);
+            in_errors = false;
+            in_usage = false;
         }
         let marked = whole.strip_prefix("2> ").or_else(|| whole.strip_prefix("2>"));
         let line = marked.unwrap_or(whole);

@@ -175,7 +175,8 @@ impl Realm {
 
     fn command(&self, program: impl AsRef<OsStr>, arguments: &[&str]) -> Command {
         let mut command = Command::new(program);
-        let variables = ["KRB5_CONFIG", "KRB5_KDC_PROFILE"].map(|of| (of, self.path("krb5.conf")));
+        let variables =
+            ["KRB5_CONFIG", "KRB5_KDC_PROFILE"].map(|variable| (variable, self.path("krb5.conf")));
         command.args(arguments).envs(variables);
         command
     }

@@ -234,8 +234,12 @@ fn keyed_records(terminal: &Terminal) {
         "bin/kafka-console-consumer.sh --bootstrap-server localhost:9092 --topic keyed \
          --from-beginning --property print.key=true --max-messages 3 2>/dev/null",
     );
-    let of = |key: &str| read.lines().filter(|line| line.starts_with(key)).count();
-    assert_eq!((of("a\t"), of("b\t"), read.lines().count()), (2, 1, 3), "{read}");
+    let count_with_key = |key: &str| read.lines().filter(|line| line.starts_with(key)).count();
+    assert_eq!(
+        (count_with_key("a\t"), count_with_key("b\t"), read.lines().count()),
+        (2, 1, 3),
+        "{read}"
+    );
     let place = |line: &str| read.find(line).unwrap_or_else(|| panic!("no {line} in {read}"));
     assert!(place("a\t1") < place("a\t3"), "{read}");
 }

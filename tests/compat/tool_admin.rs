@@ -95,18 +95,18 @@ fn blank_numbers(text: &str) -> String {
 
 fn quorum(bench: &mut Bench) {
     let tool = "kafka-metadata-quorum.sh";
-    for (case, of) in
+    for (case, arguments) in
         [("quorum-status", "describe --status"), ("quorum-replication", "describe --replication")]
     {
-        let mut printed = bench.run(tool, of);
+        let mut printed = bench.run(tool, arguments);
         // Lines that hold only numbers that move are compared by their shape, members by their ids.
         let lines: Vec<String> = printed.output.lines().map(shape_of_quorum_line).collect();
         let mut lines = lines;
-        if of.contains("replication") {
+        if arguments.contains("replication") {
             lines[1..].sort();
         }
         printed.output = lines.join("\n") + "\n";
-        bench.same_text(case, &format!("{tool} {of}"), &printed);
+        bench.same_text(case, &format!("{tool} {arguments}"), &printed);
     }
     let controllers: Vec<String> = bench
         .cluster

@@ -112,21 +112,21 @@ fn loggers(bench: &mut Bench) {
 
 fn topic(bench: &mut Bench) {
     bench.make_topic("settings", vec![vec![1, 2, 3]], Vec::new());
-    let of = "--entity-type topics --entity-name settings";
-    bench.same("configs-topic-describe", TOOL, &format!("{of} --describe"));
+    let entity = "--entity-type topics --entity-name settings";
+    bench.same("configs-topic-describe", TOOL, &format!("{entity} --describe"));
     let add = "--alter --add-config max.message.bytes=800000,min.insync.replicas=1";
-    bench.same("configs-topic-alter", TOOL, &format!("{of} {add}"));
-    bench.same("configs-topic-describe-altered", TOOL, &format!("{of} --describe"));
+    bench.same("configs-topic-alter", TOOL, &format!("{entity} {add}"));
+    bench.same("configs-topic-describe-altered", TOOL, &format!("{entity} --describe"));
     let delete = "--alter --delete-config min.insync.replicas";
-    bench.same("configs-topic-delete", TOOL, &format!("{of} {delete}"));
-    bench.same("configs-topic-describe-deleted", TOOL, &format!("{of} --describe"));
+    bench.same("configs-topic-delete", TOOL, &format!("{entity} {delete}"));
+    bench.same("configs-topic-describe-deleted", TOOL, &format!("{entity} --describe"));
     let bad = "--alter --add-config max.message.bytes=many";
-    bench.same("configs-topic-bad-value", TOOL, &format!("{of} {bad}"));
+    bench.same("configs-topic-bad-value", TOOL, &format!("{entity} {bad}"));
     let unknown = "--alter --add-config no.such.setting=1";
-    bench.same("configs-topic-unknown", TOOL, &format!("{of} {unknown}"));
+    bench.same("configs-topic-unknown", TOOL, &format!("{entity} {unknown}"));
     let nowhere = "--entity-type topics --entity-name nowhere --describe";
     bench.same("configs-topic-nowhere", TOOL, nowhere);
-    let all = format!("{of} --describe --all");
+    let all = format!("{entity} --describe --all");
     let mut printed = bench.run(TOOL, &all);
     let is_known =
         |line: &&str| !NEWER_SETTINGS.iter().any(|name| line.trim_start().starts_with(name));
@@ -141,13 +141,13 @@ fn broker(bench: &mut Bench) {
     for expected in ["  node.id=1 ", "  log.dirs=", "  message.max.bytes=1048588 "] {
         assert!(all.output.contains(expected), "no {expected} in\n{}", all.output);
     }
-    let of = "--entity-type brokers --entity-default";
+    let entity = "--entity-type brokers --entity-default";
     bench.same(
         "configs-brokers-alter",
         TOOL,
-        &format!("{of} --alter --add-config message.max.bytes=2000000"),
+        &format!("{entity} --alter --add-config message.max.bytes=2000000"),
     );
-    bench.same("configs-brokers-describe", TOOL, &format!("{of} --describe"));
+    bench.same("configs-brokers-describe", TOOL, &format!("{entity} --describe"));
     let one = "--entity-type brokers --entity-name 2";
     bench.same(
         "configs-broker-alter",
@@ -163,22 +163,22 @@ fn broker(bench: &mut Bench) {
     bench.same(
         "configs-brokers-delete",
         TOOL,
-        &format!("{of} --alter --delete-config message.max.bytes"),
+        &format!("{entity} --alter --delete-config message.max.bytes"),
     );
-    bench.same("configs-brokers-describe-deleted", TOOL, &format!("{of} --describe"));
+    bench.same("configs-brokers-describe-deleted", TOOL, &format!("{entity} --describe"));
     bench.same("configs-broker-read-only", TOOL, &format!("{one} --alter --add-config node.id=7"));
 }
 
 fn group(bench: &mut Bench) {
     const NAME: &str = "settings-group";
-    let of = format!("--entity-type groups --entity-name {NAME}");
-    let describe = format!("{of} --describe");
+    let entity = format!("--entity-type groups --entity-name {NAME}");
+    let describe = format!("{entity} --describe");
     bench.same("configs-group-describe", TOOL, &describe);
     let mut member = Member::default();
     member.wait_told(bench, NAME, 500);
     let add = "--alter --add-config consumer.heartbeat.interval.ms=1500,\
                consumer.session.timeout.ms=9000";
-    bench.same("configs-group-alter", TOOL, &format!("{of} {add}"));
+    bench.same("configs-group-alter", TOOL, &format!("{entity} {add}"));
     bench.same("configs-group-describe-altered", TOOL, &describe);
     member.wait_told(bench, NAME, 1500);
     for (case, setting) in [
@@ -187,10 +187,10 @@ fn group(bench: &mut Bench) {
         ("no-number", "consumer.session.timeout.ms=often"),
         ("unknown", "no.such.setting=1"),
     ] {
-        let add = format!("{of} --alter --add-config {setting}");
+        let add = format!("{entity} --alter --add-config {setting}");
         bench.same(&format!("configs-group-{case}"), TOOL, &add);
     }
-    let delete = format!("{of} --alter --delete-config consumer.heartbeat.interval.ms");
+    let delete = format!("{entity} --alter --delete-config consumer.heartbeat.interval.ms");
     bench.same("configs-group-delete", TOOL, &delete);
     bench.same("configs-group-describe-deleted", TOOL, &describe);
     member.wait_told(bench, NAME, 500);

@@ -27,24 +27,24 @@ fn partitions(bench: &mut Bench) {
     let ours = unpack("tests/cluster/formats/2.tar.gz");
     let kafkas = written_by_kafka();
     for (data, transactional) in [(&*ours.path().join("data"), "ledger"), (kafkas.path(), "txn")] {
-        let of = |topic, suffix| format!("--files {}", files(data, topic, suffix));
+        let files_option = |topic, suffix| format!("--files {}", files(data, topic, suffix));
         let lines = [
-            of("", ".log"),
-            of(transactional, ".log") + " --deep-iteration",
-            of("", ".snapshot"),
-            of("", "index"),
-            of("", "index") + " --verify-index-only",
-            of("", "index") + " --index-sanity-check",
-            of("p", ".log") + " --print-data-log",
-            of("p", ".log") + " --max-bytes 300",
-            of("compacted", ".log") + " --print-data-log --skip-record-metadata",
-            of("compacted", ".log") + " --key-decoder-class",
-            of("plain", ".log")
+            files_option("", ".log"),
+            files_option(transactional, ".log") + " --deep-iteration",
+            files_option("", ".snapshot"),
+            files_option("", "index"),
+            files_option("", "index") + " --verify-index-only",
+            files_option("", "index") + " --index-sanity-check",
+            files_option("p", ".log") + " --print-data-log",
+            files_option("p", ".log") + " --max-bytes 300",
+            files_option("compacted", ".log") + " --print-data-log --skip-record-metadata",
+            files_option("compacted", ".log") + " --key-decoder-class",
+            files_option("plain", ".log")
                 + " --value-decoder-class org.apache.kafka.tools.api.IntegerDecoder",
-            of("__consumer", ".log") + " --offsets-decoder",
-            of("__consumer", ".log") + " --offsets-decoder --skip-record-metadata",
-            of("compacted", ".log") + " --offsets-decoder",
-            of("plain", ".metadata"),
+            files_option("__consumer", ".log") + " --offsets-decoder",
+            files_option("__consumer", ".log") + " --offsets-decoder --skip-record-metadata",
+            files_option("compacted", ".log") + " --offsets-decoder",
+            files_option("plain", ".metadata"),
         ];
         compare(bench, DUMP, "", &lines);
     }
@@ -82,7 +82,8 @@ fn damage(bench: &mut Bench) {
 
 fn metadata(bench: &mut Bench) {
     let folder = unpack("tests/compat/kafka-metadata.tar.gz");
-    let [log, snapshot] = [".log", ".checkpoint"].map(|end| files(folder.path(), "", end));
+    let log = files(folder.path(), "", ".log");
+    let snapshot = files(folder.path(), "", ".checkpoint");
     compare(bench, DUMP, "--cluster-metadata-decoder --files", &[&log, &snapshot]);
     let commands = [
         "ls",

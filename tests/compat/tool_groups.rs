@@ -72,7 +72,8 @@ fn moves_and_describes(bench: &mut Bench) {
 fn moves_for_real(bench: &mut Bench) {
     fill(bench, "really");
     let folder = tempfile::tempdir().expect("a temporary directory");
-    let [plan, exported] = ["plan", "exported"].map(|name| folder.path().join(name));
+    let plan = folder.path().join("plan");
+    let exported = folder.path().join("exported");
     fs::write(&plan, "really,0,7\n").expect("it can be written");
     let group = "--reset-offsets --group real-mover";
     let to_four = format!("{group} --topic really --to-offset 4 --execute");

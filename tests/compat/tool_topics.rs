@@ -48,7 +48,7 @@ fn replicas(line: &str) -> Vec<String> {
     let list = |name| field(name).split(',').map(str::to_owned).collect::<Vec<_>>();
     let replicas = list("Replicas:");
     let in_sync = list("Isr:");
-    let set = |of: &[String]| of.iter().cloned().collect::<BTreeSet<_>>();
+    let set = |brokers: &[String]| brokers.iter().cloned().collect::<BTreeSet<_>>();
     assert_eq!(set(&replicas).len(), 3, "{line}");
     assert_eq!(set(&replicas), set(&in_sync), "{line}");
     assert_eq!(field("Leader:"), replicas[0], "{line}");

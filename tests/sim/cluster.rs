@@ -299,8 +299,8 @@ impl Cluster {
             return false;
         }
         self.looked_for_rot = self.now;
-        let broker = self.brokers.iter().find(|it| it.id == rot.broker);
-        let is_mended = broker.is_some_and(|it| rot.is_mended(&it.machine.disk));
+        let broker = self.brokers.iter().find(|broker| broker.id == rot.broker);
+        let is_mended = broker.is_some_and(|broker| rot.is_mended(&broker.machine.disk));
         if is_mended {
             event!("what rotted on broker {} is mended", rot.broker);
             self.rot = None;

@@ -126,8 +126,6 @@ impl Options {
             from = Some(to_lean(from.unwrap_or_else(fresh_seed)));
         }
         if only_churn {
-            let to_churn =
-                |seed| if churn::is_alone(seed) { seed } else { FIRST_CHURN_SEED + seed };
             seed = seed.map(to_churn);
             from = Some(to_churn(from.unwrap_or_else(fresh_seed)));
         }
@@ -143,4 +141,9 @@ impl Options {
         };
         Ok(Options { task, aloud, planted, most_faults, alone, scenario })
     }
+}
+
+/// Moves a seed into the range of those that run churn alone, unless it is there already.
+fn to_churn(seed: u64) -> u64 {
+    if churn::is_alone(seed) { seed } else { FIRST_CHURN_SEED + seed }
 }

@@ -153,7 +153,7 @@ impl Client {
                 // Where one replica is enough, its disk may be the only one with everything.
                 configs.remove("min.insync.replicas");
             }
-            if self.book.open().bits_flip && TOPICS.iter().any(|it| it.name == topic.name) {
+            if self.book.open().bits_flip && TOPICS.iter().any(|plain| plain.name == topic.name) {
                 configs.insert("segment.ms".to_owned(), CLOSED_SOON_MS.to_owned());
             }
             let new = NewTopic {

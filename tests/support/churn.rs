@@ -88,7 +88,7 @@ impl Churn {
     pub async fn load(&self) {
         let topics = self.plan.topics.iter();
         let mut clients =
-            Vec::from_iter(topics.map(|it| producers::run(self.clone(), it.clone()).boxed()));
+            Vec::from_iter(topics.map(|topic| producers::run(self.clone(), topic.clone()).boxed()));
         clients.extend((0..self.plan.readers).map(|_| readers::run(self.clone()).boxed()));
         clients.extend(admin::DUTIES.map(|duty| admin::run(self.clone(), duty).boxed()));
         clients.push(offsets::run(self.clone()).boxed());
@@ -99,14 +99,15 @@ impl Churn {
     /// and each group has its offset. Never gives up; [`Ledger::pending`] says what is missing.
     pub async fn conclude(&self) {
         let topics = self.plan.topics.iter();
-        let mut clients =
-            Vec::from_iter(topics.map(|it| readers::read_back(self.clone(), it.clone()).boxed()));
+        let mut clients = Vec::from_iter(
+            topics.map(|topic| readers::read_back(self.clone(), topic.clone()).boxed()),
+        );
         clients.push(offsets::read_back(self.clone()).boxed());
         self.run_all(clients).await;
     }
 
     async fn run_all(&self, clients: Vec<impl Future<Output = ()> + Send + 'static>) {
-        let tasks = Vec::from_iter(clients.into_iter().map(|it| self.host.tasks.spawn(it)));
+        let tasks = Vec::from_iter(clients.into_iter().map(|client| self.host.tasks.spawn(client)));
         for task in tasks {
             task.await.expect("a client does not panic");
         }

@@ -85,7 +85,7 @@ pub fn forbidden_arrows(tree: &Tree) -> Vec<String> {
         if FREE.contains(&name.as_str()) {
             continue;
         }
-        let Some((_, allowed)) = ARROWS.iter().find(|(of, _)| *of == name) else {
+        let Some((_, allowed)) = ARROWS.iter().find(|(user, _)| *user == name) else {
             findings.push(format!(
                 "crates/{name}: not in the table of tests/tidy/arrows.rs; a new crate first gets \
                  its place in the architecture, so that the arrows stay a picture one can hold"
@@ -115,8 +115,8 @@ pub fn impure_dependencies(tree: &Tree) -> Vec<String> {
             continue;
         }
         for used in dependencies(manifest) {
-            let family = |of: &str| used == of || used.starts_with(&format!("{of}-"));
-            if IMPURE.iter().any(|of| family(of)) {
+            let family = |impure: &str| used == impure || used.starts_with(&format!("{impure}-"));
+            if IMPURE.iter().any(|impure| family(impure)) {
                 findings.push(format!(
                     "crates/{name}/Cargo.toml: {name} is pure and must not list {used}: its \
                      decisions are replayed from a log and from a seed, which only works if time, \

@@ -186,14 +186,19 @@ impl Admin {
         self.set_config((4, ""), key, value)
     }
 
-    fn set_config(&self, of: (i8, &str), key: &str, value: Option<&str>) -> Result<(), String> {
+    fn set_config(
+        &self,
+        resource: (i8, &str),
+        key: &str,
+        value: Option<&str>,
+    ) -> Result<(), String> {
         let config = incremental::AlterableConfig::default()
             .with_name(text(key))
             .with_config_operation(i8::from(value.is_none()))
             .with_value(value.map(text));
         let resource = incremental::AlterConfigsResource::default()
-            .with_resource_type(of.0)
-            .with_resource_name(text(of.1))
+            .with_resource_type(resource.0)
+            .with_resource_name(text(resource.1))
             .with_configs(vec![config]);
         let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
         let answer = self.ask(&request, 1)?;
@@ -340,9 +345,10 @@ impl Admin {
         if partition.error_code != 0 || partition.leader_id.0 < 0 {
             return Err(format!("error {} describing the quorum", partition.error_code));
         }
-        let member = |of: &kafka_protocol::messages::describe_quorum_response::ReplicaState| {
-            QuorumMember { node: of.replica_id.0, log_end: of.log_end_offset }
-        };
+        let member =
+            |replica: &kafka_protocol::messages::describe_quorum_response::ReplicaState| {
+                QuorumMember { node: replica.replica_id.0, log_end: replica.log_end_offset }
+            };
         Ok(QuorumState {
             leader: partition.leader_id.0,
             epoch: partition.leader_epoch,
@@ -404,8 +410,8 @@ impl Admin {
         let states = answer.results.iter().map(|result| DirectoryState {
             path: result.log_dir.to_string(),
             error: result.error_code,
-            partitions: result.topics.iter().flat_map(|of| names_of(of, false)).collect(),
-            futures: result.topics.iter().flat_map(|of| names_of(of, true)).collect(),
+            partitions: result.topics.iter().flat_map(|topic| names_of(topic, false)).collect(),
+            futures: result.topics.iter().flat_map(|topic| names_of(topic, true)).collect(),
         });
         Ok(states.collect())
     }
@@ -436,8 +442,9 @@ impl Admin {
 
 fn names_of(topic: &directories::DescribeLogDirsTopic, future: bool) -> Vec<String> {
     let partitions = topic.partitions.iter();
-    let partitions = partitions.filter(|of| of.is_future_key == future);
-    let names = partitions.map(|of| format!("{}-{}", topic.name.as_str(), of.partition_index));
+    let partitions = partitions.filter(|partition| partition.is_future_key == future);
+    let names = partitions
+        .map(|partition| format!("{}-{}", topic.name.as_str(), partition.partition_index));
     names.collect()
 }
 
@@ -461,6 +468,6 @@ fn partitions_of(answer: &MetadataResponse) -> Result<Vec<PartitionState>, Strin
     Ok(partitions)
 }
 
-fn text(of: &str) -> StrBytes {
-    StrBytes::from_string(of.to_owned())
+fn text(value: &str) -> StrBytes {
+    StrBytes::from_string(value.to_owned())
 }

@@ -345,8 +345,9 @@ impl Cluster {
     /// Waits until all replicas of the topic are in sync.
     pub fn wait_in_sync(&self, topic: &str, limit: Duration) {
         self.wait_partitions(topic, "all replicas in sync", limit, |partitions| {
-            let in_sync =
-                |of: &PartitionState| of.leader.is_some() && of.isr.len() == of.replicas.len();
+            let in_sync = |state: &PartitionState| {
+                state.leader.is_some() && state.isr.len() == state.replicas.len()
+            };
             !partitions.is_empty() && partitions.iter().all(in_sync)
         });
     }
@@ -396,8 +397,8 @@ impl Cluster {
         let admin = self.admin();
         wait::until("a leader", Duration::from_secs(30), || {
             let partitions = admin.partitions(topic)?;
-            let found = partitions.iter().find(|of| of.index == partition);
-            found.and_then(|of| of.leader).ok_or_else(|| format!("{partitions:?}"))
+            let found = partitions.iter().find(|state| state.index == partition);
+            found.and_then(|state| state.leader).ok_or_else(|| format!("{partitions:?}"))
         })
     }
 

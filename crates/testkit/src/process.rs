@@ -32,7 +32,7 @@ impl Process {
     /// When it cannot be started.
     pub fn start(mut command: Command, log: &Path) -> Process {
         let output = append(log);
-        let log_from = output.metadata().map_or(0, |of| of.len());
+        let log_from = output.metadata().map_or(0, |metadata| metadata.len());
         let errors = output.try_clone().expect("a file handle can be doubled");
         let child = command
             .process_group(0)

@@ -62,7 +62,8 @@ impl Bucket {
     /// Makes requests wait whose path has this part.
     pub fn hold(&self, part: Option<&'static str>) {
         let mut state = self.state.lock();
-        (state.hold, state.held) = (part, 0);
+        state.hold = part;
+        state.held = 0;
     }
 
     /// How many requests began to wait since then.

@@ -71,7 +71,8 @@ pub fn send(producer: &Writer, topic: &str, partition: i32, numbers: Range<i64>)
 
 /// Takes offsets of partition 0 as a restore does, in a cluster of one broker.
 pub fn skip(cluster: &Cluster, topic: &'static str, offsets: Range<i64>) -> ErrorCode {
-    let [from, to] = [offsets.start, offsets.end].map(millrace_model::Offset);
+    let from = millrace_model::Offset(offsets.start);
+    let to = millrace_model::Offset(offsets.end);
     let data =
         PartitionProduceData::default().with_records(Some(restored::filler(from, to).freeze()));
     let topic = TopicProduceData::default().with_name(TopicName(topic.into()));
@@ -123,8 +124,9 @@ pub fn read(cluster: &Cluster, partitions: &[(&str, i32)], isolation: &str) -> V
                 (record.key(), record.payload()).hash(&mut hash);
                 let headers = record.headers().expect("each record has a header");
                 headers.iter().for_each(|header| (header.key, header.value).hash(&mut hash));
-                let place =
-                    partitions.iter().position(|it| *it == (record.topic(), record.partition()));
+                let place = partitions
+                    .iter()
+                    .position(|partition| *partition == (record.topic(), record.partition()));
                 let log = &mut logs[place.expect("it is assigned")];
                 log.records.push((record.offset(), record.timestamp(), hash.finish()));
             }
@@ -154,6 +156,9 @@ pub fn positions(cluster: &Cluster, partitions: &[(&str, i32)]) -> Vec<String> {
     let found = wait::until("the positions", MINUTE, || {
         consumer.committed_offsets(wanted.clone(), MINUTE).map_err(|error| error.to_string())
     });
-    let committed = found.elements().into_iter().filter(|it| it.offset() != Offset::Invalid);
-    committed.map(|it| format!("{} {:?} {}", it.topic(), it.offset(), it.metadata())).collect()
+    let committed =
+        found.elements().into_iter().filter(|element| element.offset() != Offset::Invalid);
+    committed
+        .map(|element| format!("{} {:?} {}", element.topic(), element.offset(), element.metadata()))
+        .collect()
 }

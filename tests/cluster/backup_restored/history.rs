@@ -69,7 +69,11 @@ fn lost_records_are_noticed(cluster: &mut Cluster) {
     let earlier = cluster.folder().join("earlier");
     cluster.stop(1);
     assert!(
-        Command::new("cp").arg("-r").args([&data, &earlier]).status().is_ok_and(|it| it.success())
+        Command::new("cp")
+            .arg("-r")
+            .args([&data, &earlier])
+            .status()
+            .is_ok_and(|status| status.success())
     );
     cluster.restart(1);
     send(&writer(cluster, None), "events", 0, 0..10);

@@ -56,7 +56,7 @@ pub fn report(path: &PathBuf) -> String {
     for ((what, unit), values) in rows {
         let cell = |system: &str| match values.get(system) {
             None => "".to_owned(),
-            Some(of) => format!("{} {unit}", spread(of)),
+            Some(values) => format!("{} {unit}", spread(values)),
         };
         let ratio = match (values.get("kafka"), values.get("millrace")) {
             (Some(kafka), Some(ours)) => format!("{:.2}", median(ours) / median(kafka)),

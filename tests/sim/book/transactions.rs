@@ -86,7 +86,8 @@ pub struct FetchedOffset {
 impl TransactionBook {
     /// The transactions whose commit was confirmed, or of which a client has seen a part.
     pub fn committed(&self) -> BTreeSet<usize> {
-        let confirmed = (0..self.all.len()).filter(|it| self.all[*it].commit == Commit::Confirmed);
+        let confirmed =
+            (0..self.all.len()).filter(|index| self.all[*index].commit == Commit::Confirmed);
         let read = self.readings.iter().flat_map(|reading| reading.records.values());
         let fetched = self.offsets.iter().filter_map(|offset| offset.found);
         confirmed.chain(read.map(|(number, _)| *number)).chain(fetched).collect()

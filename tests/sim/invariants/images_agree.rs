@@ -23,8 +23,8 @@ impl Invariant for Check {
         let mut findings = Vec::new();
         for broker in &view.brokers {
             let version = broker.image.version();
-            let of = (broker.id, broker.node.incarnation);
-            match self.last.insert(of, version) {
+            let process = (broker.id, broker.node.incarnation);
+            match self.last.insert(process, version) {
                 Some(before) if before == version => continue,
                 Some(before) if before > version => findings.push(format!(
                     "broker {} went back from image {before} to {version}",

@@ -23,8 +23,9 @@ impl Invariant for Check {
                 };
                 for member in &view.brokers {
                     let registered = image.broker(millrace_model::BrokerId(member.id));
-                    let is_this_process =
-                        registered.is_some_and(|it| it.incarnation == member.node.incarnation);
+                    let is_this_process = registered.is_some_and(|registration| {
+                        registration.incarnation == member.node.incarnation
+                    });
                     let counts = partition.isr.iter().any(|broker| broker.get() == member.id);
                     if !counts || !is_this_process || member.damaged {
                         continue;

@@ -22,7 +22,7 @@ impl Invariant for Check {
             let name = format!("{}-{}", place.0, place.1);
             let hosts = &book.transactions.leaders[&place].replicas;
             for broker in
-                cluster.brokers.iter().filter(|it| hosts.iter().any(|id| id.get() == it.id))
+                cluster.brokers.iter().filter(|broker| hosts.iter().any(|id| id.get() == broker.id))
             {
                 let log = segments(&*broker.machine.disk.mount(), &name).map_err(|e| e.to_string());
                 let wrong = log.and_then(|log| self.read(&log.concat())).err();

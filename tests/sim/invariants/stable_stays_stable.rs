@@ -28,7 +28,8 @@ impl Invariant for Check {
                     .push(format!("{place:?} went from {highest} to {stable} in epoch {epoch}"));
             }
             if matches!(state.role, Role::Leader { .. } | Role::Follower(_)) {
-                (*newest, *highest) = (epoch.max(*newest), stable.max(*highest));
+                *newest = epoch.max(*newest);
+                *highest = stable.max(*highest);
             }
         }
         findings

@@ -20,8 +20,10 @@ impl Invariant for Check {
                 let Some(offset) = offset.filter(|_| !is_replaceable(*place, label)) else {
                     continue;
                 };
-                let mut passed =
-                    book.readings.iter().filter(|it| it.place == *place && it.position > offset);
+                let mut passed = book
+                    .readings
+                    .iter()
+                    .filter(|reading| reading.place == *place && reading.position > offset);
                 if passed.any(|reading| reading.records.get(&offset) != Some(&label)) {
                     findings.push(format!(
                         "a consumer missed record {index} of {number}: {transaction:?}"

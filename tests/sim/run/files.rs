@@ -33,7 +33,7 @@ impl Run {
         {
             self.looked_at_files = self.cluster.now;
             let sound =
-                self.disks().into_iter().filter(|it| !ledger.faulty_disks.contains(&it.broker));
+                self.disks().into_iter().filter(|disk| !ledger.faulty_disks.contains(&disk.broker));
             findings.extend(sound.flat_map(|disk| files::check_recovery_points(&disk, plan)));
         }
         findings
@@ -90,13 +90,16 @@ impl Run {
     /// The partitions of the workloads and of the internal topics.
     fn partitions(&self, image: &Image) -> Vec<Partition> {
         let compacted = ("cleanup.policy", "compact");
-        let ordinary =
-            self.cluster.topics.iter().map(|it| (it.name, it.configs.contains(&compacted)));
+        let ordinary = self
+            .cluster
+            .topics
+            .iter()
+            .map(|topic| (topic.name, topic.configs.contains(&compacted)));
         let churned = self.cluster.churn.iter().flat_map(|plan| &plan.topics);
         let internal = [(GROUP_OFFSETS, true), (transactions::STATE, true)];
         let mut partitions = Vec::new();
         for (name, compacts) in
-            ordinary.chain(churned.map(|it| (it.name, it.compacts))).chain(internal)
+            ordinary.chain(churned.map(|topic| (topic.name, topic.compacts))).chain(internal)
         {
             let Some(topic) = image.topic_named(name) else { continue };
             partitions.extend(image.partitions_of(topic.id).map(|(id, partition)| Partition {

@@ -48,8 +48,8 @@ impl Run {
         let leaders = &book.transactions.leaders;
         transactions::topic_names().all(|name| {
             let topic = view.newest().and_then(|image| image.topic_named(name));
-            topic.is_some_and(|it| {
-                (0..it.partitions).all(|index| leaders.contains_key(&(name, index)))
+            topic.is_some_and(|topic| {
+                (0..topic.partitions).all(|index| leaders.contains_key(&(name, index)))
             })
         })
     }

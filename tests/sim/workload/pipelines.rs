@@ -62,7 +62,7 @@ async fn keep_pipelining(client: Client, topic: Topic, part: u64) {
     let mut rng = client.rng(part);
     let mut producer: Option<Identity> = None;
     while client.stage() == Stage::Load {
-        let known = producer.take().filter(|it| !it.unused.is_empty());
+        let known = producer.take().filter(|producer| !producer.unused.is_empty());
         let identity = match known {
             Some(identity) if rng.random_bool(0.7) => identity,
             _ => match Identity::ask(&client, &topic).await {

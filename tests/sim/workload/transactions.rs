@@ -97,7 +97,11 @@ pub async fn prepare(cluster: &ClusterClient) {
     for key_type in [0, 1] {
         let coordinator_keys = vec![IDS[0].to_owned()];
         let request = FindCoordinatorRequest { key_type, coordinator_keys, ..Default::default() };
-        while !cluster.call(&request).await.is_ok_and(|it| it.coordinators[0].error_code == 0) {
+        while !cluster
+            .call(&request)
+            .await
+            .is_ok_and(|response| response.coordinators[0].error_code == 0)
+        {
             sleep(Duration::from_millis(20)).await;
         }
     }

@@ -179,7 +179,8 @@ impl Administrator {
 
     async fn reassign(&mut self) -> Result<(), ClientError> {
         let (name, _) = self.target(|topic| topic.changes_brokers).await?;
-        let is_single = self.churn.plan.topics.iter().any(|it| it.name == name.0 && it.is_single);
+        let is_single =
+            self.churn.plan.topics.iter().any(|topic| topic.name == name.0 && topic.is_single);
         let mut brokers = Vec::from_iter(self.churn.directories.keys().copied().map(BrokerId));
         brokers.shuffle(&mut self.rng);
         brokers.truncate(if is_single { 1 } else { self.rng.random_range(2..4) });

@@ -222,7 +222,8 @@ fn read_segments(disk: &dyn Disk, folder: &Path) -> Result<(i64, Vec<Batch>), St
         }
         end = base;
         let bytes = read_file(disk, &folder.join(format!("{base:020}.log")), MAX_FILE_BYTES);
-        let batches = bytes.map_err(|error| error.to_string()).and_then(|it| batches::parse(&it));
+        let batches =
+            bytes.map_err(|error| error.to_string()).and_then(|bytes| batches::parse(&bytes));
         for batch in batches.map_err(|why| format!("a segment is damaged: {base}, {why}"))? {
             if batch.base < end {
                 return Err(format!("offsets go back in a file: from {end} to {}", batch.base));
@@ -249,7 +250,7 @@ impl Replica {
     /// It must have each committed record of the other replicas, or a newer one of that key.
     fn check_against(&self, all: &[Replica], compacts: bool) -> Result<(), String> {
         let own = BTreeMap::from_iter(
-            self.batches.iter().flat_map(|it| &it.records).map(|(at, it)| (at, it)),
+            self.batches.iter().flat_map(|batch| &batch.records).map(|(at, record)| (at, record)),
         );
         let newest = BTreeMap::from_iter(own.iter().map(|(offset, record)| (&record.key, *offset)));
         for other in all.iter().filter(|other| other.broker != self.broker) {

@@ -235,7 +235,9 @@ impl Log {
 
     /// Judges the batches in the files of one replica whose log begins at `start`.
     pub(super) fn check_stored(&mut self, start: i64, batches: &[Batch]) -> Result<(), String> {
-        if let Some((deletion, _)) = self.delete_firm.filter(|(it, _)| start < it.before) {
+        if let Some((deletion, _)) =
+            self.delete_firm.filter(|(deletion, _)| start < deletion.before)
+        {
             let before = deletion.before;
             return Err(format!("deleted records are back in the files: {start}..{before}"));
         }

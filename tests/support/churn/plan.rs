@@ -153,8 +153,11 @@ impl Topic {
         let mut settings = vec![
             ("cleanup.policy", policy.to_owned()),
             ("internal.segment.bytes", self.segment_bytes.to_string()),
-            ("retention.bytes", self.retention_bytes.map_or_else(unlimited, |it| it.to_string())),
-            ("retention.ms", self.retention_ms.map_or_else(unlimited, |it| it.to_string())),
+            (
+                "retention.bytes",
+                self.retention_bytes.map_or_else(unlimited, |bytes| bytes.to_string()),
+            ),
+            ("retention.ms", self.retention_ms.map_or_else(unlimited, |millis| millis.to_string())),
         ];
         settings.extend(self.drops_tombstones.then(|| ("delete.retention.ms", "100".to_owned())));
         settings.extend(self.is_single.then(|| ("min.insync.replicas", "1".to_owned())));

@@ -81,7 +81,8 @@ impl Producer {
         let connection = self.cluster.broker(route.partition.leader.ok_or(no_leader)?).await?;
         let id = route.id;
         let deletion = self.churn.ledger.lock().log(id, &self.topic).delete_acked;
-        let deletion = deletion.filter(|it| it.leader_epoch == route.partition.leader_epoch);
+        let deletion =
+            deletion.filter(|deletion| deletion.leader_epoch == route.partition.leader_epoch);
         let batches = Vec::from_iter((0..batches).map(|_| self.next_batch(id)));
         let churn = &self.churn;
         let topic = &self.topic;
@@ -113,7 +114,8 @@ impl Producer {
         let records = Vec::from_iter((0..count).map(|_| self.next_record()));
         let mut ledger = self.churn.ledger.lock();
         let fresh = (id, FIRST_PRODUCER_ID + i64::from(ledger.serials), 0);
-        let (_, producer_id, sequence) = self.identity.filter(|it| it.0 == id).unwrap_or(fresh);
+        let (_, producer_id, sequence) =
+            self.identity.filter(|identity| identity.0 == id).unwrap_or(fresh);
         self.identity = Some((id, producer_id, sequence + count as i32));
         let now = self.churn.host.clock.wall().get();
         let producer = self.topic.is_idempotent.then_some((producer_id, sequence));

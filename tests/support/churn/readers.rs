@@ -81,7 +81,8 @@ pub(super) async fn read_back(churn: Churn, topic: Topic) {
             Ok(route) if written == Some(route.id) => route,
             Ok(_) => {
                 wait_for("a last record to be acknowledged".to_owned());
-                (written, done) = (producer.produce(1).await, BTreeSet::new());
+                written = producer.produce(1).await;
+                done = BTreeSet::new();
                 continue;
             }
             Err(error) => {
@@ -94,7 +95,9 @@ pub(super) async fn read_back(churn: Churn, topic: Topic) {
                 continue;
             }
         };
-        let Some(&broker) = route.partition.replicas.iter().find(|it| !done.contains(*it)) else {
+        let Some(&broker) =
+            route.partition.replicas.iter().find(|replica| !done.contains(*replica))
+        else {
             break;
         };
         let source =
@@ -119,8 +122,9 @@ impl Source<'_> {
     }
 
     async fn read_all(&self) -> Result<(), String> {
-        let fetch =
-            async |from| self.fetch(from, READ_BACK_BYTES, 0).await.map_err(|it| it.to_string());
+        let fetch = async |from| {
+            self.fetch(from, READ_BACK_BYTES, 0).await.map_err(|error| error.to_string())
+        };
         let (_, end) = self.known_offsets();
         let at_end = fetch(end).await?;
         if at_end.high_watermark < end {

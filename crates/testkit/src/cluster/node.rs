@@ -53,11 +53,14 @@ impl<'a> Layout<'a> {
     pub fn of(options: &'a Options, folder: &'a Path, links: &'a Links) -> Layout<'a> {
         let mut ports = BTreeMap::new();
         for id in 1..=options.nodes as NodeId {
-            let [client, internal, controller] = [(); 3].map(|()| listener_port());
+            let client = listener_port();
+            let internal = listener_port();
+            let controller = listener_port();
             let mut internal_seen = internal;
             let mut controller_seen = controller;
             if options.proxied {
-                [internal_seen, controller_seen] = [(); 2].map(|()| listener_port());
+                internal_seen = listener_port();
+                controller_seen = listener_port();
                 links.proxy(id, internal_seen, internal);
                 links.proxy(id, controller_seen, controller);
             }

@@ -134,7 +134,7 @@ impl Producer {
             }],
             ..Default::default()
         };
-        let code = |it: &TxnOffsetCommitResponse| it.topics[0].partitions[0].error_code;
+        let code = |response: &TxnOffsetCommitResponse| response.topics[0].partitions[0].error_code;
         let to = self.route(group_of(self.id), 5);
         let sent = self.wire.ask(to, &request, code).await;
         self.checked("TxnOffsetCommit", sent).map(drop)
@@ -174,8 +174,10 @@ impl Producer {
                 group_id: id,
                 ..Default::default()
             };
-            let added =
-                self.wire.ask(to, &request, |it: &AddOffsetsToTxnResponse| it.error_code).await;
+            let added = self
+                .wire
+                .ask(to, &request, |response: &AddOffsetsToTxnResponse| response.error_code)
+                .await;
             return self.checked("AddOffsetsToTxn", added).map(drop);
         }
         let request = AddPartitionsToTxnRequest {
@@ -188,8 +190,8 @@ impl Producer {
             )],
             ..Default::default()
         };
-        let code = |it: &AddPartitionsToTxnResponse| {
-            it.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code
+        let code = |response: &AddPartitionsToTxnResponse| {
+            response.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code
         };
         let added = self.wire.ask(to, &request, code).await;
         self.checked("AddPartitionsToTxn", added).map(drop)
@@ -206,7 +208,11 @@ impl Producer {
             ..Default::default()
         };
         let to = self.route(coordinator_of(self.id), 5);
-        let ended = match self.wire.ask(to, &request, |it: &EndTxnResponse| it.error_code).await {
+        let ended = match self
+            .wire
+            .ask(to, &request, |response: &EndTxnResponse| response.error_code)
+            .await
+        {
             // The transaction has timed out.
             Err(ErrorCode::InvalidTxnState) if self.is_new && committed => {
                 Err(ErrorCode::ProducerFenced)
@@ -231,7 +237,10 @@ impl Producer {
             ..Default::default()
         };
         let to = (coordinator_of(self.id), 4, Delivery::Prompt);
-        let given = self.wire.ask(to, &request, |it: &InitProducerIdResponse| it.error_code).await;
+        let given = self
+            .wire
+            .ask(to, &request, |response: &InitProducerIdResponse| response.error_code)
+            .await;
         let given = self.checked("InitProducerId", given)?;
         self.go_on_as((given.producer_id, given.producer_epoch));
         // Rule 8 cannot order a late request on a connection that was never used under this epoch.
@@ -295,7 +304,7 @@ pub async fn produce(
         topic_data: vec![TopicProduceData { name, partition_data, ..Default::default() }],
         ..Default::default()
     };
-    let code = |it: &ProduceResponse| it.responses[0].partition_responses[0].error_code;
+    let code = |response: &ProduceResponse| response.responses[0].partition_responses[0].error_code;
     Ok(wire.ask(to, &request, code).await?.responses[0].partition_responses[0].base_offset)
 }
 

@@ -147,7 +147,9 @@ fn consume(data: PartitionData, reading: &mut Reading) -> i64 {
         let offset = header.base_offset.get();
         let producer = header.producer_id.get();
         skipped.extend(
-            aborted.extract_if(.., |it| it.first_offset <= offset).map(|it| it.producer_id),
+            aborted
+                .extract_if(.., |transaction| transaction.first_offset <= offset)
+                .map(|transaction| transaction.producer_id),
         );
         if marker_of(&batch) == Some(ControlType::Abort) {
             skipped.remove(&producer);
@@ -163,7 +165,9 @@ fn consume(data: PartitionData, reading: &mut Reading) -> i64 {
 /// not ask a deposed coordinator, since it has joined the group at the new one.
 async fn fetch_offset(client: &Client, id: &'static str) -> Option<()> {
     let place = group_of(id);
-    let counts = |it: &Transaction| it.id == id && it.has_offset && it.commit == Commit::Confirmed;
+    let counts = |transaction: &Transaction| {
+        transaction.id == id && transaction.has_offset && transaction.commit == Commit::Confirmed
+    };
     let confirmed = client.book.open().transactions.all.iter().rposition(counts);
     let leader = client.book.open().transactions.leaders[&place].clone();
     let topics = Some(vec![OffsetFetchRequestTopic {
