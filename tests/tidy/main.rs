@@ -5,6 +5,7 @@
 mod arrows;
 mod circles;
 mod layers;
+mod reader;
 mod rules;
 mod seams;
 mod secrets;
@@ -103,6 +104,21 @@ fn the_effect_of_each_setting_is_what_the_code_does() {
 #[test]
 fn cited_rules_are_defined() {
     expect_none(rules::undefined(&Tree::of_this_workspace()));
+}
+
+#[test]
+fn closure_arguments_say_what_they_are() {
+    expect_none(reader::unnamed_arguments(&Tree::of_this_workspace()));
+}
+
+#[test]
+fn each_value_has_its_own_let() {
+    expect_none(reader::packed_lets(&Tree::of_this_workspace()));
+}
+
+#[test]
+fn a_planted_bug_is_no_term_of_a_real_condition() {
+    expect_none(reader::planted_terms(&Tree::of_this_workspace()));
 }
 
 mod the_rules_themselves {
@@ -230,6 +246,30 @@ mod the_rules_themselves {
         assert_eq!(found("//! As rule 2 says, 7 times (rules 2 and 10).\n"), 0);
         assert_eq!(found("//! Rule 3.\n"), 1);
         assert_eq!(found("//! (rules 2, 4 to 10)\n"), 1);
+    }
+
+    #[test]
+    fn an_argument_named_it_or_of_is_found() {
+        let found = |code: &str| reader::unnamed_arguments(&tree("tests/a.rs", code)).len();
+        assert_eq!(found("a.map(|it| it.b).map(move |(c, of): D| c)"), 2);
+        assert_eq!(found("a.map(|item| Tree::of(item)).or_else(|| B::of(c)) // (|it| it)"), 0);
+    }
+
+    #[test]
+    fn a_let_of_several_values_is_found() {
+        let found = |code: &str| reader::packed_lets(&tree("tests/a.rs", code)).len();
+        assert_eq!(found("let (a, b) = (f(x, y), z);"), 1);
+        assert_eq!(found("let (Some(a), Some(b)) = (x, y) else { return };"), 0);
+        assert_eq!(found("if let (1, b) = (x, y) { (a, b) = (b, a); } let (c, d) = f(x, y);"), 0);
+    }
+
+    #[test]
+    fn a_planted_bug_in_a_real_condition_is_found() {
+        let found = |code: &str| reader::planted_terms(&tree("tests/a.rs", code)).len();
+        assert_eq!(found("if real && !Planted::A.is_here() {}"), 1);
+        assert_eq!(found("if Planted::A.is_here() || real {}"), 1);
+        assert_eq!(found("if Planted::A.is_here() && when || real {}"), 1);
+        assert_eq!(found("if Planted::A.is_here() && when {} real |= Planted::B.is_here();"), 0);
     }
 
     #[test]

@@ -73,7 +73,10 @@ impl Progress {
         self.is_slow = peer.is_some_and(|peer| peer.slow);
         self.is_gone = peer.is_none_or(|peer| peer.fenced);
         self.may_join |= Planted::FencedJoins.is_here();
-        if Planted::FencedJoins.is_here() || Planted::KeepsAcksAfterRestart.is_here() {
+        if Planted::FencedJoins.is_here() {
+            return;
+        }
+        if Planted::KeepsAcksAfterRestart.is_here() {
             return;
         }
         if restarted {
