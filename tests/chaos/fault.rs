@@ -78,7 +78,7 @@ impl Fault {
         }
     }
 
-    /// Lets it happen, and pass.
+    /// Lets the fault happen, and pass.
     pub fn happen(&self, cluster: &mut Cluster, chance: &mut Chance) {
         match self {
             Fault::Kill(one, pause) => kill_and_start(cluster, &[*one], *pause),

@@ -61,7 +61,7 @@ impl Golden {
         self.read(case).is_ok_and(|golden| golden.starts_with(&(self.compared)(text)))
     }
 
-    /// The same as [`Golden::check`] for the whole text of the file.
+    /// Compares `text` with the whole golden file of the case, or writes that file.
     pub fn check_text(&self, case: &str, text: &str) {
         let path = path(case);
         if self.write {

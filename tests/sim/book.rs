@@ -55,9 +55,9 @@ pub struct GroupBook {
 pub struct Book {
     /// By name.
     pub topics: BTreeMap<String, TopicBook>,
-    /// Of each group, by name.
+    /// The book of each group, by name.
     pub groups: BTreeMap<String, GroupBook>,
-    /// Of transactional clients.
+    /// The book of the transactional clients.
     pub transactions: transactions::TransactionBook,
     /// How often each error was met.
     pub errors: BTreeMap<String, u64>,
@@ -145,7 +145,7 @@ fn is_to_be_expected(error: &ClientError) -> bool {
 }
 
 impl TopicBook {
-    /// Its history, for the checks.
+    /// The topic's history, for the checks.
     pub fn history(&self, promise: Promise) -> History {
         let acked = match promise {
             Promise::Exact | Promise::Kept => self.acked.clone(),

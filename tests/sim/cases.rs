@@ -116,9 +116,11 @@ const PLANTED: &[&str] = &[
     "NamedBeforeRename",
     "ReadSkipsDeleted",
 ];
-/// Within so many ordinary seeds, or within the fixed lean seeds with churn.
+/// A planted bug must be found within so many ordinary seeds, or within the fixed lean seeds with
+/// churn.
 const PLANTED_SEEDS: u64 = 10;
-/// The same for a bug in a scenario. Its steps are fixed, but the pauses of jobs are not.
+/// A bug in a scenario must be found within so many seeds. The scenario's steps are fixed, but the
+/// pauses of jobs are not.
 const SCENARIO_SEEDS: u64 = 8;
 
 /// Seeds that every run of the tests has; planted bugs are looked for among them.
@@ -141,7 +143,7 @@ const FRESH: u64 = 5;
 /// The number of lean seeds that are the same every time, and of new ones.
 const LEAN: usize = 20;
 
-/// The same for lean seeds with churn.
+/// The number of lean seeds with churn that are the same every time, and of new ones.
 const CHURN: usize = 50;
 
 /// Runs the cases whose names contain `filter`.
@@ -221,7 +223,7 @@ fn disk_is_slow() -> Result<String, String> {
     alone(SLOW, "--slow-disk")
 }
 
-/// These seeds are sound with the one fault that `flag` names.
+/// Checks that `seeds` are sound with the one fault that `flag` names.
 fn alone(seeds: std::ops::RangeInclusive<u64>, flag: &str) -> Result<String, String> {
     for seed in seeds.clone() {
         let run = child::run(seed, &[flag]);

@@ -31,7 +31,7 @@ pub use logs::folder_of;
 
 /// The internal topic in which groups keep their offsets.
 pub const GROUP_OFFSETS: &str = "__consumer_offsets";
-/// Its partitions.
+/// The number of partitions of the offsets topic.
 pub const OFFSETS_PARTITIONS: i32 = 3;
 
 /// How often the simulation checks whether a changed batch is repaired.
@@ -48,13 +48,13 @@ pub const CLIENT_PORT: u16 = 9092;
 
 /// The state of a broker's process.
 pub enum Status {
-    /// There is none.
+    /// The broker has no process.
     Down,
-    /// It opens its directories.
+    /// The broker opens its directories.
     Starting,
-    /// It runs; this is what its request handlers share.
+    /// The broker runs; this is what its request handlers share.
     Running(Arc<Node>),
-    /// It ended by itself, for this reason.
+    /// The broker ended by itself, for this reason.
     Ended(String),
 }
 
@@ -66,9 +66,9 @@ fn set(shared: &SharedStatus, status: Status) {
 
 /// A broker and its machine.
 pub struct BrokerMachine {
-    /// Its number.
+    /// The id of the broker.
     pub id: i32,
-    /// Where it runs.
+    /// The machine on which the broker runs.
     pub machine: Machine,
     /// When it is to be started again, if it is not running.
     pub restart_at: Option<Duration>,
@@ -93,7 +93,7 @@ pub struct Cluster {
     pub brokers: Vec<BrokerMachine>,
     /// Where clients run.
     pub clients: Vec<Machine>,
-    /// Between all of them.
+    /// The network between all machines.
     pub network: SimNetwork,
     /// Traffic between brokers that is held up, in runs with transactions.
     pub stalls: Stalls,

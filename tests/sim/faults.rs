@@ -36,9 +36,9 @@ pub type Heal = Box<dyn FnOnce(&mut Cluster)>;
 pub struct Struck {
     /// For the trace.
     pub what: String,
-    /// How long it lasts.
+    /// How long the fault lasts.
     pub lasts: Duration,
-    /// Ends it.
+    /// Ends the fault.
     pub heal: Heal,
 }
 
@@ -59,7 +59,7 @@ impl Struck {
 
 /// A kind of fault.
 pub struct Kind {
-    /// Its name.
+    /// The name of this kind of fault.
     pub name: &'static str,
     /// How often it is drawn, relative to the other kinds.
     weight: u32,

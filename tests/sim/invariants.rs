@@ -30,13 +30,13 @@ use crate::workload::transactions;
 
 /// One broker at one moment.
 pub struct BrokerView {
-    /// Its number.
+    /// The id of the broker.
     pub id: i32,
-    /// What its request handlers share.
+    /// What the broker's request handlers share.
     pub node: Arc<Node>,
-    /// Its metadata.
+    /// The broker's metadata.
     pub image: Arc<Image>,
-    /// Its replicas.
+    /// The broker's replicas.
     pub replicas: Vec<(PartitionId, ReplicaState)>,
     /// Whether its disk may have lost what it had.
     pub damaged: bool,
@@ -44,7 +44,7 @@ pub struct BrokerView {
 
 /// The cluster at one moment.
 pub struct View {
-    /// Those that run.
+    /// The brokers that run.
     pub brokers: Vec<BrokerView>,
     /// Connections between all machines.
     pub connections: usize,
@@ -114,7 +114,7 @@ pub trait Invariant {
     }
 }
 
-/// Those for the run of this seed, by name.
+/// The invariants for the run of this seed, by name.
 pub fn all(seed: u64) -> Vec<(&'static str, Box<dyn Invariant>)> {
     let mut all: Vec<(_, Box<dyn Invariant>)> = vec![
         ("one leader an epoch", Box::<one_leader_an_epoch::Check>::default()),

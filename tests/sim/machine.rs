@@ -32,7 +32,7 @@ const DISK_MORE: Duration = Duration::from_millis(2);
 pub struct SharedClock(Arc<AtomicU64>);
 
 impl SharedClock {
-    /// Moves it.
+    /// Sets the clock.
     pub fn set(&self, now: Duration) {
         let micros = u64::try_from(now.as_micros()).unwrap_or(u64::MAX);
         self.0.store(micros, Ordering::Relaxed);
@@ -46,9 +46,9 @@ impl SharedClock {
 
 /// A machine of the simulation.
 pub struct Machine {
-    /// How others reach it.
+    /// The name by which others reach the machine.
     pub name: String,
-    /// What survives its processes.
+    /// What survives the machine's processes.
     pub disk: SimDisk,
     network: Arc<dyn Network>,
     all: SimNetwork,
@@ -65,7 +65,7 @@ pub struct Machine {
     pub paused: bool,
     /// Parts per million that its clocks run fast.
     pub drift_ppm: i64,
-    /// When it was last stepped.
+    /// When the machine was last stepped.
     stepped: Duration,
 }
 
@@ -97,7 +97,7 @@ impl Machine {
         machine
     }
 
-    /// Whether it runs a process.
+    /// Whether the machine runs a process.
     pub fn runs(&self) -> bool {
         self.process.is_some()
     }
@@ -114,7 +114,7 @@ impl Machine {
         self.disk_micros.1.store(micros(more), Ordering::Relaxed);
     }
 
-    /// It takes as long as it did in the beginning.
+    /// Makes the disk take as long as it did in the beginning.
     pub fn reset_disk_latency(&self) {
         self.set_disk_latency(DISK_LEAST, DISK_MORE);
     }

@@ -53,7 +53,7 @@ pub struct Options {
     pub scenario: Option<String>,
 }
 
-/// What it may say.
+/// What the command line may say.
 pub const USAGE: &str = "\
 sim [NAME]                      the cases of which the names contain NAME
 sim --seed N [--aloud]          one seed; --faults K leaves out all faults after the first K,

@@ -24,11 +24,11 @@ const DATA: &str = "/data";
 pub struct Batch {
     /// The file.
     pub path: PathBuf,
-    /// Where it begins there.
+    /// Where the batch begins in its file.
     pub at: u64,
-    /// Its first offset.
+    /// The first offset of the batch.
     base: i64,
-    /// All of it.
+    /// All bytes of the batch.
     pub bytes: Vec<u8>,
 }
 

@@ -31,7 +31,7 @@ use crate::{cases, planted, rot, seal, trace};
 /// What a run is made from.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// Everything else follows from it.
+    /// The seed from which everything else follows.
     pub seed: u64,
     /// Whether every event goes to standard error.
     pub aloud: bool,
@@ -90,9 +90,9 @@ impl fmt::Display for Figures {
 
 /// How long a cluster may take to form and to have its topics.
 const FORMATION: Duration = Duration::from_secs(20);
-/// How long it is under load and faults; an unoptimized build shows only that it can.
+/// How long a cluster is under load and faults; an unoptimized build shows only that it can.
 const TROUBLE: Duration = Duration::from_secs(if cases::OPTIMIZED { 20 } else { 3 });
-/// The same for a lean seed.
+/// How long the cluster of a lean seed is under load and faults.
 const LEAN_TROUBLE: Duration = Duration::from_secs(4);
 /// How long everything may take to be whole again when the faults are over, load going on.
 const HEALING: Duration = Duration::from_secs(40);

@@ -28,9 +28,9 @@ pub const KINDS: &[&str] = &[
 
 /// A file with something in it.
 pub struct SmallFile {
-    /// Where it is.
+    /// Where the file is.
     pub path: PathBuf,
-    /// What it holds.
+    /// What the file holds.
     pub bytes: Vec<u8>,
 }
 

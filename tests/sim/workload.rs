@@ -51,17 +51,17 @@ pub fn moves(seed: u64) -> bool {
 /// A topic of the workload.
 #[derive(Clone, Debug)]
 pub struct Topic {
-    /// Its name.
+    /// The name of the topic.
     pub name: &'static str,
     /// How many partitions.
     pub partitions: i32,
-    /// What is promised of it.
+    /// What is promised of the topic.
     pub promise: Promise,
     /// Settings that differ.
     pub configs: &'static [(&'static str, &'static str)],
 }
 
-/// Those without transactions: 12 partitions.
+/// The topics without transactions: 12 partitions.
 pub const TOPICS: &[Topic] = &[
     Topic {
         name: "exact",

@@ -89,7 +89,7 @@ impl GroupRun {
         run
     }
 
-    /// The topic that it reads.
+    /// The topic that the group reads.
     pub fn topic(&self) -> &str {
         &self.topic
     }
@@ -99,7 +99,7 @@ impl GroupRun {
         self.add_with(self.protocol, count);
     }
 
-    /// The same with members that speak another protocol.
+    /// Starts a process with `count` members that speak `protocol`.
     pub fn add_with(&mut self, protocol: Protocol, count: u32) {
         let members = Members::start(
             self.client,
@@ -126,7 +126,7 @@ impl GroupRun {
         self.gone.push(last);
     }
 
-    /// The same with the one that was started first.
+    /// Has the process that was started first leave its group and end.
     pub fn stop_first(&mut self) {
         let mut first = self.members.remove(0);
         first.stop();

@@ -51,7 +51,7 @@ impl Default for Pace {
 }
 
 impl Pace {
-    /// The same with one setting of librdkafka more.
+    /// Adds one setting of librdkafka.
     pub fn with(mut self, key: &str, value: &str) -> Pace {
         self.settings.insert(key.to_owned(), value.to_owned());
         self
@@ -61,9 +61,9 @@ impl Pace {
 /// What became of the records.
 #[derive(Clone, Debug, Default)]
 pub struct ProduceResponses {
-    /// Acknowledged.
+    /// The records that were acknowledged.
     pub acked: Vec<Placed>,
-    /// When.
+    /// When the acknowledgements came.
     pub times: AckTimes,
     /// Handed to the client and not acknowledged, so far or at all.
     pub open: BTreeSet<(i32, Mark)>,

@@ -91,7 +91,7 @@ impl Watch {
         Watch { stop, thread }
     }
 
-    /// What it was told.
+    /// Ends the watch and returns what it was told.
     pub fn finish(self) -> Watched {
         self.stop.store(true, Ordering::Relaxed);
         wait::joined("a watcher", STOPPING, self.thread)

@@ -35,7 +35,8 @@ impl Run {
         Run::on(name, Cluster::start(options), workload)
     }
 
-    /// The same on a cluster that runs already.
+    /// Loads a cluster that runs already; returns when every partition has had acknowledgements
+    /// and all replicas are in sync.
     pub fn on(name: &str, cluster: Cluster, workload: &Workload) -> Run {
         let ids = cluster.ids();
         let topic = NewTopic {
@@ -99,7 +100,8 @@ impl Run {
         self.wait_progress_of(&(0..self.partitions).collect::<Vec<_>>(), limit);
     }
 
-    /// The same for the partitions that the last fault did not hit.
+    /// Waits until each partition that the last fault did not hit has had twenty acknowledgements
+    /// more than now.
     pub fn wait_progress_of_others(&self, limit: Duration) {
         let others = (0..self.partitions).filter(|partition| !self.victims.contains(partition));
         self.wait_progress_of(&others.collect::<Vec<_>>(), limit);

@@ -31,7 +31,7 @@ impl SmallDisk {
         SmallDisk(folder)
     }
 
-    /// Where it is mounted.
+    /// Where the disk is mounted.
     pub fn path(&self) -> &Path {
         &self.0
     }

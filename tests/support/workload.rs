@@ -32,25 +32,25 @@ impl Default for Workload {
 }
 
 impl Workload {
-    /// The same with these nodes as preferred leaders.
+    /// Makes these nodes the preferred leaders.
     pub fn led_by(mut self, leaders: &[NodeId]) -> Workload {
         self.leaders = leaders.to_vec();
         self
     }
 
-    /// The same with replicas on these nodes only.
+    /// Places replicas on these nodes only.
     pub fn on(mut self, nodes: &[NodeId]) -> Workload {
         self.nodes = nodes.to_vec();
         self
     }
 
-    /// The same with one setting of the topic more.
+    /// Adds one setting of the topic.
     pub fn with(mut self, key: &'static str, value: &'static str) -> Workload {
         self.configs.push((key, value));
         self
     }
 
-    /// The same with one setting of the producers more.
+    /// Adds one setting of the producers.
     pub fn with_producer(mut self, key: &str, value: &str) -> Workload {
         self.pace = self.pace.with(key, value);
         self

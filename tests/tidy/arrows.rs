@@ -140,7 +140,7 @@ pub fn linked_packages() -> String {
     String::from_utf8_lossy(&listed.stdout).into_owned()
 }
 
-/// Those of [`linked_packages`] that should be there once, or not at all.
+/// The packages among [`linked_packages`] that should be there once, or not at all.
 pub fn duplicate_stacks(linked: &str) -> Vec<String> {
     let versions = |name: &str| {
         let lines = linked.lines().filter_map(|line| line.strip_prefix(name)?.strip_prefix(' '));

@@ -14,7 +14,7 @@ pub fn too_many(tree: &Tree) -> Vec<String> {
     exceeding(tree, LIMITS)
 }
 
-/// The same with other limits.
+/// Crates whose circles of modules exceed `limits`.
 pub fn exceeding(tree: &Tree, limits: &[(&str, usize)]) -> Vec<String> {
     let mut findings = Vec::new();
     for (name, uses) in uses_by_crate(tree) {

@@ -14,7 +14,7 @@ pub struct Source {
     pub path: PathBuf,
     /// As it stands on the disk.
     pub text: String,
-    /// The same number of lines, with comments, the contents of strings and `#[cfg(test)]` items
+    /// The text, line for line, with comments, the contents of strings and `#[cfg(test)]` items
     /// turned into blanks.
     pub code: String,
     /// Lines that stand outside of `#[cfg(test)]` items.

@@ -20,7 +20,7 @@ pub fn too_many(tree: &Tree) -> Vec<String> {
     exceeding(tree, LIMITS)
 }
 
-/// The same with other limits.
+/// Crates with more vague words than `limits` allows.
 pub fn exceeding(tree: &Tree, limits: &[(&str, usize)]) -> Vec<String> {
     let mut found: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for source in tree.sources() {

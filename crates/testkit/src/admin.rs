@@ -1,4 +1,4 @@
-//! Questions and orders to a cluster, asked of whichever broker answers.
+//! Admin requests to a cluster, sent to whichever broker answers.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -33,9 +33,9 @@ const PATIENCE: Duration = Duration::from_secs(3);
 /// One partition as a broker describes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionState {
-    /// Its number.
+    /// The index of the partition.
     pub index: i32,
-    /// Its leader, if it has one.
+    /// The partition's leader, if it has one.
     pub leader: Option<NodeId>,
     /// The leader's epoch.
     pub leader_epoch: i32,
@@ -59,7 +59,7 @@ pub struct QuorumMember {
 pub struct QuorumState {
     /// The active controller.
     pub leader: NodeId,
-    /// Its epoch.
+    /// The leader's epoch.
     pub epoch: i32,
     /// Who votes.
     pub voters: Vec<QuorumMember>,
@@ -70,7 +70,7 @@ pub struct QuorumState {
 /// A partition that is being moved, as a broker describes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Moving {
-    /// Its number.
+    /// The index of the partition.
     pub index: i32,
     /// Where it lies, what will leave included.
     pub replicas: Vec<NodeId>,
@@ -94,7 +94,7 @@ pub struct ListedOffset {
 /// A topic to be made.
 #[derive(Clone, Debug)]
 pub struct NewTopic<'a> {
-    /// Its name.
+    /// The name of the topic.
     pub name: &'a str,
     /// The replicas of each partition, preferred leader first; when empty, `partitions` of them
     /// are placed by the cluster.
@@ -103,20 +103,20 @@ pub struct NewTopic<'a> {
     pub partitions: i32,
     /// How many replicas each, without an assignment.
     pub replication: i16,
-    /// Its own settings.
+    /// The topic's own settings.
     pub configs: Vec<(&'a str, &'a str)>,
 }
 
 /// A log directory as its broker describes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DirectoryState {
-    /// Where it is.
+    /// The path of the log directory.
     pub path: String,
     /// Zero, or what is wrong with it.
     pub error: i16,
     /// The partitions in it, as `topic-0`.
     pub partitions: BTreeSet<String>,
-    /// Those that are on their way there.
+    /// The partitions that are being moved into the directory.
     pub futures: BTreeSet<String>,
 }
 

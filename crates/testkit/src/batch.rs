@@ -53,7 +53,7 @@ pub fn batch(values: &[&[u8]]) -> Vec<u8> {
     batch
 }
 
-/// The same as the first batch of a transactional producer with epoch 0.
+/// A batch of these values, as the first batch of a transactional producer with epoch 0.
 pub fn transactional(values: &[&[u8]], producer_id: i64, timestamp_ms: i64) -> Vec<u8> {
     const TRANSACTIONAL: u8 = 0x10;
     let mut batch = batch(values);

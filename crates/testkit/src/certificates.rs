@@ -50,12 +50,12 @@ impl Authority {
         Authority { folder }
     }
 
-    /// Where its files are.
+    /// The folder with the authority's files.
     pub fn folder(&self) -> &Path {
         self.folder.path()
     }
 
-    /// Its own certificate, as PEM.
+    /// The authority's own certificate, as PEM.
     pub fn certificate(&self) -> PathBuf {
         self.folder().join("ca.crt")
     }
@@ -66,8 +66,8 @@ impl Authority {
         self.issue_for(name, &format!("/CN={name}"), 365)
     }
 
-    /// The same for a subject such as `/O=Shop/CN=alice`; `name` only names the files. With 0 days
-    /// the certificate expires within a second.
+    /// A certificate for a subject such as `/O=Shop/CN=alice`; `name` only names the files. With
+    /// 0 days the certificate expires within a second.
     pub fn issue_for(&self, name: &str, subject: &str, days: u32) -> Identity {
         let request = format!("openssl req {NEW_KEY} -keyout {name}.key -out {name}.csr");
         run(self.folder(), &request, &["-subj", subject]);

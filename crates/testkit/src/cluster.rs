@@ -62,63 +62,63 @@ impl Options {
         }
     }
 
-    /// The same with proxies between the brokers.
+    /// Puts proxies between the brokers.
     pub fn proxied(mut self) -> Options {
         self.proxied = true;
         self
     }
 
-    /// The same with the default session timeout and the default times of the quorum.
+    /// Uses the default session timeout and the default times of the quorum.
     pub fn default_times(mut self) -> Options {
         self.short_times = false;
         self
     }
 
-    /// The same with one property more.
+    /// Sets one more property of the brokers.
     pub fn with(mut self, key: &str, value: &str) -> Options {
         self.properties.set(key, value);
         self
     }
 
-    /// The same with these properties more.
+    /// Sets all these properties of the brokers.
     pub fn with_all(mut self, properties: &Properties) -> Options {
         self.properties.merge(properties);
         self
     }
 
-    /// The same with one listener more on every node, or with another security protocol for
+    /// Adds a listener to every node, or sets another security protocol for
     /// `INTERNAL` or `CONTROLLER`. The harness itself asks at `PLAINTEXT`, as `User:ANONYMOUS`.
     pub fn listener(mut self, name: &str, protocol: &str) -> Options {
         self.listeners.insert(name.to_owned(), protocol.to_owned());
         self
     }
 
-    /// The same with a SCRAM user from the first start on (`format --add-scram`).
+    /// Adds a SCRAM user that exists from the first start on (`format --add-scram`).
     pub fn scram_user(mut self, mechanism: &str, name: &str, password: &str) -> Options {
         let user = format!("{mechanism}=[name={name},password={password}]");
         self.format_arguments.extend(["--add-scram".to_owned(), user]);
         self
     }
 
-    /// The same with an environment variable for the brokers.
+    /// Sets an environment variable for the brokers.
     pub fn variable(mut self, name: &str, value: &str) -> Options {
         self.environment.insert(name.to_owned(), value.to_owned());
         self
     }
 
-    /// The same with only the first so many nodes as controllers.
+    /// Makes only the first `controllers` nodes controllers.
     pub fn controllers(mut self, controllers: usize) -> Options {
         self.controllers = Some(controllers);
         self
     }
 
-    /// The same with the last so many nodes left out at first.
+    /// Leaves the last `spare` nodes out at first.
     pub fn spare(mut self, spare: usize) -> Options {
         self.spare = spare;
         self
     }
 
-    /// The same with so many nodes.
+    /// Sets the number of nodes.
     pub fn nodes(mut self, nodes: usize) -> Options {
         self.nodes = nodes;
         self

@@ -14,7 +14,7 @@ impl Properties {
         Properties::default()
     }
 
-    /// The same with `key` set to `value`, whatever it was.
+    /// Sets `key` to `value`, whatever it was.
     pub fn with(mut self, key: &str, value: impl fmt::Display) -> Properties {
         self.set(key, value);
         self
@@ -40,13 +40,13 @@ impl Properties {
         self.0.extend(others.0.clone());
     }
 
-    /// The same with all of `others`.
+    /// Adds all of `others`.
     pub fn and(mut self, others: &Properties) -> Properties {
         self.merge(others);
         self
     }
 
-    /// The same for one listener only: each key behind `listener.name.<listener>.`.
+    /// Limits the properties to one listener: puts each key behind `listener.name.<listener>.`.
     pub fn for_listener(self, listener: &str) -> Properties {
         let listener = listener.to_lowercase();
         let prefixed = |(key, value)| (format!("listener.name.{listener}.{key}"), value);

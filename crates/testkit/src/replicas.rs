@@ -41,7 +41,8 @@ pub fn differences(cluster: &Cluster, topic: &str) -> Vec<String> {
     findings
 }
 
-/// The same over logs that were read already: node, and the bytes of its segments in order.
+/// How the replicas of a partition differ, in logs that were read already. Each is given as its
+/// node and the bytes of its segments in order.
 pub fn differences_between(name: &str, replicas: &[(NodeId, Vec<Vec<u8>>)]) -> Vec<String> {
     let replicas: Vec<(NodeId, Result<Vec<Batch>, String>)> = replicas
         .iter()

@@ -21,7 +21,7 @@ pub fn succeeds(command: Command, expected: &str) -> String {
     ends(command, 0, expected).unwrap_or_else(|why| panic!("{why}"))
 }
 
-/// The same for a failure.
+/// Expects exit status 1 and a part of the output. Returns the whole output.
 pub fn fails(command: Command, expected: &str) -> String {
     ends(command, 1, expected).unwrap_or_else(|why| panic!("{why}"))
 }

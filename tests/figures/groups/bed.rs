@@ -12,7 +12,7 @@ use crate::frames::text;
 /// The internal topic.
 pub const OFFSETS: &str = "__consumer_offsets";
 
-/// Its partitions.
+/// The number of partitions of the offsets topic.
 pub const OFFSETS_PARTITIONS: i32 = 50;
 
 /// Patience with a busy machine.

@@ -55,17 +55,17 @@ impl Consumer {
         }
     }
 
-    /// How many partitions it owns.
+    /// How many partitions the consumer owns.
     pub fn owned(&self) -> usize {
         self.owned
     }
 
-    /// Its next heartbeat.
+    /// The consumer's next heartbeat.
     pub fn heartbeat(&self) -> Vec<u8> {
         frames::consumer_heartbeat(&self.group, &self.member, self.epoch, self.news.clone())
     }
 
-    /// Its join, or its next heartbeat.
+    /// The consumer's join, or its next heartbeat.
     pub fn next_frame(&self, topic: &str) -> Vec<u8> {
         match self.epoch {
             0 => frames::consumer_join(&self.group, &self.member, topic),

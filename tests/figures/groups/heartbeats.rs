@@ -19,7 +19,7 @@ const MEMBERS: usize = 10;
 /// Heartbeats in a second: each member's every three seconds, as clients of classic groups do.
 const PER_SECOND: u32 = 3333;
 
-/// The same for a system that is being warmed up.
+/// Heartbeats in a second while a system is being warmed up.
 const WARM_PER_SECOND: u32 = 9000;
 
 /// Classic groups.

@@ -24,9 +24,9 @@ const BEAT: Duration = Duration::from_millis(50);
 /// A member that has its share, and the port of its coordinator.
 #[derive(Clone, Debug)]
 pub struct Member {
-    /// Who it is.
+    /// Who the member is.
     pub who: Identity,
-    /// Where its coordinator listens.
+    /// Where the member's coordinator listens.
     pub port: u16,
 }
 

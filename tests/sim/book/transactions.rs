@@ -30,11 +30,11 @@ pub struct TransactionBook {
 pub struct Leader {
     /// The broker.
     pub broker: i32,
-    /// Its leader epoch.
+    /// The leader's epoch.
     pub epoch: LeaderEpoch,
     /// The brokers that have the partition.
     pub replicas: Vec<BrokerId>,
-    /// Its own replica.
+    /// The leader's own replica.
     pub replica: Weak<Replica>,
 }
 
@@ -43,11 +43,11 @@ pub struct Leader {
 pub struct Transaction {
     /// The transactional id, which is also the name of its group.
     pub id: &'static str,
-    /// Its records, each with its offset once it is acknowledged.
+    /// The transaction's records, each with its offset once it is acknowledged.
     pub records: Vec<(Place, Option<i64>)>,
     /// Whether it has sent its own number as the offset of its group.
     pub has_offset: bool,
-    /// How far its commit got.
+    /// How far the transaction's commit got.
     pub commit: Commit,
 }
 
@@ -59,7 +59,7 @@ pub enum Commit {
     NotAsked,
     /// The producer has asked, and does not know the outcome.
     Asked,
-    /// The coordinator has confirmed it.
+    /// The coordinator has confirmed the commit.
     Confirmed,
 }
 
@@ -69,7 +69,7 @@ pub struct Reading {
     pub place: Place,
     /// The records that it kept, by offset.
     pub records: BTreeMap<i64, Label>,
-    /// It has read everything before this offset; `i64::MAX` if it read to the end of the run.
+    /// Everything before this offset was read; `i64::MAX` if reading lasted to the end of the run.
     pub position: i64,
 }
 

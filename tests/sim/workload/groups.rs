@@ -29,7 +29,7 @@ enum Protocol {
 /// A group of the workload.
 #[derive(Debug)]
 pub struct Group {
-    /// Its id.
+    /// The id of the group.
     pub name: &'static str,
     /// What it reads; all of it counts.
     pub topic: &'static str,
@@ -38,7 +38,7 @@ pub struct Group {
     protocol: Protocol,
 }
 
-/// All of them.
+/// All groups of the workload.
 pub const GROUPS: &[Group] = &[
     Group { name: "told", topic: "kept", partitions: 4, protocol: Protocol::Consumer },
     Group { name: "agreed", topic: "exact", partitions: 5, protocol: Protocol::Classic },

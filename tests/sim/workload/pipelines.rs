@@ -131,12 +131,12 @@ struct Pipeline {
     partition: i32,
     identity: Identity,
     next: i32,
-    /// In their order.
+    /// The batches, in their order.
     batches: VecDeque<Batch>,
     under_way: FuturesUnordered<BoxFuture<'static, ProduceResult>>,
     /// The last known leader.
     leader: Option<(TopicId, Connection)>,
-    /// That was wrong.
+    /// Whether the last known leader turned out to be wrong.
     misled: bool,
     /// How long a broker may take, as it is told.
     limit: Duration,

@@ -36,7 +36,7 @@ pub const FIRST_MIXED_SEED: u64 = 100_000_000;
 
 /// The internal topic of transaction coordinators.
 pub const STATE: &str = "__transaction_state";
-/// Its partitions.
+/// The number of partitions of the transaction state topic.
 pub const STATE_PARTITIONS: i32 = 2;
 /// The longest `transaction.timeout.ms` of a producer.
 pub const TIMEOUT: Duration = Duration::from_secs(1);

@@ -43,7 +43,7 @@ impl Duty {
         }
     }
 
-    /// The name of its successes.
+    /// The name under which the duty's successes are counted.
     fn counted_as(self) -> &'static str {
         match self {
             Duty::Trim => "deletions of records",

@@ -16,26 +16,26 @@ const SERIAL: &[u8] = b"n";
 /// A record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
-    /// Its key.
+    /// The record's key.
     pub key: Option<Vec<u8>>,
-    /// Its value; none in a tombstone.
+    /// The record's value; none in a tombstone.
     pub value: Option<Vec<u8>>,
-    /// Its number among all records that the workload has sent; none in other records.
+    /// The record's number among all that the workload has sent; none in other records.
     pub serial: Option<u32>,
 }
 
 /// A batch with a valid checksum.
 #[derive(Clone, Debug)]
 pub struct Batch {
-    /// Its first offset. Compaction may have removed that record.
+    /// The batch's first offset. Compaction may have removed that record.
     pub base: i64,
-    /// The offset after it.
+    /// The offset after the batch.
     pub end: i64,
     /// The epoch of the leader that appended it.
     pub leader_epoch: i32,
     /// Whether it belongs to a transaction, or ends one.
     pub is_transactional: bool,
-    /// Its records by offset; none if it is compressed.
+    /// The batch's records by offset; none if it is compressed.
     pub records: Vec<(i64, Record)>,
 }
 

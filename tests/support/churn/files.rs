@@ -23,7 +23,7 @@ const LOG_STARTS: &str = "log-start-offset-checkpoint";
 pub struct BrokerDisk {
     /// `node.id`.
     pub broker: i32,
-    /// Its files.
+    /// The broker's files.
     pub disk: Arc<dyn Disk>,
     /// `log.dirs`.
     pub directories: Vec<PathBuf>,
@@ -31,13 +31,13 @@ pub struct BrokerDisk {
 
 /// A partition whose replicas were all in sync before the brokers stopped.
 pub struct Partition {
-    /// The name of its topic.
+    /// The name of the partition's topic.
     pub topic: String,
-    /// The id of its topic.
+    /// The id of the partition's topic.
     pub id: TopicId,
-    /// Its number.
+    /// The index of the partition.
     pub index: i32,
-    /// Whether its topic is compacted.
+    /// Whether the partition's topic is compacted.
     pub compacts: bool,
     /// The brokers that must have it.
     pub replicas: Vec<i32>,
@@ -87,7 +87,7 @@ pub fn check(
     findings
 }
 
-/// The same for the recovery points of the plan's topics, at any moment: a start must find the batches
+/// Checks the recovery points of the plan's topics, at any moment: a start must find the batches
 /// and the leader epochs before them. Nothing may write to the disk meanwhile.
 pub fn check_recovery_points(broker: &BrokerDisk, plan: &Plan) -> Vec<String> {
     let mut findings = Vec::new();
@@ -247,7 +247,7 @@ impl Replica {
         Ok(())
     }
 
-    /// It must have each committed record of the other replicas, or a newer one of that key.
+    /// A replica must have each committed record of the others, or a newer one of that key.
     fn check_against(&self, all: &[Replica], compacts: bool) -> Result<(), String> {
         let own = BTreeMap::from_iter(
             self.batches.iter().flat_map(|batch| &batch.records).map(|(at, record)| (at, record)),

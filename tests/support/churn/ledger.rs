@@ -61,7 +61,7 @@ pub(super) struct Log {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Deletion {
     pub(super) before: i64,
-    /// The leader that acknowledged it.
+    /// The leader that acknowledged the deletion.
     pub(super) broker: i32,
     pub(super) leader_epoch: LeaderEpoch,
 }
@@ -69,7 +69,7 @@ pub(super) struct Deletion {
 struct Sent {
     record: Record,
     timestamp_ms: i64,
-    /// Its share of its batch, rounded up.
+    /// The record's share of its batch, rounded up.
     bytes: u64,
     offset: Option<i64>,
 }

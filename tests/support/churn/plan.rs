@@ -10,7 +10,7 @@ use rand::{Rng, SeedableRng};
 /// A topic with one partition.
 #[derive(Clone, Debug)]
 pub struct Topic {
-    /// Its name.
+    /// The name of the topic.
     pub name: &'static str,
     /// Whether it has one replica only, so that no other replica can hide what a start gets wrong.
     pub is_single: bool,
@@ -18,7 +18,7 @@ pub struct Topic {
     pub compacts: bool,
     /// Whether `cleanup.policy` has `delete`.
     pub deletes: bool,
-    /// Whether it gets DeleteRecords.
+    /// Whether the topic gets DeleteRecords.
     pub is_trimmed: bool,
     /// Whether it is deleted and made anew.
     pub is_remade: bool,
@@ -35,7 +35,7 @@ pub struct Topic {
     /// The records of each batch, if all batches have one size. A position in one file is then the
     /// start of a batch in another file too.
     pub equal_batches: Option<usize>,
-    /// Whether its producer is idempotent.
+    /// Whether the topic's producer is idempotent.
     pub is_idempotent: bool,
     /// The longest pause of its producer, in milliseconds.
     pub pause_ms: u64,
@@ -75,7 +75,7 @@ const PROPERTIES: &[(&str, &[&str])] = &[
     ("millrace.scrub.interval.ms", &["1000"]),
 ];
 
-/// The same for topics.
+/// Settings of topics, each with the values that a seed chooses from.
 const SETTINGS: &[(&str, &[&str])] = &[
     ("index.interval.bytes", &["1", "300", "4096"]),
     ("preallocate", &["false", "false", "true"]),
@@ -142,7 +142,7 @@ impl Topic {
         Topic { retention_bytes: None, retention_ms: None, ..self }
     }
 
-    /// Its settings for CreateTopics.
+    /// The topic's settings for CreateTopics.
     pub fn settings(&self) -> BTreeMap<String, String> {
         let policy = match (self.compacts, self.deletes) {
             (true, true) => "compact,delete",

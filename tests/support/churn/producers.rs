@@ -143,7 +143,8 @@ impl Producer {
     }
 }
 
-/// It names the topic by its id, so that a late batch cannot reach the next topic of that name.
+/// The request names the topic by its id, so that a late batch cannot reach the next topic of that
+/// name.
 fn request(id: TopicId, batch: &[u8], timeout: Duration) -> ProduceRequest<'_> {
     let partition = PartitionProduceData { records: Some(batch), ..Default::default() };
     let topic =

@@ -143,7 +143,7 @@ impl Members {
         self.said().owned.iter().filter(|owned| **owned > 0).count()
     }
 
-    /// The last lines it said.
+    /// The last lines that the process printed.
     pub fn tail(&self, lines: usize) -> String {
         match &self.kind {
             Kind::Process { process, .. } => process::tail(&process.output(), lines),

@@ -247,7 +247,7 @@ impl Node {
         command
     }
 
-    /// Its number.
+    /// The id of the node.
     pub fn id(&self) -> NodeId {
         self.id
     }
@@ -352,7 +352,7 @@ impl Node {
         self.ready_after
     }
 
-    /// Starts it without waiting.
+    /// Starts the node without waiting.
     pub fn start(&mut self) {
         assert!(!self.is_running(), "node {} runs already", self.id);
         let log = self.folder.join("output");

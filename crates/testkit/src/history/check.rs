@@ -11,9 +11,9 @@ pub enum Violation {
     Lost(Placed),
     /// An acknowledged record is there, at another offset than its producer was told.
     Moved {
-        /// Where it was acknowledged.
+        /// Where the record was acknowledged.
         acked: Placed,
-        /// Where it lies.
+        /// The offset at which the record lies.
         found: i64,
     },
     /// A record of an idempotent producer is there more than once.
@@ -51,7 +51,7 @@ pub enum Violation {
     },
     /// The high watermark went back.
     WatermarkWentBack {
-        /// Of which partition.
+        /// The index of the partition.
         partition: i32,
         /// From where.
         from: i64,
@@ -60,7 +60,7 @@ pub enum Violation {
     },
     /// Two leaders in one epoch.
     TwoLeaders {
-        /// Of which partition.
+        /// The index of the partition.
         partition: i32,
         /// In which epoch.
         epoch: i32,

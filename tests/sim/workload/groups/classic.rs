@@ -352,7 +352,7 @@ impl Classic {
     }
 }
 
-/// Its version, then itself, as members of a group write what is for each other.
+/// A message behind its version, as members of a group write what is for each other.
 fn versioned(message: &impl Message) -> Result<Bytes, ClientError> {
     let mut writer = Writer::new();
     writer.i16(0);

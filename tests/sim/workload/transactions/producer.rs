@@ -36,7 +36,7 @@ use crate::workload::Client;
 pub struct Producer {
     /// What becomes of its next Produce, TxnOffsetCommit or EndTxn.
     pub next: Delivery,
-    /// Its producer id and epoch.
+    /// The producer id and epoch.
     pub identity: (i64, i16),
     client: Client,
     wire: Wire,

@@ -32,12 +32,12 @@ pub type TxnResponse<T = ()> = Result<T, ErrorCode>;
 /// What becomes of a request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Delivery {
-    /// It is sent at once.
+    /// The request is sent at once.
     #[default]
     Prompt,
-    /// It is held up on its connection. The client sends it again on a new one.
+    /// The request is held up on its connection. The client sends it again on a new one.
     Twice,
-    /// It is held up on its connection. The client gives it up.
+    /// The request is held up on its connection. The client gives it up.
     Abandoned,
 }
 
