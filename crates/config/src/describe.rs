@@ -3,8 +3,9 @@
 
 use millrace_host::properties::Properties;
 
+use crate::names::row_of;
 use crate::rules::needs_restart;
-use crate::settings::{CLUSTER_WIDE, Settings, Source, row_of};
+use crate::settings::{CLUSTER_WIDE, Settings, Source};
 use crate::table::{Property, Scope, Update, properties, property};
 use crate::topic;
 

@@ -4,10 +4,10 @@
 #[cfg(test)]
 mod tests;
 
-use crate::listener_settings::split_prefix;
+use crate::names::{fold_case, row_of, split_prefix};
 use crate::rules::needs_restart;
 use crate::security::Layer;
-use crate::settings::{CLUSTER_WIDE, fold_case, row_of};
+use crate::settings::CLUSTER_WIDE;
 use crate::table::{Effect, Property, Scope, Update, properties, property};
 use crate::{ConfigError, Sources, environment, refuse, suggestion, topic};
 

@@ -79,8 +79,3 @@ impl<'a> ListenerSettings<'a> {
         ConfigError(format!("Invalid value for configuration {}: {why}", self.spelling(key)))
     }
 }
-
-/// Splits a property with a listener's prefix into the listener, in lower case, and the rest.
-pub(super) fn split_prefix(name: &str) -> Option<(&str, &str)> {
-    name.strip_prefix("listener.name.")?.split_once('.')
-}

@@ -6,9 +6,9 @@ use millrace_metadata::decide::ConfigRules;
 use millrace_metadata::{Refusal, Resource, ResourceKind};
 use millrace_model::{ErrorCode, TopicName};
 
-use crate::listener_settings::split_prefix;
+use crate::names::{row_of, split_prefix};
 use crate::security::Layer;
-use crate::settings::{Settings, row_of};
+use crate::settings::Settings;
 use crate::table::{Effect, Property, Scope, Update, property};
 use crate::topic;
 use crate::valid::Kind;

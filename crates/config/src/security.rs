@@ -4,8 +4,7 @@
 use millrace_host::tls::ALLOW_SHA1;
 use millrace_security::{JaasEntry, Mechanism};
 
-use crate::listener_settings::split_prefix;
-use crate::settings::row_of;
+use crate::names::{row_of, split_prefix};
 use crate::table::Effect;
 use crate::{Config, Key, Reasons, SecurityProtocol, Settings, Sources, broker};
 

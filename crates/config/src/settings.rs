@@ -1,19 +1,15 @@
 //! The values of a broker's settings: those of its start, and those that the cluster changed since.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use millrace_host::properties::Properties;
 use millrace_metadata::{Image, Resource, config_names};
 use millrace_model::BrokerId;
-use millrace_security::jaas_file_path;
 
 use crate::key::{FitsIn, Key};
-use crate::listener_settings::split_prefix;
-use crate::sources::Sources;
-use crate::table::{self, Effect, Property, Scope, property};
-use crate::unsupported::Unsupported;
-use crate::{ConfigError, Reasons, providers, refuse};
+use crate::names::{fold_case, row_of};
+use crate::table::{Effect, Scope, property};
 
 /// Settings that the controller decides replication by. They hold for a topic or for the whole
 /// cluster, never for one broker.
@@ -54,53 +50,9 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// Checks the settings of a start. Returns with them warnings about those without effect.
-    pub fn load(sources: &Sources) -> Result<(Settings, Vec<String>), ConfigError> {
-        let mut reasons = Reasons::default();
-        let gathered = Settings::gather(sources, &mut reasons)?;
-        reasons.finish(Some(gathered))
-    }
-
-    /// Checks the settings of a start, and returns them with warnings. Settings that cannot be
-    /// obeyed only add to `reasons`. Fails, with all reasons, if a value is malformed or missing.
-    pub(super) fn gather(
-        sources: &Sources,
-        reasons: &mut Reasons,
-    ) -> Result<(Settings, Vec<String>), ConfigError> {
-        let mut given = sources.merged();
-        let unresolved = providers::resolve(&mut given, &sources.environment.variables)?;
-        let mut unsupported = Unsupported::new(sources);
-        let mut fixed = BTreeMap::new();
-        for name in &sources.environment.malformed {
-            reasons.add(format!(
-                "In {}, \\u must be followed by four hexadecimal digits; write a backslash twice.",
-                sources.spelling(name)
-            ));
-        }
-        for (name, value) in &given {
-            let row = row_of(name);
-            let value = row.map_or_else(|| Ok(value.clone()), |row| row.check(Some(value)));
-            if let Some(value) = reasons.keep(value.map_err(ConfigError)) {
-                unsupported.check(name, row, &value);
-                fixed.insert(name.clone(), value);
-            }
-        }
-        let needs_zookeeper = unsupported.needs_zookeeper();
-        if !needs_zookeeper {
-            reasons.keep(require_values(&given));
-        }
-        let is_whole = reasons.is_empty() && !needs_zookeeper;
-        let mut warnings = [sources.warnings.clone(), unsupported.finish(reasons)].concat();
-        if !is_whole {
-            return Err(reasons.refusal());
-        }
-        let options = sources.environment.variables.get("KAFKA_OPTS");
-        let jaas_file = options.and_then(|options| jaas_file_path(options)).map(Arc::from);
-        let settings = Settings { jaas_file, fixed: Arc::new(fixed), ..Settings::default() };
-        warnings.extend(unresolved.into_iter().map(|name| {
-            format!("The value of {name} names a provider that config.providers does not have.")
-        }));
-        Ok((settings, warnings))
+    /// The checked values of a start, in canonical form.
+    pub(crate) fn at_start(fixed: Properties, jaas_file: Option<Arc<str>>) -> Settings {
+        Settings { jaas_file, fixed: Arc::new(fixed), ..Settings::default() }
     }
 
     /// The settings with those that the cluster has for all brokers and for this one. The controller
@@ -224,30 +176,4 @@ fn canonical(values: &Properties) -> Properties {
         Some((fold_case(name), value))
     });
     canonical.collect()
-}
-
-fn require_values(given: &Properties) -> Result<(), ConfigError> {
-    let first = ["process.roles", "node.id"];
-    let rest = table::properties(Scope::Broker).filter(|row| row.required).map(|row| row.name);
-    match first.into_iter().chain(rest).find(|name| !given.contains_key(*name)) {
-        None => Ok(()),
-        Some(name) => {
-            refuse(format!("Missing required configuration \"{name}\" which has no default value."))
-        }
-    }
-}
-
-/// The row of a broker property, also where it is meant for one listener (`listener.name.x.`).
-pub(super) fn row_of(name: &str) -> Option<&'static Property> {
-    let of_listener = || Some(split_prefix(name)?.1);
-    // With the SASL mechanism between: listener.name.x.plain.sasl.jaas.config.
-    let of_mechanism = || Some(of_listener()?.split_once('.')?.1);
-    let names = [Some(name), of_listener(), of_mechanism()];
-    names.into_iter().find_map(|name| property(Scope::Broker, name?))
-}
-
-/// The name under which a broker property is kept: its listener and mechanism in lower case.
-pub fn fold_case(name: &str) -> String {
-    let own = row_of(name).map_or(name, |row| row.name);
-    format!("{}{own}", name.strip_suffix(own).unwrap_or_default().to_ascii_lowercase())
 }

@@ -6,7 +6,7 @@ use millrace_host::properties::{self, Properties};
 use millrace_model::Secret;
 
 use crate::environment::{self, Environment};
-use crate::settings::{fold_case, row_of};
+use crate::names::{fold_case, row_of};
 use crate::{ConfigError, suggestion};
 
 /// The settings of a start by source.

@@ -1,6 +1,6 @@
 //! Finds the property that an unknown name was probably meant to be.
 
-use crate::listener_settings::split_prefix;
+use crate::names::split_prefix;
 use crate::table::{self, Scope};
 
 /// The most typing errors in a name. A short name may have one for every five characters.

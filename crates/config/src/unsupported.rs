@@ -1,9 +1,8 @@
 //! Settings that Millrace does not obey. They cause a warning, unless the node would protect less
 //! without them than Kafka does with them: those end the start.
 
-use crate::listener_settings::split_prefix;
+use crate::names::{fold_case, row_of, split_prefix};
 use crate::security::Layer;
-use crate::settings::{fold_case, row_of};
 use crate::sources::Sources;
 use crate::table::{Effect, Property};
 use crate::{Reasons, environment, providers};

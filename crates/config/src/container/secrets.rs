@@ -2,8 +2,7 @@
 
 use super::draft::Draft;
 use crate::environment::{CERTIFICATES, STORES, USERS};
-use crate::listener_settings::split_prefix;
-use crate::settings::row_of;
+use crate::names::{row_of, split_prefix};
 use crate::{ConfigError, environment};
 
 /// The folder for secrets in Apache's and Confluent's images.
