@@ -16,6 +16,9 @@ const BY_KEY: &[&str] = &["config", "coordinator-runtime", "server"];
 /// The code of a node that cannot use `config`, and reads settings by their names.
 const BY_NAME: &[&str] = &["console", "host", "metadata"];
 
+/// The console reads its own settings, and those of TLS, behind this prefix.
+const CONSOLE: &str = "millrace.console.";
+
 /// Rows that are said to be obeyed and that no code reads, and rows without effect that code names.
 pub fn misstated(tree: &Tree, table: &str) -> Vec<String> {
     let sources = tree.production_sources();
@@ -26,7 +29,17 @@ pub fn misstated(tree: &Tree, table: &str) -> Vec<String> {
     let names = BTreeSet::from_iter(of_crates(BY_NAME).flat_map(texts_in));
     let names_beside_keys = BTreeSet::from_iter(of_crates(BY_KEY).flat_map(texts_in));
     let rows = Vec::from_iter(table.lines().skip(1).map(Row::parse));
-    let is_read = |row: &Row| keys.contains(&row.key()) || names.contains(row.name);
+    // Key stores and trust stores share their code, which is given the beginning of their names.
+    let is_named = |name: &str| {
+        let (store, last) = name.rsplit_once('.').unwrap_or_default();
+        let is_of_store = ["ssl.keystore", "ssl.truststore"].contains(&store);
+        names.contains(name) || (is_of_store && names.contains(last))
+    };
+    let is_read = |row: &Row| {
+        keys.contains(&row.key())
+            || is_named(row.name)
+            || is_named(row.name.trim_start_matches(CONSOLE))
+    };
     let mut findings = Vec::new();
     for row in &rows {
         let mut heirs = rows.iter().filter(|heir| heir.synonyms.contains(&row.name));
@@ -79,10 +92,13 @@ fn keys_in(source: &Source) -> Vec<String> {
     ends.collect()
 }
 
-/// All that stands between two quotes, before the tests of a file.
+/// All that stands between two quotes, before the tests of a file. The list `SETTINGS` only says
+/// which names of TLS exist, and reads none.
 fn texts_in(source: &Source) -> Vec<&str> {
     let production = source.text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
-    production.split('"').collect()
+    let (before, list) = production.split_once("pub const SETTINGS").unwrap_or((production, ""));
+    let after = list.split_once("\n];").map_or("", |(_, after)| after);
+    before.split('"').chain(after.split('"')).collect()
 }
 
 #[test]
