@@ -64,6 +64,7 @@ const ALIASES: &[(&str, &str)] = &[
     ("millrace_config", "millrace_server.config"),
     ("millrace_console.login.visitor", "millrace_console.http.login"),
     ("millrace_coordinator_runtime.producer_ids", "millrace_server.producer_ids"),
+    ("millrace_coordinator_runtime.transactional_ids", "millrace_server.coordinator.transactions"),
     ("millrace_coordinator_runtime.transactions", "millrace_server.transactions"),
     ("millrace_coordinator_runtime", "millrace_server.coordinator"),
     ("millrace_server.access", "millrace_server"),
@@ -139,29 +140,27 @@ impl Levels {
         Some(Levels { at_start, changed: BTreeMap::new() })
     }
 
-    /// The level that holds for a target or a logger. Its own name and its alias both count, and the
-    /// logger that leaves the least of either over decides.
+    /// The level that holds for a target or a logger. For a module with an alias, a logger that has the
+    /// module's whole path comes first. Shorter loggers count only as the beginning of the alias.
     fn of(&self, name: &str) -> LevelFilter {
-        let alias = alias_of(name);
-        let names = [Some(name), alias.as_deref()].into_iter().flatten();
-        let nearest = names.filter_map(|name| self.nearest(name)).min_by_key(|(rest, _)| *rest);
-        nearest.map(|(_, level)| level).or_else(|| self.own(ROOT)).unwrap_or(LevelFilter::INFO)
+        let mut aliases = ALIASES.iter().filter(|(module, _)| name.starts_with(module));
+        let level = match aliases.clone().next().zip(aliases.next_back()) {
+            Some(((module, alias), (outermost, _))) => self
+                .of_longest_logger(name, outermost.len())
+                .or_else(|| self.of_longest_logger(&name.replacen(module, alias, 1), 1)),
+            None => self.of_longest_logger(name, 1),
+        };
+        level.or_else(|| self.own(ROOT)).unwrap_or(LevelFilter::INFO)
     }
 
-    /// The level of the longest logger that begins `name`, after the number of bytes that it leaves over.
-    fn nearest(&self, name: &str) -> Option<(usize, LevelFilter)> {
-        (0..name.len()).find_map(|rest| Some((rest, self.own(name.get(..name.len() - rest)?)?)))
+    /// The level of the longest logger that begins `name` and has at least `min_bytes`.
+    fn of_longest_logger(&self, name: &str, min_bytes: usize) -> Option<LevelFilter> {
+        (min_bytes..=name.len()).rev().find_map(|length| self.own(name.get(..length)?))
     }
 
     fn own(&self, logger: &str) -> Option<LevelFilter> {
         self.changed.get(logger).or_else(|| self.at_start.get(logger)).copied()
     }
-}
-
-fn alias_of(name: &str) -> Option<String> {
-    ALIASES
-        .iter()
-        .find_map(|(module, alias)| Some(format!("{alias}{}", name.strip_prefix(module)?)))
 }
 
 /// Lets the lines pass that [`LEVELS`] wants.
@@ -213,6 +212,13 @@ mod tests {
             ("warn,millrace_server::auth=debug", login, "debug"),
             ("warn,millrace_server::auth=debug,millrace_server::listener=error", login, "debug"),
             ("warn,millrace_server::listener::login=trace", login, "trace"),
+            ("warn,millrace_server::listener=error", login, "warn"),
+            ("warn,millrace=error,millrace_server=debug", "millrace_config.settings", "debug"),
+            (
+                "warn,millrace_coordinator_runtime=debug",
+                "millrace_coordinator_runtime.transactions.end",
+                "debug",
+            ),
             ("warn,millrace_server::tls=debug", "millrace_server.net.tls.stores", "debug"),
             ("warn,millrace=error,millrace_server=debug", load, "debug"),
             ("warn,millrace_server::coordinator::load=debug", load, "debug"),
