@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use millrace_config::{Config, Endpoint, broker, millis_or_zero, unless_negative};
+use millrace_config::{Config, Endpoint, broker, millis_or_zero};
 use millrace_metadata::{ControllerRegistration, FeatureRange, Listener, config_names};
 use millrace_model::liveness::QuorumTimes;
 use millrace_model::{NodeAddress, Voter};
@@ -62,10 +62,10 @@ pub(super) fn options(
             interval: Duration::from_secs(
                 settings.get(broker::LEADER_IMBALANCE_CHECK_INTERVAL_SECONDS),
             ),
-            percentage: unless_negative(
-                settings.get(broker::LEADER_IMBALANCE_PER_BROKER_PERCENTAGE),
-            )
-            .unwrap_or(10),
+            percentage: settings
+                .text(broker::LEADER_IMBALANCE_PER_BROKER_PERCENTAGE)
+                .parse()
+                .unwrap_or(10),
         }),
         bootstrap: Bootstrap {
             features: resources.directories.bootstrap.features.clone(),
