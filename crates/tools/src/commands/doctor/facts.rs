@@ -52,8 +52,8 @@ pub struct Broker {
     /// Why this command got no answer from the broker.
     pub silence: Option<String>,
     pub report: Option<NodeReport>,
-    /// The brokers that it has seen fenced lately; `None` if it does not report them.
-    pub fencings: Option<Vec<FencingReport>>,
+    /// The brokers that it has seen fenced lately. An older version reports none.
+    pub fencings: Vec<FencingReport>,
     pub clock: Option<Clock>,
     pub directories: BTreeMap<String, Directory>,
     /// The highest level of each feature that the broker supports.

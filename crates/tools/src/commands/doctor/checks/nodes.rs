@@ -123,18 +123,13 @@ pub fn upgrade(facts: &Facts, commands: &Commands) -> Vec<Finding> {
     vec![Check::Upgrade.warning(problem).step(advice, [commands.line("features", &arguments)])]
 }
 
-/// Finds brokers that are fenced again and again. The median of all reports counts, because a broker
-/// that has just started has seen too few fencings, or has replayed old ones.
+/// Finds brokers that are fenced again and again. The highest of all counts holds, because a broker
+/// that has just started has seen too few fencings.
 pub fn flapping(facts: &Facts, commands: &Commands) -> Vec<Finding> {
-    let reports =
-        Vec::from_iter(facts.brokers.values().filter_map(|broker| broker.fencings.as_ref()));
     let finding = |id: &BrokerId| {
-        let mut counts = Vec::from_iter(reports.iter().map(|fencings| {
-            let of_broker = fencings.iter().find(|fencing| fencing.broker == id.get());
-            of_broker.map_or(0, |fencing| fencing.count)
-        }));
-        counts.sort_unstable();
-        let count = counts.get(counts.len() / 2).filter(|count| **count >= FLAPPING_FENCINGS)?;
+        let reports = facts.brokers.values().flat_map(|broker| &broker.fencings);
+        let counts = reports.filter(|report| report.broker == id.get()).map(|report| report.count);
+        let count = counts.max().filter(|count| *count >= FLAPPING_FENCINGS)?;
         let minutes = RECENT_FENCINGS_WITHIN.as_secs() / 60;
         let problem = format!("broker {id} was fenced {count} times in the last {minutes} minutes");
         let filter = "grep -o '^ *broker\\.[a-z.]*\\.ms=[^ ]*'";

@@ -198,15 +198,14 @@ fn advice_fits_the_cluster() {
 }
 
 #[test]
-fn a_broker_flaps_if_most_brokers_have_seen_five_fencings() {
+fn a_broker_flaps_if_any_broker_has_seen_five_fencings() {
     let seen = |counts: [u32; 3]| {
         move |facts: &mut Facts| {
             for (id, count) in (1..).zip(counts) {
-                broker(facts, id).fencings = Some(vec![FencingReport { broker: 2, count }]);
+                broker(facts, id).fencings = vec![FencingReport { broker: 2, count }];
             }
         }
     };
     check("", "", seen([4, 4, 4]));
-    check("", "", seen([0, 30, 0]));
-    check("Warning broker-flaps", "broker 2 was fenced 5 times", seen([5, 0, 6]));
+    check("Warning broker-flaps", "broker 2 was fenced 5 times", seen([0, 0, 5]));
 }

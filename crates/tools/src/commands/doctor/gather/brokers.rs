@@ -137,7 +137,7 @@ fn broker_of(listed: &DescribeClusterBroker, visit: &Result<Visit, ClientError>)
         .map(|feature| (feature.name.clone(), feature.max_version));
     let directories = directories.collect();
     let features = features.collect();
-    let fencings = report::read_fencings(&cluster.unknown_tagged_fields);
+    let fencings = report::read_fencings(&cluster.unknown_tagged_fields).unwrap_or_default();
     Broker { report: report.clone(), fencings, clock: *clock, directories, features, ..broker }
 }
 
