@@ -46,6 +46,11 @@ pub trait RequestService: Send + 'static {
         Ok(())
     }
 
+    /// Whether the latest request is a Fetch, which a stop need not answer.
+    fn is_latest_a_fetch(&self) -> bool {
+        false
+    }
+
     /// The latest request whose header was read.
     fn latest_request(&self) -> RequestName {
         RequestName::default()
@@ -197,6 +202,7 @@ pub struct Ended {
 
 struct PendingResponse {
     reply: BoxFuture<'static, Result<Reply, RequestError>>,
+    is_fetch: bool,
     _reservation: MemoryReservation,
 }
 
@@ -268,7 +274,7 @@ impl<S: RequestService> Connection<S> {
                 }
                 () = self.handle.closing() => return Err(CloseReason::ByBroker),
                 () = until(self.muted_until) => self.muted_until = None,
-                () = &mut stopped => return self.drain().await,
+                () = &mut stopped => return self.drain_for_stop().await,
                 () = &mut idle, if idle_at.is_some() => return Err(CloseReason::Idle),
             }
         }
@@ -287,7 +293,12 @@ impl<S: RequestService> Connection<S> {
             match begun {
                 DispatchedRequest::Blocked(_) => {}
                 DispatchedRequest::Pipelined(reply) => {
-                    self.pending.push_back(PendingResponse { reply, _reservation: reservation })
+                    let is_fetch = self.service.is_latest_a_fetch();
+                    self.pending.push_back(PendingResponse {
+                        reply,
+                        is_fetch,
+                        _reservation: reservation,
+                    });
                 }
                 DispatchedRequest::Barrier(reply) => {
                     self.drain().await?;
@@ -322,6 +333,14 @@ impl<S: RequestService> Connection<S> {
             self.handle.note_end();
         }
         is_open.map(drop)
+    }
+
+    /// Answers the requests that have begun, except fetches behind the last other one. Kafka leaves
+    /// those unanswered too. An answer after the broker's other connections have closed can make a
+    /// consumer of KafkaJS hang.
+    async fn drain_for_stop(&mut self) -> Result<(), CloseReason> {
+        while self.pending.pop_back_if(|latest| latest.is_fetch).is_some() {}
+        self.drain().await
     }
 
     /// Answers all requests that have begun.

@@ -111,6 +111,10 @@ impl RequestService for ClientService {
         Ok(self.context.meter.timed(began, request))
     }
 
+    fn is_latest_a_fetch(&self) -> bool {
+        self.context.api_key == ApiKey::Fetch
+    }
+
     fn latest_request(&self) -> RequestName {
         self.context.request_name()
     }

@@ -92,6 +92,10 @@ impl RequestService for ExpiringService {
         self.requests.begin(frame)
     }
 
+    fn is_latest_a_fetch(&self) -> bool {
+        self.requests.is_latest_a_fetch()
+    }
+
     fn latest_request(&self) -> RequestName {
         self.requests.latest_request()
     }

@@ -13,7 +13,7 @@ use super::*;
 /// More than sockets take while the client reads nothing.
 const LONG_ANSWER_BYTES: usize = 64 << 20;
 
-/// Requests are one letter: `p` overlaps and waits to be released, `b` is a barrier, `n` has no
+/// Requests are one letter: `p` overlaps and waits to be released, `f` is a fetch that does so, `b` is a barrier, `n` has no
 /// answer, `c` closes, `l` has a long answer, anything else is malformed. Notes what it was told to
 /// begin.
 struct Letters {
@@ -27,7 +27,7 @@ impl RequestService for Letters {
         let begun = self.begun.clone();
         let reply = vec![Bytes::from_static(b"<").into(), frame.freeze().into()];
         match letter {
-            b'p' => {
+            b'p' | b'f' => {
                 begun.lock().unwrap().push(letter);
                 let gate = self.gates.pop_front();
                 Ok(DispatchedRequest::Pipelined(Box::pin(async move {
@@ -48,6 +48,10 @@ impl RequestService for Letters {
             b'c' => Ok(DispatchedRequest::Pipelined(Box::pin(async { Ok(Reply::Close) }))),
             _ => Err(RequestError::Malformed("no letter".to_owned())),
         }
+    }
+
+    fn is_latest_a_fetch(&self) -> bool {
+        self.begun.lock().unwrap().last() == Some(&b'f')
     }
 }
 
@@ -202,6 +206,21 @@ async fn a_stop_answers_what_was_begun() {
     first.send(()).unwrap();
     client.expect("<p").await;
     assert!(matches!(client.server.await.unwrap(), CloseReason::ByClient));
+}
+
+#[tokio::test]
+async fn a_stop_leaves_the_fetches_behind_the_last_write_unanswered() {
+    let (releases, gates): (Vec<_>, Vec<_>) = (0..3).map(|_| oneshot::channel()).unzip();
+    let mut client = Client::connect(gates, LONG).await;
+    client.send("fpf").await;
+    client.until_begun("fpf").await;
+    client.stopping.cancel();
+    // The connection's task runs on this thread, and sees the stop before any answer.
+    tokio::task::yield_now().await;
+    drop(releases);
+    let mut answers = String::new();
+    client.stream.read_to_string(&mut answers).await.unwrap();
+    assert_eq!(answers, "<f<p");
 }
 
 #[tokio::test]
