@@ -1,5 +1,7 @@
 //! The headers in front of requests and responses.
 
+use std::borrow::Cow;
+
 use bytes::Bytes;
 
 use crate::api::{ApiKey, UnknownApiKey};
@@ -17,7 +19,7 @@ pub struct RequestHeader<'a> {
     /// The answer carries the same number.
     pub correlation_id: i32,
     /// The client's `client.id`.
-    pub client_id: Option<&'a str>,
+    pub client_id: Option<Cow<'a, str>>,
     /// Tagged fields of the header.
     pub unknown_tagged_fields: TaggedFields,
 }
@@ -40,17 +42,14 @@ pub enum HeaderError {
 /// here: the header's own version is then that of the nearest flexible or inflexible one, as in
 /// Kafka (class `RequestHeader`).
 pub fn decode_request_header<'a>(input: &mut Reader<'a>) -> Result<RequestHeader<'a>, HeaderError> {
-    let mut ahead = *input;
-    let api_key = ApiKey::try_from(ahead.i16()?)?;
-    let header_version = api_key.request_header_version(ahead.i16()?);
-    let header = request_header::RequestHeader::decode(input, header_version)?;
-    Ok(RequestHeader {
-        api_key,
-        api_version: header.request_api_version,
-        correlation_id: header.correlation_id,
-        client_id: header.client_id,
-        unknown_tagged_fields: header.unknown_tagged_fields,
-    })
+    let api_key = ApiKey::try_from(input.i16()?)?;
+    let api_version = input.i16()?;
+    let correlation_id = input.i32()?;
+    let client_id = input.client_id()?;
+    let is_flexible = api_key.request_header_version(api_version) >= 2;
+    let unknown_tagged_fields =
+        if is_flexible { TaggedFields::read(input)? } else { TaggedFields::default() };
+    Ok(RequestHeader { api_key, api_version, correlation_id, client_id, unknown_tagged_fields })
 }
 
 /// Begins a request: a [`Writer`] with the length prefix and this header, ready for the body.

@@ -1,5 +1,7 @@
 //! Reading Kafka's primitive types from a frame.
 
+use std::borrow::Cow;
+
 use bytes::Bytes;
 use millrace_model::limits::{MAX_ARRAY_ELEMENTS, MAX_REQUEST_ELEMENTS, MAX_TAGGED_FIELDS};
 
@@ -132,14 +134,29 @@ impl<'a> Reader<'a> {
 
     /// A text; `None` is null.
     pub fn text(&mut self, flex: bool) -> Result<Option<&'a str>> {
+        let text = self.text_bytes(flex)?.map(std::str::from_utf8);
+        text.transpose().map_err(|_| DecodeError::InvalidUtf8)
+    }
+
+    /// The client id of a request's header; `None` is null. Bytes that are not UTF-8 become U+FFFD,
+    /// as in Java.
+    pub fn client_id(&mut self) -> Result<Option<Cow<'a, str>>> {
+        let mut id = self.text_bytes(false)?.map(String::from_utf8_lossy);
+        // A replacement takes three bytes, and the id must still fit into the records of its group.
+        if let Some(Cow::Owned(id)) = &mut id {
+            id.truncate(id.floor_char_boundary(0x7fff));
+        }
+        Ok(id)
+    }
+
+    fn text_bytes(&mut self, flex: bool) -> Result<Option<&'a [u8]>> {
         // Kafka reads every negative length as null.
         let length = if flex { self.length(true)? } else { self.i16()?.try_into().ok() };
-        let bytes = match length {
-            None => return Ok(None),
-            Some(length @ ..=0x7fff) => self.take(length as usize)?,
-            Some(length) => return Err(DecodeError::TextTooLong(length)),
-        };
-        std::str::from_utf8(bytes).map(Some).map_err(|_| DecodeError::InvalidUtf8)
+        match length {
+            None => Ok(None),
+            Some(length @ ..=0x7fff) => self.take(length as usize).map(Some),
+            Some(length) => Err(DecodeError::TextTooLong(length)),
+        }
     }
 
     /// A byte string, records among them; `None` is null.

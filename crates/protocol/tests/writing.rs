@@ -162,3 +162,14 @@ fn headers_of_unknown_requests() {
     assert_eq!((header.api_key, header.api_version), (ApiKey::ApiVersions, 0x7fff));
     assert_eq!((header.correlation_id, header.client_id), (9, None));
 }
+
+#[test]
+fn a_client_id_that_is_not_utf_8_is_read_as_java_reads_it() {
+    let frame = [0, 3, 0, 1, 0, 0, 0, 9, 0, 4, b'c', b'a', b'f', 0xe9, 7];
+    let mut reader = Reader::new(&frame);
+    let header = decode_request_header(&mut reader).expect("it can be read");
+    assert_eq!(header.client_id.as_deref(), Some("caf\u{fffd}"));
+    assert_eq!(reader.rest(), [7]);
+    let long = [&[0x7f, 0xff][..], &[0xe9; 0x7fff]].concat();
+    assert_eq!(Reader::new(&long).client_id().unwrap().unwrap().len(), 0x7fff - 1);
+}

@@ -63,7 +63,7 @@ fn request(line: &Value, frame: &[u8]) {
     assert_eq!(header.api_key, key);
     assert_eq!(header.api_version, version);
     assert_eq!(i64::from(header.correlation_id), expected["correlationId"]);
-    assert_eq!(header.client_id, expected["clientId"].as_str());
+    assert_eq!(header.client_id.as_deref(), expected["clientId"].as_str());
     assert_eq!(header.unknown_tagged_fields, TaggedFields::default());
     let header_version = key.request_header_version(version);
     assert_eq!(i64::from(header_version), line["json"]["headerVersion"], "{}", key.name());
@@ -72,7 +72,8 @@ fn request(line: &Value, frame: &[u8]) {
         .unwrap_or_else(|e| panic!("{}: {e}", name(line)));
     agree(&values, &line["json"]["body"]);
     let mut writer =
-        start_request(key, version, header.correlation_id, header.client_id).expect("it is short");
+        start_request(key, version, header.correlation_id, header.client_id.as_deref())
+            .expect("it is short");
     writer.put(&body);
     assert_eq!(hex(&writer.into_bytes()), hex(frame), "{}", name(line));
 }

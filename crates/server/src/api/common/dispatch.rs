@@ -50,7 +50,7 @@ impl ClientService {
         let body_at = frame.len() - reader.remaining();
         self.context.api_key = key;
         self.context.api_version = version;
-        if self.context.caller.client_id.as_deref() != client_id {
+        if self.context.caller.client_id.as_deref() != client_id.as_deref() {
             self.context.caller.client_id = client_id.map(Arc::from);
         }
         node.quotas.refresh(&mut self.context.meter, &self.context.caller);

@@ -23,7 +23,7 @@ impl RequestName {
         let key = ApiKey::try_from(reader.i16().ok()?).ok()?;
         let version = reader.i16().ok()?;
         let _correlation_id = reader.i32().ok()?;
-        let client_id = reader.text(false).ok()?.map(Arc::from);
+        let client_id = reader.client_id().ok()?.map(Arc::from);
         Some(RequestName { client_id, api: Some((key, version)) })
     }
 }
