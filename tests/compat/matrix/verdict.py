@@ -11,6 +11,12 @@ IDEMPOTENT = ["java", "franz-go", "kafka-python"]
 WITHOUT_RETRIES = ["kafka-python-2.0"]
 # The consumer that hands a failed commit to its application.
 WITH_COMMIT_ERRORS = ["kafka-go"]
+# The consumers that follow a coordinator to another broker without joining again.
+KEEP_THEIR_PLACE = ["java", "librdkafka", "franz-go"]
+# Parts of the errors that kafka-go reports when it sends to a former leader.
+OF_FORMER_LEADER = ["Not Leader For Partition", "connection refused", "connection reset", "broken pipe", "EOF"]
+# Seconds after a change within which the other consumers have joined again.
+REJOINING = 15.0
 # Seconds in which a client has sent to each former leader, been refused, and asked for the new one.
 LEARNING = 1.0
 # Seconds in which kafka-go asks twice for Metadata. It asks at random times only, never after a refusal.
@@ -101,6 +107,8 @@ def lacked_metadata(report: Report, sent: Sent, changes: list[Change]) -> bool:
     """Whether a record failed after a broker's end, and the producer had got no Metadata since. `crowd` judges how often."""
     ends = [change.ended for change in changes if change.cause in ("stop", "kill")]
     latest_refresh = max((at for at in report.refreshes if at < sent.answered_at), default=0)
+    if not any(error in (sent.failure or "") for error in OF_FORMER_LEADER):
+        return False
     return any(latest_refresh < end < sent.answered_at < end + TWO_REFRESHES for end in ends)
 
 
@@ -110,9 +118,10 @@ def reread_since_change(report: Report, changes: list[Change]) -> set[tuple[int,
     places = set()
     for record in report.received:
         place = (record.partition, record.offset)
-        beginnings = [change.began for change in changes if change.began <= record.at]
-        if place in first_at and beginnings and first_at[place] >= max(beginnings) - COMMITTING:
-            places.add(place)
+        latest = next((change for change in reversed(changes) if change.began <= record.at), None)
+        if place in first_at and latest and (latest.cause == "outage" or report.client not in KEEP_THEIR_PLACE):
+            if latest.began - COMMITTING <= first_at[place] <= latest.ended + REJOINING:
+                places.add(place)
         first_at.setdefault(place, record.at)
     return places
 
@@ -121,7 +130,5 @@ def worse(report: Report, changes: list[Change], on_kafka: Counts) -> list[str]:
     """The kinds of which the application saw more than on Kafka."""
     seen = count(report)
     chance = by_chance(report, changes)
-    limits = on_kafka | {"rejoins": seen["rejoins"]}
-    if any(change.cause == "kill" for change in changes):
-        limits["missing"] = 0
+    limits = on_kafka | {"rejoins": seen["rejoins"], "missing": 0}
     return [kind for kind in KINDS if seen[kind] - chance[kind] > limits[kind]]
