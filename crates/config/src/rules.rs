@@ -3,12 +3,12 @@
 
 use millrace_host::properties::Properties;
 use millrace_metadata::decide::ConfigRules;
-use millrace_metadata::{Refusal, Resource, ResourceKind};
+use millrace_metadata::{Image, Refusal, Resource, ResourceKind};
 use millrace_model::{ErrorCode, TopicName};
 
 use crate::names::{row_of, split_prefix};
 use crate::security::Layer;
-use crate::settings::Settings;
+use crate::settings::{Settings, configs_of};
 use crate::table::{Effect, Property, Scope, Update, property};
 use crate::topic;
 use crate::valid::Kind;
@@ -17,6 +17,8 @@ use crate::valid::Kind;
 pub struct TableRules<'a> {
     /// The broker's settings, which hold for topics that have none of their own.
     pub settings: &'a Settings,
+    /// The cluster before the change.
+    pub image: &'a Image,
 }
 
 impl ConfigRules for TableRules<'_> {
@@ -34,7 +36,9 @@ impl ConfigRules for TableRules<'_> {
     fn validate(&self, resource: &Resource, settings: &Properties) -> Result<(), Refusal> {
         match resource.kind {
             ResourceKind::Topic => validate_topic(self.settings, &resource.name, settings),
-            ResourceKind::Broker => validate_broker(&resource.name, settings),
+            ResourceKind::Broker => {
+                validate_broker(&resource.name, configs_of(self.image, resource), settings)
+            }
             ResourceKind::Group => {
                 validate_named(resource, settings, "group")?;
                 super::check_group(self.settings, settings).map_err(invalid_config)
@@ -81,14 +85,18 @@ fn validate_topic(broker: &Settings, name: &str, settings: &Properties) -> Resul
 /// Checks changed settings of one broker (`name` is its id) or of all (`name` is empty). Unlike in
 /// Kafka, listeners, logins and config providers change only by a restart. As in Kafka, a setting
 /// without effect is stored; each node warns of it.
-fn validate_broker(name: &str, settings: &Properties) -> Result<(), Refusal> {
+fn validate_broker(name: &str, stored: &Properties, settings: &Properties) -> Result<(), Refusal> {
     let forbid = |is_forbidden: &dyn Fn(&str, &Property) -> bool, why: &str| {
         let is_forbidden = |name: &&str| row_of(name).is_some_and(|row| is_forbidden(name, row));
         let names: Vec<&str> = settings.keys().map(String::as_str).filter(is_forbidden).collect();
         let names = names.join(", ");
         if names.is_empty() { Ok(()) } else { Err(invalid_request(format!("{why}: [{names}]"))) }
     };
-    forbid(&needs_restart, "Cannot update these configs dynamically")?;
+    // An older version may have stored a setting that it did not know. That must not block other changes.
+    let changes_fixed = |name: &str, row: &Property| {
+        needs_restart(name, row) && stored.get(name) != settings.get(name)
+    };
+    forbid(&changes_fixed, "Cannot update these configs dynamically")?;
     forbid(
         &|_, row| name.is_empty() && row.update == Update::PerBroker,
         "Cannot update these configs at default cluster level, broker id must be specified",
@@ -136,4 +144,20 @@ fn validate_named(resource: &Resource, settings: &Properties, what: &str) -> Res
         row.check_effect("config", &value).map_err(invalid_config)?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::broker;
+
+    #[test]
+    fn a_stored_value_of_a_fixed_setting_blocks_no_other_change() {
+        let name = broker::LEADER_IMBALANCE_PER_BROKER_PERCENTAGE.name;
+        let stored = Properties::from([(name.to_owned(), "5".to_owned())]);
+        let mut changed = stored.clone();
+        changed.insert(broker::LOG_RETENTION_MS.name.to_owned(), "7".to_owned());
+        assert_eq!(validate_broker("1", &stored, &changed), Ok(()));
+        assert!(validate_broker("1", &Properties::new(), &changed).is_err());
+    }
 }

@@ -1,7 +1,7 @@
 //! Explanations agree with the table and with the controller's rules.
 
-use millrace_metadata::Resource;
 use millrace_metadata::decide::ConfigRules;
+use millrace_metadata::{Image, Resource};
 use millrace_model::BrokerId;
 
 use super::*;
@@ -24,7 +24,7 @@ fn each_consequence_has_a_setting_and_each_setting_of_topics_and_groups_has_one(
 
 #[test]
 fn a_restart_is_advised_exactly_where_the_controller_refuses_the_change() {
-    let rules = TableRules { settings: &Settings::default() };
+    let rules = TableRules { settings: &Settings::default(), image: &Image::default() };
     for row in properties(Scope::Broker).filter(|row| row.effect == Effect::Enforced) {
         for name in [row.name.to_owned(), format!("listener.name.a.{}", row.name)] {
             let change = Setting::find(&name, None).unwrap().change();

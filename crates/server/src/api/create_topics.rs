@@ -49,7 +49,7 @@ pub async fn handle(
     let random = context.node.host.random.clone();
     let validate_only = request.validate_only;
     let create = move |image: &_, topics: &[NewTopic]| {
-        let rules = TableRules { settings: &config.settings };
+        let rules = TableRules { settings: &config.settings, image };
         create_topics(image, &rules, topics, defaults, validate_only, &mut || random.u64())
     };
     let cost = |_: &_, _: &_, created: &CreatedTopic| created.partitions;

@@ -155,7 +155,7 @@ pub async fn alter<T: Send + 'static>(
     }
     let settings = context.node.config().settings.clone();
     let decided = decide(context, TIMEOUT_MS, move |image| {
-        let rules = TableRules { settings: &settings.at_image(image, None) };
+        let rules = TableRules { settings: &settings.at_image(image, None), image };
         change(image, &rules, &valid, validate_only)
     });
     let decided = decided.await;
