@@ -9,6 +9,8 @@ KINDS = ["failed", "errors", "missing", "doubled", "reread", "reordered", "stray
 # The producers that are idempotent by default, and the one that never retries.
 IDEMPOTENT = ["java", "franz-go", "kafka-python"]
 WITHOUT_RETRIES = ["kafka-python-2.0"]
+# The producers whose default is acks=1.
+ACKS_ONE = ["sarama", "aiokafka", "kafka-python-2.0"]
 # The consumer that hands a failed commit to its application.
 WITH_COMMIT_ERRORS = ["kafka-go"]
 # The consumers that follow a coordinator to another broker without joining again.
@@ -126,9 +128,18 @@ def reread_since_change(report: Report, changes: list[Change]) -> set[tuple[int,
     return places
 
 
+def was_lost_in_hand_over(report: Report, number: int, changes: list[Change]) -> bool:
+    """Whether only the leader had acknowledged the record, while leaders changed. A scenario with kills has acks=all."""
+    if report.client not in ACKS_ONE or number >= len(report.sent) or any(change.cause == "kill" for change in changes):
+        return False
+    return any(change.cause != "outage" and change.meets(report.sent[number]) for change in changes)
+
+
 def worse(report: Report, changes: list[Change], on_kafka: Counts) -> list[str]:
     """The kinds of which the application saw more than on Kafka."""
     seen = count(report)
     chance = by_chance(report, changes)
-    limits = on_kafka | {"rejoins": seen["rejoins"], "missing": 0}
+    limits = on_kafka | {"rejoins": seen["rejoins"]}
+    if not all(was_lost_in_hand_over(report, number, changes) for number in findings(report)["missing"]):
+        limits["missing"] = 0
     return [kind for kind in KINDS if seen[kind] - chance[kind] > limits[kind]]
