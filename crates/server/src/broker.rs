@@ -41,6 +41,9 @@ pub struct StartError(pub String);
 /// much less to move the leaderships.
 const CONTROLLED_SHUTDOWN_LIMIT: Duration = Duration::from_secs(10);
 
+/// How long after the beginning of a stop acks=1 waits for the ISR. A hand-over takes some milliseconds.
+const HAND_OVER_WAIT: Duration = Duration::from_secs(1);
+
 /// How long a stopping broker waits for a controller, beyond its heartbeat interval. The election after
 /// a crash takes much less.
 const CONTROLLER_LOSS_LIMIT: Duration = Duration::from_secs(2);
@@ -112,6 +115,7 @@ impl Broker {
         let interval =
             millis_or_zero(self.node.config().settings.get(broker::BROKER_HEARTBEAT_INTERVAL_MS));
         let limit = CONTROLLER_LOSS_LIMIT + interval;
+        self.node.lifecycle.hand_over_ends.get_or_init(|| clock.now() + HAND_OVER_WAIT);
         let no_controller = async {
             while clock.now() - session.last_controller_contact() < limit {
                 tokio::time::sleep(CONTROLLER_LOSS_LIMIT / 10).await;
