@@ -43,6 +43,7 @@ mod quorum_lost_and_regained;
 mod replica_lacks_records;
 mod replicas_moved_between_directories;
 mod rolling_restart;
+mod stopped_while_acks_one;
 mod too_few_in_sync_replicas;
 mod topic_deleted_and_made_anew;
 mod two_fast_leader_changes;
