@@ -68,6 +68,8 @@ pub(crate) struct LockedReplica {
     commits: OffsetWaiters,
     /// Callers that wait for this replica's durable end.
     durables: OffsetWaiters,
+    /// The leader epoch and the end of the newest batch that was acknowledged with acks=1.
+    acknowledged_alone: Option<(LeaderEpoch, Offset)>,
     watchers: Vec<Weak<Wakeup>>,
     /// The connection to the leader that it follows.
     connection: Option<Arc<LeaderConnection>>,
@@ -138,6 +140,7 @@ impl Replica {
             adding: Vec::new(),
             commits: OffsetWaiters::default(),
             durables: OffsetWaiters::default(),
+            acknowledged_alone: None,
             watchers: Vec::new(),
             connection: None,
             failed_joins: 0,

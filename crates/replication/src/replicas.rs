@@ -275,6 +275,23 @@ impl Replicas {
         self.0.wait_for_deletions().await;
     }
 
+    /// Makes sure that a hand-over of all leaderships loses no acknowledged record (rule 4). From now
+    /// on acks=1 waits for the ISR too. Returns when the ISRs have what was acknowledged before, or
+    /// at `deadline`.
+    pub async fn prepare_hand_over(&self, deadline: Instant) {
+        self.0.handing_over.store(true, Ordering::Relaxed);
+        let mut partitions = 0;
+        for replica in self.0.replicas() {
+            partitions += usize::from(!replica.wait_until_shared(deadline).await);
+        }
+        if partitions > 0 {
+            tracing::warn!(
+                partitions,
+                "followers have not copied all records with acks=1 in time; this stop may lose them"
+            );
+        }
+    }
+
     /// Ends all streams and all replicas, whose callers get an error. The logs stay open.
     pub fn stop(&self) {
         self.0.stopping.cancel();

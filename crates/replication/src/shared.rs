@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
 use millrace_host::{ActiveClock, Host, Mutex, RwLock, log_grouped};
@@ -39,6 +39,8 @@ pub(crate) struct ReplicationContext {
     pub(crate) settings: ReplicaSettings,
     pub(crate) rules: Rules,
     pub(crate) clock: ActiveClock,
+    /// Set when this broker is about to give up all its leaderships (rule 4).
+    pub(crate) handing_over: AtomicBool,
     pub(crate) stopping: CancellationToken,
     pub(crate) metrics: ReplicationMetrics,
     pub(crate) traffic: Mutex<Traffic>,
@@ -87,6 +89,7 @@ impl ReplicationContext {
             settings: options.settings,
             rules: Rules { lag_max, session, isr_backoff: ISR_BACKOFF },
             clock,
+            handing_over: AtomicBool::new(false),
             stopping: CancellationToken::new(),
             metrics: ReplicationMetrics::default(),
             traffic: Mutex::default(),

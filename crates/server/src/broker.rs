@@ -41,8 +41,9 @@ pub struct StartError(pub String);
 /// much less to move the leaderships.
 const CONTROLLED_SHUTDOWN_LIMIT: Duration = Duration::from_secs(10);
 
-/// How long after the beginning of a stop acks=1 waits for the ISR. A hand-over takes some milliseconds.
-const HAND_OVER_WAIT: Duration = Duration::from_secs(1);
+/// How long, of [`CONTROLLED_SHUTDOWN_LIMIT`], a stopping broker waits for its followers to copy what it
+/// acknowledged with acks=1. It exceeds the default session, after which a dead follower leaves the ISR.
+const FOLLOWERS_LIMIT: Duration = Duration::from_secs(5);
 
 /// How long a stopping broker waits for a controller, beyond its heartbeat interval. The election after
 /// a crash takes much less.
@@ -115,15 +116,20 @@ impl Broker {
         let interval =
             millis_or_zero(self.node.config().settings.get(broker::BROKER_HEARTBEAT_INTERVAL_MS));
         let limit = CONTROLLER_LOSS_LIMIT + interval;
-        self.node.lifecycle.hand_over_ends.get_or_init(|| clock.now() + HAND_OVER_WAIT);
         let no_controller = async {
             while clock.now() - session.last_controller_contact() < limit {
                 tokio::time::sleep(CONTROLLER_LOSS_LIMIT / 10).await;
             }
         };
+        let hand_over = async {
+            if let Some(broker) = self.node.broker.get() {
+                broker.replicas.prepare_hand_over(clock.now() + FOLLOWERS_LIMIT).await;
+            }
+            session.controlled_shutdown().await;
+        };
         let why = tokio::select! {
             biased;
-            () = session.controlled_shutdown() => return,
+            () = hand_over => return,
             () = no_controller => "there is no controller",
             () = tokio::time::sleep(CONTROLLED_SHUTDOWN_LIMIT) => "the controller took too long",
         };

@@ -14,7 +14,6 @@ use millrace_quorum::{ControllerSession, Quorum};
 use millrace_replication::Replicas;
 use millrace_storage::Store;
 use tokio::sync::watch;
-use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -72,8 +71,6 @@ pub(crate) struct Lifecycle {
     pub reconciled: watch::Sender<Option<ImageVersion>>,
     /// Why the node must stop, once it has failed.
     pub failed: watch::Sender<Option<String>>,
-    /// Set when a stop begins to hand the leaderships over. Until this time acks=1 waits for the ISR too.
-    pub hand_over_ends: OnceLock<Instant>,
     /// Ends listeners and connections.
     pub closing: CancellationToken,
     /// Ends the tasks that follow the metadata.

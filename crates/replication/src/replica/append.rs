@@ -1,6 +1,7 @@
 //! Appending as leader, and waiting until batches are committed.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use millrace_model::liveness::Contact;
@@ -197,6 +198,27 @@ impl Replica {
         waited
     }
 
+    /// Waits until the ISR has the batches that this leader acknowledged with acks=1. Returns
+    /// whether it has them, or has no more to do with them since the leadership has ended.
+    pub(crate) async fn wait_until_shared(&self, deadline: Instant) -> bool {
+        let (epoch, end) = {
+            let inner = self.lock();
+            match inner.acknowledged_alone {
+                Some(acknowledged) if inner.can_commit() => acknowledged,
+                _ => return true,
+            }
+        };
+        let waited = self.wait_as_leader(end, epoch, Acks::All, deadline).await;
+        !matches!(waited, Err(AppendFailure::TimedOut))
+    }
+
+    /// What a caller that asked for `acks` must wait for. It is decided under the replica's lock, so
+    /// a hand-over either sees an acknowledgement of acks=1 or prevents it.
+    fn acks_in_force(&self, inner: &LockedReplica, acks: Acks) -> Acks {
+        let handing_over = self.shared.handing_over.load(Ordering::Relaxed);
+        if acks == Acks::Leader && handing_over && inner.can_commit() { Acks::All } else { acks }
+    }
+
     async fn wait_as_leader(
         &self,
         needed: Offset,
@@ -209,7 +231,8 @@ impl Replica {
         loop {
             let woken = {
                 let mut inner = self.lock();
-                if inner.is_acknowledged(needed, epoch, acks)? {
+                let acks = self.acks_in_force(&inner, acks);
+                if inner.acknowledge(needed, epoch, acks)? {
                     return Ok(());
                 }
                 let queue =
@@ -219,9 +242,10 @@ impl Replica {
             if tokio::time::timeout_at(deadline.min(next_check), woken).await.is_ok() {
                 continue;
             }
-            let inner = self.lock();
+            let mut inner = self.lock();
             if deadline <= next_check {
-                let in_time = inner.is_acknowledged(needed, epoch, acks)?;
+                let acks = self.acks_in_force(&inner, acks);
+                let in_time = inner.acknowledge(needed, epoch, acks)?;
                 return if in_time { Ok(()) } else { Err(inner.timed_out(acks)) };
             }
             if self.is_isolated(&inner) {
@@ -271,6 +295,26 @@ impl LockedReplica {
             _ if acks.waits_for_isr() => Ok(self.core.high_watermark() >= needed),
             _ => Ok(self.core.bounds().durable_end >= needed),
         }
+    }
+
+    /// Like [`LockedReplica::is_acknowledged`], and notes what only this replica is known to have.
+    fn acknowledge(
+        &mut self,
+        needed: Offset,
+        epoch: LeaderEpoch,
+        acks: Acks,
+    ) -> Result<bool, AppendFailure> {
+        let acknowledged = self.is_acknowledged(needed, epoch, acks)?;
+        if acknowledged && acks == Acks::Leader {
+            self.acknowledged_alone = self.acknowledged_alone.max(Some((epoch, needed)));
+        }
+        Ok(acknowledged)
+    }
+
+    /// Whether the ISR is large enough for the high watermark to move (rule 3).
+    fn can_commit(&self) -> bool {
+        let (isr, min) = self.core.isr_and_min();
+        isr >= min
     }
 
     fn timed_out(&self, acks: Acks) -> AppendFailure {

@@ -1,5 +1,6 @@
 //! Batches that wait while the leadership changes.
 
+use std::pin::pin;
 use std::time::Duration;
 
 use millrace_model::LeaderEpoch;
@@ -91,5 +92,39 @@ fn a_batch_that_the_successor_cannot_commit_is_not_acknowledged() {
         until("the batch to reach the successor", has_arrived).await;
         cluster.controller.elect(partition(0), 2, &[1, 2, 3]);
         assert!(matches!(outcome(&cluster, waiting).await, Err(AppendFailure::NotLeader)));
+    });
+}
+
+#[test]
+fn a_hand_over_waits_until_the_isr_has_what_acks_one_acknowledged() {
+    run(async {
+        let cluster = led_by_broker_1().await;
+        cluster.hold(2, 1);
+        cluster.produce(1, 0, batch(b"alone"), Acks::Leader).await.unwrap();
+        let deadline = Instant::now() + Duration::from_secs(30);
+        let mut prepared = pin!(cluster.broker(1).replicas.prepare_hand_over(deadline));
+        assert!(futures::poll!(&mut prepared).is_pending());
+        cluster.release(2, 1);
+        prepared.await;
+        assert_eq!(values(&cluster.on_disk(2, 0)), ["first", "alone"]);
+    });
+}
+
+#[test]
+fn acks_one_is_not_acknowledged_in_a_hand_over_if_the_successor_lacks_the_batch() {
+    run(async {
+        let cluster = led_by_broker_1().await;
+        let deadline = Instant::now() + Duration::from_secs(30);
+        cluster.broker(1).replicas.prepare_hand_over(deadline).await;
+        cluster.hold(2, 1);
+        let leader = cluster.replica(1, 0);
+        let (appended, epoch) =
+            leader.append(batch(b"left behind"), Acks::Leader, PreviousBatch::Unknown).unwrap();
+        let is_durable = || (leader.log().bounds().durable_end == end_of(&appended)).then_some(());
+        until("the batch to be durable on the leader", is_durable).await;
+        let mut waiting = pin!(leader.wait_committed(appended.last, epoch, Acks::Leader, deadline));
+        assert!(futures::poll!(&mut waiting).is_pending());
+        cluster.controller.elect(partition(0), 2, &[2, 3]);
+        assert!(matches!(waiting.await, Err(AppendFailure::NotLeader)));
     });
 }

@@ -243,12 +243,6 @@ fn warn_of_clocks(topic: &str, out_of_range: &OutOfRangeTimestamp) {
     );
 }
 
-/// While a stop hands this broker's leaderships over: until when acks=1 waits for the ISR too.
-fn hand_over_ends(context: &Context) -> Option<Instant> {
-    let until = *context.node.lifecycle.hand_over_ends.get()?;
-    (context.node.host.clock.now() < until).then_some(until)
-}
-
 /// Waits for the requested `acks`, partition by partition, until the deadline.
 pub async fn wait_all(
     context: &Context,
@@ -263,18 +257,8 @@ pub async fn wait_all(
         };
         let appended = *appended;
         let acks = if acks == 1 { Acks::Leader } else { Acks::All };
-        let mut waited = replica.wait_committed(appended.last, *epoch, acks, deadline).await;
-        if let Some(until) =
-            hand_over_ends(context).filter(|_| acks == Acks::Leader && waited.is_ok())
-        {
-            // The successor may lack the batch. Only then does the producer get an error, and retries.
-            let committed =
-                replica.wait_committed(appended.last, *epoch, Acks::All, until.min(deadline));
-            if matches!(Box::pin(committed).await, Err(AppendFailure::NotLeader)) {
-                waited = Err(AppendFailure::NotLeader);
-            }
-        }
-        partition.outcome = match (waited, resent) {
+        let waited = replica.wait_committed(appended.last, *epoch, acks, deadline);
+        partition.outcome = match (waited.await, resent) {
             (Ok(()), None) => AppendOutcome::Appended(appended),
             (Ok(()), Some(resent)) => {
                 let proven =
