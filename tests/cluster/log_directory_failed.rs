@@ -69,8 +69,12 @@ fn error_at(cluster: &Cluster, victim: NodeId, partition: i32) -> i16 {
 fn log_directory_failed() {
     let folder = tempfile::tempdir().expect("a directory for temporary files");
     let options = two_each(&folder);
-    let mut run = Run::start("log directory failed", &options, &Workload::default());
-    let (victim, _) = run.leader_and_controller();
+    let cluster = Cluster::start(&options);
+    let controller = cluster.controller();
+    let victim = cluster.other_than(controller);
+    // Logs are made in any order. The victim leads four of six, so some in each directory.
+    let workload = Workload::default().led_by(&[victim, victim, controller]);
+    let mut run = Run::on("log directory failed", cluster, &workload);
     let second = second(&options, victim);
     let lost = partitions_in(second);
     assert_eq!(lost.len(), 3, "new logs go where there are fewest: {lost:?}");

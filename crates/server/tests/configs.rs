@@ -99,7 +99,9 @@ async fn the_nearest_place_wins_and_is_told() {
     assert_eq!(show(&mut wire, BROKER, "", name).await, format!("800000/3 {name}=800000/3"));
     let in_topic = "max.message.bytes";
     assert_eq!(show(&mut wire, TOPIC, "t", in_topic).await, format!("900000/2{of_brokers}"));
-    let limit = || node.broker.node().broker().store.logs()[0].settings().max_message_bytes;
+    let logs = || node.broker.node().broker().store.logs();
+    wait_until(|| logs().len() == 1).await;
+    let limit = || logs()[0].settings().max_message_bytes;
     wait_until(|| limit() == 900_000).await;
 
     let own: Change<'_> = (TOPIC, "t", &[(in_topic, SET, Some("1000"))]);

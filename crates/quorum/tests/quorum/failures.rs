@@ -202,7 +202,13 @@ fn an_idle_cluster_writes_nothing() {
     let (cluster, _sessions) = registered(3, 4);
     cluster.confirm("last", "1");
     cluster.wait_for_setting("last", "1");
-    let before = cluster.contents_of_disks();
+    // A node can apply a committed entry before its own disk has it.
+    let before = until("all disks to have the last entry", || {
+        let files = cluster.contents_of_disks();
+        let logs = files.iter().filter(|(path, ..)| path.extension() == Some("entries".as_ref()));
+        let lengths: Vec<u64> = logs.map(|(_, length, _)| *length).collect();
+        lengths.iter().all(|length| *length == lengths[0]).then_some(files)
+    });
     std::thread::sleep(Duration::from_millis(600));
     assert_eq!(cluster.contents_of_disks(), before);
 }
