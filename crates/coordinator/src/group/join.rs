@@ -243,9 +243,24 @@ impl ClassicJoin<'_> {
     }
 }
 
-/// A member id as Kafka makes it: the client or instance id, and a random UUID.
+/// A member id as Kafka makes it: the client or instance id, and a random UUID. The first part is
+/// cut where the whole would not fit into a text of the protocol.
 fn fresh_member_id(from: &str, fresh: Uuid) -> MemberId {
     let digits: String = fresh.0.iter().map(|byte| format!("{byte:02x}")).collect();
     let parts = [&digits[..8], &digits[8..12], &digits[12..16], &digits[16..20], &digits[20..]];
-    MemberId::from(format!("{from}-{}", parts.join("-")))
+    let suffix = format!("-{}", parts.join("-"));
+    let from = &from[..from.floor_char_boundary(i16::MAX as usize - suffix.len())];
+    MemberId::from(format!("{from}{suffix}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_member_id_of_the_longest_client_id_fits_into_a_text() {
+        let id = fresh_member_id(&"\u{fffd}".repeat(10_922), Uuid([1; 16]));
+        assert_eq!(id.len(), 32_767);
+        assert!(id.ends_with("\u{fffd}-01010101-0101-0101-0101-010101010101"));
+    }
 }
