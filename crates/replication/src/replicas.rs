@@ -282,7 +282,7 @@ impl Replicas {
         self.0.handing_over.store(true, Ordering::Relaxed);
         let mut partitions = 0;
         for replica in self.0.replicas() {
-            partitions += usize::from(!replica.wait_until_shared(deadline).await);
+            partitions += usize::from(replica.wait_until_copied(deadline).await);
         }
         if partitions > 0 {
             tracing::warn!(

@@ -41,8 +41,8 @@ pub struct StartError(pub String);
 /// much less to move the leaderships.
 const CONTROLLED_SHUTDOWN_LIMIT: Duration = Duration::from_secs(10);
 
-/// How long, of [`CONTROLLED_SHUTDOWN_LIMIT`], a stopping broker waits for its followers to copy what it
-/// acknowledged with acks=1. It exceeds the default session, after which a dead follower leaves the ISR.
+/// How long a stopping broker waits for its followers to copy what it acknowledged with acks=1. It
+/// exceeds the default session, after which a dead follower leaves the ISR.
 const FOLLOWERS_LIMIT: Duration = Duration::from_secs(5);
 
 /// How long a stopping broker waits for a controller, beyond its heartbeat interval. The election after
@@ -113,6 +113,9 @@ impl Broker {
     /// controller, as when all brokers stop together.
     async fn transfer_leadership(&self, session: &ControllerSession) {
         let clock = &self.node.host.clock;
+        if let Some(broker) = self.node.broker.get() {
+            broker.replicas.prepare_hand_over(clock.now() + FOLLOWERS_LIMIT).await;
+        }
         let interval =
             millis_or_zero(self.node.config().settings.get(broker::BROKER_HEARTBEAT_INTERVAL_MS));
         let limit = CONTROLLER_LOSS_LIMIT + interval;
@@ -121,15 +124,9 @@ impl Broker {
                 tokio::time::sleep(CONTROLLER_LOSS_LIMIT / 10).await;
             }
         };
-        let hand_over = async {
-            if let Some(broker) = self.node.broker.get() {
-                broker.replicas.prepare_hand_over(clock.now() + FOLLOWERS_LIMIT).await;
-            }
-            session.controlled_shutdown().await;
-        };
         let why = tokio::select! {
             biased;
-            () = hand_over => return,
+            () = session.controlled_shutdown() => return,
             () = no_controller => "there is no controller",
             () = tokio::time::sleep(CONTROLLED_SHUTDOWN_LIMIT) => "the controller took too long",
         };

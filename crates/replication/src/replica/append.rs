@@ -138,6 +138,10 @@ impl Replica {
         if acks == Acks::All && isr < min {
             return Err(AppendFailure::NotEnoughReplicas { isr, min });
         }
+        // In a hand-over this batch could not be acknowledged. A refusal lets its retry double nothing.
+        if self.acks_in_force(acks) == Acks::All && isr < min {
+            return Err(AppendFailure::NotLeader);
+        }
         Ok(epoch)
     }
 
@@ -199,24 +203,18 @@ impl Replica {
     }
 
     /// Waits until the ISR has the batches that this leader acknowledged with acks=1. Returns
-    /// whether it has them, or has no more to do with them since the leadership has ended.
-    pub(crate) async fn wait_until_shared(&self, deadline: Instant) -> bool {
-        let (epoch, end) = {
-            let inner = self.lock();
-            match inner.acknowledged_alone {
-                Some(acknowledged) if inner.can_commit() => acknowledged,
-                _ => return true,
-            }
-        };
+    /// whether it still leads with such batches above the high watermark.
+    pub(crate) async fn wait_until_copied(&self, deadline: Instant) -> bool {
+        let Some((epoch, end)) = self.lock().acknowledged_alone else { return false };
         let waited = self.wait_as_leader(end, epoch, Acks::All, deadline).await;
-        !matches!(waited, Err(AppendFailure::TimedOut))
+        waited.is_err() && self.lock().tenures.leads_since(epoch)
     }
 
-    /// What a caller that asked for `acks` must wait for. It is decided under the replica's lock, so
-    /// a hand-over either sees an acknowledgement of acks=1 or prevents it.
-    fn acks_in_force(&self, inner: &LockedReplica, acks: Acks) -> Acks {
+    /// What a caller that asked for `acks` must wait for. The caller holds the replica's lock, so a
+    /// hand-over either sees an acknowledgement of acks=1 or prevents it.
+    fn acks_in_force(&self, acks: Acks) -> Acks {
         let handing_over = self.shared.handing_over.load(Ordering::Relaxed);
-        if acks == Acks::Leader && handing_over && inner.can_commit() { Acks::All } else { acks }
+        if acks == Acks::Leader && handing_over { Acks::All } else { acks }
     }
 
     async fn wait_as_leader(
@@ -231,7 +229,7 @@ impl Replica {
         loop {
             let woken = {
                 let mut inner = self.lock();
-                let acks = self.acks_in_force(&inner, acks);
+                let acks = self.acks_in_force(acks);
                 if inner.acknowledge(needed, epoch, acks)? {
                     return Ok(());
                 }
@@ -244,7 +242,7 @@ impl Replica {
             }
             let mut inner = self.lock();
             if deadline <= next_check {
-                let acks = self.acks_in_force(&inner, acks);
+                let acks = self.acks_in_force(acks);
                 let in_time = inner.acknowledge(needed, epoch, acks)?;
                 return if in_time { Ok(()) } else { Err(inner.timed_out(acks)) };
             }
@@ -309,12 +307,6 @@ impl LockedReplica {
             self.acknowledged_alone = self.acknowledged_alone.max(Some((epoch, needed)));
         }
         Ok(acknowledged)
-    }
-
-    /// Whether the ISR is large enough for the high watermark to move (rule 3).
-    fn can_commit(&self) -> bool {
-        let (isr, min) = self.core.isr_and_min();
-        isr >= min
     }
 
     fn timed_out(&self, acks: Acks) -> AppendFailure {

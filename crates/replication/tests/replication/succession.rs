@@ -128,3 +128,21 @@ fn acks_one_is_not_acknowledged_in_a_hand_over_if_the_successor_lacks_the_batch(
         assert!(matches!(waiting.await, Err(AppendFailure::NotLeader)));
     });
 }
+
+#[test]
+fn a_hand_over_with_too_small_an_isr_refuses_acks_one_and_waits_for_a_follower() {
+    run(async {
+        let cluster = Cluster::started(Setup::default(), 2).await;
+        cluster.hold(2, 1);
+        cluster.create(0, &[1, 2], &[1], 2).await;
+        cluster.produce(1, 0, batch(b"alone"), Acks::Leader).await.unwrap();
+        let deadline = Instant::now() + Duration::from_secs(30);
+        let mut prepared = pin!(cluster.broker(1).replicas.prepare_hand_over(deadline));
+        assert!(futures::poll!(&mut prepared).is_pending());
+        let refused = cluster.produce(1, 0, batch(b"late"), Acks::Leader).await;
+        assert!(matches!(refused, Err(AppendFailure::NotLeader)));
+        cluster.release(2, 1);
+        prepared.await;
+        assert_eq!(values(&cluster.on_disk(2, 0)), ["alone"]);
+    });
+}
