@@ -1,5 +1,5 @@
 """One broker, Millrace or stock Kafka, for the Python scripts of the tests."""
-import os, re, signal, socket, struct, subprocess, time
+import io, os, re, signal, socket, struct, subprocess, time
 
 from processes import TOP, Late, begin, free_port, left, run
 
@@ -128,6 +128,25 @@ class Broker:
         except FileNotFoundError:
             return {}
         return {int(line[1]): int(line[2]) for line in found if line[:1] == [topic]}
+
+
+class Answer:
+    """The fields of an answer without tagged fields, in their order."""
+
+    def __init__(self, data: bytes) -> None:
+        self.rest = io.BytesIO(data)
+
+    def take(self, form: str) -> int:
+        return struct.unpack(">" + form, self.rest.read(struct.calcsize(form)))[0]
+
+    def text(self) -> str:
+        return self.rest.read(max(self.take("h"), 0)).decode()
+
+    def items(self) -> range:
+        return range(self.take("i"))
+
+    def numbers(self) -> list[int]:
+        return [self.take("i") for _ in self.items()]
 
 
 def exchange(port, key, version, flexible, body):

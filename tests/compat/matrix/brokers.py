@@ -1,10 +1,10 @@
 """A cluster of either system, and what an operator does to it."""
-import dataclasses, functools, io, json, os, pathlib, struct, subprocess, time
+import dataclasses, functools, json, os, pathlib, struct, subprocess, time
 from typing import Callable
 
 import processes
 from processes import begin, free_port, run
-from single_broker import BINARY, KIT, Broker, exchange
+from single_broker import BINARY, KIT, Answer, Broker, exchange
 
 # Seconds in which a cluster must reach a state, on a busy machine too.
 STATE_LIMIT = 180
@@ -30,25 +30,6 @@ class Partition:
 
 # By topic and index.
 Partitions = dict[tuple[str, int], Partition]
-
-
-class Answer:
-    """The fields of an answer without tagged fields, in their order."""
-
-    def __init__(self, data: bytes) -> None:
-        self.rest = io.BytesIO(data)
-
-    def take(self, form: str) -> int:
-        return struct.unpack(">" + form, self.rest.read(struct.calcsize(form)))[0]
-
-    def text(self) -> str:
-        return self.rest.read(max(self.take("h"), 0)).decode()
-
-    def items(self) -> range:
-        return range(self.take("i"))
-
-    def numbers(self) -> list[int]:
-        return [self.take("i") for _ in self.items()]
 
 
 class Node(Broker):
