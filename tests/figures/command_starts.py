@@ -48,12 +48,18 @@ def median_ms(line: str) -> float:
     return statistics.median(times)
 
 
-def measure(folder: str) -> bool:
-    broker = Broker("millrace", os.path.join(folder, "broker"), {"millrace.http.listener": "127.0.0.1:0"})
-    broker.start()
+def prepare(broker: Broker) -> str:
+    """Gives the broker a topic with a record. Returns the option that names the broker."""
     server = f"--bootstrap-server 127.0.0.1:{broker.port}"
     for line in ["cub kafka-ready {} 1 60", "kafka-topics {} --create --topic t", "kafka-console-producer {} --topic t"]:
         call(line.format(server)).check_returncode()
+    return server
+
+
+def measure(folder: str) -> bool:
+    broker = Broker("millrace", os.path.join(folder, "broker"), {"millrace.http.listener": "127.0.0.1:0"})
+    broker.start()
+    server = prepare(broker)
     names = [name for name in run([BINARY, "links", "--list"]).split() if not name.endswith(".sh")]
     helps = [f"{name} --help" for name in names if b" needs " not in call(f"{name} --help").stderr]
     slowest = 0.0

@@ -10,8 +10,9 @@ import argparse, json, math, tempfile, time
 from concurrent.futures import ThreadPoolExecutor
 from statistics import mean, stdev
 
+from harness.cluster import SYSTEMS, Cluster, Node
+from harness.cost import process_seconds
 from processes import DEADLINE, end_all, run
-from single_broker import Broker, start_cluster
 
 FLOOD = "produce --linger-ms 5 --batch-size 262144"
 LOADS = {
@@ -22,12 +23,11 @@ LOADS = {
 }
 
 
-def cpu(brokers: list[Broker]) -> float:
-    """Seconds of all their threads, by the processes' CPU clocks, which are finer than ticks."""
-    return sum(time.clock_gettime(~broker.process.pid << 3 | 2) for broker in brokers)
+def cpu(brokers: list[Node]) -> float:
+    return sum(process_seconds(broker.process.pid) for broker in brokers)
 
 
-def measure(client: str, brokers: list[Broker], load: str, seconds: float) -> dict[str, float]:
+def measure(client: str, brokers: list[Node], load: str, seconds: float) -> dict[str, float]:
     before = cpu(brokers)
     options = f"{load} --duration {seconds} --warm-up 0 -o json --quiet --bootstrap-server 127.0.0.1:{brokers[0].port}"
     result = json.loads(run([client, "bench", *options.split()]))
@@ -41,7 +41,7 @@ def one_round(args: argparse.Namespace, load: str, order: int) -> dict[str, floa
     DEADLINE[0] = time.time() + 60 + args.seconds
     with tempfile.TemporaryDirectory() as folder, ThreadPoolExecutor(2) as pool:
         try:
-            clusters = [start_cluster("millrace", f"{folder}/{index}", "fsync", binary)
+            clusters = [Cluster(SYSTEMS["millrace"], f"{folder}/{index}", binary).brokers
                         for index, binary in enumerate([args.old, args.new][::order])]
             # The first pass creates the topic and warms up.
             for seconds in (0.5, args.seconds):

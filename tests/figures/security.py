@@ -1,33 +1,29 @@
-"""What security costs, in Millrace and in stock Kafka of the same run, one broker each:
+"""What security costs, on one broker of Millrace and of stock Kafka:
 
-    tests/run figures security [FIGURE ...]     all of them by default
+    tests/run figures security [NAME ...]     all by default; `tests/run figures all --help` has the options
 
-    throughput   MB/s and broker CPU of producing and consuming: TLS with client certificates, and plaintext
-    handshakes   full handshakes with one request each: a second, and for each second of broker CPU
-    acls         produce latency over TLS with 10,000 ACLs and with none, in alternating rounds
+    throughput   MB/s and broker CPU of producing and consuming --gb: TLS with client certificates, and plaintext
+    handshakes   full handshakes with one request each
+    acls         300 records/s over TLS with --acls and with none, in alternating order
 
-    --systems kafka,millrace   --gb 2 (written for each protocol, after half as much to warm up)
-    --seconds 4 (of a timed phase; half for a round of acls)   --rounds 6   --acls 10000
-    --limit SECONDS   of one system (240)
-
-Both brokers have StandardAuthorizer, RSA keys of 2,048 bits and TLS 1.3 with AES-256-GCM, and acknowledge
-from the page cache. MILLRACE_BIN (default target/dist/millrace) also makes the load, for both; Python makes
-the handshakes. Clients share the machine with the broker, so on few cores CPU says more than a rate. Kafka is
-the kit of tests/compat/kit. Each figure is one line of JSON. The run needs 3 GB of disk in TMPDIR.
+Both brokers have StandardAuthorizer, RSA keys of 2,048 bits and TLS 1.3 with AES-256-GCM. `millrace bench` makes the
+load, and Python the handshakes. Clients share the machine with the broker, so on few cores CPU says more than a rate.
 """
-import argparse, json, os, signal, socket, ssl, struct, subprocess, tempfile, time
+import os, socket, ssl, time
 from concurrent.futures import ThreadPoolExecutor
-from statistics import median
-from typing import Any
+from pathlib import Path
 
-from processes import DEADLINE, Late, end_all, free_port, left, run
-from single_broker import BINARY, Broker, exchange
+from harness.cluster import Cluster, Node, System, wait
+from harness.loads import Bench, latency_figures, timed_bench
+from harness.runner import WITH_PAGE_CACHE, Run, Workload, by_name, main
+from harness.wire import API_VERSIONS, CREATE_ACLS, DELETE_ACLS, DESCRIBE_ACLS, array, frame, text
+from processes import Failed, free_port, left, output_of
+from single_broker import exchange
 
 RECORD_BYTES = 1000
 CONNECTING_THREADS = 4
 # The client is the first user, so a tenth of the rules are its own.
 USERS = ["User:CN=client", *(f"User:CN=other-{number}" for number in range(9))]
-API_VERSIONS, DELETE_TOPICS, DESCRIBE_ACLS, CREATE_ACLS, DELETE_ACLS = 18, 20, 29, 30, 31
 ANY, TOPIC, LITERAL, PREFIXED, WRITE, ALLOW = 1, 2, 3, 4, 4, 3
 
 
@@ -38,106 +34,87 @@ def make_keys(folder: str) -> None:
     commands = [f"{request} -subj /CN=ca -keyout ca.key -out ca.pem"]
     commands += [f"{request} {signed} -subj /CN={name} -keyout {name}.pem -out {name}.pem" for name in ("node", "client")]
     for command in commands:
-        run(command.split(), cwd=folder, stderr=subprocess.DEVNULL)
+        output_of("env", "-C", folder, *command.split())
 
 
-class Secured(Broker):
+def stores(folder: str, name: str) -> dict[str, str]:
+    return {"ssl.keystore.type": "PEM", "ssl.keystore.location": f"{folder}/{name}.pem",
+            "ssl.truststore.type": "PEM", "ssl.truststore.location": f"{folder}/ca.pem",
+            "ssl.cipher.suites": "TLS_AES_256_GCM_SHA384"}
+
+
+class Secured(Cluster):
     """A broker with an SSL listener beside its PLAINTEXT one, where the script is a super user."""
 
-    def __init__(self, system: str, keys: str) -> None:
-        self.keys, self.tls_port = keys, free_port()
-        plain, controller = free_port(), free_port()
-        listeners = f"PLAINTEXT://127.0.0.1:{plain},SSL://127.0.0.1:{self.tls_port}"
-        super().__init__(system, f"{keys}/{system}", {
-            "listeners": f"{listeners},CONTROLLER://127.0.0.1:{controller}", "advertised.listeners": listeners,
-            "controller.quorum.voters": f"1@127.0.0.1:{controller}",
+    size = 1
+
+    def __init__(self, system: System, folder: str) -> None:
+        os.makedirs(folder)
+        make_keys(folder)
+        client = {"security.protocol": "SSL", **stores(folder, "client")}
+        Path(folder, "client.properties").write_text("".join(f"{key}={value}\n" for key, value in client.items()))
+        self.tls_port = free_port()
+        self.more_listeners = f",SSL://127.0.0.1:{self.tls_port}"
+        self.settings = {
             "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,SSL:SSL,CONTROLLER:PLAINTEXT",
             "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
             "super.users": "User:ANONYMOUS", "allow.everyone.if.no.acl.found": "true",
             "socket.send.buffer.bytes": -1, "socket.receive.buffer.bytes": -1,
-            "log.segment.delete.delay.ms": 100, "log.initial.task.delay.ms": 100,
-            "ssl.client.auth": "required", **self.stores("node"),
-        })
-        self.port = plain
-        with open(f"{keys}/client.properties", "w") as out:
-            out.write("security.protocol=SSL\n")
-            out.writelines(f"{key}={value}\n" for key, value in self.stores("client").items())
-
-    def stores(self, name: str) -> dict[str, str]:
-        return {"ssl.keystore.type": "PEM", "ssl.keystore.location": f"{self.keys}/{name}.pem",
-                "ssl.truststore.type": "PEM", "ssl.truststore.location": f"{self.keys}/ca.pem",
-                "ssl.cipher.suites": "TLS_AES_256_GCM_SHA384"}
-
-    def bench(self, protocol: str, words: str) -> Any:
-        way = [f"127.0.0.1:{self.tls_port}", "--command-config", f"{self.keys}/client.properties"]
-        way = way if protocol == "SSL" else [f"127.0.0.1:{self.port}"]
-        return json.loads(run([BINARY, "bench", *words.split(), "-o", "json", "--quiet", "--bootstrap-server", *way]))
-
-    def delete(self, topic: str) -> None:
-        exchange(self.port, DELETE_TOPICS, 1, False, array([text(topic)]) + struct.pack(">i", 30_000))
-        while left() and any(name.startswith(topic) for name in os.listdir(self.data)):
-            time.sleep(0.05)
-
-    def tell(self, figure: str, **values: object) -> None:
-        shown = {key: round(v, 3) if isinstance(v, float) else v for key, v in values.items()}
-        print(json.dumps({"figure": figure, "system": self.system, **shown}), flush=True)
+            "ssl.client.auth": "required", **stores(folder, "node")}
+        super().__init__(system, folder)
 
 
-def text(value: str | None) -> bytes:
-    return struct.pack(">h", -1) if value is None else struct.pack(">h", len(value)) + value.encode()
+def tls_port(cluster: Cluster) -> int:
+    assert isinstance(cluster, Secured)
+    return cluster.tls_port
 
 
-def array(items: list[bytes]) -> bytes:
-    return struct.pack(">i", len(items)) + b"".join(items)
+def over_tls(cluster: Cluster) -> str:
+    """Options of `millrace bench`."""
+    return f"--bootstrap-server 127.0.0.1:{tls_port(cluster)} --command-config {cluster.folder}/client.properties"
 
 
-def throughput(broker: Secured, args: argparse.Namespace) -> None:
-    records = int(args.gb * 1e9 / RECORD_BYTES)
-    produce = f"produce --record-size {RECORD_BYTES} --batch-size 262144 --linger-ms 5 --records"
-    loads = [(produce, records // 2, records), ("consume --duration", args.seconds, args.seconds)]
-    for protocol in ("PLAINTEXT", "SSL"):
-        topic = f"figures-{protocol}"
-        broker.create(topic, 4)
-        broker.wait_serving(4)
-        for load, warm_up, amount in loads:
-            broker.bench(protocol, f"{load} {warm_up} --topic {topic} --warm-up 0")
-            before = broker.cpu()
-            result = broker.bench(protocol, f"{load} {amount} --topic {topic} --warm-up 0")
-            gb = result["records"] * RECORD_BYTES / 1e9
-            if not gb:
-                raise SystemExit(f"{broker.system} delivered no record in time: raise --seconds")
-            broker.tell(load.split()[0], protocol=protocol, mb_per_s=gb * 1000 / result["seconds"],
-                        broker_cpu_s_per_gb=(broker.cpu() - before) / gb)
-        broker.delete(topic)
+def throughput(run: Run, share: float = 1) -> None:
+    records = max(int(run.sizes.gb * share * 1e9 / RECORD_BYTES), 1)
+    produce = f"produce --record-size {RECORD_BYTES} --batch-size 262144 --linger-ms 5 --warm-up 0 --records {records}"
+    for protocol, options in (("plaintext", ""), ("TLS", over_tls(run.cluster))):
+        with run.cluster.topic("--partitions 4") as topic:
+            run.flush()
+            meter = run.meter()
+            result, cost = Bench(run.cluster, f"{produce} --topic {topic} {options}").result(), meter.read()
+            run.note(f"producing, {protocol}", {"MB/s": result["megabytes_per_second"],
+                                                "broker CPU a GB, s": cost.brokers * 1e9 / result["bytes"]}, cost)
+            result, cost = timed_bench(run, f"consume --topic {topic} {options}", run.seconds / 2)
+            rate = result["megabytes_per_second"]
+            run.note(f"consuming, {protocol}", {"MB/s": rate, "broker CPU a GB, s": cost.cores * 1000 / rate}, cost)
 
 
-def connect_until(broker: Secured, end: float) -> int:
+def connect_until(cluster: Cluster, end: float) -> int:
     """Counts connections that get an answer. No session is resumed."""
-    context = ssl.create_default_context(cafile=f"{broker.keys}/ca.pem")
+    context = ssl.create_default_context(cafile=f"{cluster.folder}/ca.pem")
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT
-    context.load_cert_chain(f"{broker.keys}/client.pem")
+    context.load_cert_chain(f"{cluster.folder}/client.pem")
     count = 0
-    while time.monotonic() < end:
-        plain = socket.create_connection(("127.0.0.1", broker.tls_port), left())
+    while not count or time.monotonic() < end:
+        plain = socket.create_connection(("127.0.0.1", tls_port(cluster)), left())
         plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         with context.wrap_socket(plain, server_hostname="127.0.0.1") as secure:
-            secure.sendall(struct.pack(">ihhi", 10, API_VERSIONS, 0, 1) + text(None))
+            secure.sendall(frame(API_VERSIONS, 0))
             if not secure.recv(1 << 16):
-                raise SystemExit(f"{broker.system} closed a connection without an answer")
+                raise Failed("the broker closed a connection without an answer")
         count += 1
     return count
 
 
-def handshakes(broker: Secured, args: argparse.Namespace) -> None:
-    # The first pass warms the JVM up.
-    for seconds in (args.seconds * 3, args.seconds):
-        before, began = broker.cpu(), time.monotonic()
-        with ThreadPoolExecutor(CONNECTING_THREADS) as pool:
-            count = sum(pool.map(lambda _: connect_until(broker, began + seconds), range(CONNECTING_THREADS)))
-    broker.tell("handshakes", per_s=count / (time.monotonic() - began), per_broker_cpu_s=count / (broker.cpu() - before))
+def handshakes(run: Run) -> None:
+    meter, end = run.meter(), time.monotonic() + run.seconds
+    with ThreadPoolExecutor(CONNECTING_THREADS) as pool:
+        count = sum(pool.map(lambda _: connect_until(run.cluster, end), range(CONNECTING_THREADS)))
+    cost = meter.read()
+    run.note("full handshakes", {"handshakes/s": count / cost.seconds, "broker CPU a handshake, ms": cost.brokers * 1000 / count}, cost)
 
 
-def set_acls(broker: Secured, count: int) -> None:
+def set_acls(broker: Node, count: int) -> None:
     """Leaves so many rules, each for a name of its own. The first lets the client write to figures-acl-0."""
     def rules_of(user: str | None) -> bytes:
         return bytes([ANY]) + text(None) + bytes([ANY]) + text(user) + text(None) + bytes([ANY, ANY])
@@ -153,58 +130,35 @@ def set_acls(broker: Secured, count: int) -> None:
                  + text(user) + text("*") + bytes([WRITE, ALLOW]) for number in range(first, count, len(USERS))]
         if rules:
             exchange(broker.port, CREATE_ACLS, 1, False, array(rules))
-    while left() and listed() != count:
-        time.sleep(0.05)
+    wait(f"the broker lists {count} ACLs", lambda: listed() == count)
 
 
-def acls(broker: Secured, args: argparse.Namespace) -> None:
-    broker.create("figures-acl-0", 1)
-    broker.wait_serving(1)
-    paced = f"produce --topic figures-acl-0 --record-size 100 --throughput 5000 --duration {args.seconds / 2} --warm-up"
-    broker.bench("SSL", f"{paced} {args.seconds * 2}")
-    latencies: dict[int, list[dict[str, float]]] = {0: [], args.acls: []}
-    for number in range(args.rounds):
-        for count in sorted(latencies, reverse=number % 2 == 1):
-            set_acls(broker, count)
-            latencies[count].append(broker.bench("SSL", f"{paced} {args.seconds / 8}")["latency_ms"])
-    for rank in ("p50", "p99"):
-        none, many = ([one[rank] for one in rounds] for rounds in latencies.values())
-        broker.tell("acls", latency=rank, ratio_of_medians=median(many) / median(none), without_ms=none, with_ms=many)
+def produce_with_acls(run: Run, count: int, rate: int) -> None:
+    run.cluster.create("figures-acl-0", "--partitions 1")
+    set_acls(run.cluster.brokers[0], count)
+    words = f"produce --topic figures-acl-0 --record-size 100 --throughput {rate} {over_tls(run.cluster)}"
+    result, cost = timed_bench(run, words, run.seconds / 2)
+    run.note(f"{rate} records/s with {count:,} ACLs", latency_figures(result, cost), cost)
 
 
-FIGURES = {"throughput": throughput, "handshakes": handshakes, "acls": acls}
+def acls(run: Run) -> None:
+    for count in (run.sizes.acls, 0, 0, run.sizes.acls):
+        produce_with_acls(run, count, 300)
 
 
-def measure(system: str, args: argparse.Namespace) -> None:
-    DEADLINE[0] = time.time() + args.limit
-    with tempfile.TemporaryDirectory(prefix="millrace-figures-") as folder:
-        try:
-            make_keys(folder)
-            broker = Secured(system, folder)
-            broker.start()
-            broker.wait_serving()
-            for name in args.figures or FIGURES:
-                FIGURES[name](broker, args)
-        except Late:
-            raise SystemExit(f"{system} took more than {args.limit} s: raise --limit") from None
-        finally:
-            end_all()
+def rehearse(run: Run) -> None:
+    throughput(run, share=0.2)
+    handshakes(run)
+    produce_with_acls(run, 0, 300)
+    produce_with_acls(run, run.sizes.acls, 5000)
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("figures", nargs="*", metavar="FIGURE", choices=[[], *FIGURES])
-    parser.add_argument("--systems", default="kafka,millrace")
-    parser.add_argument("--gb", type=float, default=2)
-    parser.add_argument("--seconds", type=float, default=4)
-    parser.add_argument("--rounds", type=int, default=6)
-    parser.add_argument("--acls", type=int, default=10_000)
-    parser.add_argument("--limit", type=int, default=240)
-    args = parser.parse_args()
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
-    for system in args.systems.split(","):
-        measure(system, args)
-
+TABLE = "TLS and ACLs"
+WORKLOADS = [
+    Workload("acls", TABLE, acls, rehearse, cluster=Secured),
+    Workload("handshakes", TABLE, handshakes, rehearse, cluster=Secured),
+    Workload("throughput", TABLE, throughput, rehearse, WITH_PAGE_CACHE, Secured),
+]
 
 if __name__ == "__main__":
-    main()
+    main(__doc__, by_name(WORKLOADS))

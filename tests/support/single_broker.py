@@ -12,6 +12,8 @@ class Broker:
     """One broker, controller too, with its own directory."""
 
     process: subprocess.Popen
+    # The options of Kafka's JVM.
+    jvm = {"KAFKA_HEAP_OPTS": "-Xms1g -Xmx4g", "KAFKA_JVM_PERFORMANCE_OPTS": "-XX:+UseG1GC"}
 
     def __init__(self, system, folder, extra, binary=BINARY):
         self.system, self.folder, self.binary = system, folder, binary
@@ -45,8 +47,7 @@ class Broker:
         else:
             command = [KIT + "/run-class", "kafka.Kafka", self.properties]
             log4j = f"-Dlog4j2.configurationFile={KIT}/server-log4j2.yaml"
-            env = dict(os.environ, KAFKA_HEAP_OPTS="-Xms1g -Xmx4g", KAFKA_LOG4J_OPTS=log4j,
-                       KAFKA_JVM_PERFORMANCE_OPTS="-XX:+UseG1GC")
+            env = dict(os.environ, KAFKA_LOG4J_OPTS=log4j, **self.jvm)
         with open(self.folder + "/output", "a") as out:
             self.process = begin(command, stdout=out, stderr=out, env=env)
 
@@ -214,27 +215,3 @@ def serves(port, partitions):
             if error:
                 return False
     return True
-
-
-def start_cluster(system: str, folder: str, durability: str, binary: str = BINARY) -> list[Broker]:
-    """Three such brokers, which serve."""
-    ports = {node: (free_port(), free_port()) for node in (1, 2, 3)}
-    settings: dict[str, object] = {
-        "controller.quorum.voters": ",".join(f"{n}@127.0.0.1:{p[1]}" for n, p in ports.items()),
-        "default.replication.factor": 3, "min.insync.replicas": 2}
-    if system == "millrace":
-        settings["millrace.durability"] = durability
-    elif durability == "fsync":
-        settings["log.flush.interval.messages"] = 1
-    brokers = []
-    for node, (port, controller) in ports.items():
-        listener = f"PLAINTEXT://127.0.0.1:{port}"
-        own = {"node.id": node, "advertised.listeners": listener,
-               "listeners": f"{listener},CONTROLLER://127.0.0.1:{controller}"}
-        brokers.append(Broker(system, f"{folder}/{node}", settings | own, binary))
-        brokers[-1].port = port
-    for broker in brokers:
-        broker.start()
-    for broker in brokers:
-        broker.wait_serving()
-    return brokers

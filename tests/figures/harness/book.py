@@ -1,0 +1,109 @@
+"""Results: added to FOLDER/figures.jsonl as they come, and shown as Markdown tables in FOLDER/tables.md."""
+import hashlib, json, os, platform, re, subprocess, sys, tempfile
+from pathlib import Path
+from statistics import median
+from typing import Any
+
+from processes import TOP, output_of
+from single_broker import BINARY
+
+from .cluster import SYSTEMS
+
+LEGEND = """\
+A cell is the median of its values, with the least and the most where there are several. A ratio is Millrace / Kafka, and is
+**bold** where Kafka is ahead. "Kafka" and "Millrace" have their default durability: Kafka acknowledges from the page cache,
+Millrace after fsync. CPU is that of all brokers together, without the JVM's compilers."""
+
+
+class Book:
+    """The results of one binary on one machine. Later runs add to them."""
+
+    def __init__(self, folder: Path) -> None:
+        self.folder, self.file = folder, folder / "figures.jsonl"
+        folder.mkdir(parents=True, exist_ok=True)
+        self.entries = list(map(json.loads, self.file.read_text().splitlines())) if self.file.exists() else []
+
+    def sign(self) -> None:
+        """Says what is measured, and where. Refuses a folder with figures of another binary."""
+        binary = hashlib.sha256(Path(BINARY).read_bytes()).hexdigest()
+        if not self.entries:
+            self.add(binary=binary, heading=heading())
+        elif self.entries[0]["binary"] != binary:
+            raise SystemExit(f"{self.file} has figures of another binary than {BINARY}: give --out a new folder")
+
+    def add(self, **entry: object) -> None:
+        self.entries.append(entry)
+        line = json.dumps(entry, ensure_ascii=False)
+        print(line, file=sys.stderr, flush=True)
+        with self.file.open("a") as out:
+            print(line, file=out)
+        (self.folder / "tables.md").write_text(self.tables())
+
+    def tables(self) -> str:
+        by_table: dict[str, list[dict[str, Any]]] = {}
+        for entry in self.entries[1:]:
+            by_table.setdefault(entry["table"], []).append(entry)
+        sections = [f"## {title}\n\n{table(entries)}" for title, entries in by_table.items()]
+        return "\n\n".join([self.entries[0]["heading"], LEGEND, *sections]) + "\n"
+
+
+def heading() -> str:
+    """The versions and the machine."""
+    kafka = re.findall(r"<kafka\.version>(.*)<", Path(TOP, "tests/compat/pom.xml").read_text())[0]
+    java = os.path.join(os.environ["JAVA_HOME"], "bin/java") if os.environ.get("JAVA_HOME") else "java"
+    jvm = subprocess.run(["env", java, "--version"], capture_output=True, text=True).stdout.partition("\n")[0]
+    models = re.findall(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text()) or [platform.machine()]
+    memory = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") / 2**30
+    disk = output_of("df", "--output=fstype", tempfile.gettempdir()).split()[-1]
+    return (f"`{output_of(BINARY, '--version').strip()}` beside Apache Kafka {kafka} ({jvm or 'no Java'}, 1 GiB of heap a broker).\n"
+            f"{len(os.sched_getaffinity(0))} cores of {models[0]}, {memory:.0f} GiB, Linux {platform.release()}, {disk}.")
+
+
+def table(entries: list[dict[str, Any]]) -> str:
+    """A row for each figure and a column for each system, and below them the remarks."""
+    rows: dict[str, dict[str, dict[str, list[float]]]] = {}
+    for entry in entries:
+        for figure, value in entry.get("figures", {}).items():
+            rows.setdefault(entry["workload"], {}).setdefault(figure, {}).setdefault(entry["system"], []).append(value)
+    measured = {entry["system"] for entry in entries if "figures" in entry}
+    systems = [name for name in SYSTEMS if name in measured]
+    with_ratio = [name for name in systems if "kafka" in systems and SYSTEMS[name].product == "millrace"]
+    head = ["workload", "figure"]
+    for name in systems:
+        head += [SYSTEMS[name].title, "ratio"] if name in with_ratio else [SYSTEMS[name].title]
+    lines = [row(head), "|---" * len(head) + "|"] if rows else []
+    for workload, figures in rows.items():
+        for place, (figure, values) in enumerate(figures.items()):
+            cells = ["" if place else workload, figure]
+            for name in systems:
+                cells.append(spread(values.get(name, [])))
+                if name in with_ratio:
+                    cells.append(ratio(figure, values.get(name, []), values.get("kafka", [])))
+            lines.append(row(cells))
+    remarks = [f"- {SYSTEMS[entry['system']].title}, round {entry['round']}: {entry['remark']}."
+               for entry in entries if "remark" in entry]
+    return "\n".join([*lines, "", *dict.fromkeys(remarks)]).strip()
+
+
+def row(cells: list[str]) -> str:
+    return f"| {' | '.join(cells)} |"
+
+
+def spread(values: list[float]) -> str:
+    if not values:
+        return ""
+    middle = number(median(values))
+    return f"{middle} ({number(min(values))}–{number(max(values))})" if min(values) < max(values) else middle
+
+
+def ratio(figure: str, ours: list[float], kafka: list[float]) -> str:
+    """More is better for a figure whose name ends with "/s", and less for all others."""
+    if not ours or not kafka or median(kafka) <= 0:
+        return ""
+    value = median(ours) / median(kafka)
+    is_kafka_ahead = value < 1 if figure.endswith("/s") else value > 1
+    return f"**{number(value)}**" if is_kafka_ahead else number(value)
+
+
+def number(value: float) -> str:
+    return f"{value:,.0f}" if abs(value) >= 100 else f"{value:.{3 if abs(value) >= 1 else 2}g}"

@@ -1,0 +1,186 @@
+"""The systems that are compared, and a cluster of any of them."""
+import os, re, time
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import dataclass
+from itertools import count
+from pathlib import Path
+
+from processes import DEADLINE, Failed, free_ports, output_of
+from single_broker import BINARY, Answer, Broker, exchange
+
+from .cost import NothingDone
+from .wire import METADATA, array, text
+
+
+@dataclass(frozen=True)
+class System:
+    """A product with a durability."""
+
+    title: str
+    product: str
+    settings: Mapping[str, object]
+
+
+# In the order of the tables' columns: each product's default durability is first.
+SYSTEMS = {
+    "kafka": System("Kafka", "kafka", {}),
+    "millrace": System("Millrace", "millrace", {"millrace.durability": "fsync"}),
+    "millrace-page-cache": System("Millrace, page cache", "millrace", {"millrace.durability": "page-cache"}),
+    "kafka-fsync": System("Kafka, fsync", "kafka", {"log.flush.interval.messages": 1}),
+}
+
+# No default that decides a figure is changed. These keep a workload from disturbing the next one.
+SETTINGS = {
+    "log.segment.delete.delay.ms": 100, "log.initial.task.delay.ms": 100,
+    "connections.max.idle.ms": 3_600_000, "group.initial.rebalance.delay.ms": 0,
+    "group.consumer.session.timeout.ms": 1_800_000, "group.consumer.max.session.timeout.ms": 1_800_000,
+}
+TOPIC_NUMBERS = count()
+
+
+@dataclass(frozen=True)
+class Partition:
+    leader: int
+    replicas: list[int]
+    in_sync: list[int]
+
+
+class Node(Broker):
+    """A broker whose JVM, if it has one, has the options of kafka-server-start.sh."""
+
+    # A compiler thread that ended would take its count of CPU with it, so their number is fixed.
+    jvm = {"KAFKA_HEAP_OPTS": "-Xms1G -Xmx1G",
+           "KAFKA_JVM_PERFORMANCE_OPTS": "-server -XX:+UseG1GC -XX:MaxGCPauseMillis=20 -XX:MaxInlineLevel=15 "
+           "-XX:InitiatingHeapOccupancyPercent=35 -XX:+ExplicitGCInvokesConcurrent -XX:-UseDynamicNumberOfCompilerThreads"}
+
+    def metadata(self, topic: str | None = None) -> tuple[int, dict[tuple[str, int], Partition]]:
+        """How many brokers this one knows, and the partitions of a topic or of all. Nothing, if it does not answer."""
+        if self.process.poll() is not None:
+            raise Failed(f"a broker has ended with {self.process.returncode}")
+        try:
+            answer = Answer(exchange(self.port, METADATA, 1, False, array([text(topic)]) if topic else b"\xff" * 4))
+        except (OSError, EOFError):
+            return 0, {}
+        brokers = [(answer.take("i"), answer.text(), answer.take("i"), answer.text()) for _ in answer.items()]
+        answer.take("i")
+        partitions = {}
+        for _ in answer.items():
+            _, name, _ = answer.take("h"), answer.text(), answer.take("b")
+            for _ in answer.items():
+                _, index = answer.take("h"), answer.take("i")
+                partitions[name, index] = Partition(answer.take("i"), answer.numbers(), answer.numbers())
+        return len(brokers), partitions
+
+    def resident_mib(self) -> float:
+        return int(Path(f"/proc/{self.process.pid}/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE") / 2**20
+
+
+class Cluster:
+    """Brokers that are controllers too, and that serve. A subclass gives another size, or more settings."""
+
+    size = 3
+    settings: Mapping[str, object] = {}
+    # Listeners beside PLAINTEXT, each behind a comma.
+    more_listeners = ""
+
+    def __init__(self, system: System, folder: str, binary: str = BINARY) -> None:
+        self.folder, self.binary = folder, binary
+        free = free_ports()
+        ports = {node: (next(free), next(free)) for node in range(1, self.size + 1)}
+        common = {
+            "controller.quorum.voters": ",".join(f"{node}@127.0.0.1:{port}" for node, (_, port) in ports.items()),
+            "default.replication.factor": self.size, "offsets.topic.replication.factor": self.size,
+            "min.insync.replicas": min(self.size, 2), **SETTINGS, **system.settings, **self.settings}
+        self.nodes: dict[int, Node] = {}
+        for node, (port, controller) in ports.items():
+            listeners = f"PLAINTEXT://127.0.0.1:{port}{self.more_listeners}"
+            own = {"node.id": node, "advertised.listeners": listeners,
+                   "listeners": f"{listeners},CONTROLLER://127.0.0.1:{controller}"}
+            self.nodes[node] = Node(system.product, f"{folder}/{node}", common | own, binary)
+            self.nodes[node].port = port
+        self.brokers = list(self.nodes.values())
+        self.bootstrap = ",".join(f"127.0.0.1:{broker.port}" for broker in self.brokers)
+        began = time.monotonic()
+        for broker in self.brokers:
+            broker.start()
+        self.wait_in_sync()
+        self.start_seconds = time.monotonic() - began
+
+    def command(self, words: str) -> str:
+        """Runs a command of `millrace`, on Kafka too."""
+        verb, *options = words.split()
+        return output_of(self.binary, verb, "--bootstrap-server", self.bootstrap, *options)
+
+    def controller(self) -> int:
+        """The node that is the active controller."""
+        return int(re.findall(r"LeaderId:\s*(\d+)", self.command("metadata-quorum describe --status"))[0])
+
+    def resident_mib(self) -> float:
+        return sum(broker.resident_mib() for broker in self.brokers)
+
+    def wait_in_sync(self, topic: str | None = None) -> None:
+        """Waits until every broker knows all brokers, and shows all replicas of a topic, or of all topics, in sync."""
+        def is_in_sync(broker: Node) -> bool:
+            brokers, partitions = broker.metadata(topic)
+            return brokers == self.size and bool(partitions or not topic) and all(
+                partition.leader > 0 and len(partition.in_sync) == len(partition.replicas)
+                for partition in partitions.values())
+
+        wait("all replicas are in sync", lambda: all(map(is_in_sync, self.brokers)))
+
+    def is_whole(self) -> bool:
+        return all(broker.process.poll() is None for broker in self.brokers)
+
+    def heal(self) -> None:
+        """Starts the brokers that were killed."""
+        for broker in self.brokers:
+            if broker.process.poll() is not None:
+                broker.start()
+        self.wait_in_sync()
+
+    def create(self, topic: str, options: str) -> None:
+        self.command(f"topics --create --if-not-exists --topic {topic} {options}")
+        self.wait_in_sync(topic)
+
+    def delete(self, topic: str) -> float:
+        """Deletes a topic, and returns the seconds until no broker listed it.
+
+        It also waits until the topic's folders are gone, so that the next workload has the disk to itself.
+        """
+        began = time.monotonic()
+        self.command(f"topics --delete --topic {topic}")
+        wait(f"no broker lists {topic}", lambda: not any(broker.metadata(topic)[1] for broker in self.brokers))
+        seconds = time.monotonic() - began
+        folder = re.compile(rf"{topic}-\d+(\..*)?")
+        wait(f"the folders of {topic} are gone", lambda: not any(
+            folder.fullmatch(name) for broker in self.brokers for name in os.listdir(broker.data)))
+        return seconds
+
+    @contextmanager
+    def topic(self, options: str = "--partitions 12") -> Iterator[str]:
+        """A new topic, which is deleted at the end."""
+        topic = new_topic_name()
+        self.create(topic, options)
+        try:
+            yield topic
+        except NothingDone:
+            self.delete(topic)
+            raise
+        self.delete(topic)
+
+
+def new_topic_name() -> str:
+    return f"figures-topic{next(TOPIC_NUMBERS)}"
+
+
+def wait(what: str, holds: Callable[[], object]) -> None:
+    """Waits for a state, within the time that the workload has left.
+
+    Many waits are timed, so a pause is a hundredth of the time so far: asking more often would load the brokers.
+    """
+    began = time.monotonic()
+    while not holds():
+        if time.time() > DEADLINE[0]:
+            raise TimeoutError(f"not within --limit: {what}")
+        time.sleep(max((time.monotonic() - began) / 100, 0.002))

@@ -1,0 +1,216 @@
+"""Runs workloads on each system in turn, one cluster at a time. `all.py` describes the options."""
+import argparse, os, resource, shutil, signal, sys, tempfile, time
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from processes import DEADLINE, Failed, Late, end_all, output_of
+from single_broker import BINARY, KIT
+
+from .book import Book
+from .cluster import SYSTEMS, Cluster
+from .cost import RESTING_CORES, Cost, Meter, warm_up
+
+DEFAULT_DURABILITIES = ("kafka", "millrace")
+WITH_PAGE_CACHE = (*DEFAULT_DURABILITIES, "millrace-page-cache")
+MILLRACE_ALONE = ("millrace",)
+# Other work on so many cores gets a remark.
+DISTURBING_CORES = 0.2
+
+
+@dataclass(frozen=True)
+class Run:
+    """What a workload works with. In a warm-up it is shorter, and nothing is written down."""
+
+    cluster: Cluster
+    sizes: argparse.Namespace
+    # How long a measured phase lasts.
+    seconds: float
+    write: Callable[..., None] | None
+
+    def flush(self) -> None:
+        """Writes to the disk what earlier workloads left in the page cache, so that this one does not meet it."""
+        if self.write:
+            os.sync()
+
+    def meter(self) -> Meter:
+        return Meter(self.cluster.brokers)
+
+    def note(self, workload: str, figures: Mapping[str, float], cost: Cost | None = None) -> None:
+        """Writes figures down, with a remark if `cost` shows that they were disturbed."""
+        if self.write:
+            self.write(workload=workload, figures={name: round(value, 4) for name, value in figures.items()})
+        # Linux counts in ticks, which says little about a moment.
+        if cost and cost.seconds >= 0.5:
+            if cost.compilers / cost.seconds >= RESTING_CORES:
+                self.remark(f'JVM compilers took {cost.compilers / cost.seconds:.2f} cores during "{workload}"')
+            if cost.others / cost.seconds >= DISTURBING_CORES:
+                self.remark(f'other work took {cost.others / cost.seconds:.1f} cores during "{workload}"')
+
+    def remark(self, words: str) -> None:
+        if self.write:
+            self.write(remark=words)
+
+
+@dataclass(frozen=True)
+class Workload:
+    name: str
+    table: str
+    measure: Callable[[Run], None]
+    # One pass of the warm-up. Workloads with the same pass on the same cluster share their warm-up.
+    rehearse: Callable[[Run], None] | None = None
+    # Where it runs without --systems.
+    systems: Sequence[str] = DEFAULT_DURABILITIES
+    # Workloads with the same kind of cluster share one, unless they need one that has done nothing yet.
+    cluster: type[Cluster] = Cluster
+    needs_new_cluster: bool = False
+    # It stops or kills a broker. A JVM is cold after a restart, so such workloads come last on their cluster.
+    is_fault: bool = False
+    # Builds or fetches a load program, before anything is measured.
+    prepare: Callable[[], object] | None = None
+
+    def runs_on(self, system: str, chosen: Sequence[str] | None) -> bool:
+        """--systems can choose any durability, but not Kafka for a figure of Millrace alone."""
+        if not chosen:
+            return system in self.systems
+        return system in chosen and (self.systems != MILLRACE_ALONE or SYSTEMS[system].product == "millrace")
+
+
+class Turn:
+    """The workloads that share a cluster, on one system in one round."""
+
+    def __init__(self, book: Book, sizes: argparse.Namespace, system: str, number: int, folder: str) -> None:
+        self.book, self.sizes, self.system, self.number, self.folder = book, sizes, system, number, folder
+        self.cluster: Cluster | None = None
+        # How each warm-up of the cluster ended.
+        self.warm_ups: dict[Callable[[Run], None], str | None] = {}
+
+    def attempt(self, workload: Workload) -> bool:
+        """Measures a workload. If it fails, the table says so."""
+        def write(**entry: object) -> None:
+            self.book.add(table=workload.table, system=self.system, round=self.number, **entry)
+
+        began = time.time()
+        DEADLINE[0] = began + self.sizes.limit + self.sizes.warm_up
+        try:
+            self.measure(workload, write)
+            print(f"== {workload.name} on {self.system} took {time.time() - began:.0f} s", file=sys.stderr)
+            return True
+        # The helpers of tests/support end with SystemExit.
+        except (Exception, SystemExit) as error:
+            why = "it was not done within --limit" if isinstance(error, Late) else " ".join(str(error).split())
+            write(remark=f"{workload.name} FAILED: {why[:400] or repr(error)}")
+            for output in Path(self.folder).glob("*/output"):
+                shutil.copy(output, self.book.folder / f"{workload.name}-{self.system}-{output.parent.name}.log")
+            # A warm cluster is dear, so it stays if only a command has failed.
+            if not (isinstance(error, Failed) and self.cluster and self.cluster.is_whole()):
+                end_all()
+                shutil.rmtree(self.folder, ignore_errors=True)
+                self.cluster, self.warm_ups = None, {}
+            return False
+
+    def measure(self, workload: Workload, write: Callable[..., None]) -> None:
+        self.cluster = self.cluster or workload.cluster(SYSTEMS[self.system], self.folder)
+        self.cluster.heal()
+        run = Run(self.cluster, self.sizes, self.sizes.seconds, write)
+        if rehearse := workload.rehearse:
+            if rehearse not in self.warm_ups:
+                # The first warm-up compiles the code of every request, in each JVM.
+                most_seconds = self.sizes.warm_up / 3 * (1 if self.warm_ups else self.cluster.size)
+                rehearsal = replace(run, seconds=run.seconds / 2, write=None)
+                self.warm_ups[rehearse] = warm_up(lambda: rehearse(rehearsal), most_seconds)
+            if outcome := self.warm_ups[rehearse]:
+                run.remark(outcome)
+        workload.measure(run)
+
+
+def one_round(book: Book, sizes: argparse.Namespace, workloads: list[Workload]) -> bool:
+    """Returns whether every workload gave its figures."""
+    tables = {workload.table for workload in workloads}
+    number = 1 + max((entry["round"] for entry in book.entries if entry.get("table") in tables), default=0)
+    by_cluster: dict[object, list[Workload]] = {}
+    for workload in workloads:
+        by_cluster.setdefault(workload.name if workload.needs_new_cluster else workload.cluster, []).append(workload)
+    outcomes = []
+    for sharing in by_cluster.values():
+        for system in SYSTEMS:
+            with tempfile.TemporaryDirectory(prefix="millrace-figures-") as folder:
+                turn = Turn(book, sizes, system, number, folder + "/cluster")
+                try:
+                    in_order = sorted(sharing, key=lambda workload: workload.is_fault)
+                    outcomes += [turn.attempt(workload) for workload in in_order if workload.runs_on(system, sizes.systems)]
+                finally:
+                    end_all()
+    return all(outcomes)
+
+
+def positive(word: str) -> float:
+    if not 0 < float(word) < 1e9:
+        raise ValueError
+    return float(word)
+
+
+def count(word: str) -> int:
+    return int(positive(str(int(word))))
+
+
+def parse(usage: str | None, names: Sequence[str]) -> argparse.Namespace:
+    parser = argparse.ArgumentParser(description=usage, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("names", nargs="*", metavar="NAME")
+    parser.add_argument("--systems", type=lambda words: words.split(","), default=[])
+    parser.add_argument("--rounds", type=int, default=1)
+    parser.add_argument("--out", type=Path)
+    for option, default in {"seconds": 5, "warm-up": 240, "limit": 300, "gb": 0.5}.items():
+        parser.add_argument(f"--{option}", type=positive, default=default)
+    for option, default in {"partitions": 1000, "connections": 2000, "groups": 1000, "commits": 1_000_000,
+                            "ids": 10_000, "acls": 10_000}.items():
+        parser.add_argument(f"--{option}", type=count, default=default)
+    sizes = parser.parse_intermixed_args()
+    for given, known in ((sizes.names, names), (sizes.systems, SYSTEMS)):
+        for name in given:
+            if name not in known:
+                parser.exit(2, f"there is no '{name}': choose from {', '.join(known)}\n")
+    return sizes
+
+
+def prepare(book: Book, sizes: argparse.Namespace, workloads: list[Workload]) -> None:
+    """Finds what is missing before the first minutes are spent."""
+    if not os.access(BINARY, os.X_OK):
+        raise SystemExit(f"{BINARY} is missing: set MILLRACE_BIN, or let `tests/run figures` build it")
+    book.sign()
+    try:
+        if any(workload.runs_on(system, sizes.systems) for workload in workloads for system in ("kafka", "kafka-fsync")):
+            fetch_kafka()
+        for step in {workload.prepare for workload in workloads if workload.prepare}:
+            step()
+    except Failed as error:
+        raise SystemExit(str(error)) from None
+    most_files = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+    resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))
+
+
+def fetch_kafka() -> None:
+    output_of(KIT + "/fetch", seconds=1800)
+
+
+def main(usage: str | None, choices: Mapping[str, Sequence[Workload]]) -> None:
+    """Measures what the command line chooses, by default everything, and prints the tables."""
+    sizes = parse(usage, list(choices))
+    workloads = [workload for name in choices if name in (sizes.names or choices) for workload in choices[name]]
+    book = Book(sizes.out or Path(tempfile.mkdtemp(prefix="millrace-results-")))
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    if sizes.rounds > 0:
+        prepare(book, sizes, workloads)
+    elif not book.entries:
+        raise SystemExit(f"{book.folder} has no figures to print: give --out the folder of a run")
+    try:
+        outcomes = [one_round(book, sizes, workloads) for _ in range(sizes.rounds)]
+    except KeyboardInterrupt:
+        outcomes = [False]
+    print(book.tables(), end="", flush=True)
+    print(f"== the results are in {book.folder}", file=sys.stderr)
+    sys.exit(not all(outcomes))
+
+
+def by_name(workloads: Sequence[Workload]) -> dict[str, list[Workload]]:
+    return {workload.name: [workload] for workload in workloads}
