@@ -1,5 +1,5 @@
 """One broker, Millrace or stock Kafka, for the Python scripts of the tests."""
-import os, re, signal, socket, struct, subprocess, time
+import io, os, re, signal, socket, struct, subprocess, time
 
 from processes import TOP, Late, begin, free_port, left, run
 
@@ -12,6 +12,8 @@ class Broker:
     """One broker, controller too, with its own directory."""
 
     process: subprocess.Popen
+    # The options of Kafka's JVM.
+    jvm = {"KAFKA_HEAP_OPTS": "-Xms1g -Xmx4g", "KAFKA_JVM_PERFORMANCE_OPTS": "-XX:+UseG1GC"}
 
     def __init__(self, system, folder, extra, binary=BINARY):
         self.system, self.folder, self.binary = system, folder, binary
@@ -45,8 +47,7 @@ class Broker:
         else:
             command = [KIT + "/run-class", "kafka.Kafka", self.properties]
             log4j = f"-Dlog4j2.configurationFile={KIT}/server-log4j2.yaml"
-            env = dict(os.environ, KAFKA_HEAP_OPTS="-Xms1g -Xmx4g", KAFKA_LOG4J_OPTS=log4j,
-                       KAFKA_JVM_PERFORMANCE_OPTS="-XX:+UseG1GC")
+            env = dict(os.environ, KAFKA_LOG4J_OPTS=log4j, **self.jvm)
         with open(self.folder + "/output", "a") as out:
             self.process = begin(command, stdout=out, stderr=out, env=env)
 
@@ -130,6 +131,25 @@ class Broker:
         return {int(line[1]): int(line[2]) for line in found if line[:1] == [topic]}
 
 
+class Answer:
+    """The fields of an answer without tagged fields, in their order."""
+
+    def __init__(self, data: bytes) -> None:
+        self.rest = io.BytesIO(data)
+
+    def take(self, form: str) -> int:
+        return struct.unpack(">" + form, self.rest.read(struct.calcsize(form)))[0]
+
+    def text(self) -> str:
+        return self.rest.read(max(self.take("h"), 0)).decode()
+
+    def items(self) -> range:
+        return range(self.take("i"))
+
+    def numbers(self) -> list[int]:
+        return [self.take("i") for _ in self.items()]
+
+
 def exchange(port, key, version, flexible, body):
     """Sends one request, returns what follows the header of its answer."""
     head = struct.pack(">hhih", key, version, 7, 1) + b"f" + (b"\0" if flexible else b"")
@@ -195,27 +215,3 @@ def serves(port, partitions):
             if error:
                 return False
     return True
-
-
-def start_cluster(system: str, folder: str, durability: str, binary: str = BINARY) -> list[Broker]:
-    """Three such brokers, which serve."""
-    ports = {node: (free_port(), free_port()) for node in (1, 2, 3)}
-    settings: dict[str, object] = {
-        "controller.quorum.voters": ",".join(f"{n}@127.0.0.1:{p[1]}" for n, p in ports.items()),
-        "default.replication.factor": 3, "min.insync.replicas": 2}
-    if system == "millrace":
-        settings["millrace.durability"] = durability
-    elif durability == "fsync":
-        settings["log.flush.interval.messages"] = 1
-    brokers = []
-    for node, (port, controller) in ports.items():
-        listener = f"PLAINTEXT://127.0.0.1:{port}"
-        own = {"node.id": node, "advertised.listeners": listener,
-               "listeners": f"{listener},CONTROLLER://127.0.0.1:{controller}"}
-        brokers.append(Broker(system, f"{folder}/{node}", settings | own, binary))
-        brokers[-1].port = port
-    for broker in brokers:
-        broker.start()
-    for broker in brokers:
-        broker.wait_serving()
-    return brokers
