@@ -12,7 +12,7 @@ use millrace_server::{Broker, Host, Tasks};
 use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::{memory, node_config, systemd};
+use crate::{dev, memory, node_config, systemd};
 use millrace_tools::failure::Failure;
 
 /// Start a node: a broker, a controller, or both.
@@ -25,6 +25,9 @@ pub struct StartArgs {
     /// A property over those of the file
     #[arg(long = "override", value_name = "NAME=VALUE", action = ArgAction::Append)]
     overrides: Vec<String>,
+    /// Do not start if `millrace dev`, which starts this node, has ended meanwhile
+    #[arg(long, hide = true)]
+    needs_dev: bool,
 }
 
 /// Runs the command on two runtimes, so that load on the data path does not delay heartbeats and
@@ -41,6 +44,10 @@ pub fn run(args: &StartArgs) -> Result<(), Failure> {
     for warning in warnings {
         tracing::warn!("{warning}");
     }
+    let _membership = match &args.properties {
+        Some(properties) => dev::member::join(properties, config.node_id, args.needs_dev)?,
+        None => None,
+    };
     raise_open_files();
     let host = Host::real(Tasks::on(data.handle().clone()), Tasks::on(control.handle().clone()));
     control.spawn(memory::give_back_at_rest());

@@ -1,0 +1,56 @@
+//! The ports and the properties of the brokers.
+
+use super::folder::BrokerFolder;
+use super::running::Cluster;
+
+/// The distance from a broker's client port to its controller port.
+const CONTROLLER_PORTS_FROM: u16 = 10_000;
+/// The distance from a broker's client port to its port for health and metrics.
+const HTTP_PORTS_FROM: u16 = 20_000;
+
+/// All ports of broker `id`, but that of the console.
+pub fn ports(cluster: &Cluster, id: u16) -> [u16; 3] {
+    [cluster.client_port(id), controller_port(cluster, id), http_port(cluster, id)]
+}
+
+/// The port at which broker `id` serves health and metrics.
+pub fn http_port(cluster: &Cluster, id: u16) -> u16 {
+    cluster.client_port(id) + HTTP_PORTS_FROM
+}
+
+fn controller_port(cluster: &Cluster, id: u16) -> u16 {
+    cluster.client_port(id) + CONTROLLER_PORTS_FROM
+}
+
+/// The text of `server.properties` for broker `id`. The controller balances leaders every second, so
+/// that a broker which a person starts by hand leads again without Kafka's wait of five minutes.
+pub fn of_broker(cluster: &Cluster, id: u16, console_port: Option<u16>) -> String {
+    let voter = |id| format!("{id}@localhost:{}", controller_port(cluster, id));
+    let voters = Vec::from_iter(cluster.ids().map(voter)).join(",");
+    let [client, controller, http] = ports(cluster, id);
+    let replicas = cluster.nodes.min(3);
+    let in_sync = cluster.nodes.min(2);
+    let console = console_port.map(|port| {
+        format!(
+            "millrace.console.listener=http://127.0.0.1:{port}\nmillrace.console.allow.changes=true\n"
+        )
+    });
+    format!(
+        "process.roles=broker,controller\nnode.id={id}\n\
+         controller.quorum.voters={voters}\n\
+         listeners=PLAINTEXT://localhost:{client},CONTROLLER://localhost:{controller}\n\
+         advertised.listeners=PLAINTEXT://localhost:{client}\n\
+         inter.broker.listener.name=PLAINTEXT\ncontroller.listener.names=CONTROLLER\n\
+         listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT\n\
+         log.dirs={}\n\
+         default.replication.factor={replicas}\nmin.insync.replicas={in_sync}\n\
+         offsets.topic.replication.factor={replicas}\n\
+         transaction.state.log.replication.factor={replicas}\n\
+         transaction.state.log.min.isr={in_sync}\n\
+         group.initial.rebalance.delay.ms=0\n\
+         leader.imbalance.check.interval.seconds=1\n\
+         millrace.http.listener=127.0.0.1:{http}\n{}",
+        BrokerFolder::new(&cluster.directory, id).data().display(),
+        console.unwrap_or_default(),
+    )
+}

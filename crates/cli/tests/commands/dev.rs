@@ -1,0 +1,164 @@
+//! `millrace dev` owns its brokers, and other commands find them.
+
+use std::fs;
+use std::net::TcpListener;
+use std::path::PathBuf;
+use std::process::Command;
+
+use millrace_testkit::process::output_within;
+use millrace_testkit::{Process, ports, wait};
+use tempfile::TempDir;
+
+use crate::{MINUTE, shell};
+
+/// A user with an empty home directory, and ports for a cluster of three.
+struct User {
+    home: TempDir,
+    port: u16,
+}
+
+impl User {
+    fn new() -> User {
+        let port = wait::until("nine free ports", MINUTE, || {
+            // These are the HTTP ports, so that all lie below the ports of outgoing connections.
+            let http = std::iter::repeat_with(ports::free).filter(|port| *port > 22_000);
+            let claimed = Vec::from_iter(http.take(3));
+            let first = claimed[0] - 20_000;
+            let mut all =
+                [0, 10_000, 20_000].into_iter().flat_map(|from| first + from..first + from + 3);
+            let is_free = claimed[2] == first + 20_002
+                && all.all(|port| TcpListener::bind(("127.0.0.1", port)).is_ok());
+            if is_free { Ok(first) } else { Err(format!("{first} or a port after it is taken")) }
+        });
+        User { home: tempfile::tempdir().unwrap(), port }
+    }
+
+    fn shell(&self, line: &str) -> Command {
+        let mut command = shell(self.home.path(), &format!("localhost:{}", self.port), line);
+        command.env("HOME", self.home.path());
+        command.env_remove("XDG_STATE_HOME").env_remove("MILLRACE_HTTP");
+        command
+    }
+
+    fn start(&self, line: &str, log: &str, sign: &str) -> Process {
+        let command = self.shell(&format!("exec {line}"));
+        let mut process = Process::start(command, &self.home.path().join(log));
+        process.wait_output(sign, MINUTE);
+        process
+    }
+
+    fn start_dev(&self, options: &str) -> Process {
+        let line = format!("millrace dev --data 'my data' --port {} {options}", self.port);
+        self.start(&line, "dev.log", "Ctrl-C ends the cluster")
+    }
+
+    fn start_by_hand(&self, id: u16) -> Process {
+        let line = format!("millrace start 'my data/broker-{id}/server.properties'");
+        let process = self.start(&line, "broker.log", "Kafka Server started");
+        assert_eq!(self.pid(id), Some(process.pid()));
+        process
+    }
+
+    #[track_caller]
+    fn check(&self, line: &str, status: i32, expected: &str) {
+        let output = output_within(self.shell(line), MINUTE);
+        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        assert_eq!(output.status.code(), Some(status), "{line}: {text}");
+        assert!(text.contains(expected), "{line}: {text}");
+    }
+
+    /// Waits for a line that asks brokers, which learn of a change one after the other.
+    fn wait_printed(&self, line: &str, expected: &str) {
+        wait::until(line, MINUTE, || {
+            let output = output_within(self.shell(line), MINUTE);
+            let text = String::from_utf8_lossy(&output.stdout).into_owned();
+            if text.contains(expected) { Ok(()) } else { Err(text) }
+        });
+    }
+
+    fn pid(&self, id: u16) -> Option<u32> {
+        let file = self.home.path().join(format!("my data/broker-{id}/pid"));
+        fs::read_to_string(file).ok()?.trim().parse().ok()
+    }
+
+    fn wait_without_pid(&self, id: u16) {
+        wait::until("the pid file to go", MINUTE, || {
+            self.pid(id).map_or(Ok(()), |pid| Err(pid.to_string()))
+        });
+    }
+}
+
+/// Whether a process has ended. A zombie has no program any more.
+fn is_gone(pid: u32) -> bool {
+    PathBuf::from(format!("/proc/{pid}/exe")).read_link().is_err()
+}
+
+const EVEN_LEADERS: &str = "millrace dev status | grep -c 'leads 10 partition'";
+
+#[test]
+fn brokers_are_killed_and_revived_and_end_with_dev() {
+    let user = User::new();
+    let mut dev = user.start_dev("");
+    user.check(
+        "millrace topics --bootstrap-server $SERVER --create --topic t --partitions 30",
+        0,
+        "Created",
+    );
+    user.check("millrace dev --data 'my data' --fresh --port 1024", 1, "runs already");
+    user.check("millrace start 'my data/broker-1/server.properties'", 1, "runs already");
+    user.check("millrace dev revive 2", 1, "runs already");
+    user.check("millrace dev kill 4", 1, "from 1 to 3");
+
+    let killed = user.pid(2).unwrap();
+    user.check("millrace dev kill 2", 0, "The other brokers lead all partitions");
+    assert!(is_gone(killed));
+    assert_eq!(user.pid(2), None);
+    user.check("millrace dev kill 2", 1, "down already");
+    user.wait_printed("millrace health 2>&1", "broker 2 of the dev cluster");
+    user.check("millrace health", 1, "of the dev cluster");
+    user.check("millrace dev kill 3", 0, "no majority");
+    user.check("millrace dev revive 2", 0, "leads its partitions again");
+    user.check("millrace dev revive 3", 0, "leads its partitions again");
+    user.wait_printed(EVEN_LEADERS, "3");
+    user.wait_printed("millrace health", "ready");
+
+    user.check("kill -9 \"$(cat 'my data/broker-3/pid')\"", 0, "");
+    user.wait_without_pid(3);
+    let mut by_hand = user.start_by_hand(3);
+    user.wait_printed(EVEN_LEADERS, "3");
+    let pids = [1, 2, 3].map(|id| user.pid(id).unwrap());
+    assert!(dev.terminate(MINUTE).success(), "{}", dev.output());
+    assert!(by_hand.wait(MINUTE).unwrap().success());
+    assert!(pids.into_iter().all(is_gone));
+    assert_eq!([1, 2, 3].map(|id| user.pid(id)), [None; 3]);
+
+    let mut dev = user.start_dev("");
+    assert!(!dev.output().contains("WARN"), "{}", dev.output());
+    // The disk is the machine's, and other tests keep it busy.
+    let doctor = "millrace doctor --bootstrap-server $SERVER --ignore disk-full,disk-slow";
+    user.wait_printed(doctor, "no problem found");
+    let pids = [1, 2, 3].map(|id| user.pid(id).unwrap());
+    dev.kill();
+    user.check("millrace dev status", 1, "no dev cluster runs");
+    wait::until("the brokers to end", MINUTE, || {
+        if pids.into_iter().all(is_gone) { Ok(()) } else { Err(format!("{pids:?}")) }
+    });
+    assert_eq!([1, 2, 3].map(|id| user.pid(id)), [None; 3]);
+}
+
+#[test]
+fn a_fresh_start_stops_a_leftover_broker_and_removes_only_the_cluster() {
+    let user = User::new();
+    let mut dev = user.start_dev("--nodes 1 --no-console");
+    user.check("millrace topics --bootstrap-server $SERVER --create --topic t", 0, "Created");
+    user.check("millrace dev kill 1 && millrace dev revive 1", 0, "is back");
+    assert!(dev.terminate(MINUTE).success(), "{}", dev.output());
+
+    let mut by_hand = user.start_by_hand(1);
+    user.check("echo kept >'my data/notes'", 0, "");
+    let mut dev = user.start_dev("--nodes 1 --no-console --fresh");
+    assert!(by_hand.wait(MINUTE).unwrap().success());
+    user.check("millrace topics --bootstrap-server $SERVER --create --topic t", 0, "Created");
+    user.check("cat 'my data/notes'", 0, "kept");
+    assert!(dev.terminate(MINUTE).success(), "{}", dev.output());
+}
