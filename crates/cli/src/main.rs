@@ -37,7 +37,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// A Kafka-compatible event-streaming cluster in one binary.
 #[derive(Parser, Debug)]
-#[command(name = "millrace")]
+#[command(name = "millrace", long_version = env!("VERSION_AND_COMMIT"))]
 struct Millrace {
     #[command(subcommand)]
     command: Command,

@@ -12,6 +12,7 @@ mod commands {
     mod secured;
     mod stock_names;
     mod transactions;
+    mod version;
 }
 
 use std::fs;
