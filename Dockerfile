@@ -1,19 +1,23 @@
 # The image of Millrace. `docker compose up --build` builds it from source; `--build-arg BIN=prebuilt`
 # takes the binary from dist/ instead. `--build-arg RUNTIME=IMAGE` chooses another base, even `scratch`:
 # the binary is then static, and has no GSSAPI, and the image lacks the paths of Kafka's images.
+# `--build-arg MILLRACE_COMMIT=$(git rev-parse HEAD)` gives `millrace --version` its commit.
 ARG RUST=rust:1.95-slim-bookworm
 ARG RUNTIME=minimal
 ARG BIN=source
 
 FROM ${RUST} AS source
 WORKDIR /src
-RUN apt-get update && apt-get install -y --no-install-recommends build-essential cmake
+RUN apt-get update && apt-get install -y --no-install-recommends build-essential
 COPY . .
 ARG RUNTIME
+ARG MILLRACE_COMMIT
+# The target is this machine's. Naming it keeps RUSTFLAGS from the macros, which cannot be static.
 RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/src/target \
     if [ "$RUNTIME" != minimal ]; then export RUSTFLAGS="-C target-feature=+crt-static"; fi \
-    && cargo build --profile dist --locked --package millrace-cli --target x86_64-unknown-linux-gnu \
-    && mkdir -p /out/data && strip -o /out/millrace target/x86_64-unknown-linux-gnu/dist/millrace
+    && target=$(rustc --print host-tuple) \
+    && cargo build --profile dist --locked --package millrace-cli --target "$target" \
+    && mkdir -p /out/data && strip -o /out/millrace "target/$target/dist/millrace"
 
 FROM scratch AS prebuilt
 COPY dist/ /out/

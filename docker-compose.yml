@@ -35,6 +35,7 @@ services:
       context: .
       args:
         BIN: ${BIN:-source}
+        MILLRACE_COMMIT: ${MILLRACE_COMMIT:-}
         RUNTIME: ${RUNTIME:-minimal}
     environment:
       <<: *environment
