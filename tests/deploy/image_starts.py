@@ -5,9 +5,10 @@ An argument picks the cases whose names contain it. MILLRACE_BIN names the binar
 The cases of Testcontainers take the steps of each module's start script, with its variables.
 `tests/run image modules` runs the modules themselves.
 """
-import os, subprocess, sys, tempfile, traceback
+import os, shutil, subprocess, sys, tempfile, traceback
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 from image_tree import Container, Tree
 from single_broker import BINARY
@@ -245,6 +246,26 @@ def bitnami_with_users_and_certificates(tree: Tree) -> None:
             listing = "kafka-topics.sh --bootstrap-server localhost:9092 --list --command-config /client"
             container.run(listing.split(), exit_code=exit_code)
         assert (container.root / "bitnami/kafka/data/t-0").exists()
+
+
+@case
+def secrets_of_a_checkout_stay_out(tree: Tree) -> None:
+    deploy, root = tree.folder / "used-deploy", tree.folder / "used-image"
+    shutil.copytree(Path(__file__).parents[2] / "deploy", deploy, symlinks=True)
+    for folder in ["config", "config/kraft", "strimzi", "image/root/etc/kafka"]:
+        for name in ["ca.key", "admin.properties", "login.sh"]:
+            (deploy / folder / name).write_text("hunter2")
+    (root / "usr/bin").mkdir(parents=True)
+    script = [f"{deploy}/image/add-kafka-layout", str(root), BINARY]
+    subprocess.run(script, check=True)
+    files = [path for path in root.rglob("*") if not path.is_symlink() and path.is_file()]
+    assert root / "opt/kafka/config/kraft/server.properties" in files, files
+    assert not [path for path in files if b"hunter2" in path.read_bytes()]
+    with open(deploy / "config/server.properties", "a") as properties:
+        properties.write("millrace.node.secret=hunter2\n")
+    refused = subprocess.run(script, capture_output=True, text=True)
+    assert refused.returncode == 1 and "sets a password" in refused.stderr, refused
+    assert "hunter2" not in refused.stderr + (root / "opt/kafka/config/server.properties").read_text()
 
 
 def passes(function: Case, tree: Tree) -> bool:
