@@ -4,6 +4,7 @@
 
 mod commands {
     mod console;
+    mod dev;
     mod explain;
     mod files;
     mod old_broker;
@@ -11,6 +12,7 @@ mod commands {
     mod secured;
     mod stock_names;
     mod transactions;
+    mod version;
 }
 
 use std::fs;
