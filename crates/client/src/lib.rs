@@ -42,5 +42,5 @@ pub use producer::{
 };
 pub use quorum::{BrokerVersions, QuorumInfo, QuorumReplica, known_apis};
 pub use security::{Sasl, Security, TokenSource};
-pub use transactions::{OpenTransaction, TransactionDescription};
+pub use transactions::{OpenTransaction, TransactionDescription, TransactionListings};
 pub use waits::Wait;

@@ -15,7 +15,7 @@ use millrace_protocol::messages::list_offsets_request::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
 };
 
-use crate::{ClientError, ClusterClient, Refresh, RetryPolicy, TopicPartition};
+use crate::{ClientError, ClusterClient, Connection, Refresh, RetryPolicy, TopicPartition};
 
 /// How long a call that can do without a partition waits for its new leader.
 pub(crate) const LEADER_CHANGE_DELAY: Duration = Duration::from_secs(1);
@@ -126,6 +126,17 @@ impl ClusterClient {
             self.refresh_after_error(topic).await;
         }
     }
+
+    /// Like [`ClusterClient::delete_records`] for partitions of one leader, in one request and
+    /// without retries. Returns the result of each partition.
+    pub async fn delete_records_at(
+        &self,
+        leader: BrokerId,
+        topic: &str,
+        offsets: &[(i32, Offset)],
+    ) -> Result<Vec<(i32, Result<Offset, ClientError>)>, ClientError> {
+        delete_through(self, &self.broker(leader).await?, topic, offsets).await
+    }
 }
 
 /// What each leader is asked for. Removes the partitions that have no leader.
@@ -205,22 +216,27 @@ async fn delete_records_once(
     offset: Offset,
 ) -> Result<Offset, ClientError> {
     let (_, connection) = cluster.partition_leader(topic, partition).await?;
+    let deleted = delete_through(cluster, &connection, topic, &[(partition, offset)]).await?.pop();
+    deleted.ok_or_else(|| ClientError::Codec("the answer is empty".to_owned()))?.1
+}
+
+async fn delete_through(
+    cluster: &ClusterClient,
+    leader: &Connection,
+    topic: &str,
+    offsets: &[(i32, Offset)],
+) -> Result<Vec<(i32, Result<Offset, ClientError>)>, ClientError> {
+    let partitions =
+        offsets.iter().map(|(index, offset)| DeleteRecordsPartition::new(*index, offset.get()));
     let request = DeleteRecordsRequest {
-        topics: vec![DeleteRecordsTopic {
-            name: topic.to_owned(),
-            partitions: vec![DeleteRecordsPartition {
-                partition_index: partition,
-                offset: offset.get(),
-                ..DeleteRecordsPartition::default()
-            }],
-            ..DeleteRecordsTopic::default()
-        }],
+        topics: vec![DeleteRecordsTopic::new(topic.to_owned(), partitions.collect())],
         timeout_ms: i32::try_from(cluster.request_timeout().as_millis()).unwrap_or(i32::MAX),
         ..DeleteRecordsRequest::default()
     };
-    let answer = connection.call(&request, cluster.request_timeout()).await?;
-    let deleted = answer.topics.first().and_then(|topic| topic.partitions.first());
-    let deleted = deleted.ok_or_else(|| ClientError::Codec("the answer is empty".to_owned()))?;
-    ClientError::check(deleted.error_code, None)?;
-    Ok(Offset(deleted.low_watermark))
+    let answer = leader.call(&request, cluster.request_timeout()).await?;
+    let results = answer.topics.into_iter().flat_map(|topic| topic.partitions).map(|deleted| {
+        let checked = ClientError::check(deleted.error_code, None);
+        (deleted.partition_index, checked.map(|()| Offset(deleted.low_watermark)))
+    });
+    Ok(results.collect())
 }

@@ -2,6 +2,7 @@
 //!
 //! Every broker is asked, because FindCoordinator would create `__transaction_state`.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use millrace_model::topic_names::TRANSACTION_STATE;
@@ -10,6 +11,7 @@ use millrace_protocol::messages::describe_transactions_request::DescribeTransact
 use millrace_protocol::messages::describe_transactions_response::TransactionState;
 use millrace_protocol::messages::list_transactions_request::ListTransactionsRequest;
 
+use crate::admin::producers::{ProducerState, TransactionListing};
 use crate::{ClientError, ClusterClient, KafkaRequest, TopicPartition};
 
 /// A transactional id at its coordinator.
@@ -46,7 +48,39 @@ pub struct OpenTransaction {
     pub last_write: Timestamp,
 }
 
+/// Transactional ids, each with its coordinator.
+pub type TransactionListings = BTreeMap<String, (BrokerId, TransactionListing)>;
+
 impl ClusterClient {
+    /// The transactional ids of all coordinators that answer, and an error beside them if one does not.
+    pub async fn list_all_transactions(
+        &self,
+        filter: &ListTransactionsRequest,
+    ) -> Result<(TransactionListings, Result<(), ClientError>), ClientError> {
+        let (answers, mut complete) = self.ask_coordinators(filter).await?;
+        let mut listed = TransactionListings::new();
+        for (broker, answer) in answers {
+            complete = complete.and_then(|()| ClientError::check(answer.error_code, None));
+            for listing in answer.transaction_states {
+                listed.insert(listing.transactional_id.clone(), (broker, listing));
+            }
+        }
+        Ok((listed, complete))
+    }
+
+    /// The states of those of `ids` that a broker coordinates and this client may describe.
+    pub async fn describe_transactions_at(
+        &self,
+        broker: BrokerId,
+        ids: Vec<String>,
+    ) -> Result<Vec<TransactionDescription>, ClientError> {
+        let request = DescribeTransactionsRequest { transactional_ids: ids, ..Default::default() };
+        let answer = self.broker(broker).await?.call(&request, self.request_timeout()).await?;
+        let states = answer.transaction_states.into_iter();
+        let known = states.filter(|state| ClientError::check(state.error_code, None).is_ok());
+        Ok(known.map(|state| description(broker, state)).collect())
+    }
+
     /// The state of a transactional id; `None` if the cluster does not know it.
     ///
     /// # Errors
@@ -84,14 +118,11 @@ impl ClusterClient {
             producer_id_filters: vec![producer.get()],
             ..Default::default()
         };
-        let (answers, mut complete) = self.ask_coordinators(&request).await?;
-        for (_, answer) in answers {
-            complete = complete.and_then(|()| ClientError::check(answer.error_code, None));
-            if let Some(listed) = answer.transaction_states.into_iter().next() {
-                return Ok(Some(listed.transactional_id));
-            }
+        let (listed, complete) = self.list_all_transactions(&request).await?;
+        match listed.into_keys().next() {
+            Some(id) => Ok(Some(id)),
+            None => complete.map(|()| None),
         }
-        complete.map(|()| None)
     }
 
     /// The open transactions of a partition, the oldest first. Needs Read on the topic.
@@ -102,15 +133,16 @@ impl ClusterClient {
     ) -> Result<Vec<OpenTransaction>, ClientError> {
         let (_, leader) = self.partition_leader(topic, partition).await?;
         let found = self.producers_at(&leader, vec![(topic.to_owned(), partition)]).await?;
-        let producers = found.values().flatten().filter(|p| p.current_txn_start_offset >= 0);
-        let mut open = Vec::from_iter(producers.map(|producer| OpenTransaction {
-            producer_id: ProducerId(producer.producer_id),
-            producer_epoch: producer.producer_epoch,
-            first_offset: Offset(producer.current_txn_start_offset),
-            last_write: Timestamp(producer.last_timestamp),
-        }));
-        open.sort_by_key(|transaction| transaction.first_offset);
-        Ok(open)
+        Ok(found.into_values().flat_map(|producers| open_among(&producers)).collect())
+    }
+
+    /// Like [`ClusterClient::open_transactions`] for many partitions, with one request to each leader.
+    pub async fn open_transactions_in(
+        &self,
+        partitions: &[TopicPartition],
+    ) -> Result<BTreeMap<TopicPartition, Vec<OpenTransaction>>, ClientError> {
+        let found = self.describe_producers(partitions, None).await?.into_iter();
+        Ok(found.map(|(partition, producers)| (partition, open_among(&producers))).collect())
     }
 
     /// The answers of all brokers, and an error beside them if a coordinator is not among them.
@@ -141,6 +173,19 @@ impl ClusterClient {
         }
         Ok((answers, complete))
     }
+}
+
+/// The open transactions of a partition's producers, the oldest first.
+fn open_among(producers: &[ProducerState]) -> Vec<OpenTransaction> {
+    let producers = producers.iter().filter(|producer| producer.current_txn_start_offset >= 0);
+    let mut open = Vec::from_iter(producers.map(|producer| OpenTransaction {
+        producer_id: ProducerId(producer.producer_id),
+        producer_epoch: producer.producer_epoch,
+        first_offset: Offset(producer.current_txn_start_offset),
+        last_write: Timestamp(producer.last_timestamp),
+    }));
+    open.sort_by_key(|transaction| transaction.first_offset);
+    open
 }
 
 fn description(coordinator: BrokerId, state: TransactionState) -> TransactionDescription {
