@@ -3,7 +3,8 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use millrace_console::{Console, KafkaListener, LISTENER};
+use millrace_config::table::{Effect, Scope, Update, property};
+use millrace_console::{ConfigKind, Console, KafkaListener, LISTENER, Restriction};
 use millrace_model::Principal;
 use millrace_server::http::console::ConsoleListener;
 use millrace_server::{Broker, Host, Tasks};
@@ -89,5 +90,22 @@ impl millrace_console::Broker for OwnBroker {
 
     fn bypassed_acl(&self, principal: &Principal, browser: Option<IpAddr>) -> Option<String> {
         self.0.bypassed_acl(principal, browser)
+    }
+
+    fn restriction(&self, kind: ConfigKind, setting: &str) -> Option<Restriction> {
+        let scope = match kind {
+            ConfigKind::Topic => Scope::Topic,
+            ConfigKind::Broker => Scope::Broker,
+            ConfigKind::Group => Scope::Group,
+            ConfigKind::ClientMetrics => Scope::ClientMetrics,
+            ConfigKind::BrokerLogger => return None,
+        };
+        let row = property(scope, setting)?;
+        match row.update {
+            _ if row.effect != Effect::Enforced => Some(Restriction::NoEffect),
+            Update::PerBroker if setting.starts_with("ssl.") => Some(Restriction::PerListener),
+            Update::PerBroker => Some(Restriction::PerBroker),
+            _ => None,
+        }
     }
 }

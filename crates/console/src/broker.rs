@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use millrace_client::admin::configs::ConfigKind;
 use millrace_model::{BrokerId, Principal, Secret};
 use millrace_security::Mechanism;
 
@@ -14,6 +15,20 @@ pub trait Broker: Send + Sync {
     /// An ACL by host that could give `principal` more rights through the console than at the
     /// browser's address. `browser` is `None` if a proxy hides that address.
     fn bypassed_acl(&self, principal: &Principal, browser: Option<IpAddr>) -> Option<String>;
+
+    /// What limits changes of a setting that DescribeConfigs calls changeable.
+    fn restriction(&self, kind: ConfigKind, setting: &str) -> Option<Restriction>;
+}
+
+/// Why a change of a setting is refused or useless, whatever its value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Restriction {
+    /// Millrace does not obey the setting.
+    NoEffect,
+    /// The setting changes only behind the prefix of a listener.
+    PerListener,
+    /// The setting changes for one broker, but not for all at once.
+    PerBroker,
 }
 
 /// The listener of which the console is a client.

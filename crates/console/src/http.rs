@@ -95,7 +95,7 @@ mod tests {
     use millrace_model::{BrokerId, Principal};
     use millrace_security::Mechanism;
 
-    use crate::{Broker, Console, KafkaListener, LISTENER};
+    use crate::{Broker, ConfigKind, Console, KafkaListener, LISTENER, Restriction};
 
     /// A broker that does not serve clients yet.
     struct Starting;
@@ -106,6 +106,10 @@ mod tests {
         }
 
         fn bypassed_acl(&self, _: &Principal, _: Option<IpAddr>) -> Option<String> {
+            None
+        }
+
+        fn restriction(&self, _: ConfigKind, _: &str) -> Option<Restriction> {
             None
         }
     }

@@ -22,6 +22,7 @@ mod settings;
 mod state;
 mod stores;
 
-pub use broker::{Broker, KafkaListener};
+pub use broker::{Broker, KafkaListener, Restriction};
 pub use listener::Console;
+pub use millrace_client::admin::configs::ConfigKind;
 pub use settings::LISTENER;

@@ -159,6 +159,8 @@ declare namespace Api {
     value: string | null;
     source: Resource["kind"] | "cluster" | "file" | "default";
     read_only: boolean;
+    restriction: "no_effect" | "per_listener" | "per_broker" | null;
+    type: "int" | "long" | "double" | null;
     sensitive: boolean;
     documentation: string | null;
   }

@@ -4,11 +4,12 @@ use millrace_client::admin::configs::{ConfigEntry, ConfigKind};
 use serde_json::{Value, json};
 
 use super::{Call, once_shown};
+use crate::broker::Restriction;
 use crate::error::Result;
 use crate::params::Params;
 
 /// All settings of a resource.
-pub async fn describe(Call { client, params, .. }: Call) -> Result<Value> {
+pub async fn describe(Call { state, client, params }: Call) -> Result<Value> {
     let (kind, name) = resource(&params)?;
     let items = client.describe_configs(kind, name).await?.into_iter().map(|entry| {
         json!({
@@ -16,6 +17,8 @@ pub async fn describe(Call { client, params, .. }: Call) -> Result<Value> {
             "value": entry.value,
             "source": source(&entry),
             "read_only": entry.read_only,
+            "restriction": state.logins.broker.restriction(kind, &entry.name).map(restriction),
+            "type": number_type(&entry),
             "sensitive": entry.is_sensitive,
             "documentation": entry.documentation,
         })
@@ -42,6 +45,24 @@ fn resource(params: &Params) -> Result<(ConfigKind, &str)> {
         ("logger", ConfigKind::BrokerLogger),
     ];
     Ok((params.choice("kind", &kinds)?, params.optional_text("name")?.unwrap_or_default()))
+}
+
+fn restriction(restriction: Restriction) -> &'static str {
+    match restriction {
+        Restriction::NoEffect => "no_effect",
+        Restriction::PerListener => "per_listener",
+        Restriction::PerBroker => "per_broker",
+    }
+}
+
+/// Names a `DescribeConfigsResponse.ConfigType`, if it is that of a number.
+fn number_type(entry: &ConfigEntry) -> Option<&'static str> {
+    match entry.config_type {
+        3 => Some("int"),
+        5 => Some("long"),
+        6 => Some("double"),
+        _ => None,
+    }
 }
 
 /// Names a `DescribeConfigsResponse.ConfigSource`.

@@ -21,7 +21,8 @@ pub struct Logins {
     /// The listener at which people log in.
     pub listener: KafkaListener,
     pub(super) host: Host,
-    pub(super) broker: Box<dyn Broker>,
+    /// The broker in whose process the console runs.
+    pub broker: Box<dyn Broker>,
     /// The session of all visitors, if the listener is open.
     pub(super) anonymous: Option<Arc<Session>>,
     pub(super) sessions: Mutex<Sessions>,

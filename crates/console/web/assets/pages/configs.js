@@ -1,14 +1,15 @@
 // Settings of the cluster, a broker, a topic or a group, and log levels: value, source and meaning.
 
 import { get, post } from "../api.js";
-import { bytes, duration } from "../format.js";
 import { refusal } from "../session.js";
 import { openChange } from "../ui/dialog.js";
-import { fill, h } from "../ui/dom.js";
+import { h } from "../ui/dom.js";
+import { explainedField } from "../ui/explained.js";
 import { unless } from "../ui/feedback.js";
-import { field, input, select } from "../ui/form.js";
+import { input, select } from "../ui/form.js";
 import { badge, banner, facts, heading, iconButton, muted, row, stack } from "../ui/parts.js";
 import { pagedTable, pageOf } from "../ui/table.js";
+import { forEditing, inFull, MAX_INT, MAX_LONG, measureOf, parseAmount } from "../units.js";
 
 const SOURCES = {
   topic: "Topic",
@@ -18,6 +19,11 @@ const SOURCES = {
   cluster: "Cluster",
   file: "Properties file",
   default: "Default",
+};
+const RESTRICTIONS = {
+  no_effect: "No effect",
+  per_listener: "Per listener",
+  per_broker: "Per broker",
 };
 const LEVELS = ["FATAL", "ERROR", "WARN", "INFO", "DEBUG", "TRACE"];
 const DELETES_MESSAGES = /^(log\.)?(retention\.(ms|bytes)|cleanup\.policy)$/;
@@ -65,24 +71,33 @@ function tableOf(configs, resource, refused) {
     (a, b) => rank(a) - rank(b) || a.name.localeCompare(b.name, "en"),
   );
   /** @param {Api.Config} config */
+  const whyFixed = ({ read_only, restriction }) => {
+    if (read_only) return "Read-only";
+    const applies = restriction !== "per_broker" || own === "cluster";
+    return restriction && applies ? RESTRICTIONS[restriction] : "";
+  };
+  /** @param {Api.Config} config */
   const actions = (config) =>
     row(
       config.source === own &&
+        !config.read_only &&
         unless(
           refused,
           iconButton("undo", `Reset ${config.name}`, () => reset(resource, config)),
         ),
-      unless(
-        refused,
-        iconButton("edit", `Edit ${config.name}`, () => edit(resource, config)),
-      ),
+      whyFixed(config)
+        ? h("small", "", whyFixed(config))
+        : unless(
+            refused,
+            iconButton("edit", `Edit ${config.name}`, () => edit(resource, config)),
+          ),
     );
   return pagedTable({
     noun: own === "logger" ? "loggers" : "settings",
     load(query) {
       const kept = sorted.filter(
         (config) =>
-          !(query.changed && config.source === "default") && !(query.editable && config.read_only),
+          !(query.changed && config.source === "default") && !(query.editable && whyFixed(config)),
       );
       return pageOf(kept, query, ({ name }) => name);
     },
@@ -103,7 +118,7 @@ function tableOf(configs, resource, refused) {
       {
         title: "Actions",
         style: "actions",
-        cell: (config) => (config.read_only ? h("small", "", "Read-only") : actions(config)),
+        cell: actions,
       },
     ],
     filters:
@@ -131,11 +146,28 @@ function valueOf({ name, value, sensitive }) {
  * @param {string} value
  */
 function inUnits(name, value) {
-  if (value === "9223372036854775807" || (value === "-1" && DELETES_MESSAGES.test(name)))
-    return "No limit";
-  if (!/^\d{4,19}$/.test(value)) return "";
-  if (name.endsWith(".ms")) return duration(Number(value));
-  return name.endsWith(".bytes") ? bytes(value) : "";
+  if (isUnlimited(name, value)) return "No limit";
+  return /^\d{4,19}$/.test(value) ? measureOf(name)?.short(value) : "";
+}
+
+/** @param {string} name @param {string} value */
+function isUnlimited(name, value) {
+  return value === String(MAX_LONG) || (value === "-1" && DELETES_MESSAGES.test(name));
+}
+
+/**
+ * The value that a typed text stands for, and what that means. Throws if the text is unclear.
+ * @param {Api.Config} config
+ * @param {string} text
+ */
+function interpret({ name, type }, text) {
+  const measure = measureOf(name);
+  const isFloat = type === "double" && /^\d+(\.\d+(e\d+)?|e\d+)$/i.test(text.trim());
+  if (!measure || isFloat) return { value: text, meaning: "" };
+  const amount = parseAmount(measure, text, type === "int" ? MAX_INT : MAX_LONG);
+  const value = String(amount);
+  if (isUnlimited(name, value)) return { value, meaning: "No limit" };
+  return { value, meaning: amount < 0n ? "" : inFull(measure, amount) };
 }
 
 /** @param {Api.Resource} resource @param {Api.Config} config */
@@ -157,20 +189,27 @@ function summary({ kind, name }, config) {
 function edit(resource, config) {
   const { name, value, sensitive } = config;
   const choices = resource.kind === "logger" ? LEVELS : ["true", "false"];
-  const control = choices.includes(value ?? "")
+  const measure = measureOf(name);
+  const initial = measure && value ? forEditing(measure, value) : (value ?? "");
+  const control = choices.includes(initial)
     ? select(choices, value)
-    : input({ value: value ?? "", type: sensitive && "password" });
-  const labelled = field("New value", control);
-  const meaning = labelled.appendChild(h("small"));
-  control.oninput = () => fill(meaning, inUnits(name, control.value));
+    : input({ value: initial, type: sensitive && "password" });
+  const hint = measure && `A number of ${measure.base}, or as in ${measure.examples}.`;
+  const labelled = explainedField(
+    "New value",
+    control,
+    (text) => interpret(config, text).meaning,
+    hint,
+  );
   openChange({
     title: `Edit ${name}`,
     content: [summary(resource, config), labelled],
     verb: "Save",
     apply: () =>
-      post("configs/alter", { ...resource, changes: { [name]: control.value } }).then(
-        () => `Saved ${name}.`,
-      ),
+      post("configs/alter", {
+        ...resource,
+        changes: { [name]: interpret(config, control.value).value },
+      }).then(() => `Saved ${name}.`),
   });
   if (control instanceof HTMLInputElement) control.select();
 }

@@ -6,10 +6,12 @@ import { bytes, count } from "../format.js";
 import { href } from "../route.js";
 import { refusal } from "../session.js";
 import { openChange } from "../ui/dialog.js";
+import { explainedField } from "../ui/explained.js";
 import { unless } from "../ui/feedback.js";
 import { field, fields, input, numberOf, pairsOf, textarea } from "../ui/form.js";
-import { badge, button, heading, link, stack } from "../ui/parts.js";
+import { badge, button, heading, link, sentence, stack } from "../ui/parts.js";
 import { pagedTable } from "../ui/table.js";
+import { inFull, measureOf, parseAmount } from "../units.js";
 
 /** @satisfies {Record<string, Column<Api.TopicRow>>} */
 export const TOPIC_COLUMNS = {
@@ -68,7 +70,12 @@ function createTopic() {
     content: [
       field("Name", name, "Letters, digits, dots, underscores and dashes."),
       fields(field("Partitions", partitions), field("Replication factor", replicas)),
-      field("Settings", configs, "Optional. One name=value on each line."),
+      explainedField(
+        "Settings",
+        configs,
+        () => explainSettings(configs),
+        "Optional. One name=value on each line, as in retention.ms=7 days.",
+      ),
     ],
     verb: "Create",
     async apply() {
@@ -77,10 +84,35 @@ function createTopic() {
         topic,
         partitions: numberOf(partitions),
         replication_factor: numberOf(replicas),
-        configs: Object.fromEntries(pairsOf(configs)),
+        configs: Object.fromEntries(settingsOf(configs).map(({ name, value }) => [name, value])),
       });
       return `Created the topic ${topic}.`;
     },
     next: () => href(["topics", name.value.trim()]),
   });
+}
+
+/**
+ * The lines of a field of settings, with times and sizes as plain numbers.
+ * @param {HTMLTextAreaElement} control
+ */
+function settingsOf(control) {
+  return pairsOf(control).map(([name, text]) => {
+    const measure = measureOf(name);
+    if (!measure) return { name, value: text, meaning: "" };
+    try {
+      const amount = parseAmount(measure, text);
+      const meaning = amount < 0n ? "" : `${name} is ${inFull(measure, amount)}`;
+      return { name, value: String(amount), meaning };
+    } catch (error) {
+      throw new Error(`${name}: ${sentence(error)}`);
+    }
+  });
+}
+
+/** @param {HTMLTextAreaElement} control */
+function explainSettings(control) {
+  return settingsOf(control)
+    .flatMap(({ meaning }) => meaning || [])
+    .join("\n");
 }
