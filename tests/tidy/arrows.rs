@@ -61,7 +61,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("offline", &["tools", "model", "protocol", "metadata", "host", "storage", "quorum"]),
     ("backup", &["tools", "client", "model", "protocol", "host"]),
     ("decode", &["model"]),
-    ("console", &["decode", "client", "model", "protocol", "security", "host"]),
+    ("console", &["decode", "tools", "client", "model", "protocol", "security", "host"]),
     // The binary builds the real host that the broker runs on.
     (
         "cli",

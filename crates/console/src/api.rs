@@ -7,10 +7,14 @@
 mod acls;
 mod cluster;
 mod configs;
+mod empty;
 mod groups;
 mod messages;
+mod moves;
+mod quotas;
 mod reset;
 mod topics;
+mod transactions;
 mod users;
 
 use std::sync::Arc;
@@ -68,6 +72,8 @@ routes! {
     GET "topic" => topics::describe, "topic unhealthy skip limit";
     POST "topics/create" => topics::create, "topic partitions replication_factor configs";
     POST "topics/delete" => topics::delete, "topic";
+    GET "topics/empty-preview" => empty::preview, "topic";
+    POST "topics/empty" => empty::execute, "topic id items";
     POST "topics/partitions" => topics::add_partitions, "topic partitions";
     GET "messages" => messages::search, messages::SEARCH_FIELDS;
     POST "messages/produce" => messages::produce, "topic partition key value headers encoding";
@@ -76,6 +82,15 @@ routes! {
     POST "groups/delete" => groups::delete, "group";
     GET "groups/reset-preview" => reset::preview, "group topic partition to value";
     POST "groups/reset" => reset::execute, "group items";
+    GET "transactions" => transactions::list, "open q skip limit";
+    GET "transactions/holds" => transactions::holds, "";
+    GET "transaction" => transactions::describe, "id skip limit";
+    POST "transactions/abort" => transactions::abort, "id started";
+    GET "moves" => moves::list, "q skip limit";
+    POST "moves/cancel" => moves::cancel, "topic partition";
+    POST "moves/cancel-all" => moves::cancel_all, "";
+    GET "quotas" => quotas::list, "q skip limit";
+    POST "quotas/alter" => quotas::alter, "entity changes";
     GET "configs" => configs::describe, "kind name";
     POST "configs/alter" => configs::alter, "kind name changes";
     GET "acls" => acls::list, "q skip limit";

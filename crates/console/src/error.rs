@@ -89,6 +89,7 @@ impl From<&ClientError> for Error {
                 ErrorCode::TopicAuthorizationFailed => return denied("topic"),
                 ErrorCode::GroupAuthorizationFailed => return denied("group"),
                 ErrorCode::ClusterAuthorizationFailed => return denied("cluster"),
+                ErrorCode::TransactionalIdAuthorizationFailed => return denied("transactional id"),
                 ErrorCode::UnknownTopicOrPartition
                 | ErrorCode::UnknownTopicId
                 | ErrorCode::GroupIdNotFound

@@ -58,6 +58,16 @@ pub const GROUPS_AT_ONCE: usize = 8;
 pub const MAX_COMPARED_GROUPS: usize = 10_000;
 /// Partitions of a group that are shown with their member.
 pub const MAX_ASSIGNED_PARTITIONS: usize = 100_000;
+/// Open transactions whose beginnings one request reads, to sort them by age.
+pub const MAX_COMPARED_TRANSACTIONS: usize = 2000;
+/// Partitions whose last stable offsets one request reads.
+pub const MAX_CHECKED_PARTITIONS: usize = 50_000;
+/// Partitions that are held back and whose transactions one request looks up; the worst come first.
+pub const MAX_HELD_PARTITIONS: usize = 2000;
+/// Partitions that are shown as held back.
+pub const MAX_SHOWN_HOLDS: usize = 10;
+/// Moves that one request to the controller cancels.
+pub const CANCELS_AT_ONCE: usize = 1000;
 /// A longer name in an assignment names no topic.
 pub const MAX_TOPIC_NAME_BYTES: usize = 249;
 

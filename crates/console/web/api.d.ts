@@ -86,6 +86,20 @@ declare namespace Api {
     bytes: Long | null;
   }
 
+  /** The offsets that emptying deletes. Both are null if the leader does not answer. */
+  interface OffsetRange {
+    partition: number;
+    start: Long | null;
+    end: Long | null;
+  }
+  /** The changes that can fail in some partitions only. They answer with an `Outcome`. */
+  type PartialChange = "topics/empty" | "moves/cancel-all";
+  interface Outcome {
+    done: number;
+    failed: number;
+    failures: { topic: string; partition: number; reason: string }[];
+  }
+
   interface Payload {
     format: "text" | "json" | "avro" | "protobuf" | "hex";
     text: string;
@@ -150,6 +164,68 @@ declare namespace Api {
     target: Long;
   }
 
+  interface TransactionRow {
+    id: string;
+    state: string;
+    coordinator: number;
+    producer_id: Long;
+    started: Long | null;
+    /** Milliseconds; null unless the transaction is open. */
+    age: Long | null;
+    timeout: Long | null;
+    partitions: number | null;
+  }
+  interface Transaction extends TransactionRow, Page<Share> {
+    producer_epoch: number;
+    advice: Advice | null;
+  }
+  interface Advice {
+    missing: string;
+    to_do: string;
+    command: string | null;
+  }
+  /** Where read_committed consumers of a partition stop, and how many offsets lie beyond. */
+  interface Stop {
+    topic: string;
+    partition: number;
+    last_stable: Long | null;
+    held: Long | null;
+  }
+  interface Share extends Stop {
+    role: "holds" | "behind" | "no_records" | null;
+    first_offset: Long | null;
+  }
+  interface Hold extends Stop {
+    id: string | null;
+    producer_id: Long;
+    standing: "open" | "hanging" | "unlisted" | "unanswered";
+    age: Long | null;
+    advice: Advice;
+  }
+  interface Holds extends Page<Hold> {
+    unreadable: number;
+    unchecked: number;
+  }
+
+  interface Progress {
+    bytes: Long | null;
+    copied: Long | null;
+  }
+  interface Move extends Progress {
+    topic: string;
+    partition: number;
+    from: number[];
+    to: number[];
+    obstacle: string | null;
+  }
+
+  /** Null stands for the default. */
+  type QuotaEntity = { user?: string | null; "client-id"?: string | null; ip?: string | null };
+  interface Quota {
+    entity: QuotaEntity;
+    values: Record<string, string>;
+  }
+
   interface Resource {
     kind: "topic" | "broker" | "group" | "logger";
     name: string;
@@ -186,10 +262,16 @@ declare namespace Api {
     quorum: Quorum;
     topics: Page<TopicRow>;
     topic: Topic;
+    "topics/empty-preview": { id: string; items: OffsetRange[] };
     messages: Found;
     groups: Page<GroupRow>;
     group: Group;
     "groups/reset-preview": { active: boolean; items: Reset[] };
+    transactions: Page<TransactionRow> & { warning: string | null };
+    "transactions/holds": Holds;
+    transaction: Transaction;
+    moves: Page<Move> & Progress & { moving: number };
+    quotas: Page<Quota>;
     configs: { items: Config[] };
     acls: Page<Acl>;
     users: Page<User>;
@@ -206,6 +288,7 @@ declare namespace Api {
       configs: Record<string, string>;
     };
     "topics/delete": { topic: string };
+    "topics/empty": { topic: string; id: string; items: { partition: number; end: Long }[] };
     "topics/partitions": { topic: string; partitions: number };
     "messages/produce": {
       topic: string;
@@ -217,6 +300,10 @@ declare namespace Api {
     };
     "groups/reset": { group: string; items: Reset[] };
     "groups/delete": { group: string };
+    "transactions/abort": { id: string; started: Long | null };
+    "moves/cancel": { topic: string; partition: number };
+    "moves/cancel-all": {};
+    "quotas/alter": { entity: QuotaEntity; changes: Record<string, string | null> };
     "configs/alter": Resource & { changes: Record<string, string | null> };
     "acls/create": Acl;
     "acls/delete": Acl;

@@ -128,7 +128,8 @@ async fn other_sites_and_changes_are_refused() {
     }
     assert!(!browser.send("OPTIONS /api/topics", "").await.head.contains("access-control"));
     let changes = "topics/create topics/delete topics/partitions messages/produce groups/reset \
-                   groups/delete configs/alter acls/create acls/delete users/set users/delete";
+                   groups/delete configs/alter acls/create acls/delete users/set users/delete \
+                   topics/empty transactions/abort moves/cancel moves/cancel-all quotas/alter";
     for path in changes.split(' ') {
         browser.fails(path, json!({"topic": "new"}), "read_only").await;
         browser.fails(path, Value::Null, "not_found").await;

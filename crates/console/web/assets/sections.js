@@ -5,10 +5,13 @@ import { aclsPage } from "./pages/acls.js";
 import { brokerPage, brokersPage } from "./pages/brokers.js";
 import { configurationPage } from "./pages/configs.js";
 import { groupPage, groupsPage } from "./pages/groups.js";
+import { movesPage } from "./pages/moves.js";
 import { overviewPage } from "./pages/overview.js";
 import { quorumPage } from "./pages/quorum.js";
+import { quotasPage } from "./pages/quotas.js";
 import { topicPage } from "./pages/topic.js";
 import { topicsPage } from "./pages/topics.js";
+import { transactionPage, transactionsPage } from "./pages/transactions.js";
 import { usersPage } from "./pages/users.js";
 
 /**
@@ -27,6 +30,14 @@ export const SECTIONS = [
   { path: "topics", title: "Topics", icon: "topic", key: "t", page: topicsPage, detail: topicPage },
   { path: "groups", title: "Groups", icon: "group", key: "g", page: groupsPage, detail: groupPage },
   {
+    path: "transactions",
+    title: "Transactions",
+    icon: "transaction",
+    key: "x",
+    page: transactionsPage,
+    detail: transactionPage,
+  },
+  {
     path: "brokers",
     title: "Brokers",
     icon: "broker",
@@ -34,6 +45,7 @@ export const SECTIONS = [
     page: brokersPage,
     detail: brokerPage,
   },
+  { path: "moves", title: "Moves", icon: "move", key: "m", page: movesPage },
   { path: "quorum", title: "Quorum", icon: "quorum", key: "q", page: quorumPage },
   {
     path: "configuration",
@@ -42,6 +54,7 @@ export const SECTIONS = [
     key: "c",
     page: configurationPage,
   },
+  { path: "quotas", title: "Quotas", icon: "gauge", key: "l", page: quotasPage },
   { path: "acls", title: "ACLs", icon: "shield", key: "a", page: aclsPage },
   { path: "users", title: "Users", icon: "user", key: "u", page: usersPage },
 ];

@@ -7,9 +7,9 @@
 pub mod drain;
 mod job;
 pub mod journal;
-mod layout;
+pub mod layout;
 mod mover;
 mod planner;
 pub mod rebalance;
 mod report;
-mod survey;
+pub mod survey;

@@ -10,6 +10,7 @@ import { field, input } from "../ui/form.js";
 import { badge, banner, button, heading, link, row, stack, tabs } from "../ui/parts.js";
 import { pagedTable } from "../ui/table.js";
 import { configTable } from "./configs.js";
+import { emptyButton } from "./empty.js";
 import { groupTable } from "./groups.js";
 import { messagesTab } from "./messages.js";
 import { produce } from "./produce.js";
@@ -25,6 +26,7 @@ export async function topicPage(name) {
       refusal(topic, "DELETE"),
       button("Delete", () => deleteTopic(topic), "bad"),
     ),
+    emptyButton(topic),
     unless(
       refusal(topic, "ALTER"),
       button("Add partitions", () => addPartitions(topic)),
@@ -37,7 +39,7 @@ export async function topicPage(name) {
   return stack(
     heading(
       { title: name, parent: link("Topics", ["topics"]), badges, note },
-      !topic.internal && actions,
+      topic.internal ? emptyButton(topic) : actions,
     ),
     await tabs({
       Messages: () => messagesTab(topic),

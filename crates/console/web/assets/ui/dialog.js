@@ -26,6 +26,7 @@ export function openDialog(title, content, style = "") {
  * @property {string} title
  * @property {Child[]} content
  * @property {string} verb The label of the button.
+ * @property {string} [dismiss] The label of the other button, where "Cancel" would mislead.
  * @property {() => Promise<string>} apply Makes the change, and returns the text of the toast.
  * @property {() => string} [next] Where to go afterwards. Without it the page is drawn again.
  * @property {boolean} [destructive]
@@ -36,8 +37,8 @@ export function openDialog(title, content, style = "") {
  * Asks before a change.
  * @param {Change} change
  */
-export function openChange({ title, content, verb, apply, next, destructive, wide }) {
-  const cancel = button("Cancel", () => dialog.close());
+export function openChange({ title, content, verb, dismiss, apply, next, destructive, wide }) {
+  const cancel = button(dismiss ?? "Cancel", () => dialog.close());
   const buttons = h(
     "div",
     "row buttons",

@@ -111,7 +111,13 @@ impl Layout {
     }
 
     /// Why a move cannot end, and what helps. It ends only when all its targets are in sync.
-    pub fn obstacle(&self, Move { partition, to, .. }: &Move) -> Option<String> {
+    pub fn obstacle(&self, planned: &Move) -> Option<String> {
+        self.obstacle_or_else(planned, "name it in the drain")
+    }
+
+    /// Like [`Layout::obstacle`], with the caller's advice for a broker that does not come back.
+    pub fn obstacle_or_else(&self, planned: &Move, way_out: &str) -> Option<String> {
+        let Move { partition, to, .. } = planned;
         let found = self.partitions.get(partition)?;
         let (topic, index) = partition;
         if found.leader.is_none() {
@@ -122,7 +128,7 @@ impl Layout {
         let id = to.iter().find(|id| self.is_down(**id) || found.offline.contains(id))?;
         Some(format!(
             "{topic}-{index} needs broker {id}, which is down or has a failed disk; bring that \
-             broker back, or name it in the drain"
+             broker back, or {way_out}"
         ))
     }
 }
