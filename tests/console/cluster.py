@@ -38,6 +38,7 @@ class Cluster:
                 "super.users": "User:admin;User:ANONYMOUS", "millrace.node.secret": secrets.token_hex(32),
                 "default.replication.factor": 3, "offsets.topic.replication.factor": 3,
                 "offsets.topic.num.partitions": 3, "group.initial.rebalance.delay.ms": 0,
+                "transaction.state.log.num.partitions": 3,
                 "broker.session.timeout.ms": 6000, "millrace.console.schema.registry.url": registry.start()}
             self.brokers = []
             for node, (plain, login, controller, console) in ports.items():
@@ -70,9 +71,10 @@ class Cluster:
             return all(text in output for text in texts) and not (without and without in output)
         until(f"{command} prints {texts} without '{without}'", agrees)
 
-    def create(self, topic: str, partitions: int = 1) -> None:
+    def create(self, topic: str, partitions: int = 1, assignment: str = "") -> None:
         """Creates a topic, and waits until each broker answers Metadata 1 for it without an error."""
-        self.tool("topics", "--create", "--topic", topic, "--partitions", str(partitions))
+        layout = ["--replica-assignment", assignment] if assignment else ["--partitions", str(partitions)]
+        self.tool("topics", "--create", "--topic", topic, *layout)
         name = struct.pack(">h", len(topic)) + topic.encode()
         for broker in self.brokers:
             until(f"{topic} exists", lambda: b"\0\0" + name in exchange(broker.port, 3, 1, False, b"\0\0\0\1" + name))

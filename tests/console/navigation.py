@@ -20,12 +20,16 @@ PAGES = {
     "groups/billing": "Total lag230",
     "groups/billing/members": "No members",
     "groups/billing/configuration": "consumer.session.timeout.ms",
+    "transactions": "No transaction holds consumers",
+    "transactions/missing": "no such transactional id",
     "brokers": "zone-3",
     "brokers/2": "/2/data",
     "brokers/2/configuration": "zone-2",
     "brokers/2/logging": "INFO",
+    "moves": "No replica is moving",
     "quorum": "Voters that answer3 of 3",
     "configuration": "Properties file",
+    "quotas": "No client is limited",
     "acls": "User:readerAllowReadTopic orders",
     "users": "SCRAM-SHA-256 · 4096 iterations",
     "no/such%": "The console has no such page",
@@ -72,12 +76,12 @@ def a_shared_link_opens_with_the_rights_of_its_reader(admin: Tab, _: Cluster) ->
     tab.picture("message")
     tab.press("Escape")
     expect(tab.field("Contains")).to_have_value("reykjav")
-    for name in ("Produce", "Add partitions", "Delete"):
+    for name in ("Produce", "Add partitions", "Empty", "Delete"):
         expect(tab.button(name)).to_be_disabled()
     tab.button("Produce").press("Enter")
     tab.shows("You lack the right WRITE")
     for route in ("topics/shipments", "topics/orders/configuration", "groups/billing", "brokers/1", "quorum", "acls",
-                  "users", "topics/payments"):
+                  "moves", "quotas", "users", "topics/payments"):
         tab.go(route)
         tab.shows("Access denied")
     tab.picture("denied")
