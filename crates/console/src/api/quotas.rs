@@ -55,6 +55,9 @@ fn entity(params: &Params) -> Result<QuotaEntity> {
     if !SHAPES.iter().any(fits) {
         return Err(invalid("entity", "must have user, client-id, both of them, or ip"));
     }
+    if entity.values().flatten().any(|name| i16::try_from(name.len()).is_err()) {
+        return Err(invalid("entity", "has a name that is too long"));
+    }
     Ok(entity)
 }
 
