@@ -58,9 +58,9 @@ const ARROWS: &[(&str, &[&str])] = &[
     ),
     ("client", &["model", "protocol", "security", "host"]),
     ("tools", &["client", "model", "protocol", "security", "host"]),
-    ("offline", &["tools", "model", "protocol", "metadata", "host", "storage", "quorum"]),
+    ("offline", &["tools", "decode", "model", "protocol", "metadata", "host", "storage", "quorum"]),
     ("backup", &["tools", "client", "model", "protocol", "host"]),
-    ("decode", &["model"]),
+    ("decode", &["model", "protocol"]),
     ("console", &["decode", "client", "model", "protocol", "security", "host"]),
     // The binary builds the real host that the broker runs on.
     (

@@ -9,6 +9,7 @@
 //! libraries trust their schemas, and a small schema can cost them exponential time or the stack.
 
 mod avro;
+pub mod coordinator;
 mod error;
 mod input;
 pub mod limits;

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use millrace_decode::coordinator::versioned;
 use millrace_model::Timestamp;
 use millrace_model::limits::MAX_DECOMPRESSED_BATCH_BYTES;
 use millrace_protocol::Reader;
@@ -10,8 +11,8 @@ use millrace_protocol::compression::Compression;
 use millrace_protocol::values::Value;
 use millrace_tools::failure::Failure;
 
+use super::Dump;
 use super::findings::Finding;
-use super::{Dump, decoder};
 use crate::files::{self, cannot_read};
 
 /// Bits of the attributes, the same in every magic.
@@ -145,7 +146,7 @@ impl Dump<'_> {
     fn add_control(&mut self, record: &Record<'_>) -> Option<()> {
         let (label, schema) = match ControlType::of_key(record.key?)? {
             kind @ (ControlType::Abort | ControlType::Commit) => {
-                let (_, marker) = decoder::versioned("EndTxnMarker", record.value?).ok()?;
+                let (_, marker) = versioned("EndTxnMarker", record.value?).ok()?;
                 let outcome = if kind == ControlType::Abort { "ABORT" } else { "COMMIT" };
                 self.out.add(object! {"endTxnMarker": outcome});
                 self.out.add(marker);

@@ -2,8 +2,9 @@
 
 use bytes::Bytes;
 use clap::Args;
+use millrace_decode::coordinator::Coordinator;
 use millrace_protocol::batch::Record;
-use millrace_protocol::values::{self, RECORD_TYPES, Value};
+use millrace_protocol::values::Value;
 use millrace_protocol::{DecodeError, Reader};
 use millrace_tools::failure::Failure;
 
@@ -53,14 +54,6 @@ pub enum Class {
     Bytes,
 }
 
-/// Each coordinator numbers its record types from 0.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Coordinator {
-    Group,
-    Transaction,
-    Share,
-}
-
 impl DecoderArgs {
     pub fn chosen(&self) -> Result<Option<Decoder>, Failure> {
         let key = self.key_decoder_class.as_deref();
@@ -107,7 +100,7 @@ impl Decoder {
             }
             Decoder::Coordinator(coordinator) => {
                 let key = record.key.ok_or_else(|| refuse("message had a missing key"))?;
-                coordinator.decode(key, record).unwrap_or_else(|error| {
+                decode_internal(coordinator, key, record).unwrap_or_else(|error| {
                     object! {"key": format!("Error at offset {offset}, skipping. {error}")}
                 })
             }
@@ -145,61 +138,21 @@ impl Class {
     }
 }
 
-impl Coordinator {
-    fn of_record(name: &str) -> Coordinator {
-        match name {
-            "TransactionLog" => Coordinator::Transaction,
-            "ShareSnapshot" | "ShareUpdate" => Coordinator::Share,
-            _ => Coordinator::Group,
-        }
-    }
-
-    fn decode(self, key: &[u8], record: &Record<'_>) -> Result<Value, DecodeError> {
-        let mut key = Reader::new(key);
-        let number = key.i16()?;
-        let types = RECORD_TYPES.iter().filter(|schema| schema.number == number);
-        let mut names = types.filter_map(|schema| schema.name.strip_suffix("Key"));
-        let Some(name) = names.find(|name| Coordinator::of_record(name) == self) else {
-            let text =
-                format!("Unknown record type {number} at offset {}, skipping.", record.offset);
-            return Ok(object! {"key": text});
-        };
-        let key = values::decode(&format!("{name}Key"), 0, &mut key)?;
-        let key = object! {"type": number.to_string(), "data": key};
-        let Some(value) = record.value else {
-            return Ok(object! {"key": key, "payload": "<DELETE>"});
-        };
-        let (version, mut value) = versioned(&format!("{name}Value"), value)?;
-        open_members(&mut value);
-        Ok(object! {"key": key, "payload": object! {"version": version.to_string(), "data": value}})
-    }
-}
-
-/// Reads a version and then a record of that version.
-pub fn versioned(schema: &str, bytes: &[u8]) -> Result<(i16, Value), DecodeError> {
-    let mut input = Reader::new(bytes);
-    let version = input.i16()?;
-    Ok((version, values::decode(schema, version, &mut input)?))
-}
-
-/// Decodes the subscriptions and assignments in the record of a classic group of consumers.
-fn open_members(group: &mut Value) {
-    const PARTS: [(&str, &str); 2] = [
-        ("subscription", "ConsumerProtocolSubscription"),
-        ("assignment", "ConsumerProtocolAssignment"),
-    ];
-    if *group.get("protocolType") != Value::from("consumer") {
-        return;
-    }
-    let Some(Value::List(members)) = group.get_mut("members") else { return };
-    for member in members {
-        for (name, schema) in PARTS {
-            if let Some(field) = member.get_mut(name)
-                && let Value::Bytes(bytes) = field
-                && let Ok((_, opened)) = versioned(schema, bytes)
-            {
-                *field = opened;
-            }
-        }
-    }
+fn decode_internal(
+    coordinator: Coordinator,
+    key: &[u8],
+    record: &Record<'_>,
+) -> Result<Value, DecodeError> {
+    let mut key = Reader::new(key);
+    let number = key.i16()?;
+    let Some(record_type) = coordinator.record_type(number) else {
+        let text = format!("Unknown record type {number} at offset {}, skipping.", record.offset);
+        return Ok(object! {"key": text});
+    };
+    let key = object! {"type": number.to_string(), "data": record_type.key(&mut key)?};
+    let Some(value) = record.value else {
+        return Ok(object! {"key": key, "payload": "<DELETE>"});
+    };
+    let (version, value) = record_type.value(value)?;
+    Ok(object! {"key": key, "payload": object! {"version": version.to_string(), "data": value}})
 }
