@@ -1,7 +1,15 @@
 //! The records that coordinators keep in their internal topics.
 
+use millrace_model::topic_names::{GROUP_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
 use millrace_protocol::values::{self, RECORD_TYPES, Value};
 use millrace_protocol::{DecodeError, Reader};
+
+use crate::error::DecodeError::Bytes as Unreadable;
+use crate::limits::MAX_COORDINATOR_BYTES;
+use crate::output::{Decoded, Format, Output};
+
+/// A key or value for people to read, or why there is none.
+type Shown = Result<Decoded, crate::error::DecodeError>;
 
 /// The owner of an internal topic. Each coordinator numbers its record types from 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,11 +30,49 @@ pub struct RecordType {
 }
 
 impl Coordinator {
+    /// The owner of a topic, if the topic is internal.
+    pub fn of_topic(topic: &str) -> Option<Coordinator> {
+        match topic {
+            GROUP_OFFSETS => Some(Coordinator::Group),
+            TRANSACTION_STATE => Some(Coordinator::Transaction),
+            SHARE_GROUP_STATE => Some(Coordinator::Share),
+            _ => None,
+        }
+    }
+
+    /// Shows a key as JSON of at most `max_bytes`: the name of its `type`, and its fields.
+    ///
+    /// # Errors
+    /// If the key is not one of this coordinator.
+    pub fn show_key(self, key: &[u8], max_bytes: usize) -> Shown {
+        let mut input = Reader::new(key);
+        let record_type = self.read_type(&mut input)?;
+        show(key, max_bytes, || {
+            Ok((("type", record_type.name.into()), record_type.key(&mut input)?))
+        })
+    }
+
+    /// Shows the value of a key as JSON of at most `max_bytes`: its `version`, and its fields.
+    ///
+    /// # Errors
+    /// If the key is not one of this coordinator, or the value does not fit the key.
+    pub fn show_value(self, key: &[u8], value: &[u8], max_bytes: usize) -> Shown {
+        let record_type = self.read_type(&mut Reader::new(key))?;
+        show(value, max_bytes, || {
+            record_type.value(value).map(|(version, fields)| (("version", version.into()), fields))
+        })
+    }
+
     /// This coordinator's type with that number.
     pub fn record_type(self, number: i16) -> Option<RecordType> {
         let types = RECORD_TYPES.iter().filter(|schema| schema.number == number);
         let mut names = types.filter_map(|schema| schema.name.strip_suffix("Key"));
         names.find(|name| Coordinator::of_record(name) == self).map(|name| RecordType { name })
+    }
+
+    fn read_type(self, key: &mut Reader<'_>) -> Result<RecordType, crate::error::DecodeError> {
+        let record_type = key.i16().ok().and_then(|number| self.record_type(number));
+        record_type.ok_or(Unreadable("the key names no known type of record"))
     }
 
     fn of_record(name: &str) -> Coordinator {
@@ -66,6 +112,25 @@ pub fn versioned(schema: &str, bytes: &[u8]) -> Result<(i16, Value), DecodeError
     let mut input = Reader::new(bytes);
     let version = input.i16()?;
     Ok((version, values::decode(schema, version, &mut input)?))
+}
+
+/// Shows what `read` finds in `bytes`: a first field, and an object with the other fields.
+fn show(
+    bytes: &[u8],
+    max_bytes: usize,
+    read: impl FnOnce() -> Result<((&'static str, Value), Value), DecodeError>,
+) -> Shown {
+    if bytes.len() > MAX_COORDINATOR_BYTES {
+        return Err(Unreadable("the record is too large"));
+    }
+    let (first, mut object) =
+        read().map_err(|_| Unreadable("they do not fit the record's type"))?;
+    if let Value::Object(fields) = &mut object {
+        fields.insert(0, first);
+    }
+    let mut output = Output::new(max_bytes);
+    let outcome = output.display(&object);
+    output.finish(Format::Internal, outcome)
 }
 
 /// Decodes the subscriptions and assignments in the record of a classic group of consumers.

@@ -1,4 +1,5 @@
-//! Turns keys and values of records into text: JSON, Avro, Protobuf.
+//! Turns keys and values of records into text: JSON, Avro, Protobuf, integers, UUIDs, and the
+//! records of internal topics.
 //!
 //! [`guess`] needs only the bytes. If they name a schema ([`SchemaId`]), the caller fetches it from
 //! the registry into [`Sources`], and decodes with the compiled [`Schema`].
@@ -7,10 +8,12 @@
 //! of values**: each writes its text as it reads, and stops when the text is full. Depth and sizes
 //! have [`limits`]. That is why Avro, and the linking and decoding of Protobuf, are our own code:
 //! libraries trust their schemas, and a small schema can cost them exponential time or the stack.
+//! The exception is [`coordinator`], which reads small records by Kafka's own schemas.
 
 mod avro;
 pub mod coordinator;
 mod error;
+mod fixed;
 mod input;
 pub mod limits;
 mod notation;
@@ -22,6 +25,7 @@ mod registry;
 mod tests;
 
 pub use error::DecodeError;
+pub use fixed::{integer, likely_fixed, possible_fixed, uuid};
 pub use output::{Decoded, Format};
 pub use plain::{binary, json, text};
 pub use registry::{Reference, Schema, SchemaId, Sources, raw_protobuf, schema_id};

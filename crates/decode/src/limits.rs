@@ -21,6 +21,9 @@ pub(crate) const MAX_DEPTH: usize = 100;
 /// The fields of a Protobuf record, nested ones included. Fields are sorted in memory.
 pub(crate) const MAX_FIELDS: usize = 1 << 19;
 
+/// The size of a coordinator's key or value that is shown. Its tree takes many times as much memory.
+pub(crate) const MAX_COORDINATOR_BYTES: usize = 1 << 20;
+
 /// The length of a type's full name. Each use of a type compares such names.
 pub(crate) const MAX_NAME_BYTES: usize = 512;
 

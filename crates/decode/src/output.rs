@@ -21,6 +21,12 @@ pub enum Format {
     Avro,
     /// Protobuf, shown as JSON.
     Protobuf,
+    /// A big-endian integer.
+    Integer,
+    /// A UUID, shown in five groups of hexadecimal digits.
+    Uuid,
+    /// A record of an internal topic, shown as JSON.
+    Internal,
 }
 
 impl Format {
@@ -32,7 +38,15 @@ impl Format {
             Format::Binary => "binary",
             Format::Avro => "avro",
             Format::Protobuf => "protobuf",
+            Format::Integer => "integer",
+            Format::Uuid => "uuid",
+            Format::Internal => "internal",
         }
+    }
+
+    /// Whether the text is JSON.
+    pub fn is_json(self) -> bool {
+        matches!(self, Format::Json | Format::Avro | Format::Protobuf | Format::Internal)
     }
 }
 

@@ -95,6 +95,53 @@ fn the_format_is_guessed() {
     assert_eq!([schema_id(&framed(b"")), schema_id(&[0; 8])], [Some(1), None]);
 }
 
+#[test]
+fn integers_and_uuids_are_guessed_only_if_they_look_the_part() {
+    let id = 0x123e4567_e89b_42d3_a456_426614174000_u128;
+    let written = "123e4567-e89b-42d3-a456-426614174000";
+    let check = |bytes: &[u8], likely: Option<&str>, possible: Option<&str>| {
+        let text = |decoded: Option<Decoded>| decoded.map(|decoded| decoded.text);
+        assert_eq!(text(likely_fixed(bytes, ALL)).as_deref(), likely, "{bytes:?}");
+        assert_eq!(text(possible_fixed(bytes, ALL)).as_deref(), possible, "{bytes:?}");
+    };
+    check(&42_i16.to_be_bytes(), Some("42"), Some("42"));
+    check(&(-42_i32).to_be_bytes(), Some("-42"), Some("-42"));
+    check(&0_i64.to_be_bytes(), Some("0"), Some("0"));
+    check(&i64::MIN.to_be_bytes(), None, Some("-9223372036854775808"));
+    check(&1.0_f32.to_be_bytes(), None, Some("1065353216"));
+    check(&id.to_be_bytes(), Some(written), Some(written));
+    check(&[0; 16], None, Some("00000000-0000-0000-0000-000000000000"));
+    for other in [&b""[..], b"\0\0\x2a", b"Lima", b"sixteen letters!", written.as_bytes()] {
+        check(other, None, None);
+    }
+    assert_eq!(integer(b"Lima", ALL).unwrap().text, "1281977697");
+    assert_eq!(uuid(written.to_uppercase().as_bytes(), ALL).unwrap().text, written);
+    assert!(uuid(written.replace('-', "0").as_bytes(), ALL).is_err());
+}
+
+#[test]
+fn the_records_of_internal_topics_are_shown() {
+    let groups = coordinator::Coordinator::of_topic("__consumer_offsets").unwrap();
+    let key = b"\0\x01\0\x01g\0\x01t\0\0\0\x02";
+    let value = b"\0\x03\0\0\0\0\0\0\0\x2a\0\0\0\x05\0\0\0\0\0\0\0\0\0\x07";
+    assert_eq!(
+        groups.show_key(key, ALL).unwrap().text,
+        r#"{"type":"OffsetCommit","group":"g","topic":"t","partition":2}"#
+    );
+    assert_eq!(
+        groups.show_value(key, value, ALL).unwrap().text,
+        r#"{"version":3,"offset":42,"leaderEpoch":5,"metadata":"","commitTimestamp":7}"#
+    );
+    assert!(groups.show_value(key, value, 10).unwrap().truncated);
+    assert!(groups.show_value(key, &value[..9], ALL).is_err());
+    assert!(groups.show_key(b"\x7f\0", ALL).is_err());
+    let transactions = coordinator::Coordinator::of_topic("__transaction_state").unwrap();
+    assert_eq!(
+        transactions.show_key(b"\0\0\0\x01x", ALL).unwrap().text,
+        r#"{"type":"TransactionLog","transactionalId":"x"}"#
+    );
+}
+
 /// These cases follow the specifications, because the libraries for Python cannot write them.
 #[test]
 fn rare_encodings_and_values_without_a_notation_are_shown() {
