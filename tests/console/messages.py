@@ -28,10 +28,10 @@ def messages_are_found_by_text_key_time_and_offset(tab: Tab, _: Cluster) -> None
     lists(tab, range(599, 549, -1))
     tab.click("Load more")
     lists(tab, range(599, 499, -1))
-    search({"Contains": "REYKJAVÍK"}, range(77, 78))
+    search({"Search for": "REYKJAVÍK"}, range(77, 78))
     expect(tab.page.locator("mark")).to_have_text("Reykjavík")
-    search({"Contains": "t-0123"}, range(123, 124))
-    search({"Contains": "", "Key is": "customer-7"}, range(507, 0, -100))
+    search({"Search for": "t-0123"}, range(123, 124))
+    search({"Search for": "", "Key is": "customer-7"}, range(507, 0, -100))
     tab.choose("Show", "From a time")
     search({"Key is": "", "Time (local)": local_time(595)}, range(595, 600))
     assert f"time={FIRST_ORDER_MS + 595_000}" in tab.page.url

@@ -71,7 +71,7 @@ def a_shared_link_opens_with_the_rights_of_its_reader(admin: Tab, _: Cluster) ->
     tab.shows('"order": 77', "t-0077")
     tab.picture("message")
     tab.press("Escape")
-    expect(tab.field("Contains")).to_have_value("reykjav")
+    expect(tab.field("Search for")).to_have_value("reykjav")
     for name in ("Produce", "Add partitions", "Delete"):
         expect(tab.button(name)).to_be_disabled()
     tab.button("Produce").press("Enter")

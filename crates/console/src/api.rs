@@ -9,6 +9,7 @@ mod cluster;
 mod configs;
 mod groups;
 mod messages;
+mod resend;
 mod reset;
 mod topics;
 mod users;
@@ -71,6 +72,7 @@ routes! {
     POST "topics/partitions" => topics::add_partitions, "topic partitions";
     GET "messages" => messages::search, messages::SEARCH_FIELDS;
     POST "messages/produce" => messages::produce, "topic partition key value headers encoding";
+    POST "messages/resend" => resend::resend, resend::FIELDS;
     GET "groups" => groups::list, "state topic q sort descending skip limit";
     GET "group" => groups::describe, "group q sort descending skip limit";
     POST "groups/delete" => groups::delete, "group";

@@ -85,6 +85,20 @@ pub const PREVIEW_BYTES: usize = 16 << 10;
 pub const FULL_BYTES: usize = 1 << 20;
 /// Headers that a record is shown with.
 pub const MAX_SHOWN_HEADERS: usize = 1000;
+/// Headers of a record that a query sees, and that a copy of a record may have.
+pub const MAX_READ_HEADERS: usize = 10_000;
+/// A record that is sent again.
+pub const MAX_RESENT_BYTES: usize = 16 << 20;
+/// Characters of a query, and of a list of columns.
+pub const MAX_QUERY_CHARS: usize = 2000;
+/// Words and conditions of a query. Each costs a pass over a record.
+pub const MAX_QUERY_TERMS: usize = 50;
+/// Parentheses and `not`s around a term of a query.
+pub const MAX_QUERY_DEPTH: usize = 20;
+/// Objects and arrays around a field that a path finds.
+pub const MAX_FIELD_DEPTH: usize = 100;
+/// Fields that are shown as columns.
+pub const MAX_COLUMNS: usize = 20;
 /// Warnings in the answer to a search.
 pub const MAX_WARNINGS: usize = 10;
 /// Cursors of all users.

@@ -7,6 +7,7 @@
 
 mod cursors;
 mod position;
+mod query;
 mod render;
 mod scan;
 
@@ -25,6 +26,7 @@ use crate::limits::{MATCH_BYTES, MAX_SCHEMA_LOOKUPS, MAX_WARNINGS, SEARCH_BYTES,
 pub use cursors::Cursors;
 use position::Unread;
 pub use position::{Order, Position, Start};
+pub use query::{Mistake, Path, Query};
 pub use render::{Filter, View};
 use scan::{Match, Scan, Scanned};
 

@@ -87,10 +87,12 @@ declare namespace Api {
   }
 
   interface Payload {
-    format: "text" | "json" | "avro" | "protobuf" | "hex";
+    format: "text" | "json" | "avro" | "protobuf" | "hex" | "integer" | "uuid" | "internal";
     text: string;
     size: number;
     truncated: boolean;
+    /** The bytes in hex, if an integer or a UUID is only a guess. */
+    guessed_from: string | null;
     schema_id: number | string | null;
     problem: string | null;
   }
@@ -103,6 +105,8 @@ declare namespace Api {
     key: Payload | null;
     value: Payload | null;
     headers: { key: string; value: Payload | null }[];
+    /** The JSON of each column; null if the message lacks the field. */
+    fields: (string | null)[];
   }
   interface Found {
     items: Message[];
@@ -110,6 +114,9 @@ declare namespace Api {
     scanned: number;
     remaining: Long;
     warnings: string[];
+    columns: string[];
+    /** The texts that the query looks for. */
+    marks: string[];
   }
 
   interface GroupHead {
@@ -213,6 +220,7 @@ declare namespace Api {
       headers: { key: string; value: string }[];
       encoding: string;
     };
+    "messages/resend": Position & { topic: string; to_topic: string; to_partition?: number };
     "groups/reset": { group: string; items: Reset[] };
     "groups/delete": { group: string };
     "configs/alter": Resource & { changes: Record<string, string | null> };

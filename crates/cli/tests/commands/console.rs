@@ -128,6 +128,7 @@ async fn other_sites_and_changes_are_refused() {
     }
     assert!(!browser.send("OPTIONS /api/topics", "").await.head.contains("access-control"));
     let changes = "topics/create topics/delete topics/partitions messages/produce groups/reset \
+                   messages/resend \
                    groups/delete configs/alter acls/create acls/delete users/set users/delete";
     for path in changes.split(' ') {
         browser.fails(path, json!({"topic": "new"}), "read_only").await;

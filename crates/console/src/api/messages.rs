@@ -4,25 +4,28 @@ use std::sync::Arc;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
-use millrace_client::{Producer, ProducerOptions, ProducerRecord};
+use millrace_client::{ClusterClient, Compression, Producer, ProducerOptions, ProducerRecord};
+use millrace_model::ErrorCode;
 use serde_json::{Value, json};
 
 use super::{Call, chosen_partitions, long};
 use crate::error::{Error, Kind, Result};
 use crate::limits::{BROKER_TIMEOUT, FULL_BYTES, PREVIEW_BYTES};
 use crate::params::{Params, invalid};
-use crate::search::{Filter, Found, Order, Search, Start, View};
+use crate::search::{Filter, Found, Mistake, Order, Path, Query, Search, Start, View};
 
 /// The fields of a search.
-pub const SEARCH_FIELDS: &str =
-    "topic partition order offset time key text key_format value_format full limit cursor";
+pub const SEARCH_FIELDS: &str = "topic partition order offset time key text query columns \
+     key_format value_format full limit cursor";
 
-const VIEWS: [(&str, View); 5] = [
+const VIEWS: [(&str, View); 7] = [
     ("auto", View::Auto),
     ("text", View::Text),
     ("json", View::Json),
     ("hex", View::Hex),
     ("protobuf", View::Protobuf),
+    ("integer", View::Integer),
+    ("uuid", View::Uuid),
 ];
 
 /// The next records of a search. Until `cursor` is null, the same query with it brings more.
@@ -30,9 +33,13 @@ pub async fn search(Call { state, client, params }: Call) -> Result<Value> {
     let order = params.choice("order", &[("newest", Order::Newest), ("oldest", Order::Oldest)])?;
     let start = start(&params)?;
     let limit = params.limit()?;
+    let refuse = |mistake: Mistake| Kind::Invalid.because(mistake.to_string());
     let filter = Arc::new(Filter {
         key: params.optional_text("key")?.map(str::to_owned),
         text: params.optional_text("text")?.filter(|text| !text.is_empty()).map(str::to_lowercase),
+        query: Query::parse(params.optional_text("query")?.unwrap_or_default()).map_err(refuse)?,
+        columns: Path::parse_list(params.optional_text("columns")?.unwrap_or_default())
+            .map_err(refuse)?,
         key_view: params.choice("key_format", &VIEWS)?,
         value_view: params.choice("value_format", &VIEWS)?,
         shown_bytes: if params.flag("full")? { FULL_BYTES } else { PREVIEW_BYTES },
@@ -41,8 +48,13 @@ pub async fn search(Call { state, client, params }: Call) -> Result<Value> {
     });
     let turn = Arc::new(state.searches.take().await?);
     let topic = client.fetch_topic(params.text("topic")?, false).await?;
-    let mut search =
-        Search { client: &client, topic: &topic.name, filter, turn, found: Found::default() };
+    let mut search = Search {
+        client: &client,
+        topic: &topic.name,
+        filter: filter.clone(),
+        turn,
+        found: Found::default(),
+    };
     let mut position = match params.optional_text("cursor")? {
         None => search.begin(topic.id, &chosen_partitions(&topic, &params)?, order, start).await,
         Some(cursor) => {
@@ -63,6 +75,8 @@ pub async fn search(Call { state, client, params }: Call) -> Result<Value> {
         "scanned": found.scanned,
         "remaining": remaining.to_string(),
         "warnings": found.warnings,
+        "columns": Vec::from_iter(filter.columns.iter().map(|path| &path.title)),
+        "marks": filter.query.as_ref().map(Query::marks).unwrap_or_default(),
     }))
 }
 
@@ -91,16 +105,44 @@ pub async fn produce(Call { client, mut params, .. }: Call) -> Result<Value> {
         headers,
         timestamp: None,
     };
-    let topic = client.fetch_topic(params.text("topic")?, false).await?;
+    write(&client, params.text("topic")?, record, Compression::None).await
+}
+
+/// Writes a record to a topic that exists, and answers with its partition and offset.
+pub(super) async fn write(
+    client: &ClusterClient,
+    topic: &str,
+    record: ProducerRecord,
+    compression: Compression,
+) -> Result<Value> {
+    let topic = match client.fetch_topic(topic, false).await {
+        Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
+            return Err(Kind::NotFound.because(format!(
+                "The topic {topic} does not exist; check its name, or create it."
+            )));
+        }
+        topic => topic?,
+    };
     // A producer would wait for a missing partition to appear.
-    chosen_partitions(&topic, &params)?;
+    if let Some(index) = record.partition.filter(|index| topic.partition(*index).is_none()) {
+        let name = &topic.name;
+        return Err(Kind::NotFound.because(format!("The topic {name} has no partition {index}.")));
+    }
     let options = ProducerOptions {
+        compression,
         delivery_timeout: BROKER_TIMEOUT,
         request_timeout: BROKER_TIMEOUT,
         ..ProducerOptions::default()
     };
-    let written = Producer::new(&client, options).send_and_wait(&topic.name, record).await;
-    let written = written.map_err(|error| Error::from(&*error))?;
+    let written = Producer::new(client, options).send_and_wait(&topic.name, record).await;
+    let written = written.map_err(|error| match Error::from(&*error) {
+        // A person who may write no topic is refused a producer id, as if for a right on the cluster.
+        Error { kind: Kind::Denied, .. } => Kind::Denied.because(format!(
+            "You lack the right WRITE on the topic {}; ask an administrator for an ACL.",
+            topic.name
+        )),
+        error => error,
+    })?;
     Ok(json!({"partition": written.partition, "offset": long(written.offset.get())}))
 }
 

@@ -83,7 +83,7 @@ export async function tryGet(name, query = {}, signal = page.signal) {
  * @template {keyof Api.Changes} Name
  * @param {Name} name
  * @param {Api.Changes[Name]} body
- * @returns {Promise<Name extends "messages/produce" ? Api.Position : unknown>}
+ * @returns {Promise<Name extends `messages/${string}` ? Api.Position : unknown>}
  */
 export function post(name, body) {
   return request(name, { method: "POST", body: JSON.stringify(body) });

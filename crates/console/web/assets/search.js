@@ -21,6 +21,10 @@ export class Search {
   cursor = null;
   /** @type {unknown} */
   error = null;
+  /** @type {string[]} */
+  columns = [];
+  /** @type {string[]} */
+  marks = [];
   dropped = 0;
   scanned = 0;
   remaining = "0";
@@ -97,7 +101,9 @@ export class Search {
   }
 
   /** @param {Api.Found} found */
-  #add({ items, cursor, scanned, remaining, warnings }) {
+  #add({ items, cursor, scanned, remaining, warnings, columns, marks }) {
+    this.columns = columns;
+    this.marks = marks;
     this.messages.push(...items);
     this.dropped += this.messages.splice(0, this.messages.length - MAX_MESSAGES).length;
     for (const warning of warnings) this.warnings.add(warning);

@@ -109,6 +109,8 @@ async fn the_brokers_decide_by_the_login_of_the_person() {
         alice.fails(path, Value::Null, "denied").await;
     }
     alice.fails("messages/produce", json!({"topic": "orders"}), "denied").await;
+    let record = json!({"topic": "orders", "partition": 0, "offset": 0});
+    alice.fails("messages/resend", record, "denied").await;
     alice.fails("topics/delete", json!({"topic": "orders"}), "denied").await;
     alice.fails("acls/create", acl("ALLOW", "alice", "ALL", "*"), "denied").await;
     alice.fails("users/set", password(SCRAM, "admin"), "denied").await;

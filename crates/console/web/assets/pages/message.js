@@ -3,12 +3,14 @@
 import { ApiError, get, latestOnly } from "../api.js";
 import { bytes, time, zone } from "../format.js";
 import { params, setParams } from "../route.js";
+import { refusal } from "../session.js";
 import { openDialog } from "../ui/dialog.js";
 import { fill, h } from "../ui/dom.js";
-import { copyButton } from "../ui/feedback.js";
+import { copyButton, unless } from "../ui/feedback.js";
 import {
   badge,
   banner,
+  button,
   facts,
   failure,
   iconButton,
@@ -18,7 +20,8 @@ import {
   skeleton,
   stack,
 } from "../ui/parts.js";
-import { FORMAT_NAMES, whole } from "../ui/payload.js";
+import { formatName, guessNote, whole } from "../ui/payload.js";
+import { resend } from "./resend.js";
 
 /**
  * How the URL names a message.
@@ -29,7 +32,7 @@ export function positionOf({ partition, offset }) {
 }
 
 /**
- * @param {string} topic
+ * @param {Api.Topic} topic
  * @param {string} position
  * @param {Api.Message[]} list What the user can step through.
  */
@@ -41,7 +44,12 @@ export function openMessage(topic, position, list) {
     setParams({ message: position });
     fill(body, skeleton());
     try {
-      fill(body, details(await read(topic, position, signal)));
+      const message = await read(topic.name, position, signal);
+      const again = button("Send again", () => {
+        dialog.close();
+        resend(topic, message);
+      });
+      fill(body, details(message), h("div", "row buttons", unless(refusal(), again)));
     } catch (error) {
       if (!signal.aborted) fill(body, failure(error, load));
     }
@@ -57,7 +65,7 @@ export function openMessage(topic, position, list) {
   const previous = iconButton("previous", "Previous message (k)", () => step(-1));
   const next = iconButton("next", "Next message (j)", () => step(1));
   const share = copyButton("link", "Copy a link to this message", () => location.href);
-  const dialog = openDialog(`Message in ${topic}`, body, "drawer");
+  const dialog = openDialog(`Message in ${topic.name}`, body, "drawer");
   dialog.querySelector("h2")?.after(previous, next, share);
   dialog.onkeydown = ({ key }) => {
     if (key === "j" || key === "k") step(key === "j" ? 1 : -1);
@@ -103,7 +111,15 @@ function details({ partition, offset, timestamp, key, value, headers }) {
   const named = facts(
     headers.map(({ key, value }) => [
       key,
-      value ? h("code", "", value.text, value.truncated && "…") : muted("null"),
+      value
+        ? h(
+            "code",
+            "",
+            value.text,
+            value.truncated && "…",
+            value.guessed_from && muted(` · ${guessNote(value)}`),
+          )
+        : muted("null"),
     ]),
   );
   return [
@@ -117,19 +133,25 @@ function details({ partition, offset, timestamp, key, value, headers }) {
 /** @param {string} title @param {Api.Payload | null} payload */
 function payloadSection(title, payload) {
   if (!payload) return h("section", "", h("h3", "", title), muted("null"));
-  const { format, schema_id, size, text, problem, truncated } = payload;
+  const { guessed_from, schema_id, size, text, problem, truncated } = payload;
   const copy = copyButton("copy", `Copy the ${title.toLowerCase()}`, () => text);
   return h(
     "section",
     { "aria-label": title },
     row(
       h("h3", "", title),
-      badge(FORMAT_NAMES[format], "info"),
+      badge(formatName(payload), "info"),
       schema_id && badge(`Schema ${schema_id}`),
       h("span", "grow muted", bytes(size)),
       copy,
     ),
     problem && banner("warn", sentence(problem)),
+    guessed_from &&
+      h(
+        "p",
+        "muted",
+        `${guessNote(payload)} Choose the ${title.toLowerCase()} format above the list.`,
+      ),
     truncated &&
       banner("info", "Only the beginning is shown. Read the whole with millrace consume."),
     whole(payload),

@@ -1,5 +1,6 @@
 // The messages of a topic: the form of a search, and its results as they come.
 
+/** @import { Column } from "../ui/table.js" */
 import { bytes, count, parseTime, plural, time, zone } from "../format.js";
 import { go, here, href, params } from "../route.js";
 import { MAX_MESSAGES, Search } from "../search.js";
@@ -7,8 +8,9 @@ import { fill, h, refill } from "../ui/dom.js";
 import { download } from "../ui/feedback.js";
 import { field, fields, input, offsetInput, reveal, select, timeInput } from "../ui/form.js";
 import { badge, banner, button, failure, iconButton, muted, row, state } from "../ui/parts.js";
-import { FORMAT_NAMES, preview } from "../ui/payload.js";
+import { cellText, formatName, guessNote, preview } from "../ui/payload.js";
 import { table } from "../ui/table.js";
+import { openExport } from "./export.js";
 import { openMessage, positionOf } from "./message.js";
 
 /** @type {[string, string][]} */
@@ -17,13 +19,22 @@ const FORMATS = [
   ["text", "Text"],
   ["json", "JSON"],
   ["protobuf", "Raw Protobuf"],
+  ["integer", "Integer"],
+  ["uuid", "UUID"],
   ["hex", "Hex"],
 ];
+const EXAMPLES = [
+  "Lima paid",
+  'amount > 100 and city = "Lima"',
+  "not (items.sku contains A- or header.trace = t-7)",
+];
+const CELL_CHARS = 240;
 
 /** @param {Api.Topic} topic */
 export function messagesTab(topic) {
-  const { partition, order, offset, time, key, text, key_format, value_format, live, message } =
+  const { partition, order, offset, time, key, columns, key_format, value_format, live, message } =
     params();
+  const text = queryText();
   const query = {
     topic: topic.name,
     partition,
@@ -31,7 +42,8 @@ export function messagesTab(topic) {
     offset,
     time,
     key,
-    text,
+    query: text,
+    columns,
     key_format,
     value_format,
   };
@@ -41,7 +53,7 @@ export function messagesTab(topic) {
   const search = new Search(query, () => {
     stop.hidden = !search.running;
     fill(status, progress(search, Boolean(key || text)));
-    refill(body, results(topic.name, search, Boolean(partition || offset || time || key || text)));
+    refill(body, results(topic, search, Boolean(partition || offset || time || key || text)));
   });
   const follow = button("Live", () =>
     go(here({ live: !live, order: null, offset: null, time: null })),
@@ -53,19 +65,33 @@ export function messagesTab(topic) {
   const save = iconButton("download", "Download as JSON", () =>
     download(`${topic.name}.json`, search.messages),
   );
+  const exportAll = button("Export", () => openExport(topic.name, query));
   const formats = [
     formatField("Key format", "key_format"),
     formatField("Value format", "value_format"),
   ];
   if (live) search.follow();
   else search.more();
-  if (message) openMessage(topic.name, message, search.messages);
+  if (message) openMessage(topic, message, search.messages);
   return h(
     "div",
     { class: "stack", "data-no-refresh": true },
     searchForm(topic),
-    h("div", "card", h("div", "row toolbar", status, stop, formats, follow, save), body),
+    h("div", "card", h("div", "row toolbar", status, stop, formats, follow, exportAll, save), body),
   );
+}
+
+/** The query of the URL. The parameter `text` is one literal text, so it may need quotes. */
+function queryText() {
+  const { query, text } = params();
+  const isWord = /^(?!(and|or|not|contains)$)[\p{L}\p{N}_-]+$/iu.test(text ?? "");
+  const literal = text && (isWord ? text : JSON.stringify(text));
+  return query && literal ? `(${query}) ${literal}` : query || literal;
+}
+
+function searchHint() {
+  const examples = EXAMPLES.flatMap((example) => [" ", h("code", "", example)]);
+  return h("small", { id: "search-hint" }, "For example:", examples);
 }
 
 /** @param {string} label @param {string} param */
@@ -75,24 +101,10 @@ function formatField(label, param) {
   return field(label, list);
 }
 
-/** @param {Api.Topic} topic */
-function searchForm({ name, partitions }) {
+/** The value of a start is the order, and the field that says where to begin. */
+function startSelect() {
   const given = params();
-  const text = input({
-    type: "search",
-    placeholder: "Text in key, value or headers",
-    value: given.text,
-  });
-  const key = input({ placeholder: "Any", value: given.key });
-  const partition = input({
-    type: "number",
-    min: 0,
-    max: partitions - 1,
-    placeholder: "All",
-    value: given.partition,
-  });
-  // The value of a start is the order, and the field that says where to begin.
-  const start = select(
+  return select(
     [
       ["newest", "Newest first"],
       ["oldest", "Oldest first"],
@@ -103,12 +115,34 @@ function searchForm({ name, partitions }) {
     ],
     [given.order ?? "newest", ...["time", "offset"].filter((name) => given[name])].join(" "),
   );
+}
+
+/** @param {Api.Topic} topic */
+function searchForm({ name, partitions }) {
+  const given = params();
+  const text = input({
+    type: "search",
+    placeholder: "Words, conditions on fields, or pasted JSON",
+    "aria-describedby": "search-hint",
+    value: queryText(),
+  });
+  const columns = input({ placeholder: "city, items[0].price", value: given.columns });
+  const key = input({ placeholder: "Any", value: given.key });
+  const partition = input({
+    type: "number",
+    min: 0,
+    max: partitions - 1,
+    placeholder: "All",
+    value: given.partition,
+  });
+  const start = startSelect();
   const [moment, offset] = [timeInput(given.time), offsetInput(given.offset)];
   const form = h(
     "form",
-    { class: "card padded", role: "search" },
+    { class: "card padded message-search", role: "search" },
+    fields(field("Search for", text), field("Columns", columns)),
+    searchHint(),
     fields(
-      field("Contains", text),
       field("Key is", key),
       field("Partition", partition),
       field("Show", start),
@@ -132,7 +166,8 @@ function searchForm({ name, partitions }) {
     event.preventDefault();
     go(
       href(["topics", name, "messages"], {
-        text: text.value,
+        query: text.value.trim(),
+        columns: columns.value.trim(),
         key: key.value,
         partition: partition.value,
         order: start.value.startsWith("oldest") && "oldest",
@@ -163,7 +198,7 @@ function progress({ messages, dropped, scanned, running, cursor, remaining, erro
   return parts.filter(Boolean).join(" · ");
 }
 
-/** @param {string} topic @param {Search} search @param {boolean} filtered */
+/** @param {Api.Topic} topic @param {Search} search @param {boolean} filtered */
 function results(topic, search, filtered) {
   const { messages, warnings, error, running, ended } = search;
   const more = button(messages.length ? "Load more" : "Keep searching", () => search.more());
@@ -185,7 +220,7 @@ function results(topic, search, filtered) {
           [...warnings].map((text) => h("p", "", text)),
         ),
       ),
-    messages.length ? messageTable(topic, messages) : ended && !error && !warnings.size && nothing,
+    messages.length ? messageTable(topic, search) : ended && !error && !warnings.size && nothing,
     error
       ? failure(error)
       : !ended &&
@@ -195,34 +230,65 @@ function results(topic, search, filtered) {
   ];
 }
 
-/** @param {string} topic @param {Api.Message[]} messages */
-function messageTable(topic, messages) {
-  const { text } = params();
+/** @param {Api.Topic} topic @param {Search} search */
+function messageTable(topic, { messages, columns, marks }) {
   return table("messages", messages, [
     { title: `Time (${zone()})`, cell: (message) => messageLink(topic, message, messages) },
     { title: "Partition", style: "number", cell: ({ partition }) => partition },
     { title: "Offset", style: "number", cell: ({ offset }) => offset },
-    { title: "Key", style: "short", cell: ({ key }) => preview(key, text) },
+    {
+      title: "Key",
+      style: "short",
+      cell: ({ key }) => [preview(key, marks), key && guessMark(key)],
+    },
+    ...columns.map((title, index) => fieldColumn(title, index, messages)),
     {
       title: "Value",
       style: "fill",
-      cell: ({ value }) => (value ? preview(value, text) : badge("Tombstone")),
+      cell: ({ value }) => (value ? preview(value, marks) : badge("Tombstone")),
     },
     {
       title: "Format",
       cell: ({ value }) =>
         value &&
         row(
-          value.problem ? badge("Not decoded", "warn") : badge(FORMAT_NAMES[value.format]),
+          value.problem ? badge("Not decoded", "warn") : badge(formatName(value)),
           muted(bytes(value.size)),
         ),
     },
   ]);
 }
 
+/** @param {Api.Payload} payload */
+function guessMark(payload) {
+  const title = guessNote(payload);
+  return title && h("span", { class: "muted", title }, ` ${formatName(payload)}`);
+}
+
+/**
+ * @param {string} title
+ * @param {number} index
+ * @param {Api.Message[]} messages
+ * @returns {Column<Api.Message>}
+ */
+function fieldColumn(title, index, messages) {
+  const hasOnlyNumbers = messages.every(({ fields }) =>
+    /^(-?\d|null)/.test(fields[index] ?? "null"),
+  );
+  return {
+    title,
+    style: hasOnlyNumbers ? "number" : "short",
+    cell({ fields }) {
+      const json = fields[index];
+      if (!json || json === "null") return json && muted("null");
+      return h("code", "", cellText(json).slice(0, CELL_CHARS));
+    },
+  };
+}
+
 /**
  * A plain click opens the message without a new search.
- * @param {string} topic
+ * @param {Api.Topic} topic
  * @param {Api.Message} own
  * @param {Api.Message[]} list
  */

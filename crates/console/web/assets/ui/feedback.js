@@ -64,9 +64,12 @@ async function copy(text) {
  * @param {unknown} data
  */
 export function download(name, data) {
-  const url = URL.createObjectURL(
-    new Blob([JSON.stringify(data, null, 2)], { type: "application/json" }),
-  );
+  saveFile(name, new Blob([JSON.stringify(data, null, 2)], { type: "application/json" }));
+}
+
+/** @param {string} name @param {Blob} content */
+export function saveFile(name, content) {
+  const url = URL.createObjectURL(content);
   h("a", { href: url, download: name }).click();
   URL.revokeObjectURL(url);
 }

@@ -4,12 +4,15 @@
 import { h } from "./dom.js";
 import { muted } from "./parts.js";
 
-export const FORMAT_NAMES = {
+const FORMAT_NAMES = {
   text: "Text",
   json: "JSON",
   avro: "Avro",
   protobuf: "Protobuf",
   hex: "Hex",
+  integer: "Integer",
+  uuid: "UUID",
+  internal: "Internal",
 };
 const TOKEN = /"(?:[^"\\]|\\.)*"?|\{\s*\}|\[\s*\]|[{}[\],:]|[^\s"{}[\],:]+/g;
 /** Longer JSON is shown as it is: an element for each token would stall the browser. */
@@ -18,32 +21,62 @@ const MAX_INDENT = 24;
 const PREVIEW_CHARS = 240;
 const CHARS_BEFORE_MATCH = 32;
 
+/** @param {Api.Payload["format"]} format */
+export function isJson(format) {
+  return ["json", "avro", "protobuf", "internal"].includes(format);
+}
+
 /**
- * One line, which begins near the first match.
- * @param {Api.Payload | null} payload
+ * The name of the format; with a question mark if the format is a guess.
+ * @param {Api.Payload} payload
  */
-export function preview(payload, wanted = "") {
+export function formatName({ format, guessed_from }) {
+  return FORMAT_NAMES[format] + (guessed_from ? "?" : "");
+}
+
+/**
+ * Says what a guess was made from, or nothing if the format is no guess.
+ * @param {Api.Payload} payload
+ */
+export function guessNote({ format, guessed_from }) {
+  const meaning = format === "uuid" ? "a UUID" : "an integer";
+  return guessed_from && `The bytes ${guessed_from} look like ${meaning}, which is a guess.`;
+}
+
+/**
+ * A string without its quotes, and any other JSON as it is written.
+ * @param {string} json
+ * @returns {string}
+ */
+export function cellText(json) {
+  return json.startsWith('"') ? JSON.parse(json) : json;
+}
+
+/**
+ * One line, which begins near the first match if that is not in sight.
+ * @param {Api.Payload | null} payload
+ * @param {string[]} wanted
+ */
+export function preview(payload, wanted) {
   if (!payload?.text) return muted(payload ? "empty" : "null");
   const { text } = payload;
-  const at = wanted
-    ? text.search(new RegExp(wanted.replace(/[\\^$.*+?()[\]{}|]/g, "\\$&"), "i"))
-    : -1;
-  if (at < 0) return h("code", "", text.slice(0, PREVIEW_CHARS));
-  const [start, end] = [Math.max(at - CHARS_BEFORE_MATCH, 0), at + wanted.length];
-  const match = h("mark", "", text.slice(at, end));
+  const escaped = wanted.filter(Boolean).map((word) => word.replace(/[\\^$.*+?()[\]{}|]/g, "\\$&"));
+  if (!escaped.length) return h("code", "", text.slice(0, PREVIEW_CHARS));
+  const pattern = new RegExp(`(${escaped.join("|")})`, "i");
+  const start = Math.max(text.search(pattern) - CHARS_BEFORE_MATCH, 0);
+  const length = PREVIEW_CHARS + Math.max(...wanted.map((word) => word.length));
+  const parts = text.slice(start, start + length).split(pattern);
   return h(
     "code",
     "",
     start > 0 && "…",
-    text.slice(start, at),
-    match,
-    text.slice(end, end + PREVIEW_CHARS),
+    parts.map((part, index) => (index % 2 ? h("mark", "", part) : part)),
   );
 }
 
 /** @param {Api.Payload} payload */
 export function whole({ format, text }) {
-  const plain = format === "text" || format === "hex" || text.length > MAX_STYLED_CHARS;
+  const plain = !isJson(format) || text.length > MAX_STYLED_CHARS;
   return h("pre", "", plain ? text : indented(text));
 }
 
