@@ -39,7 +39,7 @@ fn transactions(bench: &mut Bench) {
         TOOL,
         &[
             "list",
-            // Kafka applies this filter to ended transactions too (docs/commands.md).
+            // Kafka applies this filter to ended transactions too (docs/reference/commands.md).
             "list --duration-filter 0 --transactional-id-pattern open",
             "list --duration-filter 3600000 --transactional-id-pattern open",
             "list --transactional-id-pattern .*d.*e",
@@ -151,7 +151,7 @@ fn dumped(line: &str) -> Option<String> {
             line.split(name).map(|part| part.trim_start_matches(|c: char| c.is_ascii_digit()));
         line = parts.collect::<Vec<_>>().join(&format!("{name}N"));
     }
-    // What docs/files.md says of `__transaction_state`.
+    // What docs/reference/files.md says of `__transaction_state`.
     line = line.replace(r#""previousProducerId":N,"#, "");
     if line.contains(r#""transactionStatus":0"#) {
         line = line.replace("N-1", "N").replace(r#","clientTransactionVersion":2"#, "");

@@ -1,4 +1,4 @@
-"""Drives the web console in headless Chromium against three real brokers. See docs/console.md."""
+"""Drives the web console in headless Chromium against three real brokers. See docs/operate/console.md."""
 import argparse, os, shutil, signal, sys, tempfile, time, traceback
 from collections.abc import Callable
 from pathlib import Path

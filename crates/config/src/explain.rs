@@ -95,7 +95,9 @@ impl Setting {
             None => (format!("There is no setting {written}"), suggestion::similar(&name, scopes)),
         };
         if meant.is_empty() {
-            return refuse(format!("{problem}; docs/configuration.md lists all settings."));
+            return refuse(format!(
+                "{problem}; docs/reference/configuration.md lists all settings."
+            ));
         }
         refuse(format!("{problem}; did you mean {}?", meant.join(" or ")))
     }

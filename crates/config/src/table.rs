@@ -1,5 +1,5 @@
 //! The table of all properties, `properties.tsv`: those of Kafka 4.4.0, and those of Millrace, whose
-//! names begin with `millrace.`. `docs/configuration.md` is made from it.
+//! names begin with `millrace.`. `docs/reference/configuration.md` is made from it.
 //!
 //! The column `effect` says what happens if a property is not at its default: `yes`, it is obeyed;
 //! `none`, a node logs a warning and a topic is refused; `stop`, the start ends, because without it

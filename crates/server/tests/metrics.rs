@@ -23,8 +23,8 @@ use crate::support::wire::Wire;
 use crate::topics::create;
 use crate::{quotas, records};
 
-const PAGE: &str = include_str!("../../../docs/metrics.md");
-const BEANS: &str = include_str!("../../../docs/jmx.md");
+const PAGE: &str = include_str!("../../../docs/reference/metrics.md");
+const BEANS: &str = include_str!("../../../docs/reference/jmx.md");
 const CATALOG: &str = include_str!("../src/telemetry/metrics/catalog.tsv");
 
 pub const HTTP: &str = "millrace.http.listener=127.0.0.1:0\n";
@@ -100,7 +100,10 @@ async fn every_metric_is_explained_and_every_bean_names_one_that_is_served() {
     let names = Vec::from_iter(names.filter(|name| *name != OF_FOLLOWERS));
     let served = table(&expect(&node, &names.join("\n")).await);
     let documented = PAGE.split_inclusive('\n').filter(|line| !line.contains(OF_FOLLOWERS));
-    assert!(String::from_iter(documented).ends_with(&served), "docs/metrics.md needs:\n{served}");
+    assert!(
+        String::from_iter(documented).ends_with(&served),
+        "docs/reference/metrics.md needs:\n{served}"
+    );
 
     let _too_many = futures::future::join_all((0..11).map(|_| node.connect())).await;
     let none_refused = "connections_refused_total{listener=\"PLAINTEXT\"} 0";

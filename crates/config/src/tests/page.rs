@@ -1,4 +1,4 @@
-//! `docs/configuration.md` says what the table of properties says.
+//! `docs/reference/configuration.md` says what the table of properties says.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -109,7 +109,7 @@ fn with_tables(page: &str) -> String {
 
 #[test]
 fn the_page_about_configuration_is_up_to_date() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/configuration.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/configuration.md");
     let page = std::fs::read_to_string(&path).expect("the page is there");
     let anew = with_tables(&page);
     if std::env::var_os(WRITE).is_some() {
@@ -117,8 +117,8 @@ fn the_page_about_configuration_is_up_to_date() {
     } else {
         assert!(
             page == anew,
-            "docs/configuration.md differs from properties.tsv; write it anew with: {WRITE}=1 cargo \
-             test -p millrace-server the_page_about_configuration"
+            "docs/reference/configuration.md differs from properties.tsv; write it anew with: \
+             {WRITE}=1 cargo test -p millrace-config the_page_about_configuration"
         );
     }
 }
