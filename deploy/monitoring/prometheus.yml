@@ -1,4 +1,4 @@
-# Scrapes a Millrace cluster; see docs/reference/metrics.md.
+# Scrapes a Millrace cluster; see docs/operate/monitoring.md.
 global:
   scrape_interval: 15s
   scrape_timeout: 10s

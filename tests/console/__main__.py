@@ -1,4 +1,4 @@
-"""Drives the web console in headless Chromium against three real brokers. See docs/operate/console.md."""
+"""Drives the web console in headless Chromium against three real brokers. See README.md in this folder."""
 import argparse, os, shutil, signal, sys, tempfile, time, traceback
 from collections.abc import Callable
 from pathlib import Path

@@ -264,7 +264,7 @@ def parse_yaml(text: str) -> list[Json]:
 
 def tls_secret() -> dict[str, str]:
     """Made as docs/start/install.md says."""
-    script = re.findall(r"```sh\n(openssl .*?)kubectl", (TOP / "docs/start/install.md").read_text(), re.S)[0]
+    script = re.findall(r"\n(openssl .*?)```", (TOP / "docs/start/install.md").read_text(), re.S)[0]
     run("sh", "-ec", script + "cat tls.key tls.crt >tls-combined.pem")
     return {name: Path(name).read_text() for name in ("tls.key", "tls.crt", "ca.crt", "tls-combined.pem")}
 

@@ -1,4 +1,4 @@
-"""What /metrics costs with 10 and with 10,000 idle partitions on one broker; for docs/reference/metrics.md."""
+"""What /metrics costs with 10 and with 10,000 idle partitions on one broker; for tests/deploy/README.md."""
 import http.client, statistics, tempfile, time
 
 from processes import DEADLINE, end_all, free_port

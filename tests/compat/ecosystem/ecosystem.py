@@ -1,4 +1,4 @@
-"""Runs the programs of docs/develop/ecosystem.md, each against new brokers on loopback.
+"""Runs the programs of README.md in this folder, each against new brokers on loopback.
 
     tests/run ecosystem [--system kafka] [NAME ...]
 
