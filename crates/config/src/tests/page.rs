@@ -7,6 +7,10 @@ use std::path::Path;
 const TABLE: &str = include_str!("../properties.tsv");
 const WRITE: &str = "MILLRACE_WRITE_DOCS";
 
+/// The defaults of Kafka 4.4 that Millrace has changed. The table has only Millrace's.
+const KAFKAS_DEFAULTS: [(&str, &str); 2] =
+    [("broker.heartbeat.interval.ms", "2000"), ("broker.session.timeout.ms", "9000")];
+
 /// The columns of the table that the page has.
 struct Row {
     scope: &'static str,
@@ -15,6 +19,7 @@ struct Row {
     default: &'static str,
     valid: &'static str,
     update: &'static str,
+    synonyms: &'static str,
     effect: &'static str,
     documentation: &'static str,
 }
@@ -22,11 +27,12 @@ struct Row {
 fn rows() -> impl Iterator<Item = Row> {
     TABLE.lines().skip(1).map(|line| {
         let fields: Vec<&str> = line.split('\t').collect();
-        let [scope, name, kind, default, valid, update, _, _, effect, documentation] = fields[..]
+        let [scope, name, kind, default, valid, update, synonyms, _, effect, documentation] =
+            fields[..]
         else {
             panic!("not ten columns: {line}");
         };
-        Row { scope, name, kind, default, valid, update, effect, documentation }
+        Row { scope, name, kind, default, valid, update, synonyms, effect, documentation }
     })
 }
 
@@ -42,17 +48,23 @@ fn changes(row: &Row) -> &'static str {
         "read-only" => "restart",
         "per-broker" => "running, one broker",
         "cluster-wide" => "running",
-        "dynamic-only" => "only running",
-        _ => "running, one topic",
+        _ => "only running",
     }
 }
 
-/// Every `millrace.*` property.
+fn default(row: &Row) -> String {
+    match KAFKAS_DEFAULTS.iter().find(|(name, _)| *name == row.name) {
+        Some((_, of_kafka)) => format!("**{}** (Kafka: {})", code(row.default), code(of_kafka)),
+        None => code(row.default),
+    }
+}
+
+/// Every `millrace.*` property of brokers.
 fn own_properties() -> String {
     let mut text = String::from(
         "| Property | Type | Default | Accepted | Changes | Meaning |\n|---|---|---|---|---|---|\n",
     );
-    for row in rows().filter(|row| row.name.starts_with("millrace.")) {
+    for row in rows().filter(|row| row.scope == "broker" && row.name.starts_with("millrace.")) {
         let Row { name, kind, documentation, .. } = row;
         let default = code(row.default);
         let valid = code(row.valid);
@@ -65,10 +77,27 @@ fn own_properties() -> String {
 
 /// Kafka's broker properties that are obeyed.
 fn obeyed_properties() -> String {
-    let mut text = String::from("| Property | Default | Changes |\n|---|---|---|\n");
+    let mut text = String::from("| Property | Default | Changes | Meaning |\n|---|---|---|---|\n");
     let rows = rows().filter(|row| !row.name.starts_with("millrace."));
     for row in rows.filter(|row| row.scope == "broker" && row.effect == "yes") {
-        writeln!(text, "| `{}` | {} | {} |", row.name, code(row.default), changes(&row))
+        let Row { name, documentation, .. } = row;
+        writeln!(text, "| `{name}` | {} | {} | {documentation} |", default(&row), changes(&row))
+            .expect("a string");
+    }
+    text
+}
+
+/// Kafka's properties of topics or of groups that are obeyed, each with the broker properties that stand
+/// in for it.
+fn obeyed_in(scope: &str) -> String {
+    let mut text = String::from(
+        "| Property | Default | If unset, the broker's | Meaning |\n|---|---|---|---|\n",
+    );
+    let rows = rows().filter(|row| !row.name.starts_with("millrace."));
+    for row in rows.filter(|row| row.scope == scope && row.effect == "yes") {
+        let Row { name, documentation, .. } = row;
+        let synonyms = Vec::from_iter(row.synonyms.split(" > ").map(code)).join(", ");
+        writeln!(text, "| `{name}` | {} | {synonyms} | {documentation} |", default(&row))
             .expect("a string");
     }
     text
@@ -88,9 +117,9 @@ fn with_tables(page: &str) -> String {
         ("obeyed", obeyed_properties()),
         ("without effect", names("broker", "none")),
         ("ends the start", names("broker", "stop")),
-        ("topic", names("topic", "yes")),
+        ("topic", obeyed_in("topic")),
         ("topic without effect", names("topic", "none")),
-        ("group", names("group", "yes")),
+        ("group", obeyed_in("group")),
         ("group without effect", names("group", "none")),
     ]);
     for name in tables.keys() {
