@@ -5,6 +5,7 @@
 mod arrows;
 mod circles;
 mod layers;
+mod manual;
 mod reader;
 mod rules;
 mod seams;
@@ -99,6 +100,22 @@ fn vague_words_only_become_fewer() {
 #[test]
 fn the_effect_of_each_setting_is_what_the_code_does() {
     expect_none(settings::misstated(&Tree::of_this_workspace(), settings::TABLE));
+}
+
+#[test]
+fn the_manual_stays_short() {
+    expect_none(manual::too_long(&Tree::of_this_workspace(), manual::WORDS));
+}
+
+#[test]
+fn commands_of_the_manual_are_run_or_say_why_not() {
+    expect_none(manual::unmarked_blocks(&Tree::of_this_workspace()));
+}
+
+#[test]
+fn links_lead_somewhere_and_the_index_has_every_page() {
+    let exists = |path: &std::path::Path| source::top().join(path).exists();
+    expect_none(manual::broken_links(&Tree::of_this_workspace(), exists));
 }
 
 #[test]
@@ -234,6 +251,38 @@ mod the_rules_themselves {
         assert_eq!(found("//! Nobody waits.\n"), 1);
         assert_eq!(found("//! x\nfn nobody_waits() {}\n"), 1);
         assert_eq!(found("//! The client waits.\n"), 0);
+    }
+
+    #[test]
+    fn words_are_counted_without_generated_tables() {
+        let page =
+            tree("docs/a.md", "a b\n<!-- table: t -->\nx\n<!-- end -->\nc\n<!-- table: u -->\ny");
+        assert!(manual::too_long(&page, 3).is_empty());
+        assert_eq!(manual::too_long(&page, 2).len(), 1);
+    }
+
+    #[test]
+    fn an_unmarked_block_is_found() {
+        let found = |text: &str| manual::unmarked_blocks(&tree("docs/a.md", text)).len();
+        for info in ["", "sh", "bash", "sh not-run=\"\""] {
+            assert_eq!(found(&format!("```{info}\nls\n```\n")), 1, "{info}");
+        }
+        assert_eq!(found("Run:\n\n    ls\n"), 1);
+        assert_eq!(found("```sh run=tour\n    ls\n```\n```sh not-run=\"slow\"\nls\n```\n"), 0);
+    }
+
+    #[test]
+    fn a_broken_link_and_an_unlisted_page_are_found() {
+        let found = |index: &str| {
+            let pages = [
+                ("docs/README.md", index),
+                ("docs/a/b.md", "## Kafka's tools\n[up](../README.md)"),
+            ];
+            manual::broken_links(&Tree::of_texts(&pages), |_| false).len()
+        };
+        assert_eq!(found("[b](a/b.md#kafkas-tools)"), 0);
+        assert_eq!(found("[b](a/b.md#tools) [c](a/c.md)"), 2);
+        assert_eq!(found(""), 1);
     }
 
     #[test]

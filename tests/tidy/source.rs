@@ -22,18 +22,17 @@ pub struct Source {
 }
 
 impl Tree {
-    /// Everything below `crates/` and `tests/` of this repository.
+    /// The README, and everything below `crates/`, `docs/` and `tests/` of this repository.
     pub fn of_this_workspace() -> Tree {
-        let top = Path::new(env!("CARGO_MANIFEST_DIR"))
-            .parent()
-            .expect("tests/ lies in the repository")
-            .to_owned();
+        let top = top();
         let mut files = BTreeMap::new();
-        for folder in ["crates", "tests"] {
-            collect(&top, &top.join(folder), &mut files);
+        for folder in ["crates", "docs", "tests"] {
+            collect(top, &top.join(folder), &mut files);
         }
-        let lock = std::fs::read_to_string(top.join("Cargo.lock")).expect("Cargo.lock is kept");
-        files.insert(PathBuf::from("Cargo.lock"), lock);
+        for name in ["Cargo.lock", "README.md"] {
+            let text = std::fs::read_to_string(top.join(name)).expect("the file is kept");
+            files.insert(PathBuf::from(name), text);
+        }
         Tree { files }
     }
 
@@ -47,6 +46,18 @@ impl Tree {
     /// The text of one file.
     pub fn text(&self, path: &str) -> Option<&str> {
         self.files.get(Path::new(path)).map(String::as_str)
+    }
+
+    /// Every file in Markdown, with its text.
+    pub fn markdown(&self) -> impl Iterator<Item = (&Path, &str)> {
+        let files = self.files.iter().map(|(path, text)| (path.as_path(), text.as_str()));
+        files.filter(|(path, _)| path.extension().is_some_and(|extension| extension == "md"))
+    }
+
+    /// The README and the pages of the manual, with their texts.
+    pub fn pages(&self) -> impl Iterator<Item = (&Path, &str)> {
+        self.markdown()
+            .filter(|(path, _)| path.starts_with("docs") || path.starts_with("README.md"))
     }
 
     /// The manifests of the crates, by the crate's folder name.
@@ -103,6 +114,11 @@ impl Source {
 fn crate_of(path: &Path) -> String {
     let name = path.iter().nth(1).unwrap_or_default();
     name.to_string_lossy().into_owned()
+}
+
+/// The top of the repository.
+pub fn top() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("tests/ lies in the repository")
 }
 
 fn collect(top: &Path, folder: &Path, files: &mut BTreeMap<PathBuf, String>) {
