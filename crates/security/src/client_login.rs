@@ -69,7 +69,8 @@ impl ClientCredential {
             let value = entry.option(name).filter(|value| !value.is_empty());
             value.ok_or_else(|| {
                 SettingError(format!(
-                    "a login by {mechanism} needs {name}=\"...\" in the JAAS entry"
+                    "a login by {mechanism} needs {name}=\"...\" in the JAAS entry{}",
+                    entry.why_missing(name)
                 ))
             })
         };

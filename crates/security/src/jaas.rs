@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use millrace_model::Secret;
 
-use self::syntax::{Parser, RawEntry};
+use self::syntax::{FALSE_SPACE, Parser, RawEntry, is_false_space};
 use crate::error::shown;
 use crate::{LoginModule, SettingError};
 
@@ -50,6 +50,17 @@ impl JaasEntry {
     /// The value of an option. It may be a password.
     pub fn option(&self, name: &str) -> Option<&str> {
         self.options.get(name).map(Secret::expose)
+    }
+
+    /// The end of a sentence that says why the option `name` is missing, if an invisible character
+    /// hides it; otherwise empty.
+    pub(crate) fn why_missing(&self, name: &str) -> String {
+        let hides = |given: &String| given != name && given.trim_matches(is_false_space) == name;
+        if self.options.keys().any(hides) {
+            format!("; {FALSE_SPACE} stands beside {name}: type a plain space")
+        } else {
+            String::new()
+        }
     }
 
     /// Whether an option is `true`, in any case.

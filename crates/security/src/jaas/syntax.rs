@@ -6,6 +6,9 @@ use millrace_model::Secret;
 
 use crate::SettingError;
 
+/// What a message calls a character for which [`is_false_space`] holds.
+pub(super) const FALSE_SPACE: &str = "a no-break space or another invisible character";
+
 /// An entry of any class.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct RawEntry {
@@ -17,12 +20,14 @@ pub(super) struct Parser<'a> {
     text: &'a str,
     /// What is unread. It never begins with a space or a comment.
     rest: &'a str,
+    /// The first byte in a bare word at which a character only looks like a space.
+    false_space: Option<usize>,
 }
 
 impl<'a> Parser<'a> {
     pub(super) fn new(text: &'a str) -> Parser<'a> {
         let text = text.trim_start_matches('\u{feff}');
-        Parser { text, rest: skip_blank(text) }
+        Parser { text, rest: skip_blank(text), false_space: None }
     }
 
     pub(super) fn only_entry(mut self) -> Result<RawEntry, SettingError> {
@@ -55,6 +60,9 @@ impl<'a> Parser<'a> {
     fn entry(&mut self) -> Result<RawEntry, SettingError> {
         const FLAG: &str = "'required', 'requisite', 'sufficient' or 'optional' after the class";
         let class = self.word("the class of a login module")?;
+        if class.contains(is_false_space) {
+            return Err(self.expected("the class of a login module"));
+        }
         let flag = self.word(FLAG)?.to_ascii_lowercase();
         if !["required", "requisite", "sufficient", "optional"].contains(&flag.as_str()) {
             return Err(self.expected(FLAG));
@@ -76,6 +84,9 @@ impl<'a> Parser<'a> {
                 .ok_or_else(|| self.expected("a closing quote for the string"))?,
             Some(first) if is_bare(first) => {
                 let end = self.rest.find(|c| !is_bare(c)).unwrap_or(self.rest.len());
+                let read = self.text.len() - self.rest.len();
+                let found = self.rest[..end].find(is_false_space).map(|at| read + at);
+                self.false_space = self.false_space.or(found);
                 (self.rest[..end].to_owned(), &self.rest[end..])
             }
             _ => return Err(self.expected(what)),
@@ -95,11 +106,27 @@ impl<'a> Parser<'a> {
     }
 
     fn expected(&self, what: &str) -> SettingError {
-        let read = &self.text[..self.text.len() - self.rest.len()];
+        let mut message =
+            format!("expected {what} at {}", self.place(self.text.len() - self.rest.len()));
+        if let Some(at) = self.false_space {
+            message += &format!("; {FALSE_SPACE} stands at {}: type a plain space", self.place(at));
+        }
+        SettingError(message)
+    }
+
+    fn place(&self, byte: usize) -> String {
+        let read = &self.text[..byte];
         let line = read.matches('\n').count() + 1;
         let column = read.chars().rev().take_while(|c| *c != '\n').count() + 1;
-        SettingError(format!("expected {what} at line {line}, column {column}"))
+        format!("line {line}, column {column}")
     }
+}
+
+/// Whether a character looks like a space or like nothing, and is a letter to Java. Such characters
+/// come with text that is copied from a web page.
+pub(super) fn is_false_space(character: char) -> bool {
+    character >= '\u{a0}'
+        && (character.is_whitespace() || matches!(character, '\u{200b}' | '\u{feff}'))
 }
 
 fn skip_blank(mut text: &str) -> &str {

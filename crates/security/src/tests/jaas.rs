@@ -35,6 +35,9 @@ fn mistakes_and_other_modules_are_refused_without_a_value() {
         ("PLAIN required password=my hunter;", "'='"),
         ("PLAIN required\n password=\"hunter;", "quote for the string at line 2, column 11"),
         ("hunter", "'required'"),
+        ("PLAIN\u{a0}required password=hunter;", "a no-break space"),
+        ("PLAIN required\n a=\"b\"\u{a0};", "invisible character stands at line 2, column 7"),
+        ("PLAIN required\u{a0}password=hunter;", "a no-break space"),
     ] {
         let error = JaasEntry::parse(&with_classes(text)).unwrap_err().0;
         assert!(error.contains(expected) && !error.contains("hunter"), "{error}");
