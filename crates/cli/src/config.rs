@@ -1,7 +1,8 @@
 //! `millrace config explain`: a setting's value, source and meaning, and what a change would do.
-//! The command changes nothing.
+//! `millrace config check` is in [`check`]. Neither changes anything.
 
 mod change;
+mod check;
 mod cluster;
 
 use std::path::PathBuf;
@@ -39,6 +40,11 @@ enum Action {
     /// Without an option that names a cluster, broker, topic or group, the command reads the file
     /// and the environment as `millrace start` does.
     Explain(ExplainArgs),
+    /// Report every problem of a node's properties file, with its line
+    ///
+    /// The command makes the checks of `millrace start`, with the same environment. It binds no
+    /// port and opens no log directory.
+    Check(check::CheckArgs),
 }
 
 #[derive(Args, Debug)]
@@ -63,9 +69,15 @@ struct ExplainArgs {
     bootstrap: Bootstrap,
 }
 
-/// Runs `millrace config explain`.
+/// Runs `millrace config`.
 pub async fn run(ConfigArgs { action, output }: ConfigArgs) -> Result<(), Failure> {
-    let Action::Explain(args) = action;
+    match action {
+        Action::Explain(args) => explain(args, output).await,
+        Action::Check(args) => check::run(&args, output).await,
+    }
+}
+
+async fn explain(args: ExplainArgs, output: Output) -> Result<(), Failure> {
     let refuse = |error: ConfigError| Failure::new(error.0);
     let (key, value) = match args.key.split_once('=') {
         Some((key, value)) => (key, Some(value)),

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use millrace_config::{Config, Settings};
 use millrace_console::{Console, KafkaListener, LISTENER};
 use millrace_model::Principal;
 use millrace_server::http::console::ConsoleListener;
@@ -23,13 +24,48 @@ pub struct Threads(Option<Runtime>);
 
 struct OwnBroker(Arc<ConsoleListener>);
 
+/// Adds what speaks against the console, its port included, to the obstacles of a start. The node
+/// then ends before it registers.
+pub async fn check_before_start(config: &mut Config, host: &Host) {
+    let settings = &config.settings;
+    let mut reasons = obstacles(settings, Some(config), host);
+    if is_on(settings) {
+        let tried = millrace_console::try_port(host, &|name| settings.given_by_name(name)).await;
+        reasons.extend(tried.err());
+    }
+    reasons.into_iter().for_each(|why| config.obstacles.add(why));
+}
+
+/// Why the console of a node would not start. Without a `config` only the console's own settings
+/// are checked. Blocks.
+pub fn obstacles(settings: &Settings, config: Option<&Config>, host: &Host) -> Vec<String> {
+    if !is_on(settings) {
+        return Vec::new();
+    }
+    let logins = config.map_or(Ok(false), ConsoleListener::has_logins);
+    let mut ports = Vec::new();
+    if let Some(config) = config {
+        ports.extend(config.listeners.iter().map(|own| (own.host.as_str(), own.port)));
+        ports.extend(config.http_listener.iter().map(|(host, port)| (host.as_str(), *port)));
+    }
+    let lookup = |name: &str| settings.given_by_name(name);
+    let mut reasons = millrace_console::obstacles(host, &lookup, logins == Ok(true), &ports);
+    reasons.extend(logins.err().map(|error| error.0));
+    reasons
+}
+
+fn is_on(settings: &Settings) -> bool {
+    settings.given_by_name(LISTENER).is_some_and(|url| !url.is_empty())
+        && settings.get::<Vec<&str>>(millrace_config::broker::PROCESS_ROLES).contains(&"broker")
+}
+
 /// Starts the console, if the node's settings turn it on.
 pub async fn start(broker: &Broker) -> Result<Threads, Failure> {
     let node = broker.node();
     let config = broker.node().config();
     let is_set =
         |name: &str| config.settings.given_by_name(name).is_some_and(|value| !value.is_empty());
-    if !is_set(LISTENER) || !config.is_broker {
+    if !is_on(&config.settings) {
         let mut names = config.settings.names().into_iter();
         if let Some(name) = names.find(|name| name.starts_with("millrace.console.") && is_set(name))
         {

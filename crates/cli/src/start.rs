@@ -51,11 +51,12 @@ pub fn run(args: &StartArgs) -> Result<(), Failure> {
     done
 }
 
-async fn serve(config: Config, host: Host) -> Result<(), Failure> {
+async fn serve(mut config: Config, host: Host) -> Result<(), Failure> {
     let mut interrupted = signal(SignalKind::interrupt())?;
     let mut terminated = signal(SignalKind::terminate())?;
     let node = config.node_id;
     let is_broker = config.is_broker;
+    crate::console::check_before_start(&mut config, &host).await;
     let broker =
         Broker::start(config, host).await.map_err(|error| Failure::new(error.to_string()))?;
     let _console = match crate::console::start(&broker).await {

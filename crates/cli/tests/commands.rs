@@ -4,6 +4,7 @@
 
 mod commands {
     mod console;
+    mod config_check;
     mod explain;
     mod files;
     mod old_broker;

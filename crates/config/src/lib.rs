@@ -9,6 +9,7 @@ mod container;
 pub mod describe;
 pub mod environment;
 pub mod explain;
+mod findings;
 mod gather;
 mod groups;
 pub mod key;
@@ -42,6 +43,7 @@ use millrace_metadata::Image;
 use millrace_model::liveness;
 use millrace_model::{BrokerId, NodeAddress, Voter};
 
+pub use findings::Findings;
 pub use groups::{OffsetsTopic, assignors, check_group};
 pub use key::{Key, millis_or_zero, or_zero, unless_negative};
 pub use keys::{broker, client_metrics, one_group};
@@ -196,7 +198,8 @@ impl Config {
     /// If the settings do not describe a node.
     pub fn load_for_start(sources: &Sources) -> Result<(Config, Vec<String>), ConfigError> {
         let mut obstacles = Reasons::default();
-        let (settings, mut warnings) = Settings::gather(sources, &mut obstacles)?;
+        let (settings, mut warnings) =
+            Settings::gather(sources, &mut obstacles)?.whole(&obstacles)?;
         let config = obstacles.keep(Config::from_settings(settings));
         let config = config.ok_or_else(|| obstacles.refusal())?;
         warnings.extend(security::check(&config, sources, &mut obstacles));
@@ -235,11 +238,9 @@ impl Config {
         let has_role = |role| settings.get::<Vec<&str>>(broker::PROCESS_ROLES).contains(&role);
         let is_broker = has_role("broker");
         let is_controller = has_role("controller");
-        let node_id = node_id(&settings)?;
-        let quorum_voters = voters(&settings, is_controller, node_id)?;
-        let listeners = listeners::read(&settings)?;
-        listeners.check_roles(is_broker, is_controller)?;
-        groups::check_broker(&settings)?;
+        let node_id = BrokerId(settings.get(broker::NODE_ID));
+        let checked = Checked::of(&settings, node_id, is_broker, is_controller)?;
+        let listeners = checked.listeners;
         let log_dirs: Option<Vec<&str>> = settings.get(broker::LOG_DIRS);
         let log_dirs = log_dirs.unwrap_or_else(|| settings.get(broker::LOG_DIR));
         let log_dirs = Vec::from_iter(log_dirs.into_iter().map(PathBuf::from));
@@ -256,14 +257,14 @@ impl Config {
             protocols: listeners.protocols,
             inter_broker_listener: listeners.inter_broker,
             controller_listeners: listeners.controller,
-            quorum_voters,
+            quorum_voters: checked.quorum_voters,
             quorum_bootstrap_servers: servers.into_iter().filter_map(parse_place).collect(),
             metadata_log_dir: settings
                 .given(broker::METADATA_LOG_DIR)
                 .map_or(first_log_dir, PathBuf::from),
             log_dirs,
             rack: settings.given(broker::BROKER_RACK).map(str::to_owned),
-            http_listener: http_listener(&settings)?,
+            http_listener: checked.http_listener,
             is_http_optional: false,
             session_timeout: liveness::session_timeout(
                 millis_or_zero(settings.get(broker::BROKER_SESSION_TIMEOUT_MS)),
@@ -280,9 +281,9 @@ impl Config {
                 segment_bytes: settings.get(broker::OFFSETS_TOPIC_SEGMENT_BYTES),
             },
             shown_group_lags: settings.get(broker::MILLRACE_METRICS_GROUP_LAGS),
-            rack_aware_reads: rack_aware_reads(&settings)?,
-            limits: limits(&settings)?,
-            moves_at_a_time: moves_at_a_time(&settings)?,
+            rack_aware_reads: checked.rack_aware_reads,
+            limits: checked.limits,
+            moves_at_a_time: checked.moves_at_a_time,
             settings,
             obstacles: Reasons::default(),
         })
@@ -294,12 +295,56 @@ impl Config {
     }
 }
 
-fn node_id(settings: &Settings) -> Result<BrokerId, ConfigError> {
+/// The parts of a [`Config`] whose settings may be refused.
+struct Checked {
+    quorum_voters: Vec<Voter>,
+    listeners: listeners::Listeners,
+    http_listener: Option<(String, u16)>,
+    rack_aware_reads: bool,
+    limits: Limits,
+    moves_at_a_time: Option<usize>,
+}
+
+impl Checked {
+    /// Reads all parts. A refusal has the reasons of each.
+    fn of(
+        settings: &Settings,
+        node_id: BrokerId,
+        is_broker: bool,
+        is_controller: bool,
+    ) -> Result<Checked, ConfigError> {
+        let mut reasons = Reasons::default();
+        reasons.keep(check_old_id(settings));
+        let quorum_voters = reasons.keep(voters(settings, is_controller, node_id));
+        let listeners = reasons.keep(listeners::read(settings));
+        if let Some(listeners) = &listeners {
+            reasons.keep(listeners.check_roles(is_broker, is_controller));
+        }
+        reasons.keep(groups::check_broker(settings));
+        let http_listener = reasons.keep(http_listener(settings));
+        let rack_aware_reads = reasons.keep(rack_aware_reads(settings));
+        let limits = reasons.keep(limits(settings));
+        let moves_at_a_time = reasons.keep(moves_at_a_time(settings));
+        let all = || {
+            Some(Checked {
+                quorum_voters: quorum_voters?,
+                listeners: listeners?,
+                http_listener: http_listener?,
+                rack_aware_reads: rack_aware_reads?,
+                limits: limits?,
+                moves_at_a_time: moves_at_a_time?,
+            })
+        };
+        reasons.finish(all())
+    }
+}
+
+fn check_old_id(settings: &Settings) -> Result<(), ConfigError> {
     let old_name = settings.text(broker::BROKER_ID);
     if old_name != "-1" && old_name != settings.text(broker::NODE_ID) {
         return refuse("You must set `node.id` to the same value as `broker.id`.");
     }
-    Ok(BrokerId(settings.get(broker::NODE_ID)))
+    Ok(())
 }
 
 /// `controller.quorum.voters`, checked against this node's role.

@@ -2,6 +2,9 @@
 
 use crate::ConfigError;
 
+/// What stands between two reasons of one refusal.
+const SEPARATOR: &str = " Also: ";
+
 /// The reasons so far, each one sentence or more.
 #[derive(Clone, Debug, Default)]
 pub struct Reasons(Vec<String>);
@@ -35,7 +38,14 @@ impl Reasons {
         let sentence = |why: &String| format!("{}.", why.trim_end_matches('.'));
         match &self.0[..] {
             [only] => ConfigError(only.clone()),
-            all => ConfigError(Vec::from_iter(all.iter().map(sentence)).join(" Also: ")),
+            all => ConfigError(Vec::from_iter(all.iter().map(sentence)).join(SEPARATOR)),
         }
+    }
+}
+
+impl ConfigError {
+    /// The single reasons of a refusal.
+    pub fn reasons(&self) -> impl Iterator<Item = &str> {
+        self.0.split(SEPARATOR).filter(|why| !why.is_empty())
     }
 }

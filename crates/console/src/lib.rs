@@ -9,6 +9,7 @@
 
 mod api;
 mod broker;
+mod check;
 mod concurrency;
 mod error;
 mod http;
@@ -23,5 +24,6 @@ mod state;
 mod stores;
 
 pub use broker::{Broker, KafkaListener};
+pub use check::{obstacles, try_port};
 pub use listener::Console;
 pub use settings::LISTENER;

@@ -15,7 +15,7 @@ use crate::http;
 use crate::limits::{
     MAX_CONNECTION_AGE, MAX_CONNECTIONS, MAX_HEAD_BYTES, READ_TIMEOUT, REQUEST_TIMEOUT,
 };
-use crate::settings::{LISTENER, Settings};
+use crate::settings::{PASSWORDS_WITHOUT_TLS, Settings};
 use crate::state::State;
 use crate::stores::Stores;
 
@@ -52,15 +52,11 @@ impl Console {
     pub async fn start(self) -> Result<String, String> {
         let Console(mut state) = self;
         let Settings { host, port, .. } = &state.settings;
-        let unbound =
-            |why| format!("The console cannot listen at {host}:{port}: {why}; change {LISTENER}.");
+        let unbound = |why| state.settings.unbound(&why);
         let socket = state.host.network.listen(host, *port).await.map_err(unbound)?;
         let address = socket.local_address().map_err(unbound)?;
         if state.key.is_none() && state.logins.are_required() && !address.ip().is_loopback() {
-            return Err(format!(
-                "The console would take passwords without TLS; give {LISTENER} https:// or a \
-                 loopback address."
-            ));
+            return Err(PASSWORDS_WITHOUT_TLS.to_owned());
         }
         let scheme = if state.key.is_some() { "https" } else { "http" };
         state.settings.port = address.port();

@@ -1,12 +1,17 @@
 //! The settings that begin with `millrace.console.`.
 
 use std::collections::BTreeMap;
+use std::io;
 
 use millrace_host::tls::{self, Lookup};
 use millrace_model::Secret;
 
 /// The setting that turns the console on.
 pub const LISTENER: &str = "millrace.console.listener";
+
+/// Why a console with logins does not start at an address of the network without TLS.
+pub const PASSWORDS_WITHOUT_TLS: &str = "The console would take passwords without TLS; give \
+                                         millrace.console.listener https:// or a loopback address.";
 
 /// The settings of a console that is on.
 pub struct Settings {
@@ -64,6 +69,12 @@ impl Settings {
             registry_url: given("schema.registry.url").map(str::to_owned),
             registry_login: given("schema.registry.user.info").map(Secret::from),
         })
+    }
+
+    /// The sentence for a port that cannot be bound.
+    pub fn unbound(&self, why: &io::Error) -> String {
+        let Settings { host, port, .. } = self;
+        format!("The console cannot listen at {host}:{port}: {why}; change {LISTENER}.")
     }
 }
 

@@ -20,6 +20,17 @@ use millrace_model::limits::MAX_PROPERTIES_FILE_BYTES;
 /// Names with their values.
 pub type Properties = BTreeMap<String, String>;
 
+/// One property of a file.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Entry {
+    /// The line in which it begins, counted from 1.
+    pub line: usize,
+    /// Its name.
+    pub name: String,
+    /// Its value, which may be a secret.
+    pub value: String,
+}
+
 /// Why a file was not read.
 #[derive(Debug, thiserror::Error)]
 pub enum PropertiesFileError {
@@ -64,9 +75,14 @@ const UNKNOWN_ENCODING: &str = "the file is neither UTF-8 nor ISO-8859-1 (it may
 
 /// Reads the file at `path`, which may also be a pipe such as `/dev/stdin`. Waits for the disk.
 pub fn read_file(path: &Path) -> Result<Properties, PropertiesFileError> {
+    read_entries(path).map(by_name)
+}
+
+/// Reads a file as [`read_file`] does, but keeps the order, the lines and repeated names.
+pub fn read_entries(path: &Path) -> Result<Vec<Entry>, PropertiesFileError> {
     let bytes = read_bytes(path, MAX_PROPERTIES_FILE_BYTES)
         .map_err(|error| PropertiesFileError::Unreadable { path: path.to_owned(), error })?;
-    parse(&bytes).map_err(|error| PropertiesFileError::Malformed { path: path.to_owned(), error })
+    entries(&bytes).map_err(|error| PropertiesFileError::Malformed { path: path.to_owned(), error })
 }
 
 /// Reads all of a file or pipe, which may hold at most `limit` bytes. Waits for the disk.
@@ -82,8 +98,18 @@ pub fn read_bytes(path: &Path, limit: u64) -> io::Result<Vec<u8>> {
 
 /// Reads a text of properties. Where a name stands twice, the later value holds.
 pub fn parse(bytes: &[u8]) -> Result<Properties, PropertiesError> {
-    let (text, is_latin_1) = decode(bytes)?;
+    entries(bytes).map(by_name)
+}
+
+fn by_name(entries: Vec<Entry>) -> Properties {
     let mut properties = Properties::new();
+    properties.extend(entries.into_iter().map(|entry| (entry.name, entry.value)));
+    properties
+}
+
+fn entries(bytes: &[u8]) -> Result<Vec<Entry>, PropertiesError> {
+    let (text, is_latin_1) = decode(bytes)?;
+    let mut entries = Vec::new();
     let mut lines = LogicalLines { characters: text.chars().peekable(), line: 1 };
     while let Some((line, text)) = lines.next_line() {
         if text.contains('\0') {
@@ -95,9 +121,9 @@ pub fn parse(bytes: &[u8]) -> Result<Properties, PropertiesError> {
         let (name, value) = split(&text);
         let broken_escape = PropertiesError { line, reason: BROKEN_ESCAPE };
         let name = unescape(name).ok_or_else(|| broken_escape.clone())?;
-        properties.insert(name, unescape(value).ok_or(broken_escape)?);
+        entries.push(Entry { line, name, value: unescape(value).ok_or(broken_escape)? });
     }
-    Ok(properties)
+    Ok(entries)
 }
 
 /// The text, and whether it was taken for ISO-8859-1.

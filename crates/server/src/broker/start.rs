@@ -53,6 +53,19 @@ impl Broker {
         Box::pin(Broker::open(config, host))
     }
 
+    /// Checks what a start checks before it opens directories and ports: stores, logins and the
+    /// authorizer. It writes nothing.
+    ///
+    /// # Errors
+    /// With all reasons for which a start would be refused.
+    #[inline(never)]
+    pub fn check(config: Config, host: Host) -> BoxFuture<'static, Result<(), ConfigError>> {
+        Box::pin(async move {
+            load_security(&config, &host).await?;
+            check_authorizer(&config, &host).await
+        })
+    }
+
     async fn open(config: Config, host: Host) -> Result<Broker, StartError> {
         let mut security = load_security(&config, &host).await.map_err(|why| StartError(why.0))?;
         let opened = host.control.blocking({
@@ -125,10 +138,14 @@ async fn load_security(config: &Config, host: &Host) -> Result<Security, ConfigE
     let mut reasons = Reasons::default();
     let security = reasons.keep(Security::load(config, host).await);
     if security.is_none() {
-        let silent = Audit::start(&Settings::default(), host).await?;
-        reasons.keep(Authorizer::new(&config.settings, host, silent).await);
+        reasons.keep(check_authorizer(config, host).await);
     }
     reasons.finish(security)
+}
+
+async fn check_authorizer(config: &Config, host: &Host) -> Result<(), ConfigError> {
+    let silent = Audit::start(&Settings::default(), host).await?;
+    Authorizer::new(&config.settings, host, silent).await.map(drop)
 }
 
 /// Binds the Kafka listeners, and the HTTP listener if there is one.

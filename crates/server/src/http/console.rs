@@ -46,30 +46,7 @@ impl ConsoleListener {
         let settings = config.settings.of_listener(name);
         let protocol = config.protocol(name);
         let oauth = settings.of_mechanism(Mechanism::OAuthBearer.name());
-        let enabled = settings
-            .get::<Vec<&str>>(broker::SASL_ENABLED_MECHANISMS)
-            .into_iter()
-            .filter_map(Mechanism::parse);
-        let mechanisms = Vec::from_iter(enabled.filter(|mechanism| match mechanism {
-            _ if !protocol.has_sasl() => false,
-            Mechanism::Plain | Mechanism::Scram(_) => true,
-            Mechanism::OAuthBearer => {
-                !oauth.text(broker::SASL_OAUTHBEARER_JWKS_ENDPOINT_URL).is_empty()
-            }
-            Mechanism::Gssapi | Mechanism::Node => false,
-        }));
-        // With SASL the setting counts only with the listener's prefix (KIP-684).
-        let client_auth = settings.given(broker::SSL_CLIENT_AUTH).filter(|_| !protocol.has_sasl());
-        let client_auth =
-            settings.prefixed(broker::SSL_CLIENT_AUTH).or(client_auth).unwrap_or_default();
-        if (protocol.has_tls() && client_auth.eq_ignore_ascii_case("required"))
-            || (protocol.has_sasl() && mechanisms.is_empty())
-        {
-            return refuse(format!(
-                "The console cannot log a person in at the listener {name}; set {SETTING} to one \
-                 with PLAIN, SCRAM or signed tokens that requires no client certificate."
-            ));
-        }
+        let mechanisms = mechanisms(&config, name)?;
         let is_of_trust = |name: &&str| !name.starts_with("ssl.key") && *name != "ssl.client.auth";
         let trust = tls::SETTINGS.into_iter().filter(is_of_trust);
         let trust =
@@ -82,6 +59,14 @@ impl ConsoleListener {
             node: node.clone(),
             bound: (endpoint.connectable_host(), port_of(name).unwrap_or(endpoint.port)),
         })
+    }
+
+    /// Whether people must log in at the listener that the settings select.
+    ///
+    /// # Errors
+    /// As [`ConsoleListener::of`].
+    pub fn has_logins(config: &Config) -> Result<bool, ConfigError> {
+        Ok(!mechanisms(config, &select(config)?.name)?.is_empty())
     }
 
     /// The advertised host and port; `None` until this broker serves clients.
@@ -131,6 +116,38 @@ fn select(config: &Config) -> Result<&Endpoint, ConfigError> {
     refuse(format!(
         "The console needs a listener to log people in; set {SETTING} to one of {names}."
     ))
+}
+
+/// The mechanisms of the listener `name` whose credential a person can type.
+fn mechanisms(config: &Config, name: &str) -> Result<Vec<Mechanism>, ConfigError> {
+    let settings = config.settings.of_listener(name);
+    let protocol = config.protocol(name);
+    let oauth = settings.of_mechanism(Mechanism::OAuthBearer.name());
+    let enabled = settings
+        .get::<Vec<&str>>(broker::SASL_ENABLED_MECHANISMS)
+        .into_iter()
+        .filter_map(Mechanism::parse);
+    let mechanisms = Vec::from_iter(enabled.filter(|mechanism| match mechanism {
+        _ if !protocol.has_sasl() => false,
+        Mechanism::Plain | Mechanism::Scram(_) => true,
+        Mechanism::OAuthBearer => {
+            !oauth.text(broker::SASL_OAUTHBEARER_JWKS_ENDPOINT_URL).is_empty()
+        }
+        Mechanism::Gssapi | Mechanism::Node => false,
+    }));
+    // With SASL the setting counts only with the listener's prefix (KIP-684).
+    let client_auth = settings.given(broker::SSL_CLIENT_AUTH).filter(|_| !protocol.has_sasl());
+    let client_auth =
+        settings.prefixed(broker::SSL_CLIENT_AUTH).or(client_auth).unwrap_or_default();
+    if (protocol.has_tls() && client_auth.eq_ignore_ascii_case("required"))
+        || (protocol.has_sasl() && mechanisms.is_empty())
+    {
+        return refuse(format!(
+            "The console cannot log a person in at the listener {name}; set {SETTING} to one \
+                 with PLAIN, SCRAM or signed tokens that requires no client certificate."
+        ));
+    }
+    Ok(mechanisms)
 }
 
 /// Brokers see the console's address, which address translation may change on the way. So the
