@@ -3,6 +3,7 @@
 use millrace_client::{ClientError, ClusterClient, Consumer, ConsumerRecord, GroupConsumer};
 use tokio::time::Instant;
 
+use super::creation::wait_for_topic;
 use super::settings::{Settings, Topics};
 use crate::failure::Failure;
 
@@ -27,7 +28,7 @@ impl Reader {
         settings: Settings,
     ) -> Result<Reader, Failure> {
         if let Topics::One(topic) = &settings.topics {
-            let ready = cluster.wait_topic_ready(topic, settings.creates_topics).await;
+            let ready = wait_for_topic(cluster, topic, settings.creates_topics).await;
             ready.map_err(|error| Failure::new(format!("{topic}: {error}")))?;
         }
         let source = match settings.group.clone() {
