@@ -5,6 +5,7 @@ use clap::{Args, Command, ValueEnum};
 use millrace_tools::arguments;
 use millrace_tools::failure::Failure;
 
+use crate::short_forms;
 use crate::stock::StockTool;
 
 const BASH_VERB: &str = r#"
@@ -45,6 +46,9 @@ pub fn run(args: &CompletionArgs, grammar: Command) -> Result<(), Failure> {
     let mut script = Vec::new();
     clap_complete::generate(generator, &mut arguments::lenient(grammar), "millrace", &mut script);
     println!("{}{verb_function}", String::from_utf8_lossy(&script));
+    if matches!(args.shell, Shell::Fish) {
+        short_forms::fish_completions().for_each(|line| println!("{line}"));
+    }
     for tool in StockTool::all() {
         let Ok(verb) = tool.verb else { continue };
         let names = Vec::from_iter(tool.names());

@@ -1,5 +1,7 @@
 //! `millrace dev`: a cluster on this machine, with a process for each broker.
 
+pub mod running;
+
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;

@@ -11,12 +11,14 @@ mod dev;
 mod entrypoint;
 mod format;
 mod health;
+mod help;
 mod links;
 mod memory;
 mod node_config;
 mod property;
 mod random_uuid;
 mod security;
+mod short_forms;
 mod start;
 mod stock;
 mod stop;
@@ -28,9 +30,9 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use millrace_offline::{dump_log, shell};
-use millrace_tools::failure::Failure;
+use millrace_tools::failure::{self, Failure};
 use millrace_tools::output::Output;
-use millrace_tools::{Tool, arguments, block_on, connect};
+use millrace_tools::{Tool, address, arguments, block_on, connect, dialect};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -63,7 +65,7 @@ enum Command {
     Dev(dev::DevArgs),
     #[command(flatten)]
     Tool(Tool),
-    /// Explain a setting: its value, source and meaning, and what a change would do
+    /// Check a properties file or explain a setting; `configs` changes settings
     Config(config::ConfigArgs),
     /// Save topics, settings, groups and ACLs to a folder or to S3
     Backup(millrace_backup::save::BackupArgs),
@@ -87,7 +89,7 @@ enum Command {
 fn main() -> ExitCode {
     end_when_output_is_closed();
     connect::choose_kerberos_configuration();
-    match parse_and_run(std::env::args_os().collect()) {
+    match failure::conclude(parse_and_run(std::env::args_os().collect())) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             if !failure.message.is_empty() {
@@ -105,9 +107,40 @@ fn parse_and_run(arguments: Vec<OsString>) -> Result<(), Failure> {
     let mut matches = match stock::Call::of(&arguments)? {
         Some(call) if call.needs_launch() => return call.launch(),
         Some(call) => call.parse(grammar)?,
-        None => arguments::parse(grammar, arguments).map_err(|error| arguments::failure(&error))?,
+        None => {
+            dialect::use_own();
+            address::look_around(dev::running::bootstrap_servers);
+            short_forms::parse(&own_grammar(grammar), arguments.clone())
+                .map_err(|error| help::failure(&error, &arguments))?
+        }
     };
     run(Command::from_arg_matches_mut(&mut matches).map_err(|error| arguments::failure(&error))?)
+}
+
+/// Adds what only the name `millrace` has to the grammar that it shares with Kafka's tools.
+fn own_grammar(shared: clap::Command) -> clap::Command {
+    help::group_verbs(short_forms::add(with_default_address(shared)))
+}
+
+/// Makes the address optional in a command and in those below it, and names its default.
+fn with_default_address(command: clap::Command) -> clap::Command {
+    const OPTION: &str = "bootstrap-server";
+    // Without an address these verbs ask no cluster.
+    if ["config", "health"].contains(&command.get_name()) {
+        return command;
+    }
+    let help = format!(
+        "The brokers to ask first [default: ${}, else those of `millrace dev`, else localhost:9092]",
+        address::VARIABLE
+    );
+    let is_address = |option: &clap::Arg| {
+        option.get_long_and_visible_aliases().is_some_and(|names| names.contains(&OPTION))
+    };
+    command
+        .mut_args(
+            |option| if is_address(&option) { option.required(false).help(&help) } else { option },
+        )
+        .mut_subcommands(with_default_address)
 }
 
 fn run(command: Command) -> Result<(), Failure> {
@@ -128,7 +161,7 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Health(args) => block_on(Box::pin(health::run(args))),
         Command::Bench(args) => bench::run(args),
         Command::Links(args) => links::run(&args),
-        Command::Completion(args) => completion::run(&args, Millrace::command()),
+        Command::Completion(args) => completion::run(&args, own_grammar(Millrace::command())),
         Command::Property(args) => property::run(&args),
     }
 }
@@ -164,7 +197,7 @@ mod tests {
 
     #[test]
     fn every_option_with_a_value_takes_one_that_begins_with_a_dash() {
-        let mut command = arguments::lenient(Millrace::command());
+        let mut command = arguments::lenient(own_grammar(Millrace::command()));
         command.build();
         check_command(&command, "millrace");
     }

@@ -38,6 +38,7 @@ pub struct StockTool {
 /// A command line that begins with a stock name.
 #[derive(Debug)]
 pub struct Call {
+    name: &'static str,
     verb: &'static str,
     parser: Parser,
     is_daemon: bool,
@@ -102,7 +103,13 @@ impl Call {
             tool = StockTool::of_class(&class.to_string_lossy())?;
         }
         let verb = tool.verb.map_err(|reason| Failure::new(format!("{} {reason}", tool.name)))?;
-        Ok(Some(Call { verb, parser: tool.parser, is_daemon, arguments: tool_arguments.to_vec() }))
+        Ok(Some(Call {
+            name: tool.name,
+            verb,
+            parser: tool.parser,
+            is_daemon,
+            arguments: tool_arguments.to_vec(),
+        }))
     }
 
     /// Whether the call needs [`Call::launch`]. A node always runs as `millrace start`, which
@@ -111,11 +118,13 @@ impl Call {
         self.is_daemon || self.verb == "start" && self.arguments != ["--version"]
     }
 
-    /// Runs `millrace VERB` in place of this process, or with `-daemon` in the background.
+    /// Runs the command in place of this process, or with `-daemon` in the background.
     pub fn launch(self) -> Result<(), Failure> {
         let binary = std::env::current_exe()?;
         let mut command = Command::new(&binary);
-        command.arg0(binary.with_file_name("millrace")).arg(self.verb).args(self.arguments);
+        // Under its stock name a tool keeps Kafka's habits.
+        let word = if self.verb == "start" { self.verb } else { self.name };
+        command.arg0(binary.with_file_name("millrace")).arg(word).args(self.arguments);
         if !self.is_daemon {
             return Err(command.exec().into());
         }

@@ -37,7 +37,7 @@ pub fn run(args: &StopArgs) -> Result<(), Failure> {
         }
     }
     if stopped.is_empty() {
-        return Err(args.output.fail("No kafka server to stop"));
+        return Err(args.output.fail("", "No kafka server to stop"));
     }
     args.output.json(&json!({"processes": stopped}));
     Ok(())

@@ -3,11 +3,12 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod commands {
-    mod console;
     mod config_check;
+    mod console;
     mod explain;
     mod files;
     mod old_broker;
+    mod own_name;
     mod restarts;
     mod secured;
     mod stock_names;
@@ -221,7 +222,7 @@ fn console_commands_obey_options_and_properties() {
     let saved = format!("\u{feff}{}", plan.replace('\n', "\r\n"));
     fs::write(node.folder.path().join("plan.csv"), saved).unwrap();
     let wrong = format!("printf 'typo,t,0,1\\nother,T,0,1' | {reset} --from-file /dev/stdin");
-    node.check(&wrong, 0, &["group \"typo\" are skipped", "ERROR topic \"T\""]);
+    node.check(&wrong, 1, &["group \"typo\" are skipped", "topic \"T\": UNKNOWN_TOPIC"]);
     node.expect(&format!("{reset} --from-file plan.csv --execute"));
     assert_eq!(
         node.expect(&format!("{consume} --group 'a,b' --max-messages 3")).lines().count(),
@@ -272,7 +273,7 @@ fn records_that_are_not_there_are_deleted_at_once() {
         fs::write(node.folder.path().join("offsets.json"), file).unwrap();
         let began = std::time::Instant::now();
         let output = node.expect(
-            "millrace records delete --bootstrap-server $SERVER --offset-json-file offsets.json",
+            "millrace kafka-delete-records --bootstrap-server $SERVER --offset-json-file offsets.json",
         );
         assert!(
             began.elapsed() < Duration::from_secs(10),

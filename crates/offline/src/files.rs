@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use millrace_protocol::batch::RawBatch;
 use millrace_tools::failure::Failure;
+use millrace_tools::java;
 
 /// The offset and the size with which a batch begins.
 const PREFIX_BYTES: u64 = 12;
@@ -42,11 +43,13 @@ impl Segment {
         self.file.read_exact_at(&mut start, position).map_err(failed)?;
         let size = i32::from_be_bytes([start[8], start[9], start[10], start[11]]);
         if size < MIN_SIZE {
-            return Err(Failure::new(format!(
-                "org.apache.kafka.common.errors.CorruptRecordException: Found record size {size} \
-                 smaller than minimum record overhead ({MIN_SIZE}) in file {}.",
+            let reason = format!(
+                "Found record size {size} smaller than minimum record overhead ({MIN_SIZE}) in file \
+                 {}.",
                 self.path.display()
-            )));
+            );
+            let class = "org.apache.kafka.common.errors.CorruptRecordException";
+            return Err(Failure::new(java::with_class(class, reason)));
         }
         let size = PREFIX_BYTES + u64::from(size.unsigned_abs());
         if size > left {
@@ -78,7 +81,10 @@ pub fn name(path: &Path) -> &str {
 /// The offset in a file's name.
 pub fn base_offset(path: &Path) -> Result<i64, Failure> {
     let digits = name(path).split('.').next().unwrap_or_default();
-    digits.parse().map_err(|_| Failure::new(format!("For input string: \"{digits}\"")))
+    digits.parse().map_err(|_| {
+        cannot_read(path, "its name does not begin with an offset")
+            .or_stock(|_| Failure::new(format!("For input string: \"{digits}\"")))
+    })
 }
 
 pub fn cannot_read(path: &Path, why: impl Display) -> Failure {
@@ -87,7 +93,9 @@ pub fn cannot_read(path: &Path, why: impl Display) -> Failure {
 
 fn cannot_open(path: &Path, error: &io::Error) -> Failure {
     if error.kind() == io::ErrorKind::NotFound {
-        return Failure::new(format!("java.nio.file.NoSuchFileException: {}", path.display()));
+        return cannot_read(path, error).or_stock(|_| {
+            Failure::new(format!("java.nio.file.NoSuchFileException: {}", path.display()))
+        });
     }
     cannot_read(path, error)
 }

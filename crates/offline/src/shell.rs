@@ -29,11 +29,11 @@ pub struct ShellArgs {
 /// Runs the command.
 ///
 /// # Errors
-/// If the metadata cannot be read. As in Kafka's shell, a wrong command or path is no error.
+/// If the metadata cannot be read. A wrong command or path does not end the shell.
 pub fn run(args: &ShellArgs) -> Result<(), Failure> {
     let output = args.output;
     if !args.command.is_empty() {
-        Session::new(load::tree(&args.snapshot)?, output).run(&args.command);
+        Session::new(load::tree(&args.snapshot)?, output).for_one_command().run(&args.command);
         return Ok(());
     }
     output.line("Loading...");

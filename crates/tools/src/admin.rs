@@ -89,9 +89,10 @@ pub fn parse_brokers(list: &str) -> Result<Vec<BrokerId>, Failure> {
     list.split(',').filter(|id| !id.is_empty()).map(parse).collect()
 }
 
-/// The message of Java's `NumberFormatException`.
+/// A text is no number; in Kafka's dialect with the message of Java's `NumberFormatException`.
 pub fn not_a_number(text: &str) -> Failure {
-    Failure::new(format!("For input string: \"{text}\""))
+    Failure::new(format!("'{text}' is not a whole number."))
+        .or_stock(|_| Failure::new(format!("For input string: \"{text}\"")))
 }
 
 /// Reads principals such as `User:ann`.

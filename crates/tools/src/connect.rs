@@ -10,6 +10,7 @@ use millrace_client::{ClusterClient, Security};
 use millrace_host::Host;
 use millrace_security::{jaas_file_path, system_property};
 
+use crate::address;
 use crate::failure::Failure;
 use crate::properties::GivenProperties;
 use crate::wait_notice::tell_long_waits;
@@ -21,9 +22,6 @@ const CALL_LIMIT: Duration = Duration::from_secs(30);
 const JAVA_CALL_LIMIT: Duration = Duration::from_secs(60);
 
 static WAITS_FOR_BROKERS: AtomicBool = AtomicBool::new(false);
-
-/// Where a cluster is when neither an option nor a property says so.
-const DEFAULT_SERVER: &str = "localhost:9092";
 
 /// Where the cluster is.
 #[derive(Args, Clone, Debug, Default)]
@@ -68,7 +66,7 @@ impl Bootstrap {
         let configured = properties.take("bootstrap.servers");
         let controllers = properties.take("bootstrap.controllers");
         let server = self.bootstrap_server.clone().or(configured).or(controllers);
-        let server = server.unwrap_or_else(|| DEFAULT_SERVER.to_owned());
+        let server = server.unwrap_or_else(address::by_default);
         let client_id =
             properties.take("client.id").unwrap_or_else(|| format!("millrace-{command}"));
         let request_limit = properties.take_ms("request.timeout.ms")?;

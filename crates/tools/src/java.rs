@@ -1,10 +1,13 @@
 //! What Java adds to the output of Kafka's tools, and scripts rely on: the names and messages of
-//! exceptions, the form of lists, and the order of hash maps.
+//! exceptions, the form of lists, and the order of hash maps. Only Kafka's
+//! [`dialect`] has the names of exceptions.
 
 use std::fmt::Display;
 
 use millrace_client::ClientError;
 use millrace_model::ErrorCode;
+
+use crate::dialect;
 
 /// Name of the code, class and default message, separated by tabs.
 const ERRORS: &str = include_str!("java/errors.tsv");
@@ -31,19 +34,24 @@ pub fn exception(error: &ClientError) -> String {
         ClientError::Broker { code, .. } => *code,
         ClientError::Timeout { .. } => ErrorCode::RequestTimedOut,
         ClientError::Login { .. } => {
-            return format!("{}: {error}", class(ErrorCode::SaslAuthenticationFailed));
+            return with_class(&class(ErrorCode::SaslAuthenticationFailed), error);
         }
         ClientError::NoCommonVersion { .. } | ClientError::TooOld { .. } => {
             ErrorCode::UnsupportedVersion
         }
         other => return other.to_string(),
     };
-    format!("{}: {}", class(code), message(error))
+    with_class(&class(code), message(error))
+}
+
+/// What `toString()` returns for an exception of this class, or only the message.
+pub fn with_class(class: &str, message: impl Display) -> String {
+    if dialect::is_stock() { format!("{class}: {message}") } else { message.to_string() }
 }
 
 /// What `toString()` returns for an error that a Java future has wrapped.
 pub fn execution_exception(error: &ClientError) -> String {
-    format!("java.util.concurrent.ExecutionException: {}", exception(error))
+    with_class("java.util.concurrent.ExecutionException", exception(error))
 }
 
 /// The full name of the exception that Kafka's client throws for a code.

@@ -3,15 +3,18 @@
 //!
 //! A verb is a struct of arguments, an async `run`, and a row of [`Tool`]. It connects with
 //! [`connect`], prints through [`output`], and words errors with [`failure`] and [`java`].
+//! Under the name `millrace` these follow another [`dialect`] than Kafka's.
 
 #![allow(clippy::print_stdout, reason = "what a command prints is what it is for")]
 
+pub mod address;
 mod admin;
 pub mod arguments;
 mod client_options;
 pub mod commands;
 pub mod connect;
 pub mod date_format;
+pub mod dialect;
 pub mod explanation;
 pub mod failure;
 pub mod java;

@@ -5,7 +5,8 @@ use std::fmt::Display;
 use clap::{Args, ValueEnum};
 use serde_json::Value;
 
-use crate::failure::Failure;
+use crate::dialect;
+use crate::failure::{self, Failure};
 
 /// What a command prints on standard output.
 #[derive(Args, Clone, Copy, Debug, Default)]
@@ -35,6 +36,14 @@ impl Output {
         }
     }
 
+    /// Prints a line about an error that only Kafka's tool has, unless JSON is wanted. The verb
+    /// reports the error in another way too.
+    pub fn stock_line(self, text: impl Display) {
+        if dialect::is_stock() {
+            self.line(text);
+        }
+    }
+
     /// Prints a document on one line, if JSON is wanted.
     pub fn json(self, document: &Value) {
         if self.is_json() {
@@ -54,10 +63,19 @@ impl Output {
         if self.is_json() { eprintln!("{text}") } else { println!("{text}") }
     }
 
-    /// Prints an error as [`Output::note`] does, and returns a failure that adds nothing to it.
+    /// A failure with this reason. In Kafka's dialect the reason is printed at once, after
+    /// `stock_prefix` and as [`Output::note`] does, and the failure adds nothing to it.
     #[must_use]
-    pub fn fail(self, text: impl Display) -> Failure {
-        self.note(text);
-        Failure::silent(1)
+    pub fn fail(self, stock_prefix: &str, reason: impl Display) -> Failure {
+        Failure::new(reason.to_string()).or_stock(|failure| {
+            self.note(format!("{stock_prefix}{failure}"));
+            Failure::silent(1)
+        })
+    }
+
+    /// Lets the command go on, and fail with this reason at its end. In Kafka's dialect the reason
+    /// is only printed, after `stock_prefix` and as [`Output::note`] does.
+    pub fn fail_later(self, stock_prefix: &str, reason: impl Display) {
+        failure::defer(&reason, || self.note(format!("{stock_prefix}{reason}")));
     }
 }

@@ -5,6 +5,8 @@ use std::time::Duration;
 use millrace_client::ClusterClient;
 use tokio::time::Instant;
 
+use crate::address;
+
 /// How long a command may wait without a word.
 const SILENCE: Duration = Duration::from_secs(2);
 
@@ -22,7 +24,8 @@ pub async fn tell_long_waits(cluster: ClusterClient) {
         };
         // A call that fails and the next try are two waits of the client, and one for a person.
         if last_long.is_none_or(|last| last.elapsed() > 2 * SILENCE) {
-            eprintln!("WARN: after {} seconds still {}", SILENCE.as_secs(), wait.doing);
+            let doing = address::explained(wait.doing);
+            eprintln!("WARN: after {} seconds still {doing}", SILENCE.as_secs());
         }
         last_long = Some(Instant::now());
     }

@@ -121,8 +121,7 @@ fn commands_work_with_the_versions_of_kafka_2_1_or_say_what_is_missing() {
     check("log-dirs --describe", 0, &["t-0"]);
     check("get-offsets --topic t", 0, &["t:0:3"]);
     check("get-offsets --topic t --time max-timestamp", 1, &["too old for offsets at the special"]);
-    // Like Kafka's tool, `groups` ends with 0 after an error.
-    check("groups --list --state Empty", 0, &["too old for StatesFilter"]);
+    check("groups --list --state Empty", 1, &["too old for StatesFilter"]);
     check("reassign-partitions --list", 1, &["does not support ListPartitionReassignments"]);
     check("topics --delete --topic t", 0, &[]);
     assert_eq!(Vec::from_iter(too_new.try_iter()), []);

@@ -57,8 +57,10 @@ fn bash_completes_verbs_and_stock_names() {
     let script = r#"source <(millrace completion bash)
         tab() { COMP_WORDS=("$@") COMP_CWORD=$(($# - 1))
           $(complete -p $1 | grep -o '_millrace\w*') $1 "${@: -1}" "${@: -2:1}"; echo "${COMPREPLY[@]}"; }
-        tab millrace top; tab kafka-get-offsets.sh --ti; tab kafka-metadata-quorum describe --st"#;
-    assert_eq!(run(script), (0, "topics\n--time\n--status\n".to_owned()));
+        tab millrace top; tab kafka-get-offsets.sh --ti; tab kafka-metadata-quorum describe --st
+        tab millrace topics cr; tab millrace groups res; tab millrace config ch"#;
+    let completed = "topics\n--time\n--status\ncreate\nreset-offsets\ncheck\n";
+    assert_eq!(run(script), (0, completed.to_owned()));
 }
 
 #[test]

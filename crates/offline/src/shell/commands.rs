@@ -24,11 +24,19 @@ pub struct Session {
     working_directory: String,
     history: Vec<String>,
     output: Output,
+    /// Whether more commands may follow a mistake.
+    is_interactive: bool,
 }
 
 impl Session {
     pub fn new(root: Node, output: Output) -> Session {
-        Session { root, working_directory: "/".to_owned(), history: Vec::new(), output }
+        let working_directory = "/".to_owned();
+        Session { root, working_directory, history: Vec::new(), output, is_interactive: true }
+    }
+
+    /// The session for the one command of a command line, whose mistake is a failure.
+    pub fn for_one_command(self) -> Session {
+        Session { is_interactive: false, ..self }
     }
 
     pub fn run(&mut self, arguments: &[String]) {
@@ -37,7 +45,7 @@ impl Session {
         let here = [".".to_owned()];
         let paths = if operands.is_empty() { &here } else { operands };
         match (command.as_str(), operands) {
-            ("cat" | "tree" | "man", []) => self.output.note("too few arguments"),
+            ("cat" | "tree" | "man", []) => self.complain("too few arguments"),
             ("cat" | "tree", _) => paths.iter().for_each(|path| self.show(command, path)),
             ("find", _) => paths.iter().for_each(|path| self.find(path)),
             ("ls", _) => self.list(paths),
@@ -55,17 +63,29 @@ impl Session {
     }
 
     fn explain(&self, name: &str) {
-        self.output.note(match COMMANDS.iter().find(|command| command.0 == name) {
-            Some((name, arguments, purpose)) => format!("{name:8}{arguments:11}{purpose}"),
-            None => format!("invalid choice: '{name}'. Type help to get a list of commands."),
-        });
+        match COMMANDS.iter().find(|command| command.0 == name) {
+            Some((name, arguments, purpose)) => {
+                self.output.note(format!("{name:8}{arguments:11}{purpose}"));
+            }
+            None => self.complain(&format!(
+                "invalid choice: '{name}'. Type help to get a list of commands."
+            )),
+        }
+    }
+
+    fn complain(&self, mistake: &str) {
+        if self.is_interactive {
+            self.output.note(mistake)
+        } else {
+            self.output.fail_later("", mistake)
+        }
     }
 
     /// Prints `missing` if the pattern names nothing.
     fn select(&self, command: &str, pattern: &str, missing: &str) -> Vec<(String, &Node)> {
         let found = self.root.select(&self.working_directory, pattern);
         if found.is_empty() {
-            self.output.note(format!("{command}: {pattern}: {missing}."));
+            self.complain(&format!("{command}: {pattern}: {missing}."));
         }
         found
     }
@@ -73,7 +93,7 @@ impl Session {
     fn show(&self, command: &str, pattern: &str) {
         for (path, node) in self.select(command, pattern, "No such file or directory") {
             if command == "cat" && node.file.is_none() {
-                self.output.note(format!("cat: {pattern}: Is a directory"));
+                self.complain(&format!("cat: {pattern}: Is a directory"));
             } else if self.output.is_json() {
                 self.output.json(&json!({"path": path, "content": node.to_json()}));
             } else {
@@ -119,7 +139,7 @@ impl Session {
             return;
         };
         match node.file {
-            Some(_) => self.output.note(format!("cd: {pattern}: not a directory.")),
+            Some(_) => self.complain(&format!("cd: {pattern}: not a directory.")),
             None => self.working_directory = path,
         }
     }

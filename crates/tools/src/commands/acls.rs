@@ -52,7 +52,7 @@ pub async fn run(args: AclsArgs) -> Result<(), Failure> {
         !args.list && !args.principal.is_empty(),
         "The --principal option is only available if --list is set",
     )?;
-    let fail = |why: String| args.output.fail(format!("Error while executing ACL command: {why}"));
+    let fail = |why: String| args.output.fail("Error while executing ACL command: ", why);
     for principals in [&args.principal, &args.rules.allow_principal, &args.rules.deny_principal] {
         parse_principals(principals).map_err(|failure| fail(failure.message))?;
     }

@@ -60,10 +60,7 @@ pub async fn run(args: ClientMetricsArgs) -> Result<(), Failure> {
         _ => list(&cluster, output).await,
     };
     done.map_err(|error| {
-        output.fail(format!(
-            "Error while executing client metrics command : {}",
-            java::message(&error)
-        ))
+        output.fail("Error while executing client metrics command : ", java::message(&error))
     })
 }
 
@@ -129,9 +126,12 @@ async fn describe(
     let mut names = cluster.list_config_resources(ClientMetrics).await?;
     names.retain(|name| wanted.is_none_or(|wanted| wanted == name));
     if let Some(name) = wanted.filter(|_| names.is_empty()) {
-        output.note(format!(
-            "The client metric resource {name} doesn't exist and doesn't have dynamic config."
-        ));
+        output.fail_later(
+            "",
+            format!(
+                "The client metric resource {name} doesn't exist and doesn't have dynamic config."
+            ),
+        );
     }
     let mut described = Vec::new();
     for name in names {

@@ -125,9 +125,10 @@ fn report_removal(
             | ClientError::Broker { code: ErrorCode::UnsupportedVersion, .. },
         ) => {
             let role = role.to_lowercase();
-            output.note(format!(
-                "The target cluster does not support the {role} unregistration API."
-            ));
+            output.fail_later(
+                "",
+                format!("The target cluster does not support the {role} unregistration API."),
+            );
         }
         Err(error) => return Err(thrown(error)),
     }

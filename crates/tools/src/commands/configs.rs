@@ -50,10 +50,8 @@ pub async fn run(args: ConfigsArgs) -> Result<(), Failure> {
         error.worded(|error| {
             let arguments = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
             let options = join(arguments.skip_while(|word| !word.starts_with('-')), " ");
-            let error = java::execution_exception(&error);
-            Failure::new(format!(
-                "Error while executing config command with args '{options}'\n{error}"
-            ))
+            let prefix = format!("Error while executing config command with args '{options}'\n");
+            Failure::new(java::execution_exception(&error)).with_stock_prefix(&prefix)
         })
     })
 }

@@ -16,7 +16,8 @@ use clap::{ArgAction, Args};
 use millrace_client::{ClusterClient, ConsumerRecord, Wait};
 
 use crate::connect::Bootstrap;
-use crate::failure::Failure;
+use crate::dialect;
+use crate::failure::{self, Failure};
 use crate::output::Output;
 use crate::properties::GivenProperties;
 use crate::stop::Stop;
@@ -106,11 +107,13 @@ pub async fn run(args: ConsumeArgs) -> Result<(), Failure> {
     let stop = Stop::on_signal();
     let read = read(&args, &cluster, settings, &mut printer, &stop).await;
     let _ = printer.output.flush();
-    eprintln!("Processed a total of {} messages", printer.printed);
+    if read.is_ok() || printer.printed > 0 || dialect::is_stock() {
+        eprintln!("Processed a total of {} messages", printer.printed);
+    }
     if args.enable_systest_events {
         args.output.line("shutdown_complete");
     }
-    read.map_err(|failure| Failure::new(format!("ERROR {failure}")))?;
+    read.map_err(|failure| failure.with_stock_prefix("ERROR "))?;
     stop.verdict()
 }
 
@@ -178,7 +181,8 @@ async fn read(
         () = stop.requested() => return Ok(()),
         wait = idle_for(idle_limit, cluster) => {
             if let Some(wait) = wait {
-                eprintln!("ERROR: nothing was read: the time was over while still {}", wait.doing);
+                let reason = format!("nothing was read: the time was over while still {}", wait.doing);
+                failure::defer(&reason, || eprintln!("ERROR: {reason}"));
             }
             return Ok(());
         }

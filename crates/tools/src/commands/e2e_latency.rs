@@ -241,8 +241,11 @@ async fn create_if_missing(
         ..NewTopic::default()
     };
     cluster.create_topic(&new).await.map_err(|error| {
-        output.note(format_args!("Creation of topic {topic} failed"));
-        Failure::new(java::execution_exception(&error))
+        let cause = java::execution_exception(&error);
+        Failure::new(format!("Cannot create the topic {topic}: {cause}")).or_stock(|_| {
+            output.note(format_args!("Creation of topic {topic} failed"));
+            Failure::new(cause)
+        })
     })
 }
 

@@ -13,7 +13,8 @@ use serde_json::json;
 use self::releases::METADATA_VERSION;
 use crate::admin::{refuse_if, thrown};
 use crate::connect::AnyBootstrap;
-use crate::failure::Failure;
+use crate::dialect;
+use crate::failure::{self, Failure};
 use crate::java;
 use crate::output::Output;
 
@@ -221,15 +222,19 @@ async fn update(
             outcome.as_ref().map_or_else(Some, |errors| errors.get(name)).map(java::message);
         let is_disabling = matches!(args.verb, Verb::Disable { .. });
         let target = if is_disabling { String::new() } else { format!(" to {level}") };
-        args.output.line(match &error {
-            Some(why) => format!("{refusal} {verb} {name}{target}. {why}"),
-            None => format!("{name} {success} {verb}d{target}."),
-        });
+        match &error {
+            Some(why) => {
+                let reason = format!("{refusal} {verb} {name}{target}. {why}");
+                failure::defer(&reason, || args.output.line(&reason));
+            }
+            None => args.output.line(format!("{name} {success} {verb}d{target}.")),
+        }
         failed += usize::from(error.is_some());
         results.push(json!({"feature": name, "level": level, "dryRun": dry_run, "error": error}));
     }
     args.output.json(&results.into());
-    refuse_if(failed > 0, format!("{failed} out of {} operation(s) failed.", levels.len()))
+    let is_summed_up = failed > 0 && dialect::is_stock();
+    refuse_if(is_summed_up, format!("{failed} out of {} operation(s) failed.", levels.len()))
 }
 
 /// Leaves out the features that the cluster supports only at level 0. A release of Kafka names such

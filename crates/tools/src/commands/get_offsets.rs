@@ -10,7 +10,7 @@ use regex::Regex;
 use serde_json::json;
 
 use crate::connect::Bootstrap;
-use crate::failure::Failure;
+use crate::failure::{self, Failure};
 use crate::java;
 use crate::output::Output;
 use crate::progress::Progress;
@@ -54,7 +54,7 @@ pub async fn run(args: GetOffsetsArgs) -> Result<(), Failure> {
         ("offsets", args.offsets.is_some()),
         ("max-wait-ms", args.max_wait_ms.is_some()),
     ]);
-    print_offsets(&args).await.map_err(|failure| Failure::new(format!("Error occurred: {failure}")))
+    print_offsets(&args).await.map_err(|failure| failure.with_stock_prefix("Error occurred: "))
 }
 
 async fn print_offsets(args: &GetOffsetsArgs) -> Result<(), Failure> {
@@ -74,9 +74,10 @@ async fn print_offsets(args: &GetOffsetsArgs) -> Result<(), Failure> {
             }
             Err(error @ ClientError::Broker { .. }) => progress.suspend(|| {
                 let error = java::exception(&error);
-                eprintln!(
+                let reason = format!(
                     "Skip getting offsets for topic-partition {topic}-{index} due to error: {error}"
                 );
+                failure::defer(&reason, || eprintln!("{reason}"));
             }),
             Err(error) => return Err(error.into()),
         }
@@ -178,9 +179,8 @@ impl Rule {
         let shape = Regex::new("^([^:,]*)(?::(?:([0-9]*)|(?:([0-9]*)-([0-9]*))))?$")
             .expect("the expression is well formed");
         let refuse = || {
-            Failure::new(format!(
-                "org.apache.kafka.tools.TerseException: Invalid rule specification: {pattern}"
-            ))
+            let reason = format!("Invalid rule specification: {pattern}");
+            Failure::new(java::with_class("org.apache.kafka.tools.TerseException", reason))
         };
         let parts = shape.captures(pattern).ok_or_else(refuse)?;
         let text = |place: usize| parts.get(place).map(|m| m.as_str()).filter(|t| !t.is_empty());

@@ -14,11 +14,12 @@ use millrace_client::{ClientError, ClusterClient, TopicPartition};
 use millrace_model::ErrorCode;
 use serde_json::{Value, json};
 
+use crate::admin::join;
 use crate::connect::Bootstrap;
-use crate::failure::Failure;
-use crate::java;
+use crate::failure::{self, Failure};
 use crate::output::Output;
 use crate::table::Table;
+use crate::{dialect, java};
 
 pub use list::{AllGroupsArgs, run_all};
 
@@ -161,8 +162,8 @@ pub async fn run(args: GroupsArgs) -> Result<(), Failure> {
     match done {
         Err(error) if args.output.is_json() => Err(error.with_exit_code(1)),
         Err(error) if error.exit_code == TOLD => {
-            // The stock tool ends with 0 when a cluster refuses.
-            println!("\nError: Executing consumer group command failed due to {}", error.message);
+            args.output
+                .fail_later("\nError: Executing consumer group command failed due to ", error);
             Ok(())
         }
         done => done,
@@ -181,13 +182,16 @@ fn validate_regex(expression: &str, output: Output) {
         other => other,
     });
     let verdict = reason.map_or_else(|| "valid".to_owned(), |reason| format!("invalid: {reason}"));
-    output.print(
-        format!("The regular expression `{expression}` is {verdict}."),
-        &json!({"valid": reason.is_none(), "error": reason}),
-    );
+    let sentence = format!("The regular expression `{expression}` is {verdict}.");
+    match reason {
+        Some(_) => failure::defer(&sentence, || output.line(&sentence)),
+        None => output.line(&sentence),
+    }
+    output.json(&json!({"valid": reason.is_none(), "error": reason}));
 }
 
-/// The exit code that marks a failure to be printed on standard output, as the stock tool does.
+/// The exit code that marks a failure which Kafka's tool prints on standard output, and after which
+/// it ends with 0.
 const TOLD: u8 = 0;
 
 /// A failure of the cluster, in Java's words.
@@ -270,27 +274,23 @@ async fn delete(cluster: &ClusterClient, args: &GroupsArgs) -> Result<(), Failur
             }
         }
     }
-    if args.output.is_json() {
-        args.output.json(&json!({"deleted": deleted, "errors": failed}));
-        return Ok(());
-    }
+    args.output.json(&json!({"deleted": deleted, "errors": failed}));
     java::sort_as_hash_map(&mut deleted, |group| java::string_hash(group));
     let mut failed = Vec::from_iter(failed);
     java::sort_as_hash_map(&mut failed, |(group, _)| java::string_hash(group));
-    let names = |groups: &[String]| {
-        let quoted: Vec<String> = groups.iter().map(|group| format!("'{group}'")).collect();
-        quoted.join(", ")
-    };
+    let output = args.output;
+    let names = join(deleted.iter().map(|group| format!("'{group}'")), ", ");
     if failed.is_empty() {
-        println!("Deletion of requested consumer groups ({}) was successful.", names(&deleted));
+        output.line(format!("Deletion of requested consumer groups ({names}) was successful."));
         return Ok(());
     }
-    println!("\nError: Deletion of some consumer groups failed:");
+    output.stock_line("\nError: Deletion of some consumer groups failed:");
     for (group, error) in failed {
-        println!("* Group '{group}' could not be deleted due to: {error}");
+        let reason = format!("Group '{group}' could not be deleted due to: {error}");
+        failure::defer(&reason, || output.line(format!("* {reason}")));
     }
     if !deleted.is_empty() {
-        println!("\nThese consumer groups were deleted successfully: {}", names(&deleted));
+        output.line(format!("\nThese consumer groups were deleted successfully: {names}"));
     }
     Ok(())
 }
@@ -299,7 +299,10 @@ async fn delete(cluster: &ClusterClient, args: &GroupsArgs) -> Result<(), Failur
 /// the coordinator.
 async fn deletion_error(cluster: &ClusterClient, group: &str, error: &ClientError) -> String {
     let code = ErrorCode::GroupAuthorizationFailed;
-    if error.code() != Some(code) || cluster.coordinator(group).await.is_ok() {
+    if !dialect::is_stock()
+        || error.code() != Some(code)
+        || cluster.coordinator(group).await.is_ok()
+    {
         return java::exception(error);
     }
     format!(
@@ -323,24 +326,40 @@ async fn delete_offsets(cluster: &ClusterClient, args: &GroupsArgs) -> Result<()
                 (partition, outcome.err().map(|e| java::exception(&e)))
             }));
             if failed {
-                args.output.line(
+                args.output.stock_line(
                     "\nError: Encountered some partition-level error, see the follow-up details.",
-                )
-            } else {
+                );
+            } else if dialect::is_stock() || outcomes.values().all(Option::is_none) {
                 args.output
-                    .line(format!("Request succeeded for deleting offsets from group {group}."))
+                    .line(format!("Request succeeded for deleting offsets from group {group}."));
             }
         }
         Err(error) => {
-            args.output.line(format!("\nError: {}", java::message(&error)));
+            args.output.stock_line(format!("\nError: {}", java::message(&error)));
             let refused = partitions.into_iter();
             outcomes.extend(refused.map(|partition| (partition, Some(java::exception(&error)))));
         }
     }
-    if args.output.is_json() {
+    print_deletions(outcomes, args.output);
+    Ok(())
+}
+
+/// Prints the outcome for each partition, where the partition -1 stands for a whole topic.
+fn print_deletions(mut outcomes: BTreeMap<TopicPartition, Option<String>>, output: Output) {
+    for ((topic, index), error) in &outcomes {
+        let Some(error) = error else { continue };
+        let name = if *index < 0 { topic.clone() } else { format!("{topic}-{index}") };
+        failure::defer(format!("Cannot delete the offset of {name}: {error}"), || {});
+    }
+    if output.is_json() {
         let rows = outcomes.iter().map(|((topic, index), error)| json!({"topic": topic, "partition": (*index >= 0).then_some(index), "error": error}));
-        args.output.json(&Value::from_iter(rows));
-        return Ok(());
+        return output.json(&Value::from_iter(rows));
+    }
+    if !dialect::is_stock() {
+        outcomes.retain(|_, error| error.is_none());
+        if outcomes.is_empty() {
+            return;
+        }
     }
     let mut table = Table::new(&["TOPIC", "PARTITION", "STATUS"]);
     for ((topic, partition), error) in outcomes {
@@ -355,7 +374,6 @@ async fn delete_offsets(cluster: &ClusterClient, args: &GroupsArgs) -> Result<()
         table.row([topic, partition, status]);
     }
     print!("\n{}", table.spaced(&[15, 10, 15]));
-    Ok(())
 }
 
 /// The partitions that arguments like `t` and `t:0,1` name; topics that are not there go to `missing`.

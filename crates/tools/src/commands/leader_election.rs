@@ -11,7 +11,8 @@ use serde_json::json;
 
 use crate::admin::{duplicates, exactly_one, exclude, join, partition_name, read_json, refuse_if};
 use crate::connect::Bootstrap;
-use crate::failure::Failure;
+use crate::dialect;
+use crate::failure::{self, Failure};
 use crate::java;
 use crate::output::Output;
 
@@ -89,7 +90,7 @@ pub async fn run(mut args: LeaderElectionArgs) -> Result<(), Failure> {
         }
         Err(error) => return Err(Failure::new(java::execution_exception(&error))),
     };
-    args.output.line(why);
+    args.output.stock_line(why);
     Err(Failure::new(why))
 }
 
@@ -152,12 +153,14 @@ fn report(election: &str, results: &PartitionResults, output: Output) -> Result<
     }
     let mut errors = Vec::new();
     for (name, error) in failed {
-        output.line(format!(
+        let reason = format!(
             "Error completing {election} for partition: {name}: {}",
             java::exception(error)
-        ));
+        );
+        failure::defer(&reason, || output.line(&reason));
         errors.push(json!({"partition": name, "error": java::message(error)}));
     }
     output.json(&json!({"elected": elected, "notNeeded": not_needed, "failed": errors}));
-    refuse_if(!errors.is_empty(), format!("{} replica(s) could not be elected", errors.len()))
+    let is_summed_up = !errors.is_empty() && dialect::is_stock();
+    refuse_if(is_summed_up, format!("{} replica(s) could not be elected", errors.len()))
 }

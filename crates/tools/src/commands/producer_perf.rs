@@ -17,7 +17,8 @@ use millrace_host::Mutex;
 
 use crate::client_options::span;
 use crate::connect::Bootstrap;
-use crate::failure::Failure;
+use crate::dialect;
+use crate::failure::{self, Failure};
 use crate::java;
 use crate::measure::Throttle;
 use crate::output::Output;
@@ -79,7 +80,7 @@ pub struct ProducerPerfArgs {
 /// Runs the command until every record has its outcome.
 pub async fn run(args: ProducerPerfArgs) -> Result<(), Failure> {
     if let Some(mistake) = args.mistake() {
-        return Err(Failure::new(format!("kafka-producer-perf-test: error: {mistake}")));
+        return Err(Failure::new(mistake).with_stock_prefix("kafka-producer-perf-test: error: "));
     }
     let payloads = Payloads::new(&args.payload, args.output)?;
     let (cluster, producer, transaction_length) = connect(&args).await?;
@@ -107,6 +108,9 @@ pub async fn run(args: ProducerPerfArgs) -> Result<(), Failure> {
     written?;
     let requests = args.print_metrics.then(|| producer.totals());
     load.stats.lock().print_summary(requests, cluster.client_id());
+    if load.stats.lock().has_failures() {
+        failure::defer("Some records were not written.", || {});
+    }
     stop.verdict()
 }
 
@@ -120,7 +124,10 @@ impl ProducerPerfArgs {
         } else if self.warmup_records >= self.num_records {
             "The value for --warmup-records must be strictly fewer than the number of records in \
              the test, --num-records."
-        } else if self.bootstrap.bootstrap_server.is_none() && !has_properties {
+        } else if self.bootstrap.bootstrap_server.is_none()
+            && !has_properties
+            && dialect::is_stock()
+        {
             "At least one of --bootstrap-server, --command-property, --producer-props, \
              --producer.config or --command-config must be specified."
         } else if lists == [true, true] {

@@ -77,8 +77,8 @@ pub async fn run(args: ReassignArgs) -> Result<(), Failure> {
     check(&args)?;
     let document = act(&args).await.map_err(|error| match error {
         AdminError::Refused(printed) if printed.message.is_empty() => printed,
-        AdminError::Refused(failure) => args.output.fail(format!("Error: {failure}")),
-        AdminError::Call(error) => args.output.fail(format!("Error: {}", java::exception(&error))),
+        AdminError::Refused(failure) => args.output.fail("Error: ", failure),
+        AdminError::Call(error) => args.output.fail("Error: ", java::exception(&error)),
     })?;
     args.output.json(&document);
     Ok(())

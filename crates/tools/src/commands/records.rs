@@ -10,7 +10,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::connect::Bootstrap;
-use crate::failure::Failure;
+use crate::failure::{self, Failure};
 use crate::java;
 use crate::output::Output;
 use crate::progress::Progress;
@@ -34,7 +34,10 @@ pub struct RecordsArgs {
 
 /// Runs `millrace records`.
 pub async fn run(args: RecordsArgs) -> Result<(), Failure> {
-    let mut wanted = parse(&text_file::read(&args.offset_json_file)?)?;
+    let file = &args.offset_json_file;
+    let mut wanted = parse(&text_file::read(file)?).map_err(|failure| {
+        Failure::new(format!("{}: {failure}", file.display())).or_stock(|_| failure)
+    })?;
     java::sort_as_hash_map(&mut wanted, |(topic, index, _)| java::partition_hash(topic, *index));
     let cluster = args.bootstrap.cluster("records")?;
     args.output.line("Executing records delete operation");
@@ -44,10 +47,15 @@ pub async fn run(args: RecordsArgs) -> Result<(), Failure> {
     for (topic, partition, offset) in wanted {
         let low = cluster.delete_records(&topic, partition, offset).await;
         let low = low.map(Offset::get).map_err(|error| java::exception(&error));
-        text += &match &low {
-            Ok(low) => format!("\npartition: {topic}-{partition}\tlow_watermark: {low}"),
-            Err(error) => format!("\npartition: {topic}-{partition}\terror: {error}"),
-        };
+        let name = format!("{topic}-{partition}");
+        match &low {
+            Ok(low) => text += &format!("\npartition: {name}\tlow_watermark: {low}"),
+            Err(error) => {
+                failure::defer(format!("Cannot delete records of {name}: {error}"), || {
+                    text += &format!("\npartition: {name}\terror: {error}");
+                })
+            }
+        }
         documents.push(json!({
             "topic": topic,
             "partition": partition,
@@ -63,6 +71,19 @@ pub async fn run(args: RecordsArgs) -> Result<(), Failure> {
 
 type Wanted = Vec<(String, i32, Offset)>;
 
+/// The file, without its version.
+#[derive(Deserialize)]
+struct Listed {
+    partitions: Vec<Entry>,
+}
+
+#[derive(Deserialize)]
+struct Entry {
+    topic: String,
+    partition: i32,
+    offset: i64,
+}
+
 /// Reads the file's text; each partition may be named once.
 fn parse(text: &str) -> Result<Wanted, Failure> {
     let malformed =
@@ -75,23 +96,24 @@ fn parse(text: &str) -> Result<Wanted, Failure> {
         let given = root.get("version").map(Value::to_string).unwrap_or_default();
         return Err(Failure::new(format!("Not supported version field value {given}")));
     }
-    let partitions = root.get("partitions").and_then(Value::as_array);
-    let partitions = partitions.ok_or_else(|| Failure::new("Missing partitions field"))?;
+    if !root.get("partitions").is_some_and(Value::is_array) {
+        return Err(Failure::new("Missing partitions field"));
+    }
+    let listed = Listed::deserialize(&root).map_err(|error| {
+        // Only an error in reading the text has a line.
+        let placed = Listed::deserialize(&mut serde_json::Deserializer::from_str(text)).err();
+        let why = placed.unwrap_or(error);
+        let needs = "a partition needs a topic, a partition and an offset";
+        Failure::new(format!("{why}; {needs}")).or_stock(|_| malformed(&format!("{needs}: {why}")))
+    })?;
     let mut wanted = Wanted::new();
     let mut once = BTreeSet::new();
     let mut twice = BTreeSet::new();
-    for entry in partitions {
-        let number = |name: &str| entry.get(name).and_then(Value::as_i64);
-        let topic = entry.get("topic").and_then(Value::as_str);
-        let partition = number("partition").and_then(|number| i32::try_from(number).ok());
-        let (Some(topic), Some(partition), Some(offset)) = (topic, partition, number("offset"))
-        else {
-            return Err(malformed("a partition needs a topic, a partition and an offset"));
-        };
-        if !once.insert((topic, partition)) {
+    for Entry { topic, partition, offset } in listed.partitions {
+        if !once.insert((topic.clone(), partition)) {
             twice.insert(format!("{topic}-{partition}"));
         }
-        wanted.push((topic.to_owned(), partition, Offset(offset)));
+        wanted.push((topic, partition, Offset(offset)));
     }
     if !twice.is_empty() {
         let twice = twice.into_iter().collect::<Vec<_>>().join(",");
@@ -120,6 +142,9 @@ mod tests {
         let refused = parse(again).expect_err("it names a partition twice");
         assert!(refused.message.ends_with("duplicate topic partitions: a-1"));
         assert!(parse(r#"{"partitions": [{"topic": "a"}]}"#).is_err());
+        let misspelt = "{\"partitions\": [\n{\"topic\": \"a\", \"partition\": 1, \"ofset\": 1}]}";
+        let refused = parse(misspelt).expect_err("it lacks the offset");
+        assert!(refused.message.contains("missing field `offset` at line 2"), "{refused}");
         assert!(parse(r#"{"version": 2, "partitions": []}"#).is_err());
     }
 }

@@ -44,8 +44,8 @@ const IDLE_PAUSE: Duration = Duration::from_millis(100);
 #[derive(Args, Debug)]
 pub struct ReplicaVerificationArgs {
     /// The brokers to ask first
-    #[arg(long, visible_alias = "bootstrap-server", value_name = "HOST:PORT,...")]
-    broker_list: String,
+    #[arg(long, visible_alias = "bootstrap-server", value_name = "HOST:PORT,...", required = true)]
+    broker_list: Option<String>,
     /// A properties file for the client: security.protocol, ssl.*, sasl.*, ...
     #[arg(long, value_name = "FILE")]
     command_config: Option<PathBuf>,
@@ -95,11 +95,11 @@ pub async fn run(args: ReplicaVerificationArgs) -> Result<(), Failure> {
     let has_port = |address: &str| {
         address.trim().rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok())
     };
-    if !args.broker_list.split_terminator(',').all(has_port) {
+    if !args.broker_list.iter().flat_map(|list| list.split_terminator(',')).all(has_port) {
         return Err(Failure::new("Please provide valid host:port like host1:9091,host2:9092"));
     }
     let bootstrap = Bootstrap {
-        bootstrap_server: Some(args.broker_list.clone()),
+        bootstrap_server: args.broker_list.clone(),
         command_config: args.command_config.clone(),
     };
     let cluster = bootstrap.cluster("replica-verification")?;
@@ -147,9 +147,10 @@ async fn find_partitions(
     }
     if partitions.is_empty() {
         return Err(Failure::new(
-            "ERROR No topics found. [topics-include] if specified, is either filtering out all \
-             topics or there is no topic.",
-        ));
+            "No topics found. [topics-include] if specified, is either filtering out all topics or \
+             there is no topic.",
+        )
+        .with_stock_prefix("ERROR "));
     }
     Ok(partitions)
 }

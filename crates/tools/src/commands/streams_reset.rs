@@ -12,7 +12,7 @@ use regex::Regex;
 use serde_json::json;
 
 use crate::connect::Bootstrap;
-use crate::failure::Failure;
+use crate::failure::{self, Failure};
 use crate::output::Output;
 use crate::progress::Progress;
 use crate::{java, plan_file};
@@ -75,8 +75,11 @@ pub async fn run(mut args: StreamsResetArgs) -> Result<(), Failure> {
     let cluster = bootstrap.cluster("streams-application-reset")?;
     match reset(&cluster, &args).await {
         Ok(missing) if missing.is_empty() => Ok(()),
-        Ok(_) => Err(Failure::silent(1)),
-        Err(failure) => Err(Failure::new(format!("ERROR: {failure}"))),
+        Ok(missing) => {
+            let reason = format!("These topics do not exist: {}", java::list(missing));
+            Err(Failure::new(reason).or_stock(|_| Failure::silent(1)))
+        }
+        Err(failure) => Err(failure.with_stock_prefix("ERROR: ")),
     }
 }
 
@@ -152,11 +155,12 @@ fn internal_topics(args: &StreamsResetArgs, existing: &[String]) -> Result<Vec<S
         !is_given && topic.starts_with(&prefix) && ending.is_match(topic)
     });
     if !args.internal_topics.iter().all(|topic| inferred.contains(topic)) {
-        return Err(Failure::new(
-            "java.lang.IllegalArgumentException: Invalid topic specified in the --internal-topics \
-             option. Ensure that the topics specified are all internal topics. Do a dry run without \
-             the --internal-topics option to see the list of all internal topics that can be deleted.",
-        ));
+        return Err(Failure::new(java::with_class(
+            "java.lang.IllegalArgumentException",
+            "Invalid topic specified in the --internal-topics option. Ensure that the topics \
+             specified are all internal topics. Do a dry run without the --internal-topics option to \
+             see the list of all internal topics that can be deleted.",
+        )));
     }
     Ok(if args.internal_topics.is_empty() { inferred } else { args.internal_topics.clone() })
 }
@@ -166,12 +170,13 @@ async fn delete(cluster: &ClusterClient, topics: &[String]) -> Result<(), Failur
     let mut outcome = Ok(());
     for topic in topics {
         if let Err(error) = cluster.delete_topic(topic).await {
-            progress.suspend(|| {
-                eprintln!("ERROR: deleting topic {topic}\n{}", java::exception(&error))
+            let error = java::exception(&error);
+            failure::defer(format!("Cannot delete the topic {topic}: {error}"), || {
+                progress.suspend(|| eprintln!("ERROR: deleting topic {topic}\n{error}"));
+                outcome = Err(Failure::new(
+                    "java.lang.RuntimeException: Encountered an error deleting one or more topics",
+                ));
             });
-            outcome = Err(Failure::new(
-                "java.lang.RuntimeException: Encountered an error deleting one or more topics",
-            ));
         }
         progress.advance(1);
     }

@@ -10,6 +10,7 @@ use millrace_client::{ClientError, ClusterClient, NewTopic};
 use millrace_model::{BrokerId, ErrorCode, TopicId};
 use serde_json::json;
 
+use crate::admin::not_a_number;
 use crate::connect::Bootstrap;
 use crate::failure::Failure;
 use crate::java;
@@ -105,8 +106,8 @@ impl From<Failure> for Error {
     }
 }
 
-/// Runs the command. As in the stock tool, an error goes to standard output, and with the class of
-/// its exception to standard error.
+/// Runs the command. In Kafka's dialect an error goes to standard output, and with the class of its
+/// exception to standard error.
 pub async fn run(args: TopicsArgs) -> Result<(), Failure> {
     let action = args.action.name()?;
     if !args.delete_config.is_empty() {
@@ -124,8 +125,10 @@ pub async fn run(args: TopicsArgs) -> Result<(), Failure> {
         Err(Error::Cluster(error)) => (java::message(&error), java::exception(&error)),
         Err(Error::Arguments(failure)) => (failure.message.clone(), failure.message),
     };
-    args.output.line(format!("Error while executing topic command : {message}"));
-    Err(Failure::new(format!("ERROR {logged}")))
+    Err(Failure::new(logged).or_stock(|logged| {
+        args.output.line(format!("Error while executing topic command : {message}"));
+        logged.with_stock_prefix("ERROR ")
+    }))
 }
 
 impl Action {
@@ -283,9 +286,7 @@ pub fn parse_configs(given: &[String]) -> Result<BTreeMap<String, String>, Failu
 }
 
 fn parse_assignment(text: &str) -> Result<Vec<Vec<BrokerId>>, Failure> {
-    let broker = |id: &str| {
-        id.parse().map(BrokerId).map_err(|_| Failure::new(format!("For input string: \"{id}\"")))
-    };
+    let broker = |id: &str| id.parse().map(BrokerId).map_err(|_| not_a_number(id));
     let mut assignment: Vec<Vec<BrokerId>> = Vec::new();
     for (index, brokers) in text.split_terminator(',').enumerate() {
         let replicas: Vec<BrokerId> =
@@ -324,7 +325,12 @@ async fn matching(cluster: &ClusterClient, args: &TopicsArgs) -> Result<Vec<Stri
     let wanted = id.map(|id| format!("TopicId '{id}'"));
     match wanted.or_else(|| args.topic.as_ref().map(|topic| format!("Topic '{topic}'"))) {
         Some(wanted) if names.is_empty() && !args.if_exists && !args.action.list => {
-            Err(Failure::new(format!("{wanted} does not exist as expected")).into())
+            // The user knows the name without the escapes of a regular expression.
+            let name = wanted.replace("\\.", ".");
+            let own = Failure::new(format!("{name} does not exist; see `millrace topics list`."));
+            Err(own
+                .or_stock(|_| Failure::new(format!("{wanted} does not exist as expected")))
+                .into())
         }
         _ => Ok(names),
     }

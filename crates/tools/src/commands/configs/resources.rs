@@ -41,9 +41,12 @@ pub async fn describe(
         Some(name) => {
             check_name(kind, name)?;
             if !all && !existing(cluster, kind).await?.contains(name) {
-                output.note(format!(
-                    "The {singular} '{name}' doesn't exist and doesn't have dynamic config."
-                ));
+                output.fail_later(
+                    "",
+                    format!(
+                        "The {singular} '{name}' doesn't exist and doesn't have dynamic config."
+                    ),
+                );
                 return Ok(json!([]));
             }
             vec![name.clone()]

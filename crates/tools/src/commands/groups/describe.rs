@@ -9,7 +9,7 @@ use millrace_model::special_timestamps::LATEST;
 use serde_json::{Value, json};
 
 use super::{GroupsArgs, MISSING, java_failure, wanted};
-use crate::failure::Failure;
+use crate::failure::{self, Failure};
 
 pub(super) async fn describe(cluster: &ClusterClient, args: &GroupsArgs) -> Result<(), Failure> {
     let mut documents = Vec::new();
@@ -74,7 +74,10 @@ fn document(group: &GroupDescription, rows: &[Row]) -> Value {
 fn tell_state(group: &GroupDescription, rows: usize) -> bool {
     let id = &group.id;
     match group.state.as_str() {
-        "Dead" => println!("\nError: Consumer group '{id}' does not exist."),
+        "Dead" => {
+            let reason = format!("Consumer group '{id}' does not exist.");
+            failure::defer(&reason, || println!("\nError: {reason}"));
+        }
         "Empty" => eprintln!("\nConsumer group '{id}' has no active members."),
         "Stable" => {}
         _ => eprintln!("\nWarning: Consumer group '{id}' is rebalancing."),

@@ -128,8 +128,7 @@ pub async fn run_all(args: AllGroupsArgs) -> Result<(), Failure> {
     };
     let cluster = args.bootstrap.cluster("groups")?;
     let mut groups = cluster.list_groups(&[], &[]).await.map_err(|error| {
-        args.output
-            .fail(format!("Error while executing groups command : {}", java::message(&error)))
+        args.output.fail("Error while executing groups command : ", java::message(&error))
     })?;
     groups.retain(|group| {
         let kind = type_name(&group.kind);

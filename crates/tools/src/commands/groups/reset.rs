@@ -8,6 +8,7 @@ use millrace_model::special_timestamps::{EARLIEST, LATEST};
 use serde_json::json;
 
 use super::{GroupsArgs, TOLD, java_failure, partitions_of, wanted};
+use crate::dialect;
 use crate::failure::Failure;
 use crate::java;
 use crate::output::Output;
@@ -41,10 +42,11 @@ pub(super) async fn reset(cluster: &ClusterClient, args: &GroupsArgs) -> Result<
             Err(error) => return Err(java_failure(&error)),
         };
         if !matches!(state.as_str(), "Empty" | "Dead") {
-            args.output.note(format!(
-                "\nError: Assignments can only be reset if the group '{group}' is inactive, but the \
-                 current state is {state}."
-            ));
+            let reason = format!(
+                "Assignments can only be reset if the group '{group}' is inactive, but the current \
+                 state is {state}."
+            );
+            args.output.fail_later("\nError: ", reason);
             plans.insert(group, Plan::new());
             continue;
         }
@@ -55,7 +57,8 @@ pub(super) async fn reset(cluster: &ClusterClient, args: &GroupsArgs) -> Result<
                 within_range(cluster, plan).await?
             }
             Some(None) => {
-                args.output.note(format!("\nError: No reset plan for group {group} found"));
+                args.output
+                    .fail_later("\nError: ", format!("No reset plan for group {group} found"));
                 Plan::new()
             }
         };
@@ -74,7 +77,7 @@ pub(super) async fn reset(cluster: &ClusterClient, args: &GroupsArgs) -> Result<
     } else if args.reset.export {
         let csv = plan_file::to_csv(&plans, args.group.len() != 1);
         println!("{}", csv.map_err(|error| Failure::new(error.to_string()))?);
-    } else {
+    } else if dialect::is_stock() || plans.values().any(|plan| !plan.is_empty()) {
         print(&plans);
     }
     Ok(())
@@ -203,11 +206,13 @@ async fn check_partitions(
     Ok(())
 }
 
-/// The failure for an error about a topic. Kafka's sentence does not name the topic, so a line on
-/// standard error does.
+/// The failure for an error about a topic. Kafka's sentence does not name the topic, so in that
+/// dialect a line on standard error does.
 fn of_topic(topic: &str, error: &ClientError) -> Failure {
-    eprintln!("ERROR topic {topic:?}: {error}");
-    Failure::new(java::message(error)).with_exit_code(TOLD)
+    Failure::new(format!("topic {topic:?}: {error}")).or_stock(|named| {
+        eprintln!("ERROR {named}");
+        Failure::new(java::message(error)).with_exit_code(TOLD)
+    })
 }
 
 async fn at(

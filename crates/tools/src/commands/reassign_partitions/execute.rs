@@ -66,7 +66,7 @@ pub async fn start(
     plan.check_executable()?;
     let active = cluster.list_reassignments().await?;
     if !args.additional && !active.is_empty() {
-        return Err(output.fail(ALREADY_ACTIVE).into());
+        return Err(output.fail("", ALREADY_ACTIVE).into());
     }
     if let Some(id) = plan.brokers().difference(&cluster.node_ids().await?).next() {
         return Err(Failure::new(format!("Unknown broker id {id}")).into());
@@ -90,7 +90,9 @@ pub async fn start(
         output.line(format!("Successfully started partition reassignment{ending} for {names}"));
         move_logs(cluster, plan.log_dirs.clone(), timeout, output).await
     } else {
-        Err(output.fail(format!("Error reassigning partition(s):\n{}", errors.join("\n"))).into())
+        Err(output
+            .fail("", format!("Error reassigning partition(s):\n{}", errors.join("\n")))
+            .into())
     };
     // Some moves may have begun, so the operator needs the rollback also after an error.
     outcome.inspect_err(|_| output.json(&document))?;
@@ -112,7 +114,7 @@ pub async fn cancel(
         let ending = plural(errors.len());
         let errors = errors.join("\n");
         return Err(output
-            .fail(format!("Error cancelling partition reassignment{ending} for:\n{errors}"))
+            .fail("", format!("Error cancelling partition reassignment{ending} for:\n{errors}"))
             .into());
     }
     if cancelled.is_empty() {
@@ -220,7 +222,7 @@ async fn move_logs(
             let line = format!(
                 "Timed out before log directory move{ending} could be started for: {names}"
             );
-            return Err(progress.suspend(|| output.fail(line)).into());
+            return Err(progress.suspend(|| output.fail("", line)).into());
         }
         tokio::time::sleep(RETRY_PAUSE).await;
     }
@@ -245,9 +247,13 @@ async fn try_moves(
                 }
                 Err(error) if error.code() == Some(ErrorCode::ReplicaNotAvailable) => {}
                 Err(error) => {
-                    eprintln!("ERROR {path} on broker {broker}: {}", java::exception(&error));
+                    let cause = format!("{path} on broker {broker}: {}", java::exception(&error));
                     let text = format!("Failed to alter dir for {replica}");
-                    return Err(Failure::new(text).into());
+                    let failure = Failure::new(format!("{text}: {cause}")).or_stock(|_| {
+                        eprintln!("ERROR {cause}");
+                        Failure::new(text)
+                    });
+                    return Err(failure.into());
                 }
             }
         }

@@ -26,13 +26,13 @@ pub(super) async fn ensure_none(
         let shown = |GroupMember { id, client_id, host, .. }| {
             format!("(memberId={id}, clientId={client_id}, host={host})")
         };
-        return Err(Failure::new(format!(
-            "java.lang.IllegalStateException: Consumer group '{group}' is still active and has \
-             following members: {}. Make sure to stop all running application instances before \
-             running the reset tool. You can use option '--force' to remove active members from the \
-             group.",
+        let reason = format!(
+            "Consumer group '{group}' is still active and has following members: {}. Make sure to \
+             stop all running application instances before running the reset tool. You can use \
+             option '--force' to remove active members from the group.",
             java::list(members.into_iter().map(shown))
-        )));
+        );
+        return Err(Failure::new(java::with_class("java.lang.IllegalStateException", reason)));
     }
     args.output.line(format!("Force deleting all active members in the group: {group}"));
     if !args.dry_run {

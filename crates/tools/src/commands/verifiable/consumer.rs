@@ -11,7 +11,7 @@ use millrace_model::ErrorCode;
 
 use super::events::{Consumed, Event, Partition, Position, Record, progress, text};
 use crate::connect::Bootstrap;
-use crate::failure::Failure;
+use crate::failure::{self, Failure};
 use crate::java;
 use crate::output::Output;
 use crate::properties::warn_of_options;
@@ -77,8 +77,10 @@ pub async fn run(args: VerifiableConsumerArgs) -> Result<(), Failure> {
     let stop = Stop::on_signal();
     Event::StartupComplete.print();
     if let Err(error) = Box::pin(read(&mut reader, &args, &stop)).await {
-        eprintln!("ERROR Error during processing, terminating consumer process:");
-        eprintln!("{}", java::exception(&error));
+        let reason = java::exception(&error);
+        failure::defer(&reason, || {
+            eprintln!("ERROR Error during processing, terminating consumer process:\n{reason}");
+        });
     }
     let is_stopped = stop.is_set();
     if is_stopped {
