@@ -9,6 +9,7 @@
 
 mod api;
 mod broker;
+mod check;
 mod concurrency;
 mod error;
 mod http;
@@ -23,6 +24,7 @@ mod state;
 mod stores;
 
 pub use broker::{Broker, KafkaListener, Restriction};
+pub use check::{obstacles, try_port};
 pub use listener::Console;
 pub use millrace_client::admin::configs::ConfigKind;
 pub use settings::LISTENER;
