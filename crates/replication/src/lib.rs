@@ -45,5 +45,5 @@ pub use replica::{
     Acks, DeleteFailure, FetchIsolation, OffsetsView, ReadRequest, ReadResult, Replica,
 };
 pub use replicas::{ClusterView, Events, Replicas};
-pub use traffic::{TopicTraffic, TrafficTotals};
+pub use traffic::{RecentTraffic, TopicTraffic, TrafficTotals};
 pub use waiting::Waiter;

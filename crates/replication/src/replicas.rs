@@ -17,7 +17,7 @@ use crate::metrics::ReplicationMetrics;
 use crate::options::{AssignedReplica, ReplicaOptions, ThrottleRates};
 use crate::replica::{Actions, Replica, succession};
 use crate::shared::ReplicationContext;
-use crate::traffic::TrafficTotals;
+use crate::traffic::RecentTraffic;
 use crate::{remote_high_watermarks, service};
 
 /// The brokers as the newest image shows them, and this one as the controller registered it.
@@ -266,7 +266,7 @@ impl Replicas {
     }
 
     /// The topics that clients have lately written or read here, by name.
-    pub fn active_topics(&self) -> Vec<(TopicName, TrafficTotals)> {
+    pub fn active_topics(&self) -> Vec<(TopicName, RecentTraffic)> {
         self.0.traffic.lock().active(self.0.host.clock.now())
     }
 

@@ -20,6 +20,7 @@ pub struct TopicTraffic {
     produced_bytes: AtomicU64,
     produced_records: AtomicU64,
     fetched_bytes: AtomicU64,
+    fetched_records: AtomicU64,
     mark: Arc<AtomicBool>,
 }
 
@@ -32,6 +33,17 @@ pub struct TrafficTotals {
     pub produced_records: u64,
     /// Bytes of batches for consumers.
     pub fetched_bytes: u64,
+    /// Records in the batches for consumers.
+    pub fetched_records: u64,
+}
+
+/// The counters of a topic that is not idle.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RecentTraffic {
+    /// The present totals.
+    pub totals: TrafficTotals,
+    /// The totals while the topic was last idle.
+    pub earlier: TrafficTotals,
 }
 
 impl TopicTraffic {
@@ -43,8 +55,9 @@ impl TopicTraffic {
     }
 
     /// A consumer was given batches.
-    pub fn fetched(&self, bytes: u64) {
+    pub fn fetched(&self, bytes: u64, records: u64) {
         self.fetched_bytes.fetch_add(bytes, Relaxed);
+        self.fetched_records.fetch_add(records, Relaxed);
         self.mark.store(true, Release);
     }
 
@@ -53,6 +66,7 @@ impl TopicTraffic {
             produced_bytes: self.produced_bytes.load(Relaxed),
             produced_records: self.produced_records.load(Relaxed),
             fetched_bytes: self.fetched_bytes.load(Relaxed),
+            fetched_records: self.fetched_records.load(Relaxed),
         }
     }
 }
@@ -61,7 +75,7 @@ impl TopicTraffic {
 #[derive(Default)]
 pub(crate) struct Traffic {
     by_mark: BTreeMap<u16, (Arc<AtomicBool>, BTreeMap<TopicId, Entry>)>,
-    active: BTreeMap<TopicName, (TrafficTotals, Instant)>,
+    active: BTreeMap<TopicName, (RecentTraffic, Instant)>,
 }
 
 struct Entry {
@@ -86,6 +100,7 @@ impl Traffic {
                 produced_bytes: Default::default(),
                 produced_records: Default::default(),
                 fetched_bytes: Default::default(),
+                fetched_records: Default::default(),
                 mark,
             };
             let seen = TrafficTotals::default();
@@ -107,16 +122,19 @@ impl Traffic {
     }
 
     /// The topics whose totals have grown within [`METRICS_IDLE_AFTER`], by name.
-    pub(crate) fn active(&mut self, now: Instant) -> Vec<(TopicName, TrafficTotals)> {
+    pub(crate) fn active(&mut self, now: Instant) -> Vec<(TopicName, RecentTraffic)> {
         let marked = self.by_mark.values_mut().filter(|(mark, _)| mark.swap(false, Acquire));
         for entry in marked.flat_map(|(_, topics)| topics.values_mut()) {
             let totals = entry.counters.totals();
-            if std::mem::replace(&mut entry.seen, totals) != totals {
-                self.active.insert(entry.name.clone(), (totals, now));
+            let seen = std::mem::replace(&mut entry.seen, totals);
+            if seen != totals {
+                let known = self.active.get(&entry.name);
+                let earlier = known.map_or(seen, |(recent, _)| recent.earlier);
+                self.active.insert(entry.name.clone(), (RecentTraffic { totals, earlier }, now));
             }
         }
         self.active.retain(|_, (_, at)| now - *at < METRICS_IDLE_AFTER);
-        self.active.iter().map(|(name, (totals, _))| (name.clone(), *totals)).collect()
+        self.active.iter().map(|(name, (recent, _))| (name.clone(), *recent)).collect()
     }
 }
 
@@ -136,13 +154,15 @@ mod tests {
         let replicas = [(); 2].map(|()| traffic.add_replica(busy, &name("busy")));
         traffic.add_replica(idle, &name("idle"));
         replicas.iter().for_each(|counters| counters.produced(10, 1));
-        let totals = TrafficTotals { produced_bytes: 20, produced_records: 2, fetched_bytes: 0 };
-        assert_eq!(traffic.active(start), [(name("busy"), totals)]);
+        let earlier = TrafficTotals::default();
+        let totals = TrafficTotals { produced_bytes: 20, produced_records: 2, ..earlier };
+        assert_eq!(traffic.active(start), [(name("busy"), RecentTraffic { totals, earlier })]);
         let later = start + METRICS_IDLE_AFTER;
         assert_eq!(traffic.active(later), []);
         traffic.remove_replica(busy);
-        replicas[0].fetched(5);
-        assert_eq!(traffic.active(later)[0].1, TrafficTotals { fetched_bytes: 5, ..totals });
+        replicas[0].fetched(5, 1);
+        let grown = TrafficTotals { fetched_bytes: 5, fetched_records: 1, ..totals };
+        assert_eq!(traffic.active(later)[0].1, RecentTraffic { totals: grown, earlier: totals });
         traffic.remove_replica(busy);
         assert_eq!(traffic.active(later), []);
     }

@@ -3,6 +3,7 @@
 //! Probes need no credential. With `millrace.http.token` everything else does. Without it a secured
 //! node shows no names of groups and topics, which its Kafka listeners would not show either.
 
+pub mod activity;
 pub(crate) mod agent;
 mod connections;
 pub mod console;

@@ -5,7 +5,7 @@
 //! | layer, from the top | holds |
 //! |---|---|
 //! | [`broker`] | the start and the stop of a node, and what follows each new image of the cluster |
-//! | [`http`] | health checks, the page for Prometheus, and the agent for Strimzi |
+//! | [`http`] | health checks, the page for Prometheus, counters for the console, and the agent for Strimzi |
 //! | `listener` | accepts connections, and logs clients and nodes in |
 //! | [`api`] | the table of Kafka APIs, and one file for each |
 //! | [`node`] | the state that handlers and tasks share |

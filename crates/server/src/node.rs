@@ -12,6 +12,7 @@ use millrace_metadata::{Broker, Image, Listener};
 use millrace_model::{BrokerId, ImageVersion, Incarnation};
 use millrace_quorum::{ControllerSession, Quorum};
 use millrace_replication::Replicas;
+use millrace_rpc::PeerChannels;
 use millrace_storage::Store;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -94,6 +95,8 @@ pub struct BrokerServices {
     pub producer_ids: ProducerIds,
     /// The coordinators of groups and transactions.
     pub coordinators: Coordinators,
+    /// The channels to other nodes.
+    pub(crate) channels: PeerChannels,
     /// Held while an internal topic is being made.
     pub(crate) internal_topic_creation: tokio::sync::Mutex<()>,
     /// The session with the controller; set when the broker begins to register.

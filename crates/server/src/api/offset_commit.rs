@@ -45,6 +45,7 @@ pub async fn handle(context: &Context, mut request: OffsetCommitRequest) -> Offs
     if request.topics.is_empty() {
         return OffsetCommitResponse { topics: refused, ..Default::default() };
     }
+    context.node.metrics.commit_received(&request.group_id, context.node.host.clock.now());
     let mut response = ask(context, request).await;
     merge(&mut refused, response.topics);
     response.topics = refused;

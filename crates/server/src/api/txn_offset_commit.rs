@@ -65,6 +65,7 @@ pub async fn handle(
     if open.is_empty() {
         return response;
     }
+    context.node.metrics.commit_received(&request.group_id, context.node.host.clock.now());
     match commit(context, request).await {
         Ok(decided) => {
             let decided = decided.topics.iter().flat_map(|topic| &topic.partitions);

@@ -76,6 +76,7 @@ pub(super) async fn open(
             replicas.clone(),
             resources.channels.clone(),
         ),
+        channels: resources.channels.clone(),
         internal_topic_creation: tokio::sync::Mutex::default(),
         store,
         replicas,

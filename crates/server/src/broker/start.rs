@@ -97,6 +97,8 @@ impl Broker {
             let replication = node.broker().replicas.routes().into_axum_router().reset_fallback();
             let coordinators = node.broker().coordinators.routes().into_axum_router();
             let routes = replication.merge(coordinators.reset_fallback());
+            let activity = http::activity::routes(&node).into_axum_router();
+            let routes = routes.merge(activity.reset_fallback());
             let routes = routes.merge(node.quorum.routes().into_axum_router());
             peers.push(serve(of_brokers, routes.into()));
             watchers::register(&resources, &node, clean_shutdown);

@@ -17,6 +17,7 @@ use millrace_model::BrokerId;
 use crate::node::Node;
 use crate::telemetry::metrics::PartitionHealth;
 use coordinators::Coordinators;
+pub(crate) use coordinators::high_watermarks;
 
 /// All metrics in Prometheus' text format. `with_names` adds the series that name topics, groups,
 /// users and clients.

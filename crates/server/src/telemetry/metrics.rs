@@ -4,6 +4,7 @@
 //! **A request that succeeds costs atomic additions only.** Rarer events take a lock.
 
 pub(crate) mod catalog;
+mod commits;
 mod fencings;
 mod groups;
 mod page;
@@ -21,10 +22,11 @@ use millrace_host::Mutex;
 use millrace_metadata::{Delta, Partition, Recovery};
 use millrace_model::ErrorCode;
 use millrace_protocol::api::ApiKey;
-use millrace_replication::TopicTraffic;
+use millrace_replication::{TopicTraffic, TrafficTotals};
 use tokio::time::Instant;
 
 use catalog::Metric;
+use commits::RecentCommits;
 use fencings::RecentFencings;
 use groups::GroupTotals;
 pub(crate) use page::{Labels, Page, to_text_format};
@@ -47,11 +49,14 @@ pub struct Metrics {
     produced_batches: AtomicU64,
     produced_records: AtomicU64,
     fetched_bytes: AtomicU64,
+    fetched_records: AtomicU64,
     fetched_partitions: AtomicU64,
     expired_fetches: AtomicU64,
     lost_brokers: AtomicU64,
     /// Which brokers were lost lately.
     pub(crate) fencings: Mutex<RecentFencings>,
+    /// Which groups have committed lately.
+    pub(crate) commits: Mutex<RecentCommits>,
     /// The health of the partitions at the last scrape. Scrapes take turns by its lock.
     pub(crate) partition_health: Arc<tokio::sync::Mutex<PartitionHealth>>,
     /// The counters of groups at the last scrape.
@@ -180,6 +185,17 @@ impl Metrics {
         self.fetched_bytes.fetch_add(bytes as u64, Relaxed);
     }
 
+    /// A consumer was given batches of one partition of `topic`.
+    pub fn records_fetched(&self, topic: &TopicTraffic, bytes: usize, records: u64) {
+        self.fetched_records.fetch_add(records, Relaxed);
+        topic.fetched(bytes as u64, records);
+    }
+
+    /// A client has sent offsets to commit for a group.
+    pub fn commit_received(&self, group: &str, now: Instant) {
+        self.commits.lock().note(group, now);
+    }
+
     /// A fetch has waited for its `min_bytes` in vain.
     pub fn fetch_expired(&self) {
         self.expired_fetches.fetch_add(1, Relaxed);
@@ -203,6 +219,16 @@ impl Metrics {
         for (_, broker) in lost {
             self.lost_brokers.fetch_add(1, Relaxed);
             self.fencings.lock().note(broker.id, now);
+        }
+    }
+
+    /// What clients have written and read of all topics.
+    pub(crate) fn traffic(&self) -> TrafficTotals {
+        TrafficTotals {
+            produced_bytes: self.produced_bytes.load(Relaxed),
+            produced_records: self.produced_records.load(Relaxed),
+            fetched_bytes: self.fetched_bytes.load(Relaxed),
+            fetched_records: self.fetched_records.load(Relaxed),
         }
     }
 

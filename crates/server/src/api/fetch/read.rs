@@ -146,9 +146,9 @@ fn answer(
         let PartitionRead { outcome, batches, bytes, reservation, .. } = read;
         let mut data =
             response::partition_data(target.requested.index, outcome, params.read_committed);
-        let Selection { parts, omitted, .. } = batches;
+        let Selection { parts, omitted, record_count, .. } = batches;
         if let (Ok(replica), 1..) = (&target.replica, bytes) {
-            replica.traffic().fetched(bytes as u64);
+            context.node.metrics.records_fetched(replica.traffic(), bytes, record_count);
         }
         data.records = Some(match target.replica {
             Ok(replica) if bytes >= MIN_SEGMENT_BYTES => {

@@ -132,7 +132,7 @@ fn write_drivers(drivers: &DriverMetrics, page: &mut Page) {
 }
 
 /// Reads the replicas here that are in sync, and asks each leader of the other partitions once.
-async fn high_watermarks(
+pub(crate) async fn high_watermarks(
     node: &Node,
     ids: BTreeSet<PartitionId>,
 ) -> BTreeMap<PartitionId, Option<Offset>> {

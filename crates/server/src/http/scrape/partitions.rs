@@ -45,7 +45,8 @@ fn write_replication(replicas: &Replicas, page: &mut Page) {
 }
 
 fn write_topics(replicas: &Replicas, store: &StoreMetrics, limit: usize, page: &mut Page) {
-    let mut active = replicas.active_topics();
+    let active = replicas.active_topics().into_iter();
+    let mut active = Vec::from_iter(active.map(|(topic, recent)| (topic, recent.totals)));
     active
         .sort_by_key(|(_, totals)| std::cmp::Reverse(totals.produced_bytes + totals.fetched_bytes));
     for (topic, totals) in active.iter().take(limit) {

@@ -50,6 +50,11 @@ impl RequestMetrics {
         }
     }
 
+    /// How long the answered requests took.
+    pub fn durations(&self) -> &Histogram {
+        &self.durations
+    }
+
     pub(super) fn write(&self, api: ApiKey, page: &mut Page) {
         let api = api.name();
         let answered = self.durations.count();

@@ -11,7 +11,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use millrace_model::Offset;
 use millrace_model::limits::{MAX_SKIPPED_BYTES, MIN_SKIPPED_BYTES};
-use millrace_protocol::batch::batches;
+use millrace_protocol::batch::{BatchHeader, batches};
 
 /// How much of one read an answer may take.
 #[derive(Clone, Copy)]
@@ -33,6 +33,8 @@ pub struct Selection {
     pub omitted: Vec<Range<usize>>,
     /// Whether one of the batches has a record.
     pub has_records: bool,
+    /// The records for a consumer in the batches, without the markers of transactions.
+    pub record_count: u64,
     /// If the read had only empty batches and more batches follow: the last of them.
     pub skipped: Option<Skipped>,
 }
@@ -57,10 +59,8 @@ impl Selection {
     pub fn for_consumer(parts: Vec<Bytes>, bounds: Bounds) -> Selection {
         let read_bytes = parts.iter().map(Bytes::len).sum();
         let fits = read_bytes <= bounds.max_bytes;
-        let has_no_empty_batch =
-            |part: &Bytes| batches(part).flatten().all(|batch| !batch.is_empty());
-        if fits && parts.iter().all(has_no_empty_batch) {
-            return Selection::of_all(parts);
+        if fits && let Some(record_count) = count_unless_one_is_empty(&parts) {
+            return Selection { record_count, ..Selection::of_all(parts) };
         }
         let mut selection = Selection::default();
         // Bytes that were taken, and their extent in the log.
@@ -94,6 +94,7 @@ impl Selection {
                 extent += header.size;
                 run.end = position;
                 selection.has_records |= !batch.is_empty();
+                selection.record_count += data_records(&header);
             }
             selection.push(part, run);
         }
@@ -120,6 +121,19 @@ impl Selection {
             _ => self.omitted.push(bytes),
         }
     }
+}
+
+/// The records of all batches; `None` if a batch is empty.
+fn count_unless_one_is_empty(parts: &[Bytes]) -> Option<u64> {
+    let all = parts.iter().flat_map(|part| batches(part).flatten());
+    let counts = all.map(|batch| {
+        (!batch.is_empty()).then(|| batch.header().map_or(0, |header| data_records(&header)))
+    });
+    counts.sum()
+}
+
+fn data_records(header: &BatchHeader) -> u64 {
+    if header.is_control() { 0 } else { header.record_count.try_into().unwrap_or(0) }
 }
 
 /// Bounds the reads that find only empty batches, for all partitions of a request together.
