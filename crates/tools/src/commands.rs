@@ -9,7 +9,7 @@ pub(crate) mod consume;
 pub(crate) mod consumer_perf;
 pub(crate) mod cub;
 pub(crate) mod delegation_tokens;
-pub(crate) mod doctor;
+pub mod doctor;
 pub(crate) mod e2e_latency;
 pub mod features;
 pub(crate) mod get_offsets;

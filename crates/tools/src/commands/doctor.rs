@@ -1,26 +1,32 @@
 //! `millrace doctor`: says what is wrong with a running cluster, worst first, and what helps. It
 //! changes nothing.
 //!
-//! [`gather`] asks the brokers for [`facts`]. The [`checks`] are pure functions from facts to
-//! findings, one finding for one cause.
+//! `gather` asks the brokers for `facts`. The `checks` are pure functions from facts to
+//! findings, one finding for one cause. The web console shows the same findings, through [`examine`].
 
 mod checks;
 mod facts;
 mod finding;
 mod gather;
 mod print;
+mod verdict;
 mod wording;
 
 use std::time::Duration;
 
 use clap::Args;
 
-use self::finding::{Check, Severity};
+use self::facts::Facts;
+use self::finding::{Check, Finding, Severity};
+use self::gather::Restraint;
+pub use self::verdict::{Scope, examine};
 use self::wording::Commands;
 use crate::connect::Bootstrap;
 use crate::explanation::connection_options;
 use crate::failure::Failure;
 use crate::output::Output;
+
+const DEFAULT_MAX_DELAY_SECONDS: u32 = 300;
 
 /// Find what is wrong with a cluster.
 #[derive(Args, Debug)]
@@ -29,7 +35,7 @@ pub struct DoctorArgs {
     #[command(flatten)]
     bootstrap: Bootstrap,
     /// How long a record may stay unread, a transaction open, or a rebalance under way
-    #[arg(long, value_name = "SECONDS", default_value_t = 300)]
+    #[arg(long, value_name = "SECONDS", default_value_t = DEFAULT_MAX_DELAY_SECONDS)]
     max_delay: u32,
     /// How long a broker may take for one answer
     #[arg(long, value_name = "MS", default_value_t = 3_000)]
@@ -46,19 +52,24 @@ pub async fn run(args: DoctorArgs) -> Result<(), Failure> {
     let timeout = Duration::from_millis(args.timeout.into());
     let cluster = args.bootstrap.cluster_within("doctor", Some(timeout))?;
     let commands = Commands(connection_options(&args.bootstrap, &cluster));
-    let facts = gather::facts(cluster, i64::from(args.max_delay) * 1_000).await?;
+    let facts = gather::facts(cluster, args.max_delay, Restraint::default()).await?;
     let mut findings = checks::all(&facts, &commands);
     findings.retain(|finding| !args.ignore.contains(&finding.check));
-    let (status, exit_code) = match findings.first().map(|worst| worst.severity) {
-        Some(Severity::Critical) => ("critical", 3),
-        Some(Severity::Warning) => ("warning", 2),
-        _ if !facts.unchecked.is_empty() => ("incomplete", 1),
-        _ => ("healthy", 0),
-    };
+    let (status, exit_code) = status(&facts, &findings);
     if args.output.is_json() {
         args.output.json(&print::document(&facts, &findings, status));
     } else {
         print::text(&facts, &findings);
     }
     if exit_code == 0 { Ok(()) } else { Err(Failure::silent(exit_code)) }
+}
+
+/// The verdict in one word, and its exit code.
+fn status(facts: &Facts, findings: &[Finding]) -> (&'static str, u8) {
+    match findings.first().map(|worst| worst.severity) {
+        Some(Severity::Critical) => ("critical", 3),
+        Some(Severity::Warning) => ("warning", 2),
+        _ if !facts.unchecked.is_empty() => ("incomplete", 1),
+        _ => ("healthy", 0),
+    }
 }

@@ -1,6 +1,6 @@
 //! Pure functions from the facts of a cluster to findings.
 
-mod causes;
+pub mod causes;
 mod faults;
 mod groups;
 mod leaders;

@@ -34,6 +34,8 @@ pub struct Facts {
     /// The finalized level of each feature that is on.
     pub features: BTreeMap<String, i16>,
     pub partitions: BTreeMap<TopicPartition, Partition>,
+    /// Whether a broker has listed all partitions that the client may describe.
+    pub has_partitions: bool,
     pub topics: BTreeMap<String, Settings>,
     /// The partitions that are being reassigned, with their new replicas; `None` if not known.
     pub moves: Option<BTreeMap<TopicPartition, Vec<BrokerId>>>,

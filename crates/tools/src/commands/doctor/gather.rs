@@ -11,6 +11,7 @@ use millrace_client::ClusterClient;
 use millrace_model::Timestamp;
 
 use self::offsets::Offsets;
+pub use self::survey::Restraint;
 use self::survey::Survey;
 use super::facts::Facts;
 use crate::failure::Failure;
@@ -19,10 +20,15 @@ use crate::failure::Failure;
 ///
 /// # Errors
 /// If no broker answers.
-pub async fn facts(cluster: ClusterClient, max_delay_ms: i64) -> Result<Facts, Failure> {
-    let mut survey = Survey::new(cluster);
+pub async fn facts(
+    cluster: ClusterClient,
+    max_delay_seconds: u32,
+    restraint: Restraint,
+) -> Result<Facts, Failure> {
+    let survey = Box::pin(Survey::new(cluster, restraint)).await?;
+    let max_delay_ms = i64::from(max_delay_seconds) * 1_000;
     let mut facts = Facts { max_delay_ms, ..Facts::default() };
-    let source = Box::pin(brokers::gather(&mut survey, &mut facts)).await?;
+    let source = Box::pin(brokers::gather(&survey, &mut facts)).await?;
     let own_time = survey.cluster.host().clock.wall();
     facts.now = Timestamp(own_time.get().saturating_add(facts.median_clock().ahead_ms));
     Box::pin(metadata::gather(&survey, source, &mut facts)).await;

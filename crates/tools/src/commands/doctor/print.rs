@@ -9,7 +9,7 @@ use crate::admin::join;
 use crate::explanation::{paragraph, say};
 
 /// The most findings of one check, and commands of one step, that the text shows. JSON has all.
-const MAX_SHOWN: usize = 5;
+pub const MAX_SHOWN: usize = 5;
 
 /// Prints the findings, what was not checked, and a summary.
 pub fn text(facts: &Facts, findings: &[Finding]) {

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use futures::future::{join_all, select_ok};
 use millrace_client::admin::configs::ConfigKind;
-use millrace_client::{BrokerNode, ClientError, ClusterClient};
-use millrace_model::{BrokerId, ErrorCode};
+use millrace_client::{BrokerNode, ClientError};
+use millrace_model::{BrokerId, ErrorCode, Operation};
 use millrace_protocol::messages::api_versions_request::ApiVersionsRequest;
 use millrace_protocol::messages::api_versions_response::ApiVersionsResponse;
 use millrace_protocol::messages::describe_cluster_request::DescribeClusterRequest;
@@ -17,7 +17,7 @@ use millrace_protocol::messages::describe_log_dirs_response::DescribeLogDirsResu
 use millrace_protocol::messages::metadata_request::MetadataRequest;
 use millrace_protocol::report::{self, NodeReport};
 
-use super::survey::{Subject, Survey};
+use super::survey::{SETTINGS, Subject, Survey};
 use crate::commands::doctor::facts::{Broker, Clock, Directory, Facts, keys};
 use crate::failure::Failure;
 
@@ -36,10 +36,10 @@ type Visits = BTreeMap<BrokerNode, Result<Visit, ClientError>>;
 
 /// Fills in brokers and features. Returns the broker with the newest metadata: the first to answer
 /// may be cut off from the others.
-pub async fn gather(survey: &mut Survey, facts: &mut Facts) -> Result<BrokerId, Failure> {
+pub async fn gather(survey: &Survey, facts: &mut Facts) -> Result<BrokerId, Failure> {
     let mut visits = Visits::new();
-    let first = first_answer(&survey.cluster).await?;
-    visit_new(&survey.cluster, &first.cluster.brokers, &mut visits).await;
+    let first = first_answer(survey).await?;
+    visit_new(survey, &first.cluster.brokers, &mut visits).await;
     let answered = visits.iter().filter_map(|(node, visit)| Some((node.id, visit.as_ref().ok()?)));
     let Some((source, newest)) = answered.max_by_key(|(_, visit)| visit.freshness()) else {
         let why = visits.values().find_map(|visit| Some(format!(": {}", visit.as_ref().err()?)));
@@ -51,7 +51,7 @@ pub async fn gather(survey: &mut Survey, facts: &mut Facts) -> Result<BrokerId, 
         finalized.map(|feature| (feature.name.clone(), feature.max_version_level)).collect();
     facts.cluster_id.clone_from(&newest.cluster.cluster_id);
     let registered = newest.cluster.brokers.clone();
-    visit_new(&survey.cluster, &registered, &mut visits).await;
+    visit_new(survey, &registered, &mut visits).await;
     visits.iter().filter(|(_, visit)| visit.is_ok()).for_each(|(node, _)| survey.add(node.clone()));
     for listed in &registered {
         let node = node_of(listed);
@@ -62,8 +62,9 @@ pub async fn gather(survey: &mut Survey, facts: &mut Facts) -> Result<BrokerId, 
     Ok(source)
 }
 
-async fn first_answer(cluster: &ClusterClient) -> Result<Visit, ClientError> {
-    match select_ok(cluster.bootstrap().iter().map(|node| Box::pin(visit(cluster, node)))).await {
+async fn first_answer(survey: &Survey) -> Result<Visit, ClientError> {
+    let cluster = &survey.cluster;
+    match select_ok(cluster.bootstrap().iter().map(|node| Box::pin(visit(survey, node)))).await {
         Ok((first, _)) => Ok(first),
         // The client's usual call finds out whether the listener demands a login.
         Err(lost @ ClientError::Network { .. }) => {
@@ -73,21 +74,23 @@ async fn first_answer(cluster: &ClusterClient) -> Result<Visit, ClientError> {
     }
 }
 
-async fn visit_new(cluster: &ClusterClient, listed: &[DescribeClusterBroker], visits: &mut Visits) {
+async fn visit_new(survey: &Survey, listed: &[DescribeClusterBroker], visits: &mut Visits) {
     let new = Vec::from_iter(listed.iter().map(node_of).filter(|node| !visits.contains_key(node)));
-    let outcomes = join_all(new.iter().map(|node| visit(cluster, node))).await;
+    let outcomes = join_all(new.iter().map(|node| visit(survey, node))).await;
     visits.extend(new.into_iter().zip(outcomes));
 }
 
-async fn visit(client: &ClusterClient, node: &BrokerNode) -> Result<Visit, ClientError> {
+async fn visit(survey: &Survey, node: &BrokerNode) -> Result<Visit, ClientError> {
+    let client = &survey.cluster;
     let connection = client.connect(node).await?;
     let limit = client.request_timeout();
     // This check names the mistake if the address is a controller's.
     connection.version_of::<MetadataRequest>(i16::MAX)?;
     let version = connection.version_of::<DescribeClusterRequest>(i16::MAX);
+    let question = survey.tries(Operation::Describe, REPORT).then(report::question);
     let request = DescribeClusterRequest {
         include_fenced_brokers: version.is_ok_and(|version| version >= 2),
-        unknown_tagged_fields: report::question(),
+        unknown_tagged_fields: question.unwrap_or_default(),
         ..Default::default()
     };
     let asked_ms = client.host().clock.wall().get();
@@ -142,10 +145,16 @@ fn broker_of(listed: &DescribeClusterBroker, visit: &Result<Visit, ClientError>)
 }
 
 async fn add_details(survey: &Survey, id: BrokerId, broker: &mut Broker) {
-    let keys = [&keys::THROTTLED_RATES[..], &[keys::VERIFICATION]].concat();
-    let settings = survey.settings(id, ConfigKind::Broker, &[id.to_string()], &keys).await;
-    broker.settings = settings.into_values().next().unwrap_or_default();
-    let request = DescribeLogDirsRequest { topics: None, ..Default::default() };
+    if survey.tries(Operation::DescribeConfigs, SETTINGS) {
+        let keys = [&keys::THROTTLED_RATES[..], &[keys::VERIFICATION]].concat();
+        let settings = survey.settings(id, ConfigKind::Broker, &[id.to_string()], &keys).await;
+        broker.settings = settings.into_values().next().unwrap_or_default();
+    }
+    if !survey.tries(Operation::Describe, DISKS) {
+        return;
+    }
+    let topics = survey.restraint.skips_partitions.then(Vec::new);
+    let request = DescribeLogDirsRequest { topics, ..Default::default() };
     let answer = survey.ask(id, DISKS, &request).await.unwrap_or_default();
     if answer.error_code == ErrorCode::ClusterAuthorizationFailed.code() {
         survey.denied(REPORT);

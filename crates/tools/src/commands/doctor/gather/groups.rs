@@ -27,6 +27,9 @@ const WITH_SEVERAL_GROUPS: i16 = 8;
 /// Gathers all groups. Lag ends at the last stable offset, so that no group is blamed for a hanging
 /// transaction.
 pub async fn gather(survey: &Survey, facts: &Facts, offsets: &Offsets) -> BTreeMap<String, Group> {
+    if survey.restraint.skips_partitions {
+        return BTreeMap::new();
+    }
     let unfenced = facts.brokers.iter().filter(|(_, broker)| !broker.is_fenced);
     let asking = unfenced.map(|(id, _)| coordinated_by(survey, *id, offsets));
     let mut groups = BTreeMap::from_iter(join_all(asking).await.into_iter().flatten());
@@ -49,6 +52,11 @@ async fn coordinated_by(survey: &Survey, id: BrokerId, ends: &Offsets) -> BTreeM
         .filter(|response| survey.is_ok(SUBJECT, response.error_code))
         .unwrap_or_default()
         .groups;
+    if survey.restraint.max_groups.is_some_and(|most| listed.len() > most) {
+        survey
+            .skip(SUBJECT, format!("broker {id} has too many for this check; run millrace doctor"));
+        return BTreeMap::new();
+    }
     let mut groups = BTreeMap::from_iter(listed.iter().map(|group| {
         let rebalances = report::read(&group.unknown_tagged_fields);
         let state = group.group_state.clone();

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use millrace_client::admin::configs::ConfigKind;
 use millrace_client::{ClientError, TopicPartition};
 use millrace_model::topic_names::CLUSTER_METADATA;
-use millrace_model::{BrokerId, ErrorCode};
+use millrace_model::{BrokerId, ErrorCode, Operation};
 use millrace_protocol::messages::describe_quorum_request::{
     DescribeQuorumRequest, PartitionData, TopicData,
 };
@@ -15,7 +15,7 @@ use millrace_protocol::messages::describe_topic_partitions_request::{
 use millrace_protocol::messages::describe_topic_partitions_response::DescribeTopicPartitionsResponsePartition as Described;
 use millrace_protocol::messages::list_partition_reassignments_request::ListPartitionReassignmentsRequest;
 
-use super::survey::{Subject, Survey};
+use super::survey::{SETTINGS, Subject, Survey};
 use crate::commands::doctor::facts::{Broker, Facts, Partition, Quorum, keys};
 
 const PARTITIONS: Subject = Subject { name: "partitions", right: "Describe on some topics" };
@@ -24,37 +24,67 @@ const QUORUM: Subject = Subject::of_cluster("quorum");
 
 /// Fills in what `source` knows of the whole cluster.
 pub async fn gather(survey: &Survey, source: BrokerId, facts: &mut Facts) {
-    let earlier_moves = moves(survey, source).await;
-    facts.partitions = partitions(survey, source).await;
-    let mut names = Vec::from_iter(facts.partitions.keys().map(|(topic, _)| topic.clone()));
-    names.dedup();
-    let plain = [keys::MIN_INSYNC, keys::UNCLEAN_ELECTION, keys::DURABILITY, keys::FLUSH_MESSAGES];
-    let keys = [&plain[..], &keys::THROTTLED_REPLICAS].concat();
-    facts.topics = survey.settings(source, ConfigKind::Topic, &names, &keys).await;
-    // A move that began or ended meanwhile explains a replica outside the ISR too.
-    let both = earlier_moves.zip(moves(survey, source).await);
-    facts.moves = both.map(|(earlier, later)| earlier.into_iter().chain(later).collect());
-
-    let broker = facts.brokers.get(&source);
-    let report = broker.and_then(|broker| broker.report.as_ref());
-    if report.is_some_and(|report| names.len() < report.topic_count as usize) {
-        let reason = "this user lacks Describe on some topics, or they were just deleted";
-        survey.skip(PARTITIONS, reason.to_owned());
+    if survey.restraint.skips_partitions {
+        let reason = "the cluster is too large for this check; run millrace doctor";
+        survey.skip(Subject { name: "partitions, groups", ..PARTITIONS }, reason.to_owned());
+    } else {
+        add_topics(survey, source, facts).await;
     }
-    facts.quorum = if broker.is_some_and(Broker::lacks_controller) {
+    facts.quorum = if facts.brokers.get(&source).is_some_and(Broker::lacks_controller) {
         Quorum::Lost
     } else {
         quorum(survey, source).await.unwrap_or_default()
     };
 }
 
-async fn partitions(survey: &Survey, source: BrokerId) -> BTreeMap<TopicPartition, Partition> {
+async fn add_topics(survey: &Survey, source: BrokerId, facts: &mut Facts) {
+    // Only a controller knows the moves, and without one each call would wait for its timeout.
+    let has_controller = !facts.brokers.get(&source).is_some_and(Broker::lacks_controller);
+    let earlier_moves = if has_controller { moves(survey, source).await } else { None };
+    if !has_controller {
+        survey.skip(MOVES, "no controller answers".to_owned());
+    }
+    let mut topics = add_partitions(survey, source, facts).await;
+    let visible_count = topics.len();
+    if survey.restraint.avoids_denials {
+        topics.retain(|_, operations| *operations & Operation::DescribeConfigs.bit() != 0);
+    }
+    if topics.len() < visible_count {
+        survey.denied(SETTINGS);
+    }
+    let names = Vec::from_iter(topics.into_keys());
+    let plain = [keys::MIN_INSYNC, keys::UNCLEAN_ELECTION, keys::DURABILITY, keys::FLUSH_MESSAGES];
+    let keys = [&plain[..], &keys::THROTTLED_REPLICAS].concat();
+    facts.topics = survey.settings(source, ConfigKind::Topic, &names, &keys).await;
+    // A move that began or ended meanwhile explains a replica outside the ISR too.
+    if let Some(earlier) = earlier_moves {
+        let later = moves(survey, source).await;
+        facts.moves = later.map(|later| earlier.into_iter().chain(later).collect());
+    }
+
+    let broker = facts.brokers.get(&source);
+    let report = broker.and_then(|broker| broker.report.as_ref());
+    if report.is_some_and(|report| visible_count < report.topic_count as usize) {
+        let reason = "this user lacks Describe on some topics, or they were just deleted";
+        survey.skip(PARTITIONS, reason.to_owned());
+    }
+}
+
+/// Returns the topics, each with the bits of the operations that the client may do with it.
+async fn add_partitions(
+    survey: &Survey,
+    source: BrokerId,
+    facts: &mut Facts,
+) -> BTreeMap<String, i32> {
     let mut request = DescribeTopicPartitionsRequest::default();
-    let mut found = BTreeMap::new();
+    let mut topics = BTreeMap::new();
+    let found = &mut facts.partitions;
     while let Some(page) = survey.ask(source, PARTITIONS, &request).await {
         let count_before = found.len();
         for topic in page.topics.iter().filter(|topic| survey.is_ok(PARTITIONS, topic.error_code)) {
-            let key = |index| (topic.name.clone().unwrap_or_default(), index);
+            let name = topic.name.clone().unwrap_or_default();
+            topics.insert(name.clone(), topic.topic_authorized_operations);
+            let key = |index| (name.clone(), index);
             found.extend(
                 topic
                     .partitions
@@ -62,10 +92,11 @@ async fn partitions(survey: &Survey, source: BrokerId) -> BTreeMap<TopicPartitio
                     .map(|described| (key(described.partition_index), partition(described))),
             );
         }
+        facts.has_partitions = page.next_cursor.is_none();
         let Some(next) = page.next_cursor.filter(|_| found.len() > count_before) else { break };
         request.cursor = Some(Cursor::new(next.topic_name, next.partition_index));
     }
-    found
+    topics
 }
 
 fn partition(described: &Described) -> Partition {
@@ -83,6 +114,7 @@ async fn moves(
     survey: &Survey,
     source: BrokerId,
 ) -> Option<BTreeMap<TopicPartition, Vec<BrokerId>>> {
+    survey.tries(Operation::Describe, MOVES).then_some(())?;
     let answer = survey.ask(source, MOVES, &ListPartitionReassignmentsRequest::default()).await?;
     let moves = answer.topics.iter().flat_map(|topic| {
         let partitions = topic.partitions.iter();
@@ -94,6 +126,7 @@ async fn moves(
 }
 
 async fn quorum(survey: &Survey, source: BrokerId) -> Option<Quorum> {
+    survey.tries(Operation::Describe, QUORUM).then_some(())?;
     let topics = vec![TopicData::new(CLUSTER_METADATA.to_owned(), vec![PartitionData::new(0)])];
     let request = DescribeQuorumRequest { topics, ..Default::default() };
     let connection = survey.connect(source, QUORUM).await?;

@@ -1,11 +1,12 @@
 //! Calls to single brokers, without retries. A call that fails leaves a note, and the work goes on.
 
-use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_client::admin::configs::ConfigKind;
 use millrace_client::{BrokerNode, ClientError, ClusterClient, Connection, KafkaRequest};
-use millrace_model::{BrokerId, ErrorCode};
+use millrace_host::Mutex;
+use millrace_model::{BrokerId, ErrorCode, Operation};
+use millrace_protocol::messages::describe_cluster_request::DescribeClusterRequest;
 use millrace_protocol::messages::describe_configs_request::{
     DescribeConfigsRequest, DescribeConfigsResource,
 };
@@ -32,34 +33,71 @@ impl Subject {
     }
 }
 
+/// The subject of the calls for settings.
+pub const SETTINGS: Subject =
+    Subject { name: "settings", right: "DescribeConfigs on cluster and topics" };
+
+/// What a survey leaves out. By default it leaves out nothing.
+#[derive(Clone, Copy, Default)]
+pub struct Restraint {
+    /// Whether calls that the client's rights would refuse are left out, so that a survey that
+    /// repeats does not fill the audit log.
+    pub avoids_denials: bool,
+    /// Whether partitions and groups are left out.
+    pub skips_partitions: bool,
+    /// The lag of a broker's groups is left out if it has more groups than this.
+    pub max_groups: Option<usize>,
+}
+
 /// The brokers that answer, and notes of what could not be checked.
 pub struct Survey {
     pub cluster: ClusterClient,
-    answering: RefCell<BTreeMap<BrokerId, BrokerNode>>,
-    unchecked: RefCell<BTreeMap<String, BTreeSet<&'static str>>>,
+    pub restraint: Restraint,
+    /// The bits of the operations on the cluster that the survey tries.
+    operations: i32,
+    answering: Mutex<BTreeMap<BrokerId, BrokerNode>>,
+    unchecked: Mutex<BTreeMap<String, BTreeSet<&'static str>>>,
 }
 
 impl Survey {
     /// A survey that knows no broker yet.
-    pub fn new(cluster: ClusterClient) -> Survey {
-        Survey { cluster, answering: RefCell::default(), unchecked: RefCell::default() }
+    pub async fn new(cluster: ClusterClient, restraint: Restraint) -> Result<Survey, ClientError> {
+        let mut operations = !0;
+        if restraint.avoids_denials {
+            let request = DescribeClusterRequest {
+                include_cluster_authorized_operations: true,
+                ..Default::default()
+            };
+            operations = cluster.call(&request).await?.cluster_authorized_operations;
+        }
+        let answering = Mutex::default();
+        Ok(Survey { cluster, restraint, operations, answering, unchecked: Mutex::default() })
+    }
+
+    /// Whether to send the calls that need an operation on the cluster. If not, it notes why.
+    pub fn tries(&self, operation: Operation, subject: Subject) -> bool {
+        let is_tried = self.operations & operation.bit() != 0;
+        if !is_tried {
+            self.denied(subject);
+        }
+        is_tried
     }
 
     /// Adds a broker that has answered.
-    pub fn add(&mut self, node: BrokerNode) {
-        self.answering.get_mut().insert(node.id, node);
+    pub fn add(&self, node: BrokerNode) {
+        self.answering.lock().insert(node.id, node);
     }
 
     /// A connection to a broker. A broker that takes none is not tried again, so a frozen broker
     /// does not cost a timeout for each call.
     pub async fn connect(&self, id: BrokerId, subject: Subject) -> Option<Connection> {
-        let node = self.answering.borrow().get(&id).cloned();
+        let node = self.answering.lock().get(&id).cloned();
         if let Some(node) = node
             && let Ok(connection) = Box::pin(self.cluster.connect(&node)).await
         {
             return Some(connection);
         }
-        self.answering.borrow_mut().remove(&id);
+        self.answering.lock().remove(&id);
         self.skip(subject, format!("broker {id} does not answer"));
         None
     }
@@ -101,16 +139,15 @@ impl Survey {
         names: &[String],
         keys: &[&str],
     ) -> BTreeMap<String, Settings> {
-        let subject = Subject { name: "settings", right: "DescribeConfigs on cluster and topics" };
         let keys = Vec::from_iter(keys.iter().map(|key| (*key).to_owned()));
         let resource = |name| DescribeConfigsResource::new(kind as i8, name, Some(keys.clone()));
         let mut found = BTreeMap::new();
         for batch in names.chunks(BATCH) {
             let resources = batch.iter().cloned().map(resource).collect();
             let request = DescribeConfigsRequest { resources, ..Default::default() };
-            let Some(answer) = self.ask(id, subject, &request).await else { break };
+            let Some(answer) = self.ask(id, SETTINGS, &request).await else { break };
             let results =
-                answer.results.into_iter().filter(|result| self.is_ok(subject, result.error_code));
+                answer.results.into_iter().filter(|result| self.is_ok(SETTINGS, result.error_code));
             found.extend(results.map(|result| (result.resource_name, Settings(result.configs))));
         }
         found
@@ -143,11 +180,11 @@ impl Survey {
 
     /// Notes why a subject is not checked, or only in part.
     pub fn skip(&self, subject: Subject, reason: String) {
-        self.unchecked.borrow_mut().entry(reason).or_default().insert(subject.name);
+        self.unchecked.lock().entry(reason).or_default().insert(subject.name);
     }
 
     /// The subjects that were not checked, by reason.
     pub fn into_unchecked(self) -> BTreeMap<String, BTreeSet<&'static str>> {
-        self.unchecked.into_inner()
+        std::mem::take(&mut *self.unchecked.lock())
     }
 }
