@@ -85,13 +85,13 @@ class Cluster:
         return Consumer(self.settings | {"group.id": group, "client.id": client_id,
                                          "enable.auto.commit": False, "fetch.wait.max.ms": 50})
 
-    def commit(self, group: str, *offsets: int) -> None:
-        """Commits offsets of the partitions of `orders`."""
+    def commit(self, group: str, *offsets: int, topic: str = "orders") -> None:
+        """Commits offsets of the partitions of a topic."""
         consumer = self.consumer(group)
 
         def accepted() -> bool:
             try:
-                consumer.commit(offsets=[TopicPartition("orders", *at) for at in enumerate(offsets)], asynchronous=False)
+                consumer.commit(offsets=[TopicPartition(topic, *at) for at in enumerate(offsets)], asynchronous=False)
             except KafkaException:
                 return False
             return True

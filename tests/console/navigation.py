@@ -1,10 +1,11 @@
 """Logins, rights, every page, the keyboard and links."""
-import re
+import json, re, subprocess
 
 from playwright.sync_api import expect
 
 from browser import Tab
-from cluster import Cluster
+from cluster import Cluster, until
+from single_broker import BINARY
 
 # A route, and what its page says.
 PAGES = {
@@ -32,15 +33,21 @@ PAGES = {
 }
 
 
-def every_page_shows_the_cluster(tab: Tab, _: Cluster) -> None:
+def every_page_shows_the_cluster(tab: Tab, cluster: Cluster) -> None:
     for route, text in PAGES.items():
         tab.go(route)
         tab.shows(text)
         tab.picture("page-" + (re.sub(r"\W", "-", route) or "overview"))
-    tab.go("")
-    # The disk of the machine that runs this test may really be full.
-    verdict = re.compile(r"^The cluster is healthy|^A disk of broker \d is \d+% full")
-    expect(tab.main.locator(".banner")).to_have_text([verdict])
+
+    def agrees_with_doctor() -> bool:
+        """The disk of the machine that runs this test may really be full or slow."""
+        command = [BINARY, "doctor", "--bootstrap-server", cluster.address, "-o", "json"]
+        found = json.loads(subprocess.run(command, capture_output=True, check=False).stdout)["findings"]
+        tab.go("")
+        return tab.main.locator(".finding code").all_inner_texts() == [finding["check"] for finding in found]
+    until("the overview has doctor's findings", agrees_with_doctor)
+    tab.shows("Group billing has no members, and is 230 records behind")
+    expect(tab.main.locator(".banner.good")).to_have_count(0)
     tab.audit()
 
 

@@ -6,6 +6,7 @@ from playwright.sync_api import expect
 
 from browser import Tab
 from cluster import MARKUP, ODD_GROUPS, Cluster, until
+from health import charts_show_a_known_load, without_a_majority_no_page_shows_health
 from single_broker import Broker
 
 
@@ -61,7 +62,8 @@ def ten_thousand_partitions_are_paged(admin: Tab, cluster: Cluster) -> None:
         return re.findall(r"the console is at (\S+)", Path(broker.folder, "output").read_text())
     until("the console serves", logged_urls)
     tab = admin.other(logged_urls()[0])
-    tab.shows("No topics")
+    # The disk of the machine that runs this test may really be full or slow.
+    tab.shows("No topics", re.compile("The cluster is healthy|disk-full|disk-slow"))
     tab.picture("new-cluster")
     tab.go("acls")
     tab.shows("ACLs are not in use")
@@ -117,4 +119,5 @@ def a_read_only_console_follows_the_cluster_by_itself(admin: Tab, cluster: Clust
     tab.picture("unreachable")
 
 
-CASES = [text_of_users_stays_text, a_read_only_console_follows_the_cluster_by_itself, ten_thousand_partitions_are_paged]
+CASES = [charts_show_a_known_load, text_of_users_stays_text, a_read_only_console_follows_the_cluster_by_itself,
+         without_a_majority_no_page_shows_health, ten_thousand_partitions_are_paged]

@@ -1,13 +1,21 @@
 //! Runs the web console beside a broker, on threads of its own.
 
+mod activity;
+
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use millrace_console::{Console, KafkaListener, LISTENER};
+use futures::future::BoxFuture;
+use millrace_client::ClusterClient;
+use millrace_console::activity::{ActivityQuery, ClusterActivity};
+use millrace_console::{Console, DoctorLimits, KafkaListener, LISTENER};
 use millrace_model::Principal;
 use millrace_server::http::console::ConsoleListener;
+use millrace_server::node::Node;
 use millrace_server::{Broker, Host, Tasks};
+use millrace_tools::commands::doctor;
 use millrace_tools::failure::Failure;
+use serde_json::Value;
 use tokio::runtime::{Builder, Runtime};
 
 use crate::memory;
@@ -21,7 +29,10 @@ const BLOCKING_THREADS: usize = 4;
 /// The console's threads. The console serves until this value is dropped.
 pub struct Threads(Option<Runtime>);
 
-struct OwnBroker(Arc<ConsoleListener>);
+struct OwnBroker {
+    listener: Arc<ConsoleListener>,
+    node: Arc<Node>,
+}
 
 /// Starts the console, if the node's settings turn it on.
 pub async fn start(broker: &Broker) -> Result<Threads, Failure> {
@@ -57,7 +68,7 @@ pub async fn start(broker: &Broker) -> Result<Threads, Failure> {
     let tasks = Tasks::on(runtime.handle().clone());
     let threads = Threads(Some(runtime));
     let host = Host { network: own.clone(), ..Host::real(tasks.clone(), tasks.clone()) };
-    let broker = Box::new(OwnBroker(own.clone()));
+    let broker = Box::new(OwnBroker { listener: own.clone(), node: node.clone() });
     let starting = tasks.spawn(async move {
         let console =
             Console::new(host, &|name| config.settings.given_by_name(name), listener, broker)?;
@@ -84,10 +95,29 @@ impl Drop for Threads {
 
 impl millrace_console::Broker for OwnBroker {
     fn address(&self) -> Option<(String, u16)> {
-        self.0.advertised()
+        self.listener.advertised()
     }
 
     fn bypassed_acl(&self, principal: &Principal, browser: Option<IpAddr>) -> Option<String> {
-        self.0.bypassed_acl(principal, browser)
+        self.listener.bypassed_acl(principal, browser)
+    }
+
+    fn examine(
+        &self,
+        client: ClusterClient,
+        limits: DoctorLimits,
+    ) -> BoxFuture<'_, Result<Value, String>> {
+        let ConsoleListener { mechanisms, trust, .. } = &*self.listener;
+        let scope = doctor::Scope {
+            skips_partitions: self.node.image().partition_count() > limits.partitions,
+            max_groups: limits.groups,
+            max_listed_topics: limits.listed_topics,
+            needs_command_config: !mechanisms.is_empty() || trust.is_some(),
+        };
+        doctor::examine(client, scope)
+    }
+
+    fn activity(&self, query: ActivityQuery) -> BoxFuture<'_, ClusterActivity> {
+        Box::pin(activity::ask(self.node.clone(), query))
     }
 }

@@ -5,6 +5,7 @@
 //! is null.
 
 mod acls;
+mod charts;
 mod cluster;
 mod configs;
 mod groups;
@@ -20,7 +21,7 @@ use axum::http::Method;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use millrace_client::{ClientError, ClusterClient, TopicMetadata, TopicPartition};
-use millrace_model::Operation;
+use millrace_model::{Operation, Principal};
 use serde_json::{Value, json};
 
 use crate::error::{Kind, Result};
@@ -35,6 +36,8 @@ pub struct Call {
     pub state: Arc<State>,
     /// A client with the login of the person who asks.
     pub client: ClusterClient,
+    /// The name that the brokers know the person by.
+    pub principal: Principal,
     pub params: Params,
 }
 
@@ -62,6 +65,8 @@ macro_rules! routes {
 
 routes! {
     GET "cluster" => cluster::describe, "";
+    GET "health" => cluster::health, "";
+    GET "charts" => charts::describe, "topic group";
     GET "disks" => cluster::disks, "broker";
     GET "quorum" => cluster::quorum, "";
     GET "topics" => topics::list, "internal unhealthy q sort descending skip limit";

@@ -3,8 +3,13 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use futures::future::BoxFuture;
+use millrace_client::ClusterClient;
 use millrace_model::{BrokerId, Principal, Secret};
 use millrace_security::Mechanism;
+use serde_json::Value;
+
+use crate::activity::{ActivityQuery, ClusterActivity};
 
 /// The running broker.
 pub trait Broker: Send + Sync {
@@ -14,6 +19,27 @@ pub trait Broker: Send + Sync {
     /// An ACL by host that could give `principal` more rights through the console than at the
     /// browser's address. `browser` is `None` if a proxy hides that address.
     fn bypassed_acl(&self, principal: &Principal, browser: Option<IpAddr>) -> Option<String>;
+
+    /// Runs `millrace doctor` with a person's client. The error says why no broker answers.
+    fn examine(
+        &self,
+        client: ClusterClient,
+        limits: DoctorLimits,
+    ) -> BoxFuture<'_, Result<Value, String>>;
+
+    /// The counters and offsets of all brokers. A silent broker delays them by a few seconds.
+    fn activity(&self, query: ActivityQuery) -> BoxFuture<'_, ClusterActivity>;
+}
+
+/// The bounds of one run of doctor.
+#[derive(Clone, Copy)]
+pub struct DoctorLimits {
+    /// In a cluster with more partitions, only brokers, disks and the quorum are examined.
+    pub partitions: usize,
+    /// The groups of a broker with more groups are not examined.
+    pub groups: usize,
+    /// The most topics with trouble that the result lists.
+    pub listed_topics: usize,
 }
 
 /// The listener of which the console is a client.

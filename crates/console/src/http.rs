@@ -70,7 +70,9 @@ async fn call(
     } else {
         Params::of_query(&head.uri, route.fields)?
     };
-    person.with_client(|client| (route.handler)(Call { state, client, params })).await.map(Json)
+    let principal = person.principal().clone();
+    let handle = |client| (route.handler)(Call { state, client, principal, params });
+    person.with_client(handle).await.map(Json)
 }
 
 async fn file(method: Method, uri: Uri) -> Result<Response> {
@@ -87,15 +89,20 @@ fn unknown(method: &Method, uri: &Uri) -> Error {
 
 #[cfg(test)]
 mod tests {
+    use std::future::pending;
     use std::net::IpAddr;
     use std::time::Duration;
 
+    use futures::future::BoxFuture;
+    use millrace_client::ClusterClient;
     use millrace_host::http::HttpClient;
     use millrace_host::{Host, Tasks};
     use millrace_model::{BrokerId, Principal};
     use millrace_security::Mechanism;
+    use serde_json::Value;
 
-    use crate::{Broker, Console, KafkaListener, LISTENER};
+    use crate::activity::{ActivityQuery, ClusterActivity};
+    use crate::{Broker, Console, DoctorLimits, KafkaListener, LISTENER};
 
     /// A broker that does not serve clients yet.
     struct Starting;
@@ -107,6 +114,18 @@ mod tests {
 
         fn bypassed_acl(&self, _: &Principal, _: Option<IpAddr>) -> Option<String> {
             None
+        }
+
+        fn examine(
+            &self,
+            _: ClusterClient,
+            _: DoctorLimits,
+        ) -> BoxFuture<'_, Result<Value, String>> {
+            Box::pin(pending())
+        }
+
+        fn activity(&self, _: ActivityQuery) -> BoxFuture<'_, ClusterActivity> {
+            Box::pin(pending())
         }
     }
 

@@ -4,13 +4,19 @@
 //! looks, so the brokers' ACLs, quotas and audit log apply. It learns about the process that it
 //! runs in only through [`Broker`].
 //!
+//! The one exception is the `history` for the charts. It is gathered between the brokers, and
+//! shown only as far as the brokers confirm the person's rights. `health` keeps doctor's findings.
+//!
 //! A request passes `listener` (limits, TLS), the layer `login` (other sites, sessions), a route in
 //! `http` and a handler in `api`. `search` reads records, with the schemas of `registry`.
 
+pub mod activity;
 mod api;
 mod broker;
 mod concurrency;
 mod error;
+mod health;
+mod history;
 mod http;
 mod limits;
 mod listener;
@@ -22,6 +28,6 @@ mod settings;
 mod state;
 mod stores;
 
-pub use broker::{Broker, KafkaListener};
+pub use broker::{Broker, DoctorLimits, KafkaListener};
 pub use listener::Console;
 pub use settings::LISTENER;

@@ -48,6 +48,54 @@ pub const SWEEP_INTERVAL: Duration = Duration::from_secs(20);
 /// How long a key store or trust store is used before its file is read again.
 pub const STORE_RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 
+/// Runs of doctor at once, for all users.
+pub const MAX_EXAMINATIONS: usize = 2;
+/// The least time between two runs of doctor for one user, however many browsers ask.
+pub const MIN_EXAMINATION_PAUSE: Duration = Duration::from_secs(3);
+/// Requests wait for a run of doctor until it has this age.
+pub const EXAMINATION_WAIT: Duration = Duration::from_secs(2);
+/// The time for a whole run of doctor.
+pub const EXAMINATION_TIMEOUT: Duration = Duration::from_secs(60);
+/// The time for one of doctor's calls to a broker, as in the command.
+pub const DOCTOR_CALL_TIMEOUT: Duration = Duration::from_secs(3);
+/// A verdict is shown for this long after its successor should have come. Then health is unknown.
+pub const VERDICT_GRACE: Duration = Duration::from_secs(15);
+/// In a cluster with more partitions, doctor examines only brokers, disks and the quorum.
+pub const MAX_EXAMINED_PARTITIONS: usize = 50_000;
+/// Doctor does not examine the groups of a broker that coordinates more.
+pub const MAX_EXAMINED_GROUPS: usize = 10_000;
+/// Topics with trouble that a verdict lists. If there are more, no other topic counts as healthy.
+pub const MAX_TROUBLED_TOPICS: usize = 1000;
+
+/// How far back the charts reach.
+pub const HISTORY_LENGTH: Duration = Duration::from_secs(3600);
+/// How often all brokers are asked for their counters. Each round is a point of the charts.
+pub const ROUND_INTERVAL: Duration = Duration::from_secs(10);
+/// Rounds in the history. With all series in use they take about 18 MB, without the names.
+pub const MAX_ROUNDS: usize = (HISTORY_LENGTH.as_secs() / ROUND_INTERVAL.as_secs()) as usize;
+/// A round that has lasted longer is a gap.
+pub const MAX_ROUND_LENGTH: Duration = Duration::from_secs(19);
+/// Topics with recent traffic in the report of one broker.
+pub const MAX_REPORTED_TOPICS: usize = 1000;
+/// Topics in a round, the busiest first; 64 bytes each.
+pub const MAX_CHARTED_TOPICS: usize = 200;
+/// Groups whose lag is kept.
+pub const MAX_CHARTED_GROUPS: usize = 200;
+/// Pairs of a group and a topic in a round; about 70 bytes each.
+pub const MAX_CHARTED_LAGS: usize = 500;
+/// Committed offsets of the groups whose lag is kept.
+pub const MAX_CHARTED_OFFSETS: usize = 10_000;
+/// The lag of a group with a longer name is not kept.
+pub const MAX_CHARTED_GROUP_NAME_BYTES: usize = 255;
+/// A group gives way to others after this long without a commit, and without a look at its charts.
+pub const CHARTED_GROUP_IDLE: Duration = Duration::from_secs(10 * 60);
+/// For this long after a commit, a broker reports a group that the console does not know yet.
+pub const COMMIT_MEMORY: Duration = Duration::from_secs(60);
+/// In its first rounds a console also looks for groups that have stopped before its start.
+pub const DISCOVERY_ROUNDS: usize = 3;
+/// Earlier high watermarks of one partition, for the lag in seconds; 16 bytes each.
+pub const MAX_END_MARKS: usize = 31;
+
 /// Rows of a page, unless the request names a number.
 pub const DEFAULT_PAGE_ROWS: usize = 50;
 /// Rows of a page.

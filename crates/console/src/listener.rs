@@ -66,6 +66,7 @@ impl Console {
         state.settings.port = address.port();
         let state = Arc::new(state);
         state.host.tasks.spawn(state.clone().sweep());
+        state.host.tasks.spawn(state.clone().keep_history());
         let mut listener = HttpListener::new(socket, LIMITS);
         if let Some(key) = &state.key {
             listener = listener.with_tls(ConsoleTls(key.clone()));

@@ -6,6 +6,8 @@ use millrace_host::{Host, Mutex};
 
 use crate::broker::{Broker, KafkaListener};
 use crate::concurrency::ConcurrencyLimit;
+use crate::health::Verdicts;
+use crate::history::{self, History};
 use crate::limits::{MAX_REQUESTS, MAX_SEARCHES, SWEEP_INTERVAL};
 use crate::login::Logins;
 use crate::registry::Registry;
@@ -25,8 +27,11 @@ pub struct State {
     pub logins: Arc<Logins>,
     pub registry: Option<Arc<Registry>>,
     pub cursors: Mutex<Cursors>,
+    pub verdicts: Arc<Verdicts>,
+    pub history: Mutex<History>,
     pub requests: ConcurrencyLimit,
     pub searches: ConcurrencyLimit,
+    broker: Arc<dyn Broker>,
 }
 
 impl State {
@@ -37,22 +42,31 @@ impl State {
         listener: KafkaListener,
         broker: Box<dyn Broker>,
     ) -> Result<State, String> {
+        let broker: Arc<dyn Broker> = broker.into();
         Ok(State {
             key: settings.key.clone().map(|key| Stores::open(&host, key)).transpose()?,
             logins: Arc::new(Logins::open(
                 host.clone(),
                 listener,
-                broker,
+                broker.clone(),
                 CLIENT_ID,
                 &settings.trust,
             )?),
             registry: Registry::open(&host, &settings)?.map(Arc::new),
             cursors: Mutex::default(),
+            verdicts: Arc::new(Verdicts::new(broker.clone())),
+            history: Mutex::new(History::new(host.clock.now())),
             requests: ConcurrencyLimit::new(MAX_REQUESTS),
             searches: ConcurrencyLimit::new(MAX_SEARCHES),
+            broker,
             host,
             settings,
         })
+    }
+
+    /// Gathers the history for the charts, for ever.
+    pub async fn keep_history(self: Arc<Self>) {
+        history::keep(&self.history, &*self.broker, &self.host).await;
     }
 
     /// Drops what has expired, for ever. It sets no timer while nothing is kept.
@@ -64,7 +78,8 @@ impl State {
                 let now = self.host.clock.now();
                 let has_sessions = self.logins.expire(now);
                 let has_cursors = self.cursors.lock().expire(now);
-                if !has_sessions && !has_cursors {
+                let has_verdicts = self.verdicts.expire(now);
+                if !has_sessions && !has_cursors && !has_verdicts {
                     break;
                 }
             }

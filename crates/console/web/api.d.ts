@@ -38,6 +38,71 @@ declare namespace Api {
     leaders: number;
     replicas: number;
   }
+  /** What `millrace doctor` finds with the user's rights. */
+  interface Verdict {
+    status: "healthy" | "incomplete" | "warning" | "critical" | "unknown";
+    findings: Finding[];
+    more_findings: number;
+    unchecked: { what: string[]; why: string }[];
+    brokers: { id: number; state: BrokerState }[];
+    quorum: "answers" | "lost" | "unknown";
+    partitions:
+      (Trouble & { topics: (Trouble & { name: string })[]; has_more_topics: boolean }) | null;
+    age_seconds: number;
+  }
+  interface Finding {
+    severity: "critical" | "warning" | "note";
+    check: string;
+    problem: string;
+    effects: string[];
+    steps: { advice: string; commands: string[] }[];
+  }
+  type BrokerState = "online" | "down" | "unreachable" | "cut_off";
+  /** Counts of partitions. `unknown` ones have a replica on a broker that is unreachable. */
+  interface Trouble {
+    offline: number;
+    under_replicated: number;
+    unknown: number;
+  }
+
+  /** Each array has one entry for each of `times`, which covers the `seconds` before that time. */
+  interface Charts {
+    now: Long;
+    times: Long[];
+    seconds: number[];
+    interval_seconds: number;
+    gap_seconds: number;
+    uncounted_brokers: number[];
+    max_topics: number;
+    max_groups: number;
+    flow: FlowLines | null;
+    lag: LagLines;
+  }
+  /** Null is unknown. */
+  type Values = (number | null)[];
+  interface Lines {
+    partial: boolean[];
+    /** Whether the limits of the history have left something out. */
+    limited: boolean;
+  }
+  /** Records and bytes are for each second. */
+  interface FlowLines extends Lines {
+    records_in: Values;
+    records_out: Values;
+    bytes_in: Values;
+    bytes_out: Values;
+    produce_mean_ms: Values | null;
+    produce_p99_ms: Values | null;
+  }
+  interface LagLines extends Lines {
+    records: Values;
+    seconds: Values;
+    /** Where `seconds` is a lower bound. */
+    at_least: boolean[];
+    /** How far the committed offsets advance each second. */
+    committed: Values;
+  }
+
   interface Disk {
     path: string;
     error: string | null;
@@ -180,6 +245,8 @@ declare namespace Api {
   interface Reads {
     session: Session;
     cluster: Cluster;
+    health: Verdict;
+    charts: Charts;
     disks: { items: Disk[] };
     quorum: Quorum;
     topics: Page<TopicRow>;

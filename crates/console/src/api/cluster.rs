@@ -58,6 +58,11 @@ pub async fn describe(Call { state, client, .. }: Call) -> Result<Value> {
     }))
 }
 
+/// Doctor's findings, as far as the person's rights reach.
+pub async fn health(Call { state, client, principal, .. }: Call) -> Result<Value> {
+    state.verdicts.of(&principal, &client).await
+}
+
 /// The bits of the person's operations on the cluster. Pages ask for these before they ask for an
 /// extra, so that a mere look puts no denial in the audit log.
 pub async fn rights(client: &ClusterClient) -> Result<i32> {

@@ -26,7 +26,7 @@ const VIEWS: [(&str, View); 5] = [
 ];
 
 /// The next records of a search. Until `cursor` is null, the same query with it brings more.
-pub async fn search(Call { state, client, params }: Call) -> Result<Value> {
+pub async fn search(Call { state, client, params, .. }: Call) -> Result<Value> {
     let order = params.choice("order", &[("newest", Order::Newest), ("oldest", Order::Oldest)])?;
     let start = start(&params)?;
     let limit = params.limit()?;

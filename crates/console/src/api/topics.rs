@@ -1,6 +1,6 @@
 //! Topics and their partitions. Offsets and sizes are asked only for the rows of a page.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::join_all;
 use millrace_client::{ClientError, ClusterClient, NewTopic, TopicPartition};
@@ -33,14 +33,16 @@ const SORTS: [(&str, Sort); 3] =
 type Figures = BTreeMap<TopicPartition, i64>;
 
 /// A page of the topics that the person may describe.
-pub async fn list(Call { client, params, .. }: Call) -> Result<Value> {
+pub async fn list(Call { state, client, principal, params }: Call) -> Result<Value> {
+    let silent = state.verdicts.silent_brokers(&principal, state.host.clock.now());
     let internal = params.flag("internal")?;
     let unhealthy = params.flag("unhealthy")?;
     let is_wanted = params.filter()?;
     let mut topics = client.refresh(None, false).await?.topics;
     topics.retain(|topic| {
         (internal || !topic.is_internal)
-            && (!unhealthy || topic.partitions.iter().any(is_unhealthy))
+            && (!unhealthy
+                || topic.partitions.iter().any(|partition| is_unhealthy(partition, &silent)))
             && is_wanted(name(topic))
     });
     topics.sort_by(|one, other| one.name.cmp(&other.name));
@@ -65,7 +67,7 @@ pub async fn list(Call { client, params, .. }: Call) -> Result<Value> {
 }
 
 /// One topic with a page of its partitions.
-pub async fn describe(Call { client, params, .. }: Call) -> Result<Value> {
+pub async fn describe(Call { state, client, principal, params }: Call) -> Result<Value> {
     let name = Some(params.text("topic")?.to_owned());
     let request = MetadataRequest {
         topics: Some(vec![MetadataRequestTopic { name, ..Default::default() }]),
@@ -77,7 +79,8 @@ pub async fn describe(Call { client, params, .. }: Call) -> Result<Value> {
     ClientError::check(topic.error_code, None)?;
     let mut answer = summary(&topic);
     if params.flag("unhealthy")? {
-        topic.partitions.retain(is_unhealthy);
+        let silent = state.verdicts.silent_brokers(&principal, state.host.clock.now());
+        topic.partitions.retain(|partition| is_unhealthy(partition, &silent));
     }
     topic.partitions.sort_by_key(|partition| partition.partition_index);
     let (total, partitions) = params.page(topic.partitions)?;
@@ -206,6 +209,9 @@ fn is_under_replicated(partition: &Partition) -> bool {
     partition.isr_nodes.len() < partition.replica_nodes.len()
 }
 
-fn is_unhealthy(partition: &Partition) -> bool {
-    is_offline(partition) || is_under_replicated(partition)
+/// Without a controller the metadata stays as it was, so the `silent` brokers count too.
+fn is_unhealthy(partition: &Partition, silent: &BTreeSet<i32>) -> bool {
+    is_offline(partition)
+        || is_under_replicated(partition)
+        || partition.replica_nodes.iter().any(|id| silent.contains(id))
 }

@@ -51,7 +51,7 @@ pub async fn delete(call: Call) -> Result<Value> {
 }
 
 /// Waits for the change, and makes the user's sessions prove their password again.
-async fn finish(Call { state, client, params }: &Call, exists: bool) -> Result<Value> {
+async fn finish(Call { state, client, params, .. }: &Call, exists: bool) -> Result<Value> {
     let (user, hash) = credential(params)?;
     let is_shown = || async {
         let users = client.describe_credentials(Some(user)).await?;

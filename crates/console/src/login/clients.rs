@@ -21,7 +21,7 @@ pub struct Logins {
     /// The listener at which people log in.
     pub listener: KafkaListener,
     pub(super) host: Host,
-    pub(super) broker: Box<dyn Broker>,
+    pub(super) broker: Arc<dyn Broker>,
     /// The session of all visitors, if the listener is open.
     pub(super) anonymous: Option<Arc<Session>>,
     pub(super) sessions: Mutex<Sessions>,
@@ -40,7 +40,7 @@ impl Logins {
     pub fn open(
         host: Host,
         listener: KafkaListener,
-        broker: Box<dyn Broker>,
+        broker: Arc<dyn Broker>,
         client_id: &'static str,
         own_trust: &BTreeMap<String, Secret>,
     ) -> std::result::Result<Logins, String> {

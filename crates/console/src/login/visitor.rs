@@ -37,6 +37,11 @@ pub struct LoggedIn<'a> {
 }
 
 impl LoggedIn<'_> {
+    /// The name that the brokers know the visitor by.
+    pub fn principal(&self) -> &Principal {
+        &self.session.principal
+    }
+
     /// Runs `work` with a client that has the visitor's login, unless an ACL by host forbids that.
     /// If a broker refuses the login, the session ends.
     pub async fn with_client<T, F>(&self, work: impl FnOnce(ClusterClient) -> F) -> Result<T>

@@ -3,6 +3,7 @@
 import { beginPage, codeOf } from "./api.js";
 import { time } from "./format.js";
 import { frame, main, markSection, updated } from "./frame.js";
+import { alarm, forgetHealth, health, loadHealth } from "./health.js";
 import { onKey } from "./keyboard.js";
 import { loginPage } from "./pages/login.js";
 import { path } from "./route.js";
@@ -16,7 +17,7 @@ const REFRESH_MS = 10_000;
 /** After these errors a refresh leaves the old data on the page, under a warning. */
 const PASSING_ERRORS = ["unavailable", "timeout", "busy"];
 
-const stale = h("div", { role: "alert" });
+const stale = h("div", { role: "alert", class: "out-of-date" });
 /** The section and name of the page in `main`. */
 let shown = "";
 
@@ -29,6 +30,7 @@ async function start() {
   }
   if (!session.logged_in) return askForLogin("");
   shown = "";
+  forgetHealth();
   fill(document.body, frame(), toasts);
   await navigate();
 }
@@ -56,11 +58,14 @@ async function navigate() {
     main.focus({ preventScroll: true });
     scrollTo(0, 0);
   }
-  await draw(false);
+  await draw(false, Boolean(path()[0]));
 }
 
-/** @param {boolean} unasked Whether the timer asks, not the user. */
-async function draw(unasked) {
+/**
+ * @param {boolean} unasked Whether the timer asks, not the user.
+ * @param {boolean} mayReuseHealth Whether a recent verdict on the cluster's health will do.
+ */
+async function draw(unasked, mayReuseHealth = false) {
   const [signal, url] = [beginPage(), location.hash];
   const [first, name] = path();
   const section = SECTIONS.find((section) => section.path === first);
@@ -68,9 +73,13 @@ async function draw(unasked) {
   document.title = `${title} · Millrace`;
   if (!unasked) main.ariaBusy = "true";
   try {
+    await loadHealth(mayReuseHealth);
+    signal.throwIfAborted();
     const page =
       (await (name === undefined ? section?.page() : section?.detail?.(name))) ?? noSuchPage();
     if (signal.aborted || (unasked && (url !== location.hash || isUserBusy()))) return;
+    // The overview shows all findings itself.
+    if (first) page.prepend(alarm() ?? "");
     refill(main, page);
     fill(updated, `Updated ${time(String(Date.now())).slice(11, 19)}`);
   } catch (error) {
@@ -79,7 +88,14 @@ async function draw(unasked) {
       fill(stale, banner("warn", h("strong", "", "This page is out of date. "), sentence(error)));
       main.firstElementChild?.prepend(stale);
     } else {
-      fill(main, stack(heading({ title }), h("div", "card", failure(error))));
+      fill(
+        main,
+        stack(
+          health.status === "critical" && alarm(),
+          heading({ title }),
+          h("div", "card", failure(error)),
+        ),
+      );
     }
   }
   main.ariaBusy = null;

@@ -3,25 +3,22 @@
 /** @import { Column } from "../ui/table.js" */
 import { ApiError, get, tryGet } from "../api.js";
 import { bytes, count, UNKNOWN } from "../format.js";
+import { brokerBadge, health, isSilent } from "../health.js";
 import { may, refusal } from "../session.js";
 import { h } from "../ui/dom.js";
 import { badge, banner, figures, heading, link, meter, row, stack, tabs } from "../ui/parts.js";
 import { pagedTable, pageOf, table } from "../ui/table.js";
 import { configTable } from "./configs.js";
 
-/** As in `millrace doctor`. */
-const DISK_WARNING_SHARE = 0.9;
-const DISK_ALARM_SHARE = 0.98;
-
 /** @typedef {Api.Broker & { disks: Api.Disk[] | ApiError }} BrokerRow */
 
 /** @type {Column<BrokerRow>[]} */
 export const BROKER_COLUMNS = [
   { title: "Broker", cell: ({ id }) => link(`Broker ${id}`, ["brokers", id]) },
-  { title: "State", cell: stateBadge },
+  { title: "State", cell: brokerBadge },
   { title: "Address", cell: address },
   { title: "Rack", cell: ({ rack }) => rack ?? UNKNOWN },
-  { title: "Leaders", style: "number", cell: ({ leaders }) => count(leaders) },
+  { title: "Leaders", style: "number", cell: leaderCount },
   { title: "Replicas", style: "number", cell: ({ replicas }) => count(replicas) },
   { title: "Logs", style: "number", cell: logBytes },
   { title: "Fullest disk", cell: fullestDisk },
@@ -38,7 +35,6 @@ const DISK_COLUMNS = [
   { title: "Logs", style: "number", cell: (disk) => bytes(disk.log_bytes) },
   { title: "Free", style: "number", cell: (disk) => bytes(disk.usable_bytes) },
   { title: "Capacity", style: "number", cell: (disk) => bytes(disk.total_bytes) },
-  { title: "Used", cell: usage },
 ];
 
 export async function brokersPage() {
@@ -66,9 +62,11 @@ export async function brokerPage(name) {
   const broker = cluster.brokers.find(({ id }) => String(id) === name);
   if (!broker) throw new ApiError("not_found", `The cluster has no broker ${name}.`);
   const refused = refusal(cluster, "ALTER_CONFIGS");
+  /** @type {Column<Api.Disk>[]} */
+  const columns = [...DISK_COLUMNS, { title: "Used", cell: (disk) => usage(broker.id, disk) }];
   const contents = {
     Disks: async () =>
-      h("div", "card", table("disks", (await get("disks", { broker: name })).items, DISK_COLUMNS)),
+      h("div", "card", table("disks", (await get("disks", { broker: name })).items, columns)),
     Configuration: () => configTable({ kind: "broker", name }, refused),
     Logging: () => configTable({ kind: "logger", name }, refused),
   };
@@ -76,18 +74,19 @@ export async function brokerPage(name) {
     heading({
       title: `Broker ${name}`,
       parent: link("Brokers", ["brokers"]),
-      badges: stateBadge(broker),
+      badges: brokerBadge(broker),
       note: address(broker),
     }),
     figures(
-      ["Leaders", count(broker.leaders)],
+      ["Leaders", leaderCount(broker)],
       ["Replicas", count(broker.replicas)],
       ["Rack", broker.rack ?? UNKNOWN],
     ),
-    broker.fenced
+    broker.fenced || isSilent(broker.id)
       ? banner(
           "warn",
-          "The controller has fenced this broker. Start it to see its disks and settings.",
+          broker.fenced ? "The controller has fenced this broker." : "This broker does not answer.",
+          " Start it to see its disks and settings.",
         )
       : await tabs(contents),
   );
@@ -97,7 +96,8 @@ export async function brokerPage(name) {
 export function withDisks(cluster) {
   return Promise.all(
     cluster.brokers.map(async (broker) => {
-      if (broker.fenced || !may(cluster, "DESCRIBE")) return { ...broker, disks: [] };
+      if (broker.fenced || isSilent(broker.id) || !may(cluster, "DESCRIBE"))
+        return { ...broker, disks: [] };
       const answer = await tryGet("disks", { broker: broker.id });
       return { ...broker, disks: answer instanceof ApiError ? answer : answer.items };
     }),
@@ -108,28 +108,39 @@ export function withDisks(cluster) {
  * From 0 to 1. A disk that is offline has no room.
  * @param {Api.Disk} disk
  */
-export function usedShare({ error, usable_bytes, total_bytes }) {
+function usedShare({ error, usable_bytes, total_bytes }) {
   return error ? 1 : 1 - Number(usable_bytes) / Number(total_bytes) || 0;
 }
 
-/** @param {Api.Disk} disk @returns {"bad" | "warn" | "info"} */
-export function diskTone(disk) {
-  if (usedShare(disk) >= DISK_ALARM_SHARE) return "bad";
-  return usedShare(disk) >= DISK_WARNING_SHARE ? "warn" : "info";
+/**
+ * The colour of doctor's finding on a disk's space.
+ * @param {number} broker
+ * @param {Api.Disk} disk
+ */
+function diskTone(broker, { path }) {
+  const finding = health.findings.find(
+    ({ check, problem }) =>
+      check === "disk-full" && problem.includes(` ${path} of broker ${broker} `),
+  );
+  if (!finding) return "info";
+  return finding.severity === "critical" ? "bad" : "warn";
 }
 
-/** @param {Api.Disk} disk */
-function usage(disk) {
+/** @param {number} broker @param {Api.Disk} disk */
+function usage(broker, disk) {
   if (disk.error) return badge("Offline", "bad");
   if (!disk.total_bytes) return UNKNOWN;
-  return row(meter(usedShare(disk), diskTone(disk)), `${Math.round(usedShare(disk) * 100)}%`);
+  return row(
+    meter(usedShare(disk), diskTone(broker, disk)),
+    `${Math.round(usedShare(disk) * 100)}%`,
+  );
 }
 
 /** @param {BrokerRow} broker */
-function fullestDisk({ disks }) {
+function fullestDisk({ id, disks }) {
   const [fullest] =
     disks instanceof ApiError ? [] : disks.toSorted((a, b) => usedShare(b) - usedShare(a));
-  return fullest ? usage(fullest) : UNKNOWN;
+  return fullest ? usage(id, fullest) : UNKNOWN;
 }
 
 /** @param {BrokerRow} broker */
@@ -138,9 +149,12 @@ function logBytes({ disks }) {
   return bytes(disks.reduce((sum, disk) => sum + Number(disk.log_bytes), 0));
 }
 
-/** @param {Api.Broker} broker */
-function stateBadge({ fenced }) {
-  return fenced ? badge("Down", "bad") : badge("Online", "good");
+/**
+ * Without a controller the metadata still names a dead broker as leader.
+ * @param {Api.Broker} broker
+ */
+function leaderCount({ id, fenced, leaders }) {
+  return isSilent(id) && !fenced ? UNKNOWN : count(leaders);
 }
 
 /** @param {Api.Broker} broker */

@@ -22,6 +22,7 @@ import {
   tabs,
 } from "../ui/parts.js";
 import { pagedTable, pageOf } from "../ui/table.js";
+import { chartsTab } from "./charts.js";
 import { configTable } from "./configs.js";
 import { resetOffsets } from "./reset.js";
 
@@ -94,6 +95,7 @@ export async function groupPage(name) {
     await tabs({
       Offsets: () => offsetTable(group),
       Members: () => memberTable(group),
+      Charts: () => chartsTab({ group: name }),
       Configuration: () => configTable({ kind: "group", name }, refusal()),
     }),
   );

@@ -2,18 +2,22 @@
 
 import { get } from "../api.js";
 import { count, time, UNKNOWN, words, zone } from "../format.js";
+import { health } from "../health.js";
 import { h } from "../ui/dom.js";
-import { badge, banner, card, figures, heading, stack } from "../ui/parts.js";
+import { badge, card, figures, heading, stack, state } from "../ui/parts.js";
 import { table } from "../ui/table.js";
 
-/** A node is silent if the leader has not heard from it for this long. */
+/** A node is silent if the leader has not heard from it for this long, as in doctor. */
 const SILENCE_MS = 5000;
-export const NO_MAJORITY = /** @type {const} */ ([
-  "No majority of the controllers answers.",
-  "Topics, settings and leaders cannot change. Start the missing controllers.",
-]);
 
 export async function quorumPage() {
+  if (health.quorum === "lost") {
+    const text = "Only an active controller knows the voters, and none answers.";
+    return stack(
+      heading({ title: "Quorum" }),
+      h("div", "card", state("warn", "The quorum is unknown", text)),
+    );
+  }
   const quorum = await get("quorum");
   const { voters, answering, spare } = majority(quorum);
   const nodes = table("nodes", quorum.nodes, [
@@ -40,7 +44,6 @@ export async function quorumPage() {
       title: "Quorum",
       note: "The controllers hold the cluster's metadata. A majority of the voters must run.",
     }),
-    spare < 0 && banner("bad", NO_MAJORITY.join(" ")),
     figures(
       ["Leader", `Node ${quorum.leader}`],
       ["Voters that answer", `${answering} of ${voters}`, answering < voters && "warn"],
@@ -56,14 +59,14 @@ export async function quorumPage() {
  * `spare` is how many more voters may fail. It is negative without a majority.
  * @param {Api.Quorum} quorum
  */
-export function majority(quorum) {
+function majority(quorum) {
   const voters = quorum.nodes.filter(({ role }) => role !== "observer").length;
   const answering = voters - silentVoters(quorum).length;
   return { voters, answering, spare: answering - Math.floor(voters / 2) - 1 };
 }
 
 /** @param {Api.Quorum} quorum */
-export function silentVoters(quorum) {
+function silentVoters(quorum) {
   return quorum.nodes.filter((node) => node.role === "follower" && isSilent(node, quorum));
 }
 

@@ -2,6 +2,7 @@
 
 import { get, post } from "../api.js";
 import { bytes, count, plural, UNKNOWN } from "../format.js";
+import { leaderCell, replicaBadge, topicBadge } from "../health.js";
 import { href } from "../route.js";
 import { refusal } from "../session.js";
 import { openChange, typeToConfirm } from "../ui/dialog.js";
@@ -9,17 +10,17 @@ import { unless } from "../ui/feedback.js";
 import { field, input } from "../ui/form.js";
 import { badge, banner, button, heading, link, row, stack, tabs } from "../ui/parts.js";
 import { pagedTable } from "../ui/table.js";
+import { chartsTab } from "./charts.js";
 import { configTable } from "./configs.js";
 import { groupTable } from "./groups.js";
 import { messagesTab } from "./messages.js";
 import { produce } from "./produce.js";
-import { healthBadge } from "./topics.js";
 
 /** @param {string} name */
 export async function topicPage(name) {
   const topic = await get("topic", { topic: name, limit: 1 });
   const note = `${plural(topic.partitions, "partition")} · replication factor ${topic.replication_factor} · id ${topic.id}`;
-  const badges = [healthBadge(topic), topic.internal && badge("Internal")];
+  const badges = [topicBadge(topic), topic.internal && badge("Internal")];
   const actions = [
     unless(
       refusal(topic, "DELETE"),
@@ -43,6 +44,7 @@ export async function topicPage(name) {
       Messages: () => messagesTab(topic),
       Partitions: () => partitionTable(name),
       Consumers: () => groupTable(name),
+      Charts: () => chartsTab({ topic: name }),
       Configuration: () => configTable({ kind: "topic", name }, refusal(topic, "ALTER_CONFIGS")),
     }),
   );
@@ -58,21 +60,10 @@ function partitionTable(topic) {
         title: "Partition",
         cell: ({ partition }) => link(partition, ["topics", topic, "messages"], { partition }),
       },
-      {
-        title: "Leader",
-        cell: ({ leader }) =>
-          leader === null
-            ? badge("No leader", "bad")
-            : link(`Broker ${leader}`, ["brokers", leader]),
-      },
+      { title: "Leader", cell: ({ leader }) => leaderCell(leader) },
       {
         title: "Replicas",
-        cell: ({ replicas, isr }) =>
-          row(
-            replicas.map((id) =>
-              isr.includes(id) ? badge(id, "good") : badge(`Broker ${id} out of sync`, "warn"),
-            ),
-          ),
+        cell: ({ replicas, isr }) => row(replicas.map((id) => replicaBadge(id, isr))),
       },
       { title: "Leader epoch", style: "number", cell: (partition) => partition.leader_epoch },
       { title: "Start offset", style: "number", cell: ({ start }) => start ?? UNKNOWN },

@@ -3,6 +3,7 @@
 /** @import { Column } from "../ui/table.js" */
 import { get, post } from "../api.js";
 import { bytes, count } from "../format.js";
+import { topicBadge } from "../health.js";
 import { href } from "../route.js";
 import { refusal } from "../session.js";
 import { openChange } from "../ui/dialog.js";
@@ -22,7 +23,7 @@ export const TOPIC_COLUMNS = {
       internal && badge("Internal"),
     ],
   },
-  health: { title: "Health", cell: healthBadge },
+  health: { title: "Health", cell: topicBadge },
   partitions: {
     title: "Partitions",
     style: "number",
@@ -48,14 +49,6 @@ export async function topicsPage() {
       empty: "Topics appear here once they exist and you may describe them.",
     }),
   );
-}
-
-/** @param {Api.Health} topic */
-export function healthBadge({ offline, under_replicated }) {
-  if (offline) return badge(`${count(offline)} offline`, "bad");
-  return under_replicated
-    ? badge(`${count(under_replicated)} under-replicated`, "warn")
-    : badge("Healthy", "good");
 }
 
 function createTopic() {
