@@ -176,3 +176,63 @@ fn unknown(why: &str) -> Value {
         "age_seconds": 0,
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use std::future::pending;
+    use std::net::IpAddr;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use futures::future::{BoxFuture, join_all};
+    use millrace_host::{Host, Tasks};
+
+    use super::*;
+    use crate::activity::{ActivityQuery, ClusterActivity};
+
+    /// Numbers its examinations. The third never ends.
+    #[derive(Default)]
+    struct Counting(AtomicUsize);
+
+    impl Broker for Counting {
+        fn address(&self) -> Option<(String, u16)> {
+            None
+        }
+
+        fn bypassed_acl(&self, _: &Principal, _: Option<IpAddr>) -> Option<String> {
+            None
+        }
+
+        fn examine(
+            &self,
+            _: ClusterClient,
+            _: DoctorLimits,
+        ) -> BoxFuture<'_, std::result::Result<Value, String>> {
+            let number = self.0.fetch_add(1, Ordering::Relaxed) + 1;
+            Box::pin(async move {
+                if number < 3 { Ok(json!({"status": number})) } else { pending().await }
+            })
+        }
+
+        fn activity(&self, _: ActivityQuery) -> BoxFuture<'_, ClusterActivity> {
+            Box::pin(pending())
+        }
+    }
+
+    #[tokio::test]
+    async fn browsers_of_a_user_share_a_verdict_until_its_renewal_hangs() {
+        let tasks = Tasks::on(tokio::runtime::Handle::current());
+        let host = Host::real(tasks.clone(), tasks);
+        // The examinations here make no connection.
+        let client = ClusterClient::new(&host, "127.0.0.1:0", "test", DOCTOR_CALL_TIMEOUT).unwrap();
+        let verdicts = Arc::new(Verdicts::new(Arc::new(Counting::default())));
+        let status =
+            async |user: &Principal| verdicts.of(user, &client).await.unwrap()["status"].take();
+        let [ann, bob] = ["ann", "bob"].map(Principal::user);
+        assert_eq!(join_all((0..20).map(|_| status(&ann))).await, [1; 20]);
+        assert_eq!(status(&bob).await, 2);
+        let made_at = host.clock.now() - MIN_EXAMINATION_PAUSE;
+        let due = Verdict { document: json!({"status": 1}), made_at, took: Duration::ZERO };
+        verdicts.users.lock().get_mut(ann.as_str()).unwrap().verdict = Some(due);
+        assert_eq!(status(&ann).await, "unknown");
+    }
+}
