@@ -3,9 +3,14 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use futures::future::BoxFuture;
+use millrace_client::ClusterClient;
 use millrace_client::admin::configs::ConfigKind;
 use millrace_model::{BrokerId, Principal, Secret};
 use millrace_security::Mechanism;
+use serde_json::Value;
+
+use crate::activity::{ActivityQuery, ClusterActivity};
 
 /// The running broker.
 pub trait Broker: Send + Sync {
@@ -18,6 +23,27 @@ pub trait Broker: Send + Sync {
 
     /// What limits changes of a setting that DescribeConfigs calls changeable.
     fn restriction(&self, kind: ConfigKind, setting: &str) -> Option<Restriction>;
+
+    /// Runs `millrace doctor` with a person's client. The error says why no broker answers.
+    fn examine(
+        &self,
+        client: ClusterClient,
+        limits: DoctorLimits,
+    ) -> BoxFuture<'_, Result<Value, String>>;
+
+    /// The counters and offsets of all brokers. A silent broker delays them by a few seconds.
+    fn activity(&self, query: ActivityQuery) -> BoxFuture<'_, ClusterActivity>;
+}
+
+/// The bounds of one run of doctor.
+#[derive(Clone, Copy)]
+pub struct DoctorLimits {
+    /// In a cluster with more partitions, only brokers, disks and the quorum are examined.
+    pub partitions: usize,
+    /// The groups of a broker with more groups are not examined.
+    pub groups: usize,
+    /// The most topics with trouble that the result lists.
+    pub listed_topics: usize,
 }
 
 /// Why a change of a setting is refused or useless, whatever its value.

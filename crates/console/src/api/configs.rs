@@ -9,7 +9,7 @@ use crate::error::Result;
 use crate::params::Params;
 
 /// All settings of a resource.
-pub async fn describe(Call { state, client, params }: Call) -> Result<Value> {
+pub async fn describe(Call { state, client, params, .. }: Call) -> Result<Value> {
     let (kind, name) = resource(&params)?;
     let items = client.describe_configs(kind, name).await?.into_iter().map(|entry| {
         json!({

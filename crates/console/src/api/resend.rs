@@ -19,7 +19,7 @@ pub const FIELDS: &str = "topic partition offset to_topic to_partition";
 
 /// Sends the key, value and headers of a record again. Without `to_partition`, a copy in the same
 /// topic goes to the same partition, and one in another topic to the partition of its key.
-pub async fn resend(Call { state, client, params }: Call) -> Result<Value> {
+pub async fn resend(Call { state, client, params, .. }: Call) -> Result<Value> {
     let topic = params.text("topic")?;
     let partition: i32 = params.number("partition")?;
     let offset = Offset(params.number("offset")?);

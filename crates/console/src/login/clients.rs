@@ -22,7 +22,7 @@ pub struct Logins {
     pub listener: KafkaListener,
     pub(super) host: Host,
     /// The broker in whose process the console runs.
-    pub broker: Box<dyn Broker>,
+    pub broker: Arc<dyn Broker>,
     /// The session of all visitors, if the listener is open.
     pub(super) anonymous: Option<Arc<Session>>,
     pub(super) sessions: Mutex<Sessions>,
@@ -41,7 +41,7 @@ impl Logins {
     pub fn open(
         host: Host,
         listener: KafkaListener,
-        broker: Box<dyn Broker>,
+        broker: Arc<dyn Broker>,
         client_id: &'static str,
         own_trust: &BTreeMap<String, Secret>,
     ) -> std::result::Result<Logins, String> {
