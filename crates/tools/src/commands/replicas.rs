@@ -75,7 +75,7 @@ struct VerifyArgs {
     /// The broker that is right where the records do not show it
     #[arg(long, value_name = "ID", requires_all = ["repair", "topic"])]
     trust: Option<i32>,
-    /// All brokers run a version after 569e5c4, so they can copy a log that begins within a batch
+    /// All brokers run version 0.2.0 or later, so they can copy a log that begins within a batch
     #[arg(long, requires = "repair")]
     upgraded: bool,
     /// Where a repair notes the replicas that it must bring back

@@ -179,7 +179,7 @@ impl Repair<'_> {
         refuse_if(
             begins_within.map_err(|unreadable| Failure::new(unreadable.why))?,
             format!(
-                "its log begins within a batch, which versions up to 569e5c4 cannot copy; when \
+                "its log begins within a batch, which version 0.1.0 cannot copy; when \
                  broker {damaged} runs a later one, add --upgraded"
             ),
         )
