@@ -2,7 +2,7 @@
 //! their defaults stand in for them, so that the later checks are made too.
 
 use crate::gather::{Gathered, missing_values};
-use crate::{Config, Reasons, Settings, Sources};
+use crate::{Checked, Config, Reasons, Settings, Sources};
 
 /// What the checks of a start have found.
 #[derive(Debug, Default)]
@@ -29,7 +29,9 @@ impl Config {
             findings.warnings = warnings;
             if is_complete {
                 let mut later = Reasons::default();
-                let config = later.keep(Config::from_settings(settings.clone()));
+                let checked = Checked::of(&settings, &mut later);
+                let config =
+                    checked.and_then(|_| later.keep(Config::from_settings(settings.clone())));
                 if let Some(config) = &config {
                     findings.warnings.extend(crate::security::check(config, sources, &mut later));
                 }

@@ -233,13 +233,11 @@ impl Config {
     /// The node that `settings` describe.
     ///
     /// # Errors
-    /// If the values contradict each other.
+    /// With the first contradiction between the values, as Kafka does.
     pub fn from_settings(settings: Settings) -> Result<Config, ConfigError> {
-        let has_role = |role| settings.get::<Vec<&str>>(broker::PROCESS_ROLES).contains(&role);
-        let is_broker = has_role("broker");
-        let is_controller = has_role("controller");
-        let node_id = BrokerId(settings.get(broker::NODE_ID));
-        let checked = Checked::of(&settings, node_id, is_broker, is_controller)?;
+        let mut reasons = Reasons::default();
+        let checked = Checked::of(&settings, &mut reasons).ok_or_else(|| reasons.first())?;
+        let Checked { node_id, is_broker, is_controller, .. } = checked;
         let listeners = checked.listeners;
         let log_dirs: Option<Vec<&str>> = settings.get(broker::LOG_DIRS);
         let log_dirs = log_dirs.unwrap_or_else(|| settings.get(broker::LOG_DIR));
@@ -297,6 +295,9 @@ impl Config {
 
 /// The parts of a [`Config`] whose settings may be refused.
 struct Checked {
+    node_id: BrokerId,
+    is_broker: bool,
+    is_controller: bool,
     quorum_voters: Vec<Voter>,
     listeners: listeners::Listeners,
     http_listener: Option<(String, u16)>,
@@ -306,14 +307,12 @@ struct Checked {
 }
 
 impl Checked {
-    /// Reads all parts. A refusal has the reasons of each.
-    fn of(
-        settings: &Settings,
-        node_id: BrokerId,
-        is_broker: bool,
-        is_controller: bool,
-    ) -> Result<Checked, ConfigError> {
-        let mut reasons = Reasons::default();
+    /// Reads all parts, and adds the refusal of each to `reasons`. `None` if there is a reason.
+    fn of(settings: &Settings, reasons: &mut Reasons) -> Option<Checked> {
+        let has_role = |role| settings.get::<Vec<&str>>(broker::PROCESS_ROLES).contains(&role);
+        let is_broker = has_role("broker");
+        let is_controller = has_role("controller");
+        let node_id = BrokerId(settings.get(broker::NODE_ID));
         reasons.keep(check_old_id(settings));
         let quorum_voters = reasons.keep(voters(settings, is_controller, node_id));
         let listeners = reasons.keep(listeners::read(settings));
@@ -325,17 +324,17 @@ impl Checked {
         let rack_aware_reads = reasons.keep(rack_aware_reads(settings));
         let limits = reasons.keep(limits(settings));
         let moves_at_a_time = reasons.keep(moves_at_a_time(settings));
-        let all = || {
-            Some(Checked {
-                quorum_voters: quorum_voters?,
-                listeners: listeners?,
-                http_listener: http_listener?,
-                rack_aware_reads: rack_aware_reads?,
-                limits: limits?,
-                moves_at_a_time: moves_at_a_time?,
-            })
-        };
-        reasons.finish(all())
+        reasons.is_empty().then_some(Checked {
+            node_id,
+            is_broker,
+            is_controller,
+            quorum_voters: quorum_voters?,
+            listeners: listeners?,
+            http_listener: http_listener?,
+            rack_aware_reads: rack_aware_reads?,
+            limits: limits?,
+            moves_at_a_time: moves_at_a_time?,
+        })
     }
 }
 

@@ -33,6 +33,11 @@ impl Reasons {
         value.filter(|_| self.is_empty()).ok_or_else(|| self.refusal())
     }
 
+    /// A refusal with the first reason alone.
+    pub(crate) fn first(&self) -> ConfigError {
+        ConfigError(self.0.first().cloned().unwrap_or_default())
+    }
+
     /// All reasons in one line.
     pub fn refusal(&self) -> ConfigError {
         let sentence = |why: &String| format!("{}.", why.trim_end_matches('.'));
