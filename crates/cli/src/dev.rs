@@ -16,8 +16,6 @@ pub(crate) mod running;
 mod supervisor;
 mod welcome;
 
-pub mod running;
-
 use std::net::TcpListener;
 use std::path::PathBuf;
 
