@@ -194,6 +194,10 @@ mod tests {
     struct Counting(AtomicUsize);
 
     impl Broker for Counting {
+        fn restriction(&self, _: crate::ConfigKind, _: &str) -> Option<crate::Restriction> {
+            None
+        }
+
         fn address(&self) -> Option<(String, u16)> {
             None
         }
