@@ -146,20 +146,17 @@ fn check_port(port: u16) -> Result<(), Failure> {
 /// The id of the cluster in its folder. A cluster that exists there must have as many brokers.
 fn cluster_id(cluster: &Cluster) -> Result<String, Failure> {
     let Cluster { directory, nodes, .. } = cluster;
-    let file = directory.join(claim::CLUSTER_ID_FILE);
-    if let Ok(known) = std::fs::read_to_string(&file) {
-        let mut words = known.split_whitespace();
-        let id = words.next().unwrap_or_default();
-        let count = words.next().unwrap_or_default();
-        if count != nodes.to_string() {
+    if let Some((id, count)) = claim::stored_cluster(directory) {
+        if count != *nodes {
             return Err(Failure::new(format!(
                 "{} holds a cluster of {count} broker(s), not {nodes}: use --fresh to replace it, or \
                  another --data",
                 directory.display()
             )));
         }
-        return Ok(id.to_owned());
+        return Ok(id);
     }
+    let file = directory.join(claim::CLUSTER_ID_FILE);
     let id = millrace_client::this_host().random.uuid().to_string();
     std::fs::write(&file, format!("{id} {nodes}\n")).map_err(|error| at(&file, &error))?;
     Ok(id)

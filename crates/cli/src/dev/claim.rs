@@ -21,10 +21,19 @@ pub struct Claim {
 }
 
 impl Claim {
-    /// Creates the folder if it is missing, and locks it.
+    /// Creates the folder if it is missing, and locks it. Refuses a folder in which `dev` would
+    /// replace the user's own files.
     pub fn take(directory: &Path) -> Result<Claim, Failure> {
         let created = fs::create_dir_all(directory).and_then(|()| directory.canonicalize());
         let directory = created.map_err(|error| at(directory, &error))?;
+        check_name(&directory)?;
+        if let Some(path) = foreign_path(&directory) {
+            return Err(Failure::new(format!(
+                "{} was not made by millrace dev, which would replace it; name another folder \
+                 with --data",
+                path.display()
+            )));
+        }
         let lock = folder::lock(&directory.join(LOCK_FILE))?.ok_or_else(|| {
             Failure::new(format!(
                 "millrace dev runs already with the data in {}; end it with Ctrl-C, or start a \
@@ -38,11 +47,9 @@ impl Claim {
 
     /// Removes the cluster that the folder holds, and no other file.
     pub fn remove_data(&self) -> Result<(), Failure> {
+        let Some((_, nodes)) = stored_cluster(&self.directory) else { return Ok(()) };
         let id_file = self.directory.join(CLUSTER_ID_FILE);
-        if !id_file.exists() {
-            return Ok(());
-        }
-        let brokers = BrokerFolder::all_possible(&self.directory);
+        let brokers = (1..=nodes).map(|id| BrokerFolder::new(&self.directory, id));
         for broker in brokers.filter(|broker| broker.path.exists()) {
             fs::remove_dir_all(&broker.path).map_err(|error| at(&broker.path, &error))?;
         }
@@ -81,4 +88,32 @@ impl Drop for Claim {
             let _ = fs::remove_file(link);
         }
     }
+}
+
+/// The id and the number of brokers of the cluster that `dev` has made in this folder.
+pub fn stored_cluster(directory: &Path) -> Option<(String, u16)> {
+    let text = fs::read_to_string(directory.join(CLUSTER_ID_FILE)).ok()?;
+    let (id, nodes) = text.trim().split_once(' ')?;
+    Some((id.to_owned(), nodes.parse().ok()?))
+}
+
+/// A file or folder that has one of the names that `dev` uses, and belongs to no cluster of `dev`.
+fn foreign_path(directory: &Path) -> Option<PathBuf> {
+    if stored_cluster(directory).is_some() {
+        return None;
+    }
+    let brokers = BrokerFolder::all_possible(directory).map(|broker| broker.path);
+    brokers.chain([directory.join(CLUSTER_ID_FILE)]).find(|path| path.exists())
+}
+
+/// In `log.dirs` a comma begins another directory, and a backslash begins an escape.
+fn check_name(directory: &Path) -> Result<(), Failure> {
+    if directory.to_string_lossy().contains([',', '\\']) {
+        return Err(Failure::new(format!(
+            "{} has a comma or a backslash, so it cannot be in log.dirs; name another folder with \
+             --data",
+            directory.display()
+        )));
+    }
+    Ok(())
 }

@@ -162,3 +162,15 @@ fn a_fresh_start_stops_a_leftover_broker_and_removes_only_the_cluster() {
     user.check("cat 'my data/notes'", 0, "kept");
     assert!(dev.terminate(MINUTE).success(), "{}", dev.output());
 }
+
+#[test]
+fn the_users_own_files_are_not_taken_for_a_cluster() {
+    let user = User::new();
+    let fresh = |data: &str| format!("millrace dev --data {data} --port {} --fresh", user.port);
+    user.check("mkdir -p lab/broker-1 && echo kept >lab/broker-1/server.properties", 0, "");
+    user.check(&fresh("lab"), 1, "broker-1 was not made by millrace dev");
+    user.check("millrace random-uuid >lab/cluster-id", 0, "");
+    user.check(&fresh("lab"), 1, "broker-1 was not made by millrace dev");
+    user.check("cat lab/broker-1/server.properties", 0, "kept");
+    user.check(&fresh("lab,2"), 1, "has a comma");
+}
