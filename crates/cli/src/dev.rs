@@ -88,7 +88,7 @@ pub async fn run(args: DevArgs) -> Result<(), Failure> {
 
 /// Where the brokers of the cluster that runs for this user serve HTTP, with their ids.
 pub fn http_addresses() -> Option<Vec<(u16, String)>> {
-    let cluster = running::all().into_iter().next()?;
+    let cluster = running::choose()?;
     let address = |id| (id, format!("127.0.0.1:{}", properties::http_port(&cluster, id)));
     Some(cluster.ids().map(address).collect())
 }

@@ -6,6 +6,9 @@
 use std::fs::{self, File, TryLockError};
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
+use std::sync::Once;
+
+use super::DEFAULT_PORT;
 
 /// The file in the data folder that `dev` locks. It holds the first port and the number of brokers.
 pub const LOCK_FILE: &str = "dev.lock";
@@ -27,10 +30,22 @@ pub struct Cluster {
     pub nodes: u16,
 }
 
-/// The addresses of the cluster that `millrace dev` runs for this user, as `HOST:PORT,HOST:PORT`. Of
-/// several clusters it is the oldest, so that starting another one redirects no command.
+/// The addresses of the cluster of [`choose`], as `HOST:PORT,HOST:PORT`.
 pub(crate) fn bootstrap_servers() -> Option<String> {
-    all().first().map(Cluster::bootstrap_servers)
+    choose().as_ref().map(Cluster::bootstrap_servers)
+}
+
+/// The cluster for a command that was given no address. Of several clusters it is the oldest, so that
+/// starting another one redirects no command. Where the user may mean another cluster, such as one at
+/// the default port, a line on standard error names the choice.
+pub fn choose() -> Option<Cluster> {
+    static NOTICE: Once = Once::new();
+    let clusters = all();
+    let oldest = clusters.first()?;
+    if oldest.port != DEFAULT_PORT || clusters.len() > 1 {
+        NOTICE.call_once(|| eprintln!("Using the dev cluster at {}.", oldest.address(1)));
+    }
+    Some(oldest.clone())
 }
 
 /// The clusters that run for this user, the oldest first.

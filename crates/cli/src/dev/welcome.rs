@@ -15,7 +15,7 @@ pub fn print(cluster: &Cluster) {
     println!();
     print_brokers(cluster, None);
     println!("\nReady: bootstrap.servers={}", cluster.bootstrap_servers());
-    let is_default = running::bootstrap_servers() == Some(cluster.bootstrap_servers())
+    let is_default = running::all().first() == Some(cluster)
         && std::env::var_os("MILLRACE_BOOTSTRAP_SERVER").is_none();
     let server = format!(" --bootstrap-server {}", cluster.bootstrap_servers());
     let server = if is_default { "" } else { &server };

@@ -106,6 +106,8 @@ fn brokers_are_killed_and_revived_and_end_with_dev() {
     );
     user.check("millrace dev --data 'my data' --fresh --port 1024", 1, "runs already");
     user.check("millrace start 'my data/broker-1/server.properties'", 1, "runs already");
+    let notice = format!("Using the dev cluster at localhost:{}.", user.port);
+    user.check("millrace topics list", 0, &notice);
     user.check("millrace dev revive 2", 1, "runs already");
     user.check("millrace dev kill 4", 1, "from 1 to 3");
 
