@@ -26,7 +26,9 @@ impl User {
             let first = claimed[0] - 20_000;
             let mut all =
                 [0, 10_000, 20_000].into_iter().flat_map(|from| first + from..first + from + 3);
-            let is_free = claimed[2] == first + 20_002
+            // Commands say nothing of a cluster at the default port.
+            let is_free = first != 9092
+                && claimed[2] == first + 20_002
                 && all.all(|port| TcpListener::bind(("127.0.0.1", port)).is_ok());
             if is_free { Ok(first) } else { Err(format!("{first} or a port after it is taken")) }
         });
