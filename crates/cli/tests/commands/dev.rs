@@ -26,7 +26,9 @@ impl User {
             let first = claimed[0] - 20_000;
             let mut all =
                 [0, 10_000, 20_000].into_iter().flat_map(|from| first + from..first + from + 3);
-            let is_free = claimed[2] == first + 20_002
+            // Commands say nothing of a cluster at the default port.
+            let is_free = first != 9092
+                && claimed[2] == first + 20_002
                 && all.all(|port| TcpListener::bind(("127.0.0.1", port)).is_ok());
             if is_free { Ok(first) } else { Err(format!("{first} or a port after it is taken")) }
         });
@@ -106,6 +108,8 @@ fn brokers_are_killed_and_revived_and_end_with_dev() {
     );
     user.check("millrace dev --data 'my data' --fresh --port 1024", 1, "runs already");
     user.check("millrace start 'my data/broker-1/server.properties'", 1, "runs already");
+    let notice = format!("Using the dev cluster at localhost:{}.", user.port);
+    user.check("millrace topics list", 0, &notice);
     user.check("millrace dev revive 2", 1, "runs already");
     user.check("millrace dev kill 4", 1, "from 1 to 3");
 
@@ -161,4 +165,16 @@ fn a_fresh_start_stops_a_leftover_broker_and_removes_only_the_cluster() {
     user.check("millrace topics --bootstrap-server $SERVER --create --topic t", 0, "Created");
     user.check("cat 'my data/notes'", 0, "kept");
     assert!(dev.terminate(MINUTE).success(), "{}", dev.output());
+}
+
+#[test]
+fn the_users_own_files_are_not_taken_for_a_cluster() {
+    let user = User::new();
+    let fresh = |data: &str| format!("millrace dev --data {data} --port {} --fresh", user.port);
+    user.check("mkdir -p lab/broker-1 && echo kept >lab/broker-1/server.properties", 0, "");
+    user.check(&fresh("lab"), 1, "broker-1 was not made by millrace dev");
+    user.check("millrace random-uuid >lab/cluster-id", 0, "");
+    user.check(&fresh("lab"), 1, "broker-1 was not made by millrace dev");
+    user.check("cat lab/broker-1/server.properties", 0, "kept");
+    user.check(&fresh("lab,2"), 1, "has a comma");
 }
