@@ -14,6 +14,19 @@ use super::limits::{LOCK_LIMIT, POLL_INTERVAL, START_LIMIT, wait_until};
 use super::running::{self, Cluster, NODES};
 use crate::console;
 
+/// The variables, behind their prefix, of the properties that tell the brokers apart.
+const OWN_VARIABLES: [&str; 9] = [
+    "NODE_ID",
+    "BROKER_ID",
+    "PROCESS_ROLES",
+    "LOG_DIR",
+    "LOG_DIRS",
+    "METADATA_LOG_DIR",
+    "LISTENERS",
+    "ADVERTISED_LISTENERS",
+    "CONTROLLER_QUORUM_VOTERS",
+];
+
 /// A broker prints this when it serves clients.
 const READY: &str = "Kafka Server started";
 
@@ -97,7 +110,7 @@ impl BrokerFolder {
         fs::write(&file, properties).map_err(|error| at(&file, &error))?;
         self.remove_request(Request::Kill);
         self.remove_request(Request::Revive);
-        let formatted = Command::new(std::env::current_exe()?)
+        let formatted = broker_command(&std::env::current_exe()?)
             .args(["format", "--ignore-formatted", "-t", cluster_id, "-c"])
             .arg(&file)
             .stdout(Stdio::null())
@@ -187,4 +200,14 @@ pub fn lock(path: &Path) -> Result<Option<File>, Failure> {
 /// An error of the file system, with its path.
 pub fn at(path: &Path, error: &io::Error) -> Failure {
     Failure::new(format!("{}: {error}", path.display()))
+}
+
+/// A command for one broker. It does not inherit the variables that would give all brokers the same
+/// id, directory or address; the other `KAFKA_*` variables apply.
+pub fn broker_command(binary: &Path) -> Command {
+    let mut command = Command::new(binary);
+    for name in OWN_VARIABLES {
+        command.env_remove(format!("KAFKA_{name}")).env_remove(format!("KAFKA_CFG_{name}"));
+    }
+    command
 }

@@ -7,7 +7,7 @@ use std::process::Stdio;
 
 use millrace_tools::failure::Failure;
 use rustix::process::Signal;
-use tokio::process::{Child, Command};
+use tokio::process::Child;
 
 use super::folder::{BrokerFolder, Request};
 use super::limits::{LOCK_LIMIT, START_LIMIT, STOP_LIMIT, WATCH_INTERVAL, wait_until};
@@ -194,7 +194,7 @@ fn spawn(binary: &Path, folder: &BrokerFolder) -> io::Result<Child> {
     // The previous log, if there is one, tells why the broker ended.
     let _ = fs::rename(folder.output(), folder.output().with_extension("old"));
     let output = File::create(folder.output())?;
-    Command::new(binary)
+    super::folder::broker_command(binary)
         .arg("start")
         .arg(folder.properties())
         .arg("--needs-dev")

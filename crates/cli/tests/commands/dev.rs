@@ -50,7 +50,9 @@ impl User {
     }
 
     fn start_dev(&self, options: &str) -> Process {
-        let line = format!("millrace dev --data 'my data' --port {} {options}", self.port);
+        // These variables, left over from another set-up, must not reach the brokers.
+        let dev = "env KAFKA_NODE_ID=7 KAFKA_LOG_DIRS=other millrace dev";
+        let line = format!("{dev} --data 'my data' --port {} {options}", self.port);
         self.start(&line, "dev.log", "Ctrl-C ends the cluster")
     }
 
