@@ -336,7 +336,8 @@ declare namespace Api {
     quorum: Quorum;
     topics: Page<TopicRow>;
     topic: Topic;
-    "topics/empty-preview": { id: string; items: OffsetRange[] };
+    /** `held` counts the partitions in which an open transaction ends the range early. */
+    "topics/empty-preview": { id: string; items: OffsetRange[]; held: number };
     messages: Found;
     groups: Page<GroupRow>;
     group: Group;

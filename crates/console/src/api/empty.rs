@@ -19,7 +19,8 @@ const COMPACTED: &str = "A compacted topic cannot be emptied: it keeps the last 
                          key. Set cleanup.policy=compact,delete first, and set it back afterwards.";
 const NO_LEADER: &str = "The partition has no leader; start a broker that has its records.";
 
-/// The offsets of the partitions that have records, or whose leader does not answer.
+/// The offsets of the partitions that have records, or whose leader does not answer. A range ends
+/// before the first open transaction, which could else commit with a part of its records gone.
 pub async fn preview(Call { client, params, .. }: Call) -> Result<Value> {
     let topic = ordinary_topic(&client, params.text("topic")?).await?;
     if is_only_compacted(&client, &topic.name).await? {
@@ -27,14 +28,19 @@ pub async fn preview(Call { client, params, .. }: Call) -> Result<Value> {
     }
     let keys = chosen_partitions(&topic, &params)?;
     let starts = client.list_offsets(&keys, EARLIEST, false).await;
-    let ends = client.list_offsets(&keys, LATEST, false).await;
+    let answered = Vec::from_iter(starts.keys().cloned());
+    // The high watermarks come first, so that records that arrive in between do not count as held.
+    let watermarks = client.list_offsets(&answered, LATEST, false).await;
+    let ends = client.list_offsets(&answered, LATEST, true).await;
+    let both = ends.iter().filter_map(|(key, (end, _))| Some((*end, watermarks.get(key)?.0)));
+    let held = both.filter(|(end, watermark)| end < watermark).count();
     let items = keys.iter().filter_map(|key| {
         let range = starts.get(key).zip(ends.get(key));
         let (start, end) = range.map(|((start, _), (end, _))| (start.get(), end.get())).unzip();
         (range.is_none() || start < end)
             .then(|| json!({"partition": key.1, "start": long(start), "end": long(end)}))
     });
-    Ok(json!({"id": topic.id.to_string(), "items": Value::from_iter(items)}))
+    Ok(json!({"id": topic.id.to_string(), "items": Value::from_iter(items), "held": held}))
 }
 
 /// Deletes the records before the ends of a preview; later records stay. Partitions fail one by one,

@@ -45,9 +45,10 @@ async function preview(topic, opener) {
   opener.ariaBusy = "true";
   const signal = pageSignal();
   try {
-    const { id, items } = await get("topics/empty-preview", { topic });
-    if (items.some(({ end }) => end !== null)) confirmEmpty(topic, id, items);
+    const { id, items, held } = await get("topics/empty-preview", { topic });
+    if (items.some(({ end }) => end !== null)) confirmEmpty(topic, id, items, held);
     else if (items.length) throw new Error("No leader of a partition with messages answers.");
+    else if (held) openDialog(`Empty the topic ${topic}`, heldBanner(held));
     else openDialog(`Empty the topic ${topic}`, banner("info", "The topic is empty already."));
   } catch (error) {
     if (!signal.aborted) openDialog(`Empty the topic ${topic}`, banner("warn", sentence(error)));
@@ -55,8 +56,22 @@ async function preview(topic, opener) {
   opener.ariaBusy = null;
 }
 
-/** @param {string} topic @param {string} id @param {Api.OffsetRange[]} items */
-function confirmEmpty(topic, id, items) {
+/** @param {number} held */
+function heldBanner(held) {
+  return banner(
+    "warn",
+    `In ${plural(held, "partition")}, the messages from an open transaction on stay. `,
+    "Empty the topic again when that transaction has ended.",
+  );
+}
+
+/**
+ * @param {string} topic
+ * @param {string} id
+ * @param {Api.OffsetRange[]} items
+ * @param {number} held
+ */
+function confirmEmpty(topic, id, items, held) {
   const silent = items.filter(({ end }) => end === null);
   const list = h("div", "card");
   /** @param {{ page: number }} view */
@@ -90,6 +105,7 @@ function confirmEmpty(topic, id, items) {
           "warn",
           `The messages of ${plural(silent.length, "partition")} without a leader stay.`,
         ),
+      held > 0 && heldBanner(held),
       typeToConfirm(topic),
       failures,
     ],
