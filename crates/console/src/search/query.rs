@@ -77,7 +77,8 @@ enum Literal {
     Null,
     /// Is compared by its value with numbers, and with strings that hold a number.
     Number(String),
-    /// Is compared by its characters. In lower case for [`Operator::Contains`].
+    /// Is compared by its characters, but by its value with numbers. In lower case for
+    /// [`Operator::Contains`].
     Text(String),
 }
 
@@ -151,8 +152,10 @@ impl Condition {
                 return text.to_lowercase().contains(part);
             }
             _ if element.is_object() => None,
-            (Literal::Text(literal), Some(text)) => Some(str::cmp(&text, literal)),
-            (Literal::Number(literal), Some(text)) => {
+            (Literal::Text(literal), Some(text)) if !element.is_number() => {
+                Some(str::cmp(&text, literal))
+            }
+            (Literal::Text(literal) | Literal::Number(literal), Some(text)) => {
                 let both = Number::parse(&text).zip(Number::parse(literal));
                 both.map(|(number, literal)| number.compare(&literal))
             }

@@ -6,6 +6,7 @@ use std::cell::OnceCell;
 use millrace_decode::Decoded;
 
 use super::json::{self, Step, Tokens};
+use super::number::Number;
 
 /// The key, the value and the headers of a record. `None` is null.
 pub struct Message<'a> {
@@ -142,6 +143,11 @@ impl<'a> Field<'a> {
     /// Whether the field is an object of JSON.
     pub fn is_object(self) -> bool {
         matches!(self, Field::Json(json) if json.starts_with('{'))
+    }
+
+    /// Whether the field is a number of JSON.
+    pub fn is_number(self) -> bool {
+        matches!(self, Field::Json(json) if Number::parse(json).is_some())
     }
 
     /// The field as JSON on one line.

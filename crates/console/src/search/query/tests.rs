@@ -79,6 +79,11 @@ fn fields_are_compared() {
 }
 
 #[test]
+fn a_number_is_not_ordered_by_its_characters() {
+    check(content(ORDER), "amount > '99'\namount != many", "amount < '99'\nid > 2026-03-01");
+}
+
+#[test]
 fn not_binds_before_and_and_that_before_or() {
     let found = "Lima or Oslo and Rome\nNOT Oslo AND Lima\nnot (Lima Oslo)\nnot not Lima\nOslo||Lima\nnot x = 1";
     check(content(ORDER), found, "(Lima or Oslo) and Rome\nnot Lima Oslo\nnot(Oslo or Lima)");
