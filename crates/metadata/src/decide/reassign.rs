@@ -95,9 +95,14 @@ impl Draft {
             let why = "Invalid replica assignment: addingReplicas contains all replicas.";
             return refuse(ErrorCode::InvalidReplicaAssignment, why);
         }
+        // Rule 15. Only members of the ISR and the ELR are known to have all committed records.
+        let keeps_records = !change.next.isr.is_empty()
+            || change.next.elr.iter().any(|member| replicas.contains(member));
+        let may_lose_records = self.image.unclean_election_allowed(self.image.topic_name(id));
         change.set_replicas(replicas);
         let change = change.settle();
-        if change.as_ref().is_some_and(|change| change.isr == Some(Vec::new())) {
+        let empties_isr = change.as_ref().is_some_and(|change| change.isr == Some(Vec::new()));
+        if empties_isr || !(keeps_records || may_lose_records) {
             let why = format!(
                 "Unable to revert partition assignment for {topic}:{} because it would require an \
                  unclean leader election.",

@@ -564,6 +564,20 @@ fn a_reassignment_takes_away_only_when_all_that_stay_are_in_sync() {
 }
 
 #[test]
+fn a_cancel_removes_no_replica_that_alone_is_known_to_have_all_records() {
+    let moving = "adding 2,3 removing 1";
+    // Broker 1 led last, and has lost its page cache since.
+    for (state, told) in [("elr 2", "elr 2 epoch 0"), ("elr 2 last 1", "elr 2 epoch 0 last 1")] {
+        let offline = format!("2,3,1 {state} {moving} fenced 2,3 min 2");
+        check(&offline, "cancel", &format!("2,3,1 {told} {moving}"));
+    }
+    let unknown = format!("2,3,1 last 2 {moving} fenced 2,3 min 2");
+    check(&unknown, "cancel", &format!("2,3,1 epoch 0 last 2 {moving}"));
+    let kept = format!("2,3,1 elr 2,1 {moving} fenced 1,2,3 min 2");
+    check(&kept, "cancel", "1 elr 1 epoch 0");
+}
+
+#[test]
 fn whatever_replaced_a_reassignment_a_cancel_finds_the_first_assignment() {
     let from = "1,2 isr 1,2 leader 1";
     let replaced = "3,1,2,4 isr 1,2 leader 1 epoch 0 adding 3,4 removing 1,2,4";
