@@ -40,7 +40,7 @@ fn packaged() -> Option<String> {
 
 fn checked_out() -> Option<String> {
     // A copy of the sources may lie inside the repository of another project.
-    if !Path::new("../../.git").exists() {
+    if git(&["rev-parse", "--show-prefix"])? != "crates/cli/" {
         return None;
     }
     let commit = git(&["rev-parse", "HEAD"])?;
