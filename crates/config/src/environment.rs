@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_host::properties;
 
-/// The prefixes of properties. The second is Bitnami's, and takes precedence.
+/// The prefixes of properties. The second is Bitnami's.
 const STYLES: [&str; 2] = ["KAFKA_", "KAFKA_CFG_"];
 const IMAGE_DEFAULTS: &str = "MILLRACE_DEFAULT_";
 const CLUSTER_IDS: [&str; 2] = ["CLUSTER_ID", "KAFKA_KRAFT_CLUSTER_ID"];
@@ -94,7 +94,8 @@ pub fn read(variables: impl Iterator<Item = (String, String)>) -> Environment {
     };
     let given = |name: &&str| variables.get(*name).filter(|value| !value.is_empty());
     let cluster_id = CLUSTER_IDS.iter().find_map(given).cloned();
-    let mut given: BTreeMap<_, _> = STYLES.into_iter().flat_map(properties).collect();
+    let styles = styles_by_rising_rank(&variables);
+    let mut given: BTreeMap<_, _> = styles.into_iter().flat_map(properties).collect();
     let mut malformed = BTreeSet::new();
     for (name, value) in &mut given {
         match unescape(value) {
@@ -113,6 +114,19 @@ pub fn read(variables: impl Iterator<Item = (String, String)>) -> Environment {
         cluster_id,
         variables,
     }
+}
+
+/// The style of the image that the variables were written for, if only one style gives the node its
+/// roles. That image does not read the other style.
+fn style_of_image(variables: &BTreeMap<String, String>) -> Option<&'static str> {
+    let gives_roles = |style: &&str| variables.contains_key(&format!("{style}PROCESS_ROLES"));
+    let mut styles = STYLES.into_iter().filter(gives_roles);
+    styles.next().filter(|_| styles.next().is_none())
+}
+
+/// Both styles. If both name a property, the second one gives the value.
+fn styles_by_rising_rank(variables: &BTreeMap<String, String>) -> [&'static str; 2] {
+    if style_of_image(variables) == Some(STYLES[0]) { [STYLES[1], STYLES[0]] } else { STYLES }
 }
 
 /// What `value` means in a properties file; `None` if an escape is broken. A line end without a
@@ -147,11 +161,32 @@ impl Environment {
             let mut variables = self.variables.keys();
             variables.find(|name| property_name(name, style).as_deref() == Some(property))
         };
-        STYLES.into_iter().rev().find_map(names).map(String::as_str)
+        let styles = styles_by_rising_rank(&self.variables);
+        styles.into_iter().rev().find_map(names).map(String::as_str)
     }
 
-    /// Pairs of variables for one setting that have two values.
+    /// Pairs of variables for one setting that have two values, of which neither is known to hold.
     pub(super) fn contradictions(&self) -> Vec<[&str; 2]> {
+        let is_undecided = style_of_image(&self.variables).is_none();
+        let pairs = self.differing_pairs().into_iter();
+        pairs.filter(|pair| is_undecided || *pair == CLUSTER_IDS).collect()
+    }
+
+    /// Variables that the node's own image would not read, each with the variable that holds.
+    pub(super) fn overruled(&self) -> Vec<[&str; 2]> {
+        let Some(style) = style_of_image(&self.variables) else {
+            return Vec::new();
+        };
+        let pairs = self.differing_pairs().into_iter().filter(|pair| *pair != CLUSTER_IDS);
+        let ranked = pairs.map(|[plain, bitnami]| match style == STYLES[0] {
+            true => [bitnami, plain],
+            false => [plain, bitnami],
+        });
+        ranked.collect()
+    }
+
+    /// Pairs of variables for one setting that have two values. Bitnami's is the second.
+    fn differing_pairs(&self) -> Vec<[&str; 2]> {
         if self.properties.is_empty() && self.cluster_id.is_none() {
             return Vec::new();
         }

@@ -50,6 +50,9 @@ impl<'a> Unsupported<'a> {
                 }),
             }));
         }
+        for [overruled, holding] in sources.environment.overruled() {
+            warnings.push(format!("The setting {overruled} has no effect: {holding} is set."));
+        }
         Unsupported { sources, warnings, zookeeper: Vec::new(), features: Vec::new() }
     }
 

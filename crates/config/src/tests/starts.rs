@@ -80,6 +80,26 @@ fn one_of_several_brokers_that_asks_for_zookeeper_ends() {
 }
 
 #[test]
+fn of_two_styles_for_one_setting_that_of_the_roles_holds() {
+    let plain = ("KAFKA_NUM_PARTITIONS", "2");
+    let bitnami = ("KAFKA_CFG_NUM_PARTITIONS", "3");
+    for (roles, holding, overruled) in
+        [("KAFKA_PROCESS_ROLES", plain, bitnami), ("KAFKA_CFG_PROCESS_ROLES", bitnami, plain)]
+    {
+        let others = OF_THREE.iter().copied().filter(|(name, _)| !name.ends_with("PROCESS_ROLES"));
+        let variables =
+            Vec::from_iter(others.chain([(roles, "controller,broker"), plain, bitnami]));
+        let (config, warnings) = start(&variables, None).unwrap();
+        let partitions: i32 = config.settings.get(crate::broker::NUM_PARTITIONS);
+        assert_eq!(partitions.to_string(), holding.1);
+        let warning = format!("The setting {} has no effect: {} is set.", overruled.0, holding.0);
+        assert!(warnings.contains(&warning), "{warnings:?}");
+    }
+    let both = [OF_THREE, &[("KAFKA_PROCESS_ROLES", "controller,broker"), plain, bitnami]].concat();
+    assert!(ended(&both, None).contains("KAFKA_NUM_PARTITIONS unlike KAFKA_CFG_NUM_PARTITIONS"));
+}
+
+#[test]
 fn a_start_ends_with_all_the_settings_that_it_cannot_obey() {
     let mounted = format!(
         "{BASE}listeners=SSL://:9092,CONTROLLER://:9093\nssl.client.auth=required\n\
