@@ -82,6 +82,8 @@ pub struct Book {
     pub pipelines: bool,
     /// Whether replicas move.
     pub moves: bool,
+    /// Whether producers leave each partition idle for seconds.
+    pub has_idle_partitions: bool,
     /// The number of successful requests of the administrator.
     pub administered: u64,
     /// What the clients of churn know.

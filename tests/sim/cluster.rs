@@ -139,6 +139,8 @@ pub struct Cluster {
     broker_delay: Duration,
     /// Whether brokers have the default times, and not the shortest ones.
     pub has_default_times: bool,
+    /// The seed of the run.
+    seed: u64,
     /// Broken promises that were found so far.
     pub findings: Vec<String>,
 }
@@ -193,6 +195,7 @@ impl Cluster {
             looked_for_rot: Duration::ZERO,
             far: workload::pipelines(seed),
             broker_delay: Duration::ZERO,
+            seed,
             has_default_times: settings::has_default_times(seed),
             findings: Vec::new(),
         };

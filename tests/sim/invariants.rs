@@ -96,9 +96,31 @@ impl View {
     }
 }
 
+/// The awake and the dormant replicas.
 fn replicas(node: &Node) -> Vec<(PartitionId, ReplicaState)> {
-    let all = node.broker().replicas.all();
-    all.iter().map(|replica| (replica.id(), replica.state())).collect()
+    let replicas = &node.broker().replicas;
+    let image = node.image();
+    let dormant = image.hosted_by(node.id).filter_map(|(id, partition)| {
+        let dormant = replicas.dormant(id)?;
+        let end = dormant.log_end();
+        let state = ReplicaState {
+            role: dormant.role(),
+            leader_epoch: dormant.leader_epoch(),
+            log_start: dormant.log_start(),
+            log_end: end,
+            durable_end: end,
+            high_watermark: end,
+            last_stable: end,
+            partition_epoch: partition.partition_epoch,
+            replicas: partition.replicas.clone(),
+            isr: partition.isr.clone(),
+            min_isr: image.min_insync_of(partition),
+            followers: Vec::new(),
+        };
+        Some((id, state))
+    });
+    let awake = replicas.all().into_iter().map(|replica| (replica.id(), replica.state()));
+    awake.chain(dormant).collect()
 }
 
 /// Something that must hold.

@@ -11,6 +11,7 @@ use std::process::ExitCode;
 use millrace_model::Planted;
 
 use crate::workload::churn::FIRST_CHURN_SEED;
+use crate::workload::dormancy::DORMANT_SEEDS;
 use crate::workload::transactions::{FIRST_LEAN_SEED, FIRST_MIXED_SEED, scenarios};
 use crate::{child, invariants};
 
@@ -30,6 +31,10 @@ const IN_CHURN: [Planted; 9] = [
     Planted::CheckpointOfOldList,
     Planted::FirstBatchRefused,
 ];
+
+/// The bugs that show only where replicas become dormant.
+const IN_DORMANCY: [Planted; 3] =
+    [Planted::RowsNotCompared, Planted::WakeForgetsAddition, Planted::WakeNotSent];
 
 /// Plants the bug of this name on this thread.
 ///
@@ -71,6 +76,7 @@ pub fn look_for(name: &str, most_seeds: u64) -> Found {
     let first = match scenario {
         Some(_) => FIRST_LEAN_SEED,
         None if is_in_churn(name) => FIRST_CHURN_SEED + SKIPPED_CHURN_SEEDS as u64,
+        None if IN_DORMANCY.iter().any(is_named) => DORMANT_SEEDS.start,
         None => 1,
     };
     for (seeds, seed) in (1..=most_seeds).zip(first..) {

@@ -125,6 +125,7 @@ fn note_draws(book: &mut Book, seed: u64, weather: &Weather) {
     book.bits_flip = bits_flip(seed);
     book.pipelines = workload::pipelines(seed);
     book.moves = workload::moves(seed);
+    book.has_idle_partitions = workload::dormancy::is_in(seed);
 }
 
 /// Runs it on this thread, which must be a fresh one.

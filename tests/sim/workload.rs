@@ -3,6 +3,7 @@
 mod admin;
 pub mod churn;
 mod consumers;
+pub mod dormancy;
 mod groups;
 mod moves;
 mod pipelines;
@@ -17,6 +18,7 @@ use millrace_host::Host;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use crate::book::{Promise, SharedBook};
 use crate::faults::bits_flip;
@@ -108,6 +110,7 @@ pub struct Client {
     book: SharedBook,
     stage: watch::Receiver<Stage>,
     seed: u64,
+    began: Instant,
 }
 
 impl Client {
@@ -119,7 +122,8 @@ impl Client {
         stage: watch::Receiver<Stage>,
     ) -> Client {
         let seed = host.random.u64();
-        Client { host, bootstrap, book, stage, seed }
+        let began = host.clock.now();
+        Client { host, bootstrap, book, stage, seed, began }
     }
 
     fn cluster(&self, name: &str) -> ClusterClient {

@@ -86,6 +86,10 @@ pub const MAX_LEADER_MESSAGE_BYTES: usize = 2 * 1024 * 1024 * 1024 + MAX_PEER_ME
 /// MB.
 pub const MAX_ENDS_ASKED: usize = 10_000;
 
+/// Rows of dormant replicas that a follower sends its leader at once. They become one request to the
+/// controller.
+pub const MAX_ROWS_COMPARED: usize = 5_000;
+
 /// Partitions of idempotent producers whose order is kept on one connection: as many as a broker may
 /// well lead, at 100 bytes each.
 pub const MAX_SENT_PARTITIONS: usize = 10_000;

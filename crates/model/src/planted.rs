@@ -52,6 +52,12 @@ planted! {
         JoinsBehind,
         /// Whether a replica is fenced or was restarted does not matter when it joins the ISR.
         FencedJoins,
+        /// A dormant follower joins the ISR whatever its log holds.
+        RowsNotCompared,
+        /// A waking leader forgets the additions to the ISR that it requested while it was dormant.
+        WakeForgetsAddition,
+        /// A waking leader does not wake its followers.
+        WakeNotSent,
         /// If no replica in sync is alive, any other replica is elected.
         UncleanElection,
         /// A producer with acks=all is answered when the leader alone has its records.
@@ -144,6 +150,10 @@ planted! {
         MarkerCleanedEarly,
     }
     model_check_only {
+        /// A replica becomes dormant with records that are not committed.
+        SleepsUncommitted,
+        /// A waking follower cuts a damaged log although its leader counts on it.
+        WakeForgetsJoin,
         /// The high watermark moves while the ISR is smaller than `min.insync.replicas`.
         CommitsBelowMinIsr,
         /// A leader stops waiting for a new ISR member when the request to add it is refused.

@@ -9,7 +9,9 @@
 //! - `isr`: the high watermark and the ISR
 //! - `follower`: joining, appending, acknowledging
 //! - `repair`: damaged logs
+//! - `dormancy`: falling asleep, waking, and comparing dormant logs
 
+mod dormancy;
 mod effect;
 mod follower;
 mod isr;
@@ -27,6 +29,7 @@ use std::time::Duration;
 
 use millrace_model::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch, PartitionId};
 
+pub use dormancy::{Comparison, DormantLog, FollowerRow, Memory, PendingAdditions};
 pub use effect::{Effects, IsrChange, Job};
 use follower::{Follower, Stage};
 use leader::Leader;
@@ -109,7 +112,7 @@ pub struct View {
 impl View {
     /// Whether the image shows the current registration of `me`. If not, it is too old to lead
     /// from.
-    fn shows(&self, me: BrokerId) -> bool {
+    pub(crate) fn shows(&self, me: BrokerId) -> bool {
         let own = self.brokers.get(&me).map(|own| own.epoch);
         own.is_some() && own == self.own_epoch
     }
@@ -227,8 +230,13 @@ pub struct Core {
     job: Option<Job>,
     /// A newer assignment, which waits for the job or for a newer image.
     waiting: Option<Assignment>,
-    /// How often this replica has joined since the process started.
+    /// The round of the newest join. It grows for as long as the process runs.
     rounds: u32,
+    /// The leader epoch in which the replica woke; `NONE` if it was not dormant. The leader of that
+    /// epoch may know its log (rule 18).
+    woke_in: LeaderEpoch,
+    /// The additions that were requested while the replica was dormant, until it leads.
+    additions: Option<PendingAdditions>,
 }
 
 impl Core {
@@ -246,6 +254,8 @@ impl Core {
             job: Some(Job::Open),
             waiting: None,
             rounds: 0,
+            woke_in: LeaderEpoch::NONE,
+            additions: None,
         }
     }
 
@@ -384,7 +394,8 @@ impl Core {
                 old.image = follow;
             }
             (Some(Assignment::Follow(image)), _) => {
-                let follower = Follower { image, joined: false, stage: Stage::Detached };
+                let joined = image.epoch <= self.woke_in;
+ let follower = Follower { image, joined, is_behind: false, stage: Stage::Detached };
                 self.become_state(RoleState::Follower(follower), fx);
             }
         }

@@ -4,13 +4,13 @@
 //! A stream has queues of the replicas that have something to send, not a list of all replicas. So
 //! the cost of a message depends on what changed, not on how many partitions the stream serves.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use millrace_host::Mutex;
-use millrace_model::{BrokerEpoch, BrokerId, PartitionId};
+use millrace_model::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionId};
 use millrace_rpc::proto::replication as proto;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -24,6 +24,9 @@ use crate::wire;
 
 /// Most advances in one message.
 const MAX_ADVANCES: usize = 8192;
+
+/// Most wakes in one message.
+const MAX_WAKES: usize = 1024;
 
 /// How many throttled replicas are checked before the sender waits again.
 const MAX_THROTTLE_CHECKS: usize = 32;
@@ -67,6 +70,8 @@ struct QueuedReplicas {
     due: Option<Instant>,
     truncates: Vec<proto::Truncate>,
     refusals: Vec<proto::Refuse>,
+    /// A repeated `Wake` replaces the one that still waits.
+    wakes: BTreeMap<PartitionId, LeaderEpoch>,
     throttled: ThrottledReplicas,
 }
 
@@ -262,6 +267,7 @@ impl FollowerStream {
             MessageToFollower::Refusal(stream, refusal) if stream == self.id => {
                 self.live.queue.lock().refusals.push(wire::from_refuse(id, &refusal));
             }
+            MessageToFollower::Wake(epoch) => _ = self.live.queue.lock().wakes.insert(id, epoch),
             MessageToFollower::Truncate(..) | MessageToFollower::Refusal(..) => return,
         }
         self.live.not_empty.notify_one();
@@ -305,6 +311,8 @@ impl FollowerStream {
             let mut queued = self.live.queue.lock();
             message.truncates = std::mem::take(&mut queued.truncates);
             message.refusals = std::mem::take(&mut queued.refusals);
+            let wakes = std::iter::from_fn(|| queued.wakes.pop_first()).take(MAX_WAKES);
+            message.wakes = wakes.map(|(id, epoch)| wire::wake(id, epoch)).collect();
         }
         let mut bytes = 0;
         while bytes < self.shared.settings.message_bytes
@@ -373,4 +381,5 @@ fn is_empty(message: &proto::LeaderMessage) -> bool {
         && message.advances.is_empty()
         && message.truncates.is_empty()
         && message.refusals.is_empty()
+        && message.wakes.is_empty()
 }

@@ -2,7 +2,7 @@
 //! follows.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -33,6 +33,8 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(3);
 pub(crate) struct LeaderConnection {
     pub(crate) leader: BrokerId,
     pub(crate) followed: Mutex<BTreeMap<PartitionId, Weak<Replica>>>,
+    /// Whether dormant replicas follow the leader. Its `Wake` needs an open stream.
+    needed_by_dormant: AtomicBool,
     pending: Mutex<PendingMessages>,
     not_empty: Notify,
     /// The open stream.
@@ -60,6 +62,12 @@ impl LeaderConnection {
         let task = shared.stopping.clone().run_until_cancelled_owned(task.run());
         shared.host.spawn_essential(&shared.host.tasks, "follower stream", task);
         connection
+    }
+
+    pub(crate) fn set_needed_by_dormant(&self, is_needed: bool) {
+        if self.needed_by_dormant.swap(is_needed, Ordering::Relaxed) != is_needed {
+            self.needs_check.notify_one();
+        }
     }
 
     fn followed(&self) -> Vec<Arc<Replica>> {
@@ -163,7 +171,8 @@ impl ConnectionTask {
     /// This broker's epoch, if it is registered and follows a partition on the leader.
     fn needed_in(&self) -> Option<BrokerEpoch> {
         let own_epoch = self.shared.view.read().own_epoch;
-        own_epoch.filter(|_| !self.connection.followed.lock().is_empty())
+        let for_dormant = self.connection.needed_by_dormant.load(Ordering::Relaxed);
+        own_epoch.filter(|_| for_dormant || !self.connection.followed.lock().is_empty())
     }
 
     /// Opens a stream and handles it until it ends. Returns an error if it cannot be opened.

@@ -12,6 +12,12 @@ pub struct ReplicationMetrics {
     pub isr_expands: AtomicU64,
     /// ISR changes that the controller refused or did not answer (FailedIsrUpdatesPerSec).
     pub failed_isr_updates: AtomicU64,
+    /// How often an image has changed the role of an awake replica, or the brokers that it knows.
+    pub replica_visits: AtomicU64,
+    /// Rows that followers have sent, to return to an ISR without waking.
+    pub rows_compared: AtomicU64,
+    /// How often a dormant replica woke.
+    pub wakes: AtomicU64,
     /// Batches for followers.
     pub sent: ReplicatedBytes,
     /// Batches from leaders.

@@ -47,6 +47,10 @@ pub struct ReplicaSettings {
     pub message_bytes: usize,
     /// How long a new high watermark may wait for batches to be sent with.
     pub advance_delay: Duration,
+    /// `millrace.replica.idle.ms`: how long a replica stays awake without use; `None` for ever.
+    pub idle: Option<Duration>,
+    /// `millrace.replicas.awake.max`: above this number, the replicas that are idle longest sleep.
+    pub max_awake: usize,
 }
 
 impl ReplicaSettings {
@@ -66,6 +70,8 @@ impl Default for ReplicaSettings {
             chunk_bytes: 1 << 20,
             message_bytes: 1 << 20,
             advance_delay: Duration::from_millis(3),
+            idle: Some(Duration::from_secs(120)),
+            max_awake: 100_000,
         }
     }
 }

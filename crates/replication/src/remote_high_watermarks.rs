@@ -52,8 +52,8 @@ pub(crate) async fn answer(
         return Err(Status::invalid_argument("too many partitions at once"));
     }
     let end = |name: &proto::PartitionName| {
-        let replica = shared.replica_named(&name.topic, name.partition)?;
-        Some(replica.offsets(None, false).ok()?.high_watermark.get())
+        let id = wire::partition(&name.topic, name.partition)?;
+        shared.high_watermark(id, false).map(Offset::get)
     };
     let high_watermarks = partitions.iter().map(|name| end(name).unwrap_or(-1)).collect();
     Ok(wire::once(&proto::EndsReply { high_watermarks }))

@@ -6,6 +6,7 @@
 mod actions;
 mod append;
 mod deleting;
+mod dormancy;
 mod follower_routes;
 mod jobs;
 mod read;
@@ -17,6 +18,7 @@ mod tenure;
 mod transactions;
 
 use std::sync::{Arc, MutexGuard, OnceLock, Weak};
+use std::time::Duration;
 
 use bytes::Bytes;
 use millrace_host::Mutex;
@@ -37,6 +39,7 @@ pub use append::Acks;
 pub use deleting::DeleteFailure;
 pub(crate) use follower_routes::{FollowerRoute, NextMessage, StreamKind};
 pub use read::{FetchIsolation, OffsetsView, ReadRequest, ReadResult};
+pub(crate) use read::check_reader;
 pub(crate) use receive::handle_leader_message;
 
 /// One replica of one partition.
@@ -47,6 +50,7 @@ pub struct Replica {
     directory: Option<DirectoryId>,
     shared: Arc<ReplicationContext>,
     traffic: Arc<TopicTraffic>,
+    pub(crate) usage: dormancy::Usage,
     log: OnceLock<Arc<Log>>,
     inner: Mutex<LockedReplica>,
 }
@@ -84,6 +88,8 @@ pub(crate) struct LockedReplica {
     /// The newest leader epoch that was assigned to it, and when.
     assigned_leadership: Option<(LeaderEpoch, Instant)>,
     tenures: tenure::Tenures,
+    /// Set if the replica was dormant.
+    waking: Option<dormancy::Waking>,
 }
 
 /// The log as the core sees it: empty before it is open.
@@ -129,7 +135,8 @@ impl LogView for LogRef<'_> {
 }
 
 impl Replica {
-    pub(crate) fn new(assigned: &AssignedReplica, shared: Arc<ReplicationContext>) -> Arc<Replica> {
+    /// A replica that stays awake for `stay` if it is not used.
+    pub(crate) fn new(assigned: &AssignedReplica, shared: Arc<ReplicationContext>, stay: Duration) -> Arc<Replica> {
         let core = Core::new(assigned.id, shared.node, shared.rules, shared.view.read().clone());
         let inner = LockedReplica {
             core,
@@ -149,12 +156,14 @@ impl Replica {
             repairing: false,
             assigned_leadership: None,
             tenures: tenure::Tenures::default(),
+            waking: None,
         };
         let traffic = shared.traffic.lock().add_replica(assigned.id.topic, &assigned.topic);
         Arc::new(Replica {
             id: assigned.id,
             topic: assigned.topic.clone(),
             directory: assigned.directory,
+            usage: dormancy::Usage::until(shared.uptime().saturating_add(stay)),
             shared,
             traffic,
             log: OnceLock::new(),
@@ -230,6 +239,7 @@ impl Replica {
 
     /// A regular tick. False if the replica needs no further ones.
     pub(crate) fn tick(self: &Arc<Self>, actions: &mut Actions) -> bool {
+        self.wake_followers(&self.lock(), actions);
         self.decide(actions, |inner, _, now, fx| {
             inner.core.ask_for_isr(now, fx);
             inner.commits.drop_cancelled();
@@ -256,7 +266,11 @@ impl Replica {
         let mut inner = self.lock();
         let wanted = inner.core.following().map(|(leader, _)| leader);
         if let Some(old) = inner.connection.take_if(|old| Some(old.leader) != wanted) {
-            old.followed.lock().remove(&self.id);
+            // If this replica has fallen asleep, the entry may be that of the next one already.
+            let mut followed = old.followed.lock();
+            if followed.get(&self.id).is_some_and(|known| known.as_ptr() == Arc::as_ptr(self)) {
+                followed.remove(&self.id);
+            }
         }
         let Some(leader) = wanted else {
             return;

@@ -13,6 +13,7 @@ use tokio::sync::mpsc::{self, UnboundedReceiver};
 use tokio::time::Instant;
 
 use crate::core::{Assignment, IsrChange, Leadership, Role, View};
+use crate::dormancy::{DormantReplica, Placement, WakeReason, sleeping, waking};
 use crate::metrics::ReplicationMetrics;
 use crate::options::{AssignedReplica, ReplicaOptions, ThrottleRates};
 use crate::replica::{Actions, Replica, succession};
@@ -32,6 +33,15 @@ const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(2);
 /// All replicas of one broker; cheap to clone.
 #[derive(Clone)]
 pub struct Replicas(pub(crate) Arc<ReplicationContext>);
+
+/// The numbers of this broker's replicas.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReplicaCounts {
+    /// Replicas that have a [`Replica`] and a log.
+    pub awake: usize,
+    /// Replicas that have at most a row.
+    pub dormant: usize,
+}
 
 /// Receives the events of a [`millrace_storage::Store`]. It is made before the store, and bound to
 /// the replicas when they start. Earlier events are not needed: a replica reads its log's bounds
@@ -86,6 +96,12 @@ impl StoreEvents for Events {
         }
     }
 
+    fn wake_wanted(&self, logs: &[PartitionId]) {
+        if let Some(shared) = self.shared() {
+            shared.dormancy.wake_later(logs.iter().copied());
+        }
+    }
+
     fn offline(&self, directory: DirectoryId, why: &str) {
         let Some(shared) = self.shared() else {
             return;
@@ -121,6 +137,10 @@ impl Replicas {
         let inquiring = succession::inquire(shared.clone(), inquired);
         let inquiring = stopping().run_until_cancelled_owned(inquiring);
         host.spawn_essential(&host.tasks, "questions to successors", inquiring);
+        let sleeping = stopping().run_until_cancelled_owned(sleeping::run(shared.clone()));
+        host.spawn_essential(&host.tasks, "idle replicas", sleeping);
+        let waking = stopping().run_until_cancelled_owned(waking::run(shared.clone()));
+        host.spawn_essential(&host.tasks, "waking replicas", waking);
         Replicas(shared)
     }
 
@@ -129,34 +149,25 @@ impl Replicas {
         service::routes(&self.0)
     }
 
-    /// Takes over a new image: the brokers, the replicas of this broker that are new or changed,
-    /// and those that are gone, whose logs are deleted. To be called in the order of images.
+    /// Begins a new image, once all brokers know dormant replicas. Replicas that wake from now on
+    /// take their roles from `placement`. Then pass [`Replicas::update`] the changes of those that
+    /// are awake.
+    pub fn show(&self, view: ClusterView, placement: Arc<dyn Placement>) {
+        self.set_view(view);
+        self.0.show(placement);
+    }
+
+    /// Takes over a new image: the brokers, the replicas that are new or changed and are to be
+    /// awake, and those that are gone, whose logs are deleted. To be called in the order of images.
     pub fn update(
         &self,
         view: ClusterView,
         assigned: Vec<AssignedReplica>,
         removed: Vec<PartitionId>,
     ) {
-        let shared = &self.0;
-        if **shared.view.read() != view {
-            let view = Arc::new(view);
-            *shared.view.write() = view.clone();
-            let mut actions = Actions::default();
-            for replica in shared.replicas() {
-                replica.decide(&mut actions, |inner, log, now, fx| {
-                    inner.core.set_view(view.clone(), log, now, fx);
-                });
-            }
-            actions.run(shared);
-            for connection in shared.leader_connections() {
-                connection.needs_check.notify_one();
-            }
-        }
-        for id in removed {
-            if let Some(replica) = shared.remove_replica(id) {
-                replica.stop();
-            }
-            shared.delete(id);
+        self.set_view(view);
+        if !removed.is_empty() {
+            self.0.remove(removed);
         }
         let any = !assigned.is_empty();
         for replica in assigned {
@@ -182,26 +193,54 @@ impl Replicas {
         }
     }
 
+    /// Tells the awake replicas of the brokers that have changed, if they share a partition.
+    fn set_view(&self, view: ClusterView) {
+        let shared = &self.0;
+        let former = shared.view.read().clone();
+        if *former == view {
+            return;
+        }
+        let view = Arc::new(view);
+        *shared.view.write() = view.clone();
+        let brokers = former.brokers.keys().chain(view.brokers.keys()).copied();
+        let changed = Vec::from_iter(brokers.filter(|id| former.brokers.get(id) != view.brokers.get(id)));
+        let concerns_all = former.own_epoch != view.own_epoch || changed.contains(&shared.node);
+        let mut actions = Actions::default();
+        for replica in shared.replicas() {
+            if concerns_all || replica.lock().core.depends_on(&changed) {
+                shared.metrics.replica_visits.fetch_add(1, Ordering::Relaxed);
+                replica.decide(&mut actions, |inner, log, now, fx| {
+                    inner.core.set_view(view.clone(), log, now, fx);
+                });
+            }
+        }
+        actions.run(shared);
+        for connection in shared.leader_connections() {
+            connection.needs_check.notify_one();
+        }
+    }
+
     fn assign(&self, assigned: AssignedReplica) {
-        let replica = self.prepare(&assigned);
+        let shared = &self.0;
+        let Some(replica) = shared.wake_or_add(assigned.id, WakeReason::Use, Some(&assigned)) else {
+            return;
+        };
+        shared.metrics.replica_visits.fetch_add(1, Ordering::Relaxed);
+        replica.reconfigure(&assigned.settings);
         replica.lock().throttled = assigned.throttled;
         replica.lock().adding = assigned.adding;
+        // The assignment may name brokers whose changes did not concern the replica so far.
+        let view = shared.view.read().clone();
+        if !replica.lock().core.has_view(&view) {
+            replica.act(|inner, log, now, fx| inner.core.set_view(view, log, now, fx));
+        }
         if let Assignment::Lead(lead) = &assigned.assignment {
-            self.count_isr_change(&replica, lead);
+            if !shared.dormancy.is_allowed() {
+                self.count_isr_change(&replica, lead);
+            }
             replica.assigned_leadership(lead.epoch);
         }
         replica.act(|inner, log, now, fx| inner.core.assign(assigned.assignment, log, now, fx));
-    }
-
-    fn prepare(&self, assigned: &AssignedReplica) -> Arc<Replica> {
-        if let Some(replica) = self.0.replica(assigned.id) {
-            replica.reconfigure(&assigned.settings);
-            return replica;
-        }
-        let replica = Replica::new(assigned, self.0.clone());
-        self.0.add_replica(replica.clone());
-        replica.open();
-        replica
     }
 
     fn count_isr_change(&self, replica: &Replica, lead: &Leadership) {
@@ -216,12 +255,54 @@ impl Replicas {
         }
     }
 
-    /// The replica of a partition, if this broker has one.
+    /// The replica of a partition, if it is awake. It stays awake while the caller holds it.
     pub fn get(&self, id: PartitionId) -> Option<Arc<Replica>> {
         self.0.replica(id)
     }
 
-    /// All replicas.
+    /// The replica of a partition, if it is dormant and can answer without waking.
+    pub fn dormant(&self, id: PartitionId) -> Option<DormantReplica> {
+        self.0.dormant(id)
+    }
+
+    /// Like [`Replicas::get`], for a replica that is about to get records. Its idle time begins anew.
+    pub fn used(&self, id: PartitionId) -> Option<Arc<Replica>> {
+        self.0.replica(id).inspect(|replica| replica.usage.note())
+    }
+
+    /// Begins to wake the replica of a partition, if it is dormant.
+    pub fn wake(&self, id: PartitionId) {
+        if let Some(replica) = self.0.wake(id, WakeReason::Use) {
+            replica.usage.note();
+        }
+    }
+
+    /// The replica of a partition, if this broker has one. If it is dormant or waking, this waits
+    /// until it has taken up its role, for at most [`millrace_model::limits::LEADERSHIP_WAIT`].
+    pub async fn awake(&self, id: PartitionId) -> Option<Arc<Replica>> {
+        let replica = self.0.wake(id, WakeReason::Use)?;
+        replica.wait_until_awake().await;
+        Some(replica)
+    }
+
+    /// Wakes these replicas in the background, a bounded number at a time.
+    pub fn wake_later(&self, ids: Vec<PartitionId>) {
+        self.0.dormancy.wake_later(ids);
+    }
+
+    /// The high watermark of this broker's replica, whether that leads or follows. It wakes none.
+    pub fn high_watermark(&self, id: PartitionId) -> Option<Offset> {
+        self.0.high_watermark(id, true)
+    }
+
+    /// How many replicas are awake and dormant.
+    pub fn counts(&self) -> ReplicaCounts {
+        let awake = self.0.dormancy.awake.load(Ordering::Relaxed);
+        let all = self.0.dormancy.placement().map_or(0, |placement| placement.replica_count());
+        ReplicaCounts { awake, dormant: all.saturating_sub(awake) }
+    }
+
+    /// All awake replicas.
     pub fn all(&self) -> Vec<Arc<Replica>> {
         self.0.replicas()
     }
@@ -339,25 +420,34 @@ async fn alter_isrs(
         let newest: BTreeMap<_, _> =
             batch.drain(..).map(|(replica, change)| (change.id, (replica, change))).collect();
         let changes: Vec<_> = newest.values().map(|(_, change)| change.clone()).collect();
-        tracing::debug!(changes = changes.len(), "sending ISR changes to the controller");
-        // If the controller's answers do not arrive, acknowledgements of followers may not arrive
-        // either. The controller would remove them from the ISR, and later fence this leader, the
-        // last member.
-        let controller_reachable = *shared.link.controller_reachable().borrow();
-        let granted = if controller_reachable {
-            let answer = shared.link.alter_partitions(changes);
-            tokio::time::timeout(CONTROLLER_TIMEOUT, answer).await.unwrap_or_default()
-        } else {
-            Vec::new()
-        };
+        let granted = request_isr_changes(&shared, changes).await;
         let mut actions = Actions::default();
         for (place, (replica, request)) in newest.into_values().enumerate() {
             let granted = granted.get(place) == Some(&true);
-            shared.metrics.failed_isr_updates.fetch_add(u64::from(!granted), Ordering::Relaxed);
             replica.decide(&mut actions, |inner, _, now, fx| {
                 inner.core.isr_answered(&request, granted, now, fx);
             });
         }
         actions.run(&shared);
     }
+}
+
+/// Asks the controller for changes, and returns for each whether it was granted. The list is empty
+/// if the controller did not answer.
+pub(crate) async fn request_isr_changes(shared: &ReplicationContext, changes: Vec<IsrChange>) -> Vec<bool> {
+    let count = changes.len();
+    tracing::debug!(changes = count, "sending ISR changes to the controller");
+    // If the controller's answers do not arrive, acknowledgements of followers may not arrive
+    // either. The controller would remove them from the ISR, and later fence this leader, the
+    // last member.
+    let controller_reachable = *shared.link.controller_reachable().borrow();
+    let granted = if controller_reachable {
+        let answer = shared.link.alter_partitions(changes);
+        tokio::time::timeout(CONTROLLER_TIMEOUT, answer).await.unwrap_or_default()
+    } else {
+        Vec::new()
+    };
+    let failed = count.saturating_sub(granted.iter().filter(|granted| **granted).count());
+    shared.metrics.failed_isr_updates.fetch_add(failed as u64, Ordering::Relaxed);
+    granted
 }

@@ -11,6 +11,7 @@ use millrace_rpc::tonic::Status;
 use millrace_rpc::{IncomingCall, IncomingMessages, OutgoingMessages, Routes, StreamingService};
 
 use crate::core::message::{MessageToFollower, Refusal, RefusalReason, StreamId};
+use crate::dormancy::rows;
 use crate::follower_stream::FollowerStream;
 use crate::replica::{Actions, succession};
 use crate::shared::ReplicationContext;
@@ -57,6 +58,7 @@ impl StreamingService for Service {
                 in_time(remote_high_watermarks::answer(&self.0, call.messages)).await
             }
             succession::METHOD => in_time(succession::answer(&self.0, call.messages)).await,
+            rows::METHOD => in_time(rows::answer(&self.0, call.peer.node, call.messages)).await,
             other => Err(Status::unimplemented(format!("there is no call {other}"))),
         }
     }
@@ -105,6 +107,7 @@ impl Drop for CloseOnDrop {
 }
 
 async fn receive(stream: Arc<FollowerStream>, mut inbound: IncomingMessages) {
+    wake_followers(&stream.shared);
     let ended = loop {
         tokio::select! {
             biased;
@@ -117,6 +120,15 @@ async fn receive(stream: Arc<FollowerStream>, mut inbound: IncomingMessages) {
     };
     tracing::debug!(follower = %stream.peer, ?ended, "a follower broker's stream has ended");
     stream.shared.close_follower_stream(&stream);
+}
+
+/// The replicas that fell asleep on a follower broker do not join by its new stream (rule 19).
+fn wake_followers(shared: &Arc<ReplicationContext>) {
+    let mut actions = Actions::default();
+    for replica in shared.replicas() {
+        replica.wake_followers(&replica.lock(), &mut actions);
+    }
+    actions.run(shared);
 }
 
 fn handle_message(stream: &Arc<FollowerStream>, message: proto::FollowerMessage) {
@@ -144,7 +156,7 @@ fn handle_message(stream: &Arc<FollowerStream>, message: proto::FollowerMessage)
             continue;
         };
         let join = wire::to_join(join, stream.id, stream.broker_epoch);
-        if let Some(replica) = shared.replica(id) {
+        if let Some(replica) = shared.wake_for_join(id, join.header.epoch) {
             replica.handle_join(stream, join, &mut actions);
         } else {
             let refusal =

@@ -2,17 +2,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use futures::StreamExt;
 use millrace_host::{ActiveClock, Host, Mutex, RwLock, log_grouped};
-use millrace_model::{BrokerId, PartitionId};
+use millrace_model::{BrokerId, Offset, PartitionId};
 use millrace_rpc::PeerChannels;
 use millrace_storage::Store;
 use tokio::sync::{Notify, mpsc, watch};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::core::{IsrChange, Rules, View};
+use crate::core::{ActiveTime, IsrChange, Rules, View};
+use crate::dormancy::{Dormancy, Shard, WakeReason};
 use crate::follower_stream::FollowerStream;
 use crate::leader_connection::LeaderConnection;
 use crate::metrics::ReplicationMetrics;
@@ -28,6 +31,9 @@ const ISR_BACKOFF: Duration = Duration::from_millis(100);
 /// Parts of the map of replicas, each with a lock of its own, so that partitions seldom wait for
 /// each other.
 const SHARDS: usize = 64;
+
+/// Most logs that one image has deleted at a time.
+const MAX_DELETING: usize = 1024;
 
 /// The state that all replicas of a broker share.
 pub(crate) struct ReplicationContext {
@@ -50,9 +56,11 @@ pub(crate) struct ReplicationContext {
     pub(crate) tick_list: mpsc::UnboundedSender<Arc<Replica>>,
     pub(crate) throttle: Throttle,
     pub(crate) view: RwLock<Arc<View>>,
-    shards: Vec<RwLock<BTreeMap<PartitionId, Arc<Replica>>>>,
-    /// Notified when a replica was made.
-    arrivals: Notify,
+    pub(crate) shards: Vec<RwLock<Shard>>,
+    pub(crate) dormancy: Dormancy,
+    started: Instant,
+    /// Notified when a replica was made, and with each placement.
+    pub(crate) arrivals: Notify,
     follower_streams: Mutex<BTreeMap<BrokerId, Arc<FollowerStream>>>,
     leader_connections: Mutex<BTreeMap<BrokerId, Arc<LeaderConnection>>>,
     pub(crate) next_stream: AtomicU64,
@@ -82,6 +90,7 @@ impl ReplicationContext {
         let ReplicaSettings { lag_max, session_timeout: session, .. } = options.settings;
         Arc::new(ReplicationContext {
             node: options.node,
+            started: options.host.clock.now(),
             host: options.host,
             store: options.store,
             channels: options.channels,
@@ -98,6 +107,7 @@ impl ReplicationContext {
             throttle: Throttle::default(),
             view: RwLock::default(),
             shards: (0..SHARDS).map(|_| RwLock::default()).collect(),
+            dormancy: Dormancy::default(),
             arrivals: Notify::new(),
             follower_streams: Mutex::default(),
             leader_connections: Mutex::default(),
@@ -109,8 +119,27 @@ impl ReplicationContext {
         })
     }
 
+    /// The time since replication started.
+    pub(crate) fn uptime(&self) -> ActiveTime {
+        self.host.clock.now() - self.started
+    }
+
+    pub(crate) fn shard(&self, id: PartitionId) -> &RwLock<Shard> {
+        &self.shards[shard(id)]
+    }
+
+    /// The replica of a partition, if it is awake.
     pub(crate) fn replica(&self, id: PartitionId) -> Option<Arc<Replica>> {
-        self.shards[shard(id)].read().get(&id).cloned()
+        self.shard(id).read().awake.get(&id).cloned()
+    }
+
+    /// The high watermark of a replica that serves reads, awake or dormant.
+    pub(crate) fn high_watermark(&self, id: PartitionId, allow_follower: bool) -> Option<Offset> {
+        let offsets = match self.dormant(id) {
+            Some(dormant) => dormant.offsets(None, allow_follower),
+            None => self.replica(id)?.offsets(None, allow_follower),
+        };
+        Some(offsets.ok()?.high_watermark)
     }
 
     /// The replica that a message names.
@@ -118,18 +147,12 @@ impl ReplicationContext {
         self.replica(crate::wire::partition(topic, index)?)
     }
 
-    /// Adds a new replica. Only [`crate::Replicas::update`] does so, one image at a time.
-    pub(crate) fn add_replica(&self, replica: Arc<Replica>) {
-        self.shards[shard(replica.id())].write().insert(replica.id(), replica);
-        self.arrivals.notify_waiters();
-    }
-
-    /// Waits until there is a replica of this id.
-    pub(crate) async fn wait_for_replica(&self, id: PartitionId) -> Arc<Replica> {
+    /// Waits until there is a replica of this id, and wakes it if it is dormant.
+    pub(crate) async fn wait_for_replica(self: &Arc<Self>, id: PartitionId) -> Arc<Replica> {
         loop {
             let mut arrival = std::pin::pin!(self.arrivals.notified());
             arrival.as_mut().enable();
-            if let Some(replica) = self.replica(id) {
+            if let Some(replica) = self.wake(id, WakeReason::Use) {
                 return replica;
             }
             arrival.await;
@@ -137,17 +160,18 @@ impl ReplicationContext {
     }
 
     pub(crate) fn remove_replica(&self, id: PartitionId) -> Option<Arc<Replica>> {
-        let replica = self.shards[shard(id)].write().remove(&id)?;
+        let replica = self.shard(id).write().awake.remove(&id)?;
+        self.dormancy.awake.fetch_sub(1, Ordering::Relaxed);
         self.traffic.lock().remove_replica(id.topic);
         self.offline.lock().remove(&id);
         Some(replica)
     }
 
-    /// All replicas.
+    /// All awake replicas.
     pub(crate) fn replicas(&self) -> Vec<Arc<Replica>> {
         let mut all = Vec::new();
         for shard in &self.shards {
-            all.extend(shard.read().values().cloned());
+            all.extend(shard.read().awake.values().cloned());
         }
         all
     }
@@ -225,15 +249,35 @@ impl ReplicationContext {
         let _ = self.deleting.subscribe().wait_for(BTreeSet::is_empty).await;
     }
 
-    /// Deletes a log in the background.
-    pub(crate) fn delete(self: &Arc<Self>, id: PartitionId) {
-        self.deleting.send_if_modified(|ids| ids.insert(id));
+    /// Ends the replicas of these partitions, and deletes their logs in the background. A replica
+    /// that wakes meanwhile waits for the deletion.
+    pub(crate) fn remove(self: &Arc<Self>, ids: Vec<PartitionId>) {
+        self.note_deleting(&ids);
+        for replica in ids.iter().filter_map(|id| self.remove_replica(*id)) {
+            replica.stop();
+        }
+        self.delete(ids);
+    }
+
+    fn note_deleting(&self, ids: &[PartitionId]) {
+        self.deleting.send_modify(|deleting| deleting.extend(ids));
+    }
+
+    /// Deletes logs in the background.
+    pub(crate) fn delete(self: &Arc<Self>, ids: Vec<PartitionId>) {
+        self.note_deleting(&ids);
         let shared = self.clone();
         self.host.tasks.spawn(async move {
-            if let Err(error) = shared.store.delete(id).await {
-                log_grouped!(warn, id, "cannot delete the log of a partition that has left this broker; check the log directory", %error);
-            }
-            shared.deleting.send_if_modified(|ids| ids.remove(&id));
+            let deletions = futures::stream::iter(ids);
+            deletions.for_each_concurrent(MAX_DELETING, |id| shared.delete_log(id)).await;
         });
+    }
+
+    async fn delete_log(&self, id: PartitionId) {
+        tokio::task::coop::consume_budget().await;
+        if let Err(error) = self.store.delete(id).await {
+            log_grouped!(warn, id, "cannot delete the log of a partition that has left this broker; check the log directory", %error);
+        }
+        self.deleting.send_if_modified(|ids| ids.remove(&id));
     }
 }

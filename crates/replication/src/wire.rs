@@ -84,6 +84,10 @@ pub(crate) fn from_refuse(id: PartitionId, refuse: &Refusal) -> proto::Refuse {
     }
 }
 
+pub(crate) fn wake(id: PartitionId, epoch: LeaderEpoch) -> proto::Wake {
+    proto::Wake { topic: topic(id), partition: id.index, leader_epoch: epoch.0 }
+}
+
 pub(crate) fn append(id: PartitionId, next: &Outgoing, batches: Vec<Bytes>) -> proto::Append {
     proto::Append {
         topic: topic(id),

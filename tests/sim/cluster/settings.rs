@@ -4,6 +4,7 @@ use millrace_config::Config;
 
 use super::{CLIENT_PORT, Cluster, OFFSETS_PARTITIONS, broker_name};
 use crate::workload::churn::{FIRST_CHURN_SEED, FIRST_MIXED_CHURN_SEED};
+use crate::workload::dormancy;
 use crate::workload::transactions::{FIRST_LEAN_SEED, STATE_PARTITIONS};
 
 /// The cluster's identity; Kafka's form of it is 22 characters of base64.
@@ -62,9 +63,10 @@ impl Cluster {
         // These come later, so they replace the lines above.
         let churn = self.churn.iter().flat_map(|plan| &plan.properties);
         let churn: String = churn.map(|(name, value)| format!("{name}={value}\n")).collect();
+        let dormancy = dormancy::properties(self.seed, id);
         let directories = self.directories().join(",");
         let text = format!(
-            "{times}{scrub}{snapshots}{transactions}{churn}\
+            "{times}{scrub}{snapshots}{transactions}{churn}{dormancy}\
              transaction.state.log.num.partitions={STATE_PARTITIONS}\n\
              process.roles={roles}\nnode.id={id}\nlisteners={listeners}\n\
              controller.listener.names=CONTROLLER\ncontroller.quorum.voters={voters}\n\

@@ -12,16 +12,13 @@ pub type Expected = Vec<(String, i64)>;
 
 /// What a running broker calls durable at this moment.
 pub fn expect(node: &Node) -> Expected {
-    let logs = node.broker().store.logs();
-    let of_workload = logs.iter().filter(|log| {
-        let mut topics = TOPICS.iter();
-        topics.any(|topic| topic.name == log.topic().as_str())
-    });
-    of_workload
-        .map(|log| {
-            let name = format!("{}-{}", log.topic(), log.id().index);
-            (name, log.bounds().durable_end.get())
-        })
+    let store = &node.broker().store;
+    let awake = store.logs().into_iter();
+    let awake = awake.map(|log| (log.topic().clone(), log.id(), log.bounds().durable_end));
+    let dormant = store.dormant_logs(None, store.dormant_count()).into_iter();
+    let all = awake.chain(dormant.map(|row| (row.topic, row.id, row.log_end)));
+    all.filter(|(name, ..)| TOPICS.iter().any(|topic| topic.name == name.as_str()))
+        .map(|(name, id, end)| (format!("{name}-{}", id.index), end.get()))
         .collect()
 }
 

@@ -1,8 +1,10 @@
 //! Every member of the ISR has, durably, everything below any leader's high watermark.
 
+use millrace_model::PartitionId;
 use millrace_replication::Role;
+use millrace_storage::Bounds;
 
-use super::{Invariant, View};
+use super::{BrokerView, Invariant, View};
 
 /// The check.
 pub struct Check;
@@ -30,9 +32,7 @@ impl Invariant for Check {
                     if !counts || !is_this_process || member.damaged {
                         continue;
                     }
-                    let replica = member.node.broker().replicas.get(*id);
-                    let log = replica.and_then(|replica| replica.open_log().cloned());
-                    let Some(bounds) = log.map(|log| log.bounds()) else {
+                    let Some(bounds) = bounds(member, *id) else {
                         continue;
                     };
                     if bounds.durable_end < state.high_watermark {
@@ -52,4 +52,14 @@ impl Invariant for Check {
         }
         findings
     }
+}
+
+/// The bounds of a replica's log, if that is open or dormant.
+fn bounds(broker: &BrokerView, id: PartitionId) -> Option<Bounds> {
+    let replicas = &broker.node.broker().replicas;
+    let Some(dormant) = replicas.dormant(id) else {
+        return Some(replicas.get(id)?.open_log()?.bounds());
+    };
+    let log_end = dormant.log_end();
+    Some(Bounds { log_start: dormant.log_start(), log_end, durable_end: log_end })
 }

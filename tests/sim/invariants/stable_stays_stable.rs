@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use millrace_model::{LeaderEpoch, Offset, PartitionId};
-use millrace_replication::Role;
+use millrace_replication::{Replicas, Role};
 
 use super::{Invariant, View};
 
@@ -21,8 +21,7 @@ impl Invariant for Check {
             let (newest, highest) = self.0.entry(id).or_insert((epoch, Offset::ZERO));
             if stable < *highest
                 && epoch >= *newest
-                && let Some(replica) = broker.node.broker().replicas.get(id)
-                && replica.offsets(None, false).is_ok_and(|offsets| offsets.is_settled())
+                && is_settled_leader(&broker.node.broker().replicas, id)
             {
                 findings
                     .push(format!("{place:?} went from {highest} to {stable} in epoch {epoch}"));
@@ -34,4 +33,10 @@ impl Invariant for Check {
         }
         findings
     }
+}
+
+fn is_settled_leader(replicas: &Replicas, id: PartitionId) -> bool {
+    let awake = replicas.get(id).map(|replica| replica.offsets(None, false));
+    let offsets = awake.or_else(|| Some(replicas.dormant(id)?.offsets(None, false)));
+    offsets.is_some_and(|offsets| offsets.is_ok_and(|offsets| offsets.is_settled()))
 }

@@ -61,10 +61,10 @@ pub(super) fn note_leaders(view: &View, book: &mut TransactionBook) {
         let epoch = state.leader_epoch;
         if state.role == (Role::Leader { serving: true })
             && book.leaders.get(&place).is_none_or(|known| known.epoch <= epoch)
-            && let Some(replica) = broker.node.broker().replicas.get(id)
         {
             let replicas = state.replicas.clone();
-            let replica = Arc::downgrade(&replica);
+            let replica = broker.node.broker().replicas.get(id);
+            let replica = replica.as_ref().map(Arc::downgrade).unwrap_or_default();
             book.leaders.insert(place, Leader { broker: broker.id, epoch, replicas, replica });
         }
     }

@@ -11,7 +11,7 @@ use millrace_testkit::history::{Mark, Placed};
 use rand::Rng;
 use rand::rngs::StdRng;
 
-use super::{Client, Stage, Topic, millis};
+use super::{Client, Stage, Topic, dormancy, millis};
 use crate::book::{Promise, SharedBook};
 
 /// Records to one partition at once.
@@ -84,6 +84,10 @@ fn options(promise: Promise, rng: &mut StdRng) -> ProducerOptions {
 impl One {
     async fn send_group(&mut self, client: &Client, rng: &mut StdRng) {
         let partition = rng.random_range(0..self.topic.partitions);
+        let time = client.host.clock.now() - client.began;
+        if client.book.open().has_idle_partitions && !dormancy::has_turn(partition, time) {
+            return;
+        }
         let sequence = self.sequences.entry(partition).or_default();
         let mut answers = Vec::new();
         for _ in 0..rng.random_range(GROUP) {

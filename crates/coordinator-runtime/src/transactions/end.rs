@@ -58,7 +58,7 @@ impl Transactions {
         epoch: LeaderEpoch,
         marker: Marker,
     ) -> Result<(), ErrorCode> {
-        let replica = self.replicas.get(id).ok_or(ErrorCode::NotLeaderOrFollower)?;
+        let replica = self.replicas.awake(id).await.ok_or(ErrorCode::NotLeaderOrFollower)?;
         let deadline = self.host.clock.now() + COMMIT_WAIT;
         let last = if replica.topic().as_str() == Groups::TOPIC {
             // Rule 19: the group's shard must see the marker in the order of the log.

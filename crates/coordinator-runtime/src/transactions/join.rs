@@ -42,7 +42,7 @@ impl Transactions {
         let mut replicas = Vec::new();
         let mut asked = Vec::new();
         for (id, result) in partitions.iter().zip(&mut results) {
-            let Some(replica) = self.replicas.get(*id) else {
+            let Some(replica) = self.replicas.used(*id) else {
                 *result = Err(ErrorCode::NotLeaderOrFollower);
                 continue;
             };

@@ -38,6 +38,8 @@ pub(crate) struct Follower {
     pub(crate) image: Following,
     /// Whether the follower has joined in this leader epoch, so that the leader knows its log.
     pub(crate) joined: bool,
+    /// Whether the leader's high watermark was beyond this log in its last message.
+    pub(crate) is_behind: bool,
     pub(crate) stage: Stage,
 }
 
@@ -99,6 +101,21 @@ impl Core {
     /// Joins again by the same stream, after a refusal or a gap.
     pub fn retry_join(&mut self, log: &dyn LogView, fx: &mut Effects) {
         if let (Stage::Joining { stream, acked }, None) = (self.stage(), self.job) {
+            self.send_join(stream, acked, log, fx);
+        }
+    }
+
+    /// Applies a `Wake`: the leader does not know this log, so the follower joins again, unless it is
+    /// joining already (rule 19).
+    pub fn leader_woke(
+        &mut self,
+        leader: (BrokerId, LeaderEpoch),
+        log: &dyn LogView,
+        fx: &mut Effects,
+    ) {
+        if let Stage::Following { stream, acked } = self.stage()
+            && self.following() == Some(leader)
+        {
             self.send_join(stream, acked, log, fx);
         }
     }
@@ -207,14 +224,19 @@ impl Core {
     /// Applies the offsets of an accepted message, whose batches are appended by now. So the logs
     /// match: the follower acknowledges, and takes the high watermark over (rules 8 and 9).
     pub fn followed(&mut self, offsets: LeaderOffsets, log: &dyn LogView, fx: &mut Effects) {
+        let is_answer = matches!(self.stage(), Stage::Joining { .. });
         self.finish_joining();
         self.refresh_bounds(log);
+        if let RoleState::Follower(follower) = &mut self.state {
+            follower.is_behind = offsets.high_watermark > self.bounds.log_end;
+        }
         let hint = offsets.high_watermark.min(self.bounds.log_end);
         if hint > self.high_watermark {
             self.high_watermark = hint;
             fx.high_watermark_moved = true;
         }
-        self.acknowledge(log, fx);
+        // A leader that was dormant has forgotten what was acknowledged before the join.
+        self.send_ack(is_answer, log, fx);
         self.validate();
     }
 
@@ -232,6 +254,11 @@ impl Core {
 
     /// Acknowledges what is durable, once the logs are known to match (rule 8).
     pub(super) fn acknowledge(&mut self, log: &dyn LogView, fx: &mut Effects) {
+        self.send_ack(false, log, fx);
+    }
+
+    /// Sends an `Ack` if it says something new, or if it `repeats`.
+    fn send_ack(&mut self, repeats: bool, log: &dyn LogView, fx: &mut Effects) {
         let Some(broker_epoch) = self.view.own_epoch else {
             return;
         };
@@ -253,7 +280,7 @@ impl Core {
         let is_outdated = |(end, was_synced, start): Acknowledged| {
             end < durable_end || was_synced != synced || start < log_start
         };
-        if acked.is_none_or(is_outdated) {
+        if repeats || acked.is_none_or(is_outdated) {
             let acked = Some((durable_end, synced, log_start));
             self.set_stage(Stage::Following { stream, acked });
             let ack = Ack { broker_epoch, epoch, durable_end, synced, log_start };

@@ -17,6 +17,13 @@ pub(crate) enum Request {
     Accepted,
 }
 
+impl Request {
+    /// Whether no request is in flight, and none waits for its image.
+    pub(crate) fn is_none(self) -> bool {
+        matches!(self, Request::None(_))
+    }
+}
+
 impl Core {
     /// Moves the high watermark, if more is committed by now (rule 3).
     pub(super) fn move_high_watermark(&mut self, fx: &mut Effects) {

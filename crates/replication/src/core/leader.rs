@@ -101,10 +101,11 @@ impl Core {
     ) {
         self.refresh_bounds(log);
         let log_end = self.bounds.log_end;
+        let additions = self.additions.take().unwrap_or_default();
         let mut leader = Leader {
             epoch_start: log_end,
             phase: Phase::Preparing,
-            pending: Vec::new(),
+            pending: additions.at(lead.partition_epoch).to_vec(),
             request: Request::None(ActiveTime::ZERO),
             unconfirmed: lead.confirm_fsync.then_some(log_end),
             followers: Vec::new(),
@@ -342,7 +343,7 @@ impl Core {
         live.try_fold(log.durable_log_start(), |low, follower| Some(low.min(follower.log_start?)))
     }
 
-    fn offsets(&self) -> LeaderOffsets {
+    pub(super) fn offsets(&self) -> LeaderOffsets {
         LeaderOffsets { high_watermark: self.high_watermark, log_start: self.bounds.log_start }
     }
 

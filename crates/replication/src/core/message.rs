@@ -12,6 +12,8 @@ pub struct StreamId(pub u64);
 pub enum MessageToFollower {
     Truncate(MessageHeader, Truncate),
     Refusal(StreamId, Refusal),
+    /// "I lead in this epoch and do not know your log: wake, and join."
+    Wake(LeaderEpoch),
 }
 
 /// A message to a leader.

@@ -4,6 +4,7 @@
 //!
 //! - `controller`: rules 10 to 13, over one partition;
 //! - `disk`: what a node keeps, and what of it is damaged;
+//! - `dormancy`: nodes that sleep, wake and compare their rows;
 //! - `world`: nodes, messages under way, and the steps;
 //! - `invariants`: what must hold;
 //! - `setup`: what is walked through;
@@ -13,6 +14,7 @@
 mod chance;
 mod controller;
 mod disk;
+mod dormancy;
 mod exhaustive;
 mod invariants;
 mod setup;
@@ -134,6 +136,27 @@ fn damaged_disks_break_no_invariant() {
     for (replicas, min_isr, seeds) in [(2, 1, 700), (3, 1, 500), (3, 2, 900)] {
         let damages = true;
         check_safe(Setup { damages, ..Setup::new(replicas, min_isr) }, seeds);
+    }
+}
+
+#[test]
+fn dormant_replicas_break_no_invariant() {
+    for (replicas, min_isr, damages) in [(2, 1, false), (3, 1, false), (3, 2, false), (2, 1, true)] {
+        check_safe(Setup { sleeps: true, damages, ..Setup::new(replicas, min_isr) }, 700);
+    }
+    check_all(Setup { sleeps: true, ..Setup::new(2, 1) }, 4, 10_000);
+}
+
+#[test]
+fn leaving_a_rule_of_dormancy_out_is_noticed() {
+    for (planted, damages) in [
+        (Planted::SleepsUncommitted, false),
+        (Planted::RowsNotCompared, false),
+        (Planted::WakeForgetsAddition, false),
+        (Planted::WakeForgetsJoin, true),
+    ] {
+        let planted = Some(planted);
+        check_noticed(Setup { planted, sleeps: true, damages, wipes: false, ..Setup::new(2, 1) });
     }
 }
 

@@ -33,6 +33,12 @@ impl Core {
         (has_leader && self.job.is_none() && log.damaged_from().is_some()).then(|| self.epoch())
     }
 
+    /// Whether a leader may count on the log that this replica had while it was dormant. The replica
+    /// must then report damage, and wait for a new leadership before it drops records (rule 18).
+    pub fn is_known_to_leader_of(&self, assignment: &Assignment) -> bool {
+        assignment.epoch() <= self.woke_in
+    }
+
     /// The assignment of a replica whose log is not open yet.
     pub fn assignment_before_open(&self) -> Option<&Assignment> {
         let current = self.view.shows(self.me);

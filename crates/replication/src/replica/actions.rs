@@ -20,7 +20,7 @@ pub(crate) struct Actions {
     woken: Vec<oneshot::Sender<()>>,
     wakeups: Vec<Arc<Wakeup>>,
     pub(super) pushes: Vec<(Arc<FollowerStream>, SendQueueKind, Arc<Replica>)>,
-    replies: Vec<(BrokerId, PartitionId, MessageToFollower)>,
+    pub(super) replies: Vec<(BrokerId, PartitionId, MessageToFollower)>,
     to_leader: Vec<(Arc<LeaderConnection>, PartitionId, MessageToLeader)>,
     retries: Vec<(Arc<Replica>, u32)>,
     jobs: Vec<(Arc<Replica>, Job)>,
@@ -80,8 +80,10 @@ impl Replica {
     ) {
         if let (Some(epoch), Some(log)) = (fx.start_epoch, self.log.get()) {
             log.start_epoch(epoch);
+            self.wake_followers(inner, actions);
         }
         if fx.high_watermark_moved {
+            self.usage.note();
             let reached = inner.core.high_watermark();
             if let Some(log) = self.log.get() {
                 log.note_high_watermark(reached);

@@ -83,6 +83,9 @@ impl Replica {
         actions: &mut Actions,
     ) {
         self.decide(actions, |inner, log, _, fx| {
+            if inner.defer_join(by, join) {
+                return;
+            }
             if matches!(inner.core.role(), Role::Leader { .. }) {
                 inner.follower_routes.retain(|route| route.stream.peer != by.peer);
                 let route = FollowerRoute { stream: by.clone(), kind: StreamKind::Live };

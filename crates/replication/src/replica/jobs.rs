@@ -19,8 +19,8 @@ const OCCUPIED_RETRY: Duration = Duration::from_millis(50);
 impl Replica {
     /// Opens or creates the log. A log that the store found at its start is open already.
     pub(crate) fn open(self: &Arc<Self>) {
-        if let Some(log) = self.shared.store.log(self.id)
-            && !self.shared.is_deleting(self.id)
+        if !self.shared.is_deleting(self.id)
+            && let Some(log) = self.shared.store.log(self.id)
             && log.missing_records_end().is_none()
         {
             return self.opened(log);
@@ -79,7 +79,7 @@ impl Replica {
     fn discard_if_unassigned(&self, made: bool) {
         let stopping = self.shared.stopping.is_cancelled();
         if made && !stopping && self.shared.replica(self.id).is_none() {
-            self.shared.delete(self.id);
+            self.shared.delete(vec![self.id]);
         }
     }
 
@@ -100,6 +100,7 @@ impl Replica {
                 inner.core.fail(fx);
             }
         });
+        self.handle_deferred_joins();
         self.shared.link.opened(self.id, directory);
         self.make_synced();
         self.start_repair();

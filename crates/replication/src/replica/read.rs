@@ -67,7 +67,7 @@ pub struct OffsetsView {
     pub last_stable: Offset,
     /// The current leader epoch.
     pub leader_epoch: LeaderEpoch,
-    settled: bool,
+    pub(crate) settled: bool,
 }
 
 impl OffsetsView {
@@ -117,6 +117,9 @@ impl Replica {
         result.plan = log
             .read(from, max_bytes, upper, at_least_one)
             .map_err(|error| failure(&error, follows))?;
+        if !result.plan.is_empty() {
+            self.usage.note();
+        }
         Ok(result)
     }
 
@@ -152,23 +155,29 @@ impl LockedReplica {
         known: Option<LeaderEpoch>,
         allow_follower: bool,
     ) -> Result<(), ReadFailure> {
-        let serves = match self.core.role() {
-            Role::Leader { serving } => serving,
-            Role::Follower(_) => allow_follower,
-            Role::Offline => {
-                return Err(ReadFailure::Storage("the log directory has failed".into()));
-            }
-            Role::Idle => false,
-        };
-        let current = self.core.epoch();
-        match known {
-            Some(known) if known < current => Err(ReadFailure::FencedEpoch { current }),
-            Some(known) if known > current && current != LeaderEpoch::NONE => {
-                Err(ReadFailure::UnknownEpoch { current })
-            }
-            _ if serves => Ok(()),
-            _ => Err(ReadFailure::NotLeader),
+        check_reader((self.core.role(), self.core.epoch()), known, allow_follower)
+    }
+}
+
+/// Checks that a replica with this role and leader epoch serves a reader that knows the epoch `known`.
+pub(crate) fn check_reader(
+    (role, current): (Role, LeaderEpoch),
+    known: Option<LeaderEpoch>,
+    allow_follower: bool,
+) -> Result<(), ReadFailure> {
+    let serves = match role {
+        Role::Leader { serving } => serving,
+        Role::Follower(_) => allow_follower,
+        Role::Offline => return Err(ReadFailure::Storage("the log directory has failed".into())),
+        Role::Idle => false,
+    };
+    match known {
+        Some(known) if known < current => Err(ReadFailure::FencedEpoch { current }),
+        Some(known) if known > current && current != LeaderEpoch::NONE => {
+            Err(ReadFailure::UnknownEpoch { current })
         }
+        _ if serves => Ok(()),
+        _ => Err(ReadFailure::NotLeader),
     }
 }
 

@@ -9,6 +9,7 @@ use millrace_rpc::proto::replication as proto;
 
 use super::{Actions, Replica};
 use crate::core::message::{LeaderOffsets, MessageHeader, StreamId};
+use crate::dormancy::WakeReason;
 use crate::shared::ReplicationContext;
 use crate::wire;
 
@@ -28,13 +29,21 @@ pub(crate) async fn handle_leader_message(
     let offsets =
         |high, start| LeaderOffsets { high_watermark: Offset(high), log_start: Offset(start) };
     let mut actions = Actions::default();
+    for wake in &message.wakes {
+        let id = wire::partition(&wake.topic, wake.partition);
+        if let Some(replica) = id.and_then(|id| shared.wake_for_leader(id)) {
+            replica.leader_woke((leader, LeaderEpoch(wake.leader_epoch)), &mut actions);
+        }
+    }
+    // A replica that has fallen asleep since it joined wakes, drops the message and joins again.
+    let woken = |topic: &[u8], index| shared.wake(wire::partition(topic, index)?, WakeReason::Upkeep);
     // Appends come before advances: a high watermark may cover batches of the same message, and a
     // follower takes over no more than its log holds.
     let mut bytes = 0;
     let mut full_logs = Vec::new();
     for append in message.appends {
         bytes += append.batches.iter().map(|batch| batch.len() as u64).sum::<u64>();
-        let Some(replica) = shared.replica_named(&append.topic, append.partition) else {
+        let Some(replica) = woken(&append.topic, append.partition) else {
             continue;
         };
         let header = header(append.leader_epoch, append.round);
@@ -44,7 +53,7 @@ pub(crate) async fn handle_leader_message(
         full_logs.extend(replica.open_log().filter(|log| !log.has_room()).cloned());
     }
     for advance in &message.advances {
-        if let Some(replica) = shared.replica_named(&advance.topic, advance.partition) {
+        if let Some(replica) = woken(&advance.topic, advance.partition) {
             let header = header(advance.leader_epoch, advance.round);
             let offsets = offsets(advance.high_watermark, advance.log_start);
             replica.follow(leader, &header, offsets, None, &mut actions);

@@ -57,6 +57,10 @@ impl Replica {
         inner.core.needs_replacement(&log)
     }
 
+    fn is_known_to_leader_of(&self, assignment: &Assignment) -> bool {
+        self.lock().core.is_known_to_leader_of(assignment)
+    }
+
     async fn report_damage(&self, epoch: LeaderEpoch) {
         let replaced = self.shared.link.replica_damaged(self.id, epoch).await;
         let partition = self.id;
@@ -89,8 +93,8 @@ impl Replica {
             OpenFailure::MissingTopicId => self.lock().settings.durability == Durability::Fsync,
             OpenFailure::Damaged => true,
         };
-        if assignment.can_be_refetched() || (matches!(assignment, Assignment::Lead(_)) && !promised)
-        {
+        let is_spare = assignment.can_be_refetched() && !self.is_known_to_leader_of(&assignment);
+        if is_spare || (matches!(assignment, Assignment::Lead(_)) && !promised) {
             let store = &self.shared.store;
             return store.rename_failed_to_stray(&self.topic, self.id.index).await;
         }
@@ -123,7 +127,8 @@ impl Replica {
                 continue;
             };
             let durability = self.lock().settings.durability;
-            if !assignment.others_may_have_more(self.shared.node, durability) {
+            let may_be_added = assignment.can_be_refetched() && self.is_known_to_leader_of(&assignment);
+            if !may_be_added && !assignment.others_may_have_more(self.shared.node, durability) {
                 if matches!(assignment, Assignment::Lead(_)) {
                     tracing::error!(%partition, %end, %committed, "this replica leads without the missing records; they are lost");
                 }

@@ -143,7 +143,7 @@ pub(crate) async fn answer(
 
 /// What this broker inherited as the leader of an epoch above `after`, once that is committed.
 async fn inheritance(
-    shared: &ReplicationContext,
+    shared: &Arc<ReplicationContext>,
     id: PartitionId,
     after: LeaderEpoch,
 ) -> Option<Inheritance> {

@@ -88,6 +88,7 @@ mod tests {
             truncates: vec![proto::Truncate::default()],
             refusals: vec![proto::Refuse::default()],
             asked: 13,
+            wakes: vec![proto::Wake::default()],
         };
         let pieces = pieces(message.clone());
         assert!(pieces.len() > 5, "long batches are pieces of their own");

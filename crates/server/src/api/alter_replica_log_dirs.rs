@@ -28,19 +28,20 @@ pub async fn handle(
     context: &Context,
     request: AlterReplicaLogDirsRequest,
 ) -> AlterReplicaLogDirsResponse {
-    respond(&request, |path, topic, index| begin(context, path, topic, index))
+    let mut outcomes = Vec::new();
+    for ((topic, index), path) in wanted(&request) {
+        outcomes.push((topic, index, begin(context, path, topic, index).await));
+    }
+    respond(outcomes)
 }
 
 /// The response to a request that failed as a whole.
 pub fn refuse(request: &AlterReplicaLogDirsRequest, why: Refusal) -> AlterReplicaLogDirsResponse {
-    respond(request, |_, _, _| Err(why.code))
+    respond(wanted(request).into_keys().map(|(topic, index)| (topic, index, Err(why.code))))
 }
 
-fn respond(
-    request: &AlterReplicaLogDirsRequest,
-    outcome: impl Fn(&str, &str, i32) -> Result<(), ErrorCode>,
-) -> AlterReplicaLogDirsResponse {
-    // As in Kafka, the directory named last counts where a replica is named twice.
+/// The directory for each replica. As in Kafka, the one named last counts.
+fn wanted(request: &AlterReplicaLogDirsRequest) -> BTreeMap<(&str, i32), &str> {
     let mut wanted: BTreeMap<(&str, i32), &str> = BTreeMap::new();
     for directory in &request.dirs {
         for topic in &directory.topics {
@@ -49,9 +50,15 @@ fn respond(
             }
         }
     }
+    wanted
+}
+
+fn respond<'a>(
+    outcomes: impl IntoIterator<Item = (&'a str, i32, Result<(), ErrorCode>)>,
+) -> AlterReplicaLogDirsResponse {
     let mut topics: BTreeMap<String, Vec<AlterReplicaLogDirPartitionResult>> = BTreeMap::new();
-    for ((topic, index), path) in wanted {
-        let error = outcome(path, topic, index).err().unwrap_or(ErrorCode::None);
+    for (topic, index, outcome) in outcomes {
+        let error = outcome.err().unwrap_or(ErrorCode::None);
         let result = AlterReplicaLogDirPartitionResult::new(index, error.code());
         topics.entry(topic.to_owned()).or_default().push(result);
     }
@@ -60,7 +67,7 @@ fn respond(
     AlterReplicaLogDirsResponse { results, ..Default::default() }
 }
 
-fn begin(context: &Context, path: &str, topic: &str, index: i32) -> Result<(), ErrorCode> {
+async fn begin(context: &Context, path: &str, topic: &str, index: i32) -> Result<(), ErrorCode> {
     let store = &context.node.broker().store;
     // Kafka compares the paths as text, without resolving them.
     let directories = store.directories();
@@ -70,7 +77,7 @@ fn begin(context: &Context, path: &str, topic: &str, index: i32) -> Result<(), E
     let image = context.node.image();
     let known = image.topic_named(topic).ok_or(ErrorCode::UnknownTopicOrPartition)?;
     let id = PartitionId { topic: known.id, index };
-    let replica = replica_of(context, &image, id).map_err(|error| match error {
+    let replica = replica_of(context, &image, id).await.map_err(|error| match error {
         // Kafka uses this code for older clients.
         ErrorCode::NotLeaderOrFollower => ErrorCode::ReplicaNotAvailable,
         error => error,

@@ -61,7 +61,7 @@ async fn delete(
     partition: &DeleteRecordsPartition,
     deadline: Instant,
 ) -> Result<Offset, ErrorCode> {
-    let replica = find_replica(context, grants.get(topic)?, partition.partition_index);
+    let replica = find_replica(context, grants.get(topic)?, partition.partition_index).await;
     if is_internal(topic) && !matches!(replica, Err(ErrorCode::UnknownTopicOrPartition)) {
         return Err(ErrorCode::InvalidTopicException);
     }

@@ -5,18 +5,18 @@
 //!
 //! A directory that failed is listed with KAFKA_STORAGE_ERROR and nothing else. For a replica that
 //! is moving to a directory, the offset lag is estimated from the fraction of its bytes that is not
-//! copied yet.
+//! copied yet. A replica that never had a record is listed with size 0, although it has no files.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use millrace_metadata::Refusal;
-use millrace_model::{DirectoryId, ErrorCode};
+use millrace_metadata::{Image, Refusal, UNASSIGNED_DIRECTORY};
+use millrace_model::{BrokerId, DirectoryId, ErrorCode, PartitionId, TopicName};
 use millrace_protocol::messages::describe_log_dirs_request::DescribeLogDirsRequest;
 use millrace_protocol::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResponse, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
-use millrace_storage::{DirectoryState, FutureLog, Log};
+use millrace_storage::{DirectoryState, FutureLog, Log, Presence, Store};
 
 use super::Context;
 
@@ -26,18 +26,12 @@ pub const VERSIONS: (i16, i16) = (1, 5);
 /// Lists the replicas in every log directory of this broker.
 pub async fn handle(context: &Context, request: DescribeLogDirsRequest) -> DescribeLogDirsResponse {
     let store = &context.node.broker().store;
-    let mut by_directory: BTreeMap<DirectoryId, Vec<ListedLog>> = BTreeMap::new();
-    let current = store.logs().into_iter().map(|log| (log.directory_id(), log, None));
-    let moving = |future: FutureLog| Some((future.directory, store.log(future.id)?, Some(future)));
-    for (directory, log, future) in current.chain(store.futures().into_iter().filter_map(moving)) {
-        if is_asked_for(&request, &log) {
-            by_directory.entry(directory).or_default().push(ListedLog { log, future });
-        }
-    }
+    let listing = Listing { store: store.clone(), image: context.node.image(), me: context.node.id };
+    let mut by_directory = context.node.host.tasks.blocking(move || listing.list(&request)).await;
     let mut results = Vec::new();
     for directory in store.directories() {
-        let logs = by_directory.remove(&directory.id).unwrap_or_default();
-        results.push(describe(context, directory, logs).await);
+        let topics = by_directory.remove(&directory.id).unwrap_or_default();
+        results.push(describe(context, directory, topics).await);
     }
     DescribeLogDirsResponse { results, ..Default::default() }
 }
@@ -47,25 +41,90 @@ pub fn refuse(_request: &DescribeLogDirsRequest, why: Refusal) -> DescribeLogDir
     DescribeLogDirsResponse { error_code: why.code.code(), ..Default::default() }
 }
 
-/// A log in a directory, or moving to it.
-struct ListedLog {
-    log: Arc<Log>,
-    future: Option<FutureLog>,
+/// Lists the replicas of a broker, without waking any.
+struct Listing {
+    store: Store,
+    image: Arc<Image>,
+    me: BrokerId,
 }
 
-fn is_asked_for(request: &DescribeLogDirsRequest, log: &Log) -> bool {
-    let Some(topics) = &request.topics else {
-        return true;
-    };
-    topics.iter().any(|topic| {
-        topic.topic == log.topic().as_str() && topic.partitions.contains(&log.id().index)
-    })
+/// A log in a directory, or moving to it.
+struct ListedLog {
+    directory: DirectoryId,
+    topic: TopicName,
+    index: i32,
+    size_bytes: u64,
+    /// The offset lag of a log that is moving to the directory.
+    future_lag: Option<i64>,
+}
+
+impl Listing {
+    fn list(&self, request: &DescribeLogDirsRequest) -> BTreeMap<DirectoryId, Vec<DescribeLogDirsTopic>> {
+        let ids = self.asked_for(request);
+        let current = ids.iter().filter_map(|id| self.current(*id));
+        let futures = self.store.futures().into_iter().filter(|future| ids.binary_search(&future.id).is_ok());
+        let futures = futures.filter_map(|future| {
+            let log = self.store.log(future.id)?;
+            let future_lag = Some(lag_of(&log, &future));
+            let FutureLog { directory, size_bytes, .. } = future;
+            Some(ListedLog { directory, size_bytes, future_lag, ..ListedLog::of(&log) })
+        });
+        let mut logs = Vec::from_iter(current.chain(futures));
+        logs.sort_by(|one, other| (one.directory, &one.topic).cmp(&(other.directory, &other.topic)));
+        let directories = logs.chunk_by(|one, next| one.directory == next.directory);
+        directories.map(|logs| (logs[0].directory, by_topic(logs))).collect()
+    }
+
+    /// The partitions of the request, in the order of their ids.
+    fn asked_for(&self, request: &DescribeLogDirsRequest) -> Vec<PartitionId> {
+        let mut ids = Vec::new();
+        if request.topics.is_none() {
+            ids.extend(self.image.hosted_by(self.me).map(|(id, _)| id));
+            ids.extend(self.store.logs().iter().map(|log| log.id()));
+        }
+        for asked in request.topics.iter().flatten() {
+            if let Some(topic) = self.image.topic_named(&asked.topic).map(|topic| topic.id) {
+                ids.extend(asked.partitions.iter().map(|index| PartitionId { topic, index: *index }));
+            }
+        }
+        ids.sort_unstable();
+        ids.dedup();
+        ids
+    }
+
+    fn current(&self, id: PartitionId) -> Option<ListedLog> {
+        if let Some(log) = self.store.log(id) {
+            return Some(ListedLog::of(&log));
+        }
+        let recorded = self.image.partition(id)?.directory(self.me)?;
+        let topic = self.image.topic(id.topic)?.name.clone();
+        let place = Some(recorded).filter(|place| *place != UNASSIGNED_DIRECTORY);
+        let (directory, size_bytes) = match self.store.presence(id, &topic, place) {
+            Presence::Awake(log) => return Some(ListedLog::of(&log)),
+            Presence::Dormant(row) => (row.directory, row.size_bytes),
+            Presence::Empty if self.image.allows_dormant_replicas() => (place?, 0),
+            Presence::Empty | Presence::Unavailable => return None,
+        };
+        Some(ListedLog { directory, topic, index: id.index, size_bytes, future_lag: None })
+    }
+}
+
+impl ListedLog {
+    fn of(log: &Log) -> ListedLog {
+        ListedLog {
+            directory: log.directory_id(),
+            topic: log.topic().clone(),
+            index: log.id().index,
+            size_bytes: log.size_bytes(),
+            future_lag: None,
+        }
+    }
 }
 
 async fn describe(
     context: &Context,
     directory: DirectoryState,
-    logs: Vec<ListedLog>,
+    topics: Vec<DescribeLogDirsTopic>,
 ) -> DescribeLogDirsResult {
     let log_dir = directory.path.display().to_string();
     let space = context.node.broker().store.space(directory.id).await;
@@ -76,7 +135,7 @@ async fn describe(
     let signed = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
     DescribeLogDirsResult {
         log_dir,
-        topics: by_topic(&logs),
+        topics,
         is_cordoned: context.api_version >= 5 && context.node.image().is_cordoned(context.node.id),
         total_bytes: signed(space.total_bytes),
         usable_bytes: signed(space.free_bytes),
@@ -92,19 +151,17 @@ fn lag_of(log: &Log, future: &FutureLog) -> i64 {
     i64::try_from(lag).unwrap_or(i64::MAX)
 }
 
+/// `logs` are in the order of their topics.
 fn by_topic(logs: &[ListedLog]) -> Vec<DescribeLogDirsTopic> {
-    let mut topics: BTreeMap<&str, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
-    for ListedLog { log, future } in logs {
-        let partitions = topics.entry(log.topic().as_str()).or_default();
-        let size = future.as_ref().map_or_else(|| log.size_bytes(), |future| future.size_bytes);
-        partitions.push(DescribeLogDirsPartition {
-            partition_index: log.id().index,
-            partition_size: i64::try_from(size).unwrap_or(i64::MAX),
-            offset_lag: future.as_ref().map_or(0, |future| lag_of(log, future)),
-            is_future_key: future.is_some(),
-            ..Default::default()
-        });
-    }
-    let topic = |(name, partitions)| DescribeLogDirsTopic::new(String::from(name), partitions);
-    topics.into_iter().map(topic).collect()
+    let partition = |log: &ListedLog| DescribeLogDirsPartition {
+        partition_index: log.index,
+        partition_size: i64::try_from(log.size_bytes).unwrap_or(i64::MAX),
+        offset_lag: log.future_lag.unwrap_or(0),
+        is_future_key: log.future_lag.is_some(),
+        ..Default::default()
+    };
+    let topic = |logs: &[ListedLog]| {
+        DescribeLogDirsTopic::new(logs[0].topic.to_string(), logs.iter().map(partition).collect())
+    };
+    logs.chunk_by(|one, next| one.topic == next.topic).map(topic).collect()
 }

@@ -12,7 +12,7 @@ use millrace_storage::ProducerInfo;
 
 use super::Context;
 use crate::access::authorize::Granted;
-use crate::api::common::errors::{code_of_read, find_replica};
+use crate::api::common::errors::{code_of_read, find_dormant, find_replica};
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 0);
@@ -24,31 +24,38 @@ pub async fn handle(
 ) -> DescribeProducersResponse {
     let names: Vec<&str> = request.topics.iter().map(|topic| topic.name.as_str()).collect();
     let grants = context.authorize_each(Operation::Read, ResourceKind::Topic, names).await;
-    let topics = request.topics.into_iter().map(|topic| {
-        let partitions = topic.partition_indexes.iter();
-        let partitions = partitions.map(|index| describe(context, grants.get(&topic.name), *index));
-        TopicResponse { partitions: partitions.collect(), name: topic.name, ..Default::default() }
-    });
-    DescribeProducersResponse { topics: topics.collect(), ..Default::default() }
+    let mut topics = Vec::with_capacity(request.topics.len());
+    for topic in request.topics {
+        let mut partitions = Vec::with_capacity(topic.partition_indexes.len());
+        for index in topic.partition_indexes {
+            partitions.push(describe(context, grants.get(&topic.name), index).await);
+        }
+        topics.push(TopicResponse { partitions, name: topic.name, ..Default::default() });
+    }
+    DescribeProducersResponse { topics, ..Default::default() }
 }
 
-fn describe(
+async fn describe(
     context: &Context,
     topic: Result<Granted<'_>, ErrorCode>,
     index: i32,
 ) -> PartitionResponse {
-    match topic.and_then(|topic| producers(context, topic, index)) {
+    match producers(context, topic, index).await {
         Ok(producers) => PartitionResponse::new(index, ErrorCode::None.code(), None, producers),
         Err(error) => PartitionResponse::new(index, error.code(), None, Vec::new()),
     }
 }
 
-fn producers(
+async fn producers(
     context: &Context,
-    topic: Granted<'_>,
+    topic: Result<Granted<'_>, ErrorCode>,
     index: i32,
 ) -> Result<Vec<ProducerState>, ErrorCode> {
-    let replica = find_replica(context, topic, index)?;
+    let topic = topic?;
+    if find_dormant(context, topic, index).is_some_and(|log| log.log_end() == Offset::ZERO) {
+        return Ok(Vec::new());
+    }
+    let replica = find_replica(context, topic, index).await?;
     replica.offsets(None, true).map_err(|failure| code_of_read(&failure))?;
     Ok(replica.log().producers().iter().map(state).collect())
 }

@@ -22,7 +22,7 @@ use millrace_storage::{ReadError, StorageError};
 
 use super::{Context, duplicates, known_epoch};
 use crate::access::authorize::Granted;
-use crate::api::common::errors::{code_of_read, find_replica};
+use crate::api::common::errors::{code_of_read, find_dormant, find_replica};
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (1, 11);
@@ -89,10 +89,20 @@ async fn find(
     if first_version_for(partition.timestamp).is_none_or(|from| context.api_version < from) {
         return Err(ErrorCode::UnsupportedVersion);
     }
-    let replica = find_replica(context, topic, partition.partition_index)?;
+    let index = partition.partition_index;
+    let current = known_epoch(partition.current_leader_epoch);
     // Only the debugging replica id (-2) may ask a follower.
-    let view =
-        replica.offsets(known_epoch(partition.current_leader_epoch), request.replica_id == -2);
+    let allow_follower = request.replica_id == -2;
+    // A dormant replica wakes only if its records must be searched.
+    let searches = matches!(partition.timestamp, 0.. | MAX_TIMESTAMP);
+    let dormant = find_dormant(context, topic, index);
+    let (view, replica) = match dormant.filter(|log| !searches || log.log_start() == log.log_end()) {
+        Some(dormant) => (dormant.offsets(current, allow_follower), None),
+        None => {
+            let replica = find_replica(context, topic, index).await?;
+            (replica.offsets(current, allow_follower), Some(replica))
+        }
+    };
     let view = view.map_err(|failure| code_of_read(&failure))?;
     let upper = match (request.replica_id, request.isolation_level) {
         (-1, 1) => view.last_stable,
@@ -104,13 +114,13 @@ async fn find(
         _ => ErrorCode::LeaderNotAvailable,
     };
     let earliest = (view.log_start, Timestamp::NONE, view.log_start_epoch);
-    let found = match partition.timestamp {
-        EARLIEST | EARLIEST_LOCAL => return Ok(earliest),
-        LATEST_TIERED | EARLIEST_PENDING_UPLOAD => return Ok(NOTHING),
-        LATEST if view.is_settled() => return Ok((upper, Timestamp::NONE, view.leader_epoch)),
-        LATEST => return Err(unsure),
-        MAX_TIMESTAMP => replica.log().max_timestamp().await,
-        timestamp => replica.log().offset_for_timestamp(Timestamp(timestamp)).await,
+    let found = match (partition.timestamp, replica) {
+        (EARLIEST | EARLIEST_LOCAL, _) => return Ok(earliest),
+        (LATEST, _) if view.is_settled() => return Ok((upper, Timestamp::NONE, view.leader_epoch)),
+        (LATEST, _) => return Err(unsure),
+        (LATEST_TIERED | EARLIEST_PENDING_UPLOAD, _) | (_, None) => return Ok(NOTHING),
+        (MAX_TIMESTAMP, Some(replica)) => replica.log().max_timestamp().await,
+        (timestamp, Some(replica)) => replica.log().offset_for_timestamp(Timestamp(timestamp)).await,
     };
     match found.map_err(code_of_search)? {
         Some(found @ (offset, ..)) if offset < upper => Ok(found),

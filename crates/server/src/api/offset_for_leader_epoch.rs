@@ -17,7 +17,7 @@ use millrace_protocol::messages::offset_for_leader_epoch_response::{
 
 use super::{Context, known_epoch};
 use crate::access::authorize::Granted;
-use crate::api::common::errors::{code_of_read, find_replica};
+use crate::api::common::errors::{code_of_read, find_dormant, find_replica};
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (2, 4);
@@ -31,25 +31,44 @@ pub async fn handle(
     let on_cluster = Operation::ClusterAction;
     let on_topic = Operation::Describe;
     let grants = context.authorize_cluster_or_topics(on_cluster, on_topic, &names).await;
-    let topics = request.topics.iter().map(|topic| {
-        let granted = grants.get(&topic.topic);
-        let partitions = topic.partitions.iter().map(|asked| respond(context, granted, asked));
-        OffsetForLeaderTopicResult::new(topic.topic.clone(), partitions.collect())
-    });
-    OffsetForLeaderEpochResponse { topics: topics.collect(), ..Default::default() }
+    let mut topics = Vec::with_capacity(request.topics.len());
+    for topic in &request.topics {
+        let mut partitions = Vec::with_capacity(topic.partitions.len());
+        for asked in &topic.partitions {
+            partitions.push(respond(context, grants.get(&topic.topic), asked).await);
+        }
+        topics.push(OffsetForLeaderTopicResult::new(topic.topic.clone(), partitions));
+    }
+    OffsetForLeaderEpochResponse { topics, ..Default::default() }
 }
 
-fn respond(
+async fn find_end(
+    context: &Context,
+    topic: Result<Granted<'_>, ErrorCode>,
+    asked: &OffsetForLeaderPartition,
+) -> Result<Option<(LeaderEpoch, Offset)>, ErrorCode> {
+    let topic = topic?;
+    let current = known_epoch(asked.current_leader_epoch);
+    let epoch = LeaderEpoch(asked.leader_epoch);
+    if let Some(dormant) = find_dormant(context, topic, asked.partition) {
+        dormant.offsets(current, false).map_err(|failure| code_of_read(&failure))?;
+        // After a failover, consumers ask this of each idle partition.
+        let is_last = epoch == dormant.last_epoch() || epoch == dormant.leader_epoch();
+        if is_last && epoch != LeaderEpoch::NONE {
+            return Ok(Some((epoch, dormant.log_end())));
+        }
+    }
+    let replica = find_replica(context, topic, asked.partition).await?;
+    replica.offsets(current, false).map_err(|failure| code_of_read(&failure))?;
+    Ok(replica.log().epoch_end_for_clients(epoch))
+}
+
+async fn respond(
     context: &Context,
     topic: Result<Granted<'_>, ErrorCode>,
     asked: &OffsetForLeaderPartition,
 ) -> EpochEndOffset {
-    let found = topic.and_then(|topic| {
-        let replica = find_replica(context, topic, asked.partition)?;
-        let checked = replica.offsets(known_epoch(asked.current_leader_epoch), false);
-        checked.map_err(|failure| code_of_read(&failure))?;
-        Ok(replica.log().epoch_end_for_clients(LeaderEpoch(asked.leader_epoch)))
-    });
+    let found = find_end(context, topic, asked).await;
     let (epoch, end) = found.ok().flatten().unwrap_or((LeaderEpoch::NONE, Offset(-1)));
     EpochEndOffset {
         error_code: found.err().unwrap_or(ErrorCode::None).code(),

@@ -56,7 +56,7 @@ async fn write(
     let image = context.node.image();
     let topic = image.topic_named(name).ok_or(ErrorCode::UnknownTopicOrPartition)?.id;
     let id = PartitionId { topic, index };
-    let view = replica_of(context, &image, id)?.offsets(None, false);
+    let view = replica_of(context, &image, id).await?.offsets(None, false);
     let leader_epoch = view.map_err(|failure| code_of_read(&failure))?.leader_epoch;
     if sent.producer_id < 0 || sent.producer_epoch < 0 {
         return Err(ErrorCode::InvalidRequest);

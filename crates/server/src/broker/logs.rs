@@ -1,8 +1,9 @@
 //! Opens the logs and starts the replicas and the coordinators.
 
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
-use millrace_config::{broker, millis_or_zero};
+use millrace_config::{broker, millis_or_zero, unless_negative};
 use millrace_coordinator_runtime::Coordinators;
 use millrace_coordinator_runtime::producer_ids::ProducerIds;
 use millrace_model::BrokerEpoch;
@@ -58,6 +59,8 @@ pub(super) async fn open(
         settings: ReplicaSettings {
             lag_max: millis_or_zero(config.settings.get(broker::REPLICA_LAG_TIME_MAX_MS)),
             session_timeout: config.session_timeout,
+            idle: unless_negative(config.settings.get(broker::MILLRACE_REPLICA_IDLE_MS)).map(Duration::from_millis),
+            max_awake: config.settings.get(broker::MILLRACE_REPLICAS_AWAKE_MAX),
             ..ReplicaSettings::default()
         },
     };
@@ -90,6 +93,7 @@ pub(super) async fn open(
 fn log_recovery_report(report: &RecoveryReport) {
     tracing::info!(
         logs = report.logs,
+        dormant = report.dormant,
         scanned_segments = report.scanned_segments,
         cut_bytes = report.cut_bytes,
         clean = report.clean_shutdown.is_some(),

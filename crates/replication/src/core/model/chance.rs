@@ -27,6 +27,10 @@ pub(super) enum Action {
     Fence,
     Unfence,
     SetMinIsr,
+    Sleep,
+    /// A client or due maintenance wakes a replica. A leader that is awake sends `Wake`.
+    Wake,
+    SendRow,
 }
 
 impl Action {
@@ -46,6 +50,9 @@ impl Action {
         Action::Unfence,
         Action::SetMinIsr,
     ];
+
+    /// What happens only where replicas become dormant.
+    pub(super) const OF_DORMANCY: [Action; 3] = [Action::Sleep, Action::Wake, Action::SendRow];
 
     /// What a walk does next, apart from crashes and damage.
     pub(super) fn drawn(chance: &mut Chance) -> Action {

@@ -2,7 +2,7 @@
 
 use millrace_model::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch};
 
-use crate::core::IsrChange;
+use crate::core::{Assignment, Following, IsrChange, Leadership, PeerView, View};
 
 /// A rule that a test leaves out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,6 +51,30 @@ impl Image {
 
     pub(super) fn replicas(&self) -> Vec<BrokerId> {
         (0..self.brokers.len()).map(|id| BrokerId(id as i32)).collect()
+    }
+
+    /// The brokers, for one that has this broker epoch.
+    pub(super) fn view(&self, own_epoch: BrokerEpoch) -> View {
+        let peer = |&Broker { epoch, fenced }| PeerView { epoch, fenced, shutting_down: false, slow: false };
+        let brokers = self.replicas().into_iter().zip(self.brokers.iter().map(peer));
+        View { own_epoch: Some(own_epoch), brokers: brokers.collect() }
+    }
+
+    pub(super) fn assignment(&self, me: BrokerId) -> Assignment {
+        let Image { leader, epoch, partition_epoch, min_isr, .. } = *self;
+        if leader != Some(me) {
+            let in_isr_or_elr = self.isr.contains(&me) || self.elr.contains(&me);
+            return Assignment::Follow(Following { leader, epoch, partition_epoch, in_isr_or_elr });
+        }
+        Assignment::Lead(Leadership {
+            epoch,
+            partition_epoch,
+            replicas: self.replicas(),
+            isr: self.isr.clone(),
+            elr: self.elr.clone(),
+            min_isr,
+            confirm_fsync: false,
+        })
     }
 
     fn lives(&self, id: BrokerId) -> bool {

@@ -56,7 +56,8 @@ pub(super) fn explore(setup: &Setup, depth: usize) -> Result<Explored, String> {
 
 fn everything(setup: &Setup) -> impl Iterator<Item = (Action, usize)> {
     let nodes = usize::try_from(setup.replicas).expect("a few");
-    Action::ALL.into_iter().flat_map(move |action| {
+    let of_dormancy = setup.sleeps.then_some(Action::OF_DORMANCY).into_iter().flatten();
+    Action::ALL.into_iter().chain(of_dormancy).flat_map(move |action| {
         let nodes = if action.is_of_a_node() { nodes } else { 1 };
         (0..nodes).map(move |id| (action, id))
     })

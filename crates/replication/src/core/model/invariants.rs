@@ -18,6 +18,7 @@ pub(super) fn check(world: &mut World) -> Result<(), String> {
     note_commits(world)?;
     committed_is_for_ever(world)?;
     isr_is_honest(world)?;
+    dormant_is_committed(world)?;
     logs_agree(world)
 }
 
@@ -139,6 +140,17 @@ fn isr_is_honest(world: &World) -> Result<(), String> {
                     "{member} is in the ISR or ELR and does not keep offset {offset}"
                 ));
             }
+        }
+    }
+    Ok(())
+}
+
+/// A dormant replica shows clients its log end as the high watermark.
+fn dormant_is_committed(world: &World) -> Result<(), String> {
+    for (id, node) in world.nodes.iter().enumerate().filter(|(_, node)| node.is_dormant) {
+        let committed = world.committed.iter().map(|committed| &committed.entry);
+        if !node.disk.entries.iter().eq(committed.take(node.disk.durable)) {
+            return Err(format!("node {id} is dormant with records that are not committed"));
         }
     }
     Ok(())

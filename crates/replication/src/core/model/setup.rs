@@ -20,6 +20,8 @@ pub(super) struct Setup {
     pub(super) crash_share: usize,
     /// Whether disks change what they hold, one at a time.
     pub(super) damages: bool,
+    /// Whether replicas become dormant.
+    pub(super) sleeps: bool,
 }
 
 impl Setup {
@@ -32,6 +34,7 @@ impl Setup {
             wipes: true,
             crash_share: 3,
             damages: false,
+            sleeps: false,
         }
     }
 }

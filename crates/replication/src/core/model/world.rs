@@ -15,17 +15,19 @@ use crate::core::message::{
     Ack, Join, LeaderOffsets, MessageHeader, MessageToFollower, MessageToLeader, StreamId, Truncate,
 };
 use crate::core::{
-    ActiveTime, Assignment, Core, Effects, Following, IsrChange, Job, Leadership, LogMatch,
-    Outgoing, PeerView, Rules, View,
+    ActiveTime, Core, Effects, FollowerRow, IsrChange, Job, LogMatch, Memory, Outgoing, Rules,
 };
 
 #[derive(Clone, Debug)]
 pub(super) struct Node {
+    /// `None` while the node is down, or its replica is dormant.
     pub(super) core: Option<Core>,
+    pub(super) is_dormant: bool,
+    pub(super) memory: Memory,
     pub(super) disk: Disk,
     pub(super) epoch: BrokerEpoch,
-    seen: usize,
-    jobs: Vec<Job>,
+    pub(super) seen: usize,
+    pub(super) jobs: Vec<Job>,
     pub(super) streams: BTreeMap<BrokerId, StreamId>,
     next_stream: u64,
     /// The log end at the last take-over; a high watermark below is another leader's word.
@@ -44,9 +46,11 @@ pub(super) enum Message {
     IsrChange(BrokerEpoch, IsrChange),
     IsrReply(IsrChange, bool),
     Damaged(BrokerEpoch, LeaderEpoch),
+    Wake(LeaderEpoch),
+    Row(FollowerRow),
 }
 
-const CONTROLLER: BrokerId = BrokerId(-1);
+pub(super) const CONTROLLER: BrokerId = BrokerId(-1);
 const CRASHES: usize = 4;
 const LONGEST_LOG: usize = 8;
 
@@ -72,6 +76,8 @@ impl World {
         let image = Image::first(setup.replicas, setup.min_isr);
         let node = |id: usize| Node {
             core: None,
+            is_dormant: false,
+            memory: Memory::default(),
             disk: Disk::default(),
             epoch: image.brokers[id].epoch,
             seen: 0,
@@ -119,6 +125,10 @@ impl World {
         if self.setup.damages && self.below(12) == 0 {
             return self.act(Action::Damage, id);
         }
+        if self.setup.sleeps && self.below(5) == 0 {
+            let action = Action::OF_DORMANCY[self.below(Action::OF_DORMANCY.len())];
+            return self.act(action, id);
+        }
         let action = Action::drawn(&mut self.chance);
         self.act(action, id)
     }
@@ -142,6 +152,9 @@ impl World {
                 self.change(|image| image.unfence(BrokerId(id as i32)), "unfence", id);
             }
             Action::SetMinIsr => self.set_min_isr(),
+            Action::Sleep => self.sleep(id),
+            Action::Wake => self.wake_or_send_wakes(id),
+            Action::SendRow => self.send_row(id),
         }
         if let Some(fatal) = &self.fatal {
             return Err(fatal.clone());
@@ -149,13 +162,13 @@ impl World {
         invariants::check(self)
     }
 
-    fn note(&mut self, what: impl FnOnce(&World) -> String) {
+    pub(super) fn note(&mut self, what: impl FnOnce(&World) -> String) {
         if self.traces {
             self.trace.push(what(self));
         }
     }
 
-    fn with_core(
+    pub(super) fn with_core(
         &mut self,
         id: usize,
         act: impl FnOnce(&mut Core, &mut Disk, ActiveTime, &mut Effects),
@@ -182,6 +195,7 @@ impl World {
                 (me, to, Message::Truncate(header, truncate))
             }
             MessageToFollower::Refusal(stream, _) => (me, to, Message::Refusal(stream)),
+            MessageToFollower::Wake(epoch) => (me, to, Message::Wake(epoch)),
         }));
         match fx.to_leader {
             Some((to, MessageToLeader::Join(join))) => self.bag.push((me, to, Message::Join(join))),
@@ -195,15 +209,13 @@ impl World {
     }
 
     fn start(&mut self, id: usize) {
-        let rules = Rules { isr_backoff: Duration::ZERO, ..Rules::default() };
-        let partition = PartitionId { topic: Default::default(), index: 0 };
-        let core = Core::new(partition, BrokerId(id as i32), rules, Arc::default());
+        let core = Core::new(partition(), BrokerId(id as i32), rules(), Arc::default());
         self.nodes[id].core = Some(core);
         self.with_core(id, |core, disk, now, fx| core.opened(disk, disk.high_watermark, now, fx));
         self.show_image(id);
     }
 
-    fn show_image(&mut self, id: usize) {
+    pub(super) fn show_image(&mut self, id: usize) {
         let me = BrokerId(id as i32);
         let image = self.images[self.nodes[id].seen].clone();
         // A broker skips the images before its registration, and repair relies on that. The rest of
@@ -211,40 +223,8 @@ impl World {
         if self.setup.damages && image.brokers[id].epoch != self.nodes[id].epoch {
             return;
         }
-        let mut view = View { own_epoch: Some(self.nodes[id].epoch), ..View::default() };
-        for (at, broker) in image.brokers.iter().enumerate() {
-            let peer = PeerView {
-                epoch: broker.epoch,
-                fenced: broker.fenced,
-                shutting_down: false,
-                slow: false,
-            };
-            view.brokers.insert(BrokerId(at as i32), peer);
-        }
-        let epoch = image.epoch;
-        let partition_epoch = image.partition_epoch;
-        let part = if image.leader == Some(me) {
-            let replicas = image.replicas();
-            let isr = image.isr;
-            let elr = image.elr;
-            let min_isr = image.min_isr;
-            Assignment::Lead(Leadership {
-                epoch,
-                partition_epoch,
-                replicas,
-                isr,
-                elr,
-                min_isr,
-                confirm_fsync: false,
-            })
-        } else {
-            Assignment::Follow(Following {
-                leader: image.leader,
-                epoch,
-                partition_epoch,
-                in_isr_or_elr: image.isr.contains(&me) || image.elr.contains(&me),
-            })
-        };
+        let view = image.view(self.nodes[id].epoch);
+        let part = image.assignment(me);
         self.with_core(id, |core, disk, now, fx| core.set_view(Arc::new(view), disk, now, fx));
         self.with_core(id, |core, disk, now, fx| core.assign(part, disk, now, fx));
         if let Some(leader) = image.leader.filter(|leader| *leader != me)
@@ -257,7 +237,7 @@ impl World {
     fn see_image(&mut self, id: usize) {
         let newest = self.images.len() - 1;
         let seen = self.nodes[id].seen;
-        if self.nodes[id].core.is_none() || seen == newest {
+        if !self.nodes[id].runs() || seen == newest {
             return;
         }
         let next = if self.below(2) == 0 { newest } else { seen + 1 };
@@ -364,7 +344,7 @@ impl World {
     }
 
     fn crash(&mut self, id: usize) {
-        if self.nodes[id].core.is_none() {
+        if !self.nodes[id].runs() {
             self.restart(id);
             return;
         }
@@ -372,14 +352,18 @@ impl World {
             return;
         }
         self.crashes += 1;
-        let core = self.nodes[id].core.take().expect("it runs");
-        let hint = self.below(core.high_watermark().0 as usize + 1);
+        let hint = match self.nodes[id].core.take() {
+            Some(core) => self.below(core.high_watermark().0 as usize + 1),
+            None => self.nodes[id].disk.entries.len(),
+        };
         let disk = &mut self.nodes[id].disk;
         let at_risk = disk.entries.len() - disk.durable;
         let kept = disk.durable + self.below(at_risk + 1);
         let node = &mut self.nodes[id];
         node.disk.cut(kept);
         node.disk.high_watermark = Offset(hint as i64);
+        node.is_dormant = false;
+        node.memory = Memory::default();
         node.jobs.clear();
         node.streams.clear();
         let seen = node.seen;
@@ -404,7 +388,13 @@ impl World {
         }
         let what = if wiped { "register wiped" } else { "register" };
         self.change(|image| image.register(me, epoch, wiped, lapse), what, id);
-        self.start(id);
+        let disk = &self.nodes[id].disk;
+        let may_be_dormant = disk.high_watermark.0 as usize == disk.durable && disk.durable == disk.entries.len();
+        if self.setup.sleeps && may_be_dormant && self.below(2) == 0 {
+            self.nodes[id].is_dormant = true;
+        } else {
+            self.start(id);
+        }
     }
 
     fn set_min_isr(&mut self) {
@@ -474,6 +464,7 @@ impl World {
         if to == CONTROLLER {
             self.decide(from, message);
         } else {
+            self.reach_dormant(index(to), &message);
             self.with_core(index(to), |core, disk, now, fx| {
                 receive(core, disk, from, message, now, fx);
             });
@@ -503,6 +494,14 @@ impl World {
     }
 }
 
+pub(super) fn partition() -> PartitionId {
+    PartitionId { topic: Default::default(), index: 0 }
+}
+
+pub(super) fn rules() -> Rules {
+    Rules { isr_backoff: Duration::ZERO, ..Rules::default() }
+}
+
 fn receive(
     core: &mut Core,
     disk: &mut Disk,
@@ -530,6 +529,8 @@ fn receive(
         Message::IsrReply(request, granted) => {
             core.isr_answered(&request, granted, now, fx);
         }
+        Message::Wake(epoch) => core.leader_woke((from, epoch), disk, fx),
+        Message::Row(_) => {}
         Message::IsrChange(..) | Message::Damaged(..) => {
             unreachable!("only the controller gets these")
         }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use millrace_metadata::Image;
 use millrace_model::{ErrorCode, PartitionId};
 use millrace_protocol::batch::{RecordValidationError, Refusal};
-use millrace_replication::{AppendFailure, ReadFailure, Replica};
+use millrace_replication::{AppendFailure, DormantReplica, ReadFailure, Replica};
 use millrace_storage::AppendError;
 
 use crate::access::authorize::Granted;
@@ -75,19 +75,33 @@ pub fn code_of_read(failure: &ReadFailure) -> ErrorCode {
 /// A local replica, or the error code for its absence.
 pub type ReplicaLookup = Result<Arc<Replica>, ErrorCode>;
 
-/// The replica of a partition that is named in a request, if it is on this broker.
+/// The id of a partition that is named in a request.
+///
+/// # Errors
+/// UNKNOWN_TOPIC_OR_PARTITION where the cluster has no such topic.
+fn find_id(image: &Image, topic: Granted<'_>, index: i32) -> Result<PartitionId, ErrorCode> {
+    let topic = image.topic_named(topic.name()).ok_or(ErrorCode::UnknownTopicOrPartition)?.id;
+    Ok(PartitionId { topic, index })
+}
+
+/// The replica of a partition that is named in a request, if it is dormant.
+pub fn find_dormant(context: &Context, topic: Granted<'_>, index: i32) -> Option<DormantReplica> {
+    let id = find_id(&context.node.image(), topic, index).ok()?;
+    context.node.broker().replicas.dormant(id)
+}
+
+/// The replica of a partition that is named in a request, if it is on this broker. A dormant one wakes.
 ///
 /// # Errors
 /// UNKNOWN_TOPIC_OR_PARTITION where the cluster has no such partition, NOT_LEADER_OR_FOLLOWER where
 /// it is elsewhere.
-pub fn find_replica(context: &Context, topic: Granted<'_>, index: i32) -> ReplicaLookup {
+pub async fn find_replica(context: &Context, topic: Granted<'_>, index: i32) -> ReplicaLookup {
     let image = context.node.image();
-    let topic = image.topic_named(topic.name()).ok_or(ErrorCode::UnknownTopicOrPartition)?.id;
-    replica_of(context, &image, PartitionId { topic, index })
+    replica_of(context, &image, find_id(&image, topic, index)?).await
 }
 
-/// The replica of the partition `id`, if it is on this broker. Fails as [`find_replica`] does.
-pub fn replica_of(context: &Context, image: &Image, id: PartitionId) -> ReplicaLookup {
+/// The replica of the partition `id`, like [`find_replica`].
+pub async fn replica_of(context: &Context, image: &Image, id: PartitionId) -> ReplicaLookup {
     image.partition(id).ok_or(ErrorCode::UnknownTopicOrPartition)?;
-    context.node.broker().replicas.get(id).ok_or(ErrorCode::NotLeaderOrFollower)
+    context.node.broker().replicas.awake(id).await.ok_or(ErrorCode::NotLeaderOrFollower)
 }

@@ -9,9 +9,9 @@ use bytes::Bytes;
 use millrace_host::log_limited;
 use millrace_metadata::Image;
 use millrace_model::limits::{MIN_SKIPPED_BYTES, RECORDS_PIECE_BYTES};
-use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, Offset};
+use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, Offset, PartitionId};
 use millrace_protocol::batch::batches;
-use millrace_replication::{FetchIsolation, ReadRequest, Replica};
+use millrace_replication::{FetchIsolation, ReadRequest, ReadResult, Replica};
 use millrace_storage::{AbortedTransaction, ReadError, ReadPlan};
 
 use super::errors::code_of_read;
@@ -87,6 +87,19 @@ pub struct PartitionStatus {
     pub aborted: Vec<AbortedTransaction>,
 }
 
+impl PartitionStatus {
+    fn of(read: &ReadResult, preferred_replica: Option<BrokerId>) -> PartitionStatus {
+        PartitionStatus {
+            high_watermark: read.high_watermark,
+            last_stable: read.last_stable,
+            log_start: read.log_start,
+            diverging: read.diverging,
+            preferred_replica,
+            aborted: Vec::new(),
+        }
+    }
+}
+
 impl PartitionRead {
     /// The size of the batches if they have a record, else 0. An empty batch alone must not end a
     /// consumer's wait, or a client that cannot pass that batch would spin.
@@ -142,6 +155,30 @@ impl PartitionReader<'_> {
         }
     }
 
+    /// Reads a dormant replica at its log end, without waking it. `None` if the replica is not
+    /// dormant, or must wake for this read. The epochs are those of [`PartitionRequest`].
+    pub fn read_dormant(
+        &self,
+        id: PartitionId,
+        from: Offset,
+        current_leader_epoch: Option<LeaderEpoch>,
+        last_fetched_epoch: Option<LeaderEpoch>,
+    ) -> Option<PartitionRead> {
+        let request = ReadRequest {
+            from,
+            max_bytes: 0,
+            at_least_one: false,
+            upper: FetchIsolation::HighWatermark,
+            current_leader_epoch,
+            last_fetched_epoch,
+            allow_follower: self.allow_follower,
+        };
+        Some(match self.node.broker().replicas.dormant(id)?.read(&request)? {
+            Ok(read) => self.without_records(Ok(PartitionStatus::of(&read, None)), false),
+            Err(failure) => self.failed(code_of_read(&failure)),
+        })
+    }
+
     /// The result for a partition that cannot be read.
     pub fn failed(&self, error: ErrorCode) -> PartitionRead {
         self.without_records(Err(error), true)
@@ -182,14 +219,7 @@ impl PartitionReader<'_> {
             Ok(read) => read,
             Err(failure) => return Ok(self.failed(code_of_read(&failure))),
         };
-        let status = PartitionStatus {
-            high_watermark: read.high_watermark,
-            last_stable: read.last_stable,
-            log_start: read.log_start,
-            diverging: read.diverging,
-            preferred_replica,
-            aborted: Vec::new(),
-        };
+        let status = PartitionStatus::of(&read, preferred_replica);
         let mut found = self.without_records(Ok(status), is_redirected || read.diverging.is_some());
         if read.plan.is_empty() {
             return Ok(found);

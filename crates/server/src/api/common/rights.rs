@@ -102,6 +102,11 @@ impl Context {
         self.checks().undecided(Action { operation, kind, name })
     }
 
+    /// Whether the client is known to lack a right. It does not wait, and audits nothing.
+    pub fn lacks(&self, operation: Operation, kind: ResourceKind, name: &str) -> bool {
+        self.checks().poll(Action { operation, kind, name }) == Some(false)
+    }
+
     /// Requires Read or Write on a topic of `image`, without waiting.
     pub fn authorize_topic<'a>(
         &self,

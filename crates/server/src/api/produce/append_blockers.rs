@@ -17,7 +17,7 @@ use crate::api::Context;
 pub enum AppendBlocker {
     /// The log's write queue is full.
     NoRoom(Arc<Log>),
-    /// The image names this broker as leader, but the replica is not serving yet.
+    /// The image names this broker as leader, but the replica is dormant or not serving yet.
     NotLeading(PartitionId),
     /// A remote authorizer has not decided yet.
     Undecided(Pending),
@@ -34,11 +34,17 @@ pub fn find_blockers(context: &Context, produce: &ProduceBatches) -> Vec<AppendB
         };
         for partition in &topic.partitions {
             let id = PartitionId { topic: known.id, index: partition.index };
-            let replica = replicas.get(id).filter(|replica| replica.serves());
+            let replica = replicas.used(id).filter(|replica| replica.serves());
             match replica.as_ref().and_then(|replica| replica.open_log()) {
                 Some(log) if log.has_room() => {}
                 Some(log) => blockers.push(AppendBlocker::NoRoom(log.clone())),
-                None if leads(context, &image, id) => blockers.push(AppendBlocker::NotLeading(id)),
+                None if leads(context, &image, id)
+                    && !context.lacks(Operation::Write, ResourceKind::Topic, known.name.as_str()) =>
+                {
+                    // All dormant replicas of the request wake together.
+                    replicas.wake(id);
+                    blockers.push(AppendBlocker::NotLeading(id));
+                }
                 None => {}
             }
         }

@@ -142,8 +142,8 @@ pub(crate) async fn high_watermarks(
     let mut by_leader: BTreeMap<BrokerId, Vec<PartitionId>> = BTreeMap::new();
     for id in ids {
         let Some(partition) = image.partition(id) else { continue };
-        if let Some(replica) = replicas.get(id).filter(|_| partition.isr.contains(&node.id)) {
-            ends.insert(id, replica.offsets(None, true).ok().map(|offsets| offsets.high_watermark));
+        if partition.isr.contains(&node.id) {
+            ends.insert(id, replicas.high_watermark(id));
         } else if let Some(leader) = partition.leader {
             by_leader.entry(leader).or_default().push(id);
         }

@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
 
 use millrace_config::broker;
-use millrace_metadata::Partition;
+use millrace_metadata::{Image, Partition, UNASSIGNED_DIRECTORY};
+use millrace_model::BrokerId;
 use millrace_replication::{Replica, ReplicaState, Replicas};
-use millrace_storage::StoreMetrics;
+use millrace_storage::{Store, StoreMetrics};
 
 use crate::node::Node;
 use crate::telemetry::metrics::{Labels, Page, PartitionHealth, catalog};
@@ -27,14 +28,31 @@ pub(super) fn write(
     page.set(catalog::REASSIGNING_PARTITIONS, health.reassigning.len());
     let Some(broker) = node.broker.get() else { return };
     let limit = |setting| if with_names { node.config().settings.get(setting) } else { 0 };
+    let in_failed = in_failed_directories(&health.image, node.id, &broker.store);
+    page.set(catalog::OFFLINE_REPLICAS, broker.replicas.offline_count().max(in_failed));
     write_replication(&broker.replicas, page);
     write_topics(&broker.replicas, store, limit(broker::MILLRACE_METRICS_TOPICS), page);
     write_partitions(node, health, store, limit(broker::MILLRACE_METRICS_PARTITIONS), page);
 }
 
+/// The replicas that the image places in failed log directories. Dormant ones do not notice that.
+fn in_failed_directories(image: &Image, me: BrokerId, store: &Store) -> usize {
+    let directories = store.directories();
+    if directories.iter().all(|directory| directory.offline().is_none()) {
+        return 0;
+    }
+    let works = |id| directories.iter().any(|known| known.id == id && known.offline().is_none());
+    let has_failed = |id| id != UNASSIGNED_DIRECTORY && !works(id);
+    let lost = image.states().filter(|count| count.state.directory(me).is_some_and(has_failed));
+    lost.map(|count| count.partitions).sum()
+}
+
 fn write_replication(replicas: &Replicas, page: &mut Page) {
     let metrics = replicas.metrics();
-    page.set(catalog::OFFLINE_REPLICAS, replicas.offline_count());
+    let counts = replicas.counts();
+    page.set(catalog::AWAKE_REPLICAS, counts.awake);
+    page.set(catalog::DORMANT_REPLICAS, counts.dormant);
+    page.set(catalog::REPLICA_WAKES, metrics.wakes.load(Relaxed));
     page.set(catalog::ISR_SHRINKS, metrics.isr_shrinks.load(Relaxed));
     page.set(catalog::ISR_EXPANDS, metrics.isr_expands.load(Relaxed));
     page.set(catalog::FAILED_ISR_UPDATES, metrics.failed_isr_updates.load(Relaxed));

@@ -1,0 +1,147 @@
+//! What a dormant replica answers without waking (rule 21).
+
+use millrace_model::{BrokerId, LeaderEpoch, Offset, PartitionId};
+use millrace_storage::{Presence, ReadPlan};
+
+use super::PlacedReplica;
+use crate::core::{DormantLog, Role};
+use crate::failure::ReadFailure;
+use crate::replica::{OffsetsView, ReadRequest, ReadResult, check_reader};
+use crate::shared::ReplicationContext;
+
+/// The log of a dormant replica, as clients and peers ask for it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Row {
+    pub(super) log: DormantLog,
+    /// The epoch of the first record; `NONE` if there is none.
+    first_epoch: LeaderEpoch,
+}
+
+impl Row {
+    /// The row of a replica that never had a record.
+    const EMPTY: Row = Row {
+        log: DormantLog {
+            log_start: Offset::ZERO,
+            log_end: Offset::ZERO,
+            last_epoch: LeaderEpoch::NONE,
+        },
+        first_epoch: LeaderEpoch::NONE,
+    };
+}
+
+/// A dormant replica at one moment.
+#[derive(Clone, Copy, Debug)]
+pub struct DormantReplica {
+    row: Row,
+    role: Role,
+    epoch: LeaderEpoch,
+}
+
+impl DormantReplica {
+    /// The replica's role.
+    pub fn role(&self) -> Role {
+        self.role
+    }
+
+    /// The leader epoch.
+    pub fn leader_epoch(&self) -> LeaderEpoch {
+        self.epoch
+    }
+
+    /// The first offset of the log.
+    pub fn log_start(&self) -> Offset {
+        self.row.log.log_start
+    }
+
+    /// The offset the next record gets. Everything below is durable, committed and stable.
+    pub fn log_end(&self) -> Offset {
+        self.row.log.log_end
+    }
+
+    /// The epoch of the last record; `NONE` if there is none.
+    pub fn last_epoch(&self) -> LeaderEpoch {
+        self.row.log.last_epoch
+    }
+
+    /// As [`crate::Replica::offsets`].
+    ///
+    /// # Errors
+    /// See [`ReadFailure`].
+    pub fn offsets(
+        &self,
+        current_leader_epoch: Option<LeaderEpoch>,
+        allow_follower: bool,
+    ) -> Result<OffsetsView, ReadFailure> {
+        check_reader((self.role, self.epoch), current_leader_epoch, allow_follower)?;
+        let DormantLog { log_start, log_end, .. } = self.row.log;
+        Ok(OffsetsView {
+            log_start,
+            log_start_epoch: if log_start < log_end { self.row.first_epoch } else { self.epoch },
+            log_end,
+            high_watermark: log_end,
+            last_stable: log_end,
+            leader_epoch: self.epoch,
+            settled: true,
+        })
+    }
+
+    /// As [`crate::Replica::read`], for a reader at the log end and for one that is refused. `None`
+    /// if the replica must wake for this read.
+    pub fn read(&self, request: &ReadRequest) -> Option<Result<ReadResult, ReadFailure>> {
+        let offsets = match self.offsets(request.current_leader_epoch, request.allow_follower) {
+            Ok(offsets) => offsets,
+            Err(failure) => return Some(Err(failure)),
+        };
+        let has_same_log = request.last_fetched_epoch.is_none_or(|last| last == self.last_epoch());
+        let result = ReadResult {
+            plan: ReadPlan::empty(),
+            high_watermark: offsets.high_watermark,
+            last_stable: offsets.last_stable,
+            log_start: offsets.log_start,
+            diverging: None,
+        };
+        (request.from == offsets.log_end && has_same_log).then_some(Ok(result))
+    }
+}
+
+impl ReplicationContext {
+    /// The replica of a partition, if it is dormant and its row can be trusted.
+    pub(crate) fn dormant(&self, id: PartitionId) -> Option<DormantReplica> {
+        let shard = self.shard(id).read();
+        if shard.awake.contains_key(&id) {
+            return None;
+        }
+        let placement = self.dormancy.placement()?;
+        let placed = placement.placed(id)?;
+        let row = self.row(id, &placed)?;
+        Some(DormantReplica { row, role: self.role_under(placed.leader), epoch: placed.epoch })
+    }
+
+    /// The row of a replica that is not awake. `None` if only a wake can tell what the log holds. The
+    /// caller holds the lock of the shard.
+    pub(super) fn row(&self, id: PartitionId, placed: &PlacedReplica<'_>) -> Option<Row> {
+        if self.is_deleting(id) {
+            return None;
+        }
+        match self.store.presence(id, placed.topic, placed.directory) {
+            Presence::Dormant(row) => {
+                let log = DormantLog {
+                    log_start: row.log_start,
+                    log_end: row.log_end,
+                    last_epoch: row.last_epoch,
+                };
+                Some(Row { log, first_epoch: row.first_epoch })
+            }
+            Presence::Empty => Some(Row::EMPTY),
+            Presence::Awake(_) | Presence::Unavailable => None,
+        }
+    }
+
+    fn role_under(&self, leader: Option<BrokerId>) -> Role {
+        if leader == Some(self.node) {
+            Role::Leader { serving: self.view.read().shows(self.node) }
+        } else {
+            Role::Follower(leader)
+        }
+    }
+}

@@ -1,0 +1,164 @@
+//! What one image says about the replicas of this broker: their roles and settings.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use millrace_config::topic::TopicOverrides;
+use millrace_config::{Config, configs_of};
+use millrace_host::Mutex;
+use millrace_metadata::internal_topics::is_internal;
+use millrace_metadata::{Image, Partition, Resource, StateCount, UNASSIGNED_DIRECTORY};
+use millrace_model::limits::MIN_HEALTHY_ISR;
+use millrace_model::{BrokerId, Durability, PartitionId, TopicName};
+use millrace_replication::{
+    AssignedReplica, Assignment, Following, Leadership, PlacedReplica, Placement,
+};
+use millrace_storage::LogSettings;
+
+use super::throttles;
+use crate::broker::log_settings::log_settings;
+
+/// Most sets of overrides whose settings are kept. With more, all are resolved anew.
+const MAX_RESOLVED: usize = 1024;
+
+/// The settings of logs under one configuration of the broker, resolved once for each distinct set
+/// of overrides.
+pub(super) struct ResolvedSettings {
+    pub(super) config: Arc<Config>,
+    by_overrides: Mutex<BTreeMap<TopicOverrides, LogSettings>>,
+}
+
+/// The replicas of broker `me` in an image.
+pub(super) struct ImagePlacement {
+    pub(super) me: BrokerId,
+    pub(super) image: Arc<Image>,
+    pub(super) settings: Arc<ResolvedSettings>,
+}
+
+impl ResolvedSettings {
+    pub(super) fn new(config: Arc<Config>) -> Arc<ResolvedSettings> {
+        Arc::new(ResolvedSettings { config, by_overrides: Mutex::default() })
+    }
+
+    fn of(&self, own: &TopicOverrides) -> LogSettings {
+        let mut resolved = self.by_overrides.lock();
+        if let Some(settings) = resolved.get(own) {
+            return settings.clone();
+        }
+        if resolved.len() == MAX_RESOLVED {
+            resolved.clear();
+        }
+        let settings = log_settings(&self.config.settings, own);
+        resolved.insert(own.clone(), settings.clone());
+        settings
+    }
+}
+
+impl ImagePlacement {
+    /// The partition and its topic's name, if this broker has a replica of it.
+    fn hosted(&self, id: PartitionId) -> Option<(&Partition, &TopicName)> {
+        let partition = self.image.partition(id)?;
+        let topic = partition.replicas.contains(&self.me).then(|| self.image.topic(id.topic))??;
+        Some((partition, &topic.name))
+    }
+
+    /// Whether this broker leads a partition that was changed to fsync, and has yet to confirm that.
+    pub(super) fn must_confirm_fsync(&self, id: PartitionId) -> bool {
+        self.hosted(id).is_some_and(|(partition, topic)| {
+            partition.leader == Some(self.me)
+                && partition.durability == Durability::PageCache
+                && self.image.configured_durability(topic) == Durability::Fsync
+        })
+    }
+
+    /// Whether the ISR of these partitions lacks this broker, and the controller would add it.
+    fn may_join(&self, count: &StateCount<'_>) -> bool {
+        let state = count.state;
+        let directory = state.directory(self.me).filter(|_| !state.isr.contains(&self.me));
+        let Some((directory, own)) = directory.zip(self.image.broker(self.me)) else {
+            return false;
+        };
+        let is_small = state.isr.len() < count.min_insync.max(MIN_HEALTHY_ISR);
+        own.is_active()
+            && own.has_online(directory)
+            && (is_small || own.degraded.slow_sync.is_empty())
+    }
+
+    fn assignment(&self, partition: &Partition, durability: Durability) -> Assignment {
+        let epoch = partition.leader_epoch;
+        let partition_epoch = partition.partition_epoch;
+        if partition.leader != Some(self.me) {
+            let in_isr_or_elr = partition.isr.contains(&self.me) || partition.elr.contains(&self.me);
+            let leader = partition.leader;
+            return Assignment::Follow(Following { leader, epoch, partition_epoch, in_isr_or_elr });
+        }
+        Assignment::Lead(Leadership {
+            epoch,
+            partition_epoch,
+            replicas: partition.replicas.clone(),
+            isr: partition.isr.clone(),
+            elr: partition.elr.clone(),
+            min_isr: self.image.min_insync_of(partition),
+            confirm_fsync: durability == Durability::Fsync
+                && partition.durability == Durability::PageCache,
+        })
+    }
+}
+
+impl Placement for ImagePlacement {
+    fn assigned(&self, id: PartitionId) -> Option<AssignedReplica> {
+        let (partition, topic) = self.hosted(id)?;
+        let own = configs_of(&self.image, &Resource::topic(topic));
+        let own = millrace_config::topic::overrides(&self.settings.config.settings, topic.as_str(), own);
+        let mut settings = self.settings.of(&own);
+        settings.keeps_markers = partition.isr.len() < partition.replicas.len();
+        settings.uses_reserve = is_internal(topic.as_str());
+        if self.image.configured_durability(topic) == Durability::Fsync {
+            // The controller assumes that this topic is synced, so no broker setting may weaken that.
+            settings.durability = Durability::Fsync;
+        }
+        Some(AssignedReplica {
+            id,
+            topic: topic.clone(),
+            directory: partition.directory(self.me).filter(|id| *id != UNASSIGNED_DIRECTORY),
+            throttled: throttles::throttled_replicas(&own, self.me, id.index, partition),
+            adding: partition.adding.clone(),
+            assignment: self.assignment(partition, settings.durability),
+            settings,
+        })
+    }
+
+    fn placed(&self, id: PartitionId) -> Option<PlacedReplica<'_>> {
+        let (partition, topic) = self.hosted(id)?;
+        Some(PlacedReplica {
+            topic,
+            directory: partition.directory(self.me).filter(|id| *id != UNASSIGNED_DIRECTORY),
+            leader: partition.leader,
+            epoch: partition.leader_epoch,
+            partition_epoch: partition.partition_epoch,
+            stays_awake: is_internal(topic.as_str()),
+        })
+    }
+
+    fn replica_count(&self) -> usize {
+        self.image.load(self.me).replicas
+    }
+
+    fn leaders(&self) -> BTreeMap<BrokerId, usize> {
+        let mut leaders = BTreeMap::new();
+        for count in self.image.states().filter(|count| count.state.replicas.contains(&self.me)) {
+            if let Some(leader) = count.state.leader.filter(|leader| *leader != self.me) {
+                let outside = if self.may_join(&count) { count.partitions } else { 0 };
+                *leaders.entry(leader).or_default() += outside;
+            }
+        }
+        leaders
+    }
+
+    fn outside_isr(&self, leader: BrokerId) -> Vec<PartitionId> {
+        let outside = self
+            .image
+            .partitions_where(|count| count.state.leader == Some(leader) && self.may_join(count));
+        outside.map(|(id, _)| id).collect()
+    }
+}
