@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use crate::speed::Speed;
 use crate::workload::churn::{FIRST_CHURN_SEED, FIRST_MIXED_CHURN_SEED};
+use crate::workload::dormancy::DORMANT_SEEDS;
 use crate::workload::transactions::{FIRST_LEAN_SEED, FIRST_MIXED_SEED, scenarios};
 use crate::{child, planted, seal, soak};
 
@@ -27,6 +28,7 @@ const CASES: &[Case] = &[
     ("transaction_seeds", transaction_seeds),
     ("transaction_scenarios", transaction_scenarios),
     ("churn_seeds", churn_seeds),
+    ("dormant_seeds", || sound(DORMANT_SEEDS.take(DORMANT))),
 ];
 
 /// Seeds that found a bug in Millrace, and what it was.
@@ -145,6 +147,9 @@ const LEAN: usize = 20;
 
 /// The number of lean seeds with churn that are the same every time, and of new ones.
 const CHURN: usize = 50;
+
+/// The number of fixed seeds in which replicas become dormant within milliseconds.
+const DORMANT: usize = 6;
 
 /// Runs the cases whose names contain `filter`.
 pub fn run(filter: Option<&str>) -> ExitCode {

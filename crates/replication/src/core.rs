@@ -395,7 +395,7 @@ impl Core {
             }
             (Some(Assignment::Follow(image)), _) => {
                 let joined = image.epoch <= self.woke_in;
- let follower = Follower { image, joined, is_behind: false, stage: Stage::Detached };
+                let follower = Follower { image, joined, is_behind: false, stage: Stage::Detached };
                 self.become_state(RoleState::Follower(follower), fx);
             }
         }

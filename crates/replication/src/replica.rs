@@ -38,8 +38,8 @@ pub(crate) use actions::Actions;
 pub use append::Acks;
 pub use deleting::DeleteFailure;
 pub(crate) use follower_routes::{FollowerRoute, NextMessage, StreamKind};
-pub use read::{FetchIsolation, OffsetsView, ReadRequest, ReadResult};
 pub(crate) use read::check_reader;
+pub use read::{FetchIsolation, OffsetsView, ReadRequest, ReadResult};
 pub(crate) use receive::handle_leader_message;
 
 /// One replica of one partition.
@@ -136,7 +136,11 @@ impl LogView for LogRef<'_> {
 
 impl Replica {
     /// A replica that stays awake for `stay` if it is not used.
-    pub(crate) fn new(assigned: &AssignedReplica, shared: Arc<ReplicationContext>, stay: Duration) -> Arc<Replica> {
+    pub(crate) fn new(
+        assigned: &AssignedReplica,
+        shared: Arc<ReplicationContext>,
+        stay: Duration,
+    ) -> Arc<Replica> {
         let core = Core::new(assigned.id, shared.node, shared.rules, shared.view.read().clone());
         let inner = LockedReplica {
             core,

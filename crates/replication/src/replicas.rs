@@ -203,7 +203,8 @@ impl Replicas {
         let view = Arc::new(view);
         *shared.view.write() = view.clone();
         let brokers = former.brokers.keys().chain(view.brokers.keys()).copied();
-        let changed = Vec::from_iter(brokers.filter(|id| former.brokers.get(id) != view.brokers.get(id)));
+        let changed =
+            Vec::from_iter(brokers.filter(|id| former.brokers.get(id) != view.brokers.get(id)));
         let concerns_all = former.own_epoch != view.own_epoch || changed.contains(&shared.node);
         let mut actions = Actions::default();
         for replica in shared.replicas() {
@@ -222,7 +223,8 @@ impl Replicas {
 
     fn assign(&self, assigned: AssignedReplica) {
         let shared = &self.0;
-        let Some(replica) = shared.wake_or_add(assigned.id, WakeReason::Use, Some(&assigned)) else {
+        let Some(replica) = shared.wake_or_add(assigned.id, WakeReason::Use, Some(&assigned))
+        else {
             return;
         };
         shared.metrics.replica_visits.fetch_add(1, Ordering::Relaxed);
@@ -434,7 +436,10 @@ async fn alter_isrs(
 
 /// Asks the controller for changes, and returns for each whether it was granted. The list is empty
 /// if the controller did not answer.
-pub(crate) async fn request_isr_changes(shared: &ReplicationContext, changes: Vec<IsrChange>) -> Vec<bool> {
+pub(crate) async fn request_isr_changes(
+    shared: &ReplicationContext,
+    changes: Vec<IsrChange>,
+) -> Vec<bool> {
     let count = changes.len();
     tracing::debug!(changes = count, "sending ISR changes to the controller");
     // If the controller's answers do not arrive, acknowledgements of followers may not arrive

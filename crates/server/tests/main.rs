@@ -9,6 +9,7 @@ mod configs;
 mod consumer_groups;
 mod credentials;
 mod describe_cluster;
+mod dormant;
 mod empty_batches;
 mod fetching;
 mod groups;

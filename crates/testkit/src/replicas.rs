@@ -34,7 +34,9 @@ pub fn differences(cluster: &Cluster, topic: &str) -> Vec<String> {
         let replicas: Vec<(NodeId, Result<Vec<Batch>, String>)> = partition
             .replicas
             .iter()
-            .map(|node| (*node, batches(&cluster.node(*node).partition(&name))))
+            .map(|node| (*node, cluster.node(*node).partition(&name)))
+            // A replica gets its directory with its first record.
+            .map(|(node, path)| (node, if path.exists() { batches(&path) } else { Ok(Vec::new()) }))
             .collect();
         findings.extend(compare(&name, &replicas));
     }

@@ -67,11 +67,19 @@ pub fn check(
             findings.push(format!("{what}; {topic}-{index} on broker {broker}"));
         };
         let mut replicas = Vec::new();
+        let mut absent = Vec::new();
         for disk in disks {
             match read_replica(disk, partition) {
+                Ok(None) if partition.replicas.contains(&disk.broker) => absent.push(disk.broker),
                 Ok(replica) => replicas.extend(replica),
                 Err(what) => report(disk.broker, what),
             }
+        }
+        // A replica gets its directory with its first record.
+        let was_written = ledger.logs.contains_key(&partition.id)
+            || replicas.iter().any(|replica| replica.log_start > 0 || !replica.batches.is_empty());
+        for broker in absent.into_iter().filter(|_| was_written) {
+            report(broker, "a replica has no directory".to_owned());
         }
         for replica in &replicas {
             let checked = match ledger.logs.get_mut(&partition.id) {
@@ -162,16 +170,15 @@ fn check_epochs<'a>(
     Ok(())
 }
 
-/// `None` if the broker rightly does not have the partition.
+/// `None` if the broker has no directory of the partition.
 fn read_replica(broker: &BrokerDisk, partition: &Partition) -> Result<Option<Replica>, String> {
     let disk = &*broker.disk;
     let name = format!("{}-{}", partition.topic, partition.index);
     let holders = broker.directories.iter().filter(|directory| disk.exists(&directory.join(&name)));
     let is_replica = partition.replicas.contains(&broker.broker);
     let directory = match (Vec::from_iter(holders).as_slice(), is_replica) {
-        ([], false) => return Ok(None),
+        ([], _) => return Ok(None),
         ([directory], true) => *directory,
-        ([], true) => return Err("a replica has no directory".to_owned()),
         (all, _) => return Err(format!("there is a stray directory: in {all:?}")),
     };
     let offset_in = |file: &str| {

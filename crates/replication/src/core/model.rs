@@ -141,7 +141,8 @@ fn damaged_disks_break_no_invariant() {
 
 #[test]
 fn dormant_replicas_break_no_invariant() {
-    for (replicas, min_isr, damages) in [(2, 1, false), (3, 1, false), (3, 2, false), (2, 1, true)] {
+    for (replicas, min_isr, damages) in [(2, 1, false), (3, 1, false), (3, 2, false), (2, 1, true)]
+    {
         check_safe(Setup { sleeps: true, damages, ..Setup::new(replicas, min_isr) }, 700);
     }
     check_all(Setup { sleeps: true, ..Setup::new(2, 1) }, 4, 10_000);

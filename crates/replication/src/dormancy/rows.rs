@@ -164,7 +164,8 @@ pub(crate) async fn answer(
         consume_budget().await;
     }
     shared.metrics.rows_compared.fetch_add(request.rows.len() as u64, Relaxed);
-    let granted = if changes.is_empty() { Vec::new() } else { request_isr_changes(shared, changes).await };
+    let granted =
+        if changes.is_empty() { Vec::new() } else { request_isr_changes(shared, changes).await };
     let added = granted.into_iter().map(u32::from).sum();
     Ok(wire::once(&proto::CompareReply { added }))
 }

@@ -76,7 +76,8 @@ impl LockedReplica {
         let Some(waking) = self.waking.as_mut().filter(|_| self.core.is_opening()) else {
             return false;
         };
-        let is_replaced = |stream: &FollowerStream| stream.peer == by.peer && stream.key() <= by.key();
+        let is_replaced =
+            |stream: &FollowerStream| stream.peer == by.peer && stream.key() <= by.key();
         waking.joins.retain(|(stream, _)| !is_replaced(stream));
         waking.joins.push((by.clone(), join));
         true
@@ -177,7 +178,9 @@ impl Replica {
         let is_needed = is_held || self.usage.is_used.load(Relaxed);
         let log = LogRef { log: self.log.get(), synced: inner.synced };
         let is_idle = !is_needed && inner.core.partition_epoch() == newest && inner.may_sleep(&log);
-        log.log.filter(|_| is_idle).inspect(|log| log.note_high_watermark(inner.core.high_watermark()))
+        log.log
+            .filter(|_| is_idle)
+            .inspect(|log| log.note_high_watermark(inner.core.high_watermark()))
     }
 
     /// Ends the replica and closes its log, if both may sleep. Returns the round of its last join. The

@@ -36,7 +36,8 @@ pub(crate) async fn handle_leader_message(
         }
     }
     // A replica that has fallen asleep since it joined wakes, drops the message and joins again.
-    let woken = |topic: &[u8], index| shared.wake(wire::partition(topic, index)?, WakeReason::Upkeep);
+    let woken =
+        |topic: &[u8], index| shared.wake(wire::partition(topic, index)?, WakeReason::Upkeep);
     // Appends come before advances: a high watermark may cover batches of the same message, and a
     // follower takes over no more than its log holds.
     let mut bytes = 0;

@@ -127,7 +127,8 @@ impl Replica {
                 continue;
             };
             let durability = self.lock().settings.durability;
-            let may_be_added = assignment.can_be_refetched() && self.is_known_to_leader_of(&assignment);
+            let may_be_added =
+                assignment.can_be_refetched() && self.is_known_to_leader_of(&assignment);
             if !may_be_added && !assignment.others_may_have_more(self.shared.node, durability) {
                 if matches!(assignment, Assignment::Lead(_)) {
                     tracing::error!(%partition, %end, %committed, "this replica leads without the missing records; they are lost");

@@ -26,7 +26,8 @@ pub const VERSIONS: (i16, i16) = (1, 5);
 /// Lists the replicas in every log directory of this broker.
 pub async fn handle(context: &Context, request: DescribeLogDirsRequest) -> DescribeLogDirsResponse {
     let store = &context.node.broker().store;
-    let listing = Listing { store: store.clone(), image: context.node.image(), me: context.node.id };
+    let listing =
+        Listing { store: store.clone(), image: context.node.image(), me: context.node.id };
     let mut by_directory = context.node.host.tasks.blocking(move || listing.list(&request)).await;
     let mut results = Vec::new();
     for directory in store.directories() {
@@ -59,10 +60,14 @@ struct ListedLog {
 }
 
 impl Listing {
-    fn list(&self, request: &DescribeLogDirsRequest) -> BTreeMap<DirectoryId, Vec<DescribeLogDirsTopic>> {
+    fn list(
+        &self,
+        request: &DescribeLogDirsRequest,
+    ) -> BTreeMap<DirectoryId, Vec<DescribeLogDirsTopic>> {
         let ids = self.asked_for(request);
         let current = ids.iter().filter_map(|id| self.current(*id));
-        let futures = self.store.futures().into_iter().filter(|future| ids.binary_search(&future.id).is_ok());
+        let futures =
+            self.store.futures().into_iter().filter(|future| ids.binary_search(&future.id).is_ok());
         let futures = futures.filter_map(|future| {
             let log = self.store.log(future.id)?;
             let future_lag = Some(lag_of(&log, &future));
@@ -70,7 +75,9 @@ impl Listing {
             Some(ListedLog { directory, size_bytes, future_lag, ..ListedLog::of(&log) })
         });
         let mut logs = Vec::from_iter(current.chain(futures));
-        logs.sort_by(|one, other| (one.directory, &one.topic).cmp(&(other.directory, &other.topic)));
+        logs.sort_by(|one, other| {
+            (one.directory, &one.topic).cmp(&(other.directory, &other.topic))
+        });
         let directories = logs.chunk_by(|one, next| one.directory == next.directory);
         directories.map(|logs| (logs[0].directory, by_topic(logs))).collect()
     }
@@ -84,7 +91,9 @@ impl Listing {
         }
         for asked in request.topics.iter().flatten() {
             if let Some(topic) = self.image.topic_named(&asked.topic).map(|topic| topic.id) {
-                ids.extend(asked.partitions.iter().map(|index| PartitionId { topic, index: *index }));
+                ids.extend(
+                    asked.partitions.iter().map(|index| PartitionId { topic, index: *index }),
+                );
             }
         }
         ids.sort_unstable();

@@ -96,7 +96,8 @@ async fn find(
     // A dormant replica wakes only if its records must be searched.
     let searches = matches!(partition.timestamp, 0.. | MAX_TIMESTAMP);
     let dormant = find_dormant(context, topic, index);
-    let (view, replica) = match dormant.filter(|log| !searches || log.log_start() == log.log_end()) {
+    let (view, replica) = match dormant.filter(|log| !searches || log.log_start() == log.log_end())
+    {
         Some(dormant) => (dormant.offsets(current, allow_follower), None),
         None => {
             let replica = find_replica(context, topic, index).await?;
@@ -120,7 +121,9 @@ async fn find(
         (LATEST, _) => return Err(unsure),
         (LATEST_TIERED | EARLIEST_PENDING_UPLOAD, _) | (_, None) => return Ok(NOTHING),
         (MAX_TIMESTAMP, Some(replica)) => replica.log().max_timestamp().await,
-        (timestamp, Some(replica)) => replica.log().offset_for_timestamp(Timestamp(timestamp)).await,
+        (timestamp, Some(replica)) => {
+            replica.log().offset_for_timestamp(Timestamp(timestamp)).await
+        }
     };
     match found.map_err(code_of_search)? {
         Some(found @ (offset, ..)) if offset < upper => Ok(found),

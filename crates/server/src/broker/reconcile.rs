@@ -18,9 +18,7 @@ use millrace_host::log_limited;
 use millrace_metadata::{Delta, Image, Partition, Resource};
 use millrace_model::{BrokerEpoch, BrokerId, ImageVersion, PartitionId};
 use millrace_quorum::BrokerStatus;
-use millrace_replication::{
-    ClusterView, PeerView,
-};
+use millrace_replication::{ClusterView, PeerView};
 use millrace_rpc::{PeerChannels, PeerListener};
 use tokio::sync::watch;
 
@@ -58,7 +56,12 @@ impl Reconciler {
                     applied = Some((image, own_epoch));
                 }
             } else if image.broker(self.node.id).is_some_and(|own| Some(own.epoch) == own_epoch) {
-                self.apply(&Delta::between(&Image::default(), &image), &image, own_epoch, &mut settings);
+                self.apply(
+                    &Delta::between(&Image::default(), &image),
+                    &image,
+                    own_epoch,
+                    &mut settings,
+                );
                 self.node.lifecycle.reconciled.send_replace(Some(ImageVersion::default()));
                 self.rename_stray_logs(&image).await;
                 applied = Some((image, own_epoch));
@@ -75,7 +78,13 @@ impl Reconciler {
         }
     }
 
-    fn apply(&self, delta: &Delta, image: &Arc<Image>, own_epoch: Option<BrokerEpoch>, settings: &mut Arc<ResolvedSettings>) {
+    fn apply(
+        &self,
+        delta: &Delta,
+        image: &Arc<Image>,
+        own_epoch: Option<BrokerEpoch>,
+        settings: &mut Arc<ResolvedSettings>,
+    ) {
         apply_dynamic_settings(&self.node, delta, image);
         let broker = self.node.broker();
         let config = self.node.config();
@@ -94,7 +103,8 @@ impl Reconciler {
             self.node.id,
             leader_rate,
         ));
-        let placement = ImagePlacement { me: self.node.id, image: image.clone(), settings: settings.clone() };
+        let placement =
+            ImagePlacement { me: self.node.id, image: image.clone(), settings: settings.clone() };
         self.update_replicas(delta, placement, cluster_view(image, own_epoch));
         broker.coordinators.update(&config, image, delta);
         self.node.metrics.cluster_changed(delta, self.node.host.clock.now());
@@ -110,8 +120,10 @@ impl Reconciler {
             broker.replicas.show(view.clone(), placement.clone());
             comparison.count_isr_changes();
         }
-        let keeps_all = placement.settings.config.settings.get(broker::MILLRACE_REPLICA_IDLE_MS) < 0;
-        let changes = if allows_dormant && !keeps_all { comparison.of_awake() } else { comparison.of_all() };
+        let keeps_all =
+            placement.settings.config.settings.get(broker::MILLRACE_REPLICA_IDLE_MS) < 0;
+        let changes =
+            if allows_dormant && !keeps_all { comparison.of_awake() } else { comparison.of_all() };
         broker.replicas.update(view, changes.assigned, changes.removed);
         broker.replicas.wake_later(changes.to_wake);
     }

@@ -55,7 +55,12 @@ impl Image {
 
     /// The brokers, for one that has this broker epoch.
     pub(super) fn view(&self, own_epoch: BrokerEpoch) -> View {
-        let peer = |&Broker { epoch, fenced }| PeerView { epoch, fenced, shutting_down: false, slow: false };
+        let peer = |&Broker { epoch, fenced }| PeerView {
+            epoch,
+            fenced,
+            shutting_down: false,
+            slow: false,
+        };
         let brokers = self.replicas().into_iter().zip(self.brokers.iter().map(peer));
         View { own_epoch: Some(own_epoch), brokers: brokers.collect() }
     }

@@ -16,7 +16,11 @@ impl Node {
 
 fn row_of(disk: &Disk) -> DormantLog {
     let bounds = disk.bounds();
-    DormantLog { log_start: bounds.log_start, log_end: bounds.log_end, last_epoch: disk.last_epoch() }
+    DormantLog {
+        log_start: bounds.log_start,
+        log_end: bounds.log_end,
+        last_epoch: disk.last_epoch(),
+    }
 }
 
 impl World {
@@ -32,7 +36,8 @@ impl World {
     pub(super) fn sleep(&mut self, id: usize) {
         let node = &mut self.nodes[id];
         // A job holds its replica, and so keeps it awake.
-        let is_idle = |core: &mut Core| node.jobs.is_empty() && core.may_sleep(&node.disk, |_| true);
+        let is_idle =
+            |core: &mut Core| node.jobs.is_empty() && core.may_sleep(&node.disk, |_| true);
         let Some(core) = node.core.take_if(is_idle) else { return };
         node.is_dormant = true;
         node.memory.rounds = core.rounds();

@@ -389,7 +389,8 @@ impl World {
         let what = if wiped { "register wiped" } else { "register" };
         self.change(|image| image.register(me, epoch, wiped, lapse), what, id);
         let disk = &self.nodes[id].disk;
-        let may_be_dormant = disk.high_watermark.0 as usize == disk.durable && disk.durable == disk.entries.len();
+        let may_be_dormant =
+            disk.high_watermark.0 as usize == disk.durable && disk.durable == disk.entries.len();
         if self.setup.sleeps && may_be_dormant && self.below(2) == 0 {
             self.nodes[id].is_dormant = true;
         } else {

@@ -39,7 +39,11 @@ pub fn find_blockers(context: &Context, produce: &ProduceBatches) -> Vec<AppendB
                 Some(log) if log.has_room() => {}
                 Some(log) => blockers.push(AppendBlocker::NoRoom(log.clone())),
                 None if leads(context, &image, id)
-                    && !context.lacks(Operation::Write, ResourceKind::Topic, known.name.as_str()) =>
+                    && !context.lacks(
+                        Operation::Write,
+                        ResourceKind::Topic,
+                        known.name.as_str(),
+                    ) =>
                 {
                     // All dormant replicas of the request wake together.
                     replicas.wake(id);

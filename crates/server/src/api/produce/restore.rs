@@ -53,7 +53,8 @@ async fn append(
     // A follower without transactions would show aborted records.
     millrace_coordinator_runtime::transactions::check_brokers(&node.image())
         .map_err(|(code, why)| PartitionError::with(code, why))?;
-    let replica = replica_of(context, &node.image(), PartitionId { topic: topic.id, index }).await?;
+    let replica =
+        replica_of(context, &node.image(), PartitionId { topic: topic.id, index }).await?;
     let batches = node.host.tasks.blocking(move || RestoredBatches::validate(batches)).await?;
     let records = batches.record_count();
     let (appended, epoch) =

@@ -95,7 +95,8 @@ impl Comparison<'_> {
     }
 
     fn changes(&self, awake: BTreeSet<PartitionId>, to_wake: Vec<PartitionId>) -> Changes {
-        let assigned = Vec::from_iter(awake.into_iter().filter_map(|id| self.placement.assigned(id)));
+        let assigned =
+            Vec::from_iter(awake.into_iter().filter_map(|id| self.placement.assigned(id)));
         let placed = self.delta.partitions.placed();
         let gone = placed.filter(|change| self.hosts(change.before) && !self.hosts(change.after));
         let outdated = assigned.iter().filter(|replica| self.must_copy_anew(replica));
@@ -125,11 +126,14 @@ impl Comparison<'_> {
             return Vec::new();
         }
         let takes_over = self.delta.partitions.by_state().iter().any(|change| {
-            let leaders = change.before.zip(change.after).map(|(from, to)| (from.leader, to.leader));
+            let leaders =
+                change.before.zip(change.after).map(|(from, to)| (from.leader, to.leader));
             leaders.is_some_and(|(from, to)| from != me && to == me)
         });
         let candidates = image.partitions_where(|count| {
-            takes_over && count.state.leader == me && count.state.durability == Durability::PageCache
+            takes_over
+                && count.state.leader == me
+                && count.state.durability == Durability::PageCache
         });
         candidates.map(|(id, _)| id).filter(|id| self.placement.must_confirm_fsync(*id)).collect()
     }

@@ -88,7 +88,8 @@ impl ImagePlacement {
         let epoch = partition.leader_epoch;
         let partition_epoch = partition.partition_epoch;
         if partition.leader != Some(self.me) {
-            let in_isr_or_elr = partition.isr.contains(&self.me) || partition.elr.contains(&self.me);
+            let in_isr_or_elr =
+                partition.isr.contains(&self.me) || partition.elr.contains(&self.me);
             let leader = partition.leader;
             return Assignment::Follow(Following { leader, epoch, partition_epoch, in_isr_or_elr });
         }
@@ -109,7 +110,8 @@ impl Placement for ImagePlacement {
     fn assigned(&self, id: PartitionId) -> Option<AssignedReplica> {
         let (partition, topic) = self.hosted(id)?;
         let own = configs_of(&self.image, &Resource::topic(topic));
-        let own = millrace_config::topic::overrides(&self.settings.config.settings, topic.as_str(), own);
+        let own =
+            millrace_config::topic::overrides(&self.settings.config.settings, topic.as_str(), own);
         let mut settings = self.settings.of(&own);
         settings.keeps_markers = partition.isr.len() < partition.replicas.len();
         settings.uses_reserve = is_internal(topic.as_str());
