@@ -99,6 +99,13 @@ pub const MAX_SENT_PARTITIONS: usize = 10_000;
 /// too.
 pub const LEADERSHIP_WAIT: std::time::Duration = std::time::Duration::from_secs(1);
 
+/// How long a request waits for a dormant replica to wake. Thousands may wake at once, each with a new
+/// directory.
+pub const WAKE_WAIT: std::time::Duration = std::time::Duration::from_secs(5);
+
+/// Dormant replicas that a reading request wakes at once. They share a sync; the others wake later.
+pub const MAX_WAKES_OF_A_REQUEST: usize = 256;
+
 /// How long DeleteRecords waits on a disk that is short of space. If the new log start cannot be
 /// written by then, the operator must free space first.
 pub const FULL_DISK_DELETE_WAIT: std::time::Duration = std::time::Duration::from_secs(1);

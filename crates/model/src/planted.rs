@@ -152,8 +152,6 @@ planted! {
     model_check_only {
         /// A replica becomes dormant with records that are not committed.
         SleepsUncommitted,
-        /// A waking follower cuts a damaged log although its leader counts on it.
-        WakeForgetsJoin,
         /// The high watermark moves while the ISR is smaller than `min.insync.replicas`.
         CommitsBelowMinIsr,
         /// A leader stops waiting for a new ISR member when the request to add it is refused.

@@ -280,7 +280,7 @@ impl Replicas {
     }
 
     /// The replica of a partition, if this broker has one. If it is dormant or waking, this waits
-    /// until it has taken up its role, for at most [`millrace_model::limits::LEADERSHIP_WAIT`].
+    /// until it has taken up its role, for at most [`millrace_model::limits::WAKE_WAIT`].
     pub async fn awake(&self, id: PartitionId) -> Option<Arc<Replica>> {
         let replica = self.0.wake(id, WakeReason::Use)?;
         replica.wait_until_awake().await;

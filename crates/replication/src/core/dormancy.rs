@@ -27,15 +27,15 @@ pub struct DormantLog {
     pub last_epoch: LeaderEpoch,
 }
 
-/// Follower: "I am outside the ISR in this leader epoch, and this is my log."
+/// Follower: "I am outside the ISR at this partition epoch, and this is my log."
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FollowerRow {
     /// The follower.
     pub broker: BrokerId,
     /// The follower's broker epoch.
     pub broker_epoch: BrokerEpoch,
-    /// The leader epoch in the follower's image.
-    pub epoch: LeaderEpoch,
+    /// The partition epoch in the follower's image.
+    pub partition_epoch: PartitionEpoch,
     /// `None` if the follower is awake.
     pub log: Option<DormantLog>,
 }
@@ -100,7 +100,7 @@ impl Leadership {
             peer.epoch == row.broker_epoch && is_live && !(peer.slow && has_enough)
         });
         let is_outside = self.replicas.contains(&row.broker) && !self.isr.contains(&row.broker);
-        if row.epoch != self.epoch || !view.shows(me) || !is_outside || !is_wanted {
+        if row.partition_epoch != self.partition_epoch || !view.shows(me) || !is_outside || !is_wanted {
             return Comparison::Wait;
         }
         let is_equal = |log: DormantLog| {
@@ -137,9 +137,7 @@ impl Core {
         if !Planted::WakeForgetsAddition.is_here() {
             core.additions = memory.additions;
         }
-        if !Planted::WakeForgetsJoin.is_here() {
-            core.woke_in = assignment.epoch();
-        }
+        core.woke_in = assignment.epoch();
         core.waiting = Some(assignment);
         core
     }

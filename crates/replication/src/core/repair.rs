@@ -86,7 +86,7 @@ mod tests {
 
     use super::*;
     use crate::core::message::{MessageToLeader, StreamId};
-    use crate::core::{Leadership, LogBounds, PeerView, Rules, View};
+    use crate::core::{Leadership, LogBounds, Memory, PeerView, Rules, View};
 
     /// A log of ten records, damaged from this offset on, if any.
     struct Damaged(Option<i64>);
@@ -163,6 +163,25 @@ mod tests {
         let mut fx = Effects::default();
         follower.0.attach(BrokerId(2), StreamId(8), &DAMAGED, &mut fx);
         assert!(fx.to_leader.is_none(), "it joins when the log is truncated");
+    }
+
+    /// The leader may have compared its row, and be about to bring it back into the ISR (rule 18).
+    #[test]
+    fn a_damaged_log_is_kept_in_the_epoch_in_which_it_wakes() {
+        let Core { id, me, rules, view, .. } = Follower::in_sync().0;
+        let follow = Following {
+            leader: Some(BrokerId(2)),
+            epoch: LeaderEpoch(4),
+            partition_epoch: PartitionEpoch(4),
+            in_isr_or_elr: false,
+        };
+        let assignment = Assignment::Follow(follow);
+        let mut core = Core::woken((id, me), rules, view, assignment, Memory::default());
+        let mut fx = Effects::default();
+        core.opened(&DAMAGED, Offset(10), Duration::ZERO, &mut fx);
+        assert_eq!(fx.job, None);
+        assert_eq!(core.needs_replacement(&DAMAGED), Some(LeaderEpoch(4)));
+        assert_eq!(Follower(core).sees(5, false, &DAMAGED), Some(Job::Cut(Offset(4))));
     }
 
     #[test]

@@ -1,12 +1,12 @@
 //! What a dormant replica answers without waking (rule 21).
 
 use millrace_model::{BrokerId, LeaderEpoch, Offset, PartitionId};
-use millrace_storage::{Presence, ReadPlan};
+use millrace_storage::Presence;
 
 use super::PlacedReplica;
 use crate::core::{DormantLog, Role};
 use crate::failure::ReadFailure;
-use crate::replica::{OffsetsView, ReadRequest, ReadResult, check_reader};
+use crate::replica::{OffsetsView, check_reader};
 use crate::shared::ReplicationContext;
 
 /// The log of a dormant replica, as clients and peers ask for it.
@@ -85,22 +85,10 @@ impl DormantReplica {
         })
     }
 
-    /// As [`crate::Replica::read`], for a reader at the log end and for one that is refused. `None`
-    /// if the replica must wake for this read.
-    pub fn read(&self, request: &ReadRequest) -> Option<Result<ReadResult, ReadFailure>> {
-        let offsets = match self.offsets(request.current_leader_epoch, request.allow_follower) {
-            Ok(offsets) => offsets,
-            Err(failure) => return Some(Err(failure)),
-        };
-        let has_same_log = request.last_fetched_epoch.is_none_or(|last| last == self.last_epoch());
-        let result = ReadResult {
-            plan: ReadPlan::empty(),
-            high_watermark: offsets.high_watermark,
-            last_stable: offsets.last_stable,
-            log_start: offsets.log_start,
-            diverging: None,
-        };
-        (request.from == offsets.log_end && has_same_log).then_some(Ok(result))
+    /// Whether a reader has the whole log, and so needs no more than the offsets. `last_fetched` is
+    /// the leader epoch of its record before `from`, if it knows that.
+    pub fn ends_at(&self, from: Offset, last_fetched: Option<LeaderEpoch>) -> bool {
+        from == self.log_end() && last_fetched.is_none_or(|last| last == self.last_epoch())
     }
 }
 

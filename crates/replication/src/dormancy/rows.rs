@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use millrace_model::limits::{MAX_PEER_MESSAGE_BYTES, MAX_ROWS_COMPARED};
-use millrace_model::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionId};
+use millrace_model::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch, PartitionId};
 use millrace_rpc::proto::replication as proto;
 use millrace_rpc::proto::replication::replication_server::SERVICE_NAME;
 use millrace_rpc::tonic::Status;
@@ -109,17 +109,18 @@ async fn send_all(shared: &Arc<ReplicationContext>, leader: BrokerId) -> Result<
 fn own_row(shared: &ReplicationContext, id: PartitionId, leader: BrokerId) -> Option<proto::Row> {
     let name = wire::name(id);
     let row = proto::Row { topic: name.topic, partition: name.partition, ..Default::default() };
-    if let Some(replica) = shared.replica(id) {
-        let (followed, epoch) = replica.lock().core.following()?;
-        let row = proto::Row { leader_epoch: epoch.0, is_awake: true, ..row };
-        return (followed == leader).then_some(row);
+    let shard = shared.shard(id).read();
+    let placement = shared.dormancy.placement()?;
+    let placed = placement.placed(id).filter(|placed| placed.leader == Some(leader))?;
+    let row = proto::Row { partition_epoch: placed.partition_epoch.0, ..row };
+    if let Some(replica) = shard.awake.get(&id) {
+        return replica.lock().core.following().map(|_| proto::Row { is_awake: true, ..row });
     }
-    let dormant = shared.dormant(id)?;
-    (dormant.role() == crate::Role::Follower(Some(leader))).then(|| proto::Row {
-        leader_epoch: dormant.leader_epoch().0,
-        log_start: dormant.log_start().0,
-        log_end: dormant.log_end().0,
-        last_epoch: dormant.last_epoch().0,
+    let log = shared.row(id, &placed)?.log;
+    Some(proto::Row {
+        log_start: log.log_start.0,
+        log_end: log.log_end.0,
+        last_epoch: log.last_epoch.0,
         ..row
     })
 }
@@ -157,7 +158,7 @@ pub(crate) async fn answer(
         let row = FollowerRow {
             broker: follower,
             broker_epoch: BrokerEpoch(request.broker_epoch),
-            epoch: LeaderEpoch(row.leader_epoch),
+            partition_epoch: PartitionEpoch(row.partition_epoch),
             log: (!row.is_awake).then_some(log),
         };
         changes.extend(compare(shared, id, &row));

@@ -5,9 +5,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
-use millrace_model::limits::LEADERSHIP_WAIT;
+use millrace_model::limits::WAKE_WAIT;
 use millrace_model::{BrokerId, LeaderEpoch, PartitionEpoch, Planted};
-use millrace_storage::Log;
+use millrace_storage::{Log, Presence};
 use tokio::time::{Instant, timeout_at};
 
 use super::{Actions, LockedReplica, LogRef, Replica};
@@ -96,13 +96,16 @@ impl Replica {
         if let Assignment::Lead(lead) = &assigned.assignment {
             replica.assigned_leadership(lead.epoch);
         }
+        // A log that was open all along, or cannot be opened, is not worth a wait.
+        let presence = shared.store.presence(assigned.id, &assigned.topic, assigned.directory);
+        let was_dormant = matches!(presence, Presence::Dormant(_) | Presence::Empty);
         let view = shared.view.read().clone();
         let mut inner = replica.lock();
         let name = (assigned.id, shared.node);
         inner.core = Core::woken(name, shared.rules, view, assigned.assignment, memory);
         inner.throttled = assigned.throttled;
         inner.adding = assigned.adding;
-        inner.waking = Some(Waking { since: shared.host.clock.now(), joins: Vec::new() });
+        inner.waking = was_dormant.then(|| Waking { since: shared.host.clock.now(), joins: Vec::new() });
         drop(inner);
         replica
     }
@@ -118,7 +121,7 @@ impl Replica {
     }
 
     /// If the replica is waking, waits until it has taken up its role. The wait ends
-    /// [`LEADERSHIP_WAIT`] after the replica began to wake.
+    /// [`WAKE_WAIT`] after the replica began to wake.
     pub(crate) async fn wait_until_awake(&self) {
         let Some(until) = self.waking_until() else { return };
         let waiter = Waiter::new();
@@ -134,7 +137,7 @@ impl Replica {
         let is_preparing = inner.core.role() == Role::Leader { serving: false };
         let waking = inner.waking.as_ref().filter(|_| is_preparing || inner.core.is_opening())?;
         let is_offline = inner.core.role() == Role::Offline;
-        let until = waking.since + LEADERSHIP_WAIT;
+        let until = waking.since + WAKE_WAIT;
         (!is_offline && self.shared.host.clock.now() < until).then_some(until)
     }
 

@@ -10,10 +10,11 @@
 //! earlier one. With `read_committed` the log ends at the last stable offset. As in Kafka, the
 //! debugging replica id (-2) gets the log end at any isolation level. Needs Describe on the topic.
 
+use millrace_model::limits::MAX_WAKES_OF_A_REQUEST;
 use millrace_model::special_timestamps::{
     EARLIEST, EARLIEST_LOCAL, EARLIEST_PENDING_UPLOAD, LATEST, LATEST_TIERED, MAX_TIMESTAMP,
 };
-use millrace_model::{ErrorCode, LeaderEpoch, Offset, Operation, ResourceKind, Timestamp};
+use millrace_model::{ErrorCode, LeaderEpoch, Offset, Operation, PartitionId, ResourceKind, Timestamp};
 use millrace_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest};
 use millrace_protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsResponse, ListOffsetsTopicResponse,
@@ -21,7 +22,7 @@ use millrace_protocol::messages::list_offsets_response::{
 use millrace_storage::{ReadError, StorageError};
 
 use super::{Context, duplicates, known_epoch};
-use crate::access::authorize::Granted;
+use crate::access::authorize::{Granted, Grants};
 use crate::api::common::errors::{code_of_read, find_dormant, find_replica};
 
 /// The versions that are served.
@@ -43,6 +44,7 @@ pub async fn handle(context: &Context, request: ListOffsetsRequest) -> ListOffse
     let twice = duplicates(request.topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|partition| (topic.name.as_str(), partition.partition_index))
     }));
+    wake_searched(context, &request, &grants);
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in &request.topics {
         let mut partitions = Vec::with_capacity(topic.partitions.len());
@@ -66,6 +68,25 @@ pub async fn handle(context: &Context, request: ListOffsetsRequest) -> ListOffse
         topics.push(ListOffsetsTopicResponse::new(topic.name.clone(), partitions));
     }
     ListOffsetsResponse { topics, ..Default::default() }
+}
+
+/// Begins to wake the first dormant replicas whose records must be searched, so that they share a sync.
+fn wake_searched(context: &Context, request: &ListOffsetsRequest, grants: &Grants) {
+    let image = context.node.image();
+    let replicas = &context.node.broker().replicas;
+    let topics = request.topics.iter().filter(|topic| grants.allows(&topic.name));
+    let asked = topics.flat_map(|topic| topic.partitions.iter().map(move |asked| (topic, asked)));
+    let searched = asked.filter(|(_, asked)| searches(asked)).filter_map(|(topic, asked)| {
+        let topic = image.topic_named(&topic.name)?.id;
+        let id = PartitionId { topic, index: asked.partition_index };
+        replicas.dormant(id).filter(|log| log.log_start() < log.log_end()).map(|_| id)
+    });
+    searched.take(MAX_WAKES_OF_A_REQUEST).for_each(|id| replicas.wake(id));
+}
+
+/// Whether the answer depends on the timestamps of records.
+fn searches(asked: &ListOffsetsPartition) -> bool {
+    matches!(asked.timestamp, 0.. | MAX_TIMESTAMP)
 }
 
 /// The first version in which a client may use this timestamp.
@@ -94,9 +115,8 @@ async fn find(
     // Only the debugging replica id (-2) may ask a follower.
     let allow_follower = request.replica_id == -2;
     // A dormant replica wakes only if its records must be searched.
-    let searches = matches!(partition.timestamp, 0.. | MAX_TIMESTAMP);
     let dormant = find_dormant(context, topic, index);
-    let (view, replica) = match dormant.filter(|log| !searches || log.log_start() == log.log_end())
+    let (view, replica) = match dormant.filter(|log| !searches(partition) || log.log_start() == log.log_end())
     {
         Some(dormant) => (dormant.offsets(current, allow_follower), None),
         None => {

@@ -74,7 +74,8 @@ impl World {
         let is_in_sync = self.images[node.seen].isr.contains(&broker);
         let Some(leader) = following.leader.filter(|_| !is_in_sync) else { return };
         let log = node.is_dormant.then(|| row_of(&node.disk));
-        let row = FollowerRow { broker, broker_epoch: node.epoch, epoch: following.epoch, log };
+        let partition_epoch = following.partition_epoch;
+ let row = FollowerRow { broker, broker_epoch: node.epoch, partition_epoch, log };
         self.bag.push((broker, leader, Message::Row(row)));
     }
 

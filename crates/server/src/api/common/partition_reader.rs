@@ -11,7 +11,7 @@ use millrace_metadata::Image;
 use millrace_model::limits::{MIN_SKIPPED_BYTES, RECORDS_PIECE_BYTES};
 use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, Offset, PartitionId};
 use millrace_protocol::batch::batches;
-use millrace_replication::{FetchIsolation, ReadRequest, ReadResult, Replica};
+use millrace_replication::{FetchIsolation, ReadRequest, Replica};
 use millrace_storage::{AbortedTransaction, ReadError, ReadPlan};
 
 use super::errors::code_of_read;
@@ -87,19 +87,6 @@ pub struct PartitionStatus {
     pub aborted: Vec<AbortedTransaction>,
 }
 
-impl PartitionStatus {
-    fn of(read: &ReadResult, preferred_replica: Option<BrokerId>) -> PartitionStatus {
-        PartitionStatus {
-            high_watermark: read.high_watermark,
-            last_stable: read.last_stable,
-            log_start: read.log_start,
-            diverging: read.diverging,
-            preferred_replica,
-            aborted: Vec::new(),
-        }
-    }
-}
-
 impl PartitionRead {
     /// The size of the batches if they have a record, else 0. An empty batch alone must not end a
     /// consumer's wait, or a client that cannot pass that batch would spin.
@@ -155,28 +142,36 @@ impl PartitionReader<'_> {
         }
     }
 
-    /// Reads a dormant replica at its log end, without waking it. `None` if the replica is not
-    /// dormant, or must wake for this read. The epochs are those of [`PartitionRequest`].
+    /// Reads a dormant replica without its log. `None` if the replica is not dormant, or has begun
+    /// to wake because the consumer needs its records. With no `wakes_left`, such a consumer gets only
+    /// the offsets, as from a response that is full. The epochs are those of [`PartitionRequest`].
     pub fn read_dormant(
         &self,
-        id: PartitionId,
-        from: Offset,
+        (id, from): (PartitionId, Offset),
         current_leader_epoch: Option<LeaderEpoch>,
         last_fetched_epoch: Option<LeaderEpoch>,
+        wakes_left: &mut usize,
     ) -> Option<PartitionRead> {
-        let request = ReadRequest {
-            from,
-            max_bytes: 0,
-            at_least_one: false,
-            upper: FetchIsolation::HighWatermark,
-            current_leader_epoch,
-            last_fetched_epoch,
-            allow_follower: self.allow_follower,
+        let replicas = &self.node.broker().replicas;
+        let dormant = replicas.dormant(id)?;
+        let offsets = match dormant.offsets(current_leader_epoch, self.allow_follower) {
+            Ok(offsets) => offsets,
+            Err(failure) => return Some(self.failed(code_of_read(&failure))),
         };
-        Some(match self.node.broker().replicas.dormant(id)?.read(&request)? {
-            Ok(read) => self.without_records(Ok(PartitionStatus::of(&read, None)), false),
-            Err(failure) => self.failed(code_of_read(&failure)),
-        })
+        if !dormant.ends_at(from, last_fetched_epoch) && *wakes_left > 0 {
+            *wakes_left -= 1;
+            replicas.wake(id);
+            return None;
+        }
+        let status = PartitionStatus {
+            high_watermark: offsets.high_watermark,
+            last_stable: offsets.last_stable,
+            log_start: offsets.log_start,
+            diverging: None,
+            preferred_replica: None,
+            aborted: Vec::new(),
+        };
+        Some(self.without_records(Ok(status), false))
     }
 
     /// The result for a partition that cannot be read.
@@ -219,7 +214,14 @@ impl PartitionReader<'_> {
             Ok(read) => read,
             Err(failure) => return Ok(self.failed(code_of_read(&failure))),
         };
-        let status = PartitionStatus::of(&read, preferred_replica);
+        let status = PartitionStatus {
+            high_watermark: read.high_watermark,
+            last_stable: read.last_stable,
+            log_start: read.log_start,
+            diverging: read.diverging,
+            preferred_replica,
+            aborted: Vec::new(),
+        };
         let mut found = self.without_records(Ok(status), is_redirected || read.diverging.is_some());
         if read.plan.is_empty() {
             return Ok(found);

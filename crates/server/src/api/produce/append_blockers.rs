@@ -85,6 +85,8 @@ impl AppendBlocker {
 
 /// Waits until the replica serves as leader, or the image no longer names this broker as leader.
 async fn wait_until_leading(context: &Context, id: PartitionId, deadline: Instant) {
+    let replicas = &context.node.broker().replicas;
+    let _awake = tokio::time::timeout_at(deadline, replicas.awake(id)).await;
     let deadline = deadline.min(context.node.host.clock.now() + LEADERSHIP_WAIT);
     let mut images = context.node.quorum.images();
     loop {
@@ -93,7 +95,6 @@ async fn wait_until_leading(context: &Context, id: PartitionId, deadline: Instan
         let Some(partition) = wanted.filter(|wanted| wanted.leader == Some(context.node.id)) else {
             return;
         };
-        let replicas = &context.node.broker().replicas;
         let epoch = partition.leader_epoch;
         tokio::select! {
             biased;
