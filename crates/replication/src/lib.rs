@@ -26,10 +26,12 @@ mod remote_high_watermarks;
 mod replica;
 mod replicas;
 mod service;
+mod shards;
 mod shared;
 mod throttle;
 mod traffic;
 mod waiting;
+mod watchers;
 mod wire;
 
 pub use core::{
@@ -47,3 +49,4 @@ pub use replica::{
 pub use replicas::{ClusterView, Events, Replicas};
 pub use traffic::{RecentTraffic, TopicTraffic, TrafficTotals};
 pub use waiting::Waiter;
+pub use watchers::{PartitionWatcher, Watchers};

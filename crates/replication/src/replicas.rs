@@ -18,6 +18,7 @@ use crate::options::{AssignedReplica, ReplicaOptions, ThrottleRates};
 use crate::replica::{Actions, Replica, succession};
 use crate::shared::ReplicationContext;
 use crate::traffic::RecentTraffic;
+use crate::watchers::Watchers;
 use crate::{remote_high_watermarks, service};
 
 /// The brokers as the newest image shows them, and this one as the controller registered it.
@@ -251,6 +252,11 @@ impl Replicas {
         ids: &[PartitionId],
     ) -> Vec<Option<Offset>> {
         remote_high_watermarks::fetch(&self.0, leader, ids).await
+    }
+
+    /// The watches by which readers learn that partitions have moved.
+    pub fn watchers(&self) -> &Arc<Watchers> {
+        &self.0.watchers
     }
 
     /// Metrics of all replicas.

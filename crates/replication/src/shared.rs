@@ -19,15 +19,13 @@ use crate::metrics::ReplicationMetrics;
 use crate::options::{ControllerLink, ReplicaOptions, ReplicaSettings};
 use crate::replica::Replica;
 use crate::replica::succession::Inquiry;
+use crate::shards::{SHARDS, shard};
 use crate::throttle::Throttle;
 use crate::traffic::Traffic;
+use crate::watchers::Watchers;
 
 /// The delay before a refused or lost ISR change is requested again.
 const ISR_BACKOFF: Duration = Duration::from_millis(100);
-
-/// Parts of the map of replicas, each with a lock of its own, so that partitions seldom wait for
-/// each other.
-const SHARDS: usize = 64;
 
 /// The state that all replicas of a broker share.
 pub(crate) struct ReplicationContext {
@@ -49,6 +47,7 @@ pub(crate) struct ReplicationContext {
     /// Takes replicas that begin to need regular ticks. Each is in there at most once.
     pub(crate) tick_list: mpsc::UnboundedSender<Arc<Replica>>,
     pub(crate) throttle: Throttle,
+    pub(crate) watchers: Arc<Watchers>,
     pub(crate) view: RwLock<Arc<View>>,
     shards: Vec<RwLock<BTreeMap<PartitionId, Arc<Replica>>>>,
     /// Notified when a replica was made.
@@ -63,12 +62,6 @@ pub(crate) struct ReplicationContext {
     deleting: watch::Sender<BTreeSet<PartitionId>>,
     /// The number of tasks that make the log of each partition.
     making: watch::Sender<BTreeMap<PartitionId, usize>>,
-}
-
-fn shard(id: PartitionId) -> usize {
-    let topic = u64::from_le_bytes(id.topic.0.0[..8].try_into().expect("eight bytes of sixteen"));
-    (topic.wrapping_add(id.index as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 58) as usize
-        % SHARDS
 }
 
 impl ReplicationContext {
@@ -96,6 +89,7 @@ impl ReplicationContext {
             offline: Mutex::default(),
             tick_list,
             throttle: Throttle::default(),
+            watchers: Arc::default(),
             view: RwLock::default(),
             shards: (0..SHARDS).map(|_| RwLock::default()).collect(),
             arrivals: Notify::new(),

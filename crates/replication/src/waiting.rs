@@ -52,7 +52,7 @@ impl OffsetWaiters {
     }
 }
 
-/// Waits until any of several partitions changes, for a long-polling Fetch.
+/// Waits until any of several partitions changes.
 /// [`crate::Replica::watch`] registers it, and dropping it ends that.
 #[derive(Default)]
 pub struct Waiter(pub(crate) Arc<Wakeup>);

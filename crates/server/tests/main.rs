@@ -10,6 +10,7 @@ mod consumer_groups;
 mod credentials;
 mod describe_cluster;
 mod empty_batches;
+mod fetch_sessions;
 mod fetching;
 mod groups;
 mod internal_topics;

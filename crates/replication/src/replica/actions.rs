@@ -19,6 +19,7 @@ use crate::waiting::Wakeup;
 pub(crate) struct Actions {
     woken: Vec<oneshot::Sender<()>>,
     wakeups: Vec<Arc<Wakeup>>,
+    moved: Vec<PartitionId>,
     pub(super) pushes: Vec<(Arc<FollowerStream>, SendQueueKind, Arc<Replica>)>,
     replies: Vec<(BrokerId, PartitionId, MessageToFollower)>,
     to_leader: Vec<(Arc<LeaderConnection>, PartitionId, MessageToLeader)>,
@@ -43,6 +44,9 @@ impl Actions {
         }
         for wakeup in self.wakeups {
             wakeup.wake();
+        }
+        for id in self.moved {
+            shared.watchers.moved(id);
         }
         for (to, id, reply) in self.replies {
             if let Some(follower_stream) = shared.follower_stream(to) {
@@ -107,6 +111,7 @@ impl Replica {
         }
         if fx.high_watermark_moved || fx.role_changed || fx.low_watermark_moved {
             actions.wakeups.extend(inner.watchers.iter().filter_map(Weak::upgrade));
+            actions.moved.push(self.id);
         }
         let sends = [(&fx.push, SendQueueKind::Live), (&fx.advance, SendQueueKind::Advance)];
         for (followers, queue) in sends {

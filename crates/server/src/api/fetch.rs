@@ -17,6 +17,8 @@
 //! - 15: replica state (KIP-903); 16: addresses of current leaders (KIP-951);
 //! - 17: directory ids (KIP-853); 18: high watermark of followers (KIP-1166).
 //!
+//! Within a session, only partitions that may have changed are read (`node/fetch_sessions`).
+//!
 //! Each request needs Read on all topics of its session. A client beyond its quota gets an empty
 //! answer with the time to wait.
 //!
@@ -31,6 +33,7 @@ mod request;
 mod response;
 mod rights;
 
+use millrace_metadata::Image;
 use millrace_model::limits::MAX_FETCH_PARTITIONS;
 use millrace_model::{ErrorCode, Operation};
 use millrace_protocol::DecodeError;
@@ -39,6 +42,7 @@ use millrace_protocol::messages::fetch_response::FetchResponse;
 
 use super::{Context, PipelinedRequest, RequestError, RequestFrame, decode, timeout_from_ms};
 use crate::net::connection::records::ResponseRecords;
+use crate::node::fetch_sessions::{FetchPartition, Located, ReadBasis, SessionView};
 use request::FetchParams;
 
 /// The versions that are served.
@@ -68,7 +72,7 @@ pub fn begin(context: Context, request: RequestFrame) -> Result<PipelinedRequest
 /// The response, and the records that fill its holes.
 async fn fetch(
     context: &Context,
-    params: FetchParams,
+    mut params: FetchParams,
 ) -> Result<(FetchResponse, Vec<ResponseRecords>), ErrorCode> {
     // Without ClusterAction, each partition is refused by itself, as in Kafka.
     // Before version 7 each partition is refused too, since the response has no error of its own.
@@ -80,13 +84,33 @@ async fn fetch(
     }
     let sessions = &context.node.broker().fetch_sessions;
     let now = context.node.host.clock.now();
-    let opened = sessions.open(params.session, params.requested.clone(), &params.forgotten, now)?;
-    rights::wait_for_verdicts(context, &opened.requested).await;
-    let max_wait = timeout_from_ms(params.max_wait_ms);
-    let reading = read::read_when_ready(context, &params, opened.requested, now + max_wait);
-    let read::Fetched { mut results, records, throttle_time_ms } = reading.await;
+    let image = context.node.image();
+    let locate = |requested: &FetchPartition| {
+        let id = requested.id(&image)?;
+        let is_in_sync = image.partition(id)?.isr.contains(&context.node.id);
+        Some(Located { id, is_in_sync })
+    };
+    let view = SessionView { basis: read_basis(context, &image, &params), locate: &locate };
+    let requested = std::mem::take(&mut params.requested);
+    let opened = sessions.open(params.session, requested, &params.forgotten, &view, now)?;
+    let session = opened.context;
+    rights::wait_for_verdicts(context, &image, &opened.requested).await;
+    let deadline = now + timeout_from_ms(params.max_wait_ms);
+    let reading = read::read_when_ready(context, &image, &params, opened, deadline);
+    let read::Fetched { mut results, records, throttle_time_ms } = reading.await?;
     // A session leaves out only partitions without records, so the records stay in order.
-    let session_id = sessions.answer(opened.context, &mut results, now)?;
+    let session_id = sessions.answer(session, &mut results, now)?;
     let response = response::respond(context, session_id, results);
     Ok((FetchResponse { throttle_time_ms, ..response }, records))
+}
+
+/// What the request's reads depend on. `None` with a policy service, whose verdicts end by time.
+fn read_basis(context: &Context, image: &Image, params: &FetchParams) -> Option<ReadBasis> {
+    (!context.node.authorizer.is_remote()).then(|| ReadBasis {
+        image: image.version(),
+        client: (context.caller.principal.clone(), context.caller.address),
+        replica_id: params.replica_id,
+        read_committed: params.read_committed,
+        rack: params.rack.clone(),
+    })
 }

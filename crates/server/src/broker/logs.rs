@@ -67,7 +67,11 @@ pub(super) async fn open(
         return Err(StartError(why));
     }
     let broker = BrokerServices {
-        fetch_sessions: FetchSessionCache::new(config.limits.fetch_sessions, host.random.clone()),
+        fetch_sessions: FetchSessionCache::new(
+            config.limits.fetch_sessions,
+            host.random.clone(),
+            replicas.watchers().clone(),
+        ),
         producer_ids: ProducerIds::default(),
         coordinators: Coordinators::start(
             node.config(),

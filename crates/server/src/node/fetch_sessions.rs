@@ -4,16 +4,27 @@
 //! name only partitions that changed, and answers hold only changed partitions. Each broker has its
 //! own sessions, at most `max.incremental.fetch.session.cache.slots`. A client whose session is
 //! gone begins a new one.
+//!
+//! A session watches its partitions between requests, and a request reads only those that are due
+//! (`session`). So its cost follows the partitions that are active. Each session has a lock of its
+//! own, which is taken after that of the cache.
+
+mod session;
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use millrace_host::{Mutex, Random};
+use millrace_host::{Mutex, Random, RwLock};
 use millrace_metadata::Image;
-use millrace_model::{ErrorCode, PartitionId, TopicId};
+use millrace_model::{ErrorCode, ImageVersion, PartitionId, Principal, TopicId};
 use millrace_protocol::messages::fetch_response::PartitionData;
+use millrace_replication::{PartitionWatcher, Watchers};
 use tokio::time::Instant;
+
+use session::SessionPartitions;
 
 /// A topic as the request names it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -63,6 +74,38 @@ pub struct SessionRequest {
     pub uses_topic_ids: bool,
 }
 
+/// What the result of a read depends on, besides the partition and its replica.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReadBasis {
+    /// The image, which has the topics, their leaders and the ACLs.
+    pub image: ImageVersion,
+    /// The client. Any connection can go on with a session.
+    pub client: (Principal, SocketAddr),
+    /// The request's replica id.
+    pub replica_id: i32,
+    /// Whether records of open and aborted transactions are left out.
+    pub read_committed: bool,
+    /// The client's rack.
+    pub rack: Option<String>,
+}
+
+/// The cluster as a request sees it.
+pub struct SessionView<'a> {
+    /// `None` if results can change at any time, so that all partitions must be read.
+    pub basis: Option<ReadBasis>,
+    /// Finds a partition in the image of the basis.
+    pub locate: &'a (dyn Fn(&FetchPartition) -> Option<Located> + Sync),
+}
+
+/// A partition that exists.
+#[derive(Clone, Copy, Debug)]
+pub struct Located {
+    /// The partition's id.
+    pub id: PartitionId,
+    /// Whether this broker is in the ISR. Outside of it, a replica may stop following unannounced.
+    pub is_in_sync: bool,
+}
+
 /// A request after its session was looked up.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SessionFetch {
@@ -70,6 +113,8 @@ pub struct SessionFetch {
     pub context: FetchContext,
     /// Every partition to be read, in the order to read them.
     pub requested: Vec<FetchPartition>,
+    /// Whether the session has further partitions, which need no read until they move.
+    pub has_idle: bool,
 }
 
 /// How the answer to a request is made.
@@ -102,34 +147,27 @@ const SAFE_FROM_EVICTION: Duration = Duration::from_secs(120);
 pub struct FetchSessionCache {
     slots: usize,
     random: Random,
-    sessions: Mutex<Sessions>,
+    watchers: Arc<Watchers>,
+    sessions: RwLock<Sessions>,
 }
 
+type SharedSession = Arc<Mutex<FetchSession>>;
+
 /// Fetch sessions by id.
-type Sessions = BTreeMap<i32, FetchSession>;
+type Sessions = BTreeMap<i32, SharedSession>;
 
 struct FetchSession {
     epoch: i32,
     uses_topic_ids: bool,
     created: Instant,
     last_used: Instant,
-    /// In the order of reading. Partitions that had records go to the end, so that each gets its
-    /// turn.
-    partitions: BTreeMap<u64, CachedPartition>,
-    places: BTreeMap<(TopicRef, i32), u64>,
-    next_place: u64,
-}
-
-struct CachedPartition {
-    requested: FetchPartition,
-    last_sent_high_watermark: i64,
-    last_sent_log_start: i64,
+    partitions: SessionPartitions,
 }
 
 impl FetchSessionCache {
     /// A cache of at most `slots` sessions.
-    pub fn new(slots: usize, random: Random) -> FetchSessionCache {
-        FetchSessionCache { slots, random, sessions: Mutex::new(BTreeMap::new()) }
+    pub fn new(slots: usize, random: Random, watchers: Arc<Watchers>) -> FetchSessionCache {
+        FetchSessionCache { slots, random, watchers, sessions: RwLock::default() }
     }
 
     /// Finds the request's session, adds `requested` to it and removes `forgotten`.
@@ -141,36 +179,63 @@ impl FetchSessionCache {
         request: SessionRequest,
         requested: Vec<FetchPartition>,
         forgotten: &[(TopicRef, i32)],
+        view: &SessionView<'_>,
         now: Instant,
     ) -> Result<SessionFetch, ErrorCode> {
-        let mut sessions = self.sessions.lock();
         if request.epoch == BEGIN || request.epoch == END {
-            sessions.remove(&request.id);
+            self.end(request.id);
             let uses_topic_ids = request.uses_topic_ids;
             let context = match request.epoch {
                 BEGIN => FetchContext::Full { uses_topic_ids },
                 _ => FetchContext::Sessionless,
             };
-            return Ok(SessionFetch { context, requested });
+            return Ok(SessionFetch { context, requested, has_idle: false });
         }
-        let session = session_at(&mut sessions, request.id, request.epoch)?;
+        let shared = self.find(request.id)?;
+        let mut session = shared.lock();
+        session.check_epoch(request.epoch)?;
         if session.uses_topic_ids != request.uses_topic_ids {
             return Err(ErrorCode::FetchSessionTopicIdError);
         }
-        session.forget(forgotten);
-        for requested in requested {
-            session.add_partition(requested);
-        }
-        if session.partitions.is_empty() {
-            sessions.remove(&request.id);
-            return Ok(SessionFetch { context: FetchContext::Sessionless, requested: Vec::new() });
-        }
         session.last_used = now;
         session.epoch = next_epoch(session.epoch);
+        session.partitions.forget(forgotten);
+        for requested in requested {
+            session.partitions.add(requested);
+        }
+        if session.partitions.len() == 0 {
+            drop(session);
+            self.end(request.id);
+            let context = FetchContext::Sessionless;
+            return Ok(SessionFetch { context, requested: Vec::new(), has_idle: false });
+        }
+        session.partitions.look_through(view);
+        let requested = session.partitions.due();
         Ok(SessionFetch {
             context: FetchContext::Incremental { id: request.id, next_epoch: session.epoch },
-            requested: session.partitions.values().map(|cached| cached.requested.clone()).collect(),
+            has_idle: requested.len() < session.partitions.len(),
+            requested,
         })
+    }
+
+    /// The watcher of a session's partitions. Only the session may take the moved ones from it.
+    ///
+    /// # Errors
+    /// If the session was evicted.
+    pub fn watcher(&self, id: i32) -> Result<Arc<PartitionWatcher>, ErrorCode> {
+        Ok(self.find(id)?.lock().partitions.watcher.clone())
+    }
+
+    /// The partitions that a waiting request must read now: those that it had, in the same order,
+    /// and among them those that have moved. The request must read all before it answers.
+    ///
+    /// # Errors
+    /// If the session was evicted or used by another request meanwhile.
+    pub fn due(&self, id: i32, next_epoch: i32) -> Result<Vec<FetchPartition>, ErrorCode> {
+        let shared = self.find(id)?;
+        let mut session = shared.lock();
+        session.check_epoch(next_epoch)?;
+        Ok(session.partitions.due())
     }
 
     /// Keeps only the results that the answer must hold, and remembers what is sent. Returns the
@@ -188,132 +253,104 @@ impl FetchSessionCache {
             FetchContext::Sessionless => Ok(NO_SESSION),
             FetchContext::Full { uses_topic_ids } => Ok(self.begin(uses_topic_ids, results, now)),
             FetchContext::Incremental { id, next_epoch } => {
-                let mut sessions = self.sessions.lock();
-                let session = session_at(&mut sessions, id, next_epoch)?;
-                results.retain(|(requested, data)| session.record_response(requested, data));
+                let shared = self.find(id)?;
+                let mut session = shared.lock();
+                session.check_epoch(next_epoch)?;
+                let partitions = &mut session.partitions;
+                results.retain(|(requested, data)| partitions.record_response(requested, data));
                 Ok(id)
             }
         }
     }
 
+    fn find(&self, id: i32) -> Result<SharedSession, ErrorCode> {
+        self.sessions.read().get(&id).cloned().ok_or(ErrorCode::FetchSessionIdNotFound)
+    }
+
+    fn end(&self, id: i32) {
+        if id != NO_SESSION {
+            let ended = self.sessions.write().remove(&id);
+            // Its watches end outside of the lock.
+            drop(ended);
+        }
+    }
+
+    /// Begins a session. Its partitions are watched from its next request on, which reads them all.
     fn begin(
         &self,
         uses_topic_ids: bool,
         results: &[(FetchPartition, PartitionData)],
         now: Instant,
     ) -> i32 {
-        let mut sessions = self.sessions.lock();
-        if results.is_empty() || !make_room(&mut sessions, self.slots, results.len(), now) {
+        let room = |sessions: &Sessions| find_room(sessions, self.slots, results.len(), now);
+        if results.is_empty() || room(&self.sessions.read()).is_none() {
             return NO_SESSION;
         }
-        let mut session = FetchSession {
-            epoch: next_epoch(BEGIN),
-            uses_topic_ids,
-            created: now,
-            last_used: now,
-            partitions: BTreeMap::new(),
-            places: BTreeMap::new(),
-            next_place: 0,
-        };
+        let mut partitions = SessionPartitions::new(self.watchers.watcher());
         for (requested, data) in results {
-            session.add_partition(requested.clone());
-            session.record_response(requested, data);
+            partitions.add(requested.clone());
+            partitions.record_response(requested, data);
         }
-        loop {
+        let epoch = next_epoch(BEGIN);
+        let session =
+            FetchSession { epoch, uses_topic_ids, created: now, last_used: now, partitions };
+        let mut sessions = self.sessions.write();
+        let evicted = match room(&sessions) {
+            None => return NO_SESSION,
+            Some(Room::Free) => None,
+            Some(Room::InPlaceOf(id)) => sessions.remove(&id),
+        };
+        let id = loop {
             let drawn = self.random.range(1..u64::from(i32::MAX.unsigned_abs()));
             let id = i32::try_from(drawn).unwrap_or(1);
-            if let std::collections::btree_map::Entry::Vacant(slot) = sessions.entry(id) {
-                slot.insert(session);
-                return id;
+            if let Entry::Vacant(slot) = sessions.entry(id) {
+                slot.insert(Arc::new(Mutex::new(session)));
+                break id;
             }
-        }
+        };
+        drop(sessions);
+        drop(evicted);
+        id
     }
 }
 
-/// The session `id`, which must be at `epoch`.
-fn session_at(
-    sessions: &mut Sessions,
-    id: i32,
-    epoch: i32,
-) -> Result<&mut FetchSession, ErrorCode> {
-    let session = sessions.get_mut(&id).ok_or(ErrorCode::FetchSessionIdNotFound)?;
-    if session.epoch == epoch { Ok(session) } else { Err(ErrorCode::InvalidFetchSessionEpoch) }
+impl FetchSession {
+    fn check_epoch(&self, epoch: i32) -> Result<(), ErrorCode> {
+        if self.epoch == epoch { Ok(()) } else { Err(ErrorCode::InvalidFetchSessionEpoch) }
+    }
 }
 
-/// Makes room for a session with `partitions` partitions. Evicts the least recently used session if
+/// The slot that a new session gets.
+enum Room {
+    Free,
+    InPlaceOf(i32),
+}
+
+/// Finds room for a session with `partitions` partitions. Evicts the least recently used session if
 /// it was idle for `SAFE_FROM_EVICTION`. Otherwise evicts the smallest session older than that, if
 /// it is smaller than the new one.
-fn make_room(sessions: &mut Sessions, slots: usize, partitions: usize, now: Instant) -> bool {
+fn find_room(sessions: &Sessions, slots: usize, partitions: usize, now: Instant) -> Option<Room> {
     if sessions.len() < slots {
-        return true;
+        return Some(Room::Free);
     }
-    let stalest = sessions.iter().min_by_key(|(_, session)| session.last_used);
-    let smallest = sessions
-        .iter()
-        .filter(|(_, session)| now - session.created > SAFE_FROM_EVICTION)
-        .min_by_key(|(_, session)| session.partitions.len());
-    let victim = match (stalest, smallest) {
-        (Some((id, stalest)), _) if now - stalest.last_used > SAFE_FROM_EVICTION => Some(*id),
-        (_, Some((id, smallest))) if smallest.partitions.len() < partitions => Some(*id),
-        _ => None,
-    };
-    victim.is_some_and(|id| sessions.remove(&id).is_some())
+    let mut stale = Vec::new();
+    let mut smaller = Vec::new();
+    for (id, session) in sessions {
+        let session = session.lock();
+        let size = session.partitions.len();
+        if now - session.last_used > SAFE_FROM_EVICTION {
+            stale.push((session.last_used, *id));
+        } else if now - session.created > SAFE_FROM_EVICTION && size < partitions {
+            smaller.push((size, *id));
+        }
+    }
+    let stalest = stale.into_iter().min().map(|(_, id)| id);
+    stalest.or_else(|| smaller.into_iter().min().map(|(_, id)| id)).map(Room::InPlaceOf)
 }
 
 /// The number of the request that follows request `epoch`.
 fn next_epoch(epoch: i32) -> i32 {
     if epoch == i32::MAX { 1 } else { epoch + 1 }
-}
-
-impl FetchSession {
-    fn add_partition(&mut self, requested: FetchPartition) {
-        let key = (requested.topic.clone(), requested.index);
-        if let Some(cached) = self.places.get(&key).and_then(|at| self.partitions.get_mut(at)) {
-            cached.requested = requested;
-            return;
-        }
-        self.places.insert(key, self.next_place);
-        let cached =
-            CachedPartition { requested, last_sent_high_watermark: -1, last_sent_log_start: -1 };
-        self.partitions.insert(self.next_place, cached);
-        self.next_place += 1;
-    }
-
-    fn forget(&mut self, forgotten: &[(TopicRef, i32)]) {
-        for key in forgotten {
-            if let Some(place) = self.places.remove(key) {
-                self.partitions.remove(&place);
-            }
-        }
-    }
-
-    /// Remembers what is sent to the client. Returns false if it is nothing new.
-    fn record_response(&mut self, requested: &FetchPartition, data: &PartitionData) -> bool {
-        let key = (requested.topic.clone(), requested.index);
-        let Some(place) = self.places.get_mut(&key) else {
-            return true;
-        };
-        let Some(mut cached) = self.partitions.remove(place) else {
-            return true;
-        };
-        let has_records = data.records.as_ref().is_some_and(|records| !records.is_empty());
-        let failed = data.error_code != 0;
-        let has_changed = has_records
-            || failed
-            || cached.last_sent_high_watermark != data.high_watermark
-            || cached.last_sent_log_start != data.log_start_offset
-            || data.preferred_read_replica >= 0
-            || data.diverging_epoch.epoch >= 0;
-        // After an error, the next response must include the partition, to clear the error.
-        cached.last_sent_high_watermark = if failed { -1 } else { data.high_watermark };
-        cached.last_sent_log_start = data.log_start_offset;
-        if has_records {
-            *place = self.next_place;
-            self.next_place += 1;
-        }
-        self.partitions.insert(*place, cached);
-        has_changed
-    }
 }
 
 #[cfg(test)]

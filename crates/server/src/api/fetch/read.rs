@@ -1,25 +1,27 @@
 //! Reads the partitions of a Fetch request once there are enough bytes.
 //!
-//! A request that waits holds no records. It adds up the bytes it has seen and reads only what was
-//! appended since, then reads everything once more for its answer.
+//! A request that waits holds no records and no replicas. It adds up the bytes it has seen and reads
+//! only what was appended since, then reads everything once more for its answer.
+
+use std::sync::Arc;
 
 use millrace_metadata::Image;
 use millrace_model::limits::MIN_SEGMENT_BYTES;
-use millrace_model::{Offset, PartitionId};
+use millrace_model::{ErrorCode, Offset, PartitionId};
 use millrace_protocol::messages::fetch_response::PartitionData;
 use millrace_protocol::{Records, Segment};
-use millrace_replication::{Replica, Waiter};
-use tokio::time::Instant;
+use millrace_replication::{PartitionWatcher, Replica};
+use tokio::time::{Instant, timeout_at};
 
 use super::request::FetchParams;
 use super::{preferred, response, rights};
-use crate::api::common::errors::{ReplicaLookup, replica_of};
+use crate::api::common::errors::replica_of;
 use crate::api::common::partition_reader::{
     PartitionRead, PartitionReader, PartitionRequest, Selection, SkipBudget,
 };
 use crate::api::{Context, known_epoch};
 use crate::net::connection::records::ResponseRecords;
-use crate::node::fetch_sessions::FetchPartition;
+use crate::node::fetch_sessions::{FetchContext, FetchPartition, SessionFetch};
 
 /// The result of a fetch.
 #[derive(Default)]
@@ -35,123 +37,175 @@ pub struct Fetched {
 /// A requested partition.
 struct FetchTarget {
     requested: FetchPartition,
-    replica: ReplicaLookup,
-    /// `None` if the topic is unknown or denied. The request may still wait for its other partitions.
-    id: Option<PartitionId>,
+    /// An error if the topic is unknown or denied. The request may still wait for its other
+    /// partitions.
+    id: Result<PartitionId, ErrorCode>,
     /// The first offset that was not seen yet.
     next: Offset,
     /// Bytes from the requested offset to `next`.
     seen_bytes: usize,
 }
 
+/// A read, and the replica that served it.
+type TargetRead = (PartitionRead, Option<Arc<Replica>>);
+
+/// The partitions that a request reads.
+struct Targets<'a> {
+    context: &'a Context,
+    image: &'a Image,
+    params: &'a FetchParams,
+    session: FetchContext,
+    list: Vec<FetchTarget>,
+    /// The watcher of a request that waits outside of a session.
+    watcher: Option<PartitionWatcher>,
+}
+
 /// Reads when there are enough bytes, or at the deadline.
+///
+/// # Errors
+/// If the session was evicted or used by another request meanwhile.
 pub async fn read_when_ready(
     context: &Context,
+    image: &Image,
     params: &FetchParams,
-    requested: Vec<FetchPartition>,
+    opened: SessionFetch,
     deadline: Instant,
-) -> Fetched {
-    let image = context.node.image();
-    let look_up = |requested| FetchTarget::look_up(context, &image, params, requested);
-    let mut targets: Vec<FetchTarget> = requested.into_iter().map(look_up).collect();
+) -> Result<Fetched, ErrorCode> {
+    let look_up = |requested| FetchTarget::look_up(context, image, params, requested);
+    let list: Vec<FetchTarget> = opened.requested.into_iter().map(look_up).collect();
+    let can_wait = opened.has_idle || list.iter().any(|target| target.id.is_ok());
+    let session = opened.context;
+    let mut targets = Targets { context, image, params, session, list, watcher: None };
     let limit = context.node.config().limits.fetch_bytes.min(context.meter.max_fetch_bytes());
     let max_bytes = usize::try_from(params.max_bytes).unwrap_or(0).min(limit);
     let mut min_bytes = usize::try_from(params.min_bytes).unwrap_or(0).min(max_bytes);
     let preferred_replica = |replica: &Replica, from: Offset| {
-        preferred::replica_near(context, &image, replica, params.rack.as_ref()?, from)
+        preferred::replica_near(context, image, replica, params.rack.as_ref()?, from)
     };
     let reader = PartitionReader {
         node: &context.node,
-        image: &image,
+        image,
         read_committed: params.read_committed,
         allow_follower: params.rack.is_some() || params.is_debugging(),
         as_stored: params.is_debugging(),
         preferred_replica: &preferred_replica,
     };
-    let can_wait = targets.iter().any(|target| target.id.is_some());
-    let waiter = Waiter::new();
-    let mut is_watching = false;
     let mut seen_before = 0;
     loop {
-        let reads = read_all(&reader, &targets, max_bytes, seen_before).await;
-        let bytes = seen_before + reads.iter().map(PartitionRead::record_bytes).sum::<usize>();
+        let reads = read_all(context, &reader, &targets.list, max_bytes, seen_before).await;
+        let bytes = seen_before + reads.iter().map(|(read, _)| read.record_bytes()).sum::<usize>();
         let is_late = context.node.host.clock.now() >= deadline;
-        let must_answer = !can_wait || is_late || reads.iter().any(|read| read.must_answer);
+        let must_answer = !can_wait || is_late || reads.iter().any(|(read, _)| read.must_answer);
         if must_answer || bytes >= min_bytes {
             if is_late && params.max_wait_ms > 0 && bytes < min_bytes {
                 context.node.metrics.fetch_expired();
             }
-            if targets.iter().all(FetchTarget::is_rewound) {
-                return answer(context, params, targets, reads);
+            if targets.list.iter().all(FetchTarget::is_rewound) {
+                return Ok(answer(context, params, targets.list, reads));
             }
-            targets.iter_mut().for_each(FetchTarget::rewind);
+            targets.list.iter_mut().for_each(FetchTarget::rewind);
             seen_before = 0;
             min_bytes = 0;
             continue;
         }
-        targets.iter_mut().zip(&reads).for_each(|(target, read)| target.advance(read));
-        drop(reads);
+        targets.list.iter_mut().zip(reads).for_each(|(target, (read, _))| target.advance(&read));
         seen_before = bytes;
-        if is_watching {
-            let _ = tokio::time::timeout_at(deadline, waiter.woken()).await;
-        } else {
-            // Later changes wake the waiter. One more read finds the earlier ones.
-            for replica in targets.iter().filter_map(|target| target.replica.as_ref().ok()) {
-                replica.watch(&waiter);
+        targets.wait(deadline).await?;
+    }
+}
+
+impl Targets<'_> {
+    /// Waits until another read may find more, at most until the deadline.
+    async fn wait(&mut self, deadline: Instant) -> Result<(), ErrorCode> {
+        let broker = self.context.node.broker();
+        let FetchContext::Incremental { id, next_epoch } = self.session else {
+            if let Some(watcher) = &self.watcher {
+                let _ = timeout_at(deadline, watcher.moved()).await;
+                watcher.take_moved();
+                return Ok(());
             }
-            is_watching = true;
-        }
+            // Later moves reach the watcher. One more read finds the earlier ones.
+            let watcher = self.watcher.insert(broker.replicas.watchers().watcher());
+            self.list.iter().filter_map(|target| target.id.ok()).for_each(|id| watcher.watch(id));
+            return Ok(());
+        };
+        let watcher = broker.fetch_sessions.watcher(id)?;
+        let _ = timeout_at(deadline, watcher.moved()).await;
+        let due = broker.fetch_sessions.due(id, next_epoch)?;
+        let mut known = std::mem::take(&mut self.list).into_iter().peekable();
+        self.list.extend(due.into_iter().map(|requested| {
+            known.next_if(|target| target.requested == requested).unwrap_or_else(|| {
+                FetchTarget::look_up(self.context, self.image, self.params, requested)
+            })
+        }));
+        Ok(())
     }
 }
 
 /// Reads every partition once, in turn. `seen_before` bytes count towards `max_bytes`.
 async fn read_all(
+    context: &Context,
     reader: &PartitionReader<'_>,
     targets: &[FetchTarget],
     max_bytes: usize,
     seen_before: usize,
-) -> Vec<PartitionRead> {
+) -> Vec<TargetRead> {
     let mut reads = Vec::with_capacity(targets.len());
     let mut seen = seen_before;
     let mut budget = SkipBudget::default();
     for target in targets {
-        let read = match &target.replica {
-            Ok(replica) => {
-                reader.read(&target.next_read(replica, max_bytes, seen), &mut budget).await
-            }
-            Err(error) => {
-                PartitionRead { must_answer: target.id.is_some(), ..reader.failed(*error) }
-            }
-        };
+        let (read, replica) =
+            read_partition(context, reader, target, max_bytes, seen, &mut budget).await;
         seen += read.record_bytes();
-        reads.push(read);
+        reads.push((read, replica));
     }
     reads
+}
+
+/// Reads one partition, when the response has `seen` of its `max_bytes`.
+async fn read_partition(
+    context: &Context,
+    reader: &PartitionReader<'_>,
+    target: &FetchTarget,
+    max_bytes: usize,
+    seen: usize,
+    budget: &mut SkipBudget,
+) -> TargetRead {
+    let id = match target.id {
+        Ok(id) => id,
+        Err(error) => return (PartitionRead { must_answer: false, ..reader.failed(error) }, None),
+    };
+    let replica = match replica_of(context, reader.image, id) {
+        Ok(replica) => replica,
+        Err(error) => return (reader.failed(error), None),
+    };
+    let read = reader.read(&target.next_read(&replica, max_bytes, seen), budget).await;
+    (read, Some(replica))
 }
 
 fn answer(
     context: &Context,
     params: &FetchParams,
     targets: Vec<FetchTarget>,
-    reads: Vec<PartitionRead>,
+    reads: Vec<TargetRead>,
 ) -> Fetched {
-    let bytes = reads.iter().map(|read| read.bytes).sum();
+    let bytes = reads.iter().map(|(read, _)| read.bytes).sum();
     let throttle_time_ms = context.meter.fetched(bytes);
     if throttle_time_ms > 0 {
         return Fetched { throttle_time_ms, ..Fetched::default() };
     }
     context.node.metrics.batches_fetched(reads.len(), bytes);
     let mut records = Vec::new();
-    let partitions = targets.into_iter().zip(reads).map(|(target, read)| {
+    let partitions = targets.into_iter().zip(reads).map(|(target, (read, replica))| {
         let PartitionRead { outcome, batches, bytes, reservation, .. } = read;
         let mut data =
             response::partition_data(target.requested.index, outcome, params.read_committed);
         let Selection { parts, omitted, record_count, .. } = batches;
-        if let (Ok(replica), 1..) = (&target.replica, bytes) {
+        if let (Some(replica), 1..) = (&replica, bytes) {
             context.node.metrics.records_fetched(replica.traffic(), bytes, record_count);
         }
-        data.records = Some(match target.replica {
-            Ok(replica) if bytes >= MIN_SEGMENT_BYTES => {
+        data.records = Some(match replica {
+            Some(replica) if bytes >= MIN_SEGMENT_BYTES => {
                 let log = replica.log().clone();
                 records.push(ResponseRecords::new(log, parts, omitted, reservation));
                 Records::of_parts(vec![Segment::Hole(bytes)])
@@ -172,9 +226,8 @@ impl FetchTarget {
     ) -> FetchTarget {
         let topic = rights::readable_topic(context, image, params, &requested.topic);
         let id = topic.map(|topic| PartitionId { topic, index: requested.index });
-        let replica = id.and_then(|id| replica_of(context, image, id));
         let next = Offset(requested.offset);
-        FetchTarget { requested, replica, id: id.ok(), next, seen_bytes: 0 }
+        FetchTarget { requested, id, next, seen_bytes: 0 }
     }
 
     /// The partition's next read, when the response has `seen` of its `max_bytes`.

@@ -8,11 +8,10 @@ use crate::api::Context;
 use crate::node::fetch_sessions::{FetchPartition, TopicRef};
 
 /// Waits until a remote authorizer has decided about all topics.
-pub async fn wait_for_verdicts(context: &Context, requested: &[FetchPartition]) {
+pub async fn wait_for_verdicts(context: &Context, image: &Image, requested: &[FetchPartition]) {
     if !context.node.authorizer.is_remote() {
         return;
     }
-    let image = context.node.image();
     let mut pending = Vec::new();
     for run in requested.chunk_by(|a, b| a.topic == b.topic) {
         let name = match &run[0].topic {
