@@ -5,6 +5,7 @@
 //! power cut: a write nothing until [`DiskFile::sync_data`]; a create, rename or remove nothing
 //! until [`DiskDirectory::sync`] of the directory that holds the name.
 
+mod cached_read;
 pub mod paced;
 pub mod sim;
 
@@ -82,6 +83,13 @@ pub trait DiskFile: Send + Sync + 'static {
     /// Reads cached bytes without waiting for the disk, perhaps fewer than asked for; `WouldBlock` if
     /// there is none. May be called from any task.
     fn read_at_nowait(&self, buf: &mut [u8], offset: u64) -> io::Result<usize>;
+    /// Like [`DiskFile::read_at_nowait`], for at most `len` bytes in a new buffer.
+    fn read_cached(&self, len: usize, offset: u64) -> io::Result<Vec<u8>> {
+        let mut buffer = vec![0; len];
+        let read = self.read_at_nowait(&mut buffer, offset)?;
+        buffer.truncate(read);
+        Ok(buffer)
+    }
     /// Writes all of `bufs`, one after the other, at `offset`.
     fn write_at(&self, bufs: &[Bytes], offset: u64) -> io::Result<()>;
     /// Makes all writes survive a power cut (fdatasync). After an error the state of the data is
@@ -256,6 +264,10 @@ impl DiskFile for RealFile {
     fn read_at_nowait(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
         let mut slices = [IoSliceMut::new(buf)];
         Ok(rustix::io::preadv2(&self.0, &mut slices, offset, ReadWriteFlags::NOWAIT)?)
+    }
+
+    fn read_cached(&self, len: usize, offset: u64) -> io::Result<Vec<u8>> {
+        cached_read::read(&self.0, len, offset)
     }
 
     fn write_at(&self, bufs: &[Bytes], offset: u64) -> io::Result<()> {

@@ -24,6 +24,7 @@ pub mod task;
 mod time;
 pub mod tls;
 mod token_bucket;
+mod worker_thread;
 
 use std::sync::Arc;
 
@@ -37,6 +38,7 @@ pub use random::Random;
 pub use task::{Tasks, Worker};
 pub use time::Clock;
 pub use token_bucket::TokenBucket;
+pub use worker_thread::HeldWakeups;
 
 /// The broker's view of its machine; cheap to clone.
 #[derive(Clone)]

@@ -2,7 +2,7 @@
 
 use std::future::Future;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
-use std::sync::{Arc, mpsc};
+use std::sync::Arc;
 use std::thread;
 
 use futures::future::BoxFuture;
@@ -10,6 +10,8 @@ use tokio::runtime::Handle;
 use tokio::sync::{mpsc as async_mpsc, oneshot};
 use tokio::task::{JoinError, JoinHandle};
 use tokio::time::Duration;
+
+use crate::worker_thread::WorkerThread;
 
 /// Where tasks run; cheap to clone.
 #[derive(Clone)]
@@ -125,18 +127,7 @@ impl Tasks {
     ) -> Worker<J> {
         match &self.0 {
             Executor::Runtime(_) => {
-                let (sender, receiver) = mpsc::channel::<J>();
-                thread::Builder::new()
-                    .name(name.to_owned())
-                    .spawn(move || {
-                        while let Ok(first) = receiver.recv() {
-                            let mut jobs = vec![first];
-                            jobs.extend(receiver.try_iter());
-                            handle(jobs);
-                        }
-                    })
-                    .expect("the system grants a thread at start");
-                Worker(JobSender::Thread(sender))
+                Worker(JobSender::Thread(Arc::new(WorkerThread::start(name, handle))))
             }
             Executor::Simulated { disk_latency, runner } => {
                 let disk_latency = disk_latency.clone();
@@ -195,7 +186,7 @@ async fn run_job<T: Send + 'static>(
 pub struct Worker<J>(JobSender<J>);
 
 enum JobSender<J> {
-    Thread(mpsc::Sender<J>),
+    Thread(Arc<WorkerThread<J>>),
     Task(async_mpsc::UnboundedSender<J>),
 }
 
@@ -212,7 +203,7 @@ impl<J> Worker<J> {
     /// Hands over a job; never blocks. False when the worker has ended.
     pub fn submit(&self, job: J) -> bool {
         match &self.0 {
-            JobSender::Thread(sender) => sender.send(job).is_ok(),
+            JobSender::Thread(thread) => thread.submit(job),
             JobSender::Task(sender) => sender.send(job).is_ok(),
         }
     }

@@ -46,6 +46,7 @@ pub(crate) struct FollowerStream {
 pub(crate) enum SendQueueKind {
     Live,
     Advance,
+    LazyAdvance,
     CatchUp,
 }
 
@@ -63,7 +64,8 @@ pub(crate) struct SendQueue {
 struct QueuedReplicas {
     batches: VecDeque<Arc<Replica>>,
     advances: VecDeque<Arc<Replica>>,
-    /// When the oldest advance must be sent, with or without batches.
+    /// When the advances must be sent, with or without batches. The time stays if batches take them
+    /// along: each new timer may cost two system calls.
     due: Option<Instant>,
     truncates: Vec<proto::Truncate>,
     refusals: Vec<proto::Refuse>,
@@ -238,15 +240,19 @@ impl FollowerStream {
                 self.catch_up.queue.lock().batches.push_back(replica);
                 return self.catch_up.not_empty.notify_one();
             }
-            SendQueueKind::Advance => {
+            SendQueueKind::Advance | SendQueueKind::LazyAdvance => {
+                let settings = &self.shared.settings;
+                let is_lazy = into == SendQueueKind::LazyAdvance;
+                let delay =
+                    if is_lazy { settings.lazy_advance_delay } else { settings.advance_delay };
+                let due = self.shared.host.clock.now() + delay;
                 let mut queued = self.live.queue.lock();
                 queued.advances.push_back(replica);
-                if queued.due.is_some() {
-                    // The sender waits for the due time of an earlier advance already.
+                if queued.due.is_some_and(|earlier| earlier <= due) {
+                    // The sender waits for that time already.
                     return;
                 }
-                let delay = self.shared.settings.advance_delay;
-                queued.due = Some(self.shared.host.clock.now() + delay);
+                queued.due = Some(due);
             }
         }
         self.live.not_empty.notify_one();
@@ -326,10 +332,10 @@ impl FollowerStream {
     /// Adds new high watermarks, if there are batches to send them with or they are due.
     fn gather_advances(self: &Arc<Self>, message: &mut proto::LeaderMessage) {
         let mut queued = self.live.queue.lock();
-        if is_empty(message) && queued.due.is_none_or(|due| due > self.shared.host.clock.now()) {
+        let is_due = queued.due.take_if(|due| *due <= self.shared.host.clock.now()).is_some();
+        if is_empty(message) && !is_due {
             return;
         }
-        queued.due = None;
         let taken = std::mem::take(&mut queued.advances);
         drop(queued);
         for replica in taken {

@@ -28,6 +28,10 @@ const LONGEST_PAUSE: Duration = Duration::from_millis(200);
 /// How long opening a stream may take.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// On the `Follow` call, acknowledgements carry the number of handled bytes. A message of its own
+/// does so only after one part in so many of the leader's window.
+const WINDOW_PARTS: u64 = 8;
+
 /// The connection to a leader broker.
 #[derive(Default)]
 pub(crate) struct LeaderConnection {
@@ -119,6 +123,8 @@ impl LeaderConnection {
 struct ReceiveProgress {
     /// Bytes of the handled batches.
     bytes: AtomicU64,
+    /// The value of `bytes` in the newest message to the leader.
+    reported_bytes: AtomicU64,
     /// The newest `asked` that has arrived.
     asked: AtomicU64,
     changed: Notify,
@@ -134,6 +140,8 @@ struct ConnectionTask {
 struct OpenCall {
     inbound: IncomingMessages,
     progress: Arc<ReceiveProgress>,
+    /// Handled bytes that the leader need not be told of at once.
+    unreported_limit: u64,
     /// Ends the outgoing half.
     _closing: DropGuard,
 }
@@ -217,7 +225,9 @@ impl ConnectionTask {
         let channel = self.shared.channels.channel(self.connection.leader, purpose);
         let inbound =
             channel.open(SERVICE_NAME, method, messages, limits::MAX_LEADER_MESSAGE_BYTES).await?;
-        Ok(OpenCall { inbound, progress, _closing })
+        let window_part = self.shared.settings.live_window_bytes / WINDOW_PARTS;
+        let unreported_limit = if is_live { window_part } else { 0 };
+        Ok(OpenCall { inbound, progress, unreported_limit, _closing })
     }
 
     /// Waits until this broker has another broker epoch, or follows nothing there any more.
@@ -241,8 +251,9 @@ impl ConnectionTask {
                 call.progress.changed.notify_one();
             }
             let bytes = handle_leader_message(&self.shared, leader, stream, message).await;
-            if bytes > 0 {
-                call.progress.bytes.fetch_add(bytes, Ordering::Relaxed);
+            let handled = call.progress.bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
+            let reported = call.progress.reported_bytes.load(Ordering::Relaxed);
+            if handled.saturating_sub(reported) > call.unreported_limit {
                 call.progress.changed.notify_one();
             }
         }
@@ -276,6 +287,7 @@ impl CallSender {
             proto::FollowerMessage::default()
         };
         message.consumed_bytes = self.progress.bytes.load(Ordering::Relaxed);
+        self.progress.reported_bytes.store(message.consumed_bytes, Ordering::Relaxed);
         message.answers = self.progress.asked.load(Ordering::Relaxed);
         message
     }

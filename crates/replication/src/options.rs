@@ -47,12 +47,23 @@ pub struct ReplicaSettings {
     pub message_bytes: usize,
     /// How long a new high watermark may wait for batches to be sent with.
     pub advance_delay: Duration,
+    /// The same while the ISR is larger than `min.insync.replicas`. A new leader then finds the high
+    /// watermark by itself, so only consumers that read from followers wait for it.
+    pub lazy_advance_delay: Duration,
 }
 
 impl ReplicaSettings {
     /// How often brokers send keep-alives to each other while the controller does not answer them.
     pub(crate) fn heartbeat(&self) -> Duration {
         self.session_timeout / 4
+    }
+
+    /// These settings for a broker that sends consumers to followers, if `reads_from_followers`.
+    #[must_use]
+    pub fn with_follower_reads(self, reads_from_followers: bool) -> ReplicaSettings {
+        let lazy_advance_delay =
+            if reads_from_followers { self.advance_delay } else { self.lazy_advance_delay };
+        ReplicaSettings { lazy_advance_delay, ..self }
     }
 }
 
@@ -66,6 +77,7 @@ impl Default for ReplicaSettings {
             chunk_bytes: 1 << 20,
             message_bytes: 1 << 20,
             advance_delay: Duration::from_millis(3),
+            lazy_advance_delay: Duration::from_millis(100),
         }
     }
 }

@@ -37,8 +37,8 @@ pub use lookup::TimestampLookup;
 pub(crate) use state::{LogMode, LogState, PendingWork, PendingWrite, ReadHint, Waiter};
 
 /// Bytes that may wait to be written in one directory before [`Log::wait_for_queue_capacity`] holds
-/// up callers: about a second of a disk's work, and far less than a broker's memory.
-const MAX_QUEUED_BYTES: usize = 256 << 20;
+/// up callers. One group commit takes no more, which allows 3 GB a second at syncs of 10 ms.
+const MAX_QUEUED_BYTES: usize = 32 << 20;
 
 /// The bounds of a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -62,6 +62,23 @@ async fn batches_of_clients_stay_in_memory_for_two_seconds() {
     assert_eq!(store.tail_bytes(), 0);
 }
 
+#[tokio::test(start_paused = true)]
+async fn committed_batches_keep_a_part_of_the_memory_and_others_all_of_it() {
+    let sim = SimDisk::new(1);
+    let store = store(&sim).await;
+    let log = log(&store, 0, Durability::PageCache).await;
+    let large = Batch { count: 1, value_bytes: 1_000_000, ..Batch::default() };
+    for _ in 0..20 {
+        append(&log, large);
+    }
+    written(&log).await;
+    assert!(store.tail_bytes() > 20_000_000);
+    log.note_high_watermark(Offset(20));
+    append(&log, Batch::default());
+    written(&log).await;
+    assert!((15_000_000..=16 << 20).contains(&store.tail_bytes()), "{}", store.tail_bytes());
+}
+
 /// Number of syncs for the first batches of fifty new logs, one after the other.
 async fn syncs_of_first_batches(durability: Durability) -> u64 {
     let sim = SimDisk::new(1);

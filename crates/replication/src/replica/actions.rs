@@ -113,7 +113,10 @@ impl Replica {
             actions.wakeups.extend(inner.watchers.iter().filter_map(Weak::upgrade));
             actions.moved.push(self.id);
         }
-        let sends = [(&fx.push, SendQueueKind::Live), (&fx.advance, SendQueueKind::Advance)];
+        let (isr, min_isr) = inner.core.isr_and_min();
+        let advance =
+            if isr > min_isr { SendQueueKind::LazyAdvance } else { SendQueueKind::Advance };
+        let sends = [(&fx.push, SendQueueKind::Live), (&fx.advance, advance)];
         for (followers, queue) in sends {
             for route in followers.iter().filter_map(|follower| inner.route(*follower)) {
                 let is_live = route.kind == StreamKind::Live;

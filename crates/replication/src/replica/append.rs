@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use millrace_host::HeldWakeups;
 use millrace_model::liveness::Contact;
 use millrace_model::{BrokerId, LeaderEpoch, Offset, Planted};
 use millrace_protocol::batch::UnvalidatedBatch;
@@ -98,6 +99,7 @@ impl Replica {
             return Err(self.lock().not_leading());
         };
         let batch = opened.validate(batch, wall);
+        let _wakeups = HeldWakeups::begin();
         self.act(|inner, log, now, fx| {
             let epoch = self.may_append(inner, acks)?;
             if only_in.is_some_and(|wanted| wanted != epoch) {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use millrace_host::log_limited;
+use millrace_host::{HeldWakeups, log_limited};
 use millrace_model::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, Planted};
 use millrace_rpc::proto::replication as proto;
 
@@ -32,6 +32,7 @@ pub(crate) async fn handle_leader_message(
     // follower takes over no more than its log holds.
     let mut bytes = 0;
     let mut full_logs = Vec::new();
+    let wakeups = HeldWakeups::begin();
     for append in message.appends {
         bytes += append.batches.iter().map(|batch| batch.len() as u64).sum::<u64>();
         let Some(replica) = shared.replica_named(&append.topic, append.partition) else {
@@ -43,6 +44,7 @@ pub(crate) async fn handle_leader_message(
         replica.follow(leader, &header, offsets, batches, &mut actions);
         full_logs.extend(replica.open_log().filter(|log| !log.has_room()).cloned());
     }
+    drop(wakeups);
     for advance in &message.advances {
         if let Some(replica) = shared.replica_named(&advance.topic, advance.partition) {
             let header = header(advance.leader_epoch, advance.round);

@@ -71,6 +71,39 @@ impl Producer {
 }
 
 #[test]
+fn a_follower_that_acknowledges_nothing_gets_more_than_a_window() {
+    run(async {
+        let cluster = Cluster::started(Setup { tail_budget_bytes: 64 << 20, ..narrow() }, 2).await;
+        cluster.create(0, &[1, 2], &[1, 2], 2).await;
+        cluster.produce(1, 0, batch(b"first"), Acks::All).await.unwrap();
+        cluster.broker(2).syncs.hold();
+        let leader = cluster.replica(1, 0);
+        for n in 0..100 {
+            leader.append(batch(value(n).as_bytes()), Acks::All, PreviousBatch::Unknown).unwrap();
+        }
+        let has_all = || (cluster.state(2, 0).log_end.get() == 101).then_some(());
+        until("the follower to have all batches", has_all).await;
+        cluster.broker(2).syncs.release();
+        cluster.wait_to_agree(0, &[1, 2]).await;
+    });
+}
+
+#[test]
+fn the_last_high_watermark_reaches_followers_without_a_further_batch() {
+    run(async {
+        let cluster = Cluster::started(Setup::default(), 3).await;
+        for (index, min_isr) in [(0, 2), (1, 3)] {
+            cluster.create(index, &[1, 2, 3], &[1, 2, 3], min_isr).await;
+            for end in 1..=3 {
+                cluster.produce(1, index, batch(b"value"), Acks::All).await.unwrap();
+                let knows = |follower| cluster.state(follower, index).high_watermark.get() == end;
+                until("the high watermark", || (knows(2) && knows(3)).then_some(())).await;
+            }
+        }
+    });
+}
+
+#[test]
 fn a_late_follower_catches_up_from_the_disk_and_enters_the_isr() {
     const EARLIER: usize = 600;
     run(async {

@@ -59,7 +59,8 @@ pub(super) async fn open(
             lag_max: millis_or_zero(config.settings.get(broker::REPLICA_LAG_TIME_MAX_MS)),
             session_timeout: config.session_timeout,
             ..ReplicaSettings::default()
-        },
+        }
+        .with_follower_reads(config.rack_aware_reads),
     };
     let replicas = Replicas::start(options, &events);
     // `ControllerClient` handles the directories that fail from now on.

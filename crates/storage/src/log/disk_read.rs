@@ -76,10 +76,8 @@ impl DiskRead {
         let segment = &self.search.segment;
         let file = segment.files.cached(FileKind::Log)?;
         let rest = usize::try_from(segment.size.checked_sub(position)?).ok()?;
-        let mut buffer = vec![0; self.max_bytes.min(rest)];
-        let read = file.read_at_nowait(&mut buffer, position).ok()?;
+        let buffer = file.read_cached(self.max_bytes.min(rest), position).ok()?;
         segment.files.check().ok()?;
-        buffer.truncate(read);
         Some(self.cut_to_batches(buffer, position)).filter(|bytes| !bytes.is_empty())
     }
 

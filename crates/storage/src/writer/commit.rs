@@ -34,6 +34,12 @@ const LEAST_RELAXED_DIRTY_FILES: usize = 256;
 /// How long batches stay in the tail. Replication and most consumers read them within milliseconds.
 const TAIL_AGE: Duration = Duration::from_secs(2);
 
+/// Committed batches may fill one part in so many of the tails' budget. The rest is for batches that
+/// the ISR still lacks, so a flood that the followers keep up with takes little memory.
+const COMMITTED_TAIL_PARTS: usize = 8;
+/// Bytes of committed batches that may stay in any case, if the budget allows it.
+const LEAST_COMMITTED_TAIL_BYTES: usize = 16 << 20;
+
 /// What a round wrote for one log.
 struct WrittenLog {
     log: Arc<Log>,
@@ -53,6 +59,12 @@ struct WrittenLog {
 impl WrittenLog {
     fn must_sync(&self) -> bool {
         self.durability == Durability::Fsync || !self.waiters.is_empty()
+    }
+}
+
+impl Evictable {
+    fn is_committed(&self) -> bool {
+        self.log.upgrade().is_none_or(|log| log.state().bounded_high_watermark() >= self.end)
     }
 }
 
@@ -355,13 +367,17 @@ impl Writer {
         directories.iter().try_for_each(|folder| folder.sync())
     }
 
-    /// Evicts batches from the tails: those beyond the budget, and those that are old enough.
+    /// Evicts batches from the tails: those beyond the budget, committed ones beyond their part of
+    /// it, and those that are old enough.
     pub(super) fn evict(&mut self) {
         let old = self.context.host.clock.now() - TAIL_AGE;
         let used = &self.context.tail_bytes;
         let budget = self.context.options.tail_budget_bytes;
-        let is_due =
-            |oldest: &mut Evictable| oldest.since <= old || used.load(Ordering::Relaxed) > budget;
+        let committed_budget = LEAST_COMMITTED_TAIL_BYTES.max(budget / COMMITTED_TAIL_PARTS);
+        let is_due = |oldest: &mut Evictable| {
+            let used = used.load(Ordering::Relaxed);
+            oldest.since <= old || used > budget || used > committed_budget && oldest.is_committed()
+        };
         while let Some(Evictable { log, end, .. }) = self.evictable.pop_front_if(is_due) {
             if let Some(log) = log.upgrade() {
                 self.evict_from(&log, end);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use millrace_host::log_limited;
+use millrace_host::{HeldWakeups, log_limited};
 use millrace_metadata::{Image, Topic};
 use millrace_model::{ErrorCode, LeaderEpoch, Operation, PartitionId, ResourceKind, TopicId};
 use millrace_protocol::batch::{Origin, OutOfRangeTimestamp, UnvalidatedBatch};
@@ -112,6 +112,7 @@ pub fn append_all(context: &Context, produce: ProduceBatches) -> Vec<TopicOutcom
         -1 => Some(Acks::All),
         _ => None,
     };
+    let _wakeups = HeldWakeups::begin();
     let topics = produce.topics.into_iter().map(|sent| {
         let topic = writable_topic(context, &image, &sent);
         let TopicBatches { name, id, partitions, .. } = sent;

@@ -21,6 +21,11 @@ use super::memory::{MemoryBudget, MemoryReservation};
 
 const SCRATCH_BYTES: usize = 64 * 1024;
 
+/// A frame of which so much has arrived may reserve one part in `FREE_MEMORY_PARTS` of the free
+/// memory for requests: 4 MiB by default.
+const UNDER_WAY_BYTES: usize = 16 * 1024;
+const FREE_MEMORY_PARTS: usize = 256;
+
 thread_local! {
     static SCRATCH: RefCell<Vec<u8>> = RefCell::new(vec![0; SCRATCH_BYTES]);
 }
@@ -71,13 +76,19 @@ impl PartialFrame {
         self.expected - self.frame.bytes.len()
     }
 
-    /// Makes room for the next bytes: for the whole of a small frame, else for as many bytes as have
-    /// been received already.
-    fn reserve(&mut self) {
+    /// Makes room for the next bytes, of which `arrived` are there: for the whole of a small frame,
+    /// else for as many bytes as have been received already. While memory is plentiful, a frame that
+    /// is well under way gets more, so that it need not be copied as it grows.
+    fn reserve(&mut self, arrived: usize, memory: &MemoryBudget) {
         let bytes = &mut self.frame.bytes;
         if bytes.len() == bytes.capacity() {
-            let more = bytes.len().max(FRAME_RESERVE_BYTES);
-            bytes.reserve((self.expected - bytes.len()).min(more));
+            let mut more = bytes.len().max(FRAME_RESERVE_BYTES);
+            if bytes.len() + arrived >= UNDER_WAY_BYTES {
+                more = more.max(memory.free_bytes() / FREE_MEMORY_PARTS);
+            }
+            let mut larger = BytesMut::with_capacity(self.expected.min(bytes.len() + more));
+            larger.extend_from_slice(bytes);
+            *bytes = larger;
         }
         self.frame.reservation.grow_to(bytes.capacity());
     }
@@ -116,7 +127,7 @@ impl FrameReader {
         if let Some(body) = &mut self.body
             && body.missing() >= SCRATCH_BYTES
         {
-            body.reserve();
+            body.reserve(0, &self.memory);
             let room = body.missing();
             let read = stream.read_buf(&mut (&mut body.frame.bytes).limit(room)).await?;
             self.complete_body();
@@ -147,7 +158,7 @@ impl FrameReader {
                     }
                 }
                 Some(body) => {
-                    body.reserve();
+                    body.reserve(received.len(), &self.memory);
                     let room = body.frame.bytes.capacity() - body.frame.bytes.len();
                     let take = body.missing().min(room).min(received.len());
                     body.frame.bytes.extend_from_slice(&received[..take]);
@@ -236,6 +247,19 @@ mod tests {
         assert!(memory.used_bytes() <= 2 * FRAME_RESERVE_BYTES);
         drop(reader);
         assert_eq!(memory.used_bytes(), 0);
+    }
+
+    #[test]
+    fn a_frame_under_way_is_allocated_once_only_while_memory_is_plentiful() {
+        let frame = framed(&vec![1; 3 << 20]);
+        for (budget, reserved) in [(1 << 30, 3 << 20), (16 << 20, FRAME_RESERVE_BYTES)] {
+            let memory = MemoryBudget::new(budget);
+            let mut reader = FrameReader::new(100 << 20, memory.clone());
+            reader.feed(&frame[..SCRATCH_BYTES]).unwrap();
+            assert_eq!(memory.used_bytes(), reserved);
+            reader.feed(&frame[SCRATCH_BYTES..]).unwrap();
+            assert_eq!(memory.used_bytes(), 3 << 20);
+        }
     }
 
     #[tokio::test]
