@@ -6,7 +6,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use millrace_host::Mutex;
@@ -36,6 +36,8 @@ pub(crate) struct FollowerStream {
     pub(crate) shared: Arc<ReplicationContext>,
     pub(crate) live: SendQueue,
     pub(crate) catch_up: SendQueue,
+    /// Whether a replica has ever been queued for `CatchUp`.
+    needs_catch_up: AtomicBool,
     began: Instant,
     heard: Mutex<Option<Instant>>,
     pub(crate) closed: CancellationToken,
@@ -70,6 +72,8 @@ struct QueuedReplicas {
     truncates: Vec<proto::Truncate>,
     refusals: Vec<proto::Refuse>,
     throttled: ThrottledReplicas,
+    /// The next message must ask the follower to open `CatchUp`.
+    asks_for_catch_up: bool,
 }
 
 /// Replicas with batches that must wait for a limit.
@@ -198,6 +202,7 @@ impl FollowerStream {
             shared: shared.clone(),
             live: SendQueue::new(shared.settings.live_window_bytes),
             catch_up: SendQueue::new(shared.settings.catch_up_window_bytes),
+            needs_catch_up: AtomicBool::new(false),
             began: shared.host.clock.now(),
             heard: Mutex::default(),
             closed: CancellationToken::new(),
@@ -238,7 +243,11 @@ impl FollowerStream {
             SendQueueKind::Live => self.live.queue.lock().batches.push_back(replica),
             SendQueueKind::CatchUp => {
                 self.catch_up.queue.lock().batches.push_back(replica);
-                return self.catch_up.not_empty.notify_one();
+                self.catch_up.not_empty.notify_one();
+                if self.needs_catch_up.swap(true, Ordering::Relaxed) {
+                    return;
+                }
+                self.live.queue.lock().asks_for_catch_up = true;
             }
             SendQueueKind::Advance | SendQueueKind::LazyAdvance => {
                 let settings = &self.shared.settings;
@@ -309,6 +318,7 @@ impl FollowerStream {
         let mut message = self.empty_message();
         {
             let mut queued = self.live.queue.lock();
+            message.needs_catch_up = std::mem::take(&mut queued.asks_for_catch_up);
             message.truncates = std::mem::take(&mut queued.truncates);
             message.refusals = std::mem::take(&mut queued.refusals);
         }
@@ -375,7 +385,8 @@ impl FollowerStream {
 }
 
 fn is_empty(message: &proto::LeaderMessage) -> bool {
-    message.appends.is_empty()
+    !message.needs_catch_up
+        && message.appends.is_empty()
         && message.advances.is_empty()
         && message.truncates.is_empty()
         && message.refusals.is_empty()

@@ -25,7 +25,7 @@ use crate::wire;
 const FIRST_PAUSE: Duration = Duration::from_millis(5);
 const LONGEST_PAUSE: Duration = Duration::from_millis(200);
 
-/// How long opening a stream may take.
+/// How long opening a call may take.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// On the `Follow` call, acknowledgements carry the number of handled bytes. A message of its own
@@ -174,33 +174,38 @@ impl ConnectionTask {
         own_epoch.filter(|_| !self.connection.followed.lock().is_empty())
     }
 
-    /// Opens a stream and handles it until it ends. Returns an error if it cannot be opened.
+    /// Opens a stream and handles it until it ends. Returns an error if a call cannot be opened.
     async fn serve(&self, own_epoch: BrokerEpoch) -> Result<(), Status> {
         let leader = self.connection.leader;
         let stream = StreamId(self.shared.next_stream.fetch_add(1, Ordering::Relaxed));
         let hello = proto::Hello { broker_epoch: own_epoch.0, stream: stream.0 };
-        let opened = tokio::time::timeout(OPEN_TIMEOUT, async {
-            let live = self.open(ChannelPurpose::Replication, hello).await?;
-            self.open(ChannelPurpose::CatchUp, hello).await.map(|catch_up| (live, catch_up))
-        });
-        let (mut live, mut catch_up) =
-            opened.await.map_err(|_| Status::deadline_exceeded("no answer in time"))??;
+        let mut live = self.open(ChannelPurpose::Replication, hello).await?;
+        let catch_up_needed = Notify::new();
+        if live.inbound.revision() < wire::ASKS_FOR_CATCH_UP {
+            catch_up_needed.notify_one();
+        }
         *self.connection.stream.lock() = Some(stream);
         for replica in self.connection.followed() {
             replica.act(|inner, log, _, fx| inner.core.attach(leader, stream, log, fx));
         }
-        let ended = tokio::select! {
+        let catching_up = async {
+            catch_up_needed.notified().await;
+            let mut call = self.open(ChannelPurpose::CatchUp, hello).await?;
+            Ok(self.receive(&mut call, stream, &catch_up_needed).await)
+        };
+        // The outer error is that of opening a call.
+        let ended: Result<Result<(), Status>, Status> = tokio::select! {
             biased;
-            () = self.no_longer_needed(own_epoch) => Ok(()),
-            ended = self.receive(&mut live, stream) => ended,
-            ended = self.receive(&mut catch_up, stream) => ended,
+            () = self.no_longer_needed(own_epoch) => Ok(Ok(())),
+            ended = self.receive(&mut live, stream, &catch_up_needed) => Ok(ended),
+            ended = catching_up => ended,
         };
         tracing::debug!(%leader, ?ended, "a stream to a leader has ended");
         *self.connection.stream.lock() = None;
         for replica in self.connection.followed() {
             replica.lock().core.detach(stream);
         }
-        Ok(())
+        ended.map(drop)
     }
 
     async fn open(&self, purpose: ChannelPurpose, hello: proto::Hello) -> Result<OpenCall, Status> {
@@ -223,8 +228,10 @@ impl ConnectionTask {
         let messages = futures::stream::iter([encode_message(&first)]).chain(rest).boxed();
         let method = if is_live { "Follow" } else { "CatchUp" };
         let channel = self.shared.channels.channel(self.connection.leader, purpose);
-        let inbound =
-            channel.open(SERVICE_NAME, method, messages, limits::MAX_LEADER_MESSAGE_BYTES).await?;
+        let opening =
+            channel.open(SERVICE_NAME, method, messages, limits::MAX_LEADER_MESSAGE_BYTES);
+        let opened = tokio::time::timeout(OPEN_TIMEOUT, opening).await;
+        let inbound = opened.map_err(|_| Status::deadline_exceeded("no answer in time"))??;
         let window_part = self.shared.settings.live_window_bytes / WINDOW_PARTS;
         let unreported_limit = if is_live { window_part } else { 0 };
         Ok(OpenCall { inbound, progress, unreported_limit, _closing })
@@ -241,11 +248,19 @@ impl ConnectionTask {
         }
     }
 
-    async fn receive(&self, call: &mut OpenCall, stream: StreamId) -> Result<(), Status> {
+    async fn receive(
+        &self,
+        call: &mut OpenCall,
+        stream: StreamId,
+        catch_up_needed: &Notify,
+    ) -> Result<(), Status> {
         let leader = self.connection.leader;
         let controller_reachable = self.shared.link.controller_reachable();
         while let Some(message) = call.inbound.next::<proto::LeaderMessage>().await? {
             call.progress.asked.fetch_max(message.asked, Ordering::Relaxed);
+            if message.needs_catch_up {
+                catch_up_needed.notify_one();
+            }
             if !*controller_reachable.borrow() {
                 // The leader may need this answer to keep serving.
                 call.progress.changed.notify_one();

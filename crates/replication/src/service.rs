@@ -48,6 +48,7 @@ async fn in_time(
 impl StreamingService for Service {
     const SERVICE: &'static str = SERVICE_NAME;
     const MAX_MESSAGE_BYTES: usize = limits::MAX_PEER_MESSAGE_BYTES;
+    const REVISION: u32 = wire::ASKS_FOR_CATCH_UP;
 
     async fn answer(self, call: IncomingCall) -> Result<OutgoingMessages, Status> {
         match call.method.as_str() {

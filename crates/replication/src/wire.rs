@@ -16,6 +16,9 @@ fn topic(id: PartitionId) -> Bytes {
     Bytes::copy_from_slice(&id.topic.0.0)
 }
 
+/// From this revision of the service on, a leader asks for the `CatchUp` call when it needs it.
+pub(crate) const ASKS_FOR_CATCH_UP: u32 = 1;
+
 /// The partition of a message; `None` if the topic is no valid id.
 pub(crate) fn partition(topic: &[u8], index: i32) -> Option<PartitionId> {
     Some(PartitionId { topic: TopicId(Uuid(topic.try_into().ok()?)), index })

@@ -25,6 +25,9 @@ use crate::pieces::{PREFIX_BYTES, ReceiveBuffer};
 
 const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
 
+/// The header of an answer that holds [`StreamingService::REVISION`].
+const REVISION_HEADER: &str = "millrace-revision";
+
 /// Messages to send, each in pieces as [`crate::PieceWriter`] makes them.
 pub type OutgoingMessages = Pin<Box<dyn Stream<Item = Vec<Bytes>> + Send>>;
 
@@ -33,11 +36,17 @@ pub struct IncomingMessages {
     body: Body,
     received: ReceiveBuffer,
     limit: usize,
+    revision: u32,
 }
 
 impl IncomingMessages {
     fn new(body: Body, limit: usize) -> IncomingMessages {
-        IncomingMessages { body, received: ReceiveBuffer::default(), limit }
+        IncomingMessages { body, received: ReceiveBuffer::default(), limit, revision: 0 }
+    }
+
+    /// The [`StreamingService::REVISION`] of the service that sends these answers; 0 if it names none.
+    pub fn revision(&self) -> u32 {
+        self.revision
     }
 
     /// The next message; `None` after the last.
@@ -154,7 +163,12 @@ impl PeerChannel {
         if response.status() != StatusCode::OK {
             return Err(Status::unavailable(format!("the peer answered {}", response.status())));
         }
-        Ok(IncomingMessages::new(Body::new(response.into_body()), limit))
+        let revision = response.headers().get(REVISION_HEADER);
+        let revision = revision.and_then(|value| value.to_str().ok()?.parse().ok()).unwrap_or(0);
+        Ok(IncomingMessages {
+            revision,
+            ..IncomingMessages::new(Body::new(response.into_body()), limit)
+        })
     }
 }
 
@@ -174,6 +188,8 @@ pub trait StreamingService: Clone + Send + Sync + 'static {
     const SERVICE: &'static str;
     /// The longest message that is accepted, in bytes.
     const MAX_MESSAGE_BYTES: usize;
+    /// Rises with each change that a caller must know of before the first message.
+    const REVISION: u32 = 0;
 
     /// Begins to answer a call.
     ///
@@ -216,15 +232,19 @@ impl<C: StreamingService> Service<Request<Body>> for StreamingRoute<C> {
             let method = path.rsplit('/').next().unwrap_or_default().to_owned();
             let messages = IncomingMessages::new(request.into_body(), C::MAX_MESSAGE_BYTES);
             let call = IncomingCall { peer, method, messages };
-            Ok(calls.answer(call).await.map_or_else(Status::into_http, streaming_response))
+            let respond = |outgoing| streaming_response(outgoing, C::REVISION);
+            Ok(calls.answer(call).await.map_or_else(Status::into_http, respond))
         })
     }
 }
 
-fn streaming_response(outgoing: OutgoingMessages) -> Response<Body> {
+fn streaming_response(outgoing: OutgoingMessages, revision: u32) -> Response<Body> {
     let mut trailers = HeaderMap::new();
     trailers.insert(Status::GRPC_STATUS, HeaderValue::from_static("0"));
     let mut response = Response::new(outgoing_body(outgoing, Some(trailers)));
     response.headers_mut().insert(CONTENT_TYPE, GRPC);
+    if revision > 0 {
+        response.headers_mut().insert(REVISION_HEADER, revision.into());
+    }
     response
 }

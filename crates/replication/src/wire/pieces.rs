@@ -88,6 +88,7 @@ mod tests {
             truncates: vec![proto::Truncate::default()],
             refusals: vec![proto::Refuse::default()],
             asked: 13,
+            needs_catch_up: true,
         };
         let pieces = pieces(message.clone());
         assert!(pieces.len() > 5, "long batches are pieces of their own");

@@ -100,6 +100,7 @@ fn the_last_high_watermark_reaches_followers_without_a_further_batch() {
                 until("the high watermark", || (knows(2) && knows(3)).then_some(())).await;
             }
         }
+        assert_eq!(cluster.opened(2, 1), 1, "a follower that keeps up opens no CatchUp");
     });
 }
 
@@ -131,6 +132,7 @@ fn a_late_follower_catches_up_from_the_disk_and_enters_the_isr() {
         until("a batch", || (producer.committed() > before).then_some(())).await;
         cluster.start(3).await;
         cluster.wait_for_isr(0, &[1, 2, 3]).await;
+        assert!(cluster.opened(3, 1) >= 2, "CatchUp has a connection of its own");
         let enough = producer.committed() + 5;
         until("more", || (producer.committed() >= enough).then_some(())).await;
         let all = producer.stop().await;
