@@ -28,10 +28,12 @@ mod remote_high_watermarks;
 mod replica;
 mod replicas;
 mod service;
+mod shards;
 mod shared;
 mod throttle;
 mod traffic;
 mod waiting;
+mod watchers;
 mod wire;
 
 pub use core::{
@@ -50,3 +52,4 @@ pub use replica::{
 pub use replicas::{ClusterView, Events, ReplicaCounts, Replicas};
 pub use traffic::{RecentTraffic, TopicTraffic, TrafficTotals};
 pub use waiting::Waiter;
+pub use watchers::{PartitionWatcher, Watchers};

@@ -11,6 +11,7 @@ mod credentials;
 mod describe_cluster;
 mod dormant;
 mod empty_batches;
+mod fetch_sessions;
 mod fetching;
 mod groups;
 mod internal_topics;

@@ -88,6 +88,7 @@ mod tests {
             truncates: vec![proto::Truncate::default()],
             refusals: vec![proto::Refuse::default()],
             asked: 13,
+            needs_catch_up: true,
             wakes: vec![proto::Wake::default()],
         };
         let pieces = pieces(message.clone());

@@ -63,7 +63,8 @@ pub(super) async fn open(
                 .map(Duration::from_millis),
             max_awake: config.settings.get(broker::MILLRACE_REPLICAS_AWAKE_MAX),
             ..ReplicaSettings::default()
-        },
+        }
+        .with_follower_reads(config.rack_aware_reads),
     };
     let replicas = Replicas::start(options, &events);
     // `ControllerClient` handles the directories that fail from now on.
@@ -71,7 +72,11 @@ pub(super) async fn open(
         return Err(StartError(why));
     }
     let broker = BrokerServices {
-        fetch_sessions: FetchSessionCache::new(config.limits.fetch_sessions, host.random.clone()),
+        fetch_sessions: FetchSessionCache::new(
+            config.limits.fetch_sessions,
+            host.random.clone(),
+            replicas.watchers().clone(),
+        ),
         producer_ids: ProducerIds::default(),
         coordinators: Coordinators::start(
             node.config(),

@@ -126,6 +126,9 @@ impl Reconciler {
             if allows_dormant && !keeps_all { comparison.of_awake() } else { comparison.of_all() };
         broker.replicas.update(view, changes.assigned, changes.removed);
         broker.replicas.wake_later(changes.to_wake);
+        if allows_dormant {
+            comparison.notify_watchers();
+        }
     }
 
     fn has_replica(&self, partition: Option<&Partition>) -> bool {

@@ -15,6 +15,10 @@ use super::broker_configs_changed;
 use super::placement::ImagePlacement;
 use crate::node::BrokerServices;
 
+/// Up to so many changed partitions are looked up among the watched ones. With more, it is the other
+/// way round.
+const FEW_CHANGES: usize = 10_000;
+
 /// The difference between two images, for one broker.
 pub(super) struct Comparison<'a> {
     pub(super) broker: &'a BrokerServices,
@@ -91,6 +95,18 @@ impl Comparison<'_> {
             let has_grown = after.isr.len() > before.isr.len();
             let counter = if has_grown { &metrics.isr_expands } else { &metrics.isr_shrinks };
             counter.fetch_add(change.partitions as u64, Relaxed);
+        }
+    }
+
+    /// Tells waiting fetches of the changed partitions. A dormant replica cannot do that itself.
+    pub(super) fn notify_watchers(&self) {
+        let watchers = self.broker.replicas.watchers();
+        let changed = self.delta.partitions.iter().map(|change| change.id);
+        let changed = Vec::from_iter(changed.take(FEW_CHANGES + 1));
+        if changed.len() <= FEW_CHANGES {
+            changed.into_iter().for_each(|id| watchers.moved(id));
+        } else {
+            watchers.moved_where(&|id| self.delta.partitions.get(id).is_some());
         }
     }
 
