@@ -2,24 +2,28 @@
 //!
 //! Everything before a recovery point is synced: batches, indexes of closed segments and leader
 //! epochs. So a truncation lowers the recovery point first. The files know logs by name. So a
-//! checkpoint holds one lock while it lists the logs, reads their offsets and writes them. It leaves
-//! the entries of a log alone while the writer truncates, restarts or moves it.
+//! checkpoint holds one lock while it reads the offsets of logs and writes them. It visits only logs
+//! that have changed, and leaves the entries of a log alone while the writer truncates, restarts or
+//! moves it.
 
+mod contents;
 pub(crate) mod epoch_files;
 
-use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, MutexGuard};
 
 use millrace_host::disk::OpenMode;
 use millrace_model::{Offset, PartitionId, Planted};
 
+use crate::agenda::{Duty, NEVER};
 use crate::directory::Directory;
 use crate::error::{IfExists, IoContext, StorageError};
 use crate::log::{Log, LogMode, LogState};
 use crate::names::{FileKind, LogName, PARTITION_METADATA};
 use crate::segment_files::SegmentFiles;
-use crate::text_files::{Checkpoints, LogCheckpoint, write_checkpoints};
+use crate::text_files::LogCheckpoint;
+pub(crate) use contents::CheckpointContents;
 
 /// The files that a checkpoint writes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -33,18 +37,14 @@ impl CheckpointKinds {
     pub(crate) const ALL: CheckpointKinds =
         CheckpointKinds { recovery_points: true, log_starts: true, high_watermarks: true };
 
-    /// Removes the offsets of a log from these files.
-    fn clear(self, entry: &mut LogCheckpoint) {
-        if self.recovery_points {
-            entry.recovery_point = None;
-            entry.cleaned = None;
-        }
-        if self.log_starts {
-            entry.log_start = None;
-        }
-        if self.high_watermarks {
-            entry.high_watermark = None;
-        }
+    /// The duties that a checkpoint of these files fulfills.
+    fn duties(self) -> Vec<Duty> {
+        let duties = [
+            (self.recovery_points, Duty::RecoveryPoint),
+            (self.log_starts, Duty::LogStart),
+            (self.high_watermarks, Duty::HighWatermark),
+        ];
+        duties.into_iter().filter_map(|(is_written, duty)| is_written.then_some(duty)).collect()
     }
 
     /// Sets the offsets of a log for these files.
@@ -52,6 +52,10 @@ impl CheckpointKinds {
         if self.recovery_points && epoch_files::is_current(log, state) {
             let unsynced = state.unsynced_closed_segments.first().copied();
             entry.recovery_point = Some(state.synced_end.min(unsynced.unwrap_or(state.synced_end)));
+        }
+        if self.recovery_points && entry.recovery_point != Some(state.log_end) {
+            // The sync that moves the recovery point does not list the log.
+            log.list(&[Duty::RecoveryPoint]);
         }
         if self.log_starts {
             // Unlike Kafka, we also write a log start that is the base of the first segment, because
@@ -61,7 +65,7 @@ impl CheckpointKinds {
         if self.high_watermarks {
             entry.high_watermark = Some(state.high_watermark_to_checkpoint());
             if state.bounded_high_watermark() > state.durable_end {
-                log.directory().mark_high_watermarks_changed();
+                log.list(&[Duty::HighWatermark]);
             }
         }
     }
@@ -76,22 +80,37 @@ fn is_settled(directory: &Directory, log: &Log, state: &LogState) -> bool {
     is_at_rest && std::ptr::eq(&*log.directory(), directory)
 }
 
+/// Locks the entries of a directory, and removes those of logs that have left it.
+pub(crate) fn lock(directory: &Directory) -> MutexGuard<'_, CheckpointContents> {
+    let mut contents = directory.checkpoints.lock();
+    let departed = std::mem::take(&mut *directory.departed.lock());
+    for name in departed.iter().filter(|name| !directory.holds(name)) {
+        contents.set(name, LogCheckpoint::default());
+    }
+    contents
+}
+
+/// Makes the entries durable.
+fn flush(directory: &Directory, contents: &mut CheckpointContents) -> Result<(), StorageError> {
+    contents.write(&directory.context.folder(&directory.path))
+}
+
 /// Changes the checkpoint of one log, which is named by topic and partition.
 fn change(
     directory: &Directory,
     name: LogName,
     change: impl FnOnce(&mut LogCheckpoint),
 ) -> Result<(), StorageError> {
-    let mut written = directory.checkpoints.lock();
-    let before = written.get(&name).copied().unwrap_or_default();
-    let mut log = before;
-    change(&mut log);
-    if log == before {
-        return Ok(());
-    }
-    let mut next = written.clone();
-    next.insert(name, log);
-    write_checkpoints(&directory.context.folder(&directory.path), &mut written, &next)
+    let mut contents = lock(directory);
+    let before = contents.get(&name);
+    let mut entry = before;
+    change(&mut entry);
+    contents.set(&name, entry);
+    flush(directory, &mut contents).inspect_err(|_| {
+        // The caller will not change the log.
+        contents.set(&name, before);
+        directory.mark_high_watermarks_changed();
+    })
 }
 
 /// Writes that a log is compacted up to `end`, unless it has changed since `generation`.
@@ -147,60 +166,73 @@ pub(crate) fn adopt(log: &Log, to: &Directory) -> Result<(), StorageError> {
     })
 }
 
-/// Removes the offsets of an earlier log with this name.
+/// Removes the offsets of an earlier log with this name, durably. The same write removes those of
+/// all other logs that have left.
 pub(crate) fn forget(directory: &Directory, name: &LogName) -> Result<(), StorageError> {
-    change(directory, name.clone(), |entry| *entry = LogCheckpoint::default())
+    let mut contents = lock(directory);
+    contents.set(name, LogCheckpoint::default());
+    if contents.is_stale(name) { flush(directory, &mut contents) } else { Ok(()) }
 }
 
-/// Writes checkpoints of all logs of a directory. `list` returns the logs that are in it now.
-pub(crate) fn write(
+/// Writes checkpoints of the logs of a directory that have changed.
+pub(crate) fn write(directory: &Directory, which: CheckpointKinds) -> Result<(), StorageError> {
+    let duties = which.duties();
+    let changed = duties.iter().flat_map(|duty| directory.take_due(*duty, NEVER));
+    let changed: BTreeMap<u64, Arc<Log>> = changed.map(|log| (log.number, log)).collect();
+    let logs: Vec<Arc<Log>> = changed.into_values().collect();
+    write_logs(directory, &logs, which).inspect_err(|_| {
+        logs.iter().for_each(|log| log.list(&duties));
+    })
+}
+
+/// Writes checkpoints with the current offsets of these logs. Other logs keep their entries.
+pub(crate) fn write_logs(
     directory: &Directory,
-    list: impl Fn() -> Vec<Arc<Log>>,
+    logs: &[Arc<Log>],
     which: CheckpointKinds,
 ) -> Result<(), StorageError> {
     if which == CheckpointKinds::default() || directory.is_offline() {
         return Ok(());
     }
-    let mut logs = list();
+    let mut old_list: Option<BTreeSet<LogName>> = None;
+    if Planted::CheckpointOfOldList.is_here() {
+        old_list = Some(directory.logs.lock().keys().cloned().collect());
+    }
     if which.recovery_points {
-        for log in &logs {
+        for log in logs {
             match sync_closed(log) {
                 // The segments that stay are synced by the next checkpoint.
-                Ok(()) | Err(StorageError::Replaced) => {}
-                Err(error) => return Err(error),
+                Err(StorageError::Replaced) => log.list(&[Duty::RecoveryPoint]),
+                synced => synced?,
             }
         }
     }
     if which.recovery_points || which.high_watermarks {
         // High watermarks are written more often than recovery points. After a crash the epoch
         // files must be recent, to find batches with a wrong epoch.
-        epoch_files::write(directory, &logs)?;
+        epoch_files::write(directory, logs)?;
     }
-    let mut written = directory.checkpoints.lock();
-    // A log that moves here is in `kept` until it is in the list, so `kept` is read first.
-    let mut present: BTreeSet<LogName> = directory.kept.lock().keys().cloned().collect();
-    let mut current_logs = list();
-    if Planted::CheckpointOfOldList.is_here() {
-        current_logs.clone_from(&logs);
-    }
-    logs = current_logs;
-    // A log that moves away is in `kept` from before it leaves the list.
-    present.extend(directory.kept.lock().keys().cloned());
-    let mut next = written.clone();
-    for log in &logs {
+    let mut contents = lock(directory);
+    for log in logs {
         let state = log.state();
         if is_settled(directory, log, &state) {
-            which.fill(next.entry(log.name()).or_default(), log, &state);
+            let name = log.name();
+            let mut entry = contents.get(&name);
+            which.fill(&mut entry, log, &state);
+            contents.set(&name, entry);
         }
-        present.insert(log.name());
     }
-    let gone = next.iter_mut().filter(|(name, _)| !present.contains(*name));
-    gone.for_each(|(_, entry)| which.clear(entry));
-    write_checkpoints(&directory.context.folder(&directory.path), &mut written, &next)?;
+    if let Some(old_list) = old_list {
+        let is_new = |log: &&Arc<Log>| !old_list.contains(&log.name());
+        for log in directory.open_logs().iter().filter(is_new) {
+            contents.set(&log.name(), LogCheckpoint::default());
+        }
+    }
+    flush(directory, &mut contents)?;
     if which.log_starts {
         // The lock is still held, so a restart of the log cannot come in between.
-        let moved = note_durable_starts(directory, &written, &logs);
-        drop(written);
+        let moved = note_durable_starts(directory, &contents, logs);
+        drop(contents);
         if !moved.is_empty() {
             directory.context.options.events.start_moved(&moved);
         }
@@ -211,12 +243,12 @@ pub(crate) fn write(
 /// Records which log starts are durable now. Returns the logs for which that is new.
 fn note_durable_starts(
     directory: &Directory,
-    written: &Checkpoints,
+    written: &CheckpointContents,
     logs: &[Arc<Log>],
 ) -> Vec<PartitionId> {
     let mut moved = Vec::new();
     for log in logs {
-        let Some(start) = written.get(&log.name()).and_then(|entry| entry.log_start) else {
+        let Some(start) = written.get(&log.name()).log_start else {
             continue;
         };
         let mut state = log.state();
@@ -226,6 +258,7 @@ fn note_durable_starts(
             // Old epochs are dropped only now. Until the new start is durable, a crash may bring
             // back their records.
             state.epochs.truncate_from_start(start);
+            log.list(&[Duty::HighWatermark, Duty::RecoveryPoint]);
             moved.push(log.id());
         }
     }

@@ -23,6 +23,7 @@ use millrace_model::{Offset, Timestamp};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use crate::agenda::Duty;
 use crate::checkpoints;
 use crate::error::StorageError;
 use crate::log::Log;
@@ -47,6 +48,10 @@ pub(crate) struct LogCleaner {
     uncleanable: Mutex<BTreeSet<u64>>,
     /// Logs that wait for a higher `max.decompressed.message.bytes`, with the size that they need.
     oversized: Mutex<BTreeMap<u64, usize>>,
+    /// The share of dirty bytes in each log that has any, as a search saw it last.
+    dirty_ratios: Mutex<BTreeMap<u64, f64>>,
+    /// Held during a search, which takes the due logs from the agenda and puts most of them back.
+    searching: Mutex<()>,
     running: Mutex<usize>,
     metrics: Mutex<CleanerMetrics>,
 }
@@ -82,6 +87,17 @@ impl LogCleaner {
     pub(crate) fn forget(&self, log: &Log) {
         self.uncleanable.lock().remove(&log.number);
         self.oversized.lock().remove(&log.number);
+        self.dirty_ratios.lock().remove(&log.number);
+    }
+
+    /// Whether compaction has to leave a log alone until it is changed.
+    fn skips(&self, log: &Log) -> bool {
+        let settings = log.settings();
+        let exceeds_limit = |size: &usize| *size > settings.max_decompressed_message_bytes;
+        !settings.compact
+            || log.damaged_from().is_some()
+            || self.uncleanable.lock().contains(&log.number)
+            || self.oversized.lock().get(&log.number).is_some_and(exceeds_limit)
     }
 
     pub(crate) fn set(&self, options: CleanerOptions) {
@@ -117,7 +133,7 @@ async fn run(store: Weak<StoreInner>, place: usize) {
         let worked = place < options.threads && clean_dirtiest(&inner, &options).await;
         // Old segments of compacted logs are deleted without waiting for the next retention check.
         let now = inner.context.trusted_now();
-        inner.blocking(move |store| store.retain(now, |log| log.settings().compact)).await;
+        inner.blocking(move |store| store.retain(Duty::CompactedRetention, now)).await;
         if worked {
             continue;
         }
@@ -142,6 +158,7 @@ async fn clean_dirtiest(inner: &Arc<StoreInner>, options: &Arc<CleanerOptions>) 
     let cleaned = clean(inner, options, &log, range, now).await;
     inner.cleaners.metrics.lock().last_duration = inner.context.host.clock.now() - began;
     inner.cleaners.in_progress.lock().remove(&log.number);
+    log.list(&[Duty::Compaction]);
     match cleaned {
         Ok(end) if end > range.first_dirty => return true,
         Ok(_) => inner.give_up(&log, "the keys of one batch exceed log.cleaner.dedupe.buffer.size"),
@@ -224,24 +241,29 @@ impl StoreInner {
     /// The log that needs compaction most. It is marked as in progress.
     fn claim_dirtiest(&self, now: Timestamp) -> Option<(Arc<Log>, Range)> {
         let mut dirtiest: Option<(Arc<Log>, Range)> = None;
-        let mut max_dirty_ratio = 0f64;
-        for log in self.all_logs() {
-            let settings = log.settings();
-            let exceeds_limit = |size: &usize| *size > settings.max_decompressed_message_bytes;
-            if !settings.compact
-                || log.damaged_from().is_some()
-                || self.cleaners.in_progress.lock().contains(&log.number)
-                || self.cleaners.uncleanable.lock().contains(&log.number)
-                || self.cleaners.oversized.lock().get(&log.number).is_some_and(exceeds_limit)
-            {
+        let _searching = self.cleaners.searching.lock();
+        let directories = self.working_directories();
+        let mut due: Vec<_> =
+            directories.flat_map(|directory| directory.take_due(Duty::Compaction, now)).collect();
+        due.sort_by_key(|log| log.id());
+        for log in due {
+            self.cleaners.dirty_ratios.lock().remove(&log.number);
+            if self.cleaners.skips(&log) || self.cleaners.in_progress.lock().contains(&log.number) {
                 continue;
             }
             let range = cleanable_range::of(&log, now);
-            if let Ok(Some(range)) = &range {
-                max_dirty_ratio = max_dirty_ratio.max(range.ratio);
+            match &range {
+                Ok(Some(range)) => {
+                    log.list_at(Duty::Compaction, range.changes_at);
+                    if range.ratio > 0.0 {
+                        self.cleaners.dirty_ratios.lock().insert(log.number, range.ratio);
+                    }
+                }
+                Ok(None) | Err(_) => log.list(&[Duty::Compaction]),
             }
             match range {
-                Ok(Some(range)) if range.is_due(settings.min_cleanable_ppm) => {
+                Ok(Some(range)) if range.is_due(log.settings().min_cleanable_ppm) => {
+                    log.list(&[Duty::Compaction]);
                     let is_dirtier = |(_, best): &(_, Range)| range.ratio > best.ratio;
                     if dirtiest.as_ref().is_none_or(is_dirtier) {
                         dirtiest = Some((log, range));
@@ -253,6 +275,8 @@ impl StoreInner {
                 Err(error) => self.give_up(&log, &error.to_string()),
             }
         }
+        let max_dirty_ratio =
+            self.cleaners.dirty_ratios.lock().values().copied().fold(0.0, f64::max);
         let mut metrics = self.cleaners.metrics.lock();
         metrics.searched_at = Some(self.context.host.clock.now());
         metrics.max_dirty_ratio = max_dirty_ratio;

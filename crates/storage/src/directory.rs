@@ -13,13 +13,16 @@ use millrace_model::{DirectoryId, PartitionId, Timestamp};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use crate::agenda::Agenda;
+use crate::checkpoints::{self, CheckpointContents};
 use crate::error::{IoContext, StorageError};
 use crate::files::Folder;
+use crate::log::Log;
 use crate::names::{self, LogName, SOUND};
 use crate::open_files::OpenFiles;
 use crate::settings::StoreOptions;
 use crate::sync_health::SyncHealth;
-use crate::text_files::{Checkpoints, LogCheckpoint};
+use crate::text_files::LogCheckpoint;
 use crate::trash::Trash;
 use crate::trusted_clock::TrustedClock;
 
@@ -130,7 +133,15 @@ pub(crate) struct Directory {
     /// Notified when queued bytes were written.
     pub(crate) room: Notify,
     /// The content of the checkpoint files; locked while they are written.
-    pub(crate) checkpoints: Mutex<Checkpoints>,
+    pub(crate) checkpoints: Mutex<CheckpointContents>,
+    /// The logs that are open here.
+    pub(crate) logs: Mutex<BTreeMap<LogName, Weak<Log>>>,
+    /// The number of logs that makers are about to make here.
+    pub(crate) reserved_logs: AtomicUsize,
+    /// Logs that may have left. The next checkpoint removes their entries if they have.
+    pub(crate) departed: Mutex<Vec<LogName>>,
+    /// The logs that periodic tasks must visit.
+    pub(crate) agenda: Agenda,
     /// Logs that have a folder here and are not open here. Checkpoints keep their entries.
     pub(crate) kept: Mutex<BTreeMap<LogName, Closed>>,
     /// Logs could not be opened for lack of space.
@@ -201,7 +212,47 @@ impl Directory {
 
     /// The entries of a log in the checkpoint files.
     pub(crate) fn checkpoint_of(&self, name: &LogName) -> LogCheckpoint {
-        self.checkpoints.lock().get(name).copied().unwrap_or_default()
+        checkpoints::lock(self).get(name)
+    }
+
+    /// Counts a log as open here.
+    pub(crate) fn admit(&self, log: &Log) {
+        self.logs.lock().insert(log.name(), log.weak());
+    }
+
+    /// A log is no longer open here.
+    pub(crate) fn release(&self, log: &Log) {
+        self.logs.lock().remove(&log.name());
+        self.agenda.remove(log);
+        self.note_departed(log.name());
+    }
+
+    /// A log that had a folder here and was not open has left, or is open now.
+    pub(crate) fn stop_keeping(&self, name: &LogName) {
+        self.kept.lock().remove(name);
+        self.note_departed(name.clone());
+    }
+
+    fn note_departed(&self, name: LogName) {
+        self.departed.lock().push(name);
+        self.mark_high_watermarks_changed();
+    }
+
+    /// Whether a log of this name needs entries in the checkpoint files.
+    pub(crate) fn holds(&self, name: &LogName) -> bool {
+        // A moving log is kept from before it leaves the open logs until it has entered them.
+        let kept = self.kept.lock();
+        kept.contains_key(name) || self.logs.lock().contains_key(name)
+    }
+
+    /// The logs that are open here, by name.
+    pub(crate) fn open_logs(&self) -> Vec<Arc<Log>> {
+        self.logs.lock().values().filter_map(Weak::upgrade).collect()
+    }
+
+    /// The number of logs here, with those that are being made.
+    pub(crate) fn log_count(&self) -> usize {
+        self.logs.lock().len() + self.reserved_logs.load(Ordering::Relaxed)
     }
 
     /// A new, unique path for the folder of a log that is out of use.

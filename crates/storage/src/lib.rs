@@ -33,6 +33,7 @@
 //! - A flipped bit in a file beside the batches loses no record: indexes, snapshots and checkpoints
 //!   are checked, and made anew if they are wrong.
 
+mod agenda;
 mod batch;
 mod checkpoints;
 mod cleaner;

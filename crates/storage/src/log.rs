@@ -12,7 +12,7 @@ mod state;
 mod transactions;
 
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, MutexGuard, Weak};
 
 use bytes::Bytes;
@@ -22,6 +22,7 @@ use millrace_model::{
 };
 use tokio::sync::oneshot;
 
+use crate::agenda::Duty;
 use crate::directory::{Directory, StoreContext};
 use crate::error::{ReadError, StorageError};
 use crate::files::Folder;
@@ -82,6 +83,8 @@ pub struct Log {
     txn_index_loading: tokio::sync::Mutex<()>,
     /// Whether the log is in [`StoreContext::changed_logs`].
     pub(crate) has_changed: AtomicBool,
+    /// The duties for which the log is listed as changed, a bit for each.
+    pub(crate) listed: AtomicU8,
     pub(crate) end_when_opened: Offset,
     me: Weak<Log>,
 }
@@ -124,6 +127,7 @@ impl Log {
             first_unstable,
             txn_index_loading: tokio::sync::Mutex::default(),
             has_changed: AtomicBool::new(false),
+            listed: AtomicU8::new(0),
             end_when_opened,
             me: me.clone(),
         })
@@ -133,9 +137,10 @@ impl Log {
         self.state.lock()
     }
 
-    /// Tells the metrics that segments, producers or damages have changed. The writer calls it for
-    /// appends, so that they do not wait for the list.
+    /// Tells the metrics and the periodic tasks that the log has changed. The writer calls it for
+    /// appends, so that they do not wait for the lists.
     pub(crate) fn note_change(&self) {
+        self.list(&Duty::ALL);
         if !self.has_changed.swap(true, Ordering::SeqCst) {
             self.context.changed_logs.lock().insert(self.id);
         }
@@ -182,6 +187,10 @@ impl Log {
         self.me.upgrade().expect("a log is only ever used through its Arc")
     }
 
+    pub(crate) fn weak(&self) -> Weak<Log> {
+        self.me.clone()
+    }
+
     pub(crate) fn submit(&self, job: Job) -> bool {
         self.place().writer.submit(job)
     }
@@ -225,6 +234,7 @@ impl Log {
     /// `durable_end` stays where it is: call [`Log::make_durable`].
     pub fn reconfigure(&self, settings: LogSettings) {
         self.state().settings = Arc::new(settings);
+        self.list(&Duty::ALL);
     }
 
     /// The newest leader epoch, `NONE` in a log that never had one.
@@ -267,6 +277,7 @@ impl Log {
         let log_end = state.log_end;
         if epoch > state.epochs.last() {
             state.epochs.assign(epoch, log_end);
+            self.list(&[Duty::HighWatermark, Duty::RecoveryPoint]);
         }
         if Planted::SoftStateKept.is_here() {
             return;
@@ -289,7 +300,7 @@ impl Log {
         state.high_watermark = offset;
         self.publish_unstable(&mut state);
         drop(state);
-        self.directory().mark_high_watermarks_changed();
+        self.list(&Duty::ALL);
     }
 
     /// The high watermark noted last, within the log's bounds.
@@ -307,7 +318,7 @@ impl Log {
     /// them, or no replica needs them from this log.
     pub fn accept_missing_records(&self) {
         self.state().missing_records_end = None;
-        self.directory().mark_high_watermarks_changed();
+        self.list(&[Duty::HighWatermark]);
     }
 
     /// Moves the log start forward, at most to the log end. Segments before it are deleted in the

@@ -129,6 +129,16 @@ impl ProducerState {
         self.batches().last().map_or(Sequence::NONE, |batch| batch.last_sequence)
     }
 
+    /// When the producer is forgotten; `None` while it has an open transaction.
+    fn expiry(&self, loaded_at: Timestamp, span: Duration) -> Option<Timestamp> {
+        self.transaction_start.is_none().then(|| match self.appended_at {
+            Some(at) => at.after(span),
+            None => {
+                loaded_at.after(span.min(PRODUCER_RETRY_SPAN)).max(self.last_timestamp.after(span))
+            }
+        })
+    }
+
     fn describe(&self, id: ProducerId) -> ProducerInfo {
         ProducerInfo {
             id,
@@ -341,14 +351,12 @@ impl ProducerStates {
     /// timestamp is known. So they stay until clients have given up sending their last batches
     /// again.
     pub(crate) fn expire(&mut self, now: Timestamp, span: Duration) {
-        let may_retry = self.loaded_at.after(span.min(PRODUCER_RETRY_SPAN)) > now;
-        let expired = |producer: &ProducerState| {
-            let idle = match producer.appended_at {
-                Some(at) => at.after(span) <= now,
-                None => !may_retry && producer.last_timestamp.after(span) <= now,
-            };
-            idle && producer.transaction_start.is_none()
-        };
-        self.by_id.retain(|_, producer| !expired(producer));
+        let loaded_at = self.loaded_at;
+        self.by_id.retain(|_, producer| producer.expiry(loaded_at, span).is_none_or(|at| at > now));
+    }
+
+    /// When [`ProducerStates::expire`] forgets the next producer.
+    pub(crate) fn next_expiry(&self, span: Duration) -> Option<Timestamp> {
+        self.by_id.values().filter_map(|producer| producer.expiry(self.loaded_at, span)).min()
     }
 }

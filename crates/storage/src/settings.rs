@@ -214,6 +214,9 @@ pub struct StoreOptions {
     /// `num.replica.alter.log.dirs.threads`: number of logs that are copied to other directories at
     /// once; `None` is the number of directories.
     pub max_concurrent_moves: Option<usize>,
+    /// `millrace.log.makers`: threads that make and open the folders of logs; `None` is the number
+    /// of directories.
+    pub makers: Option<usize>,
     /// Settings of a log found on disk, until [`crate::Log::reconfigure`] is called for it.
     pub default_settings: LogSettings,
     /// `producer.id.expiration.ms`: an idempotent producer is forgotten when it has not written for
@@ -256,6 +259,7 @@ impl StoreOptions {
             max_open_files: 4096,
             recovery_threads: 2,
             max_concurrent_moves: None,
+            makers: None,
             default_settings: LogSettings::default(),
             producer_expiration: Duration::from_secs(86_400),
             recovery_checkpoint_interval: Duration::from_secs(60),

@@ -2,6 +2,7 @@
 
 mod awaiting_space;
 mod maintenance;
+mod making;
 pub(crate) mod metrics;
 pub(crate) mod moving;
 mod open;
@@ -15,27 +16,24 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use millrace_host::disk::{OpenMode, Space};
-use millrace_host::{Host, Mutex, RwLock, Worker, log_grouped};
-use millrace_model::{BrokerEpoch, DirectoryId, Offset, PartitionId, TopicName};
+use millrace_host::disk::Space;
+use millrace_host::{Mutex, RwLock, Worker, log_grouped};
+use millrace_model::{BrokerEpoch, DirectoryId, PartitionId, TopicName};
 use tokio::sync::{Notify, oneshot};
 
+use crate::agenda::Duty;
 use crate::checkpoints::{self, CheckpointKinds, epoch_files};
 use crate::cleaner::{self, LogCleaner};
 use crate::directory::{Directory, DirectoryHealth, ScrubStats, StoreContext};
 use crate::error::{FailedLog, IoContext, StorageError};
-use crate::files::Folder;
-use crate::log::{Log, LogMode, LogState};
-use crate::names::{
-    self, CLEAN_SHUTDOWN, DELETED_DIRECTORY, FileKind, LogName, PARTITION_METADATA, STRAY_DIRECTORY,
-};
-use crate::segment::Segment;
-use crate::segment_files::SegmentFiles;
+use crate::log::{Log, LogMode};
+use crate::names::{self, CLEAN_SHUTDOWN, DELETED_DIRECTORY, LogName, STRAY_DIRECTORY};
 use crate::settings::{CleanerOptions, LogSettings, StoreOptions};
 use crate::text_files;
 use crate::trash;
 use crate::writer::{Job, Reply};
 use awaiting_space::LogsAwaitingSpace;
+use making::{CreateLog, Makers, Reservation};
 
 /// All logs of one broker; cheap to clone.
 #[derive(Clone)]
@@ -67,9 +65,7 @@ pub(crate) struct StoreInner {
     pub(crate) moves: moving::Moves,
     logs: RwLock<BTreeMap<PartitionId, Arc<Log>>>,
     ledger: Mutex<metrics::Ledger>,
-    /// Makes the directories of new logs, one after the other. Logs are made by the hundred, and
-    /// the file system is no faster with several threads.
-    maker: Worker<CreateLog>,
+    makers: Makers,
     pub(crate) closed: AtomicBool,
     /// `millrace.scrub.bytes.per.second`.
     scrub_rate: AtomicU64,
@@ -77,16 +73,6 @@ pub(crate) struct StoreInner {
     scrub_changed: Notify,
     /// Partition directories that could not be opened.
     unusable: Mutex<BTreeMap<LogName, FailedLog>>,
-}
-
-/// A log to make.
-struct CreateLog {
-    id: PartitionId,
-    topic: TopicName,
-    settings: LogSettings,
-    /// The directory in which the controller expects the log.
-    place: Option<DirectoryId>,
-    reply: Reply<Arc<Log>>,
 }
 
 /// The result of [`Store::open`].
@@ -162,7 +148,10 @@ impl Store {
 
     /// Changes `producer.id.expiration.ms`, from the next checkpoint on.
     pub fn set_producer_expiration(&self, span: Duration) {
-        *self.0.context.producer_expiration.lock() = span;
+        let before = std::mem::replace(&mut *self.0.context.producer_expiration.lock(), span);
+        if before != span {
+            self.logs().iter().for_each(|log| log.list(&[Duty::ProducerExpiry]));
+        }
     }
 
     /// What the scrub has read and found.
@@ -233,7 +222,9 @@ impl Store {
             return Ok(log);
         }
         let (reply, made) = oneshot::channel();
-        self.0.maker.submit(CreateLog { id, topic: topic.clone(), settings, place, reply });
+        let reserved = self.0.directory_for(place).ok().map(Reservation::of);
+        let job = CreateLog { id, topic: topic.clone(), settings, place, reserved, reply };
+        self.0.makers.of(topic, id.index).submit(job);
         made.await.unwrap_or_else(|_| Err(StorageError::closed()))
     }
 
@@ -280,9 +271,13 @@ impl Store {
             }
             return self.0.blocking(move |store| store.retire_awaiting_space(id, suffix)).await;
         };
-        log.state().mode = LogMode::Deleted;
+        {
+            // Under the lock, so that the log does not move in between.
+            let mut state = log.state();
+            state.mode = LogMode::Deleted;
+            log.directory().release(&log);
+        }
         self.forget_metrics(&log);
-        log.directory().mark_high_watermarks_changed();
         log.directory().check_online()?;
         let unique = self.0.context.host.random.uuid();
         let name = names::retired(log.topic(), id.index, unique, suffix);
@@ -306,7 +301,7 @@ impl Store {
         }
         let mut first_error = Ok(());
         for open in &self.0.directories {
-            let logs = self.0.logs_of(&open.directory);
+            let logs = open.directory.open_logs();
             let mut closed = open.ask(|reply| Job::Close(logs.clone(), reply)).await;
             if closed.is_ok() {
                 let directory = open.directory.clone();
@@ -356,113 +351,14 @@ impl StoreInner {
         all_closed
     }
 
-    /// The logs in one directory.
-    fn logs_of(&self, directory: &Arc<Directory>) -> Vec<Arc<Log>> {
-        let is_there = |log: &&Arc<Log>| Arc::ptr_eq(&log.directory(), directory);
-        self.logs.read().values().filter(is_there).cloned().collect()
-    }
-
-    /// The worker that makes logs.
-    fn maker(host: &Host, store: Weak<StoreInner>) -> Worker<CreateLog> {
-        host.essential_worker(&host.tasks, "log-maker", move |jobs: Vec<CreateLog>| {
-            // If the store is gone, the callers see that the reply channel is closed.
-            let Some(inner) = store.upgrade() else { return };
-            for job in jobs {
-                let made = inner.create(&job);
-                let _ = job.reply.send(made);
-            }
-        })
-    }
-
-    fn create(&self, job: &CreateLog) -> Result<Arc<Log>, StorageError> {
-        let id = job.id;
-        let topic = job.topic.clone();
-        if let Some(log) = self.logs.read().get(&id) {
-            return Ok(log.clone());
-        }
-        if self.closed.load(Ordering::SeqCst) {
-            return Err(StorageError::closed());
-        }
-        let name = names::partition(&topic, id.index);
-        let disk = self.context.host.disk.as_ref();
-        for open in self.working() {
-            let path = open.directory.path.join(&name);
-            if disk.exists(&path) {
-                return Err(open.directory.occupied(path, &(topic, id.index)));
-            }
-        }
-        let open = self.directory_for(job.place)?;
-        checkpoints::forget(&open.directory, &(topic.clone(), id.index))?;
-        let folder = Arc::new(self.context.folder(open.directory.path.join(&name)));
-        let state = self.make(&folder, job).inspect_err(|error| {
-            let _ = disk.remove_directory(&folder.path);
-            if let StorageError::Io { .. } = error {
-                // As in Kafka: a disk that fails here is not trusted with the other logs either.
-                open.directory.fail(error);
-            }
-        })?;
-        open.directory.mark_high_watermarks_changed();
-        open.directory.note_unsynced_log(&state.directory_unsynced);
-        let log = Log::new(id, topic, open.directory.clone(), open.writer.clone(), state);
-        let mut logs = self.logs.write();
-        if self.closed.load(Ordering::SeqCst) {
-            return Err(StorageError::closed());
-        }
-        logs.insert(id, log.clone());
-        drop(logs);
-        log.note_change();
-        Ok(log)
-    }
-
     /// The directories that have not failed.
     fn working(&self) -> impl Iterator<Item = &OpenDirectory> {
         self.directories.iter().filter(|open| !open.directory.is_offline())
     }
 
-    /// The directory for a new log that belongs in `place`.
-    fn directory_for(&self, place: Option<DirectoryId>) -> Result<&OpenDirectory, StorageError> {
-        let Some(place) = place else { return self.least_loaded_directory() };
-        if let Some(open) = self.working().find(|open| open.directory.id == place) {
-            return Ok(open);
-        }
-        let failed = self.directories.iter().map(|open| &open.directory);
-        let failed = failed.filter(|directory| directory.is_offline());
-        let failed = failed.map(|directory| &directory.path);
-        let failed: Vec<_> = failed.chain(self.lost.iter().map(|lost| &lost.path)).collect();
-        if failed.is_empty() {
-            // No directory has failed, so the disk of `place` was replaced.
-            return self.least_loaded_directory();
-        }
-        let why = format!("the log is in directory {place}, and {failed:?} have failed");
-        Err(StorageError::Offline(why))
-    }
-
-    /// The working directory with the fewest logs; one with free space if possible.
-    fn least_loaded_directory(&self) -> Result<&OpenDirectory, StorageError> {
-        let mut logs: BTreeMap<DirectoryId, usize> = BTreeMap::new();
-        if self.working().nth(1).is_some() {
-            for log in self.logs.read().values() {
-                *logs.entry(log.directory_id()).or_default() += 1;
-            }
-        }
-        let load = |open: &&OpenDirectory| (open.directory.is_full(), logs.get(&open.directory.id));
-        let least = self.working().min_by_key(load);
-        least.ok_or_else(|| StorageError::NoDirectory("all are offline".to_owned()))
-    }
-
-    /// Makes the files of a new log.
-    fn make(&self, folder: &Arc<Folder>, job: &CreateLog) -> Result<LogState, StorageError> {
-        folder.disk.create_directories(&folder.path).doing("making", &folder.path)?;
-        let identity = text_files::encode_partition_metadata(job.id.topic);
-        folder.open(PARTITION_METADATA, OpenMode::CreateNew)?.write_at(identity.into(), 0)?;
-        folder.open(&names::file(Offset::ZERO, FileKind::Log), OpenMode::CreateNew)?;
-        let settings = Arc::new(job.settings.clone());
-        let files = SegmentFiles::new(Offset::ZERO, folder.clone(), self.context.handles.clone());
-        let first = Segment::active(files, &settings, &self.context.host);
-        let mut state = LogState::new(settings, vec![first], Offset::ZERO, Offset::ZERO);
-        state.directory_unsynced.store(true, Ordering::Relaxed);
-        state.unsynced_dir_entries = true;
-        Ok(state)
+    /// The directories that have not failed, without their writers.
+    pub(crate) fn working_directories(&self) -> impl Iterator<Item = &Arc<Directory>> {
+        self.working().map(|open| &open.directory)
     }
 }
 
@@ -472,7 +368,7 @@ fn mark_closed(
     logs: &[Arc<Log>],
     epoch: BrokerEpoch,
 ) -> Result<(), StorageError> {
-    checkpoints::write(directory, || logs.to_vec(), CheckpointKinds::ALL)?;
+    checkpoints::write_logs(directory, logs, CheckpointKinds::ALL)?;
     // A log start that became durable has changed the epochs. The next start compares the two.
     epoch_files::write(directory, logs)?;
     if !directory.kept.lock().is_empty() {

@@ -44,8 +44,18 @@ pub(crate) type Checkpoints = BTreeMap<LogName, LogCheckpoint>;
 
 type Field = fn(&mut LogCheckpoint) -> &mut Option<Offset>;
 
+impl LogCheckpoint {
+    /// For each checkpoint file, whether the two entries differ in it.
+    pub(crate) fn differences(mut self, mut other: LogCheckpoint) -> [bool; CHECKPOINT_FILES] {
+        FILES.map(|(_, field)| field(&mut self) != field(&mut other))
+    }
+}
+
+/// The number of checkpoint files in a directory.
+pub(crate) const CHECKPOINT_FILES: usize = 4;
+
 /// Kafka's four files, and what each of them holds.
-const FILES: [(&str, Field); 4] = [
+const FILES: [(&str, Field); CHECKPOINT_FILES] = [
     (RECOVERY_POINTS, |log| &mut log.recovery_point),
     (LOG_STARTS, |log| &mut log.log_start),
     (HIGH_WATERMARKS, |log| &mut log.high_watermark),
@@ -74,27 +84,15 @@ pub(crate) fn read_checkpoints(folder: &Folder) -> Result<Checkpoints, StorageEr
     Ok(checkpoints)
 }
 
-/// Writes the files whose entries differ from `next`; `written` is what they hold.
-pub(crate) fn write_checkpoints(
+/// Replaces the checkpoint file with this number, durably.
+pub(crate) fn write_checkpoint(
     folder: &Folder,
-    written: &mut Checkpoints,
-    next: &Checkpoints,
+    file: usize,
+    entries: &Checkpoints,
 ) -> Result<(), StorageError> {
-    for (name, field) in FILES {
-        if entries_of(written, field).eq(entries_of(next, field)) {
-            continue;
-        }
-        let text = encode_offsets(entries_of(next, field));
-        replace(folder.disk.as_ref(), &folder.path.join(name), text)?;
-        for log in written.values_mut() {
-            *field(log) = None;
-        }
-        for (log, offset) in entries_of(next, field) {
-            *field(written.entry(log.clone()).or_default()) = Some(offset);
-        }
-    }
-    written.retain(|_, log| *log != LogCheckpoint::default());
-    Ok(())
+    let (name, field) = FILES[file];
+    let text = encode_offsets(entries_of(entries, field));
+    replace(folder.disk.as_ref(), &folder.path.join(name), text)
 }
 
 /// The entries of one file, by topic name and partition.

@@ -233,11 +233,10 @@ impl Writer {
         let mut state = log.state();
         if matches!(state.mode, LogMode::Changing | LogMode::Moving) {
             state.mode = LogMode::Open;
-            // Checkpoints have left the log out meanwhile.
-            let directory = log.directory();
-            directory.mark_high_watermarks_changed();
+            // The periodic tasks have left the log out meanwhile.
+            log.note_change();
             if state.log_start > state.durable_log_start {
-                directory.mark_log_starts_changed();
+                log.directory().mark_log_starts_changed();
             }
             log.remove_deleted_segments(&state);
         }

@@ -3,6 +3,7 @@
 
 use millrace_model::{Offset, Timestamp};
 
+use crate::agenda::NEVER;
 use crate::error::StorageError;
 use crate::log::{Log, LogMode, LogState};
 use crate::names::FileKind;
@@ -20,6 +21,8 @@ pub(crate) struct Range {
     pub(crate) ratio: f64,
     /// `max.compaction.lag.ms` demands compaction.
     pub(crate) overdue: bool,
+    /// When a compaction lag changes the range, if the log does not change before.
+    pub(crate) changes_at: Timestamp,
     /// The generation of the log that has this range.
     pub(crate) generation: u64,
 }
@@ -48,10 +51,13 @@ pub(crate) fn of(log: &Log, now: Timestamp) -> Result<Option<Range>, StorageErro
     let mut upper = state.first_undecided().min(complete_end);
     let settings = state.settings.clone();
     drop(state);
+    let mut changes_at = NEVER.get();
     if settings.min_compaction_lag_ms > 0 {
         let youngest = now.get().saturating_sub(settings.min_compaction_lag_ms);
         for segment in &dirty {
-            if log.newest_timestamp(segment)?.get() > youngest {
+            let newest = log.newest_timestamp(segment)?.get();
+            if newest > youngest {
+                changes_at = newest.saturating_add(settings.min_compaction_lag_ms);
                 upper = upper.min(segment.base());
                 break;
             }
@@ -63,6 +69,10 @@ pub(crate) fn of(log: &Log, now: Timestamp) -> Result<Option<Range>, StorageErro
         for segment in &dirty {
             let first = first_time(log, segment)?.get();
             overdue |= first > 0 && first < until;
+            if first > 0 && first >= until {
+                changes_at =
+                    changes_at.min(first.saturating_add(settings.max_compaction_lag_ms + 1));
+            }
         }
     }
     let state = log.state();
@@ -71,7 +81,14 @@ pub(crate) fn of(log: &Log, now: Timestamp) -> Result<Option<Range>, StorageErro
     }
     let upper = state.segments[state.floor(upper)].base.max(first_dirty);
     let ratio = state.dirty_ratio(first_dirty, upper);
-    Ok(Some(Range { first_dirty, upper, ratio, overdue, generation }))
+    Ok(Some(Range {
+        first_dirty,
+        upper,
+        ratio,
+        overdue,
+        changes_at: Timestamp(changes_at),
+        generation,
+    }))
 }
 
 impl LogState {

@@ -7,16 +7,18 @@ use millrace_host::log_grouped;
 use millrace_model::Timestamp;
 
 use super::{Log, LogMode, LogState};
+use crate::agenda::{Duty, NEVER};
 use crate::error::StorageError;
 use crate::names::FileKind;
 use crate::open_files::SegmentNumber;
 use crate::segment_view::SegmentView;
+use crate::settings::LogSettings;
 use crate::writer::Job;
 
 /// The result of a retention check.
 enum RetentionScan {
-    /// The segments before this place can be deleted.
-    Old(usize),
+    /// The segments before this place can be deleted, and more of them at this time.
+    Old(usize, Timestamp),
     /// The largest timestamp of this segment must be read first.
     Unknown(SegmentView),
 }
@@ -26,8 +28,8 @@ type ReadTimes = Vec<(SegmentNumber, Timestamp)>;
 
 impl Log {
     /// Deletes segments that are too old at `now`, or beyond the size limit; may wait for the disk.
-    /// Returns true if the log start moved.
-    pub(crate) fn retain(&self, now: Timestamp) -> Result<bool, StorageError> {
+    /// Returns true if the log start moved. Lists the log for the next time that `duty` is due.
+    pub(crate) fn retain(&self, duty: Duty, now: Timestamp) -> Result<bool, StorageError> {
         let mut times = ReadTimes::new();
         loop {
             let mut state = self.state();
@@ -36,12 +38,13 @@ impl Log {
             }
             let first = state.floor(state.log_start);
             match state.find_expired(&times, now) {
-                RetentionScan::Old(kept) if kept == first => {
+                RetentionScan::Old(kept, due) if kept == first => {
+                    self.list_at(duty, due);
                     // The files of removed segments may have come back after a crash.
                     self.remove_deleted_segments(&state);
                     return Ok(false);
                 }
-                RetentionScan::Old(kept) => {
+                RetentionScan::Old(kept, _) => {
                     self.delete_before(&mut state, kept);
                     let log_start = state.log_start;
                     drop(state);
@@ -104,12 +107,22 @@ impl Log {
     }
 }
 
+impl LogSettings {
+    /// When retention by time deletes a segment whose newest record has this timestamp.
+    pub(crate) fn expiry_of(&self, newest: Timestamp) -> Timestamp {
+        if !self.delete || self.retention_ms < 0 {
+            return NEVER;
+        }
+        Timestamp(newest.get().saturating_add(self.retention_ms).saturating_add(1))
+    }
+}
+
 impl LogState {
     /// Finds the first segment that must stay.
     fn find_expired(&self, times: &ReadTimes, now: Timestamp) -> RetentionScan {
         let mut kept = self.floor(self.log_start);
         if !self.settings.delete {
-            return RetentionScan::Old(kept);
+            return RetentionScan::Old(kept, NEVER);
         }
         let limit = self.settings.retention_bytes;
         let total: u64 = self.live_segments().iter().map(|segment| segment.size).sum();
@@ -122,8 +135,8 @@ impl LogState {
             kept += 1;
         }
         let kept_by_size = kept;
-        let span = self.settings.retention_ms;
-        while span >= 0 && self.is_deletable(kept) {
+        let mut due = NEVER;
+        while self.settings.retention_ms >= 0 && self.is_deletable(kept) {
             let segment = &self.segments[kept];
             let known = segment.max_timestamp.map(|(timestamp, _)| timestamp);
             let known = known.filter(|known| *known >= Timestamp(0) && !segment.hides_timestamps);
@@ -131,7 +144,9 @@ impl LogState {
             let Some(newest) = known.or_else(|| read.map(|(_, newest)| *newest)) else {
                 return RetentionScan::Unknown(self.view(kept));
             };
-            if now.get().saturating_sub(newest.get()) <= span {
+            let expiry = self.settings.expiry_of(newest);
+            if now < expiry {
+                due = expiry;
                 break;
             }
             kept += 1;
@@ -140,7 +155,7 @@ impl LogState {
         while kept > kept_by_size && self.damages.is_in(self.segments[kept - 1].base) {
             kept -= 1;
         }
-        RetentionScan::Old(kept)
+        RetentionScan::Old(kept, due)
     }
 
     /// Whether the segment exists and is committed completely. The active segment must not be

@@ -290,10 +290,13 @@ impl LogState {
         self.segments.push(Segment::new(files, now, jitter_ms));
     }
 
-    /// Forgets producers that have not written for `span` and have no open transaction.
-    pub(crate) fn expire_producers(&mut self, now: Timestamp, span: Duration) {
+    /// Forgets producers that have not written for `span` and have no open transaction. Returns
+    /// when there is more to forget, if the log does not change.
+    pub(crate) fn expire_producers(&mut self, now: Timestamp, span: Duration) -> Option<Timestamp> {
         self.producers.expire(now, span);
         self.admissions.expire(&self.producers, now);
+        let admissions = self.admissions.next_expiry(&self.producers);
+        admissions.into_iter().chain(self.producers.next_expiry(span)).min()
     }
 
     /// Moves the log start forward. Returns false if it did not move.

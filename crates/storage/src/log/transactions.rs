@@ -7,6 +7,7 @@ use millrace_protocol::batch::{BatchBuilder, BatchOptions, ControlType};
 
 use super::append::Content;
 use super::{Appended, Log, LogState};
+use crate::agenda::Duty;
 use crate::error::AppendError;
 use crate::producers::{Joined, Marker, ProducerInfo};
 
@@ -26,6 +27,7 @@ impl Log {
     pub fn join(&self, joined: Joined) -> Result<(), AppendError> {
         let now = self.context.host.clock.wall();
         let state = &mut *self.state();
+        self.list(&[Duty::ProducerExpiry]);
         state.admissions.admit(joined, &state.producers, now)
     }
 
@@ -42,6 +44,7 @@ impl Log {
         let now = self.context.host.clock.wall();
         let state = &mut *self.state();
         self.check_leader(state, epoch, Content::Markers)?;
+        self.list(&[Duty::ProducerExpiry]);
         let is_new = state.admissions.end(&marker, &state.producers)?;
         if is_new {
             let mut batch = BatchBuilder::new(BatchOptions {

@@ -199,6 +199,12 @@ impl Admissions {
                 || admission.joined_at.after(UNUSED_ADMISSION_SPAN) > now
         });
     }
+
+    /// When [`Admissions::expire`] forgets the next admission, if no producer is forgotten.
+    pub(crate) fn next_expiry(&self, producers: &ProducerStates) -> Option<Timestamp> {
+        let unused = self.0.iter().filter(|(id, _)| !producers.by_id.contains_key(id));
+        unused.map(|(_, admission)| admission.joined_at.after(UNUSED_ADMISSION_SPAN)).min()
+    }
 }
 
 impl ProducerStates {

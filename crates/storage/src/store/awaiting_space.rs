@@ -53,10 +53,9 @@ impl Directory {
 
     /// A log was opened or renamed and no longer waits.
     fn stop_awaiting_space(&self, named: &PartitionDirectory, unopened: &LogsAwaitingSpace) {
-        self.kept.lock().remove(&named.key);
+        self.stop_keeping(&named.key);
         let awaits = !unopened.logs.is_empty();
         self.has_logs_awaiting_space.store(awaits, Ordering::Relaxed);
-        self.mark_high_watermarks_changed();
     }
 }
 
@@ -91,8 +90,9 @@ impl StoreInner {
                 Err(error) if error.is_disk_failure() => return directory.fail(&error),
                 Err(error) => {
                     tracing::error!(path = %path.display(), %error, "cannot open a partition; its directory stays as it is until another replica has the data");
-                    directory.stop_awaiting_space(&waiting.named, &unopened);
                     directory.kept.lock().insert(waiting.named.key, Closed::Damaged);
+                    let awaits = !unopened.logs.is_empty();
+                    directory.has_logs_awaiting_space.store(awaits, Ordering::Relaxed);
                 }
             }
         }
@@ -128,11 +128,12 @@ impl StoreInner {
         let log = Log::new(id, topic, directory.clone(), open.writer.clone(), loaded.state);
         log.verify_suspects(&loaded.suspects);
         let mut logs = self.logs.write();
-        log.note_change();
         if let Some(other) = logs.get(&id) {
             let why = format!("the partition is in {} already", other.path().display());
             return Err(StorageError::corrupt(&log.path(), why));
         }
+        directory.admit(&log);
+        log.note_change();
         logs.insert(id, log);
         Ok(())
     }

@@ -10,9 +10,10 @@ use millrace_model::Timestamp;
 use tokio::time::Instant;
 
 use super::{OpenDirectory, StoreInner};
+use crate::agenda::{Duty, NEVER};
 use crate::checkpoints::{self, CheckpointKinds};
+use crate::directory::Directory;
 use crate::error::{IfExists, StorageError};
-use crate::log::Log;
 use crate::names::LOCK;
 use crate::space;
 use crate::trash;
@@ -124,7 +125,7 @@ async fn tick(inner: &Arc<StoreInner>, work: DueTasks, now: Instant) {
         }
     }
     if work.retention {
-        inner.blocking(move |store| store.retain(work.now, |_| true)).await;
+        inner.blocking(move |store| store.retain(Duty::Retention, work.now)).await;
     }
     let has_changes = |OpenDirectory { directory, .. }: &OpenDirectory| {
         let marks = directory.high_watermarks_changed.load(Ordering::Relaxed);
@@ -149,23 +150,43 @@ impl StoreInner {
         directory.report_health();
     }
 
-    /// Deletes old segments of the logs for which `which` is true.
-    pub(crate) fn retain(&self, now: Timestamp, which: impl Fn(&Log) -> bool) {
+    /// Deletes old segments of the logs that are due for one of the two duties of retention.
+    pub(crate) fn retain(&self, duty: Duty, now: Timestamp) {
         for open in self.working() {
             let mut moved = Vec::new();
-            for log in self.logs_of(&open.directory).iter().filter(|log| which(log)) {
+            for log in open.directory.take_due(duty, now) {
                 if self.closed.load(Ordering::SeqCst) {
                     return;
                 }
-                match log.retain(now).if_exists() {
+                if duty == Duty::CompactedRetention && !log.settings().compact {
+                    continue;
+                }
+                match log.retain(duty, now).if_exists() {
                     Ok(Some(true)) => moved.push(log.id()),
-                    // Nothing is old, or the log was deleted or truncated meanwhile.
-                    Ok(_) | Err(StorageError::Corrupt { .. } | StorageError::Replaced) => {}
+                    Ok(Some(false)) => {}
+                    // The log was deleted or truncated meanwhile, or is damaged.
+                    Ok(None) | Err(StorageError::Corrupt { .. } | StorageError::Replaced) => {
+                        log.list(&[duty]);
+                    }
                     Err(error) => open.directory.fail(error),
                 }
             }
             if !moved.is_empty() {
                 self.context.options.events.start_moved(&moved);
+            }
+        }
+    }
+
+    fn expire_producers(&self, directory: &Directory, now: Timestamp) {
+        let logs = directory.take_due(Duty::ProducerExpiry, now);
+        let expiration = *self.context.producer_expiration.lock();
+        for log in logs {
+            let mut state = log.state();
+            let before = state.producers.count();
+            let next = state.expire_producers(now, expiration);
+            log.list_at(Duty::ProducerExpiry, next.unwrap_or(NEVER));
+            if state.producers.count() != before {
+                log.note_change();
             }
         }
     }
@@ -178,20 +199,12 @@ impl StoreInner {
             which.high_watermarks = which.high_watermarks
                 && directory.high_watermarks_changed.swap(false, Ordering::Relaxed);
             if which.recovery_points {
-                let expiration = *self.context.producer_expiration.lock();
-                for log in self.logs_of(directory) {
-                    let mut state = log.state();
-                    let before = state.producers.count();
-                    state.expire_producers(work.now, expiration);
-                    if state.producers.count() != before {
-                        log.note_change();
-                    }
-                }
+                self.expire_producers(directory, work.now);
             }
             if self.closed.load(Ordering::SeqCst) {
                 return;
             }
-            match checkpoints::write(directory, || self.logs_of(directory), which) {
+            match checkpoints::write(directory, which) {
                 Ok(()) => continue,
                 Err(StorageError::NoSpace) => {
                     let directory = directory.path.display();

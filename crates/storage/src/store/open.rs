@@ -11,9 +11,12 @@ use millrace_host::{Mutex, RwLock};
 use millrace_model::{BrokerEpoch, DirectoryId, PartitionId};
 use tokio::sync::Notify;
 
+use super::making::Makers;
 use super::moving::Moves;
 use super::recovery::{self, RecoveredLogs};
 use super::{DirectoryState, OpenDirectory, RecoveryReport, Store, StoreInner, maintenance, scrub};
+use crate::agenda::Agenda;
+use crate::checkpoints::CheckpointContents;
 use crate::cleaner::{self, LogCleaner};
 use crate::directory::{Closed, Directory, DirectoryHealth, StoreContext};
 use crate::error::{FailedLog, IoContext, StorageError};
@@ -77,7 +80,16 @@ pub(super) async fn store(options: StoreOptions) -> Result<(Store, RecoveryRepor
         return Err(StorageError::NoDirectory(why.join("; ")));
     }
     report.logs = logs.len();
-    logs.values().for_each(|log| log.note_change());
+    for log in logs.values() {
+        log.directory().admit(log);
+        log.note_change();
+    }
+    for OpenDirectory { directory, .. } in &directories {
+        // Only now can a checkpoint tell which entries have no log.
+        let names = directory.checkpoints.lock().names().cloned().collect();
+        *directory.departed.lock() = names;
+    }
+    let makers = options.makers.unwrap_or(options.directories.len());
     // As in Kafka, all directories must have the same epoch.
     let one = clean.iter().all(|epoch| *epoch == clean[0]) && report.offline.is_empty();
     report.clean_shutdown = clean[0].filter(|_| one);
@@ -85,7 +97,7 @@ pub(super) async fn store(options: StoreOptions) -> Result<(Store, RecoveryRepor
     let moves = Moves::new(at_a_time, context.host.clock.now());
     let inner = Arc::new_cyclic(|inner| StoreInner {
         cleaners: LogCleaner::new(options.cleaner),
-        maker: StoreInner::maker(&context.host, inner.clone()),
+        makers: Makers::start(&context.host, makers, inner),
         scrub_rate: AtomicU64::new(options.scrub_bytes_per_second),
         scrub_changed: Notify::new(),
         unusable: Mutex::new(report.failed.iter().filter_map(unusable).collect()),
@@ -254,7 +266,11 @@ fn lock_directory(
         free_bytes: AtomicU64::new(u64::MAX),
         queued_bytes: AtomicUsize::new(0),
         room: Notify::new(),
-        checkpoints: Mutex::new(checkpoints),
+        checkpoints: Mutex::new(CheckpointContents::of(checkpoints)),
+        logs: Mutex::default(),
+        reserved_logs: AtomicUsize::new(0),
+        departed: Mutex::default(),
+        agenda: Agenda::default(),
         kept: Mutex::default(),
         has_logs_awaiting_space: AtomicBool::new(false),
         unsynced_logs: Mutex::default(),

@@ -40,7 +40,7 @@ impl StoreInner {
             let aside = open.directory.retired_path(key, STRAY_DIRECTORY);
             let aside = open.directory.rename(&path, aside)?;
             tracing::warn!(path = %aside.display(), "renamed a partition directory that could not be opened; it can be deleted when the partition is in sync");
-            open.directory.kept.lock().remove(key);
+            open.directory.stop_keeping(key);
         }
         self.unusable.lock().remove(key);
         Ok(())

@@ -184,7 +184,7 @@ impl DirectoryScrub {
 
     /// Lists the logs from the position on.
     fn list_logs(&mut self, inner: &StoreInner) {
-        let logs = inner.logs_of(self.directory(inner));
+        let logs = self.directory(inner).open_logs();
         self.left = logs.iter().map(|log| (log.name(), Arc::downgrade(log))).collect();
         self.left.retain(|(key, _)| self.position.at.as_ref().is_none_or(|(from, _)| key >= from));
         self.left.sort_by(|(a, _), (b, _)| b.cmp(a));

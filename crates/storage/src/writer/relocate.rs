@@ -18,7 +18,7 @@ use crate::checkpoints;
 use crate::directory::{Closed, Directory};
 use crate::error::StorageError;
 use crate::file_copy::LogCopy;
-use crate::log::{Log, LogLocation};
+use crate::log::{Log, LogLocation, LogMode};
 use crate::names::{self, DELETED_DIRECTORY, LEADER_EPOCHS};
 use crate::segment_files::SegmentFiles;
 use crate::text_files;
@@ -54,8 +54,7 @@ impl Writer {
             }
             let done = self.relocate_now(wanted);
             for directory in &directories {
-                directory.kept.lock().remove(&name);
-                directory.mark_high_watermarks_changed();
+                directory.stop_keeping(&name);
             }
             done
         });
@@ -120,7 +119,13 @@ impl Writer {
         if Planted::MoveForgetsEpoch.is_here() {
             place.written_epoch_changes.store(state.epochs.changes(), Ordering::SeqCst);
         }
+        // A log that was deleted meanwhile has left its directory already.
+        if state.mode != LogMode::Deleted {
+            place.directory.admit(log);
+            self.directory.release(log);
+        }
         log.set_place(place);
+        log.listed.store(0, Ordering::SeqCst);
         drop(state);
 
         self.unremoved.remove(&log.number);

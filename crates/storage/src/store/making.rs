@@ -1,0 +1,178 @@
+//! The makers: threads that make the folders of new logs.
+//!
+//! The name of a log chooses its maker. So all jobs for one folder name run in their order.
+
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+
+use millrace_host::disk::OpenMode;
+use millrace_host::{Host, Worker};
+use millrace_model::{DirectoryId, Offset, PartitionId, TopicName};
+
+use super::{OpenDirectory, StoreInner};
+use crate::checkpoints;
+use crate::directory::Directory;
+use crate::error::{IoContext, StorageError};
+use crate::files::Folder;
+use crate::log::{Log, LogState};
+use crate::names::{self, FileKind, PARTITION_METADATA};
+use crate::segment::Segment;
+use crate::segment_files::SegmentFiles;
+use crate::settings::LogSettings;
+use crate::text_files;
+use crate::writer::Reply;
+
+/// Most makers of a store. More threads only wait for each other in the file system.
+const MAX_MAKERS: usize = 64;
+
+pub(super) struct Makers(Vec<Worker<CreateLog>>);
+
+/// A log to make.
+pub(super) struct CreateLog {
+    pub(super) id: PartitionId,
+    pub(super) topic: TopicName,
+    pub(super) settings: LogSettings,
+    /// The directory in which the controller expects the log.
+    pub(super) place: Option<DirectoryId>,
+    /// The directory that was chosen when the job was submitted.
+    pub(super) reserved: Option<Reservation>,
+    pub(super) reply: Reply<Arc<Log>>,
+}
+
+/// Counts a log for its directory until it is made, so that concurrent makers spread logs evenly.
+pub(super) struct Reservation(Arc<Directory>);
+
+impl Reservation {
+    pub(super) fn of(open: &OpenDirectory) -> Reservation {
+        open.directory.reserved_logs.fetch_add(1, Ordering::Relaxed);
+        Reservation(open.directory.clone())
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        self.0.reserved_logs.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+impl Makers {
+    pub(super) fn start(host: &Host, count: usize, store: &Weak<StoreInner>) -> Makers {
+        let start = |_| {
+            let store = store.clone();
+            host.essential_worker(&host.tasks, "log-maker", move |jobs| {
+                // If the store is gone, the callers see that the reply channel is closed.
+                if let Some(inner) = store.upgrade() {
+                    inner.make_all(jobs);
+                }
+            })
+        };
+        Makers((0..count.clamp(1, MAX_MAKERS)).map(start).collect())
+    }
+
+    /// The maker of the folder with this name.
+    pub(super) fn of(&self, topic: &TopicName, index: i32) -> &Worker<CreateLog> {
+        let hash = crc32c::crc32c(topic.as_str().as_bytes()).wrapping_add(index.cast_unsigned());
+        &self.0[hash as usize % self.0.len()]
+    }
+}
+
+impl StoreInner {
+    fn make_all(&self, jobs: Vec<CreateLog>) {
+        for job in jobs {
+            let made = self.create(&job);
+            drop(job.reserved);
+            let _ = job.reply.send(made);
+        }
+    }
+
+    fn create(&self, job: &CreateLog) -> Result<Arc<Log>, StorageError> {
+        let id = job.id;
+        let topic = job.topic.clone();
+        if let Some(log) = self.logs.read().get(&id) {
+            return Ok(log.clone());
+        }
+        if self.closed.load(Ordering::SeqCst) {
+            return Err(StorageError::closed());
+        }
+        let name = names::partition(&topic, id.index);
+        let disk = self.context.host.disk.as_ref();
+        for open in self.working() {
+            let path = open.directory.path.join(&name);
+            if disk.exists(&path) {
+                return Err(open.directory.occupied(path, &(topic, id.index)));
+            }
+        }
+        let open =
+            self.reserved_directory(job).map_or_else(|| self.directory_for(job.place), Ok)?;
+        checkpoints::forget(&open.directory, &(topic.clone(), id.index))?;
+        let folder = Arc::new(self.context.folder(open.directory.path.join(&name)));
+        let state = self.make(&folder, job).inspect_err(|error| {
+            let _ = disk.remove_directory(&folder.path);
+            if let StorageError::Io { .. } = error {
+                // As in Kafka: a disk that fails here is not trusted with the other logs either.
+                open.directory.fail(error);
+            }
+        })?;
+        open.directory.note_unsynced_log(&state.directory_unsynced);
+        let log = Log::new(id, topic, open.directory.clone(), open.writer.clone(), state);
+        let mut logs = self.logs.write();
+        if self.closed.load(Ordering::SeqCst) {
+            return Err(StorageError::closed());
+        }
+        open.directory.admit(&log);
+        logs.insert(id, log.clone());
+        drop(logs);
+        log.note_change();
+        Ok(log)
+    }
+
+    /// The directory that was chosen for a log, if the choice still holds.
+    fn reserved_directory(&self, job: &CreateLog) -> Option<&OpenDirectory> {
+        let Reservation(reserved) = job.reserved.as_ref()?;
+        let open = self.working().find(|open| Arc::ptr_eq(&open.directory, reserved))?;
+        (job.place.is_none() && !reserved.is_full()).then_some(open)
+    }
+
+    /// The directory for a new log that belongs in `place`.
+    pub(super) fn directory_for(
+        &self,
+        place: Option<DirectoryId>,
+    ) -> Result<&OpenDirectory, StorageError> {
+        let Some(place) = place else { return self.least_loaded_directory() };
+        if let Some(open) = self.working().find(|open| open.directory.id == place) {
+            return Ok(open);
+        }
+        let failed = self.directories.iter().map(|open| &open.directory);
+        let failed = failed.filter(|directory| directory.is_offline());
+        let failed = failed.map(|directory| &directory.path);
+        let failed: Vec<_> = failed.chain(self.lost.iter().map(|lost| &lost.path)).collect();
+        if failed.is_empty() {
+            // No directory has failed, so the disk of `place` was replaced.
+            return self.least_loaded_directory();
+        }
+        let why = format!("the log is in directory {place}, and {failed:?} have failed");
+        Err(StorageError::Offline(why))
+    }
+
+    /// The working directory with the fewest logs; one with free space if possible.
+    fn least_loaded_directory(&self) -> Result<&OpenDirectory, StorageError> {
+        let load = |open: &&OpenDirectory| (open.directory.is_full(), open.directory.log_count());
+        let least = self.working().min_by_key(load);
+        least.ok_or_else(|| StorageError::NoDirectory("all are offline".to_owned()))
+    }
+
+    /// Makes the files of a new log.
+    fn make(&self, folder: &Arc<Folder>, job: &CreateLog) -> Result<LogState, StorageError> {
+        folder.disk.create_directories(&folder.path).doing("making", &folder.path)?;
+        let identity = text_files::encode_partition_metadata(job.id.topic);
+        folder.open(PARTITION_METADATA, OpenMode::CreateNew)?.write_at(identity.into(), 0)?;
+        folder.open(&names::file(Offset::ZERO, FileKind::Log), OpenMode::CreateNew)?;
+        let settings = Arc::new(job.settings.clone());
+        let files = SegmentFiles::new(Offset::ZERO, folder.clone(), self.context.handles.clone());
+        let first = Segment::active(files, &settings, &self.context.host);
+        let mut state = LogState::new(settings, vec![first], Offset::ZERO, Offset::ZERO);
+        state.directory_unsynced.store(true, Ordering::Relaxed);
+        state.unsynced_dir_entries = true;
+        Ok(state)
+    }
+}
