@@ -1,6 +1,6 @@
 //! Bugs that tests plant, one at a time, to show that they would find them: the simulation of the
-//! whole cluster, and the model check of replication. Only tests turn the feature `planted` on.
-//! Without it, [`Planted::is_here`] is a constant and the bugs are not compiled.
+//! whole cluster, the model check of replication, and the power cuts of storage. Only tests turn the
+//! feature `planted` on. Without it, [`Planted::is_here`] is a constant and the bugs are not compiled.
 
 #[cfg(feature = "planted")]
 use std::cell::Cell;
@@ -144,6 +144,12 @@ planted! {
         MarkerCleanedEarly,
     }
     model_check_only {
+        /// A woken log takes appends before the replica table durably says that it is awake.
+        AckBeforeAwake,
+        /// A log gets its row in the replica table before its files are synced.
+        AsleepBeforeSync,
+        /// A new log is made while the replica table still has the row of a deleted log of that name.
+        RowOutlivesLog,
         /// The high watermark moves while the ISR is smaller than `min.insync.replicas`.
         CommitsBelowMinIsr,
         /// A leader stops waiting for a new ISR member when the request to add it is refused.

@@ -95,7 +95,7 @@ impl Directory {
             // Cleared first, so that a change during the visit lists the log again.
             log.listed.fetch_and(!duty.bit(), Ordering::SeqCst);
             let state = log.state();
-            if state.mode == LogMode::Deleted {
+            if matches!(state.mode, LogMode::Deleted | LogMode::Dormant) {
                 return false;
             }
             let is_here = std::ptr::eq(&*log.directory(), self);

@@ -80,19 +80,29 @@ fn is_settled(directory: &Directory, log: &Log, state: &LogState) -> bool {
     is_at_rest && std::ptr::eq(&*log.directory(), directory)
 }
 
-/// Locks the entries of a directory, and removes those of logs that have left it.
+/// Locks the entries of a directory, adds those of logs that have woken, and removes those of logs
+/// that have left it.
 pub(crate) fn lock(directory: &Directory) -> MutexGuard<'_, CheckpointContents> {
     let mut contents = directory.checkpoints.lock();
     let departed = std::mem::take(&mut *directory.departed.lock());
+    let woken = directory.table.lock().take_woken();
+    for (id, name, entry) in woken {
+        contents.set(&name, entry);
+        contents.woken.push(id);
+    }
     for name in departed.iter().filter(|name| !directory.holds(name)) {
         contents.set(name, LogCheckpoint::default());
     }
     contents
 }
 
-/// Makes the entries durable.
+/// Makes the entries durable. No woken log has a row afterwards, so its offsets can be lowered.
 fn flush(directory: &Directory, contents: &mut CheckpointContents) -> Result<(), StorageError> {
-    contents.write(&directory.context.folder(&directory.path))
+    // A log that has fallen asleep loses its entries only when its row is durable.
+    directory.flush_table()?;
+    contents.write(&directory.context.folder(&directory.path))?;
+    directory.table.lock().settle(std::mem::take(&mut contents.woken));
+    directory.flush_table()
 }
 
 /// Changes the checkpoint of one log, which is named by topic and partition.
@@ -155,6 +165,11 @@ pub(crate) fn restart_at(log: &Log, at: Offset, base: Offset) -> Result<(), Stor
 /// Writes the offsets of a log into the files of its new directory, before it moves there.
 pub(crate) fn adopt(log: &Log, to: &Directory) -> Result<(), StorageError> {
     let cleaned = log.directory().checkpoint_of(&log.name()).cleaned;
+    let from = log.directory();
+    if from.table.lock().get(log.id()).is_some() {
+        // A row that stays behind only makes the next start look for the log in all directories.
+        let _ = flush(&from, &mut lock(&from));
+    }
     change(to, log.name(), |entry| {
         let state = log.state();
         *entry = LogCheckpoint {
@@ -166,12 +181,19 @@ pub(crate) fn adopt(log: &Log, to: &Directory) -> Result<(), StorageError> {
     })
 }
 
-/// Removes the offsets of an earlier log with this name, durably. The same write removes those of
-/// all other logs that have left.
+/// Removes the offsets and the row of an earlier log with this name, durably. The same write removes
+/// those of all other logs that have left.
 pub(crate) fn forget(directory: &Directory, name: &LogName) -> Result<(), StorageError> {
     let mut contents = lock(directory);
     contents.set(name, LogCheckpoint::default());
-    if contents.is_stale(name) { flush(directory, &mut contents) } else { Ok(()) }
+    if contents.is_stale(name) {
+        return flush(directory, &mut contents);
+    }
+    if Planted::RowOutlivesLog.is_here() {
+        return Ok(());
+    }
+    // A start would take the new folder for the dormant log of the old row, and not open it.
+    directory.flush_table()
 }
 
 /// Writes checkpoints of the logs of a directory that have changed.

@@ -23,7 +23,7 @@ use millrace_model::{Offset, Timestamp};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::agenda::Duty;
+use crate::agenda::{Duty, NEVER};
 use crate::checkpoints;
 use crate::error::StorageError;
 use crate::log::Log;
@@ -43,7 +43,7 @@ pub(crate) struct LogCleaner {
     changed: Notify,
     throttle: Throttle,
     /// Numbers of the logs that are being compacted.
-    in_progress: Mutex<BTreeSet<u64>>,
+    pub(crate) in_progress: Mutex<BTreeSet<u64>>,
     /// Numbers of the logs that could not be compacted, until the store is opened again.
     uncleanable: Mutex<BTreeSet<u64>>,
     /// Logs that wait for a higher `max.decompressed.message.bytes`, with the size that they need.
@@ -88,6 +88,28 @@ impl LogCleaner {
         self.uncleanable.lock().remove(&log.number);
         self.oversized.lock().remove(&log.number);
         self.dirty_ratios.lock().remove(&log.number);
+    }
+
+    /// When a log that does not change needs compaction; may wait for the disk.
+    ///
+    /// # Errors
+    /// [`StorageError::Busy`] if the cleaner will compact it now.
+    pub(crate) fn next_due(&self, log: &Log, now: Timestamp) -> Result<Timestamp, StorageError> {
+        let settings = log.settings();
+        if !settings.compact {
+            return Ok(NEVER);
+        }
+        let range = cleanable_range::of(log, now)?.ok_or(StorageError::Busy)?;
+        if !range.is_due(settings.min_cleanable_ppm) {
+            return Ok(range.changes_at);
+        }
+        // Without a cleaner the row stays due, for a later run that has one.
+        if self.is_enabled() { Err(StorageError::Busy) } else { Ok(now) }
+    }
+
+    /// Whether the cleaner runs.
+    fn is_enabled(&self) -> bool {
+        self.options.lock().enabled
     }
 
     /// Whether compaction has to leave a log alone until it is changed.
@@ -137,6 +159,7 @@ async fn run(store: Weak<StoreInner>, place: usize) {
         if worked {
             continue;
         }
+        inner.blocking(move |store| store.ask_to_wake(true, now)).await;
         let cleaners = inner.cleaners.clone();
         drop(inner);
         tokio::select! {

@@ -22,6 +22,8 @@ use crate::names::{self, LogName, SOUND};
 use crate::open_files::OpenFiles;
 use crate::settings::StoreOptions;
 use crate::sync_health::SyncHealth;
+use crate::table::Table;
+use crate::table::file::TableFile;
 use crate::text_files::LogCheckpoint;
 use crate::trash::Trash;
 use crate::trusted_clock::TrustedClock;
@@ -134,6 +136,11 @@ pub(crate) struct Directory {
     pub(crate) room: Notify,
     /// The content of the checkpoint files; locked while they are written.
     pub(crate) checkpoints: Mutex<CheckpointContents>,
+    /// The rows of the dormant logs.
+    pub(crate) table: Mutex<Table>,
+    pub(crate) table_file: Mutex<TableFile>,
+    /// Changes of the table found no space. A log may be awake and not durably marked so.
+    pub(crate) table_lags: AtomicBool,
     /// The logs that are open here.
     pub(crate) logs: Mutex<BTreeMap<LogName, Weak<Log>>>,
     /// The number of logs that makers are about to make here.
@@ -170,7 +177,7 @@ impl Directory {
     /// Whether space is too short for the appends of a log; see [`crate::LogSettings::uses_reserve`].
     pub(crate) fn refuses_appends(&self, uses_reserve: bool) -> bool {
         let low = if uses_reserve { &self.very_low } else { &self.low };
-        let flags = [&self.full, low, &self.has_logs_awaiting_space];
+        let flags = [&self.full, low, &self.has_logs_awaiting_space, &self.table_lags];
         flags.iter().any(|flag| flag.load(Ordering::Relaxed))
     }
 
@@ -250,9 +257,10 @@ impl Directory {
         self.logs.lock().values().filter_map(Weak::upgrade).collect()
     }
 
-    /// The number of logs here, with those that are being made.
+    /// The number of logs here, with those that are dormant or being made.
     pub(crate) fn log_count(&self) -> usize {
-        self.logs.lock().len() + self.reserved_logs.load(Ordering::Relaxed)
+        let dormant = self.table.lock().sums().logs;
+        self.logs.lock().len() + dormant + self.reserved_logs.load(Ordering::Relaxed)
     }
 
     /// A new, unique path for the folder of a log that is out of use.
@@ -268,6 +276,13 @@ impl Directory {
     /// Takes the directory offline if `result` is an error.
     pub(crate) fn fail_on_error(&self, result: Result<(), StorageError>) {
         result.unwrap_or_else(|error| self.fail(error));
+    }
+
+    /// Takes the directory offline if `error` comes from its disk.
+    pub(crate) fn fail_if_broken(&self, error: &StorageError) {
+        if matches!(error, StorageError::Io { .. }) {
+            self.fail(error);
+        }
     }
 
     pub(crate) fn health(&self) -> DirectoryHealth {

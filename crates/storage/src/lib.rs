@@ -10,6 +10,9 @@
 //! writes what all its logs have queued, makes it durable in one group commit and calls
 //! [`StoreEvents`]. So memory decides the layout of a segment, and the writer only carries it out.
 //!
+//! An idle log can sleep: it is then only a row in the replica table of its directory, and a start
+//! does not open it. See [`Store::prepare_sleep`] and [`Store::presence`].
+//!
 //! The writer owns the files of a log; `OWNERSHIP.md` has the rules for all other threads.
 //!
 //! **Invariants**
@@ -60,6 +63,7 @@ mod settings;
 mod space;
 mod store;
 mod sync_health;
+mod table;
 mod tail;
 mod text_files;
 mod trash;
@@ -79,7 +83,9 @@ pub use settings::{
     CleanerOptions, LogDirectory, LogSettings, StoreEvents, StoreOptions, TimestampType,
     TopicCompression,
 };
+pub use store::dormant::{DormantLog, Presence};
 pub use store::metrics::{DirectoryMetrics, LogSize, StoreMetrics};
 pub use store::moving::{FutureLog, MoveRefusal};
+pub use store::sleep::SleepRefusal;
 pub use store::{DirectoryState, RecoveryReport, Store};
 pub use txn_index::AbortedTransaction;

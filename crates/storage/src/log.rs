@@ -35,7 +35,7 @@ use crate::writer::{Job, Reply, Restart};
 
 pub(crate) use disk_read::{DiskRead, SegmentSearch};
 pub use lookup::TimestampLookup;
-pub(crate) use state::{LogMode, LogState, PendingWork, PendingWrite, ReadHint, Waiter};
+pub(crate) use state::{IdleMark, LogMode, LogState, PendingWork, PendingWrite, ReadHint, Waiter};
 
 /// Bytes that may wait to be written in one directory before [`Log::wait_for_queue_capacity`] holds
 /// up callers: about a second of a disk's work, and far less than a broker's memory.
@@ -353,6 +353,7 @@ impl Log {
         match state.mode {
             LogMode::Deleted => return Err(ReadError::Deleted),
             LogMode::Closed => return Err(ReadError::Offline),
+            LogMode::Dormant => return Err(ReadError::Changed),
             LogMode::Open | LogMode::Changing | LogMode::Moving => {}
         }
         if from < state.log_start || from > state.log_end {
@@ -468,7 +469,7 @@ impl Log {
             LogMode::Open => Ok(()),
             LogMode::Changing | LogMode::Moving => Err(StorageError::Busy),
             LogMode::Closed => Err(StorageError::closed()),
-            LogMode::Deleted => Err(StorageError::Deleted),
+            LogMode::Deleted | LogMode::Dormant => Err(StorageError::Deleted),
         }
     }
 

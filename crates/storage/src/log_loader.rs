@@ -49,6 +49,8 @@ pub(crate) struct LoadParams {
     pub(crate) directory: Arc<Directory>,
     /// The directory was closed cleanly.
     pub(crate) clean: bool,
+    /// Bytes of the logs may be in the page cache only.
+    maybe_unsynced: bool,
     pub(crate) settings: Arc<LogSettings>,
     pub(crate) progress: RecoveryProgress,
 }
@@ -58,7 +60,13 @@ impl LoadParams {
     pub(crate) fn new(directory: Arc<Directory>, clean: bool, logs: usize) -> LoadParams {
         let settings = Arc::new(directory.context.options.default_settings.clone());
         let progress = RecoveryProgress::new(&directory.context.host, &directory.path, logs);
-        LoadParams { directory, clean, settings, progress }
+        let maybe_unsynced = directory.maybe_unsynced;
+        LoadParams { directory, clean, maybe_unsynced, settings, progress }
+    }
+
+    /// The parameters for one dormant log. Its files were synced before it got its row.
+    pub(crate) fn of_dormant(directory: Arc<Directory>, clean: bool) -> LoadParams {
+        LoadParams { maybe_unsynced: false, ..LoadParams::new(directory, clean, 1) }
     }
 }
 
@@ -227,7 +235,7 @@ impl LogLoader<'_> {
 
     fn size(&self, base: Offset) -> Result<u64, StorageError> {
         let file = self.folder.reader(base, FileKind::Log)?;
-        if self.params.directory.maybe_unsynced {
+        if self.params.maybe_unsynced {
             file.sync()?;
             file.handle.drop_cache().doing("syncing", &file.path)?;
         }

@@ -16,6 +16,8 @@ pub(crate) const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
 pub(crate) const SOUND: &str = ".millrace-sound";
 /// The position of the scrub.
 pub(crate) const SCRUB: &str = ".millrace-scrub";
+/// The replica table: a row for each dormant log.
+pub(crate) const REPLICA_TABLE: &str = ".millrace-replicas";
 /// Exists in the directory of a partition that Kafka or format 1 made, once its gaps are recorded.
 pub(crate) const ADOPTED: &str = ".millrace-adopted";
 /// The identity of a log directory.

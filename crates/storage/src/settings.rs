@@ -187,6 +187,9 @@ pub trait StoreEvents: Send + Sync + 'static {
     fn condition_changed(&self) {}
     /// New damage was found in a log; see [`crate::Log::damaged_from`].
     fn damaged(&self, _log: PartitionId) {}
+    /// These dormant logs need retention, compaction or repair, so the owner should wake them. The
+    /// call is repeated at each retention check until it has.
+    fn wake_wanted(&self, _logs: &[PartitionId]) {}
     /// A directory failed. It is not read or written any more.
     fn offline(&self, directory: DirectoryId, why: &str);
 }

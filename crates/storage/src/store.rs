@@ -1,14 +1,18 @@
 //! All log directories of one broker.
 
 mod awaiting_space;
+pub(crate) mod dormant;
 mod maintenance;
 mod making;
+mod matching;
 pub(crate) mod metrics;
 pub(crate) mod moving;
 mod open;
 mod open_failures;
 mod recovery;
 pub(crate) mod scrub;
+pub(crate) mod sleep;
+mod waking;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -33,7 +37,7 @@ use crate::text_files;
 use crate::trash;
 use crate::writer::{Job, Reply};
 use awaiting_space::LogsAwaitingSpace;
-use making::{CreateLog, Makers, Reservation};
+use making::{CreateLog, MakerJob, Makers, Reservation};
 
 /// All logs of one broker; cheap to clone.
 #[derive(Clone)]
@@ -67,6 +71,10 @@ pub(crate) struct StoreInner {
     ledger: Mutex<metrics::Ledger>,
     makers: Makers,
     pub(crate) closed: AtomicBool,
+    /// See [`Store::enable_dormancy`].
+    allows_sleep: AtomicBool,
+    /// The dormant logs that the scrub has opened.
+    inspected: Mutex<BTreeMap<PartitionId, Weak<Log>>>,
     /// `millrace.scrub.bytes.per.second`.
     scrub_rate: AtomicU64,
     /// Notified when the scrub rate changes.
@@ -82,6 +90,8 @@ pub struct RecoveryReport {
     pub clean_shutdown: Option<BrokerEpoch>,
     /// Number of opened logs.
     pub logs: usize,
+    /// Number of dormant logs, which were not opened.
+    pub dormant: usize,
     /// Number of segments that were scanned.
     pub scanned_segments: usize,
     /// Bytes that were truncated from torn ends.
@@ -122,12 +132,12 @@ impl Store {
         open::store(options).await
     }
 
-    /// The log of a partition.
+    /// The log of a partition, unless it is dormant.
     pub fn log(&self, id: PartitionId) -> Option<Arc<Log>> {
         self.0.logs.read().get(&id).cloned()
     }
 
-    /// All logs, in the order of their ids.
+    /// All logs that are awake, in the order of their ids.
     pub fn logs(&self) -> Vec<Arc<Log>> {
         self.0.all_logs()
     }
@@ -198,8 +208,9 @@ impl Store {
         self.0.context.handles.len()
     }
 
-    /// Returns the log of a partition. If there is none, makes one in the working directory with
-    /// the fewest logs. It becomes durable together with its first batch.
+    /// Returns the log of a partition. A dormant one is woken, durably; concurrent calls share a
+    /// sync. If there is none, makes one in the working directory with the fewest logs. It becomes
+    /// durable together with its first batch.
     pub async fn create(
         &self,
         id: PartitionId,
@@ -222,22 +233,24 @@ impl Store {
             return Ok(log);
         }
         let (reply, made) = oneshot::channel();
-        let reserved = self.0.directory_for(place).ok().map(Reservation::of);
+        let is_new = self.0.row_of(id).is_none();
+        let reserved = self.0.directory_for(place).ok().filter(|_| is_new).map(Reservation::of);
         let job = CreateLog { id, topic: topic.clone(), settings, place, reserved, reply };
-        self.0.makers.of(topic, id.index).submit(job);
+        self.0.makers.of(topic, id.index).submit(MakerJob::Create(Box::new(job)));
         made.await.unwrap_or_else(|_| Err(StorageError::closed()))
     }
 
-    /// Deletes a log, if there is one. It cannot be used any more; its files are removed after
+    /// Deletes a log, if there is one, and does not wake it. It cannot be used any more; its files are removed after
     /// `file.delete.delay.ms`.
     pub async fn delete(&self, id: PartitionId) -> Result<(), StorageError> {
         self.0.moves.cancel(id);
-        let log = self.log(id);
+        let awake = self.log(id).map(|log| (log.directory(), log.settings().file_delete_delay()));
+        let default_delay = self.0.context.options.default_settings.file_delete_delay();
+        let dormant = || Some((self.0.row_of(id)?.0.directory.clone(), default_delay));
+        let waiting = awake.or_else(dormant);
         let Some(path) = self.retire(id, DELETED_DIRECTORY).await? else { return Ok(()) };
         // A log that waited for space was not open. It is removed at once.
-        if let Some(log) = log {
-            let directory = log.directory();
-            let delay = log.settings().file_delete_delay();
+        if let Some((directory, delay)) = waiting {
             let mut trash = directory.trash.lock();
             if !delay.is_zero() && !directory.is_full() && trash.takes_more() {
                 trash.add(self.0.context.host.clock.now() + delay, path, trash::Kind::Directory);
@@ -265,7 +278,21 @@ impl Store {
         id: PartitionId,
         suffix: &'static str,
     ) -> Result<Option<PathBuf>, StorageError> {
-        let Some(log) = self.0.logs.write().remove(&id) else {
+        let awake = loop {
+            let (log, row) = {
+                let mut logs = self.0.logs.write();
+                (logs.remove(&id), self.0.row_of(id))
+            };
+            let (None, Some((_, row))) = (&log, row) else { break log };
+            let (reply, done) = oneshot::channel();
+            self.0.makers.of(&row.topic, id.index).submit(MakerJob::Retire(id, suffix, reply));
+            match done.await.unwrap_or_else(|_| Err(StorageError::closed())) {
+                // The log has woken meanwhile.
+                Err(StorageError::Replaced) => {}
+                retired => return retired,
+            }
+        };
+        let Some(log) = awake else {
             if !self.0.directories.iter().any(|open| open.directory.awaits_space()) {
                 return Ok(None);
             }
@@ -310,6 +337,8 @@ impl Store {
             if let Err(error @ (StorageError::Io { .. } | StorageError::Corrupt { .. })) = &closed {
                 open.directory.fail(error);
             }
+            let directory = open.directory.clone();
+            self.0.blocking(move |_| directory.table_file.lock().is_closed = true).await;
             open.directory.unlock();
             first_error = first_error.and(closed);
         }
@@ -345,7 +374,7 @@ impl StoreInner {
             match state.mode {
                 LogMode::Open => state.mode = LogMode::Closed,
                 LogMode::Changing | LogMode::Moving => all_closed &= log.is_offline(),
-                LogMode::Closed | LogMode::Deleted => {}
+                LogMode::Closed | LogMode::Deleted | LogMode::Dormant => {}
             }
         }
         all_closed

@@ -9,6 +9,7 @@ mod close;
 mod commit;
 mod control;
 mod follower_cache;
+mod prepare;
 mod relocate;
 mod remove;
 mod replace;
@@ -20,7 +21,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use millrace_host::DiskFile;
+use millrace_host::{DiskFile, Worker};
 use millrace_model::Offset;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -63,6 +64,10 @@ pub(crate) enum Job {
     Relocate(Box<Relocation>, Reply<()>),
     /// Give the folder of a log, which is in `LogMode::Deleted`, this name. The reply is its path.
     Retire(Arc<Log>, String, Reply<PathBuf>),
+    /// Complete and sync the files of an idle log, which stays usable.
+    Prepare(Arc<Log>, Reply<()>),
+    /// Close the files of a log, which is in `LogMode::Dormant`, and free its tail.
+    Release(Arc<Log>),
     /// Reply when all earlier jobs are done.
     Barrier(Reply<()>),
     /// Write, complete and sync the files of all logs of the directory.
@@ -77,6 +82,8 @@ impl Job {
             | Job::Truncate(log, ..)
             | Job::Restart(log, ..)
             | Job::RemoveDeleted(log)
+            | Job::Prepare(log, _)
+            | Job::Release(log)
             | Job::Retire(log, ..) => Some(log),
             Job::Relocate(wanted, ..) => Some(&wanted.log),
             Job::Retry | Job::Age | Job::Replace(..) | Job::Barrier(_) | Job::Close(..) => None,
@@ -102,6 +109,8 @@ pub(crate) struct Writer {
     follower_cache: FollowerCacheTrimmer,
     /// Batches that may leave the tails, oldest first.
     evictable: VecDeque<Evictable>,
+    /// Syncs the logs that are prepared for sleep.
+    sleep_syncer: Worker<Vec<prepare::Preparation>>,
 }
 
 /// Batches that may leave a log's tail.
@@ -118,6 +127,7 @@ impl Writer {
         let follower_cache = FollowerCacheTrimmer::new(context.options.followed_cache_bytes);
         Writer {
             context,
+            sleep_syncer: prepare::start_syncer(directory.clone()),
             directory,
             dirty: Default::default(),
             stalled: Default::default(),
@@ -133,6 +143,7 @@ impl Writer {
     pub(crate) fn handle(&mut self, jobs: Vec<Job>) {
         self.busy = true;
         let mut group = BTreeMap::new();
+        let mut idle = Vec::new();
         for job in jobs {
             if let Some(log) = job.subject().cloned()
                 && !Arc::ptr_eq(&log.directory(), &self.directory)
@@ -153,6 +164,8 @@ impl Writer {
                     group.append(&mut self.stalled);
                 }
                 Job::Age => self.evict(),
+                Job::Prepare(log, reply) => idle.push((log, reply)),
+                Job::Release(log) => self.release_dormant(&log),
                 other => {
                     self.commit(std::mem::take(&mut group));
                     self.control(other);
@@ -160,6 +173,7 @@ impl Writer {
             }
         }
         self.commit(group);
+        self.prepare(idle);
         if self.stalled.is_empty() && self.unremoved.is_empty() {
             self.directory.full.store(false, Ordering::Relaxed);
             self.directory.report_health();
@@ -180,7 +194,7 @@ impl Writer {
 
     fn control(&mut self, job: Job) {
         match job {
-            Job::Write(_) | Job::Retry | Job::Age => {}
+            Job::Write(_) | Job::Retry | Job::Age | Job::Prepare(..) | Job::Release(_) => {}
             Job::Truncate(log, to, reply) => {
                 let done = self.may_change(&log).and_then(|()| self.truncate(&log, to));
                 self.finish_change(&log, done, reply);
@@ -210,7 +224,7 @@ impl Writer {
         self.directory.check_online()?;
         match log.state().mode {
             LogMode::Changing | LogMode::Moving => Ok(()),
-            LogMode::Deleted => Err(StorageError::Deleted),
+            LogMode::Deleted | LogMode::Dormant => Err(StorageError::Deleted),
             LogMode::Open | LogMode::Closed => Err(StorageError::closed()),
         }
     }

@@ -5,6 +5,9 @@
 mod compaction;
 mod crash;
 mod damage;
+mod dormant;
+mod dormant_crash;
+mod dormant_files;
 mod failures;
 mod flipped_bits;
 mod gaps;

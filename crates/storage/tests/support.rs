@@ -25,6 +25,7 @@ pub struct Told {
     pub durable: Mutex<BTreeMap<PartitionId, Offset>>,
     pub offline: Mutex<Vec<String>>,
     pub damaged: Mutex<Vec<PartitionId>>,
+    pub wanted: Mutex<Vec<PartitionId>>,
     pub commits: Mutex<usize>,
 }
 
@@ -39,6 +40,10 @@ impl StoreEvents for Told {
 
     fn offline(&self, _directory: DirectoryId, why: &str) {
         self.offline.lock().unwrap().push(why.to_owned());
+    }
+
+    fn wake_wanted(&self, logs: &[PartitionId]) {
+        self.wanted.lock().unwrap().extend(logs);
     }
 
     fn damaged(&self, log: PartitionId) {

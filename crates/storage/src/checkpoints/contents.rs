@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use millrace_model::PartitionId;
+
 use crate::error::StorageError;
 use crate::files::Folder;
 use crate::names::LogName;
@@ -15,6 +17,8 @@ pub(crate) struct CheckpointContents {
     is_unwritten: [bool; text_files::CHECKPOINT_FILES],
     /// The logs whose entries are removed, and may still be in a file.
     stale: BTreeSet<LogName>,
+    /// The woken logs whose rows can go when the entries are written.
+    pub(crate) woken: Vec<PartitionId>,
 }
 
 impl CheckpointContents {

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use crate::directory::Directory;
 use crate::error::{IoContext, StorageError};
 use crate::files::NamedFile;
-use crate::log::{Log, LogLocation, LogState};
+use crate::log::{Log, LogLocation, LogMode, LogState};
 use crate::names::LEADER_EPOCHS;
 use crate::text_files;
 
@@ -48,7 +48,8 @@ pub(crate) fn write(directory: &Directory, logs: &[Arc<Log>]) -> Result<(), Stor
 fn changed(directory: &Directory, log: &Log) -> Option<EpochFile> {
     let state = log.state();
     let place = log.place();
-    (std::ptr::eq(&*place.directory, directory) && !is_current(log, &state)).then(|| EpochFile {
+    let is_here = std::ptr::eq(&*place.directory, directory) && state.mode != LogMode::Dormant;
+    (is_here && !is_current(log, &state)).then(|| EpochFile {
         place,
         text: text_files::encode_epochs(state.epochs.entries()),
         changes: state.epochs.changes(),

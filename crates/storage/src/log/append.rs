@@ -180,7 +180,7 @@ impl Log {
         }
         match state.mode {
             LogMode::Open => Ok(()),
-            LogMode::Changing | LogMode::Moving => Err(AppendError::Busy),
+            LogMode::Changing | LogMode::Moving | LogMode::Dormant => Err(AppendError::Busy),
             LogMode::Closed => Err(AppendError::Offline),
             LogMode::Deleted => Err(AppendError::Deleted),
         }

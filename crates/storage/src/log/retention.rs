@@ -108,6 +108,11 @@ impl Log {
 }
 
 impl LogSettings {
+    /// Whether retention by size deletes a segment behind which the log has so many bytes.
+    pub(crate) fn is_beyond_size(&self, bytes_behind: u64) -> bool {
+        self.delete && u64::try_from(self.retention_bytes).is_ok_and(|limit| bytes_behind >= limit)
+    }
+
     /// When retention by time deletes a segment whose newest record has this timestamp.
     pub(crate) fn expiry_of(&self, newest: Timestamp) -> Timestamp {
         if !self.delete || self.retention_ms < 0 {

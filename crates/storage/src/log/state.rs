@@ -23,6 +23,7 @@ use crate::segment::Segment;
 use crate::segment_files::SegmentFiles;
 use crate::segment_view::{CompleteSegment, SegmentView};
 use crate::settings::LogSettings;
+use crate::table::Row;
 use crate::tail::Tail;
 
 /// Number of remembered ends of disk reads, so that the next read of the same reader finds its
@@ -43,6 +44,17 @@ pub(crate) enum LogMode {
     Closed,
     /// The log was deleted. No change is allowed.
     Deleted,
+    /// The log has fallen asleep. No change is allowed; a wake makes a new log.
+    Dormant,
+}
+
+/// The state of an idle log. If two marks are equal, its batches have not changed in between.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct IdleMark {
+    pub(crate) log_start: Offset,
+    pub(crate) log_end: Offset,
+    pub(crate) segments: usize,
+    generation: u64,
 }
 
 /// Batches with their place in a segment's file, to be written.
@@ -147,6 +159,8 @@ pub(crate) struct LogState {
     pub(crate) directory_unsynced: Arc<AtomicBool>,
     /// Incremented when batches are compacted, truncated or moved.
     pub(crate) generation: u64,
+    /// The files were complete and synced at this mark, and the log would sleep with this row.
+    pub(crate) prepared: Option<Box<(IdleMark, Row)>>,
     hints: [Option<ReadHint>; READ_HINTS],
     next_hint: usize,
 }
@@ -188,6 +202,26 @@ impl LogState {
     pub(crate) fn high_watermark_to_checkpoint(&self) -> Offset {
         self.missing_records_end
             .unwrap_or_else(|| self.bounded_high_watermark().min(self.durable_end))
+    }
+
+    /// The mark of the log, unless it has something that a row cannot hold. `now` is the wall clock.
+    pub(crate) fn idle_mark(&self, now: Timestamp) -> Option<IdleMark> {
+        let is_idle = self.mode == LogMode::Open
+            && !self.is_being_written()
+            && !self.pending.queued
+            && self.bounded_high_watermark() == self.log_end
+            && self.durable_log_start == self.log_start
+            && self.floor(self.log_start) == 0
+            && self.missing_records_end.is_none()
+            && self.damages.first().is_none()
+            && self.producers.unstable.first().is_none()
+            && !self.admissions.awaits_batches(now);
+        is_idle.then_some(IdleMark {
+            log_start: self.log_start,
+            log_end: self.log_end,
+            segments: self.segments.len(),
+            generation: self.generation,
+        })
     }
 
     pub(crate) fn active(&self) -> &Segment {

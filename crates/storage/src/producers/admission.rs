@@ -91,6 +91,12 @@ impl Admissions {
         self.0.get(&producer).copied().unwrap_or_default()
     }
 
+    /// Whether a transaction has joined lately and has no marker yet.
+    pub(crate) fn awaits_batches(&self, now: Timestamp) -> bool {
+        let mut joined = self.0.values().filter(|admission| admission.joined.is_some());
+        joined.any(|admission| admission.joined_at.after(UNUSED_ADMISSION_SPAN) > now)
+    }
+
     /// Lets a transaction open, unless it has ended since its coordinator answered.
     pub(crate) fn admit(
         &mut self,

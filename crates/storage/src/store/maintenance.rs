@@ -14,6 +14,7 @@ use crate::agenda::{Duty, NEVER};
 use crate::checkpoints::{self, CheckpointKinds};
 use crate::directory::Directory;
 use crate::error::{IfExists, StorageError};
+use crate::log::Log;
 use crate::names::LOCK;
 use crate::space;
 use crate::trash;
@@ -125,7 +126,12 @@ async fn tick(inner: &Arc<StoreInner>, work: DueTasks, now: Instant) {
         }
     }
     if work.retention {
-        inner.blocking(move |store| store.retain(Duty::Retention, work.now)).await;
+        let retain = move |store: &StoreInner| {
+            store.retain(Duty::Retention, work.now);
+            store.ask_to_wake(false, work.now);
+            store.ask_to_wake(true, work.now);
+        };
+        inner.blocking(retain).await;
     }
     let has_changes = |OpenDirectory { directory, .. }: &OpenDirectory| {
         let marks = directory.high_watermarks_changed.load(Ordering::Relaxed);
@@ -146,34 +152,44 @@ impl StoreInner {
             return directory.fail(why);
         }
         space::measure(directory);
+        if directory.table_lags.load(Ordering::SeqCst) {
+            // An error shows in the directory's health.
+            let _ = directory.flush_table();
+        }
         self.open_logs_awaiting_space(open, now);
+        self.bound_changed_logs();
         directory.report_health();
     }
 
     /// Deletes old segments of the logs that are due for one of the two duties of retention.
     pub(crate) fn retain(&self, duty: Duty, now: Timestamp) {
-        for open in self.working() {
-            let mut moved = Vec::new();
-            for log in open.directory.take_due(duty, now) {
-                if self.closed.load(Ordering::SeqCst) {
-                    return;
-                }
-                if duty == Duty::CompactedRetention && !log.settings().compact {
-                    continue;
-                }
-                match log.retain(duty, now).if_exists() {
-                    Ok(Some(true)) => moved.push(log.id()),
-                    Ok(Some(false)) => {}
-                    // The log was deleted or truncated meanwhile, or is damaged.
-                    Ok(None) | Err(StorageError::Corrupt { .. } | StorageError::Replaced) => {
-                        log.list(&[duty]);
-                    }
-                    Err(error) => open.directory.fail(error),
-                }
+        for directory in self.working_directories() {
+            self.retain_logs(duty, now, directory.take_due(duty, now));
+        }
+    }
+
+    pub(super) fn retain_logs(&self, duty: Duty, now: Timestamp, logs: Vec<Arc<Log>>) {
+        let mut moved = Vec::new();
+        for log in logs {
+            if self.closed.load(Ordering::SeqCst) {
+                return;
             }
-            if !moved.is_empty() {
-                self.context.options.events.start_moved(&moved);
+            if duty == Duty::CompactedRetention && !log.settings().compact {
+                continue;
             }
+            let directory = log.directory();
+            match log.retain(duty, now).if_exists() {
+                Ok(Some(true)) => moved.push(log.id()),
+                Ok(Some(false)) => {}
+                // The log was deleted or truncated meanwhile, or is damaged.
+                Ok(None) | Err(StorageError::Corrupt { .. } | StorageError::Replaced) => {
+                    log.list(&[duty]);
+                }
+                Err(error) => directory.fail(error),
+            }
+        }
+        if !moved.is_empty() {
+            self.context.options.events.start_moved(&moved);
         }
     }
 
@@ -204,8 +220,9 @@ impl StoreInner {
             if self.closed.load(Ordering::SeqCst) {
                 return;
             }
-            match checkpoints::write(directory, which) {
-                Ok(()) => continue,
+            match checkpoints::write(directory, which).and_then(|()| directory.shrink_table()) {
+                // The store was closed meanwhile, or the directory has failed.
+                Ok(()) | Err(StorageError::Offline(_)) => continue,
                 Err(StorageError::NoSpace) => {
                     let directory = directory.path.display();
                     log_limited!(warn, directory, %directory, "log directory has no space for a checkpoint; trying again later");

@@ -1,7 +1,8 @@
-//! The makers: threads that make the folders of new logs.
+//! The makers: threads that make the folders of new logs, and open or rename those of dormant ones.
 //!
 //! The name of a log chooses its maker. So all jobs for one folder name run in their order.
 
+use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
@@ -9,6 +10,7 @@ use millrace_host::disk::OpenMode;
 use millrace_host::{Host, Worker};
 use millrace_model::{DirectoryId, Offset, PartitionId, TopicName};
 
+use super::waking::Waking;
 use super::{OpenDirectory, StoreInner};
 use crate::checkpoints;
 use crate::directory::Directory;
@@ -19,15 +21,28 @@ use crate::names::{self, FileKind, PARTITION_METADATA};
 use crate::segment::Segment;
 use crate::segment_files::SegmentFiles;
 use crate::settings::LogSettings;
+use crate::table::Row;
 use crate::text_files;
 use crate::writer::Reply;
 
 /// Most makers of a store. More threads only wait for each other in the file system.
 const MAX_MAKERS: usize = 64;
 
-pub(super) struct Makers(Vec<Worker<CreateLog>>);
+/// Most wakes that share a sync. The first of them waits until the last is open.
+const MAX_WAKES_IN_A_SYNC: usize = 256;
 
-/// A log to make.
+pub(super) struct Makers(Vec<Worker<MakerJob>>);
+
+pub(super) enum MakerJob {
+    /// Wake a log, or make it.
+    Create(Box<CreateLog>),
+    /// Rename the folder of a dormant log with this suffix. The reply is its path.
+    Retire(PartitionId, &'static str, Reply<Option<PathBuf>>),
+    /// Open a dormant log for the scrub.
+    Inspect(PartitionId, Reply<Arc<Log>>),
+}
+
+/// A log to wake or to make.
 pub(super) struct CreateLog {
     pub(super) id: PartitionId,
     pub(super) topic: TopicName,
@@ -70,30 +85,62 @@ impl Makers {
     }
 
     /// The maker of the folder with this name.
-    pub(super) fn of(&self, topic: &TopicName, index: i32) -> &Worker<CreateLog> {
+    pub(super) fn of(&self, topic: &TopicName, index: i32) -> &Worker<MakerJob> {
         let hash = crc32c::crc32c(topic.as_str().as_bytes()).wrapping_add(index.cast_unsigned());
         &self.0[hash as usize % self.0.len()]
     }
 }
 
 impl StoreInner {
-    fn make_all(&self, jobs: Vec<CreateLog>) {
+    fn make_all(&self, jobs: Vec<MakerJob>) {
+        let mut wakes: Vec<Waking> = Vec::new();
         for job in jobs {
-            let made = self.create(&job);
-            drop(job.reserved);
-            let _ = job.reply.send(made);
+            let id = match &job {
+                MakerJob::Create(job) => job.id,
+                MakerJob::Retire(id, ..) | MakerJob::Inspect(id, _) => *id,
+            };
+            if wakes.len() >= MAX_WAKES_IN_A_SYNC || wakes.iter().any(|waking| waking.job.id == id)
+            {
+                self.finish_wakes(std::mem::take(&mut wakes));
+            }
+            match job {
+                MakerJob::Create(job) => wakes.extend(self.wake_or_create(*job)),
+                MakerJob::Retire(_, suffix, reply) => {
+                    _ = reply.send(self.retire_dormant(id, suffix))
+                }
+                MakerJob::Inspect(_, reply) => _ = reply.send(self.inspect(id)),
+            }
         }
+        self.finish_wakes(wakes);
+    }
+
+    /// Answers a job, unless it wakes a log and has to wait for the sync of the table.
+    fn wake_or_create(&self, mut job: CreateLog) -> Option<Waking> {
+        self.forget_missing(&(job.topic.clone(), job.id.index), Some(job.id));
+        let made = match self.find(job.id) {
+            _ if self.closed.load(Ordering::SeqCst) => Err(StorageError::closed()),
+            (Some(log), _) => Ok(log),
+            (None, Some((open, row))) => match self.begin_wake(open, &row, &job) {
+                Ok(Some(log)) => return Some(Waking { job, log, is_wanted: row.is_wanted }),
+                Ok(None) => self.create(&job),
+                Err(error) => Err(error),
+            },
+            (None, None) => self.create(&job),
+        };
+        job.reserved = None;
+        let _ = job.reply.send(made);
+        None
+    }
+
+    /// The log and the row of a partition at one moment.
+    fn find(&self, id: PartitionId) -> (Option<Arc<Log>>, Option<(&OpenDirectory, Row)>) {
+        let logs = self.logs.read();
+        (logs.get(&id).cloned(), self.row_of(id))
     }
 
     fn create(&self, job: &CreateLog) -> Result<Arc<Log>, StorageError> {
         let id = job.id;
         let topic = job.topic.clone();
-        if let Some(log) = self.logs.read().get(&id) {
-            return Ok(log.clone());
-        }
-        if self.closed.load(Ordering::SeqCst) {
-            return Err(StorageError::closed());
-        }
         let name = names::partition(&topic, id.index);
         let disk = self.context.host.disk.as_ref();
         for open in self.working() {

@@ -10,16 +10,26 @@ use millrace_model::limits::{LARGEST_TOPICS_SHOWN, METRICS_IDLE_AFTER};
 use millrace_model::{Offset, PartitionId, Timestamp, TopicName};
 use tokio::time::Instant;
 
-use super::{OpenDirectory, Store};
+use super::{OpenDirectory, Store, StoreInner};
 use crate::cleaner::CleanerMetrics;
-use crate::directory::ScrubStats;
+use crate::directory::{Directory, ScrubStats};
 use crate::log::Log;
+
+/// So many dormant logs count for the sizes of their topics whatever their size. Further ones count
+/// only from [`LARGE_LOG_BYTES`] on, so that small ones cost no memory here.
+const MAX_SMALL_DORMANT_LOGS: usize = 10_000;
+const LARGE_LOG_BYTES: u64 = 16 << 20;
+
+/// If no scrape comes, so many changed logs are measured without one.
+const MAX_CHANGED_LOGS: usize = 50_000;
 
 /// The logs of a store at one moment.
 #[derive(Default)]
 pub struct StoreMetrics {
-    /// The sums over all logs.
+    /// The sums over all logs, awake or dormant.
     pub total: LogSize,
+    /// The number of dormant logs.
+    pub dormant: usize,
     /// The topics with the most bytes here, the largest first.
     pub largest_topics: Vec<(u64, TopicName)>,
     /// The logs whose end has moved within [`METRICS_IDLE_AFTER`].
@@ -61,7 +71,10 @@ pub struct DirectoryMetrics {
 /// Each log as it was measured last, and the sums over all logs.
 #[derive(Default)]
 pub(super) struct Ledger {
-    logs: BTreeMap<PartitionId, (LogSize, Offset)>,
+    logs: BTreeMap<PartitionId, (LogSize, Offset, TopicName)>,
+    /// The dormant logs that count for their topics, with their bytes.
+    dormant: BTreeMap<PartitionId, (u64, TopicName)>,
+    /// The sums over the logs that are awake.
     total: LogSize,
     topic_bytes: BTreeMap<TopicName, u64>,
     topics_by_size: BTreeSet<(u64, TopicName)>,
@@ -75,11 +88,14 @@ impl Store {
         let context = &self.0.context;
         let mut ledger = self.0.ledger.lock();
         let now = context.host.clock.now();
-        let changed = std::mem::take(&mut *context.changed_logs.lock());
-        for log in changed.into_iter().filter_map(|id| self.log(id)) {
-            // Cleared first, so that a change during the measurement lists the log again.
-            log.has_changed.store(false, Ordering::SeqCst);
-            ledger.measure(&log, now);
+        self.0.measure_changed(&mut ledger, now);
+        let mut total = ledger.total;
+        let mut dormant = 0;
+        for open in &self.0.directories {
+            let sums = open.directory.table.lock().sums();
+            total.bytes += sums.bytes;
+            total.segments += sums.segments;
+            dormant += sums.logs;
         }
         ledger.written_at.retain(|_, at| now - *at < METRICS_IDLE_AFTER);
         let largest = ledger.topics_by_size.iter().rev().take(LARGEST_TOPICS_SHOWN);
@@ -91,7 +107,8 @@ impl Store {
         };
         let scrubbed = *context.scrubbed.lock();
         StoreMetrics {
-            total: ledger.total,
+            total,
+            dormant,
             largest_topics: largest.cloned().collect(),
             active: ledger.written_at.keys().copied().collect(),
             open_transactions: ledger.open_transactions.clone(),
@@ -107,12 +124,54 @@ impl Store {
         log.has_changed.store(true, Ordering::SeqCst);
         self.0.context.changed_logs.lock().remove(&log.id());
         self.0.cleaners.forget(log);
-        ledger.written_at.remove(&log.id());
-        ledger.open_transactions.remove(&log.id());
-        if let Some((size, _)) = ledger.logs.remove(&log.id()) {
-            ledger.replace(log.topic(), size, LogSize::default());
+        ledger.forget_awake(log.id());
+        ledger.forget_dormant(log.id());
+    }
+}
+
+impl StoreInner {
+    fn measure_changed(&self, ledger: &mut Ledger, now: Instant) {
+        let changed = std::mem::take(&mut *self.context.changed_logs.lock());
+        for id in changed {
+            ledger.forget_dormant(id);
+            let log = self.logs.read().get(&id).cloned();
+            if let Some(log) = log {
+                // Cleared first, so that a change during the measurement lists the log again.
+                log.has_changed.store(false, Ordering::SeqCst);
+                ledger.measure(&log, now);
+                continue;
+            }
+            ledger.forget_awake(id);
+            if let Some((_, row)) = self.row_of(id).filter(|(_, row)| row.is_asleep())
+                && counts_for_topic(row.size_bytes, ledger.dormant.len())
+            {
+                ledger.resize_topic(&row.topic, 0, row.size_bytes);
+                ledger.dormant.insert(id, (row.size_bytes, row.topic));
+            }
         }
     }
+
+    /// Keeps the list of changed logs short on a broker that is never scraped.
+    pub(super) fn bound_changed_logs(&self) {
+        if self.context.changed_logs.lock().len() > MAX_CHANGED_LOGS {
+            self.measure_changed(&mut self.ledger.lock(), self.context.host.clock.now());
+        }
+    }
+}
+
+fn counts_for_topic(size_bytes: u64, counted: usize) -> bool {
+    size_bytes >= LARGE_LOG_BYTES || (size_bytes > 0 && counted < MAX_SMALL_DORMANT_LOGS)
+}
+
+/// Has the first scrape count the dormant logs that a start has found.
+pub(super) fn list_dormant(directory: &Directory) {
+    let mut ids = Vec::new();
+    for (id, row) in directory.table.lock().behind(None) {
+        if counts_for_topic(row.size_bytes, ids.len()) {
+            ids.push(id);
+        }
+    }
+    directory.context.changed_logs.lock().extend(ids);
 }
 
 impl Log {
@@ -133,7 +192,10 @@ impl Ledger {
         let id = log.id();
         let size = log.size();
         let end = log.bounds().log_end;
-        let old = self.logs.insert(id, (size, end));
+        let old = self
+            .logs
+            .insert(id, (size, end, log.topic().clone()))
+            .map(|(size, end, _)| (size, end));
         if end != old.map_or(log.end_when_opened, |(_, end)| end) {
             self.written_at.insert(id, now);
         }
@@ -144,6 +206,20 @@ impl Ledger {
         self.replace(log.topic(), old.unwrap_or_default().0, size);
     }
 
+    fn forget_awake(&mut self, id: PartitionId) {
+        self.written_at.remove(&id);
+        self.open_transactions.remove(&id);
+        if let Some((size, _, topic)) = self.logs.remove(&id) {
+            self.replace(&topic, size, LogSize::default());
+        }
+    }
+
+    fn forget_dormant(&mut self, id: PartitionId) {
+        if let Some((bytes, topic)) = self.dormant.remove(&id) {
+            self.resize_topic(&topic, bytes, 0);
+        }
+    }
+
     fn replace(&mut self, topic: &TopicName, old: LogSize, new: LogSize) {
         self.total = LogSize {
             bytes: self.total.bytes - old.bytes + new.bytes,
@@ -151,9 +227,13 @@ impl Ledger {
             producers: self.total.producers - old.producers + new.producers,
             damaged_logs: self.total.damaged_logs - old.damaged_logs + new.damaged_logs,
         };
+        self.resize_topic(topic, old.bytes, new.bytes);
+    }
+
+    fn resize_topic(&mut self, topic: &TopicName, old_bytes: u64, new_bytes: u64) {
         let before = self.topic_bytes.remove(topic).unwrap_or(0);
         self.topics_by_size.remove(&(before, topic.clone()));
-        let after = before - old.bytes + new.bytes;
+        let after = before - old_bytes + new_bytes;
         if after > 0 {
             self.topic_bytes.insert(topic.clone(), after);
             self.topics_by_size.insert((after, topic.clone()));

@@ -35,7 +35,7 @@ const RETRY: Duration = Duration::from_millis(500);
 const PACE: Duration = Duration::from_millis(100);
 
 pub(crate) struct Moves {
-    known: Mutex<BTreeMap<PartitionId, Arc<LogMove>>>,
+    pub(super) known: Mutex<BTreeMap<PartitionId, Arc<LogMove>>>,
     /// Limits the number of moves that copy at once.
     permits: Semaphore,
     /// Limit for all moves together, in bytes a second; 0 is no limit.
@@ -43,7 +43,7 @@ pub(crate) struct Moves {
     bucket: Mutex<TokenBucket>,
 }
 
-struct LogMove {
+pub(super) struct LogMove {
     to: Arc<Directory>,
     writer: Worker<Job>,
     future: Arc<Folder>,
@@ -74,7 +74,7 @@ pub enum MoveRefusal {
     /// The directory, or that of the log, has failed (KAFKA_STORAGE_ERROR).
     #[error("the log directory is offline")]
     Offline,
-    /// The broker has no such log (REPLICA_NOT_AVAILABLE).
+    /// The broker has no such log, or it is dormant and must be woken first (REPLICA_NOT_AVAILABLE).
     #[error("there is no such log")]
     NoLog,
 }
@@ -138,6 +138,9 @@ impl Store {
             return Err(MoveRefusal::Offline);
         }
         let mut moves = self.0.moves.known.lock();
+        if log.state().mode == LogMode::Dormant {
+            return Err(MoveRefusal::NoLog);
+        }
         if moves.get(&id).is_some_and(|known| Arc::ptr_eq(&known.to, &to.directory)) {
             return Ok(());
         }

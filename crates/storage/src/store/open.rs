@@ -12,9 +12,12 @@ use millrace_model::{BrokerEpoch, DirectoryId, PartitionId};
 use tokio::sync::Notify;
 
 use super::making::Makers;
+use super::matching::{self, Listing};
 use super::moving::Moves;
 use super::recovery::{self, RecoveredLogs};
-use super::{DirectoryState, OpenDirectory, RecoveryReport, Store, StoreInner, maintenance, scrub};
+use super::{
+    DirectoryState, OpenDirectory, RecoveryReport, Store, StoreInner, maintenance, metrics, scrub,
+};
 use crate::agenda::Agenda;
 use crate::checkpoints::CheckpointContents;
 use crate::cleaner::{self, LogCleaner};
@@ -28,6 +31,7 @@ use crate::names::{
 };
 use crate::open_files::OpenFiles;
 use crate::settings::StoreOptions;
+use crate::table;
 use crate::text_files;
 use crate::writer::Writer;
 
@@ -36,8 +40,6 @@ pub(super) struct LockedDirectory {
     pub(super) directory: Directory,
     /// The marker of a clean shutdown, and the broker epoch in it.
     pub(super) clean: Option<Option<BrokerEpoch>>,
-    /// The partition directories.
-    pub(super) partitions: Vec<PartitionDirectory>,
 }
 
 /// The directory of a partition.
@@ -49,28 +51,7 @@ pub(super) struct PartitionDirectory {
 pub(super) async fn store(options: StoreOptions) -> Result<(Store, RecoveryReport), StorageError> {
     let context = context(&options);
     let mut opening = Opening::default();
-    let mut recovering = Vec::new();
-    for wanted in &options.directories {
-        let path = wanted.path.clone();
-        let id = wanted.id;
-        let shared = context.clone();
-        match context.host.tasks.blocking(move || lock_directory(shared, &path, id)).await {
-            Ok(found) => {
-                opening.clean.push(found.clean.flatten());
-                // Directories are usually on separate disks, so they are recovered at once.
-                recovering.push(context.host.tasks.spawn(recovery::all(found)));
-            }
-            Err(error @ StorageError::Locked(_)) => return Err(error),
-            Err(error) => {
-                tracing::error!(path = %wanted.path.display(), %error, "cannot use a log directory; repair it and restart the broker");
-                opening.add_offline(wanted.id, &wanted.path, &error.to_string());
-            }
-        }
-    }
-    for recovered in recovering {
-        let (directory, recovered) = joined(recovered).await;
-        opening.add(directory, recovered).await;
-    }
+    opening.recover(&context).await?;
     for (path, why) in &options.unusable {
         opening.add_offline(DirectoryId::default(), path, why);
     }
@@ -84,7 +65,10 @@ pub(super) async fn store(options: StoreOptions) -> Result<(Store, RecoveryRepor
         log.directory().admit(log);
         log.note_change();
     }
+    matching::find_missing(&directories, &logs);
     for OpenDirectory { directory, .. } in &directories {
+        report.dormant += directory.table.lock().sums().logs;
+        metrics::list_dormant(directory);
         // Only now can a checkpoint tell which entries have no log.
         let names = directory.checkpoints.lock().names().cloned().collect();
         *directory.departed.lock() = names;
@@ -108,6 +92,8 @@ pub(super) async fn store(options: StoreOptions) -> Result<(Store, RecoveryRepor
         logs: RwLock::new(logs),
         ledger: Mutex::default(),
         closed: AtomicBool::new(false),
+        allows_sleep: AtomicBool::new(false),
+        inspected: Mutex::default(),
     });
     let host = &inner.context.host;
     host.spawn_essential(&host.tasks, "log maintenance", maintenance::run(Arc::downgrade(&inner)));
@@ -151,6 +137,39 @@ struct Opening {
 }
 
 impl Opening {
+    /// Locks all directories and opens their logs.
+    async fn recover(&mut self, context: &Arc<StoreContext>) -> Result<(), StorageError> {
+        let mut locked = Vec::new();
+        let mut listings = Vec::new();
+        for wanted in &context.options.directories {
+            let path = wanted.path.clone();
+            let id = wanted.id;
+            let shared = context.clone();
+            match context.host.tasks.blocking(move || lock_directory(shared, &path, id)).await {
+                Ok((found, listing)) => {
+                    self.clean.push(found.clean.flatten());
+                    locked.push(found);
+                    listings.push(listing);
+                }
+                Err(error @ StorageError::Locked(_)) => return Err(error),
+                Err(error) => {
+                    tracing::error!(path = %wanted.path.display(), %error, "cannot use a log directory; repair it and restart the broker");
+                    self.add_offline(wanted.id, &wanted.path, &error.to_string());
+                }
+            }
+        }
+        let listings = Arc::new(listings);
+        // Directories are usually on separate disks, so they are recovered at once.
+        let recover =
+            |(own, found)| context.host.tasks.spawn(recovery::all(found, listings.clone(), own));
+        let recovering: Vec<_> = locked.into_iter().enumerate().map(recover).collect();
+        for recovered in recovering {
+            let (directory, recovered) = joined(recovered).await;
+            self.add(directory, recovered).await;
+        }
+        Ok(())
+    }
+
     /// Adds the logs of one directory and starts its writer.
     async fn add(&mut self, directory: Arc<Directory>, recovered: RecoveredLogs) {
         if directory.is_offline() {
@@ -207,12 +226,12 @@ impl Opening {
     }
 }
 
-/// Locks a directory and lists its partitions.
+/// Locks a directory and lists its folders.
 fn lock_directory(
     context: Arc<StoreContext>,
     path: &Path,
     id: DirectoryId,
-) -> Result<LockedDirectory, StorageError> {
+) -> Result<(LockedDirectory, Listing), StorageError> {
     let folder = context.folder(path);
     let disk = folder.disk.as_ref();
     if !disk.exists(path) {
@@ -232,26 +251,14 @@ fn lock_directory(
         root.sync().doing("syncing", path)?;
     }
     let checkpoints = text_files::read_checkpoints(&folder)?;
-    let mut partitions = Vec::new();
-    for entry in disk.list(path).doing("listing", path)? {
-        if !entry.is_directory || entry.name == CLUSTER_METADATA {
-            continue;
-        }
-        let folder = context.folder(path.join(&entry.name));
-        // The original of an interrupted copy is in another directory.
-        if entry.name.ends_with(DELETED_DIRECTORY) || entry.name.ends_with(FUTURE_DIRECTORY) {
-            disk.remove_directory(&folder.path).doing("removing", &folder.path)?;
-        } else if let Some(key) = names::parse_partition(&entry.name) {
-            partitions.push(PartitionDirectory { folder: Arc::new(folder), key });
-        } else if !entry.name.ends_with(STRAY_DIRECTORY) {
-            tracing::debug!(name = entry.name, "ignoring a directory that belongs to no partition");
-        }
-    }
+    let maybe_unsynced = clean.is_none() && !disk.exists(&path.join(SOUND));
+    let (table, table_file) = table::file::read(&folder, maybe_unsynced)?;
+    let listing = list_folders(&folder)?;
     let directory = Directory {
         context,
         path: path.to_owned(),
         id,
-        maybe_unsynced: clean.is_none() && !disk.exists(&path.join(SOUND)),
+        maybe_unsynced,
         can_sync_all: root.syncfs_reports_errors(),
         root,
         guard: Mutex::new(Some(guard)),
@@ -267,6 +274,9 @@ fn lock_directory(
         queued_bytes: AtomicUsize::new(0),
         room: Notify::new(),
         checkpoints: Mutex::new(CheckpointContents::of(checkpoints)),
+        table: Mutex::new(table),
+        table_file: Mutex::new(table_file),
+        table_lags: AtomicBool::new(false),
         logs: Mutex::default(),
         reserved_logs: AtomicUsize::new(0),
         departed: Mutex::default(),
@@ -279,5 +289,23 @@ fn lock_directory(
         high_watermarks_changed: AtomicBool::new(true),
         trash: Mutex::default(),
     };
-    Ok(LockedDirectory { directory, clean, partitions })
+    Ok((LockedDirectory { directory, clean }, listing))
+}
+
+/// Lists the folders of a log directory, and removes those that are deleted or incomplete.
+fn list_folders(root: &Folder) -> Result<Listing, StorageError> {
+    let mut folders = Vec::new();
+    for entry in root.disk.list(&root.path).doing("listing", &root.path)? {
+        if !entry.is_directory || entry.name == CLUSTER_METADATA {
+            continue;
+        }
+        // The original of an interrupted copy is in another directory.
+        if entry.name.ends_with(DELETED_DIRECTORY) || entry.name.ends_with(FUTURE_DIRECTORY) {
+            let path = root.path.join(&entry.name);
+            root.disk.remove_directory(&path).doing("removing", &path)?;
+        } else {
+            folders.push(entry.name);
+        }
+    }
+    Ok(Listing::of(folders))
 }

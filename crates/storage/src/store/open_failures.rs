@@ -1,25 +1,35 @@
 //! Partition directories that failed to open. They are kept until replication confirms that another
 //! replica has the data.
 
-use millrace_model::TopicName;
+use millrace_model::{PartitionId, TopicName};
 
 use super::{Store, StoreInner};
 use crate::error::{OpenFailure, StorageError};
 use crate::names::{LogName, STRAY_DIRECTORY};
 
 impl Store {
-    /// Why the directory of this partition failed to open; `None` if it did not.
+    /// Why the directory of this partition failed to open; `None` if it did not. A dormant log
+    /// whose directory is missing counts as damaged.
     pub fn unusable(&self, topic: &TopicName, index: i32) -> Option<OpenFailure> {
-        self.0.unusable.lock().get(&(topic.clone(), index))?.flaw
+        let name = (topic.clone(), index);
+        let mut directories = self.0.working_directories();
+        if directories.any(|directory| !directory.table.lock().missing_named(&name).is_empty()) {
+            return Some(OpenFailure::Damaged);
+        }
+        self.0.unusable.lock().get(&name)?.flaw
     }
 
     /// The partitions whose directories failed to open.
     pub fn failed_partitions(&self) -> Vec<(TopicName, i32)> {
-        self.0.unusable.lock().keys().cloned().collect()
+        let mut names: Vec<LogName> = self.0.unusable.lock().keys().cloned().collect();
+        for directory in self.0.working_directories() {
+            names.extend(directory.table.lock().missing().map(|(name, _)| name.clone()));
+        }
+        names
     }
 
     /// Renames the directory of a partition that failed to open with `-stray`, if there is one. Its
-    /// files stay.
+    /// files stay. If the directory is missing, forgets that it had records.
     pub async fn rename_failed_to_stray(
         &self,
         topic: &TopicName,
@@ -31,7 +41,19 @@ impl Store {
 }
 
 impl StoreInner {
+    /// Drops the rows of this name that have no folder, but for that of the partition `kept`.
+    pub(super) fn forget_missing(&self, name: &LogName, kept: Option<PartitionId>) {
+        for directory in self.working_directories() {
+            let missing = directory.table.lock().missing_named(name);
+            missing
+                .into_iter()
+                .filter(|id| Some(*id) != kept)
+                .for_each(|id| directory.drop_row(id));
+        }
+    }
+
     fn rename_failed_to_stray(&self, key: &LogName) -> Result<(), StorageError> {
+        self.forget_missing(key, None);
         let Some(path) = self.unusable.lock().get(key).map(|found| found.path.clone()) else {
             return Ok(());
         };

@@ -10,6 +10,7 @@ use millrace_host::task::joined;
 use millrace_model::{Offset, PartitionId, TopicName};
 
 use super::awaiting_space::{AwaitingLog, LogsAwaitingSpace};
+use super::matching::{self, Listing};
 use super::open::{LockedDirectory, PartitionDirectory};
 use crate::directory::{Closed, Directory};
 use crate::error::{FailedLog, IoContext, OpenFailure, StorageError};
@@ -33,10 +34,20 @@ struct Recovery {
     recovered: Mutex<RecoveredLogs>,
 }
 
-/// Opens all logs of a directory.
-pub(super) async fn all(found: LockedDirectory) -> (Arc<Directory>, RecoveredLogs) {
-    let LockedDirectory { directory, clean, partitions } = found;
+/// Opens the logs of a directory that are not dormant. Its folders are those of `listings[own]`.
+pub(super) async fn all(
+    found: LockedDirectory,
+    listings: Arc<Vec<Listing>>,
+    own: usize,
+) -> (Arc<Directory>, RecoveredLogs) {
+    let LockedDirectory { directory, clean } = found;
     let directory = Arc::new(directory);
+    let matched = directory.clone();
+    let awake = move || {
+        let folders = matching::awake_folders(&matched, &listings, own);
+        folders.inspect_err(|error| matched.fail(error)).unwrap_or_default()
+    };
+    let partitions = directory.context.host.tasks.blocking(awake).await;
     let total = partitions.len();
     let params = LoadParams::new(directory.clone(), clean.is_some(), total);
     let left = Mutex::new(VecDeque::from(partitions));
@@ -96,7 +107,7 @@ type Opened = Option<(PartitionId, LoadedLog)>;
 /// Why a partition directory was not opened.
 pub(super) struct Failure {
     id: Option<PartitionId>,
-    flaw: Option<OpenFailure>,
+    pub(super) flaw: Option<OpenFailure>,
     pub(super) error: StorageError,
 }
 
@@ -157,8 +168,17 @@ impl Recovery {
 
 /// Opens a partition directory.
 pub(super) fn open(params: &LoadParams, named: &PartitionDirectory) -> Result<Opened, Failure> {
+    open_at(params, named, params.directory.checkpoint_of(&named.key), None)
+}
+
+/// Opens a partition directory with these offsets. They hold for the partition `expected` only.
+pub(super) fn open_at(
+    params: &LoadParams,
+    named: &PartitionDirectory,
+    checkpoint: LogCheckpoint,
+    expected: Option<PartitionId>,
+) -> Result<Opened, Failure> {
     let PartitionDirectory { folder, key } = named;
-    let checkpoint = params.directory.checkpoint_of(key);
     let identity = folder.path.join(PARTITION_METADATA);
     let text = text_files::read_identity(folder.disk.as_ref(), &identity)?;
     let topic = text.as_deref().ok_or_else(|| "it is missing".to_owned());
@@ -173,6 +193,9 @@ pub(super) fn open(params: &LoadParams, named: &PartitionDirectory) -> Result<Op
             return Err(Failure { id: None, flaw, error: StorageError::corrupt(&identity, why) });
         }
     };
+    if expected.is_some_and(|expected| expected != id) {
+        return Err(StorageError::corrupt(&identity, "it names another topic").into());
+    }
     let failed = |error| Failure { id: Some(id), ..Failure::from(error) };
     let maybe_kafkas = !text.is_some_and(|text| text_files::has_checksum(&text));
     let log = log_loader::open(folder, params, checkpoint, maybe_kafkas).map_err(failed)?;

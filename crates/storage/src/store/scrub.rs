@@ -3,7 +3,8 @@
 //!
 //! It reads small pieces with pauses, at the configured rate, and occupies at most one blocking
 //! thread. It leaves the page cache as it was. The position is written to disk now and then, so
-//! that a broker that is restarted every day completes its passes.
+//! that a broker that is restarted every day completes its passes. It opens a dormant log for itself,
+//! and has it woken only if it finds damage.
 
 use std::path::Path;
 use std::sync::atomic::Ordering;
@@ -11,14 +12,17 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use millrace_host::Disk;
-use millrace_model::{Offset, Timestamp, TopicName};
+use millrace_model::{Offset, PartitionId, Timestamp, TopicName};
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::StoreInner;
+use super::making::MakerJob;
 use crate::directory::Directory;
 use crate::error::StorageError;
 use crate::log::Log;
 use crate::names::{LogName, SCRUB};
+use crate::table::PAGE_ROWS;
 use crate::text_files;
 use crate::verify::{SegmentVerifier, VerifyProgress};
 
@@ -91,7 +95,9 @@ struct DirectoryScrub {
     position: ScrubPosition,
     saved: Instant,
     /// The logs of this pass by name, the next one last.
-    left: Vec<(LogName, Weak<Log>)>,
+    left: Vec<(LogName, PartitionId)>,
+    /// The dormant log that is being read.
+    inspected: Option<Arc<Log>>,
     in_progress: Option<SegmentVerifier>,
 }
 
@@ -111,7 +117,14 @@ pub(super) async fn run(store: Weak<StoreInner>) {
         let reading = move || ScrubPosition::read(disk.as_ref(), &path);
         let position = context.host.tasks.blocking(reading).await;
         let saved = context.host.clock.now();
-        scrubs.push(DirectoryScrub { place, position, saved, left: Vec::new(), in_progress: None });
+        scrubs.push(DirectoryScrub {
+            place,
+            position,
+            saved,
+            left: Vec::new(),
+            inspected: None,
+            in_progress: None,
+        });
     }
     loop {
         for scrub in &mut scrubs {
@@ -162,7 +175,7 @@ impl DirectoryScrub {
         if self.position.at.is_none() {
             self.position.began = now;
         }
-        self.list_logs(&inner);
+        self.list_logs(&inner).await;
         drop(inner);
         while let Some(inner) = StoreInner::if_open(store)
             && !self.directory(&inner).is_offline()
@@ -183,16 +196,25 @@ impl DirectoryScrub {
     }
 
     /// Lists the logs from the position on.
-    fn list_logs(&mut self, inner: &StoreInner) {
-        let logs = self.directory(inner).open_logs();
-        self.left = logs.iter().map(|log| (log.name(), Arc::downgrade(log))).collect();
-        self.left.retain(|(key, _)| self.position.at.as_ref().is_none_or(|(from, _)| key >= from));
-        self.left.sort_by(|(a, _), (b, _)| b.cmp(a));
+    async fn list_logs(&mut self, inner: &Arc<StoreInner>) {
+        let directory = self.directory(inner).clone();
+        let from = self.position.at.clone();
+        let list = move |_: &StoreInner| {
+            let mut left = logs_with_closed_segments(&directory);
+            left.retain(|(key, _)| from.as_ref().is_none_or(|(from, _)| key >= from));
+            left.sort_by(|a, b| b.cmp(a));
+            left.dedup();
+            left
+        };
+        self.left = inner.blocking(list).await;
     }
 
     /// Reads the next piece. Returns its bytes; `None` if the pass is over.
     async fn step(&mut self, inner: &Arc<StoreInner>, rate: u64) -> Option<u64> {
-        let Some(mut verifier) = self.in_progress.take().or_else(|| self.next_segment()) else {
+        if self.in_progress.is_none() {
+            self.in_progress = self.next_segment(inner).await;
+        }
+        let Some(mut verifier) = self.in_progress.take() else {
             self.position.at = None;
             inner.context.scrubbed.lock().passes += 1;
             self.save_position(inner).await;
@@ -207,6 +229,7 @@ impl DirectoryScrub {
                 read
             }
             Ok(VerifyProgress::Done(read)) => {
+                self.report_dormant_damage(inner);
                 self.passed();
                 read
             }
@@ -232,23 +255,56 @@ impl DirectoryScrub {
         }
     }
 
+    /// Has a dormant log woken if the segment that was just read is damaged.
+    fn report_dormant_damage(&self, inner: &StoreInner) {
+        if let Some((log, (_, base))) = self.inspected.as_ref().zip(self.position.at.as_ref())
+            && log.state().damages.is_in(*base)
+        {
+            inner.note_suspect(&log.directory(), log.id(), Some(*base));
+        }
+    }
+
+    /// The log of a partition, which is opened for the scrub if it is dormant.
+    async fn log(
+        &mut self,
+        inner: &StoreInner,
+        key: &LogName,
+        id: PartitionId,
+    ) -> Option<Arc<Log>> {
+        let is_usable =
+            |log: &Arc<Log>| log.id() == id && log.state().active().files.check().is_ok();
+        if let Some(inspected) = self.inspected.take_if(|log| !is_usable(log)) {
+            inner.inspected.lock().remove(&inspected.id());
+        }
+        let awake = || inner.logs.read().get(&id).cloned();
+        if self.inspected.is_none() && awake().is_none() {
+            let (reply, opened) = oneshot::channel();
+            inner.makers.of(&key.0, key.1).submit(MakerJob::Inspect(id, reply));
+            self.inspected = opened.await.ok().and_then(Result::ok);
+        }
+        self.inspected.clone().or_else(awake)
+    }
+
     /// The next closed segment of this log or the next one.
-    fn next_segment(&mut self) -> Option<SegmentVerifier> {
-        while let Some((key, log)) = self.left.last() {
+    async fn next_segment(&mut self, inner: &StoreInner) -> Option<SegmentVerifier> {
+        while let Some((key, id)) = self.left.last().cloned() {
             let from = match &self.position.at {
-                Some((at, offset)) if at == key => *offset,
+                Some((at, offset)) if *at == key => *offset,
                 _ => Offset::ZERO,
             };
-            let found = log.upgrade().and_then(|log| {
+            let found = self.log(inner, &key, id).await.and_then(|log| {
                 let next =
                     log.state().complete_segments(from).find(|segment| segment.base() >= from)?;
                 Some((log, next))
             });
             let Some((log, segment)) = found else {
+                if self.inspected.take().is_some() {
+                    inner.inspected.lock().remove(&id);
+                }
                 self.left.pop();
                 continue;
             };
-            self.position.at = Some((key.clone(), segment.base()));
+            self.position.at = Some((key, segment.base()));
             return Some(SegmentVerifier::of(log, (*segment).clone()));
         }
         None
@@ -266,6 +322,22 @@ impl DirectoryScrub {
         let disk = context.host.disk.clone();
         // If this fails, a later pass begins earlier than necessary.
         let _ = context.host.tasks.blocking(move || text_files::replace(&*disk, &path, text)).await;
+    }
+}
+
+/// The open logs of a directory, and the dormant ones that have a closed segment.
+fn logs_with_closed_segments(directory: &Directory) -> Vec<(LogName, PartitionId)> {
+    let mut logs: Vec<_> = directory.open_logs().iter().map(|log| (log.name(), log.id())).collect();
+    let mut after = None;
+    loop {
+        let before = after;
+        for (id, row) in directory.table.lock().behind(after).take(PAGE_ROWS) {
+            logs.extend((row.segments > 1).then(|| (row.name(id), id)));
+            after = Some(id);
+        }
+        if after == before {
+            return logs;
+        }
     }
 }
 

@@ -42,7 +42,7 @@ impl Writer {
     }
 
     /// Completes the files of one log, and syncs them unless the whole file system is synced later.
-    fn complete(&self, log: &Arc<Log>) -> Result<(), StorageError> {
+    pub(super) fn complete(&self, log: &Arc<Log>) -> Result<(), StorageError> {
         let mut state = log.state();
         state.active_mut().add_time();
         let base = state.active().base;

@@ -234,6 +234,12 @@ impl Writer {
         retired
     }
 
+    /// Frees what the writer holds of a log that has fallen asleep.
+    pub(super) fn release_dormant(&mut self, log: &Log) {
+        self.drop_segments(log);
+        log.folder().retire();
+    }
+
     pub(super) fn retire(&mut self, log: &Log, name: &str) -> Result<PathBuf, StorageError> {
         self.drop_segments(log);
         let folder = log.folder();

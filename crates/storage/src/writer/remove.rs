@@ -36,7 +36,7 @@ impl Writer {
 
     fn remove_segments(&mut self, log: &Log) -> Result<(), StorageError> {
         let state = log.state();
-        if matches!(state.mode, LogMode::Deleted | LogMode::Closed) {
+        if matches!(state.mode, LogMode::Deleted | LogMode::Closed | LogMode::Dormant) {
             return Ok(());
         }
         let deleted = &state.segments[..state.floor(state.log_start)];

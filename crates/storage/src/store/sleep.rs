@@ -1,0 +1,174 @@
+//! Puts idle logs to sleep, in two steps, so that no append waits for it.
+//!
+//! The first step makes the files what a clean shutdown leaves, while the log stays usable. The
+//! second checks that the log has not changed since, and replaces it by its row without a disk call.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use millrace_model::{Offset, Timestamp};
+
+use super::{Store, StoreInner};
+use crate::agenda::NEVER;
+use crate::checkpoints::epoch_files;
+use crate::error::StorageError;
+use crate::log::{IdleMark, Log, LogMode};
+use crate::table::{self, Row, RowState};
+use crate::writer::Job;
+
+/// Why a log stays awake. It is unchanged and usable then.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum SleepRefusal {
+    /// [`Store::enable_dormancy`] was not called.
+    #[error("dormant logs are not enabled")]
+    Disabled,
+    /// The log has work to do, or has changed since it was prepared. A later attempt may succeed.
+    #[error("the log is not idle")]
+    NotIdle,
+    /// The directory has failed, or the store is closed.
+    #[error(transparent)]
+    Storage(StorageError),
+}
+
+impl From<StorageError> for SleepRefusal {
+    fn from(error: StorageError) -> SleepRefusal {
+        use StorageError::{Busy, Deleted, NoSpace, Replaced};
+        match error {
+            Busy | Deleted | NoSpace | Replaced => SleepRefusal::NotIdle,
+            other => SleepRefusal::Storage(other),
+        }
+    }
+}
+
+impl Log {
+    /// Whether the log itself is idle enough to sleep. [`Store::prepare_sleep`] may still refuse for a
+    /// move or for compaction.
+    pub fn may_sleep(&self) -> bool {
+        let is_idle = self.state().idle_mark(self.context.host.clock.wall()).is_some();
+        is_idle && !self.lacks_space() && !self.is_offline()
+    }
+}
+
+impl Store {
+    /// Allows logs to sleep in this run. The first one makes a replica table, which releases before
+    /// 0.3.0 do not know. A table that exists is read at the start in any case.
+    pub fn enable_dormancy(&self) {
+        self.0.allows_sleep.store(true, Ordering::Relaxed);
+    }
+
+    /// [`Store::prepare_sleep`], then [`Store::try_sleep`].
+    pub async fn sleep(&self, log: &Arc<Log>) -> Result<(), SleepRefusal> {
+        self.prepare_sleep(log).await?;
+        self.try_sleep(log)
+    }
+
+    /// Writes the indexes, the leader epochs and a producer snapshot of an idle log, and syncs all its
+    /// files. The log stays usable. Concurrent calls share their syncs.
+    ///
+    /// # Errors
+    /// [`SleepRefusal::NotIdle`] unless the noted high watermark is the log end and the log start is
+    /// durable. Also for a transaction that has joined or is not stable, for damage, a move, due
+    /// compaction and a full disk.
+    pub async fn prepare_sleep(&self, log: &Arc<Log>) -> Result<(), SleepRefusal> {
+        if !self.0.allows_sleep.load(Ordering::Relaxed) {
+            return Err(SleepRefusal::Disabled);
+        }
+        log.directory().check_online()?;
+        let mark = log.state().idle_mark(self.0.context.host.clock.wall());
+        let is_moving = self.0.moves.known.lock().contains_key(&log.id());
+        let mark =
+            mark.filter(|_| !is_moving && !log.lacks_space()).ok_or(SleepRefusal::NotIdle)?;
+        let described = log.clone();
+        let row = self.0.blocking(move |store| store.describe(&described, &mark)).await?;
+        log.ask(|reply| Job::Prepare(log.clone(), reply)).await?;
+        log.state().prepared = Some(Box::new((mark, row)));
+        Ok(())
+    }
+
+    /// Replaces a prepared log by its row. Waits for no disk. The log then refuses everything, and
+    /// [`Store::create_in`] opens a new one. After a crash within seconds it may be awake again.
+    ///
+    /// # Errors
+    /// [`SleepRefusal::NotIdle`] if the log has changed since [`Store::prepare_sleep`].
+    pub fn try_sleep(&self, log: &Arc<Log>) -> Result<(), SleepRefusal> {
+        let inner = &self.0;
+        let id = log.id();
+        let moves = inner.moves.known.lock();
+        let cleanings = inner.cleaners.in_progress.lock();
+        let mut logs = inner.logs.write();
+        if inner.closed.load(Ordering::SeqCst) {
+            return Err(StorageError::closed().into());
+        }
+        let mut state = log.state();
+        let directory = log.directory();
+        directory.check_online()?;
+        let (mark, row) = *state.prepared.take().ok_or(SleepRefusal::NotIdle)?;
+        let is_idle = state.idle_mark(inner.context.host.clock.wall()) == Some(mark)
+            && row.settings_mark == table::settings_mark(&state.settings)
+            && epoch_files::is_current(log, &state)
+            && logs.get(&id).is_some_and(|known| Arc::ptr_eq(known, log))
+            && !moves.contains_key(&id)
+            && !cleanings.contains(&log.number);
+        if !is_idle {
+            return Err(SleepRefusal::NotIdle);
+        }
+        state.mode = LogMode::Dormant;
+        state.retire_from(0);
+        // The row is queued before the checkpoints learn that they may drop the log's entries.
+        directory.table.lock().sleep(id, row);
+        directory.release(log);
+        logs.remove(&id);
+        drop((state, logs, cleanings, moves));
+        inner.cleaners.forget(log);
+        inner.context.changed_logs.lock().insert(id);
+        log.submit(Job::Release(log.clone()));
+        Ok(())
+    }
+}
+
+impl StoreInner {
+    /// The row of a log that is as `mark` says; may wait for the disk.
+    fn describe(&self, log: &Log, mark: &IdleMark) -> Result<Row, StorageError> {
+        let cleaned = log.directory().checkpoint_of(&log.name()).cleaned;
+        let state = log.state();
+        if state.idle_mark(self.context.host.clock.wall()) != Some(*mark) {
+            return Err(StorageError::Busy);
+        }
+        let settings = state.settings.clone();
+        let first = state.view(0);
+        let size_bytes: u64 = state.segments.iter().map(|segment| segment.size).sum();
+        let first_dirty = cleaned.unwrap_or(state.log_start);
+        let is_dirty = state.complete_segments(first_dirty).next().is_some();
+        // A wake drops epochs without records, as a start does.
+        let mut epochs = state.epochs.clone();
+        epochs.truncate_from_end(if mark.log_start < mark.log_end {
+            mark.log_end
+        } else {
+            Offset::ZERO
+        });
+        drop(state);
+        let is_empty = size_bytes == 0 && mark.segments == 1;
+        let newest = if is_empty { Ok(NEVER) } else { log.newest_timestamp(&first) };
+        let oldest = newest.map_err(|error| log.handle_read_error(error))?;
+        let is_too_large = !is_empty && settings.is_beyond_size(size_bytes - first.size);
+        let retention = if is_too_large { Timestamp::NONE } else { settings.expiry_of(oldest) };
+        let compaction = self.cleaners.next_due(log, self.context.trusted_now())?;
+        Ok(Row {
+            topic: log.topic().clone(),
+            log_start: mark.log_start,
+            log_end: mark.log_end,
+            cleaned: cleaned.unwrap_or(Offset(-1)),
+            size_bytes,
+            oldest,
+            due: retention.min(compaction),
+            first_epoch: epochs.epoch_at(mark.log_start),
+            last_epoch: epochs.last(),
+            segments: u32::try_from(mark.segments).unwrap_or(u32::MAX),
+            settings_mark: table::settings_mark(&settings),
+            state: RowState::Dormant,
+            compacts: settings.compact,
+            is_dirty,
+            is_wanted: false,
+        })
+    }
+}

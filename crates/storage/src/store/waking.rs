@@ -1,0 +1,279 @@
+//! What the makers do with the folders of dormant logs: wake them, rename them, and open them for
+//! the scrub. One maker has all jobs for a name, so these never overlap.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use millrace_host::disk::OpenMode;
+use millrace_host::log_grouped;
+use millrace_model::{Offset, PartitionId, Planted};
+
+use super::making::CreateLog;
+use super::open::PartitionDirectory;
+use super::recovery::{self, Failure};
+use super::{OpenDirectory, StoreInner};
+use crate::agenda::Duty;
+use crate::directory::{Closed, Directory};
+use crate::error::{FailedLog, IfExists, OpenFailure, StorageError};
+use crate::log::{Log, LogMode};
+use crate::log_loader::{LoadParams, LoadedLog};
+use crate::names;
+use crate::table::{Row, RowState};
+
+/// A log that is open, and waits until its wake is durable.
+pub(super) struct Waking {
+    pub(super) job: CreateLog,
+    pub(super) log: Arc<Log>,
+    /// The owner was asked to wake it.
+    pub(super) is_wanted: bool,
+}
+
+fn path_of(directory: &Directory, id: PartitionId, row: &Row) -> PathBuf {
+    directory.path.join(names::partition(&row.topic, id.index))
+}
+
+/// Opens the folder of a dormant log as after a clean shutdown; `None` if it is gone.
+fn load(
+    directory: &Arc<Directory>,
+    id: PartitionId,
+    row: &Row,
+) -> Result<Option<LoadedLog>, Failure> {
+    let folder = Arc::new(directory.context.folder(path_of(directory, id, row)));
+    if !folder.disk.exists(&folder.path) {
+        // A disk that fails finds no folder either.
+        directory.context.folder(&directory.path).open(names::LOCK, OpenMode::Read)?;
+        return Ok(None);
+    }
+    let named = PartitionDirectory { folder, key: row.name(id) };
+    let open = |clean| {
+        let params = LoadParams::of_dormant(directory.clone(), clean);
+        let opened = recovery::open_at(&params, &named, row.checkpoint(), Some(id))?;
+        Ok::<_, Failure>(opened.map(|(_, loaded)| loaded))
+    };
+    let agrees = |loaded: &LoadedLog| {
+        let size: u64 = loaded.state.live_segments().iter().map(|segment| segment.size).sum();
+        loaded.state.log_end == row.log_end && size == row.size_bytes
+    };
+    match open(true) {
+        Ok(Some(loaded)) if !agrees(&loaded) => {}
+        Err(Failure { error: StorageError::Corrupt { .. }, .. }) => {}
+        opened => return opened,
+    }
+    log_grouped!(
+        warn,
+        named.folder.path.display(),
+        "the files of a partition changed while it was dormant; checking them as after a crash"
+    );
+    let loaded = open(false)?;
+    if directory.can_sync_all {
+        let root = directory.context.host.disk.open_directory(&directory.path);
+        let synced = root.and_then(|root| root.sync_filesystem());
+        synced.map_err(|error| StorageError::io("syncing", &directory.path, error))?;
+    }
+    Ok(loaded)
+}
+
+impl StoreInner {
+    /// Opens the log of a row and queues the record of its wake. `None` if the row is dropped,
+    /// because the log never had a record and its folder is gone.
+    pub(super) fn begin_wake(
+        &self,
+        open: &OpenDirectory,
+        row: &Row,
+        job: &CreateLog,
+    ) -> Result<Option<Arc<Log>>, StorageError> {
+        let directory = &open.directory;
+        let id = job.id;
+        directory.check_online()?;
+        self.end_inspection(id);
+        let path = path_of(directory, id, row);
+        let loaded =
+            if row.state == RowState::Missing { Ok(None) } else { load(directory, id, row) };
+        let mut loaded = match loaded {
+            Ok(Some(loaded)) => loaded,
+            Ok(None) if directory.note_missing(id, row) => {
+                self.context.changed_logs.lock().insert(id);
+                return Err(StorageError::Occupied { path, why: "it is missing".to_owned() });
+            }
+            Ok(None) => return Ok(None),
+            Err(failure) => return Err(self.wake_failed(directory, id, row, failure)),
+        };
+        loaded.state.settings = Arc::new(job.settings.clone());
+        let topic = row.topic.clone();
+        let log = Log::new(id, topic, directory.clone(), open.writer.clone(), loaded.state);
+        loaded.suspects.extend(directory.table.lock().suspects(id).into_iter().flatten());
+        log.verify_suspects(&loaded.suspects);
+        directory.table.lock().set_state(id, RowState::Waking);
+        Ok(Some(log))
+    }
+
+    /// Treats a folder that cannot be opened as a start does.
+    fn wake_failed(
+        &self,
+        directory: &Directory,
+        id: PartitionId,
+        row: &Row,
+        failure: Failure,
+    ) -> StorageError {
+        let has_lock = self.context.host.disk.exists(&directory.path.join(names::LOCK));
+        if failure.flaw.is_none() || !has_lock {
+            directory.fail_if_broken(&failure.error);
+            return failure.error;
+        }
+        let path = path_of(directory, id, row);
+        let why = failure.error.to_string();
+        tracing::error!(path = %path.display(), why, "cannot open a partition; its directory stays as it is until another replica has the data");
+        let flaw = Some(OpenFailure::Damaged);
+        let failed = FailedLog { id: Some(id), path: path.clone(), flaw, why: why.clone() };
+        directory.kept.lock().insert(row.name(id), Closed::Damaged);
+        self.unusable.lock().insert(row.name(id), failed);
+        directory.table.lock().set_state(id, RowState::Woken);
+        self.context.changed_logs.lock().insert(id);
+        // If this fails, the next wake finds the damage again.
+        let _ = directory.flush_table();
+        StorageError::Occupied { path, why }
+    }
+
+    /// Makes these wakes durable, with one sync for each directory, and hands out the logs.
+    pub(super) fn finish_wakes(&self, wakes: Vec<Waking>) {
+        for directory in self.working_directories() {
+            if Planted::AckBeforeAwake.is_here() {
+                break;
+            }
+            if wakes.iter().any(|waking| Arc::ptr_eq(&waking.log.directory(), directory)) {
+                // A full disk must not keep readers and retention out. It refuses appends and
+                // truncations until the wake is durable. After other errors nothing is published.
+                let _ = directory.flush_table();
+            }
+        }
+        for Waking { job, log, is_wanted } in wakes {
+            let published = self.publish(&log);
+            if published.is_ok() && is_wanted {
+                // The log may sleep again before the next retention check.
+                self.retain_logs(Duty::Retention, self.context.trusted_now(), vec![log.clone()]);
+            }
+            let _ = job.reply.send(published.map(|()| log));
+        }
+    }
+
+    fn publish(&self, log: &Arc<Log>) -> Result<(), StorageError> {
+        let directory = log.directory();
+        directory.check_online()?;
+        let mut logs = self.logs.write();
+        if self.closed.load(Ordering::SeqCst) {
+            return Err(StorageError::closed());
+        }
+        directory.admit(log);
+        directory.table.lock().set_state(log.id(), RowState::Woken);
+        logs.insert(log.id(), log.clone());
+        drop(logs);
+        // Verifying damage may have listed the log before the store had it.
+        log.has_changed.store(false, Ordering::SeqCst);
+        log.note_change();
+        Ok(())
+    }
+
+    /// Renames the folder of a dormant log and drops its row. Returns the new path, if it had a folder.
+    ///
+    /// # Errors
+    /// [`StorageError::Replaced`] if the log has woken meanwhile.
+    pub(super) fn retire_dormant(
+        &self,
+        id: PartitionId,
+        suffix: &str,
+    ) -> Result<Option<PathBuf>, StorageError> {
+        let (OpenDirectory { directory, .. }, row) =
+            self.row_of(id).ok_or(StorageError::Replaced)?;
+        if self.closed.load(Ordering::SeqCst) {
+            return Err(StorageError::closed());
+        }
+        self.end_inspection(id);
+        let renamed = directory.check_online().and_then(|()| {
+            if row.state == RowState::Missing {
+                return Ok(None);
+            }
+            let aside = directory.retired_path(&row.name(id), suffix);
+            // Not synced: what comes back after a power cut belongs to no partition.
+            directory.rename(&path_of(directory, id, &row), aside).if_exists()
+        });
+        let renamed = renamed.inspect_err(|error| directory.fail_if_broken(error));
+        if renamed.is_ok() || directory.is_offline() {
+            directory.drop_row(id);
+            self.context.changed_logs.lock().insert(id);
+        }
+        renamed
+    }
+
+    /// Opens a dormant log for the scrub alone. A wake or a deletion ends the reads of its segments.
+    pub(super) fn inspect(&self, id: PartitionId) -> Result<Arc<Log>, StorageError> {
+        let found = self.row_of(id).filter(|(_, row)| row.state == RowState::Dormant);
+        let (open, row) = found.ok_or(StorageError::Replaced)?;
+        let directory = &open.directory;
+        directory.check_online()?;
+        if self.closed.load(Ordering::SeqCst) {
+            return Err(StorageError::closed());
+        }
+        match load(directory, id, &row) {
+            Ok(Some(LoadedLog { mut state, .. })) if state.log_end == row.log_end => {
+                state.mode = LogMode::Dormant;
+                let log = Log::new(id, row.topic, directory.clone(), open.writer.clone(), state);
+                self.inspected.lock().insert(id, log.weak());
+                Ok(log)
+            }
+            Err(Failure { flaw: None, error, .. }) => {
+                directory.fail_if_broken(&error);
+                Err(error)
+            }
+            // The wake finds the same, and reports it.
+            Ok(_) | Err(_) => {
+                self.note_suspect(directory, id, None);
+                Err(StorageError::Replaced)
+            }
+        }
+    }
+
+    pub(super) fn end_inspection(&self, id: PartitionId) {
+        let inspected = self.inspected.lock().remove(&id);
+        if let Some(log) = inspected.and_then(|log| log.upgrade()) {
+            let retired = log.state().retire_from(0);
+            retired.iter().for_each(|files| files.close());
+        }
+    }
+
+    /// Asks the owner to wake a damaged log, since only an awake replica is repaired.
+    pub(super) fn note_suspect(&self, directory: &Directory, id: PartitionId, at: Option<Offset>) {
+        directory.table.lock().note_suspect(id, at);
+        self.context.options.events.wake_wanted(&[id]);
+    }
+}
+
+impl Directory {
+    /// The folder of a row is gone. Returns false, and drops the row, if the log never had a record.
+    pub(super) fn note_missing(&self, id: PartitionId, row: &Row) -> bool {
+        if row.log_end == Offset::ZERO {
+            self.drop_row(id);
+            return false;
+        }
+        if row.state != RowState::Missing {
+            self.report_missing(id, row);
+            self.table.lock().set_state(id, RowState::Missing);
+            self.mark_high_watermarks_changed();
+        }
+        true
+    }
+
+    pub(super) fn report_missing(&self, id: PartitionId, row: &Row) {
+        log_grouped!(
+            error, path_of(self, id, row).display(),
+            "the directory of a partition with records is missing; another replica will supply them. If there is none, put the directory back and restart the broker",
+            log_end = %row.log_end
+        );
+    }
+
+    /// Removes a row. That is durable with the next checkpoint, or before a folder is made here.
+    pub(super) fn drop_row(&self, id: PartitionId) {
+        self.table.lock().remove(id);
+        self.mark_high_watermarks_changed();
+    }
+}

@@ -1,0 +1,96 @@
+//! What is known of a log without its files.
+
+use millrace_model::{LeaderEpoch, Offset, PartitionId, Timestamp, TopicName};
+
+use crate::names::LogName;
+use crate::settings::LogSettings;
+use crate::text_files::LogCheckpoint;
+
+/// Where a row is in its life. The file knows only dormant rows and others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RowState {
+    /// The row describes the log.
+    Dormant,
+    /// A maker waits for the sync of the wake. The row still describes the log.
+    Waking,
+    /// The log is awake. The row keeps the offsets that the checkpoint files lack.
+    Woken,
+    /// The next write of the checkpoint files has the offsets, and removes the row.
+    HandedOver,
+    /// The log had records, and its folder is gone.
+    Missing,
+}
+
+/// A log as it was when it fell asleep.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Row {
+    pub(crate) topic: TopicName,
+    pub(crate) log_start: Offset,
+    /// Also the high watermark and the recovery point.
+    pub(crate) log_end: Offset,
+    /// The log is compacted up to here; negative if it never was.
+    pub(crate) cleaned: Offset,
+    pub(crate) size_bytes: u64,
+    /// The newest timestamp of the oldest segment; `NEVER` if the log is empty.
+    pub(crate) oldest: Timestamp,
+    /// When retention or compaction needs the log.
+    pub(crate) due: Timestamp,
+    pub(crate) first_epoch: LeaderEpoch,
+    pub(crate) last_epoch: LeaderEpoch,
+    pub(crate) segments: u32,
+    /// The [`settings_mark`] of the settings from which `due` follows.
+    pub(crate) settings_mark: u32,
+    pub(crate) state: RowState,
+    /// Whether those settings demand compaction.
+    pub(crate) compacts: bool,
+    /// Whether a closed segment is not compacted.
+    pub(crate) is_dirty: bool,
+    /// The owner was asked to wake the log. The file does not keep this.
+    pub(crate) is_wanted: bool,
+}
+
+impl Row {
+    pub(crate) fn name(&self, id: PartitionId) -> LogName {
+        (self.topic.clone(), id.index)
+    }
+
+    pub(crate) fn is_asleep(&self) -> bool {
+        matches!(self.state, RowState::Dormant | RowState::Waking)
+    }
+
+    /// The entries that the log would have in the checkpoint files.
+    pub(crate) fn checkpoint(&self) -> LogCheckpoint {
+        LogCheckpoint {
+            recovery_point: Some(self.log_end),
+            log_start: Some(self.log_start).filter(|start| *start > Offset::ZERO),
+            high_watermark: Some(self.log_end),
+            cleaned: Some(self.cleaned).filter(|cleaned| *cleaned >= Offset::ZERO),
+        }
+    }
+
+    /// Sets the due time for other settings. Where the row cannot tell, the log is due at once, and
+    /// gets an exact time when it sleeps again.
+    pub(super) fn reconfigure(&mut self, settings: &LogSettings, mark: u32) {
+        // Retention by size deletes whole segments, so a single one stays unless the limit is 0.
+        let spare_bytes = if self.segments > 1 { self.size_bytes } else { 0 };
+        let is_too_large = self.size_bytes > 0 && settings.is_beyond_size(spare_bytes);
+        let is_due = is_too_large || (settings.compact && self.is_dirty);
+        self.due = if is_due { Timestamp::NONE } else { settings.expiry_of(self.oldest) };
+        self.compacts = settings.compact;
+        self.settings_mark = mark;
+    }
+}
+
+/// A checksum of the settings that decide when retention or compaction is due.
+pub(crate) fn settings_mark(settings: &LogSettings) -> u32 {
+    let values = [
+        settings.delete.into(),
+        settings.compact.into(),
+        settings.retention_ms,
+        settings.retention_bytes,
+        settings.min_cleanable_ppm.into(),
+        settings.min_compaction_lag_ms,
+        settings.max_compaction_lag_ms,
+    ];
+    crc32c::crc32c(values.map(i64::to_be_bytes).as_flattened())
+}

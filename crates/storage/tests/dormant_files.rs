@@ -1,0 +1,176 @@
+//! The files of dormant logs are damaged, or are changed by an operator or by another program.
+
+use std::path::Path;
+use std::time::Duration;
+
+use bytes::Bytes;
+use millrace_host::disk::replace_file;
+use millrace_host::disk::sim::SimDisk;
+use millrace_model::Offset;
+use millrace_storage::{OpenFailure, StorageError};
+
+use crate::dormant::{A_WHILE, Machine, TABLE, id, settings};
+use crate::support::*;
+
+fn write(machine: &Machine, path: &str, content: impl Into<Bytes>) {
+    replace_file(&*machine.host.disk, Path::new(path), content.into()).unwrap();
+}
+
+fn remove_folder(machine: &Machine, path: &str) {
+    machine.host.disk.remove_directory(Path::new(path)).unwrap();
+}
+
+/// Appends a batch to the only segment of `t-0`, which has one, behind the store's back.
+fn extend_by_hand(machine: &Machine) {
+    let path = format!("/data/t-0/{:020}.log", 0);
+    write(machine, &path, [machine.read(&path), Batch::default().stored(3, 0).to_vec()].concat());
+}
+
+async fn expect_damaged(machine: &Machine, index: i32) {
+    assert!(matches!(machine.wake(index).await, Err(StorageError::Occupied { .. })));
+    assert_eq!(machine.presence(index), "unavailable");
+    assert_eq!(machine.store.unusable(&topic("t"), index), Some(OpenFailure::Damaged));
+    assert!(machine.store.failed_partitions().contains(&(topic("t"), index)));
+}
+
+#[test]
+fn a_damaged_table_makes_the_start_open_all_folders() {
+    simulate(async {
+        let machine = Machine::new().await;
+        for index in 0..2 {
+            machine.write_and_sleep(index, 7).await;
+            tokio::time::sleep(A_WHILE).await;
+        }
+        let flip = |machine: &Machine| machine.sim.flip_bit(Path::new(TABLE), 60).unwrap();
+        let machine = machine.restart(flip).await;
+        assert_eq!((machine.report.logs, machine.report.dormant), (2, 0));
+        assert!(machine.store.logs().iter().all(|log| log.bounds().log_end == Offset(21)));
+        machine.write_and_sleep(0, 1).await;
+        assert_eq!(machine.restart(|_| {}).await.presence(0), "dormant");
+    });
+}
+
+#[test]
+fn a_row_with_records_and_no_folder_is_damaged_until_it_is_given_up() {
+    simulate(async {
+        let machine = Machine::new().await;
+        for (index, batches) in [(0, 1), (1, 1), (2, 0)] {
+            machine.write_and_sleep(index, batches).await;
+        }
+        remove_folder(&machine, "/data/t-1");
+        expect_damaged(&machine, 1).await;
+        let remove = |machine: &Machine| {
+            remove_folder(machine, "/data/t-0");
+            remove_folder(machine, "/data/t-2");
+        };
+        let machine = machine.restart(remove).await.restart(|_| {}).await;
+        let found = [0, 1, 2].map(|index| machine.presence(index));
+        assert_eq!(found, ["unavailable", "unavailable", "empty"]);
+        expect_damaged(&machine, 0).await;
+        machine.store.rename_failed_to_stray(&topic("t"), 0).await.unwrap();
+        assert_eq!(machine.wake(0).await.unwrap().bounds().log_end, Offset(0));
+        // A new topic of the same name is not damaged.
+        machine.store.create(partition(2, 1), &topic("t"), settings()).await.unwrap();
+        assert_eq!(machine.crash().await.store.failed_partitions(), []);
+    });
+}
+
+#[test]
+fn a_wake_finds_a_shorter_log_and_the_folder_of_another_topic() {
+    simulate(async {
+        let machine = Machine::new().await;
+        machine.write_and_sleep(0, 2).await;
+        machine.write_and_sleep(1, 2).await;
+        let other = machine.store.create(partition(2, 0), &topic("u"), settings()).await.unwrap();
+        other.make_durable().await.unwrap();
+        let change = |machine: &Machine| {
+            write(machine, &format!("/data/t-0/{:020}.log", 0), Batch::default().stored(0, 0));
+            write(
+                machine,
+                "/data/t-1/partition.metadata",
+                machine.read("/data/u-0/partition.metadata"),
+            );
+        };
+        let machine = machine.restart(change).await;
+        expect_damaged(&machine, 0).await;
+        expect_damaged(&machine, 1).await;
+        tokio::time::sleep(A_WHILE).await;
+        assert_eq!(machine.crash().await.presence(0), "unavailable");
+    });
+}
+
+#[test]
+fn longer_files_win_over_the_row() {
+    simulate(async {
+        let machine = Machine::new().await;
+        machine.write_and_sleep(0, 1).await;
+        let machine = machine.restart(extend_by_hand).await;
+        let log = machine.wake(0).await.unwrap();
+        assert_eq!((log.bounds().log_end, log.high_watermark_checkpoint()), (Offset(6), Offset(3)));
+    });
+}
+
+#[test]
+fn a_start_opens_what_a_program_without_the_table_has_run() {
+    simulate(async {
+        let machine = Machine::new().await;
+        machine.write_and_sleep(0, 1).await;
+        let run_kafka = |machine: &Machine| {
+            extend_by_hand(machine);
+            write(machine, "/data/replication-offset-checkpoint", "0\n1\nt 0 6\n");
+        };
+        let machine = machine.restart(run_kafka).await;
+        assert_eq!(machine.store.log(id(0)).unwrap().high_watermark_checkpoint(), Offset(6));
+        assert_eq!(machine.store.dormant_count(), 0);
+    });
+}
+
+#[test]
+fn a_folder_that_is_moved_or_copied_by_hand_is_one_log() {
+    simulate(async {
+        let machine = Machine::on(SimDisk::new(1), &["/data", "/more"]).await;
+        let log = machine.write(0, 2).await;
+        log.advance_log_start(Offset(2));
+        tokio::time::sleep(A_WHILE).await;
+        machine.store.sleep(&log).await.unwrap();
+        machine.write_and_sleep(1, 2).await;
+        let by_hand = |machine: &Machine| {
+            let disk = &machine.host.disk;
+            disk.rename(Path::new("/data/t-0"), Path::new("/more/t-0")).unwrap();
+            disk.create_directories(Path::new("/data/t-1")).unwrap();
+            for name in machine.names("/more/t-1") {
+                write(
+                    machine,
+                    &format!("/data/t-1/{name}"),
+                    machine.read(&format!("/more/t-1/{name}")),
+                );
+            }
+        };
+        let machine = machine.restart(by_hand).await;
+        assert_eq!((machine.report.logs, machine.report.dormant), (2, 0));
+        let log = machine.store.log(id(0)).unwrap();
+        assert_eq!(
+            (log.bounds().log_start, log.high_watermark_checkpoint()),
+            (Offset(2), Offset(6))
+        );
+        let machine = machine.restart(|_| {}).await;
+        assert_eq!((machine.report.logs, machine.store.failed_partitions()), (2, vec![]));
+    });
+}
+
+#[test]
+fn the_scrub_reads_dormant_logs_and_has_only_damaged_ones_woken() {
+    simulate(async {
+        let machine = Machine::new().await;
+        machine.write_and_sleep(0, 12).await;
+        machine.write_and_sleep(1, 12).await;
+        machine.sim.flip_bit(Path::new(&format!("/data/t-1/{:020}.log", 0)), 100).unwrap();
+        tokio::time::sleep(Duration::from_secs(12)).await;
+        assert!(machine.store.scrubbed().bytes > 2_000);
+        assert_eq!(machine.take_wanted(), [id(1)]);
+        assert_eq!((machine.presence(0), machine.presence(1)), ("dormant", "unavailable"));
+        let log = machine.wake(1).await.unwrap();
+        assert_eq!(log.damaged_from(), Some(Offset(0)));
+        assert!(!log.may_sleep());
+    });
+}
