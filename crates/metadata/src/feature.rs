@@ -8,6 +8,9 @@ pub mod names {
     pub const METADATA_VERSION: &str = "metadata.version";
     /// Eligible leader replicas (KIP-966); always on here, whatever its level says.
     pub const ELIGIBLE_LEADER_REPLICAS: &str = "eligible.leader.replicas.version";
+    /// Which types of record the metadata log may hold. Clients do not see this feature. The
+    /// controller raises it when it first needs a newer type, except to the level for large clusters.
+    pub const RECORDS: &str = "millrace.records.version";
     /// Consumer groups (KIP-848).
     pub const GROUP: &str = "group.version";
     /// Voters are added and removed while the cluster runs (KIP-853).
@@ -43,9 +46,12 @@ pub const SUPPORTED_FEATURES: &[(&str, i16, i16)] = &[
     (names::TRANSACTION, 0, 2),
 ];
 
-/// Which types of record the metadata log may hold. The controller raises this feature when it
-/// first needs a newer type. Only nodes know it: clients neither see nor change it.
-pub(crate) const RECORDS_FEATURE: &str = "millrace.records.version";
+/// Short for [`names::RECORDS`].
+pub(crate) const RECORDS_FEATURE: &str = names::RECORDS;
+
+/// From [`SHARED_STATES`] on: which of the lower levels of [`RECORDS_FEATURE`] is in use. It decides
+/// whether Kafka's features can be downgraded. Clients neither see nor change it.
+pub(crate) const RECORDS_IN_USE: &str = "millrace.records.in.use";
 
 /// The level of [`RECORDS_FEATURE`] with ACLs, SCRAM users, delegation tokens and quotas.
 pub(crate) const SECURITY_RECORDS: i16 = 1;
@@ -55,6 +61,10 @@ pub(crate) const KAFKA_4_4_RECORDS: i16 = 2;
 
 /// The level of [`RECORDS_FEATURE`] at which the voters may differ from those of the first start.
 pub(crate) const VOTER_CHANGES: i16 = 3;
+
+/// The level of [`RECORDS_FEATURE`] with records for many partitions, compact snapshots and dormant
+/// replicas. It changes what brokers keep on disk, so only the operator or a new cluster raises it.
+pub(crate) const SHARED_STATES: i16 = 4;
 
 /// `metadata.version` 4.3-IV0, the highest of the releases without [`KAFKA_4_4_RECORDS`].
 pub(crate) const LEVEL_OF_KAFKA_4_3: i16 = 30;
@@ -73,7 +83,7 @@ pub(crate) fn supports(ranges: &[FeatureRange], name: &str, level: i16) -> bool 
 impl FeatureRange {
     /// What this build can run, as a registration carries it.
     pub fn supported() -> Vec<FeatureRange> {
-        let rows = SUPPORTED_FEATURES.iter().chain(&[(RECORDS_FEATURE, 0, VOTER_CHANGES)]);
+        let rows = SUPPORTED_FEATURES.iter().chain(&[(RECORDS_FEATURE, 0, SHARED_STATES)]);
         let ranges = rows.map(|&(name, min, max)| FeatureRange { name: name.to_owned(), min, max });
         let mut ranges = Vec::from_iter(ranges);
         ranges.sort();

@@ -20,7 +20,7 @@ use millrace_model::{
 
 use crate::broker::{Broker, ControllerRegistration, Degradation};
 use crate::config::{Resource, ResourceKind};
-use crate::feature::RECORDS_FEATURE;
+use crate::feature::{RECORDS_FEATURE, RECORDS_IN_USE, SHARED_STATES};
 use crate::partition::Partition;
 use crate::record::UnknownFields;
 
@@ -49,6 +49,8 @@ pub struct Topic {
 pub struct Image {
     version: ImageVersion,
     cluster_id: Option<Arc<str>>,
+    /// The voters of a new cluster, until it reaches [`SHARED_STATES`] or an older node registers.
+    first_voters: Option<Arc<[BrokerId]>>,
     features: OrdMap<String, i16>,
     brokers: OrdMap<BrokerId, Arc<Broker>>,
     controllers: OrdMap<BrokerId, Arc<ControllerRegistration>>,
@@ -81,8 +83,29 @@ impl Image {
 
     /// The finalized features that clients see.
     pub fn features(&self) -> impl Iterator<Item = (&str, i16)> {
-        let public = self.features.iter().filter(|(name, _)| *name != RECORDS_FEATURE);
-        public.map(|(name, level)| (name.as_str(), *level))
+        let all = self.features.iter().map(|(name, level)| (name.as_str(), *level));
+        all.filter(|(name, _)| ![RECORDS_FEATURE, RECORDS_IN_USE].contains(name))
+    }
+
+    /// Whether brokers may keep dormant replicas: no node of a release without them is registered,
+    /// and none can register any more. Once true, it stays true.
+    pub fn allows_dormant_replicas(&self) -> bool {
+        self.shares_states()
+    }
+
+    /// Whether one record may change many partitions.
+    pub(crate) fn shares_states(&self) -> bool {
+        self.feature(RECORDS_FEATURE) >= SHARED_STATES
+    }
+
+    /// The highest level of records below [`SHARED_STATES`] that the cluster has used.
+    pub(crate) fn records_in_use(&self) -> i16 {
+        self.feature(if self.shares_states() { RECORDS_IN_USE } else { RECORDS_FEATURE })
+    }
+
+    /// The voters that a new cluster waits for before it finalizes [`SHARED_STATES`] by itself.
+    pub(crate) fn first_voters(&self) -> Option<&[BrokerId]> {
+        self.first_voters.as_deref()
     }
 
     /// A broker's registration.

@@ -33,6 +33,14 @@ pub enum Record {
         /// `cluster.id`.
         id: String,
     },
+    /// The cluster was formed by a release with dormant replicas, and may begin to use them without
+    /// the operator. Older releases read this record as a repeated [`Record::Cluster`].
+    NewCluster {
+        /// `cluster.id`.
+        id: String,
+        /// The voters that must register first; at least one.
+        voters: Vec<BrokerId>,
+    },
     /// The cluster runs this version of a feature; level 0 removes it.
     FeatureLevel {
         /// The feature's name.

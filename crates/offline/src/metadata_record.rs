@@ -79,6 +79,9 @@ fn fields(record: &Record) -> (&'static str, Value) {
     let change = |id, epoch, field| ("BrokerRegistrationChange", of_broker(id, epoch, field));
     match record {
         Record::Cluster { id } => ("Cluster", object! {"clusterId": id.as_str()}),
+        Record::NewCluster { id, voters } => {
+            ("Cluster", object! {"clusterId": id.as_str(), "firstVoters": brokers(voters)})
+        }
         Record::FeatureLevel { name, level } => {
             ("FeatureLevel", object! {"name": name.as_str(), "featureLevel": *level})
         }

@@ -3,7 +3,9 @@
 use millrace_model::{BrokerId, ErrorCode, release};
 
 use super::{Decision, Refusal, all_or_nothing, refuse};
-use crate::feature::{FeatureRange, RECORDS_FEATURE, VOTER_CHANGES, names};
+use crate::feature::{
+    FeatureRange, RECORDS_FEATURE, RECORDS_IN_USE, SHARED_STATES, VOTER_CHANGES, names,
+};
 use crate::image::Image;
 use crate::record::Record;
 
@@ -55,8 +57,10 @@ pub fn update_features(
                 let why = format!("Invalid update version {level} for feature {name}. {why}");
                 return refuse(ErrorCode::InvalidUpdateVersion, why);
             }
-            if image.feature(name) != *level {
-                draft.push(Record::FeatureLevel { name: name.clone(), level: *level });
+            match name.as_str() {
+                _ if image.feature(name) == *level => {}
+                RECORDS_FEATURE => draft.share_states(),
+                _ => draft.push(Record::FeatureLevel { name: name.clone(), level: *level }),
             }
         }
         Ok(())
@@ -69,8 +73,13 @@ fn check(image: &Image, local: BrokerId, update: &FeatureUpdate) -> Result<(), S
     if update.level < 0 {
         return Err("A feature version cannot be less than 0.".to_owned());
     }
-    if update.name == RECORDS_FEATURE {
+    if update.name == RECORDS_IN_USE {
         return Err("Only the controller changes this feature.".to_owned());
+    }
+    if update.name == RECORDS_FEATURE && update.level < SHARED_STATES {
+        return Err(format!(
+            "This feature can only be upgraded to {SHARED_STATES}, and never downgraded."
+        ));
     }
     check_node(format!("Local controller {local}"), &FeatureRange::supported(), update)?;
     for broker in image.brokers() {
@@ -104,7 +113,7 @@ fn check(image: &Image, local: BrokerId, update: &FeatureUpdate) -> Result<(), S
 /// Whether nothing in the log depends on the levels that a downgrade takes back.
 fn is_reversible(image: &Image, update: &FeatureUpdate) -> bool {
     match update.name.as_str() {
-        names::KRAFT => image.feature(RECORDS_FEATURE) < VOTER_CHANGES,
+        names::KRAFT => image.records_in_use() < VOTER_CHANGES,
         names::METADATA_VERSION => {
             let taken_back = update.level + 1..=image.feature(&update.name);
             !image.has_kafka_4_4_records()

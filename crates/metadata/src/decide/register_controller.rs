@@ -17,6 +17,7 @@ pub fn register_controller(
         if image.controller(controller.id).is_none_or(|known| **known != *controller) {
             draft.push(Record::RegisterController(controller.clone()));
         }
+        draft.finalize_if_new();
         Ok(())
     })
 }

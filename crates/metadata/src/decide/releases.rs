@@ -3,14 +3,17 @@
 //! A node stops at a record whose type it does not know. So the first record of a newer type is written
 //! only when all brokers and voters have registered as able to read it. The same batch finalizes
 //! [`RECORDS_FEATURE`], and from then on an older node cannot register.
+//!
+//! [`SHARED_STATES`] is never raised by a first use. The operator finalizes it, or a new cluster does
+//! once its first voters and a broker have registered, and no older node has.
 
 use millrace_model::topic_names::TRANSACTION_STATE;
-use millrace_model::{BrokerId, ErrorCode};
+use millrace_model::{BrokerId, ErrorCode, release};
 
 use super::{Decision, Draft, Refusal, all_or_nothing, refuse};
 use crate::feature::{
-    FeatureRange, KAFKA_4_4_RECORDS, LEVEL_OF_KAFKA_4_3, RECORDS_FEATURE, SECURITY_RECORDS,
-    VOTER_CHANGES, names, supports,
+    FeatureRange, KAFKA_4_4_RECORDS, LEVEL_OF_KAFKA_4_3, RECORDS_FEATURE, RECORDS_IN_USE,
+    SECURITY_RECORDS, SHARED_STATES, VOTER_CHANGES, names, supports,
 };
 use crate::image::Image;
 use crate::record::{Record, SecurityRecord};
@@ -30,6 +33,33 @@ pub fn begin_voter_change(image: &Image, voters: &[BrokerId]) -> Decision<Result
         draft.announce_records(VOTER_CHANGES);
         Ok(())
     })
+}
+
+impl<T> Decision<T> {
+    /// If this decision forms a cluster at the newest `metadata.version`, lets that cluster finalize
+    /// `millrace.records.version` by itself once all `voters` have registered.
+    pub fn with_first_voters(mut self, voters: Vec<BrokerId>) -> Decision<T> {
+        let newest =
+            Record::FeatureLevel { name: names::METADATA_VERSION.into(), level: release::LATEST };
+        if let Some(Record::Cluster { id }) = self.records.first()
+            && self.records.contains(&newest)
+            && !voters.is_empty()
+        {
+            self.records[0] = Record::NewCluster { id: id.clone(), voters };
+        }
+        self
+    }
+}
+
+impl<T> Decision<Result<T, Refusal>> {
+    /// Refuses with UNSUPPORTED_VERSION if one of `voters` has never registered, so that its release
+    /// is not known.
+    pub fn if_registered(self, image: &Image, voters: &[BrokerId]) -> Self {
+        let unknown = voters.iter().find(|id| image.controller(**id).is_none());
+        let Some(id) = unknown.filter(|_| self.reply.is_ok()) else { return self };
+        let why = format!("Controller {id} is a voter but has never registered; start it.");
+        Decision::unchanged(refuse(ErrorCode::UnsupportedVersion, why))
+    }
 }
 
 /// Runs the steps of a decision that may write the cluster's first record of a newer type.
@@ -73,7 +103,8 @@ fn records_of(level: i16) -> &'static str {
     match level {
         SECURITY_RECORDS => "ACLs, SCRAM users, delegation tokens and quotas",
         KAFKA_4_4_RECORDS => "address ranges in ACLs and removals of controllers",
-        _ => "changes of the voters",
+        VOTER_CHANGES => "changes of the voters",
+        _ => "dormant replicas",
     }
 }
 
@@ -96,10 +127,27 @@ impl Draft {
         self.push(Record::Security(record));
     }
 
-    /// Raises [`RECORDS_FEATURE`] to `level`, if it is lower.
+    /// Notes that the records of `level` are in use, which raises [`RECORDS_FEATURE`] if it is lower.
     pub(super) fn announce_records(&mut self, level: i16) {
-        if self.image.feature(RECORDS_FEATURE) < level {
-            self.push(Record::FeatureLevel { name: RECORDS_FEATURE.into(), level });
+        if self.image.records_in_use() < level {
+            let name = if self.image.shares_states() { RECORDS_IN_USE } else { RECORDS_FEATURE };
+            self.push(Record::FeatureLevel { name: name.into(), level });
+        }
+    }
+
+    /// Raises [`RECORDS_FEATURE`] to [`SHARED_STATES`]. All nodes must support that level.
+    pub(super) fn share_states(&mut self) {
+        let in_use = self.image.records_in_use();
+        self.push(Record::FeatureLevel { name: RECORDS_FEATURE.into(), level: SHARED_STATES });
+        self.announce_records(in_use);
+    }
+
+    /// Finalizes a new cluster once its first voters and a broker have registered.
+    pub(super) fn finalize_if_new(&mut self) {
+        let Some(voters) = self.image.first_voters() else { return };
+        let has_broker = self.image.brokers().next().is_some();
+        if has_broker && check_readers(&self.image, voters, SHARED_STATES).is_ok() {
+            self.share_states();
         }
     }
 

@@ -7,6 +7,7 @@ use millrace_model::{BrokerEpoch, BrokerId, ImageVersion, PartitionId, TopicId};
 use super::{Image, Topic};
 use crate::broker::Broker;
 use crate::config::Resource;
+use crate::feature::{FeatureRange, RECORDS_FEATURE, SHARED_STATES, supports};
 use crate::partition::Partition;
 use crate::record::{Batch, PartitionChange, Record};
 
@@ -98,17 +99,12 @@ impl Image {
     /// the end of a batch. After an error the image must be discarded.
     pub(crate) fn write(&mut self, record: &Record, version: ImageVersion) -> Result<(), String> {
         match record {
-            Record::Cluster { id } => match self.cluster_id() {
-                Some(known) if known != id => return Err(format!("the cluster's id is {known}")),
-                _ => self.cluster_id = Some(id.as_str().into()),
-            },
-            Record::FeatureLevel { name, level } => {
-                match level {
-                    ..0 => return Err(format!("level {level} of {name} is negative")),
-                    0 => self.features.remove(name),
-                    1.. => self.features.insert(name.clone(), *level),
-                };
+            Record::Cluster { id } => self.name_cluster(id)?,
+            Record::NewCluster { id, voters } => {
+                self.name_cluster(id)?;
+                self.first_voters = Some(voters.as_slice().into());
             }
+            Record::FeatureLevel { name, level } => self.set_feature(name, *level)?,
             Record::RegisterBroker(broker) => self.register(broker.clone(), version)?,
             Record::UnregisterBroker { id, epoch } => {
                 self.broker_mut(*id, *epoch)?;
@@ -123,6 +119,7 @@ impl Image {
                 self.broker_mut(*id, *epoch)?.directories.clone_from(directories);
             }
             Record::RegisterController(node) => {
+                self.note_release(&node.features);
                 self.controllers.insert(node.id, Arc::new(node.clone()));
             }
             Record::UnregisterController { id } => {
@@ -166,6 +163,33 @@ impl Image {
         }
     }
 
+    fn name_cluster(&mut self, id: &str) -> Result<(), String> {
+        if let Some(known) = self.cluster_id().filter(|known| *known != id) {
+            return Err(format!("the cluster's id is {known}"));
+        }
+        self.cluster_id = Some(id.into());
+        Ok(())
+    }
+
+    fn set_feature(&mut self, name: &str, level: i16) -> Result<(), String> {
+        match level {
+            ..0 => return Err(format!("level {level} of {name} is negative")),
+            0 => self.features.remove(name),
+            1.. => self.features.insert(name.to_owned(), level),
+        };
+        if self.shares_states() {
+            self.first_voters = None;
+        }
+        Ok(())
+    }
+
+    /// A cluster that has had an older node is not new, so its operator may want a way back.
+    fn note_release(&mut self, features: &[FeatureRange]) {
+        if !supports(features, RECORDS_FEATURE, SHARED_STATES) {
+            self.first_voters = None;
+        }
+    }
+
     fn register(&mut self, mut broker: Broker, version: ImageVersion) -> Result<(), String> {
         let same_epoch = self.broker(broker.id).filter(|known| known.epoch == broker.epoch);
         if same_epoch.is_some_and(|known| known.incarnation != broker.incarnation) {
@@ -177,6 +201,7 @@ impl Image {
         if broker.registered_at == ImageVersion::default() {
             broker.registered_at = version;
         }
+        self.note_release(&broker.features);
         self.last_broker_epoch = self.last_broker_epoch.max(broker.epoch);
         self.brokers.insert(broker.id, Arc::new(broker));
         Ok(())

@@ -8,7 +8,7 @@ use millrace_model::Secret;
 use super::Image;
 use crate::acl::Acls;
 use crate::credential::{DelegationToken, ScramMechanism, ScramUser};
-use crate::feature::{KAFKA_4_4_RECORDS, RECORDS_FEATURE, SECURITY_RECORDS};
+use crate::feature::{KAFKA_4_4_RECORDS, SECURITY_RECORDS};
 use crate::quota::ClientQuotas;
 use crate::record::SecurityRecord;
 
@@ -65,12 +65,12 @@ impl Image {
 
     /// Whether the log may hold a [`SecurityRecord`], so that every node must be able to read one.
     pub fn has_security_records(&self) -> bool {
-        self.feature(RECORDS_FEATURE) >= SECURITY_RECORDS
+        self.records_in_use() >= SECURITY_RECORDS
     }
 
     /// Whether the log may hold an ACL with an address range, or the removal of a controller.
     pub fn has_kafka_4_4_records(&self) -> bool {
-        self.feature(RECORDS_FEATURE) >= KAFKA_4_4_RECORDS
+        self.records_in_use() >= KAFKA_4_4_RECORDS
     }
 }
 

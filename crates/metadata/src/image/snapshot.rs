@@ -51,7 +51,10 @@ struct Item {
 impl Image {
     /// The image as records, in an order in which they can be applied to an empty image.
     pub fn records(&self) -> impl Iterator<Item = Record> + '_ {
-        let cluster = self.cluster_id.iter().map(|id| Record::Cluster { id: id.to_string() });
+        let cluster = self.cluster_id.iter().map(|id| match self.first_voters() {
+            Some(voters) => Record::NewCluster { id: id.to_string(), voters: voters.to_vec() },
+            None => Record::Cluster { id: id.to_string() },
+        });
         let feature = |(name, level)| Record::FeatureLevel { name, level };
         let producer_ids = (self.next_producer_id.get() > 0).then_some(Record::ProducerIds {
             next: self.next_producer_id,

@@ -70,6 +70,8 @@ struct BatchFrame {
 struct Cluster {
     #[prost(string, tag = "1")]
     id: String,
+    #[prost(int32, repeated, tag = "2")]
+    first_voters: Vec<i32>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -222,7 +224,7 @@ impl Record {
     /// The stable number of this type of record.
     pub fn number(&self) -> u32 {
         match self {
-            Record::Cluster { .. } => 1,
+            Record::Cluster { .. } | Record::NewCluster { .. } => 1,
             Record::FeatureLevel { .. } => 2,
             Record::RegisterBroker(_) => 3,
             Record::UnregisterBroker { .. } => 4,

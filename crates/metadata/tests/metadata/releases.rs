@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use millrace_metadata::decide::*;
 use millrace_metadata::feature_names::{
-    ELIGIBLE_LEADER_REPLICAS, KRAFT, METADATA_VERSION, TRANSACTION,
+    ELIGIBLE_LEADER_REPLICAS, KRAFT, METADATA_VERSION, RECORDS, TRANSACTION,
 };
 use millrace_metadata::*;
 use millrace_model::{ErrorCode, Incarnation};
@@ -232,4 +232,73 @@ fn a_feature_needs_its_metadata_version_at_the_latest_in_the_same_update() {
     let why = finalize(image, &[(ELIGIBLE_LEADER_REPLICAS, 1)]).unwrap_err();
     assert!(why.contains("depends on metadata.version level 23"), "{why}");
     finalize(image, &[(ELIGIBLE_LEADER_REPLICAS, 1), (METADATA_VERSION, 23)]).unwrap();
+}
+
+fn before_dormant_replicas() -> Vec<FeatureRange> {
+    let ranges = [(METADATA_VERSION, 7, 33), (KRAFT, 0, 1), (RECORDS, 0, 3)];
+    ranges.map(|(name, min, max)| FeatureRange { name: name.into(), min, max }).into()
+}
+
+/// A cluster that was just formed at this `metadata.version` by these voters.
+fn formed(level: i16, voters: &[i32]) -> Image {
+    let features = [(METADATA_VERSION.to_owned(), level)];
+    let mut image = Image::default();
+    let form = |image: &Image| bootstrap(image, "test", &features, &[], &[]);
+    commit(&mut image, |image| form(image).with_first_voters(ids(voters))).unwrap();
+    image
+}
+
+#[test]
+fn a_new_cluster_allows_dormant_replicas_once_its_voters_and_a_broker_have_registered() {
+    for [first, second] in [[join_broker, join_voter], [join_voter, join_broker]] {
+        let join_both = |mut image: Image| {
+            first(&mut image, FeatureRange::supported()).unwrap();
+            assert!(!image.allows_dormant_replicas());
+            second(&mut image, FeatureRange::supported()).unwrap();
+            image.allows_dormant_replicas()
+        };
+        assert!(join_both(formed(33, &[9])));
+        assert!(!join_both(formed(33, &[8, 9])), "voter 8 may run an older release");
+        assert!(!join_both(formed(30, &[9])), "the operator asked for an older level");
+        assert!(!join_both(formed(33, &[])), "an older release formed the cluster");
+        let mut mixed = formed(33, &[9]);
+        first(&mut mixed, before_dormant_replicas()).unwrap();
+        assert!(!join_both(mixed), "an older node was upgraded");
+    }
+}
+
+#[test]
+fn an_upgraded_cluster_allows_dormant_replicas_when_the_operator_ends_the_way_back() {
+    for join in [join_broker, join_voter] {
+        let image = &mut at_level(33);
+        join(image, before_dormant_replicas()).unwrap();
+        assert!(finalize(image, &[(RECORDS, 4)]).unwrap_err().contains("supports versions 0-3"));
+        join(image, FeatureRange::supported()).unwrap();
+        let update = FeatureUpdate { name: RECORDS.into(), level: 4, kind: UpgradeKind::Upgrade };
+        let early = update_features(image, b(9), &[update], false).if_registered(image, &[b(8)]);
+        assert!(early.records.is_empty() && early.reply.is_err());
+        assert!(finalize(image, &[(RECORDS, 3)]).is_err());
+        assert!(!image.allows_dormant_replicas());
+
+        finalize(image, &[(RECORDS, 4)]).unwrap();
+        assert!(image.allows_dormant_replicas());
+        assert!(finalize(image, &[(RECORDS, 0)]).unwrap_err().contains("never downgraded"));
+        assert_eq!(join(image, before_dormant_replicas()), Err(ErrorCode::UnsupportedVersion));
+        assert_eq!(Vec::from_iter(image.features()), [(METADATA_VERSION, 33)]);
+    }
+}
+
+#[test]
+fn dormant_replicas_do_not_change_which_features_of_kafka_can_go_back() {
+    for is_used_first in [false, true] {
+        let image = &mut at_level(33);
+        if !is_used_first {
+            finalize(image, &[(RECORDS, 4)]).unwrap();
+            finalize(image, &[(METADATA_VERSION, 30)]).unwrap();
+            finalize(image, &[(METADATA_VERSION, 33)]).unwrap();
+        }
+        allow_host(image, 9, "10.0.0.0/8").unwrap();
+        finalize(image, &[(RECORDS, 4)]).unwrap();
+        assert!(finalize(image, &[(METADATA_VERSION, 30)]).unwrap_err().contains("might delete"));
+    }
 }

@@ -313,13 +313,15 @@ impl<'a> ActiveController<'a> {
         let bootstrap = self.member.options.bootstrap.clone();
         let random = self.member.host.random.clone();
         let cluster_id = self.member.peers.channels.identity().cluster_id.clone();
+        let membership = self.member.status.borrow().membership.clone();
         self.queue_own_decision(move |image, _, _| {
             let Bootstrap { features, settings, users } = &bootstrap;
             let decision = decide::bootstrap(image, &cluster_id, features, settings, users);
             if let Err(refusal) = &decision.reply {
                 tracing::error!(%refusal, "the metadata log belongs to another cluster; check the cluster id and metadata.log.dir");
             }
-            decision.with_decoy_key(image, || random.uuid()).map(drop)
+            let voters = membership.voter_ids().map(|voter| voter.node).collect();
+            decision.with_first_voters(voters).with_decoy_key(image, || random.uuid()).map(drop)
         });
         if let Some(registration) = self.member.options.registration.clone() {
             self.queue_own_decision(move |image, _, _| {

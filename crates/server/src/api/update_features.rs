@@ -7,8 +7,8 @@
 
 use std::collections::BTreeMap;
 
-use millrace_metadata::Refusal;
 use millrace_metadata::decide::{FeatureUpdate, UpgradeKind, update_features};
+use millrace_metadata::{Refusal, feature_names};
 use millrace_model::{ErrorCode, Operation};
 use millrace_protocol::messages::update_features_request::{
     FeatureUpdateKey, UpdateFeaturesRequest,
@@ -18,6 +18,7 @@ use millrace_protocol::messages::update_features_response::{
 };
 
 use super::{Context, decide};
+use crate::api::common::security_decisions::voters;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 2);
@@ -30,7 +31,11 @@ pub async fn handle(
     let updates = read(request, context.api_version)?;
     let controller = context.node.id;
     let validate_only = request.validate_only;
-    let update = move |image: &_| update_features(image, controller, &updates, validate_only);
+    let raises_records = updates.iter().any(|update| update.name == feature_names::RECORDS);
+    let readers = if raises_records { voters(context).await? } else { Vec::new() };
+    let update = move |image: &_| {
+        update_features(image, controller, &updates, validate_only).if_registered(image, &readers)
+    };
     if let Err(why) = decide(context, request.timeout_ms, update).await? {
         let message = format!(
             "The update failed for all features since the following feature had an error: {}",

@@ -19,7 +19,8 @@ const DURABILITIES: [Durability; 2] = [Durability::Fsync, Durability::PageCache]
 
 pub(super) fn payload_of(record: &Record) -> Vec<u8> {
     match record {
-        Record::Cluster { id } => super::Cluster { id: id.clone() }.encode_to_vec(),
+        Record::Cluster { id } => cluster(id, &[]),
+        Record::NewCluster { id, voters } => cluster(id, voters),
         Record::FeatureLevel { name, level } => {
             super::FeatureLevel { name: name.clone(), level: i32::from(*level) }.encode_to_vec()
         }
@@ -61,7 +62,7 @@ pub(super) fn payload_of(record: &Record) -> Vec<u8> {
 /// Decodes the payload of a record whose type `number` is known.
 pub(super) fn record_of(number: u32, payload: &[u8]) -> Decoded<Record> {
     Ok(match number {
-        1 => Record::Cluster { id: super::Cluster::decode(payload)?.id },
+        1 => decode_cluster(payload)?,
         2 => {
             let super::FeatureLevel { name, level } = Message::decode(payload)?;
             Record::FeatureLevel { name, level: level.try_into()? }
@@ -109,6 +110,11 @@ fn with(unknown: &UnknownFields, message: &impl Message) -> Vec<u8> {
     let mut bytes = message.encode_to_vec();
     bytes.extend_from_slice(unknown.as_bytes());
     bytes
+}
+
+fn cluster(id: &str, voters: &[BrokerId]) -> Vec<u8> {
+    let first_voters = voters.iter().map(|voter| voter.get()).collect();
+    super::Cluster { id: id.to_owned(), first_voters }.encode_to_vec()
 }
 
 fn event(id: BrokerId, epoch: BrokerEpoch, directories: &[DirectoryId]) -> Vec<u8> {
@@ -201,6 +207,12 @@ fn uuid(bytes: &[u8]) -> Decoded<Uuid> {
 
 fn directories(bytes: &[u8]) -> Decoded<Vec<DirectoryId>> {
     bytes.chunks(16).map(|id| uuid(id).map(DirectoryId)).collect()
+}
+
+fn decode_cluster(payload: &[u8]) -> Decoded<Record> {
+    let super::Cluster { id, first_voters } = Message::decode(payload)?;
+    let voters = Vec::from_iter(first_voters.into_iter().map(BrokerId));
+    Ok(if voters.is_empty() { Record::Cluster { id } } else { Record::NewCluster { id, voters } })
 }
 
 fn decode_node(payload: &[u8]) -> Decoded<Broker> {

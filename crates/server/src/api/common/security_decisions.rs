@@ -65,7 +65,8 @@ pub(crate) async fn readers_of_kafka_4_4(context: &Context) -> Result<Vec<Broker
     }
 }
 
-async fn voters(context: &Context) -> Result<Vec<BrokerId>, Refusal> {
+/// The voters, after a short wait for those that have not registered yet.
+pub(crate) async fn voters(context: &Context) -> Result<Vec<BrokerId>, Refusal> {
     let quorum = &context.node.quorum;
     let described = quorum.describe().await;
     let described =

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use millrace_metadata::Image;
+use millrace_metadata::{Image, feature_names};
 use millrace_model::BrokerId;
 use millrace_quorum::Quorum;
 
@@ -21,7 +21,8 @@ pub(super) fn write(node: &Node, health: &PartitionHealth, page: &mut Page) {
     page.set(catalog::OFFLINE_PARTITIONS, health.offline.len());
     page.set(catalog::IMBALANCED_PARTITIONS, imbalanced);
     page.set(catalog::IMAGE_VERSION, image.version().get());
-    for (feature, level) in image.features() {
+    let records = (feature_names::RECORDS, image.feature(feature_names::RECORDS));
+    for (feature, level) in image.features().chain([records]) {
         page.add(catalog::FEATURE_LEVEL, &[&feature], level);
     }
     if let Some(session) = node.session() {
