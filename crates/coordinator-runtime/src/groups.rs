@@ -10,7 +10,7 @@ use millrace_coordinator::group::{
 };
 use millrace_coordinator::{GroupShard, Shard};
 use millrace_host::{RwLock, log_limited};
-use millrace_metadata::{Broker, Delta, Image, Partition};
+use millrace_metadata::{Broker, Delta, Image};
 use millrace_model::{PartitionId, TopicId, TopicName};
 use millrace_protocol::compression::Compression;
 use millrace_protocol::hash::java_string_hash;
@@ -57,11 +57,12 @@ impl Groups {
 
 /// Whether a change of the image concerns topics as groups see them.
 fn changes_topics(delta: &Delta) -> bool {
-    let replicas = |side: &Option<Arc<Partition>>| Some(side.as_ref()?.replicas.clone());
     let rack = |side: &Option<Arc<Broker>>| side.as_ref()?.rack.clone();
     !delta.topics_created.is_empty()
         || !delta.topics_deleted.is_empty()
-        || delta.partitions.iter().any(|change| replicas(&change.before) != replicas(&change.after))
+        || delta.partitions.placed().any(|change| {
+            change.before.map(|row| &row.replicas) != change.after.map(|row| &row.replicas)
+        })
         || delta.brokers.iter().any(|change| rack(&change.before) != rack(&change.after))
 }
 

@@ -1,6 +1,6 @@
 //! The resources that dynamic configurations belong to.
 
-use millrace_model::{BrokerId, TopicName};
+use millrace_model::{BrokerId, Durability, Planted, TopicName};
 
 /// Names of the settings that decisions look at.
 pub mod names {
@@ -14,6 +14,38 @@ pub mod names {
     pub const FLUSH_MESSAGES: &str = "flush.messages";
     /// Kafka's setting of a broker; 1 means fsync.
     pub const LOG_FLUSH_INTERVAL_MESSAGES: &str = "log.flush.interval.messages";
+}
+
+/// The settings that elections read, as one topic or the cluster has them; `None` is not set.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct ReplicationSettings {
+    pub min_insync: Option<usize>,
+    pub unclean_election: Option<bool>,
+    pub durability: Option<Durability>,
+}
+
+impl ReplicationSettings {
+    /// These settings, with those of `inherited` where they are not set.
+    pub fn or(self, inherited: ReplicationSettings) -> ReplicationSettings {
+        ReplicationSettings {
+            min_insync: self.min_insync.or(inherited.min_insync),
+            unclean_election: self.unclean_election.or(inherited.unclean_election),
+            durability: self.durability.or(inherited.durability),
+        }
+    }
+
+    /// How many members an ISR of a partition with this many `replicas` needs.
+    pub fn min_insync(self, replicas: usize) -> usize {
+        self.min_insync.unwrap_or(1).min(replicas)
+    }
+
+    pub fn allows_unclean_election(self) -> bool {
+        self.unclean_election == Some(true) || Planted::UncleanElection.is_here()
+    }
+
+    pub fn durability(self) -> Durability {
+        self.durability.unwrap_or_default()
+    }
 }
 
 /// What kind of thing a configuration belongs to (Kafka class `ConfigResource.Type`).

@@ -21,6 +21,7 @@ mod features;
 mod fence;
 mod heartbeat;
 pub mod internal_topics;
+mod lists;
 mod place;
 mod producer_ids;
 mod quotas;
@@ -30,6 +31,7 @@ mod register_controller;
 mod releases;
 mod scram_users;
 mod security_limits;
+mod size_limits;
 mod tokens;
 mod unregister_broker;
 mod unregister_controller;
@@ -66,7 +68,7 @@ pub use unregister_controller::unregister_controller;
 
 use crate::broker::Broker;
 use crate::image::Image;
-use crate::partition::{Partition, PartitionChange};
+use crate::partition::{Partition, PartitionChange, SharedState};
 use crate::record::Record;
 
 /// The result of a decision: the records to apply, and the reply to send after that.
@@ -156,9 +158,27 @@ impl Draft {
         }
     }
 
-    /// The partitions that have a replica on `broker` and match `filter`.
-    fn hosted(&self, broker: BrokerId, filter: impl Fn(&Partition) -> bool) -> Vec<PartitionId> {
-        self.image.hosted_by(broker).filter(|(_, p)| filter(p)).map(|(id, _)| id).collect()
+    /// Edits all partitions whose state matches `filter`. Where records for states are allowed, `edit`
+    /// runs once for each state, so it must not depend on a partition's id or epochs.
+    fn change_states(
+        &mut self,
+        filter: impl Fn(&Image, &SharedState) -> bool,
+        edit: impl Fn(&mut Change<'_>),
+    ) {
+        let image = &self.image;
+        if !image.shares_states() {
+            let ids = image.partitions_where(|count| filter(image, count.state)).map(|(id, _)| id);
+            return self.change_each(ids.collect(), edit);
+        }
+        let examples = image.examples_where(|state| filter(image, state));
+        let changes = Vec::from_iter(examples.into_iter().filter_map(|id| {
+            let mut change = Change::of(image, id);
+            edit(&mut change);
+            change.settle()
+        }));
+        if !changes.is_empty() {
+            self.push(Record::StateChanges(changes));
+        }
     }
 
     fn broker(&self, id: BrokerId) -> &Broker {
@@ -166,7 +186,7 @@ impl Draft {
     }
 
     fn finish<T>(self, reply: T) -> Decision<T> {
-        Decision { records: self.records, reply }
+        Decision { records: lists::merge(&self.image, self.records), reply }
     }
 }
 
@@ -203,5 +223,5 @@ fn check_cluster_id(image: &Image, cluster_id: &str) -> Result<(), Refusal> {
 
 fn find_partition(image: &Image, id: PartitionId) -> Result<&Partition, ErrorCode> {
     image.topic(id.topic).ok_or(ErrorCode::UnknownTopicId)?;
-    Ok(image.partition(id).ok_or(ErrorCode::UnknownTopicOrPartition)?)
+    image.partition(id).ok_or(ErrorCode::UnknownTopicOrPartition)
 }

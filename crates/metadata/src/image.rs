@@ -5,12 +5,15 @@
 mod apply;
 mod delta;
 mod index;
+mod rows;
 mod security;
 mod settings;
 mod snapshot;
+mod states;
 mod validate;
 
 use std::collections::BTreeMap;
+use std::ops::Bound;
 use std::sync::Arc;
 
 use imbl::OrdMap;
@@ -21,15 +24,16 @@ use millrace_model::{
 use crate::broker::{Broker, ControllerRegistration, Degradation};
 use crate::config::{Resource, ResourceKind};
 use crate::feature::{RECORDS_FEATURE, RECORDS_IN_USE, SHARED_STATES};
-use crate::partition::Partition;
+use crate::partition::{Partition, SharedState};
 use crate::record::UnknownFields;
 
 pub use apply::ApplyError;
-pub use delta::{Changed, Delta};
+pub use delta::{Changed, Delta, PartitionDelta, StateDelta};
 pub use index::Load;
 pub use snapshot::SnapshotError;
+pub use states::StateCount;
 
-type PartitionEntry<'a> = (PartitionId, &'a Arc<Partition>);
+type PartitionEntry<'a> = (PartitionId, &'a Partition);
 
 /// A topic, without its partitions.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -55,8 +59,8 @@ pub struct Image {
     brokers: OrdMap<BrokerId, Arc<Broker>>,
     controllers: OrdMap<BrokerId, Arc<ControllerRegistration>>,
     topics: OrdMap<TopicId, Arc<Topic>>,
-    topics_by_name: OrdMap<TopicName, TopicId>,
-    partitions: OrdMap<PartitionId, Arc<Partition>>,
+    topics_by_name: OrdMap<TopicName, Arc<Topic>>,
+    partitions: rows::Rows,
     configs: OrdMap<Resource, Arc<BTreeMap<String, String>>>,
     security: security::Security,
     next_producer_id: ProducerId,
@@ -140,13 +144,18 @@ impl Image {
 
     /// A topic by its name.
     pub fn topic_named(&self, name: &str) -> Option<&Arc<Topic>> {
-        self.topics.get(self.topics_by_name.get(name)?)
+        self.topics_by_name.get(name)
     }
 
     /// All topics, by name.
     pub fn topics(&self) -> impl Iterator<Item = &Arc<Topic>> {
-        let topic = |id| self.topics.get(id).expect("a name points to a topic");
-        self.topics_by_name.values().map(topic)
+        self.topics_by_name.values()
+    }
+
+    /// The topics whose names are at least `first`, by name.
+    pub fn topics_from(&self, first: &str) -> impl Iterator<Item = &Arc<Topic>> {
+        let names = (Bound::Included(first), Bound::Unbounded);
+        self.topics_by_name.range::<_, str>(names).map(|(_, topic)| topic)
     }
 
     /// How many topics there are.
@@ -155,13 +164,13 @@ impl Image {
     }
 
     /// One partition.
-    pub fn partition(&self, id: PartitionId) -> Option<&Arc<Partition>> {
-        self.partitions.get(&id)
+    pub fn partition(&self, id: PartitionId) -> Option<&Partition> {
+        self.partitions.get(id)
     }
 
     /// All partitions, topic by topic.
     pub fn partitions(&self) -> impl Iterator<Item = PartitionEntry<'_>> {
-        self.partitions.iter().map(|(id, p)| (*id, p))
+        self.partitions.iter()
     }
 
     /// How many partitions there are.
@@ -171,23 +180,8 @@ impl Image {
 
     /// The partitions of a topic, from 0.
     pub fn partitions_of(&self, topic: TopicId) -> impl Iterator<Item = PartitionEntry<'_>> {
-        let at = |index| PartitionId { topic, index };
-        self.partitions.range(at(0)..=at(i32::MAX)).map(|(id, p)| (*id, p))
-    }
-
-    /// The partitions of which `broker` holds a replica.
-    pub fn hosted_by(&self, broker: BrokerId) -> impl Iterator<Item = PartitionEntry<'_>> {
-        self.index.hosted_by(broker).map(|id| (id, &self.partitions[&id]))
-    }
-
-    /// The partitions without a leader.
-    pub fn leaderless(&self) -> impl Iterator<Item = PartitionEntry<'_>> {
-        self.index.leaderless.iter().map(|id| (*id, &self.partitions[id]))
-    }
-
-    /// The partitions that are being reassigned.
-    pub fn reassigning(&self) -> impl Iterator<Item = PartitionEntry<'_>> {
-        self.index.reassigning.iter().map(|id| (*id, &self.partitions[id]))
+        let rows = self.partitions.iter_from(PartitionId { topic, index: 0 });
+        rows.take_while(move |(id, _)| id.topic == topic)
     }
 
     /// How many replicas and leaderships a broker has.
@@ -233,22 +227,21 @@ impl Image {
 
     /// A topic whose name differs from `name` only in dots and underscores, if there is one.
     pub fn colliding_topic(&self, name: &TopicName) -> Option<&TopicName> {
-        self.index.colliding(name)
-    }
-
-    /// The name of the topic that a partition of this image belongs to.
-    pub(crate) fn topic_name(&self, id: PartitionId) -> &TopicName {
-        &self.topics.get(&id.topic).expect("a partition has a topic").name
+        let without_dots = || {
+            let key = Some(name.collision_key()).filter(|key| key.contains('_'))?;
+            self.topic_named(&key).map(|topic| &topic.name)
+        };
+        self.index.colliding_dotted(name).or_else(without_dots)
     }
 
     /// Whether `broker` has its replica of `partition` in an online directory.
-    pub(crate) fn serves(&self, broker: BrokerId, partition: &Partition) -> bool {
+    pub(crate) fn serves(&self, broker: BrokerId, partition: &SharedState) -> bool {
         let replica = self.broker(broker).zip(partition.directory(broker));
         replica.is_some_and(|(broker, directory)| broker.has_online(directory))
     }
 
     /// How degraded the directory of `broker`'s replica of `partition` is.
-    pub(crate) fn degradation(&self, broker: BrokerId, partition: &Partition) -> Degradation {
+    pub(crate) fn degradation(&self, broker: BrokerId, partition: &SharedState) -> Degradation {
         let replica = self.broker(broker).zip(partition.directory(broker));
         replica.map_or(Degradation::WORST, |(broker, directory)| broker.degradation(directory))
     }

@@ -8,6 +8,8 @@
 //! **A batch states the image it was decided on.** Every node skips a batch that was decided on
 //! another image, so a deposed controller's late proposal is harmless.
 //! **The maps are persistent**: an image is a pointer to copy, and a batch costs what it changes.
+//! **Partitions share their states.** An image holds each distinct [`SharedState`] once, and a row of
+//! epochs for each partition. A decision about a broker is taken once for each state.
 //! No clock, no randomness, no I/O: decisions take them as arguments.
 
 mod acl;
@@ -29,8 +31,11 @@ pub use config::{Resource, ResourceKind, names as config_names};
 pub use credential::{DelegationToken, ScramMechanism, ScramUser};
 pub use decide::{Decision, Refusal, internal_topics};
 pub use feature::{FeatureRange, SUPPORTED_FEATURES, names as feature_names};
-pub use image::{ApplyError, Changed, Delta, Image, Load, SnapshotError, Topic};
-pub use partition::{Partition, Recovery, UNASSIGNED_DIRECTORY};
+pub use image::{
+    ApplyError, Changed, Delta, Image, Load, PartitionDelta, SnapshotError, StateCount, StateDelta,
+    Topic,
+};
+pub use partition::{Partition, Recovery, SharedState, UNASSIGNED_DIRECTORY};
 pub use quota::{ClientQuotas, EntityKind, QuotaEntity, QuotaKind, QuotaValue};
 pub use record::{
     Batch, BatchWriter, DecodeError, PartitionChange, Record, SecurityRecord, TooLarge,

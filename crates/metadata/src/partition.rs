@@ -1,16 +1,21 @@
 //! A partition's registration (replicas, ISR, leader), and changes to it.
 
+use std::fmt;
+use std::ops::{Deref, DerefMut};
+use std::sync::Arc;
+
 use millrace_model::{
     BrokerId, DirectoryId, Durability, LeaderEpoch, PartitionEpoch, PartitionId, Uuid,
 };
 
+use crate::config::ReplicationSettings;
 use crate::unknown::UnknownFields;
 
 /// The replica's broker has yet to choose a directory (Kafka's `DirectoryId.UNASSIGNED`).
 pub const UNASSIGNED_DIRECTORY: DirectoryId = DirectoryId(Uuid::ZERO);
 
 /// Whether the leader still has to recover from an unclean election (KIP-704).
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Recovery {
     /// The leader holds everything that was acknowledged.
     #[default]
@@ -19,9 +24,31 @@ pub enum Recovery {
     Recovering,
 }
 
-/// A partition as the quorum has agreed on it.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+/// A partition as the quorum has agreed on it: its own epochs, and the [`SharedState`] that it
+/// dereferences to.
+#[derive(Clone, Default)]
 pub struct Partition {
+    /// Raised by every change of leader, and when older acknowledgements must stop counting.
+    pub leader_epoch: LeaderEpoch,
+    /// Raised by every change of this registration.
+    pub partition_epoch: PartitionEpoch,
+    pub(crate) shared: Arc<Shared>,
+}
+
+/// All that a decision reads of a partition. An image holds each distinct value once.
+///
+/// [`Record::StateChanges`](crate::Record::StateChanges) changes all partitions with an equal value, so
+/// all nodes must compare alike. A new field needs a new level of `millrace.records.version`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Shared {
+    pub state: SharedState,
+    /// The topic's own settings. They are derived from its configuration when a record is applied.
+    pub settings: ReplicationSettings,
+}
+
+/// A partition without its epochs. Most partitions have the same state as many others.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct SharedState {
     /// The brokers that hold it; the first is the preferred leader.
     pub replicas: Vec<BrokerId>,
     /// The log directory of each of `replicas`.
@@ -35,10 +62,6 @@ pub struct Partition {
     pub last_known_elr: Vec<BrokerId>,
     /// The leader, if a replica can lead.
     pub leader: Option<BrokerId>,
-    /// Raised by every change of leader, and when older acknowledgements must stop counting.
-    pub leader_epoch: LeaderEpoch,
-    /// Raised by every change of this registration.
-    pub partition_epoch: PartitionEpoch,
     /// Whether the leader was elected cleanly.
     pub recovery: Recovery,
     /// Replicas that a reassignment adds.
@@ -53,6 +76,73 @@ pub struct Partition {
 }
 
 impl Partition {
+    /// This registration after `change`, with the epochs that the change carries.
+    #[must_use]
+    pub fn changed_by(&self, change: &PartitionChange) -> Partition {
+        let PartitionChange { leader_epoch, partition_epoch, .. } = *change;
+        Partition { leader_epoch, partition_epoch, shared: self.shared.changed_by(change) }
+    }
+}
+
+impl From<SharedState> for Partition {
+    /// A partition in this state whose epochs are 0.
+    fn from(state: SharedState) -> Partition {
+        Partition {
+            leader_epoch: LeaderEpoch::default(),
+            partition_epoch: PartitionEpoch::default(),
+            shared: Arc::new(Shared { state, settings: ReplicationSettings::default() }),
+        }
+    }
+}
+
+impl Deref for Partition {
+    type Target = SharedState;
+
+    fn deref(&self) -> &SharedState {
+        &self.shared.state
+    }
+}
+
+impl DerefMut for Partition {
+    fn deref_mut(&mut self) -> &mut SharedState {
+        &mut Arc::make_mut(&mut self.shared).state
+    }
+}
+
+/// The settings of the topic are no part of a partition's value.
+impl PartialEq for Partition {
+    fn eq(&self, other: &Partition) -> bool {
+        self.partition_epoch == other.partition_epoch
+            && self.leader_epoch == other.leader_epoch
+            && (Arc::ptr_eq(&self.shared, &other.shared) || self.shared.state == other.shared.state)
+    }
+}
+
+impl Eq for Partition {}
+
+impl fmt::Debug for Partition {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter
+            .debug_struct("Partition")
+            .field("leader_epoch", &self.leader_epoch)
+            .field("partition_epoch", &self.partition_epoch)
+            .field("state", &self.shared.state)
+            .finish()
+    }
+}
+
+impl Shared {
+    pub fn changed_by(&self, change: &PartitionChange) -> Arc<Shared> {
+        Arc::new(Shared { state: self.state.changed_by(change), settings: self.settings })
+    }
+
+    /// Tells the states of one image apart in one comparison. No result may depend on its order.
+    pub fn address(self: &Arc<Shared>) -> usize {
+        Arc::as_ptr(self).addr()
+    }
+}
+
+impl SharedState {
     /// The directory recorded for `broker`'s replica; `None` if it holds none.
     pub fn directory(&self, broker: BrokerId) -> Option<DirectoryId> {
         let place = self.replicas.iter().position(|r| *r == broker)?;
@@ -69,20 +159,16 @@ impl Partition {
         !self.adding.is_empty() || !self.removing.is_empty()
     }
 
-    /// This registration after `change`, with the epochs that the change carries.
-    #[must_use]
-    pub fn changed_by(&self, change: &PartitionChange) -> Partition {
+    fn changed_by(&self, change: &PartitionChange) -> SharedState {
         let pick =
             |new: &Option<Vec<BrokerId>>, old: &Vec<BrokerId>| new.as_ref().unwrap_or(old).clone();
-        Partition {
+        SharedState {
             replicas: pick(&change.replicas, &self.replicas),
             directories: change.directories.as_ref().unwrap_or(&self.directories).clone(),
             isr: pick(&change.isr, &self.isr),
             elr: pick(&change.elr, &self.elr),
             last_known_elr: pick(&change.last_known_elr, &self.last_known_elr),
             leader: change.leader.unwrap_or(self.leader),
-            leader_epoch: change.leader_epoch,
-            partition_epoch: change.partition_epoch,
             recovery: change.recovery.unwrap_or(self.recovery),
             adding: pick(&change.adding, &self.adding),
             removing: pick(&change.removing, &self.removing),
@@ -94,7 +180,7 @@ impl Partition {
 
 /// What changed in a partition; `None` means unchanged. The epochs are those after the change, so
 /// that a node that applies it can tell that nothing is missing in between.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PartitionChange {
     /// Which partition.
     pub id: PartitionId,
@@ -134,7 +220,7 @@ impl PartitionChange {
     }
 
     /// The change from `before` to `after`, except for the leader and its epoch.
-    pub(crate) fn between(id: PartitionId, before: &Partition, after: &Partition) -> Self {
+    pub(crate) fn between(id: PartitionId, before: &Partition, after: &SharedState) -> Self {
         fn changed<T: Clone + PartialEq>(before: &T, after: &T) -> Option<T> {
             (before != after).then(|| after.clone())
         }

@@ -117,6 +117,17 @@ pub enum Record {
     },
     /// A partition changed.
     PartitionChange(PartitionChange),
+    /// Whole states changed. Each change names one partition, and holds for all partitions that had the
+    /// same [`SharedState`](crate::SharedState) and replication settings before this record. Their epochs
+    /// rise as those of the named partition do. Needs `millrace.records.version` 4.
+    StateChanges(Vec<PartitionChange>),
+    /// Several partitions changed alike. Needs `millrace.records.version` 4.
+    ListChange {
+        /// The change of one partition.
+        change: PartitionChange,
+        /// The partitions that get the same values, and whose epochs rise in the same way.
+        others: Vec<PartitionId>,
+    },
     /// A setting has this value, or none.
     Config {
         /// Whose setting.

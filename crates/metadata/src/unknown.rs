@@ -7,13 +7,13 @@ use prost::DecodeError;
 use prost::encoding::{DecodeContext, decode_key, skip_field};
 
 /// Encoded fields that this build does not know, in the order of their tags; mostly none.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct UnknownFields(Option<Arc<[u8]>>);
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct UnknownFields(Option<Arc<Vec<u8>>>);
 
 impl UnknownFields {
     /// The encoded fields.
     pub fn as_bytes(&self) -> &[u8] {
-        self.0.as_deref().unwrap_or_default()
+        self.0.as_deref().map_or(&[], Vec::as_slice)
     }
 
     /// Collects the fields of `payload` with a tag above `known_up_to`.
@@ -34,7 +34,9 @@ impl UnknownFields {
     }
 
     fn from_fields(fields: BTreeMap<u32, Vec<u8>>) -> UnknownFields {
-        UnknownFields((!fields.is_empty()).then(|| fields.into_values().flatten().collect()))
+        UnknownFields(
+            (!fields.is_empty()).then(|| Arc::new(fields.into_values().flatten().collect())),
+        )
     }
 }
 

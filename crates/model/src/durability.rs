@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 /// How safely a replica stores a batch before it acknowledges it (`millrace.durability`).
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Durability {
     /// The batch survives a power cut: fdatasync has returned.
     #[default]

@@ -68,6 +68,22 @@ pub const MAX_METADATA_BATCH_BYTES: usize = 16 * 1024 * 1024;
 /// brought, and older releases read none above 16 MiB.
 pub const MAX_METADATA_RECORD_BYTES: usize = 1024 * 1024;
 
+/// Partitions of a cluster from `millrace.records.version` 4 on. Every node holds all of them in memory,
+/// and a client may ask for all of them in one Metadata request.
+pub const MAX_CLUSTER_PARTITIONS: usize = 1_200_000;
+
+/// Replicas of one broker for which a record each fits one batch, so that the broker can be fenced.
+/// Below `millrace.records.version` 4 a broker gets no more.
+pub const MAX_SINGLY_CHANGED_REPLICAS: usize = 200_000;
+
+/// Distinct partition states of a broker with more than [`MAX_SINGLY_CHANGED_REPLICAS`], above which it
+/// gets no new replicas. A fence takes about 36 bytes a state. The rest of the batch is room for the
+/// states that changes of ISRs and directories add, which are never refused.
+pub const MAX_BROKER_STATES: usize = 50_000;
+
+/// Partitions in one record that changes a list of them, at about 20 bytes each.
+pub const MAX_LISTED_PARTITIONS: usize = 10_000;
+
 /// Entries of the metadata log that are sent to a node at once, unless a single one is larger: a node
 /// that was away for long catches up in steps that each take a fraction of the call's time limit.
 pub const METADATA_CATCH_UP_BYTES: usize = 1024 * 1024;

@@ -1,5 +1,5 @@
 //! Bugs that tests plant, one at a time, to show that they would find them: the simulation of the
-//! whole cluster, and the model check of replication. Only tests turn the feature `planted` on.
+//! whole cluster, and the model checks of replication and metadata. Only tests turn the feature `planted` on.
 //! Without it, [`Planted::is_here`] is a constant and the bugs are not compiled.
 
 #[cfg(feature = "planted")]
@@ -160,6 +160,10 @@ planted! {
         JoinsBelowEpochStart,
         /// A follower truncates a damaged log in a leader epoch in which it has joined.
         RepairsInSameEpoch,
+        /// A change of all partitions in one state does not raise their leader epochs.
+        StateKeepsLeaderEpoch,
+        /// Partitions keep their shared state when the replication settings of their topic change.
+        StateKeepsOldSettings,
     }
 }
 

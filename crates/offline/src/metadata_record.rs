@@ -116,6 +116,11 @@ fn fields(record: &Record) -> (&'static str, Value) {
         Record::RemoveTopic { id } => ("RemoveTopic", object! {"topicId": id.0}),
         Record::Partition { id, partition: state } => ("Partition", partition(*id, state)),
         Record::PartitionChange(change) => ("PartitionChange", partition_change(change)),
+        Record::StateChanges(changes) => (
+            "StateChanges",
+            object! {"examples": Value::from_iter(changes.iter().map(partition_change))},
+        ),
+        Record::ListChange { change, others } => ("ListChange", list_change(change, others)),
         Record::Config { resource, name, value } => (
             "Config",
             object! {
@@ -267,6 +272,11 @@ fn partition_change(change: &PartitionChange) -> Value {
         "partitionEpoch": change.partition_epoch.get(),
         "durability": change.durability.map(Durability::as_str),
     })
+}
+
+fn list_change(change: &PartitionChange, others: &[PartitionId]) -> Value {
+    let others = others.iter().map(|id| object! {"topicId": id.topic.0, "partitionId": id.index});
+    object! {"change": partition_change(change), "otherPartitions": Value::from_iter(others)}
 }
 
 fn without_nulls(mut object: Value) -> Value {

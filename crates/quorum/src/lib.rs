@@ -12,6 +12,7 @@
 //! openraft stays inside this crate: others see [`Quorum`], images and decisions.
 
 mod checkpoint;
+mod checkpoint_trigger;
 mod control_service;
 mod control_wire;
 mod controller;

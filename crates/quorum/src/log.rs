@@ -95,6 +95,11 @@ impl LogStore {
         self.index.lock().purged
     }
 
+    /// The bytes of those entries among `indexes` that the log has.
+    pub(crate) fn bytes(&self, indexes: std::ops::Range<u64>) -> u64 {
+        self.index.lock().bytes(indexes)
+    }
+
     /// Purges a log that ends before the last entry of the checkpoint, as after a crash between a
     /// checkpoint from the leader and its purge. openraft does so only if the log's last term is no
     /// larger than the checkpoint's.

@@ -67,13 +67,20 @@ pub struct Bootstrap {
 pub struct Timing {
     /// A checkpoint is made after this many entries.
     pub entries_per_checkpoint: u64,
+    /// A checkpoint is also made after this many bytes of entries, or after as many as the last
+    /// checkpoint has if that is more.
+    pub bytes_per_checkpoint: u64,
     /// An observer that is silent for this long is no longer listed.
     pub observer_timeout: Duration,
 }
 
 impl Default for Timing {
     fn default() -> Timing {
-        Timing { entries_per_checkpoint: 5_000, observer_timeout: Duration::from_secs(300) }
+        Timing {
+            entries_per_checkpoint: 5_000,
+            bytes_per_checkpoint: 20 * 1024 * 1024,
+            observer_timeout: Duration::from_secs(300),
+        }
     }
 }
 

@@ -17,8 +17,8 @@ use crate::options::QuorumOptions;
 use crate::peers::Peers;
 use crate::state_machine::{Machine, Published};
 use crate::{
-    Quorum, QuorumInner, Raft, controller_loss, controller_registration, describe, discovery,
-    membership, own_voter, quorum_status, tick_control,
+    Quorum, QuorumInner, Raft, checkpoint_trigger, controller_loss, controller_registration,
+    describe, discovery, membership, own_voter, quorum_status, tick_control,
 };
 
 /// The quorum's directory within the metadata directory.
@@ -97,6 +97,8 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
     let images = published.images.subscribe();
     let member = Member { raft, host, peers, options: Arc::new(options), status, images };
     let is_controller = member.options.is_controller;
+    let by_bytes = checkpoint_trigger::run(member.clone(), log.clone(), &published);
+    member.spawn("quorum checkpoints", by_bytes);
     let inner = Arc::new(QuorumInner {
         controller: is_controller.then(|| ControllerTask::start(&member, &published)),
         member: member.clone(),

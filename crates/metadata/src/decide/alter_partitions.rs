@@ -7,7 +7,7 @@ use millrace_model::{
 
 use super::{Change, Decision, Draft, Refusal, all_or_nothing, check_broker_epoch, find_partition};
 use crate::image::Image;
-use crate::partition::{Partition, PartitionChange, Recovery};
+use crate::partition::{Partition, PartitionChange, Recovery, SharedState};
 
 /// A member of the ISR that a leader asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,7 +65,8 @@ pub struct PartitionState {
 
 impl From<&Partition> for PartitionState {
     fn from(partition: &Partition) -> PartitionState {
-        let Partition { leader, leader_epoch, partition_epoch, recovery, .. } = *partition;
+        let Partition { leader_epoch, partition_epoch, .. } = *partition;
+        let SharedState { leader, recovery, .. } = **partition;
         let isr = partition.isr.clone();
         PartitionState { leader, leader_epoch, partition_epoch, isr, recovery }
     }
@@ -94,14 +95,14 @@ pub fn alter_partitions(
 impl Draft {
     fn alter_isr(&mut self, by: BrokerId, asked: &IsrChange) -> Result<PartitionState, ErrorCode> {
         check(&self.image, by, asked)?;
-        let durability = self.image.configured_durability(self.image.topic_name(asked.id));
         let mut change = Change::of(&self.image, asked.id);
         // A granted request always raises the partition epoch (rule 3). So a leader can ask for the
         // unchanged ISR to withdraw an earlier addition that might still be granted.
-        let epoch_only = PartitionChange::of(asked.id, &change.next);
+        let epoch_only = PartitionChange::of(asked.id, change.before);
         change.next.isr = asked.isr.iter().map(|member| member.broker).collect();
         change.next.recovery = asked.recovery;
-        change.fsync_confirmed = asked.confirms_fsync && durability == Durability::Fsync;
+        change.fsync_confirmed =
+            asked.confirms_fsync && change.settings.durability() == Durability::Fsync;
         self.push_change(change.settle().or(Some(epoch_only)));
         let after = find_partition(&self.image, asked.id)?;
         if after.leader == Some(by) { Ok(after.into()) } else { Err(ErrorCode::NewLeaderElected) }
@@ -125,7 +126,7 @@ fn check(image: &Image, leader: BrokerId, asked: &IsrChange) -> Result<(), Error
         return Err(ErrorCode::InvalidUpdateVersion);
     }
     check_isr(partition, leader, asked)?;
-    let eligible = |member: &IsrMember| is_eligible(image, asked.id, partition, member);
+    let eligible = |member: &IsrMember| is_eligible(image, partition, member);
     if asked.isr.iter().all(eligible) { Ok(()) } else { Err(ErrorCode::IneligibleReplica) }
 }
 
@@ -142,14 +143,14 @@ fn check_isr(partition: &Partition, leader: BrokerId, asked: &IsrChange) -> Resu
 
 /// A current member may stay during a controlled shutdown. A new member must be active and have its
 /// replica online. Both must still have the broker epoch that the leader saw.
-fn is_eligible(image: &Image, id: PartitionId, partition: &Partition, member: &IsrMember) -> bool {
+fn is_eligible(image: &Image, partition: &Partition, member: &IsrMember) -> bool {
     let Some(broker) = image.broker(member.broker) else { return false };
     if Planted::FencedJoins.is_here() {
         return true;
     }
     let stays = partition.isr.contains(&member.broker) && !broker.fenced;
     // A replica with slow syncs delays acknowledgements, so it joins only an ISR that is too small.
-    let min = image.min_insync(image.topic_name(id), partition);
+    let min = image.min_insync_of(partition);
     let is_slow = image.degradation(member.broker, partition).slow_sync;
     let is_wanted = !is_slow || partition.isr.len() < min.max(MIN_HEALTHY_ISR);
     let may_join = broker.is_active() && image.serves(member.broker, partition) && is_wanted;

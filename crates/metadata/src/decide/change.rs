@@ -6,8 +6,9 @@
 use millrace_model::limits::MIN_HEALTHY_ISR;
 use millrace_model::{BrokerId, DirectoryId, Durability, PartitionId};
 
+use crate::config::ReplicationSettings;
 use crate::image::Image;
-use crate::partition::{Partition, PartitionChange, Recovery};
+use crate::partition::{Partition, PartitionChange, Recovery, SharedState};
 
 /// Which leader is wanted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,9 +24,11 @@ pub(super) enum Election {
 pub(super) struct Change<'a> {
     image: &'a Image,
     id: PartitionId,
-    before: &'a Partition,
-    /// The wanted state. Epochs and leader are set by `settle`.
-    pub next: Partition,
+    pub before: &'a Partition,
+    /// The settings that hold for the partition.
+    pub settings: ReplicationSettings,
+    /// The wanted state. The leader is set by `settle`.
+    pub next: SharedState,
     /// A broker that must not be in the ELR, because its data may be gone.
     pub distrusted: Option<BrokerId>,
     /// A replica that restarts empty, and its new directory.
@@ -38,6 +41,8 @@ pub(super) struct Change<'a> {
     pub new_epoch: bool,
     /// The ISR has synced the log. This counts only if the ELR is empty.
     pub fsync_confirmed: bool,
+    /// The decision does not concern this partition, so nothing changes.
+    pub is_skipped: bool,
 }
 
 impl<'a> Change<'a> {
@@ -48,13 +53,15 @@ impl<'a> Change<'a> {
             image,
             id,
             before,
-            next: (**before).clone(),
+            settings: image.settings_of(before),
+            next: SharedState::clone(before),
             distrusted: None,
             moved: None,
             election: Election::IfNeeded,
             forget_elr: false,
             new_epoch: false,
             fsync_confirmed: false,
+            is_skipped: false,
         }
     }
 
@@ -96,6 +103,9 @@ impl<'a> Change<'a> {
 
     /// Derives the consequences of the edits. Returns `None` if nothing changes.
     pub fn settle(mut self) -> Option<PartitionChange> {
+        if self.is_skipped {
+            return None;
+        }
         self.complete_reassignment();
         self.settle_elr();
         self.next.leader = self.elect();
@@ -138,8 +148,8 @@ impl<'a> Change<'a> {
         self.next.replicas = replicas;
     }
 
-    fn min_insync(&self, partition: &Partition) -> usize {
-        self.image.min_insync(self.image.topic_name(self.id), partition)
+    fn min_insync(&self, state: &SharedState) -> usize {
+        self.settings.min_insync(state.replicas.len())
     }
 
     /// Rule 12: a replica that leaves the ISR stays eligible while the ISR is below the minimum.
@@ -222,8 +232,7 @@ impl<'a> Change<'a> {
             return last;
         }
         let ordered = self.election == Election::Unclean;
-        let name = self.image.topic_name(self.id);
-        if !ordered && !self.image.unclean_election_allowed(name) {
+        if !ordered && !self.settings.allows_unclean_election() {
             return None;
         }
         let found = last.or_else(|| next.replicas.iter().copied().find(can));

@@ -2,7 +2,8 @@
 
 mod consequences;
 
-use std::collections::BTreeMap;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_model::{BrokerId, ErrorCode};
 
@@ -60,6 +61,36 @@ impl ConfigRules for AnyConfig {
     }
 
     fn validate(&self, _resource: &Resource, _settings: &Settings) -> Result<(), Refusal> {
+        Ok(())
+    }
+}
+
+/// Rules that validate each distinct set of settings once. Only for topics whose names are valid.
+pub(super) struct NewTopicRules<'a> {
+    rules: &'a dyn ConfigRules,
+    valid: RefCell<BTreeSet<Settings>>,
+}
+
+impl NewTopicRules<'_> {
+    pub fn new(rules: &dyn ConfigRules) -> NewTopicRules<'_> {
+        NewTopicRules { rules, valid: RefCell::default() }
+    }
+}
+
+impl ConfigRules for NewTopicRules<'_> {
+    fn is_list(&self, kind: ResourceKind, name: &str) -> bool {
+        self.rules.is_list(kind, name)
+    }
+
+    fn default_value(&self, kind: ResourceKind, name: &str) -> Option<String> {
+        self.rules.default_value(kind, name)
+    }
+
+    fn validate(&self, resource: &Resource, settings: &Settings) -> Result<(), Refusal> {
+        if !self.valid.borrow().contains(settings) {
+            self.rules.validate(resource, settings)?;
+            self.valid.borrow_mut().insert(settings.clone());
+        }
         Ok(())
     }
 }

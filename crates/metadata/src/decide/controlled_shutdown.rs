@@ -5,7 +5,7 @@ use millrace_model::BrokerId;
 
 use super::Draft;
 use crate::image::Image;
-use crate::partition::Partition;
+use crate::partition::SharedState;
 use crate::record::Record;
 
 impl Draft {
@@ -15,18 +15,19 @@ impl Draft {
         if !self.broker(id).shutting_down {
             self.push(Record::ShutDownBroker { id, epoch: self.broker(id).epoch });
         }
-        let ready = self.hosted(id, |p| {
-            let can_lead = |m: &BrokerId| self.image.is_active(*m) && self.image.serves(*m, p);
-            p.isr.contains(&id) && p.isr.iter().any(can_lead)
-        });
-        self.change_each(ready, |change| change.without(id));
+        let is_ready = |image: &Image, state: &SharedState| {
+            let can_lead =
+                |member: &BrokerId| image.is_active(*member) && image.serves(*member, state);
+            state.isr.contains(&id) && state.isr.iter().any(can_lead)
+        };
+        self.change_states(is_ready, |change| change.without(id));
     }
 }
 
 /// Whether a stopping broker still leads a partition with a replica on another active broker. That
 /// replica may yet catch up and take over.
 pub(super) fn has_to_wait(image: &Image, id: BrokerId) -> bool {
-    let has_other = |p: &Partition| p.replicas.iter().any(|r| *r != id && image.is_active(*r));
-    image.load(id).leaders > 0
-        && image.hosted_by(id).any(|(_, p)| p.leader == Some(id) && has_other(p))
+    let is_other = |replica: &BrokerId| *replica != id && image.is_active(*replica);
+    let mut states = image.states().map(|count| count.state);
+    states.any(|state| state.leader == Some(id) && state.replicas.iter().any(is_other))
 }

@@ -5,6 +5,7 @@ use millrace_model::{BrokerId, ErrorCode};
 use super::create_topics::{MAX_PARTITIONS_AT_ONCE, too_many_partitions};
 use super::internal_topics;
 use super::place::{Random, place};
+use super::size_limits::check_new_partitions;
 use super::{Decision, Draft, Refusal, refuse};
 use crate::image::{Image, Topic};
 
@@ -22,7 +23,8 @@ pub struct MorePartitions {
 /// Adds partitions; each topic has its own answer, in order. With `validate_only` nothing changes.
 ///
 /// Codes: UNKNOWN_TOPIC_OR_PARTITION, INVALID_PARTITIONS, INVALID_REPLICA_ASSIGNMENT,
-/// INVALID_REPLICATION_FACTOR, POLICY_VIOLATION when one topic wants too many at once.
+/// INVALID_REPLICATION_FACTOR, POLICY_VIOLATION when one topic wants too many at once or
+/// exceeds a limit of the cluster.
 pub fn create_partitions(
     image: &Image,
     topics: &[MorePartitions],
@@ -57,6 +59,7 @@ impl Draft {
                 place(&self.image, Some(topic.id), additional, factor, random)?
             }
         };
+        check_new_partitions(&self.image, &assignments)?;
         self.add_partitions(topic.id, topic.partitions, &assignments);
         Ok(())
     }

@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 
 use millrace_model::{BrokerId, ErrorCode, PartitionId, TopicId, TopicName, Uuid};
 
-use super::configs::ConfigRules;
+use super::configs::{ConfigRules, NewTopicRules};
 use super::internal_topics;
 use super::place::{Random, place};
+use super::size_limits::check_new_partitions;
 use super::{Decision, Draft, Refusal, refuse};
 use crate::config::Resource;
 use crate::image::Image;
-use crate::partition::Partition;
+use crate::partition::SharedState;
 use crate::record::{Record, UnknownFields};
 
 /// How many partitions one request may create.
@@ -57,7 +58,7 @@ pub struct CreatedTopic {
 ///
 /// Codes: INVALID_TOPIC_EXCEPTION, TOPIC_ALREADY_EXISTS, INVALID_CONFIG, INVALID_REQUEST,
 /// INVALID_REPLICA_ASSIGNMENT, INVALID_REPLICATION_FACTOR, INVALID_PARTITIONS, and POLICY_VIOLATION
-/// for all when the request wants too many partitions.
+/// for all when the request wants too many partitions, or for a topic that exceeds a limit of the cluster.
 pub fn create_topics(
     image: &Image,
     rules: &dyn ConfigRules,
@@ -71,13 +72,8 @@ pub fn create_topics(
         return Decision::unchanged(vec![Err(too_many_partitions()); topics.len()]);
     }
     let mut draft = Draft::of(image);
-    let results = topics.iter().map(|topic| {
-        let mut attempt = Draft::of(&draft.image);
-        let created = attempt.create_topic(rules, topic, defaults, random)?;
-        draft.image = attempt.image;
-        draft.records.append(&mut attempt.records);
-        Ok(created)
-    });
+    let rules = NewTopicRules::new(rules);
+    let results = topics.iter().map(|topic| draft.create_topic(&rules, topic, defaults, random));
     let results = results.collect();
     draft.finish(results).dry_run_if(validate_only)
 }
@@ -95,6 +91,7 @@ fn partition_count(topic: &NewTopic, defaults: TopicDefaults) -> usize {
 }
 
 impl Draft {
+    /// Adds no record unless it succeeds.
     fn create_topic(
         &mut self,
         rules: &dyn ConfigRules,
@@ -105,11 +102,16 @@ impl Draft {
         let name = self.check_name(&topic.name)?;
         check_no_null_configs(topic)?;
         let id = self.fresh_topic_id(random);
-        self.push(Record::Topic { id, name: name.clone(), unknown: UnknownFields::default() });
         // Kafka reports an invalid setting before an invalid assignment.
         let settings = internal_topics::initial_settings(&topic.name, &topic.configs);
-        self.extend(self.settings_changed(rules, &Resource::topic(&name), settings)?);
+        let settings = self.settings_changed(rules, &Resource::topic(&name), settings)?;
         let assignments = self.assignments(topic, defaults, random)?;
+        // Groups and transactions must work in a full cluster too.
+        if !internal_topics::is_internal(&topic.name) {
+            check_new_partitions(&self.image, &assignments)?;
+        }
+        self.push(Record::Topic { id, name: name.clone(), unknown: UnknownFields::default() });
+        self.extend(settings);
         self.add_partitions(id, 0, &assignments);
         let factor = assignments.first().map_or(0, Vec::len);
         let replication_factor = i16::try_from(factor).unwrap_or(i16::MAX);
@@ -238,15 +240,18 @@ impl Draft {
         for (index, replicas) in (first..).zip(placed) {
             let isr: Vec<_> =
                 replicas.iter().copied().filter(|b| self.image.is_active(*b)).collect();
-            let partition = Partition {
+            let state = SharedState {
                 directories: replicas.iter().map(|b| self.broker(*b).default_directory()).collect(),
                 replicas: replicas.clone(),
                 leader: isr.first().copied(),
                 isr,
                 durability,
-                ..Partition::default()
+                ..SharedState::default()
             };
-            self.push(Record::Partition { id: PartitionId { topic, index }, partition });
+            self.push(Record::Partition {
+                id: PartitionId { topic, index },
+                partition: state.into(),
+            });
         }
     }
 

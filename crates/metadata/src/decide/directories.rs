@@ -10,6 +10,7 @@ use super::{
 };
 use crate::broker::{Broker, Degradation, DegradedDirectories};
 use crate::image::Image;
+use crate::partition::SharedState;
 use crate::record::Record;
 use crate::sessions::Sessions;
 
@@ -89,11 +90,11 @@ impl Draft {
     /// Elects again wherever the broker's replica or the leader is degraded. A replica with slow syncs
     /// also leaves an ISR that is large enough.
     fn avoid_degraded(&mut self, id: BrokerId) {
-        let affected = self.hosted(id, |p| {
-            let is_degraded = |member| self.image.degradation(member, p) != Degradation::NONE;
-            p.isr.contains(&id) && (is_degraded(id) || p.leader.is_some_and(is_degraded))
-        });
-        self.change_each(affected, |change| change.without_slow(id));
+        let is_affected = |image: &Image, state: &SharedState| {
+            let is_degraded = |member| image.degradation(member, state) != Degradation::NONE;
+            state.isr.contains(&id) && (is_degraded(id) || state.leader.is_some_and(is_degraded))
+        };
+        self.change_states(is_affected, |change| change.without_slow(id));
     }
 
     /// Marks directories as offline. Their replicas leave the ISRs as if the broker were fenced.
@@ -106,7 +107,9 @@ impl Draft {
         }
         self.push(Record::BrokerDirectories { id, epoch: broker.epoch, directories: left });
         let is_lost = |directory| lost.contains(&directory);
-        let gone = self.hosted(id, |p| p.isr.contains(&id) && p.directory(id).is_some_and(is_lost));
-        self.change_each(gone, |change| change.without(id));
+        self.change_states(
+            |_, state| state.isr.contains(&id) && state.directory(id).is_some_and(is_lost),
+            |change| change.without(id),
+        );
     }
 }

@@ -5,6 +5,7 @@ use millrace_model::{ErrorCode, PartitionId};
 use super::change::Election;
 use super::{Decision, Draft, Refusal, refuse};
 use crate::image::Image;
+use crate::partition::SharedState;
 
 /// Which leaders an operator wants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,10 +48,11 @@ pub fn elect(
             outcomes.extend(indexes.iter().map(|index| elect_one(topic, *index)));
         }
     } else {
-        for topic in image.topics() {
-            let all = (0..topic.partitions).map(|index| elect_one(topic.name.as_str(), index));
-            outcomes.extend(all.filter(|outcome| !is_not_needed(outcome)));
-        }
+        let needed = image.partitions_where(|count| !kind.is_satisfied(count.state));
+        let named = needed.filter_map(|(id, _)| Some((&image.topic(id.topic)?.name, id.index)));
+        let mut named = Vec::from_iter(named);
+        named.sort_unstable();
+        outcomes.extend(named.into_iter().map(|(topic, index)| elect_one(topic.as_str(), index)));
     }
     draft.finish(outcomes)
 }
@@ -65,12 +67,7 @@ impl Draft {
         let Some(partition) = self.image.partition(id) else {
             return unknown(format!("No such partition as {name}-{index}"));
         };
-        let preferred = partition.preferred_leader();
-        let is_wanted = |leader: Option<_>| match kind {
-            ElectionKind::Preferred => leader == preferred,
-            ElectionKind::Unclean => leader.is_some(),
-        };
-        if is_wanted(partition.leader) {
+        if kind.is_satisfied(partition) {
             let why = "Leader election not needed for topic partition.";
             return refuse(ErrorCode::ElectionNotNeeded, why);
         }
@@ -87,11 +84,17 @@ impl Draft {
             ),
         };
         self.change_each(vec![id], |change| change.election = election);
-        let leader = self.image.partition(id).and_then(|partition| partition.leader);
-        if is_wanted(leader) { Ok(()) } else { refuse(code, why) }
+        let is_elected = self.image.partition(id).is_some_and(|after| kind.is_satisfied(after));
+        if is_elected { Ok(()) } else { refuse(code, why) }
     }
 }
 
-fn is_not_needed(outcome: &ElectionOutcome) -> bool {
-    matches!(outcome.result, Err(Refusal { code: ErrorCode::ElectionNotNeeded, .. }))
+impl ElectionKind {
+    /// Whether a partition has the leader that this election wants.
+    fn is_satisfied(self, state: &SharedState) -> bool {
+        match self {
+            ElectionKind::Preferred => state.leader == state.preferred_leader(),
+            ElectionKind::Unclean => state.leader.is_some(),
+        }
+    }
 }

@@ -7,6 +7,11 @@
 //! evenly as one topic of many.
 //!
 //! A cordoned broker gets no new replicas (KIP-1066).
+//!
+//! Each distinct list of replicas makes distinct partition states. So a leader that has many lists
+//! already gets the best of those.
+
+mod reuse;
 
 use std::collections::BTreeMap;
 
@@ -85,7 +90,13 @@ pub(super) fn place(
             candidates.len()
         ));
     }
-    Ok((0..count).map(|_| place_one(&mut candidates, factor, random)).collect())
+    let mut lists = reuse::Lists::of(image);
+    let placed = (0..count).map(|_| {
+        let replicas = lists.limit(best_list(&candidates, factor, random), &candidates);
+        count_replicas(&mut candidates, &replicas);
+        replicas
+    });
+    Ok(placed.collect())
 }
 
 fn candidates(image: &Image, topic: Option<TopicId>) -> Vec<Candidate<'_>> {
@@ -111,7 +122,7 @@ fn candidates(image: &Image, topic: Option<TopicId>) -> Vec<Candidate<'_>> {
     candidates
 }
 
-fn place_one(candidates: &mut [Candidate<'_>], factor: usize, random: Random<'_>) -> Vec<BrokerId> {
+fn best_list(candidates: &[Candidate<'_>], factor: usize, random: Random<'_>) -> Vec<BrokerId> {
     let mut replicas: Vec<BrokerId> = Vec::with_capacity(factor);
     let mut racks: Vec<Option<&str>> = Vec::with_capacity(factor);
     while replicas.len() < factor {
@@ -131,17 +142,28 @@ fn place_one(candidates: &mut [Candidate<'_>], factor: usize, random: Random<'_>
         let open = candidates.iter().enumerate().filter(|(_, candidate)| fits(candidate));
         let best = open.map(|(place, candidate)| (rank(candidate), random(), place)).min();
         let (.., place) = best.expect("there are enough brokers, and one is unfenced");
+        replicas.push(candidates[place].id);
+        racks.push(candidates[place].rack);
+    }
+    replicas
+}
+
+/// The place of a broker among `candidates`, which are sorted by id.
+fn place_of(candidates: &[Candidate<'_>], broker: BrokerId) -> Option<usize> {
+    candidates.binary_search_by_key(&broker, |candidate| candidate.id).ok()
+}
+
+fn count_replicas(candidates: &mut [Candidate<'_>], replicas: &[BrokerId]) {
+    for (position, broker) in replicas.iter().enumerate() {
+        let place = place_of(candidates, *broker).expect("replicas go to candidates");
         let chosen = &mut candidates[place];
         chosen.replicas += 1;
         chosen.all_replicas += 1;
-        if leader.is_none() {
+        if position == 0 {
             chosen.preferred += 1;
             chosen.all_preferred += 1;
-        } else if let Some(leader) = second_behind {
-            *chosen.second_behind.entry(leader).or_default() += 1;
+        } else if position == 1 {
+            *chosen.second_behind.entry(replicas[0]).or_default() += 1;
         }
-        replicas.push(chosen.id);
-        racks.push(chosen.rack);
     }
-    replicas
 }

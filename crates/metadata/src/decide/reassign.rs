@@ -4,6 +4,7 @@
 use millrace_model::{BrokerId, ErrorCode, PartitionId};
 
 use super::place::check_uncordoned;
+use super::size_limits::check_new_replicas;
 use super::{Change, Decision, Draft, Refusal, refuse};
 use crate::image::Image;
 
@@ -72,6 +73,7 @@ impl Draft {
         removing.sort();
         let added = Vec::from_iter(target.iter().copied().filter(|b| !present.contains(b)));
         check_uncordoned(&self.image, &added)?;
+        added.iter().try_for_each(|broker| check_new_replicas(&self.image, *broker, 1))?;
         change.next.adding.extend(added);
         change.next.adding.sort();
         change.set_replicas([target, &removing[..]].concat());
@@ -98,7 +100,7 @@ impl Draft {
         // Rule 15. Only members of the ISR and the ELR are known to have all committed records.
         let keeps_records = !change.next.isr.is_empty()
             || change.next.elr.iter().any(|member| replicas.contains(member));
-        let may_lose_records = self.image.unclean_election_allowed(self.image.topic_name(id));
+        let may_lose_records = change.settings.allows_unclean_election();
         change.set_replicas(replicas);
         let change = change.settle();
         let empties_isr = change.as_ref().is_some_and(|change| change.isr == Some(Vec::new()));

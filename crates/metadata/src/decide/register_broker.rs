@@ -111,12 +111,14 @@ impl Draft {
         let clean = known.is_some_and(|k| registration.clean_shutdown_epoch == Some(k.epoch));
         let is_lost = |p: &Partition| !clean && p.durability == Durability::PageCache;
 
-        let wiped = self.hosted(id, is_wiped);
-        let lost = self.hosted(id, |p| !is_wiped(p) && is_lost(p));
-        let kept = self.hosted(id, |p| !is_wiped(p) && !is_lost(p));
-        self.change_each(wiped, |change| change.begin_empty(id, default_directory));
-        self.change_each(lost, |change| change.distrust(id));
-        self.change_each(kept, |change| change.without(id));
+        self.change_states(
+            |_, state| state.replicas.contains(&id),
+            |change| match change.before {
+                before if is_wiped(before) => change.begin_empty(id, default_directory),
+                before if is_lost(before) => change.distrust(id),
+                _ => change.without(id),
+            },
+        );
     }
 }
 

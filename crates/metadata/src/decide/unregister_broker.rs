@@ -6,6 +6,7 @@ use super::place::CORDONED_LOG_DIRS;
 use super::{Decision, Draft, Refusal, refuse};
 use crate::config::Resource;
 use crate::image::Image;
+use crate::partition::SharedState;
 use crate::record::Record;
 
 /// Removes a broker's registration. It leaves ISRs and ELRs, but stays where it is the last member
@@ -31,8 +32,9 @@ pub fn unregister_broker(image: &Image, id: BrokerId) -> Decision<Result<(), Ref
         draft.push(Record::Config { resource: Resource::broker(id), name, value: None });
     }
     draft.push(Record::UnregisterBroker { id, epoch: broker.epoch });
-    let counted = draft.hosted(id, |p| p.isr.contains(&id) || p.elr.contains(&id));
-    draft.change_each(counted, |change| {
+    let counts =
+        |_: &Image, state: &SharedState| state.isr.contains(&id) || state.elr.contains(&id);
+    draft.change_states(counts, |change| {
         change.without(id);
         change.distrusted = Some(id);
     });

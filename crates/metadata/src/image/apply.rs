@@ -1,15 +1,22 @@
 //! Applying a batch: the only writer of the image, live and at load.
 
+mod partitions;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use millrace_model::{BrokerEpoch, BrokerId, ImageVersion, PartitionId, TopicId};
+use millrace_model::{BrokerEpoch, BrokerId, ImageVersion, PartitionId};
 
 use super::{Image, Topic};
 use crate::broker::Broker;
-use crate::config::Resource;
+use crate::config::{Resource, ResourceKind};
 use crate::feature::{FeatureRange, RECORDS_FEATURE, SHARED_STATES, supports};
-use crate::partition::Partition;
 use crate::record::{Batch, PartitionChange, Record};
+
+/// Debug builds check a whole image after each batch only up to this size, since that reads all rows.
+const MAX_VALIDATED_PARTITIONS: usize = 2_000;
+
+const NOT_ANNOUNCED: &str = "no feature level announces this type of record";
 
 /// Why a batch was not applied. The image is as it was before.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -70,7 +77,7 @@ impl Image {
         }
         let mut next = self.with_records(&batch.records, version)?;
         next.version = version;
-        if cfg!(debug_assertions) {
+        if cfg!(debug_assertions) && next.partition_count() <= MAX_VALIDATED_PARTITIONS {
             next.validate().map_err(ApplyError::Broken)?;
         }
         Ok(next)
@@ -91,7 +98,10 @@ impl Image {
             let written = next.write(record, version);
             written.map_err(|why| ApplyError::Misfit { record: record.name(), why })?;
         }
-        records.iter().try_for_each(|r| next.check_touched_by(r)).map_err(ApplyError::Broken)?;
+        let mut checked = BTreeSet::new();
+        for record in records {
+            next.check_touched_by(record, &mut checked).map_err(ApplyError::Broken)?;
+        }
         Ok(next)
     }
 
@@ -133,25 +143,45 @@ impl Image {
             }
             Record::RemoveTopic { id } => self.remove_topic(*id)?,
             Record::Partition { id, partition } => self.add_partition(*id, partition)?,
-            Record::PartitionChange(change) => self.change_partition(change)?,
+            Record::PartitionChange(change) => self.change_listed(change, &[])?,
+            Record::StateChanges(_) | Record::ListChange { .. } if !self.shares_states() => {
+                return Err(NOT_ANNOUNCED.to_owned());
+            }
+            Record::StateChanges(changes) => self.change_states(changes)?,
+            Record::ListChange { change, others } => self.change_listed(change, others)?,
             Record::Config { resource, name, value } => self.configure(resource, name, value),
             Record::ProducerIds { next, .. } if *next <= self.next_producer_id => {
                 return Err(format!("ids up to {} are allocated already", self.next_producer_id));
             }
             Record::ProducerIds { next, .. } => self.next_producer_id = *next,
             Record::Security(_) if !self.has_security_records() => {
-                return Err("no feature level announces this type of record".to_owned());
+                return Err(NOT_ANNOUNCED.to_owned());
             }
             Record::Security(record) => self.security.write(record)?,
         }
         Ok(())
     }
 
-    /// Checks the invariants of the partition or broker that `record` changed.
-    fn check_touched_by(&self, record: &Record) -> Result<(), String> {
+    /// Checks the invariants of the partitions or the broker that `record` changed. `checked` holds the
+    /// addresses of the states that need no further check.
+    fn check_touched_by(
+        &self,
+        record: &Record,
+        checked: &mut BTreeSet<usize>,
+    ) -> Result<(), String> {
+        let mut check = |id: &PartitionId| match self.partition(*id) {
+            Some(row) if checked.insert(row.shared.address()) => self.check_partition(*id, row),
+            _ => Ok(()),
+        };
         match record {
             Record::Partition { id, .. } | Record::PartitionChange(PartitionChange { id, .. }) => {
-                self.partition(*id).map_or(Ok(()), |partition| self.check_partition(*id, partition))
+                check(id)
+            }
+            Record::StateChanges(changes) => {
+                changes.iter().try_for_each(|change| check(&change.id))
+            }
+            Record::ListChange { change, others } => {
+                others.iter().chain([&change.id]).try_for_each(check)
             }
             Record::RegisterBroker(Broker { id, .. })
             | Record::UnregisterBroker { id, .. }
@@ -215,72 +245,27 @@ impl Image {
         }
     }
 
-    fn add_topic(&mut self, topic: Topic) -> Result<(), String> {
-        let Topic { id, name, .. } = &topic;
-        if self.topics.contains_key(id) || self.topics_by_name.contains_key(name) {
-            return Err(format!("topic {name} ({id}) exists already"));
-        }
-        self.topics_by_name.insert(name.clone(), *id);
-        self.index.add_topic(name);
-        self.topics.insert(*id, Arc::new(topic));
-        Ok(())
-    }
-
-    fn remove_topic(&mut self, id: TopicId) -> Result<(), String> {
-        let topic = self.topics.remove(&id).ok_or_else(|| format!("topic {id} does not exist"))?;
-        for index in 0..topic.partitions {
-            let id = PartitionId { topic: id, index };
-            self.index.change(id, self.partitions.remove(&id).as_deref(), None);
-        }
-        self.topics_by_name.remove(&topic.name);
-        self.index.remove_topic(&topic.name);
-        self.configs.remove(&Resource::topic(&topic.name));
-        Ok(())
-    }
-
-    fn add_partition(&mut self, id: PartitionId, partition: &Partition) -> Result<(), String> {
-        let Some(topic) = self.topics.get_mut(&id.topic) else {
-            return Err(format!("topic {} does not exist", id.topic));
-        };
-        if topic.partitions != id.index {
-            return Err(format!("the next partition is {}", topic.partitions));
-        }
-        Arc::make_mut(topic).partitions += 1;
-        self.index.change(id, None, Some(partition));
-        self.partitions.insert(id, Arc::new(partition.clone()));
-        Ok(())
-    }
-
-    fn change_partition(&mut self, change: &PartitionChange) -> Result<(), String> {
-        let PartitionChange { id, leader_epoch, partition_epoch, .. } = *change;
-        let Some(known) = self.partitions.get_mut(&id) else {
-            return Err(format!("partition {id} does not exist"));
-        };
-        let raised = match change.leader {
-            Some(_) => known.leader_epoch.next(),
-            None => known.leader_epoch,
-        };
-        if leader_epoch != raised || partition_epoch != known.partition_epoch.next() {
-            return Err(format!(
-                "partition {id} has leader epoch {} and partition epoch {}, the change makes \
-                 them {leader_epoch} and {partition_epoch}",
-                known.leader_epoch, known.partition_epoch,
-            ));
-        }
-        let new = Arc::new(known.changed_by(change));
-        self.index.change(id, Some(known), Some(&new));
-        *known = new;
-        Ok(())
-    }
-
     fn configure(&mut self, resource: &Resource, name: &str, value: &Option<String>) {
-        let settings = Arc::make_mut(self.configs.entry(resource.clone()).or_default());
+        let is_topic = resource.kind == ResourceKind::Topic;
+        let mut configs = self.take_configs(resource).unwrap_or_default();
         match value {
-            Some(value) => settings.insert(name.to_owned(), value.clone()),
-            None => settings.remove(name),
+            Some(value) => Arc::make_mut(&mut configs).insert(name.to_owned(), value.clone()),
+            None => Arc::make_mut(&mut configs).remove(name),
         };
-        if settings.is_empty() {
-            self.configs.remove(resource);
+        if !configs.is_empty() {
+            let configs = if is_topic { self.index.add_configs(configs) } else { configs };
+            self.configs.insert(resource.clone(), configs);
         }
+        if is_topic {
+            self.follow_settings(&resource.name);
+        }
+    }
+
+    fn take_configs(&mut self, resource: &Resource) -> Option<Arc<BTreeMap<String, String>>> {
+        let configs = self.configs.remove(resource)?;
+        if resource.kind == ResourceKind::Topic {
+            self.index.remove_configs(&configs);
+        }
+        Some(configs)
     }
 }

@@ -1,10 +1,12 @@
 //! What differs between two images; cheap, since images share what did not change.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use imbl::ordmap::{DiffItem, OrdMap};
 use millrace_model::{BrokerId, PartitionId};
 
+use super::rows::{Differences, Rows};
 use super::{Image, Topic};
 use crate::broker::Broker;
 use crate::config::Resource;
@@ -24,7 +26,7 @@ pub struct Changed<K, V> {
 /// The differences between two images. Each list is sorted by key.
 ///
 /// ACLs, credentials and quotas are left out: nodes look them up in the newest image.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default)]
 pub struct Delta {
     /// Brokers registered, changed or gone.
     pub brokers: Vec<Changed<BrokerId, Arc<Broker>>>,
@@ -35,11 +37,32 @@ pub struct Delta {
     /// Topics that are gone. A topic that was created again is in both lists, under two ids.
     pub topics_deleted: Vec<Arc<Topic>>,
     /// Partitions that are new, changed or gone.
-    pub partitions: Vec<Changed<PartitionId, Arc<Partition>>>,
+    pub partitions: PartitionDelta,
     /// Resources whose settings changed.
     pub configs: Vec<Resource>,
     /// Features whose finalized version changed.
     pub features: Vec<String>,
+}
+
+/// The partitions that differ between two images. One record can change a million of them, so they
+/// are found only when a reader asks.
+#[derive(Clone, Debug, Default)]
+pub struct PartitionDelta {
+    old: Rows,
+    new: Rows,
+}
+
+/// Partitions that changed from one state to another.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StateDelta<'a> {
+    /// The first of the partitions.
+    pub example: PartitionId,
+    /// The example in the old image; `None` if the partitions are new.
+    pub before: Option<&'a Partition>,
+    /// The example in the new image; `None` if the partitions are gone.
+    pub after: Option<&'a Partition>,
+    /// How many partitions changed alike, except for their epochs.
+    pub partitions: usize,
 }
 
 impl Delta {
@@ -48,7 +71,7 @@ impl Delta {
         let mut delta = Delta {
             brokers: changes(&old.brokers, &new.brokers).collect(),
             controllers: changes(&old.controllers, &new.controllers).map(|c| c.id).collect(),
-            partitions: changes(&old.partitions, &new.partitions).collect(),
+            partitions: PartitionDelta { old: old.partitions.clone(), new: new.partitions.clone() },
             configs: changes(&old.configs, &new.configs).map(|c| c.id).collect(),
             features: changes(&old.features, &new.features).map(|c| c.id).collect(),
             ..Delta::default()
@@ -65,7 +88,62 @@ impl Delta {
 
     /// Whether nothing differs.
     pub fn is_empty(&self) -> bool {
-        *self == Delta::default()
+        self.brokers.is_empty()
+            && self.controllers.is_empty()
+            && self.topics_created.is_empty()
+            && self.topics_deleted.is_empty()
+            && self.configs.is_empty()
+            && self.features.is_empty()
+            && self.partitions.is_empty()
+    }
+}
+
+impl PartitionDelta {
+    /// All partitions that are new, changed or gone, by id.
+    pub fn iter(&self) -> impl Iterator<Item = Changed<PartitionId, &Partition>> {
+        self.old.differences(&self.new)
+    }
+
+    /// The partitions that are new or gone, or have other replicas or directories, by id. If only
+    /// leaders and ISRs changed, this reads no partition.
+    pub fn placed(&self) -> impl Iterator<Item = Changed<PartitionId, &Partition>> {
+        let differences = if self.old.is_placed_as(&self.new) {
+            Differences::default()
+        } else {
+            self.old.differences(&self.new)
+        };
+        differences.filter(|change| {
+            change.before.zip(change.after).is_none_or(|(before, after)| {
+                before.replicas != after.replicas || before.directories != after.directories
+            })
+        })
+    }
+
+    /// How one partition changed; `None` if it did not.
+    pub fn get(&self, id: PartitionId) -> Option<Changed<PartitionId, &Partition>> {
+        let before = self.old.get(id);
+        let after = self.new.get(id);
+        (before != after).then_some(Changed { id, before, after })
+    }
+
+    /// The changes, counted by their old and new state, in the order of their examples.
+    pub fn by_state(&self) -> Vec<StateDelta<'_>> {
+        let address = |row: Option<&Partition>| row.map_or(0, |row| row.shared.address());
+        let mut places = BTreeMap::new();
+        let mut deltas = Vec::new();
+        for Changed { id, before, after } in self.iter() {
+            let place = *places.entry((address(before), address(after))).or_insert_with(|| {
+                deltas.push(StateDelta { example: id, before, after, partitions: 0 });
+                deltas.len() - 1
+            });
+            deltas[place].partitions += 1;
+        }
+        deltas
+    }
+
+    /// Whether no partition differs.
+    pub fn is_empty(&self) -> bool {
+        self.iter().next().is_none()
     }
 }
 

@@ -1,53 +1,75 @@
 //! The replication settings of a topic, which every node resolves from the image alike.
+//!
+//! A topic's value counts, or else the cluster's. A single broker's value never counts (rule 12).
 
-use millrace_model::{Durability, Planted, TopicName};
+use millrace_model::{Durability, TopicName};
 
 use super::Image;
-use crate::config::{Resource, names};
-use crate::partition::Partition;
+use crate::config::{ReplicationSettings, Resource, names};
+use crate::partition::{Partition, SharedState};
 
 impl Image {
-    /// The topic's value of `name`, or else the cluster's. A single broker's value never counts
-    /// (rule 12).
-    fn topic_setting(&self, topic: &TopicName, name: &str) -> Option<&str> {
-        self.config(&Resource::topic(topic), name)
-            .or_else(|| self.config(&Resource::cluster(), name))
-    }
-
     /// `min.insync.replicas` as configured for a topic, before the number of replicas caps it.
     pub fn configured_min_insync(&self, topic: &TopicName) -> usize {
-        self.topic_setting(topic, names::MIN_INSYNC_REPLICAS)
-            .and_then(|text| text.trim().parse().ok())
-            .unwrap_or(1)
+        self.topic_settings(topic).min_insync(usize::MAX)
     }
 
     /// `min.insync.replicas` of a partition: the smaller of the setting and the replica count.
-    pub fn min_insync(&self, topic: &TopicName, partition: &Partition) -> usize {
-        self.configured_min_insync(topic).min(partition.replicas.len())
+    pub fn min_insync(&self, topic: &TopicName, partition: &SharedState) -> usize {
+        self.topic_settings(topic).min_insync(partition.replicas.len())
+    }
+
+    /// As [`Image::min_insync`], for a partition of this image.
+    pub fn min_insync_of(&self, partition: &Partition) -> usize {
+        self.settings_of(partition).min_insync(partition.replicas.len())
     }
 
     /// Whether a replica that may lack acknowledged records may lead partitions of the topic.
     pub fn unclean_election_allowed(&self, topic: &TopicName) -> bool {
-        if Planted::UncleanElection.is_here() {
-            return true;
-        }
-        let setting = self.topic_setting(topic, names::UNCLEAN_LEADER_ELECTION);
-        setting.is_some_and(|text| text.trim().eq_ignore_ascii_case("true"))
+        self.topic_settings(topic).allows_unclean_election()
     }
 
     /// The durability configured for a topic, or else for the cluster. Kafka's flush after every
     /// message means fsync too.
     ///
-    /// Records that were acknowledged earlier may be less durable: see [`Partition::durability`].
+    /// Records that were acknowledged earlier may be less durable: see [`SharedState::durability`].
     pub fn configured_durability(&self, topic: &TopicName) -> Durability {
-        let level = |resource: &Resource, flush: &str| {
-            if self.config(resource, flush).map(str::trim) == Some("1") {
-                return Some(Durability::Fsync);
-            }
-            self.config(resource, names::DURABILITY)?.trim().parse().ok()
+        self.topic_settings(topic).durability()
+    }
+
+    /// The settings that hold for a partition of this image.
+    pub(crate) fn settings_of(&self, partition: &Partition) -> ReplicationSettings {
+        partition.shared.settings.or(self.cluster_settings())
+    }
+
+    /// The settings that hold for a topic.
+    pub(crate) fn topic_settings(&self, topic: &TopicName) -> ReplicationSettings {
+        self.own_settings(topic).or(self.cluster_settings())
+    }
+
+    /// The settings that a topic does not inherit.
+    pub(crate) fn own_settings(&self, topic: &TopicName) -> ReplicationSettings {
+        self.parse_settings(&Resource::topic(topic), names::FLUSH_MESSAGES)
+    }
+
+    pub(crate) fn cluster_settings(&self) -> ReplicationSettings {
+        self.parse_settings(&Resource::cluster(), names::LOG_FLUSH_INTERVAL_MESSAGES)
+    }
+
+    /// `flush` is the name that Kafka's flush interval has for this kind of resource.
+    fn parse_settings(&self, resource: &Resource, flush: &str) -> ReplicationSettings {
+        let Some(configs) = self.configs_of(resource) else {
+            return ReplicationSettings::default();
         };
-        level(&Resource::topic(topic), names::FLUSH_MESSAGES)
-            .or_else(|| level(&Resource::cluster(), names::LOG_FLUSH_INTERVAL_MESSAGES))
-            .unwrap_or_default()
+        let text = |name: &str| configs.get(name).map(|value| value.trim());
+        let is_true = |text: &str| text.eq_ignore_ascii_case("true");
+        ReplicationSettings {
+            min_insync: text(names::MIN_INSYNC_REPLICAS).map(|text| text.parse().unwrap_or(1)),
+            unclean_election: text(names::UNCLEAN_LEADER_ELECTION).map(is_true),
+            durability: match text(flush) {
+                Some("1") => Some(Durability::Fsync),
+                _ => text(names::DURABILITY).and_then(|text| text.parse().ok()),
+            },
+        }
     }
 }

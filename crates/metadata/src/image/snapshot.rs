@@ -2,6 +2,10 @@
 //!
 //! A snapshot is a header, the records, and a footer that counts them. Each of these items follows
 //! its length (`u32`, big-endian). The caller that stores or sends a snapshot adds checksums.
+//!
+//! From `millrace.records.version` 4 on, topics and partitions are not records but `table` items.
+
+mod table;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use millrace_model::{BrokerEpoch, BrokerId, ImageVersion};
@@ -10,8 +14,11 @@ use prost::Message;
 use super::{Image, Topic};
 use crate::record::{DecodeError, Record, RecordFrame};
 
-/// The version of the snapshot format.
-const FORMAT: u32 = 1;
+/// The format with records only, which every release reads.
+const RECORDS_FORMAT: u32 = 1;
+
+/// The newest format, with a table of topics.
+const FORMAT: u32 = 2;
 
 /// Why a snapshot cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -23,7 +30,7 @@ pub enum SnapshotError {
     #[error("snapshot is damaged: {0}")]
     Damaged(String),
     /// A newer release wrote the snapshot.
-    #[error("snapshot has format {0}, but this build reads format {FORMAT}")]
+    #[error("snapshot has format {0}, but this build reads formats up to {FORMAT}")]
     Format(u32),
 }
 
@@ -43,14 +50,31 @@ struct Item {
     header: Option<Header>,
     #[prost(message, optional, tag = "2")]
     record: Option<RecordFrame>,
-    /// The footer: how many records there were.
+    /// The footer: how many items there were after the header.
     #[prost(uint64, optional, tag = "3")]
     records: Option<u64>,
+    /// The next state of the table, as a `Partition` record whose id and epochs mean nothing.
+    #[prost(message, optional, tag = "4")]
+    state: Option<RecordFrame>,
+    /// The next topics of the table.
+    #[prost(bytes = "bytes", optional, tag = "5")]
+    topics: Option<Bytes>,
 }
 
 impl Image {
     /// The image as records, in an order in which they can be applied to an empty image.
     pub fn records(&self) -> impl Iterator<Item = Record> + '_ {
+        let topics = self.topics.values().flat_map(|topic| {
+            let Topic { id, name, unknown, .. } = Topic::clone(topic);
+            let partitions = self.partitions_of(id);
+            let partitions =
+                partitions.map(|(id, row)| Record::Partition { id, partition: row.clone() });
+            std::iter::once(Record::Topic { id, name, unknown }).chain(partitions)
+        });
+        self.records_without_topics().chain(topics)
+    }
+
+    fn records_without_topics(&self) -> impl Iterator<Item = Record> + '_ {
         let cluster = self.cluster_id.iter().map(|id| match self.first_voters() {
             Some(voters) => Record::NewCluster { id: id.to_string(), voters: voters.to_vec() },
             None => Record::Cluster { id: id.to_string() },
@@ -64,13 +88,6 @@ impl Image {
         let settings = self.configs().flat_map(|(resource, settings)| {
             settings.iter().map(|(name, value)| Record::setting(resource, name, value))
         });
-        let topics = self.topics.values().flat_map(|topic| {
-            let Topic { id, name, unknown, .. } = Topic::clone(topic);
-            let partitions = self
-                .partitions_of(id)
-                .map(|(id, partition)| Record::Partition { id, partition: (**partition).clone() });
-            std::iter::once(Record::Topic { id, name, unknown }).chain(partitions)
-        });
         cluster
             .chain(self.features.clone().into_iter().map(feature))
             .chain(self.brokers().map(|b| Record::RegisterBroker((**b).clone())))
@@ -78,7 +95,6 @@ impl Image {
             .chain(producer_ids)
             .chain(settings)
             .chain(self.security.records().map(Record::Security))
-            .chain(topics)
     }
 
     /// The snapshot of this image.
@@ -89,12 +105,20 @@ impl Image {
             item.encode(&mut snapshot).expect("the buffer grows as needed");
         };
         let last_broker_epoch = self.last_broker_epoch.get();
-        let header = Header { format: FORMAT, version: self.version.get(), last_broker_epoch };
+        let format = if self.shares_states() { FORMAT } else { RECORDS_FORMAT };
+        let header = Header { format, version: self.version.get(), last_broker_epoch };
         put(Item { header: Some(header), ..Item::default() });
         let mut count = 0;
-        for record in self.records() {
-            put(Item { record: Some(RecordFrame::of(&record)), ..Item::default() });
+        let mut put_counted = |item| {
+            put(item);
             count += 1;
+        };
+        let item = |record| Item { record: Some(RecordFrame::of(&record)), ..Item::default() };
+        if format == RECORDS_FORMAT {
+            self.records().map(item).for_each(put_counted);
+        } else {
+            self.records_without_topics().map(item).for_each(&mut put_counted);
+            table::write(self, &mut put_counted);
         }
         put(Item { records: Some(count), ..Item::default() });
         snapshot.freeze()
@@ -106,26 +130,36 @@ impl Image {
     /// When the snapshot is damaged or was written by a newer release.
     pub fn decode_snapshot(mut snapshot: Bytes) -> Result<Image, SnapshotError> {
         let header = next_item(&mut snapshot)?.header.ok_or_else(|| damaged("it has no header"))?;
-        if header.format != FORMAT {
+        if !(RECORDS_FORMAT..=FORMAT).contains(&header.format) {
             return Err(SnapshotError::Format(header.format));
         }
         let version = ImageVersion(header.version);
         let mut image = Image { version, ..Image::default() };
+        let mut table = table::Reader::default();
         for count in 0.. {
-            let record = match next_item(&mut snapshot)? {
-                Item { record: Some(record), .. } => record.open()?,
+            match next_item(&mut snapshot)? {
+                Item { record: Some(record), .. } => {
+                    // Brokers are sorted by id, so their epochs need not ascend.
+                    image.last_broker_epoch = BrokerEpoch(-1);
+                    image.write(&record.open()?, version).map_err(damaged)?;
+                }
+                Item { state: Some(state), .. } => table.add_state(state.open()?)?,
+                Item { topics: Some(block), .. } => table.add_topics(&mut image, &block)?,
                 Item { records, .. } if records == Some(count) => break,
                 _ => return Err(damaged("its footer does not match its records")),
-            };
-            // Brokers are sorted by id, so their epochs need not ascend.
-            image.last_broker_epoch = BrokerEpoch(-1);
-            image.write(&record, version).map_err(damaged)?;
+            }
         }
         if !snapshot.is_empty() {
             return Err(damaged("it has bytes after its footer"));
         }
         image.last_broker_epoch = BrokerEpoch(header.last_broker_epoch);
-        image.validate().map_err(damaged)?;
+        if header.format == RECORDS_FORMAT {
+            image.validate().map_err(damaged)?;
+        } else {
+            // The reader of the table has checked the topics and built the index.
+            table.finish(&mut image)?;
+            image.check_brokers_and_states().map_err(damaged)?;
+        }
         Ok(image)
     }
 }

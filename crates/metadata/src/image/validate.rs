@@ -1,11 +1,15 @@
 //! The invariants of an image, all in one place.
 //!
 //! Every build checks a partition or broker when a batch changes it. Debug builds also check the
-//! whole image after every batch.
+//! whole image after every batch, if it is small.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use millrace_model::{BrokerId, PartitionId};
 
 use super::{Image, index};
+use crate::config::ResourceKind;
 use crate::partition::Partition;
 
 impl Image {
@@ -14,10 +18,16 @@ impl Image {
     /// # Errors
     /// A description of the first invariant that does not hold.
     pub fn validate(&self) -> Result<(), String> {
-        self.brokers.keys().try_for_each(|id| self.check_broker(*id))?;
-        self.partitions().try_for_each(|(id, partition)| self.check_partition(id, partition))?;
+        self.check_brokers_and_states()?;
         self.check_topics()?;
         self.check_index()
+    }
+
+    pub(super) fn check_brokers_and_states(&self) -> Result<(), String> {
+        self.brokers.keys().try_for_each(|id| self.check_broker(*id))?;
+        self.examples_where(|_| true).into_iter().try_for_each(|id| {
+            self.check_partition(id, self.partition(id).expect("an example exists"))
+        })
     }
 
     pub(super) fn check_broker(&self, id: BrokerId) -> Result<(), String> {
@@ -47,7 +57,7 @@ impl Image {
         rule(subset(&p.adding) && subset(&p.removing), "it adds and removes only replicas")?;
         rule(p.replicas.iter().any(|b| !p.removing.contains(b)), "it keeps a replica")?;
         rule(!p.isr.iter().any(|b| p.elr.contains(b)), "ISR and ELR are disjoint")?;
-        let under_min = p.isr.len() < self.min_insync(self.topic_name(id), p);
+        let under_min = p.isr.len() < self.min_insync_of(p);
         rule(p.elr.is_empty() || under_min, "an ISR of min.insync.replicas has no ELR beside it")?;
         let fenced = |b: &BrokerId| self.broker(*b).is_none_or(|b| b.fenced);
         rule(p.isr.len() < 2 || !p.isr.iter().any(fenced), "only the last ISR member is fenced")?;
@@ -63,12 +73,16 @@ impl Image {
         }
         let mut partitions = 0;
         for topic in self.topics.values() {
-            if self.topics_by_name.get(&topic.name) != Some(&topic.id) {
+            if self.topics_by_name.get(&topic.name) != Some(topic) {
                 return Err(format!("topic {} is not found by its name", topic.name));
             }
             let numbers = self.partitions_of(topic.id).map(|(id, _)| id.index);
             if !numbers.eq(0..topic.partitions) {
                 return Err(format!("partitions of topic {} are not numbered from 0", topic.name));
+            }
+            let settings = self.own_settings(&topic.name);
+            if self.partitions_of(topic.id).any(|(_, row)| row.shared.settings != settings) {
+                return Err(format!("a partition of topic {} has outdated settings", topic.name));
             }
             partitions += usize::try_from(topic.partitions).unwrap_or(0);
         }
@@ -83,8 +97,20 @@ impl Image {
         for topic in self.topics.values() {
             fresh.add_topic(&topic.name);
         }
-        for (id, partition) in self.partitions() {
-            fresh.change(id, None, Some(partition));
+        for configs in self.configs_of_kind(ResourceKind::Topic) {
+            fresh.add_configs(configs.clone());
+        }
+        let mut counts = BTreeMap::new();
+        for (_, row) in self.partitions() {
+            counts.entry(row.shared.address()).or_insert((&row.shared, 0)).1 += 1;
+        }
+        for (shared, partitions) in counts.into_values() {
+            let known = self.index.states.get_key_value(shared);
+            if known.is_none_or(|(known, _)| !Arc::ptr_eq(known, shared)) {
+                return Err(format!("a partition does not share its state: {shared:?}"));
+            }
+            fresh.intern(shared.clone());
+            fresh.add(shared, partitions);
         }
         if fresh == self.index { Ok(()) } else { Err("the index is out of date".to_owned()) }
     }

@@ -43,6 +43,8 @@ const NAMES: &[&str] = &[
     "Quota",
     "DecoyKey",
     "UnregisterController",
+    "StateChanges",
+    "ListChange",
 ];
 
 /// The version that every record is written in today.
@@ -199,6 +201,25 @@ struct Partition {
 const PARTITION_TAGS: u32 = 14;
 
 #[derive(Clone, PartialEq, Message)]
+struct StateChanges {
+    /// Each is an encoded [`Partition`].
+    #[prost(bytes = "vec", repeated, tag = "1")]
+    changes: Vec<Vec<u8>>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct ListChange {
+    /// An encoded [`Partition`].
+    #[prost(bytes = "vec", tag = "1")]
+    change: Vec<u8>,
+    /// The topic id of each other partition, 16 bytes each.
+    #[prost(bytes = "vec", tag = "2")]
+    topics: Vec<u8>,
+    #[prost(int32, repeated, tag = "3")]
+    indexes: Vec<i32>,
+}
+
+#[derive(Clone, PartialEq, Message)]
 struct Config {
     #[prost(sint32, tag = "1")]
     kind: i32,
@@ -248,6 +269,8 @@ impl Record {
             Record::Security(SecurityRecord::Quota { .. }) => 22,
             Record::Security(SecurityRecord::DecoyKey(_)) => 23,
             Record::UnregisterController { .. } => 24,
+            Record::StateChanges(_) => 25,
+            Record::ListChange { .. } => 26,
         }
     }
 
@@ -310,7 +333,10 @@ impl BatchWriter {
             let length = frame.encoded_len();
             bytes += 1 + length_delimiter_len(length) + length;
             check("the batch", bytes, MAX_METADATA_BATCH_BYTES)?;
-            check(record.name(), length, MAX_METADATA_RECORD_BYTES)?;
+            // The changes of states cannot be split, and no snapshot or older release gets them.
+            if !matches!(record, Record::StateChanges(_)) {
+                check(record.name(), length, MAX_METADATA_RECORD_BYTES)?;
+            }
             frames.push(frame);
         }
         self.frame.records.append(&mut frames);

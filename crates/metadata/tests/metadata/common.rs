@@ -2,12 +2,11 @@
 
 use millrace_metadata::{
     Acl, Batch, Broker, Decision, DegradedDirectories, DelegationToken, FeatureRange, Image,
-    Listener, Partition, Record, ScramMechanism, ScramUser, UnknownFields,
+    Listener, Partition, Record, ScramMechanism, ScramUser, SharedState, UnknownFields,
 };
 use millrace_model::{
-    BrokerEpoch, BrokerId, DirectoryId, ImageVersion, Incarnation, LeaderEpoch, Operation,
-    PartitionEpoch, PartitionId, PatternKind, Permission, Principal, ResourceKind, Timestamp,
-    TopicId, TopicName, Uuid,
+    BrokerEpoch, BrokerId, DirectoryId, ImageVersion, Incarnation, Operation, PartitionId,
+    PatternKind, Permission, Principal, ResourceKind, Timestamp, TopicId, TopicName, Uuid,
 };
 
 pub fn b(id: i32) -> BrokerId {
@@ -61,15 +60,13 @@ pub fn broker(id: i32, epoch: i64) -> Broker {
 
 /// A partition led by the first of its ISR.
 pub fn partition(replicas: &[i32], isr: &[i32]) -> Partition {
-    Partition {
+    Partition::from(SharedState {
         replicas: ids(replicas),
         directories: replicas.iter().map(|id| dir(*id)).collect(),
         isr: ids(isr),
         leader: isr.first().copied().map(BrokerId),
-        leader_epoch: LeaderEpoch(0),
-        partition_epoch: PartitionEpoch(0),
-        ..Partition::default()
-    }
+        ..SharedState::default()
+    })
 }
 
 pub fn topic_record(number: u128, name: &str) -> Record {
@@ -97,6 +94,11 @@ pub fn cluster(brokers: &[i32]) -> Image {
     let mut records = vec![Record::Cluster { id: "test".into() }];
     records.extend(brokers.iter().map(register));
     after(&Image::default(), records)
+}
+
+/// `image` at the level with records for many partitions.
+pub fn sharing_states(image: &Image) -> Image {
+    after(image, vec![Record::FeatureLevel { name: "millrace.records.version".into(), level: 4 }])
 }
 
 /// `image` with a topic of these partitions.

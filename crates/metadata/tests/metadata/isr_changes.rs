@@ -11,11 +11,9 @@ fn image() -> Image {
     let fenced = Broker { fenced: true, ..broker(4, 40) };
     let stopping = Broker { shutting_down: true, ..broker(5, 50) };
     let records = vec![Record::RegisterBroker(fenced), Record::RegisterBroker(stopping)];
-    let partition = Partition {
-        leader_epoch: LeaderEpoch(7),
-        partition_epoch: PartitionEpoch(9),
-        ..partition(&[1, 2, 3, 4, 5], &[1, 2])
-    };
+    let mut partition = partition(&[1, 2, 3, 4, 5], &[1, 2]);
+    partition.leader_epoch = LeaderEpoch(7);
+    partition.partition_epoch = PartitionEpoch(9);
     with_topic(&after(&image, records), 1, "t", vec![partition])
 }
 
@@ -64,7 +62,7 @@ fn what_is_right_is_granted() {
         (Some(b(1)), LeaderEpoch(7), PartitionEpoch(10))
     );
     let image = after(&image, decision.records);
-    assert_eq!(PartitionState::from(&**image.partition(pid(1, 0)).unwrap()), granted);
+    assert_eq!(PartitionState::from(image.partition(pid(1, 0)).unwrap()), granted);
     // The same request again is old.
     let again = alter_partitions(&image, &request());
     assert_eq!(again.reply, Ok(vec![Err(ErrorCode::InvalidUpdateVersion)]));

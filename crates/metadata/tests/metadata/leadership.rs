@@ -44,18 +44,18 @@ fn world(text: &str) -> Image {
     }
     let durability = if has("page-cache") { Durability::PageCache } else { Durability::Fsync };
     records.push(setting("millrace.durability", durability.to_string()));
-    let partition = Partition {
+    let mut partition = Partition::from(SharedState {
         isr: ids(&list("isr")),
         elr: ids(&list("elr")),
         last_known_elr: ids(&list("last")),
         leader: list("leader").first().copied().map(BrokerId),
-        leader_epoch: LeaderEpoch(list("epoch").first().copied().unwrap_or(0)),
         adding: ids(&list("adding")),
         removing: ids(&list("removing")),
         recovery: if has("recovering") { Recovery::Recovering } else { Recovery::Recovered },
         durability,
-        ..partition(&replicas, &[])
-    };
+        ..SharedState::clone(&partition(&replicas, &[]))
+    });
+    partition.leader_epoch = LeaderEpoch(list("epoch").first().copied().unwrap_or(0));
     records.push(Record::Partition { id: pid(1, 0), partition });
     after(&Image::default(), records)
 }

@@ -2,7 +2,7 @@
 
 use millrace_metadata::{
     Batch, Broker, ControllerRegistration, DegradedDirectories, FeatureRange, Image, Listener,
-    Partition, PartitionChange, Record, Recovery, Resource, ResourceKind, UnknownFields,
+    PartitionChange, Record, Recovery, Resource, ResourceKind, SharedState, UnknownFields,
 };
 use millrace_model::limits::{MAX_METADATA_BATCH_BYTES, MAX_METADATA_RECORD_BYTES};
 use millrace_model::*;
@@ -131,7 +131,8 @@ fn config() -> impl Strategy<Value = Record> {
 fn record() -> impl Strategy<Value = Record> {
     let partition = (partition_id(), ids(), directories(), ids(), option::of(id()));
     let partition = partition.prop_map(|(id, replicas, directories, isr, leader)| {
-        let partition = Partition { replicas, directories, isr, leader, ..Partition::default() };
+        let partition =
+            SharedState { replicas, directories, isr, leader, ..SharedState::default() }.into();
         Record::Partition { id, partition }
     });
     let event = (id(), any::<i64>(), directories(), 0..5);

@@ -478,7 +478,7 @@ impl World {
         }
         assert!(state.leader_epoch >= was.leader_epoch);
         assert!(state.leader == was.leader || state.leader_epoch > was.leader_epoch);
-        assert_eq!(state == **was, state.partition_epoch == was.partition_epoch, "{step:?}");
+        assert_eq!(state == *was, state.partition_epoch == was.partition_epoch, "{step:?}");
         let can = |m: &&BrokerId| self.image.is_active(**m) && self.serves(**m, &state);
         let waiting = state.isr.iter().chain(&state.elr).find(can);
         if state.leader.is_none() {

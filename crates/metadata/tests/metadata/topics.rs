@@ -10,7 +10,7 @@ use millrace_model::*;
 const DEFAULTS: TopicDefaults = TopicDefaults { partitions: 2, replication_factor: 1 };
 
 /// A sequence without much pattern, the same in every run.
-fn random() -> impl FnMut() -> u64 {
+pub fn random() -> impl FnMut() -> u64 {
     let mut state = 7u64;
     move || {
         state = state.wrapping_mul(6364136223846793005).wrapping_add(1442695040888963407);
@@ -18,18 +18,18 @@ fn random() -> impl FnMut() -> u64 {
     }
 }
 
-fn topic(name: &str, partitions: i32, replication_factor: i16) -> NewTopic {
+pub fn topic(name: &str, partitions: i32, replication_factor: i16) -> NewTopic {
     NewTopic { name: name.into(), partitions, replication_factor, ..NewTopic::default() }
 }
 
-fn manual(name: &str, assignments: &[(i32, &[i32])]) -> NewTopic {
+pub fn manual(name: &str, assignments: &[(i32, &[i32])]) -> NewTopic {
     NewTopic {
         assignments: assignments.iter().map(|(index, brokers)| (*index, ids(brokers))).collect(),
         ..topic(name, -1, -1)
     }
 }
 
-fn create(image: &Image, topics: &[NewTopic]) -> Decision<Vec<Result<CreatedTopic, Refusal>>> {
+pub fn create(image: &Image, topics: &[NewTopic]) -> Decision<Vec<Result<CreatedTopic, Refusal>>> {
     create_topics(image, &AnyConfig, topics, DEFAULTS, false, &mut random())
 }
 
@@ -284,7 +284,7 @@ fn a_thousand_partitions_fail_over_in_one_batch() {
     assert_eq!(decision.records.len(), 1001);
     let next = after(&image, decision.records);
     assert_eq!(next.load(b(2)).leaders, 0);
-    assert_eq!(Delta::between(&image, &next).partitions.len(), 1000);
+    assert_eq!(Delta::between(&image, &next).partitions.iter().count(), 1000);
 }
 
 #[test]

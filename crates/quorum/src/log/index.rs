@@ -93,6 +93,12 @@ impl Index {
         self.first + self.slots.len() as u64
     }
 
+    /// The bytes of those entries among `indexes` that the log has.
+    pub(super) fn bytes(&self, indexes: Range<u64>) -> u64 {
+        let known = indexes.start.max(self.first)..indexes.end.min(self.end());
+        known.map(|index| self.slots[(index - self.first) as usize].length as u64).sum()
+    }
+
     /// Adds an entry that is on its way to the disk; returns the ticket of its slot.
     pub(super) fn push(&mut self, id: LogId, entry: Bytes) -> u64 {
         if self.slots.is_empty() {

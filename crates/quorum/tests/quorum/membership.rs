@@ -110,6 +110,28 @@ fn a_lagging_node_gets_a_checkpoint() {
 }
 
 #[test]
+fn few_large_entries_make_checkpoints_from_which_a_node_starts() {
+    trace();
+    let mut cluster = Cluster::new(1, 1);
+    cluster.timing = Timing { bytes_per_checkpoint: 50_000, ..Timing::default() };
+    cluster.start_all();
+    let node = cluster.wait_for_controller();
+    let mut checkpoints = std::collections::BTreeSet::new();
+    for entries in 0.. {
+        assert!(entries < 1_000, "checkpoints: {checkpoints:?}");
+        cluster.set_long(node, 0..1, 20_000).unwrap();
+        checkpoints.insert(cluster.quorum(node).metrics().checkpoint_end);
+        if checkpoints.len() > 4 {
+            break;
+        }
+    }
+    cluster.confirm("last", "1");
+    cluster.kill(node);
+    cluster.start(node).unwrap();
+    cluster.wait_for_setting("last", "1");
+}
+
+#[test]
 fn a_wiped_voter_takes_its_place_again_and_then_another_one_does() {
     trace();
     let mut cluster = Cluster::started(3, 3);

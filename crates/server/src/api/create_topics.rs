@@ -8,11 +8,13 @@
 //! The defaults and the settings that a topic inherits are those of the controller, as in Kafka.
 //! Create topic policies (`create.topic.policy.class.name`) are left out.
 
+use std::collections::BTreeMap;
+
 use millrace_config::rules::TableRules;
 use millrace_config::topic::overrides;
 use millrace_config::{Settings, describe};
-use millrace_metadata::Refusal;
 use millrace_metadata::decide::{CreatedTopic, NewTopic, TopicDefaults, create_topics};
+use millrace_metadata::{Refusal, internal_topics};
 use millrace_model::{ErrorCode, Operation, ResourceKind};
 use millrace_protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
 use millrace_protocol::messages::create_topics_response::{
@@ -57,12 +59,19 @@ pub async fn handle(
     let refuses = context.api_version >= 6;
     let (results, throttle_time_ms) =
         mutations::decide(context, timeout_ms, refuses, wanted.clone(), create, cost).await?;
+    let mut described = BTreeMap::new();
     let decided = wanted.iter().zip(results).map(|(topic, result)| {
         if !validate_only && let Ok(created) = &result {
             audit(context, &topic.name, created);
         }
         match result {
-            Ok(created) if describable.allows(&topic.name) => respond(&settings, topic, created),
+            Ok(created) if describable.allows(&topic.name) => {
+                // Topics with equal overrides have equal settings, unless one of them is internal.
+                let overrides = (&topic.configs, internal_topics::is_internal(&topic.name));
+                let configs =
+                    described.entry(overrides).or_insert_with(|| configs(&settings, topic));
+                respond(topic, created, Vec::clone(configs))
+            }
             Ok(created) => respond_without_settings(topic, &created),
             Err(why) => refusal(&topic.name, why),
         }
@@ -132,7 +141,7 @@ fn respond_without_settings(topic: &NewTopic, created: &CreatedTopic) -> Creatab
     }
 }
 
-fn respond(settings: &Settings, topic: &NewTopic, created: CreatedTopic) -> CreatableTopicResult {
+fn configs(settings: &Settings, topic: &NewTopic) -> Vec<CreatableTopicConfigs> {
     let own = topic.configs.iter().filter_map(|(name, value)| Some((name.clone(), value.clone()?)));
     let own = own.collect();
     let configs = describe::topic(settings, &overrides(settings, &topic.name, &own)).into_iter();
@@ -144,13 +153,21 @@ fn respond(settings: &Settings, topic: &NewTopic, created: CreatedTopic) -> Crea
         is_sensitive: described.sensitive,
         ..Default::default()
     });
+    configs.collect()
+}
+
+fn respond(
+    topic: &NewTopic,
+    created: CreatedTopic,
+    configs: Vec<CreatableTopicConfigs>,
+) -> CreatableTopicResult {
     CreatableTopicResult {
         name: topic.name.clone(),
         topic_id: created.id.0,
         error_message: None,
         num_partitions: created.partitions,
         replication_factor: created.replication_factor,
-        configs: Some(configs.collect()),
+        configs: Some(configs),
         ..Default::default()
     }
 }

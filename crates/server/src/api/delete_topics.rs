@@ -22,6 +22,9 @@ use crate::api::common::mutations;
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (1, 6);
 
+/// How many topics one decision deletes.
+const TOPICS_AT_ONCE: usize = 10_000;
+
 /// Deletes topics with their partitions and settings.
 pub async fn handle(
     context: &Context,
@@ -47,11 +50,8 @@ pub async fn handle(
         context.filter(Operation::Describe, ResourceKind::Topic, names).await
     };
     let (found, mut responses) = asked.resolve(&image, &deletable, &describable);
-    let ids = found.keys().copied().map(TopicId).collect();
-    let cost = |image: &Image, id: &TopicId, (): &()| image.topic(*id).map_or(0, |t| t.partitions);
-    let refuses = context.api_version >= 5;
-    let (results, throttle_time_ms) =
-        mutations::decide(context, timeout_ms, refuses, ids, delete_topics, cost).await?;
+    let ids = Vec::from_iter(found.keys().copied().map(TopicId));
+    let (results, throttle_time_ms) = delete_in_steps(context, timeout_ms, &ids).await?;
     for ((id, name), result) in found.into_iter().zip(results) {
         if result.is_ok() {
             context.audit_change(Operation::Delete, ResourceKind::Topic, name, "deleted the topic");
@@ -59,6 +59,37 @@ pub async fn handle(
         responses.push(respond(Some(name), id, result));
     }
     Ok(DeleteTopicsResponse { throttle_time_ms, responses, ..Default::default() })
+}
+
+/// Deletes the topics in several decisions, so that each fits a batch and delays no other for long.
+/// Returns the result for each topic and the throttle time. If a later decision fails, its topics and
+/// the remaining ones get that error.
+async fn delete_in_steps(
+    context: &Context,
+    timeout_ms: i32,
+    ids: &[TopicId],
+) -> Result<(Vec<Result<(), Refusal>>, i32), Refusal> {
+    let cost = |image: &Image, id: &TopicId, (): &()| image.topic(*id).map_or(0, |t| t.partitions);
+    let refuses = context.api_version >= 5;
+    let mut results = Vec::new();
+    let mut throttle_time_ms = 0;
+    // A request without topics has one empty step, which gives it a throttle time.
+    for step in ids.chunks(TOPICS_AT_ONCE).chain(ids.is_empty().then_some(ids)) {
+        match mutations::decide(context, timeout_ms, refuses, step.to_vec(), delete_topics, cost)
+            .await
+        {
+            Ok((decided, throttled_ms)) => {
+                results.extend(decided);
+                throttle_time_ms = throttled_ms;
+            }
+            Err(why) if results.is_empty() => return Err(why),
+            Err(why) => {
+                results.resize(ids.len(), Err(why));
+                break;
+            }
+        }
+    }
+    Ok((results, throttle_time_ms))
 }
 
 /// The response to a request that failed as a whole.

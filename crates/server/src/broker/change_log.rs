@@ -15,6 +15,9 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// The most topics that a line names.
 const MAX_NAMED: usize = 5;
 
+/// If more partitions changed, a line names examples of their topics and does not count the others.
+const MAX_LOOKED_UP: usize = 10_000;
+
 /// Follows the images from the time at which the broker serves clients.
 pub(super) async fn log_changes(node: Arc<Node>) {
     if node.lifecycle.serving.subscribe().wait_for(|serving| *serving).await.is_err() {
@@ -34,19 +37,30 @@ pub(super) async fn log_changes(node: Arc<Node>) {
 
 /// Logs how this broker's replicas differ between two images. Returns whether they differ.
 fn log_difference(own: BrokerId, old: &Image, new: &Image) -> bool {
+    let delta = Delta::between(old, new).partitions;
     let mut counts = [0_usize; 6];
-    let mut topics = BTreeSet::new();
-    for change in Delta::between(old, new).partitions {
-        let happened = events(own, change.before.as_deref(), change.after.as_deref());
+    let mut changed = 0;
+    let mut ids = Vec::new();
+    for change in delta.by_state() {
+        let happened = events(own, change.before, change.after);
         for (count, _) in counts.iter_mut().zip(happened).filter(|(_, happened)| *happened) {
-            *count += 1;
-            let topic = new.topic(change.id.topic).or_else(|| old.topic(change.id.topic));
-            topics.extend(topic.map(|topic| topic.name.as_str()));
+            *count += change.partitions;
+        }
+        if happened.contains(&true) {
+            changed += change.partitions;
+            ids.push(change.example);
         }
     }
-    if topics.is_empty() {
+    if changed == 0 {
         return false;
     }
+    let counts_topics = changed <= MAX_LOOKED_UP;
+    if counts_topics {
+        let own = delta.iter().filter(|one| events(own, one.before, one.after).contains(&true));
+        ids = own.map(|change| change.id).take(changed).collect();
+    }
+    let topics = ids.iter().filter_map(|id| new.topic(id.topic).or_else(|| old.topic(id.topic)));
+    let topics = BTreeSet::from_iter(topics.map(|topic| topic.name.as_str()));
     let if_any = |count: usize| (count > 0).then_some(count);
     let [added, removed, began_leading, stopped_leading, isr_grew, isr_shrank] = counts.map(if_any);
     tracing::info!(
@@ -57,7 +71,7 @@ fn log_difference(own: BrokerId, old: &Image, new: &Image) -> bool {
         isr_grew,
         isr_shrank,
         topics = Vec::from_iter(topics.iter().copied().take(MAX_NAMED)).join(","),
-        more_topics = if_any(topics.len().saturating_sub(MAX_NAMED)),
+        more_topics = if_any(topics.len().saturating_sub(MAX_NAMED)).filter(|_| counts_topics),
         "replicas of this broker changed"
     );
     true

@@ -98,8 +98,8 @@ impl Reconciler {
         let assigned =
             changed.filter(|id| seen.insert(*id)).filter_map(|id| self.assignment(image, id));
         let removed = delta.partitions.iter().filter(|change| {
-            let before = change.before.as_ref();
-            let after = change.after.as_ref();
+            let before = change.before;
+            let after = change.after;
             (self.has_replica(before) && !self.has_replica(after))
                 || after.is_some_and(|after| self.must_copy_anew(image, change.id, before, after))
         });
@@ -112,7 +112,7 @@ impl Reconciler {
         &self,
         image: &Image,
         id: PartitionId,
-        before: Option<&Arc<Partition>>,
+        before: Option<&Partition>,
         after: &Partition,
     ) -> bool {
         let own = &self.node.id;
@@ -133,7 +133,7 @@ impl Reconciler {
             && self.assignment(image, id).is_some_and(|replica| replica.settings.compact)
     }
 
-    fn has_replica(&self, partition: Option<&Arc<Partition>>) -> bool {
+    fn has_replica(&self, partition: Option<&Partition>) -> bool {
         partition.is_some_and(|partition| partition.replicas.contains(&self.node.id))
     }
 

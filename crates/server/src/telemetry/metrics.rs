@@ -203,11 +203,11 @@ impl Metrics {
 
     /// This broker has applied a change of the cluster.
     pub fn cluster_changed(&self, delta: &Delta, now: Instant) {
-        let partitions = delta.partitions.iter();
-        for kind in partitions
-            .filter_map(|change| election(change.before.as_ref()?, change.after.as_ref()?))
-        {
-            self.add(catalog::LEADER_ELECTIONS, kind, 1.0);
+        for change in delta.partitions.by_state() {
+            let both = change.before.zip(change.after);
+            if let Some(kind) = both.and_then(|(before, after)| election(before, after)) {
+                self.add(catalog::LEADER_ELECTIONS, kind, change.partitions as f64);
+            }
         }
         let brokers = delta
             .brokers

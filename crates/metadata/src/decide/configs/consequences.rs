@@ -4,62 +4,65 @@ use std::collections::BTreeSet;
 
 use millrace_model::{Durability, TopicId};
 
-use crate::config::Resource;
+use crate::config::{ReplicationSettings, ResourceKind};
 use crate::decide::{Change, Draft};
-use crate::image::{Image, Topic};
+use crate::image::Image;
 use crate::record::Record;
-
-/// The settings of a topic that partitions depend upon.
-#[derive(PartialEq, Eq)]
-struct Settings {
-    min_insync: usize,
-    unclean: bool,
-    durability: Durability,
-}
-
-impl Settings {
-    fn of(image: &Image, topic: &Topic) -> Settings {
-        Settings {
-            min_insync: image.configured_min_insync(&topic.name),
-            unclean: image.unclean_election_allowed(&topic.name),
-            durability: image.configured_durability(&topic.name),
-        }
-    }
-}
 
 impl Draft {
     /// Brings partitions in line with the settings that the records so far have changed.
     pub(super) fn settle_consequences(&mut self, before: &Image) {
-        for topic in self.topics_concerned() {
-            let topic = self.image.topic(topic).expect("settings are of topics that exist");
-            let was = Settings::of(before, topic);
-            let is = Settings::of(&self.image, topic);
-            if was != is {
-                let partitions = self.image.partitions_of(topic.id).map(|(id, _)| id).collect();
-                self.change_each(partitions, |change| follow(change, &was, &is));
+        let inherited = before.cluster_settings();
+        let mut topics = self.topics_with_new_settings(before);
+        if differ(inherited, self.image.cluster_settings()) {
+            if topics.is_empty() {
+                let edit = |change: &mut Change<'_>| {
+                    follow(change, change.before.shared.settings.or(inherited));
+                };
+                return self.change_states(|_, _| true, edit);
+            }
+            // A state does not tell which settings its topics had before, so each topic is visited.
+            topics.extend(self.image.topics().map(|topic| topic.id));
+        }
+        for id in topics {
+            let name = &self.image.topic(id).expect("settings are of topics that exist").name;
+            let was = before.topic_settings(name);
+            if differ(was, self.image.topic_settings(name)) {
+                let partitions = self.image.partitions_of(id).map(|(id, _)| id).collect();
+                self.change_each(partitions, |change| follow(change, was));
             }
         }
     }
 
-    fn topics_concerned(&self) -> BTreeSet<TopicId> {
-        let mut topics = BTreeSet::new();
-        for record in &self.records {
-            let Record::Config { resource, .. } = record else { continue };
-            if *resource == Resource::cluster() {
-                return self.image.topics().map(|topic| topic.id).collect();
+    fn topics_with_new_settings(&self, before: &Image) -> BTreeSet<TopicId> {
+        let configured = self.records.iter().filter_map(|record| match record {
+            Record::Config { resource, .. } if resource.kind == ResourceKind::Topic => {
+                self.image.topic_named(&resource.name)
             }
-            let topic = self.image.topic_named(&resource.name);
-            topics.extend(topic.filter(|t| Resource::topic(&t.name) == *resource).map(|t| t.id));
-        }
-        topics
+            _ => None,
+        });
+        let changed = configured.filter(|topic| {
+            before.own_settings(&topic.name) != self.image.own_settings(&topic.name)
+        });
+        changed.map(|topic| topic.id).collect()
     }
 }
 
-fn follow(change: &mut Change<'_>, was: &Settings, is: &Settings) {
+/// Whether two settings have different effects.
+fn differ(was: ReplicationSettings, is: ReplicationSettings) -> bool {
+    was.min_insync(usize::MAX) != is.min_insync(usize::MAX)
+        || was.allows_unclean_election() != is.allows_unclean_election()
+        || was.durability() != is.durability()
+}
+
+/// Edits a partition for which the settings `was` held before.
+fn follow(change: &mut Change<'_>, was: ReplicationSettings) {
+    let is = change.settings;
+    change.is_skipped = !differ(was, is);
     let replicas = change.next.replicas.len();
-    change.forget_elr = was.min_insync.min(replicas) != is.min_insync.min(replicas);
-    match (was.durability, is.durability) {
-        (Durability::Fsync, Durability::PageCache) => change.next.durability = is.durability,
+    change.forget_elr = was.min_insync(replicas) != is.min_insync(replicas);
+    match (was.durability(), is.durability()) {
+        (Durability::Fsync, Durability::PageCache) => change.next.durability = is.durability(),
         // Acknowledged records may be in page caches only. In a new leader epoch, every replica
         // that acknowledges has seen the new setting. Once those acknowledgements reach the start
         // of the epoch, the leader confirms fsync.

@@ -43,7 +43,17 @@ pub(super) fn payload_of(record: &Record) -> Vec<u8> {
         Record::Partition { id, partition } => {
             with(&partition.unknown, &change_message(&as_change(*id, partition)))
         }
-        Record::PartitionChange(change) => with(&change.unknown, &change_message(change)),
+        Record::PartitionChange(change) => change_payload(change),
+        Record::StateChanges(changes) => {
+            super::StateChanges { changes: changes.iter().map(change_payload).collect() }
+                .encode_to_vec()
+        }
+        Record::ListChange { change, others } => super::ListChange {
+            change: change_payload(change),
+            topics: others.iter().flat_map(|id| id.topic.0.0).collect(),
+            indexes: others.iter().map(|id| id.index).collect(),
+        }
+        .encode_to_vec(),
         Record::Config { resource, name, value } => super::Config {
             kind: i32::from(resource.kind.code()),
             resource: resource.name.clone(),
@@ -102,6 +112,12 @@ pub(super) fn record_of(number: u32, payload: &[u8]) -> Decoded<Record> {
             Record::ProducerIds { next: ProducerId(ids.next), broker, broker_epoch }
         }
         24 => Record::UnregisterController { id: BrokerId(super::Node::decode(payload)?.id) },
+        25 => {
+            let super::StateChanges { changes } = Message::decode(payload)?;
+            let changes = changes.iter().map(|change| decode_change(change));
+            Record::StateChanges(changes.collect::<Decoded<_>>()?)
+        }
+        26 => decode_list(payload)?,
         _ => Record::Security(security::record_of(number, payload)?),
     })
 }
@@ -169,6 +185,10 @@ fn as_change(id: PartitionId, partition: &Partition) -> PartitionChange {
         isr: Some(partition.isr.clone()),
         ..PartitionChange::between(id, &Partition::default(), partition)
     }
+}
+
+fn change_payload(change: &PartitionChange) -> Vec<u8> {
+    with(&change.unknown, &change_message(change))
 }
 
 fn change_message(change: &PartitionChange) -> super::Partition {
@@ -255,6 +275,17 @@ fn decode_event(number: u32, payload: &[u8]) -> Decoded<Record> {
         7 => Record::ShutDownBroker { id, epoch },
         _ => Record::BrokerDirectories { id, epoch, directories: directories(&event.directories)? },
     })
+}
+
+fn decode_list(payload: &[u8]) -> Decoded<Record> {
+    let super::ListChange { change, topics, indexes } = Message::decode(payload)?;
+    let (topics, rest) = topics.as_chunks();
+    if topics.len() != indexes.len() || !rest.is_empty() {
+        return Err("its topic ids do not match its partition numbers".into());
+    }
+    let id = |(topic, index): (&[u8; 16], i32)| PartitionId { topic: TopicId(Uuid(*topic)), index };
+    let others = topics.iter().zip(indexes).map(id).collect();
+    Ok(Record::ListChange { change: decode_change(&change)?, others })
 }
 
 fn decode_change(payload: &[u8]) -> Decoded<PartitionChange> {

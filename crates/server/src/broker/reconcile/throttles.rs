@@ -105,7 +105,7 @@ fn throttled_leaders_of(
 
 #[cfg(test)]
 mod tests {
-    use millrace_metadata::{Batch, Broker, FeatureRange, Record, UnknownFields};
+    use millrace_metadata::{Batch, Broker, FeatureRange, Record, SharedState, UnknownFields};
     use millrace_model::{
         BrokerEpoch, DirectoryId, ImageVersion, Incarnation, PartitionId, TopicName, Uuid,
     };
@@ -123,13 +123,13 @@ mod tests {
     }
 
     fn partition(replicas: &[i32], isr: &[i32]) -> Partition {
-        Partition {
+        Partition::from(SharedState {
             replicas: ids(replicas),
             directories: replicas.iter().copied().map(directory).collect(),
             isr: ids(isr),
             leader: isr.first().copied().map(BrokerId),
-            ..Partition::default()
-        }
+            ..SharedState::default()
+        })
     }
 
     fn register(id: i32) -> Record {
