@@ -5,12 +5,15 @@
 mod apply;
 mod delta;
 mod index;
+mod rows;
 mod security;
 mod settings;
 mod snapshot;
+mod states;
 mod validate;
 
 use std::collections::BTreeMap;
+use std::ops::Bound;
 use std::sync::Arc;
 
 use imbl::OrdMap;
@@ -20,16 +23,17 @@ use millrace_model::{
 
 use crate::broker::{Broker, ControllerRegistration, Degradation};
 use crate::config::{Resource, ResourceKind};
-use crate::feature::RECORDS_FEATURE;
-use crate::partition::Partition;
+use crate::feature::{RECORDS_FEATURE, RECORDS_IN_USE, SHARED_STATES};
+use crate::partition::{Partition, SharedState};
 use crate::record::UnknownFields;
 
 pub use apply::ApplyError;
-pub use delta::{Changed, Delta};
+pub use delta::{Changed, Delta, PartitionDelta, StateDelta};
 pub use index::Load;
 pub use snapshot::SnapshotError;
+pub use states::StateCount;
 
-type PartitionEntry<'a> = (PartitionId, &'a Arc<Partition>);
+type PartitionEntry<'a> = (PartitionId, &'a Partition);
 
 /// A topic, without its partitions.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,12 +53,14 @@ pub struct Topic {
 pub struct Image {
     version: ImageVersion,
     cluster_id: Option<Arc<str>>,
+    /// The voters of a new cluster, until it reaches [`SHARED_STATES`] or an older node registers.
+    first_voters: Option<Arc<[BrokerId]>>,
     features: OrdMap<String, i16>,
     brokers: OrdMap<BrokerId, Arc<Broker>>,
     controllers: OrdMap<BrokerId, Arc<ControllerRegistration>>,
     topics: OrdMap<TopicId, Arc<Topic>>,
-    topics_by_name: OrdMap<TopicName, TopicId>,
-    partitions: OrdMap<PartitionId, Arc<Partition>>,
+    topics_by_name: OrdMap<TopicName, Arc<Topic>>,
+    partitions: rows::Rows,
     configs: OrdMap<Resource, Arc<BTreeMap<String, String>>>,
     security: security::Security,
     next_producer_id: ProducerId,
@@ -81,8 +87,29 @@ impl Image {
 
     /// The finalized features that clients see.
     pub fn features(&self) -> impl Iterator<Item = (&str, i16)> {
-        let public = self.features.iter().filter(|(name, _)| *name != RECORDS_FEATURE);
-        public.map(|(name, level)| (name.as_str(), *level))
+        let all = self.features.iter().map(|(name, level)| (name.as_str(), *level));
+        all.filter(|(name, _)| ![RECORDS_FEATURE, RECORDS_IN_USE].contains(name))
+    }
+
+    /// Whether brokers may keep dormant replicas: no node of a release without them is registered,
+    /// and none can register any more. Once true, it stays true.
+    pub fn allows_dormant_replicas(&self) -> bool {
+        self.shares_states()
+    }
+
+    /// Whether one record may change many partitions.
+    pub(crate) fn shares_states(&self) -> bool {
+        self.feature(RECORDS_FEATURE) >= SHARED_STATES
+    }
+
+    /// The highest level of records below [`SHARED_STATES`] that the cluster has used.
+    pub(crate) fn records_in_use(&self) -> i16 {
+        self.feature(if self.shares_states() { RECORDS_IN_USE } else { RECORDS_FEATURE })
+    }
+
+    /// The voters that a new cluster waits for before it finalizes [`SHARED_STATES`] by itself.
+    pub(crate) fn first_voters(&self) -> Option<&[BrokerId]> {
+        self.first_voters.as_deref()
     }
 
     /// A broker's registration.
@@ -117,13 +144,18 @@ impl Image {
 
     /// A topic by its name.
     pub fn topic_named(&self, name: &str) -> Option<&Arc<Topic>> {
-        self.topics.get(self.topics_by_name.get(name)?)
+        self.topics_by_name.get(name)
     }
 
     /// All topics, by name.
     pub fn topics(&self) -> impl Iterator<Item = &Arc<Topic>> {
-        let topic = |id| self.topics.get(id).expect("a name points to a topic");
-        self.topics_by_name.values().map(topic)
+        self.topics_by_name.values()
+    }
+
+    /// The topics whose names are at least `first`, by name.
+    pub fn topics_from(&self, first: &str) -> impl Iterator<Item = &Arc<Topic>> {
+        let names = (Bound::Included(first), Bound::Unbounded);
+        self.topics_by_name.range::<_, str>(names).map(|(_, topic)| topic)
     }
 
     /// How many topics there are.
@@ -132,13 +164,13 @@ impl Image {
     }
 
     /// One partition.
-    pub fn partition(&self, id: PartitionId) -> Option<&Arc<Partition>> {
-        self.partitions.get(&id)
+    pub fn partition(&self, id: PartitionId) -> Option<&Partition> {
+        self.partitions.get(id)
     }
 
     /// All partitions, topic by topic.
     pub fn partitions(&self) -> impl Iterator<Item = PartitionEntry<'_>> {
-        self.partitions.iter().map(|(id, p)| (*id, p))
+        self.partitions.iter()
     }
 
     /// How many partitions there are.
@@ -148,23 +180,8 @@ impl Image {
 
     /// The partitions of a topic, from 0.
     pub fn partitions_of(&self, topic: TopicId) -> impl Iterator<Item = PartitionEntry<'_>> {
-        let at = |index| PartitionId { topic, index };
-        self.partitions.range(at(0)..=at(i32::MAX)).map(|(id, p)| (*id, p))
-    }
-
-    /// The partitions of which `broker` holds a replica.
-    pub fn hosted_by(&self, broker: BrokerId) -> impl Iterator<Item = PartitionEntry<'_>> {
-        self.index.hosted_by(broker).map(|id| (id, &self.partitions[&id]))
-    }
-
-    /// The partitions without a leader.
-    pub fn leaderless(&self) -> impl Iterator<Item = PartitionEntry<'_>> {
-        self.index.leaderless.iter().map(|id| (*id, &self.partitions[id]))
-    }
-
-    /// The partitions that are being reassigned.
-    pub fn reassigning(&self) -> impl Iterator<Item = PartitionEntry<'_>> {
-        self.index.reassigning.iter().map(|id| (*id, &self.partitions[id]))
+        let rows = self.partitions.iter_from(PartitionId { topic, index: 0 });
+        rows.take_while(move |(id, _)| id.topic == topic)
     }
 
     /// How many replicas and leaderships a broker has.
@@ -210,22 +227,21 @@ impl Image {
 
     /// A topic whose name differs from `name` only in dots and underscores, if there is one.
     pub fn colliding_topic(&self, name: &TopicName) -> Option<&TopicName> {
-        self.index.colliding(name)
-    }
-
-    /// The name of the topic that a partition of this image belongs to.
-    pub(crate) fn topic_name(&self, id: PartitionId) -> &TopicName {
-        &self.topics.get(&id.topic).expect("a partition has a topic").name
+        let without_dots = || {
+            let key = Some(name.collision_key()).filter(|key| key.contains('_'))?;
+            self.topic_named(&key).map(|topic| &topic.name)
+        };
+        self.index.colliding_dotted(name).or_else(without_dots)
     }
 
     /// Whether `broker` has its replica of `partition` in an online directory.
-    pub(crate) fn serves(&self, broker: BrokerId, partition: &Partition) -> bool {
+    pub(crate) fn serves(&self, broker: BrokerId, partition: &SharedState) -> bool {
         let replica = self.broker(broker).zip(partition.directory(broker));
         replica.is_some_and(|(broker, directory)| broker.has_online(directory))
     }
 
     /// How degraded the directory of `broker`'s replica of `partition` is.
-    pub(crate) fn degradation(&self, broker: BrokerId, partition: &Partition) -> Degradation {
+    pub(crate) fn degradation(&self, broker: BrokerId, partition: &SharedState) -> Degradation {
         let replica = self.broker(broker).zip(partition.directory(broker));
         replica.map_or(Degradation::WORST, |(broker, directory)| broker.degradation(directory))
     }

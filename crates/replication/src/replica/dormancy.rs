@@ -181,9 +181,9 @@ impl Replica {
         let is_needed = is_held || self.usage.is_used.load(Relaxed);
         let log = LogRef { log: self.log.get(), synced: inner.synced };
         let is_idle = !is_needed && inner.core.partition_epoch() == newest && inner.may_sleep(&log);
-        log.log
-            .filter(|_| is_idle)
-            .inspect(|log| log.note_high_watermark(inner.core.high_watermark()))
+        let log = log.log.filter(|_| is_idle)?;
+        log.note_high_watermark(inner.core.high_watermark());
+        Some(log)
     }
 
     /// Ends the replica and closes its log, if both may sleep. Returns the round of its last join. The

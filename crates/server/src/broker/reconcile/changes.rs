@@ -57,7 +57,7 @@ impl Comparison<'_> {
     /// the replicas that wake from now on need no visit.
     pub(super) fn of_awake(&self) -> Changes {
         let mut awake = self.changed_and_awake();
-        let mut to_wake = self.newly_led_without_fsync();
+        let mut to_wake = self.unconfirmed();
         let directories = self.broker.store.directories();
         let working = directories.iter().filter(|directory| directory.offline().is_none());
         let working: Vec<DirectoryId> = working.map(|directory| directory.id).collect();
@@ -68,7 +68,6 @@ impl Comparison<'_> {
             match self.arrive(id, placed, &working, has_failed) {
                 Arrival::Awake => _ = awake.insert(id),
                 Arrival::Unrecorded => to_wake.push(id),
-                Arrival::Dormant if self.placement.must_confirm_fsync(id) => to_wake.push(id),
                 Arrival::Dormant => {}
             }
         }
@@ -77,7 +76,6 @@ impl Comparison<'_> {
                 awake.insert(id);
             } else {
                 self.reconfigure_dormant(id);
-                to_wake.extend(self.placement.must_confirm_fsync(id).then_some(id));
             }
         }
         self.changes(awake, to_wake)
@@ -133,25 +131,14 @@ impl Comparison<'_> {
         awake.filter(|id| self.delta.partitions.get(*id).is_some()).collect()
     }
 
-    /// The partitions that this broker has taken over before their leader confirmed a change to fsync.
-    fn newly_led_without_fsync(&self) -> Vec<PartitionId> {
-        let me = Some(self.placement.me);
-        let image = &self.placement.image;
-        let mut led = image.states().filter(|count| count.state.leader == me);
-        if !led.any(|count| count.state.durability == Durability::PageCache) {
-            return Vec::new();
-        }
-        let takes_over = self.delta.partitions.by_state().iter().any(|change| {
-            let leaders =
-                change.before.zip(change.after).map(|(from, to)| (from.leader, to.leader));
-            leaders.is_some_and(|(from, to)| from != me && to == me)
+    /// The led partitions that were changed to fsync. The controller waits for their leader to confirm
+    /// that the ISR has synced them.
+    fn unconfirmed(&self) -> Vec<PartitionId> {
+        let unconfirmed = self.placement.image.partitions_where(|count| {
+            count.state.leader == Some(self.placement.me)
+                && (count.state.durability, count.durability) == (Durability::PageCache, Durability::Fsync)
         });
-        let candidates = image.partitions_where(|count| {
-            takes_over
-                && count.state.leader == me
-                && count.state.durability == Durability::PageCache
-        });
-        candidates.map(|(id, _)| id).filter(|id| self.placement.must_confirm_fsync(*id)).collect()
+        unconfirmed.map(|(id, _)| id).collect()
     }
 
     /// `working` are the usable log directories, and `has_failed` tells whether there are others.

@@ -62,15 +62,6 @@ impl ImagePlacement {
         Some((partition, &topic.name))
     }
 
-    /// Whether this broker leads a partition that was changed to fsync, and has yet to confirm that.
-    pub(super) fn must_confirm_fsync(&self, id: PartitionId) -> bool {
-        self.hosted(id).is_some_and(|(partition, topic)| {
-            partition.leader == Some(self.me)
-                && partition.durability == Durability::PageCache
-                && self.image.configured_durability(topic) == Durability::Fsync
-        })
-    }
-
     /// Whether the ISR of these partitions lacks this broker, and the controller would add it.
     fn may_join(&self, count: &StateCount<'_>) -> bool {
         let state = count.state;
