@@ -18,7 +18,8 @@ fn metric(port: u16, name: &str) -> Result<usize, String> {
     let mut page = String::new();
     let read = TcpStream::connect(("127.0.0.1", port)).and_then(|mut stream| {
         stream.set_read_timeout(Some(MINUTE))?;
-        stream.write_all(b"GET /metrics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")?;
+        stream
+            .write_all(b"GET /metrics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")?;
         stream.read_to_string(&mut page)
     });
     read.map_err(|error| error.to_string())?;

@@ -100,7 +100,11 @@ impl Leadership {
             peer.epoch == row.broker_epoch && is_live && !(peer.slow && has_enough)
         });
         let is_outside = self.replicas.contains(&row.broker) && !self.isr.contains(&row.broker);
-        if row.partition_epoch != self.partition_epoch || !view.shows(me) || !is_outside || !is_wanted {
+        if row.partition_epoch != self.partition_epoch
+            || !view.shows(me)
+            || !is_outside
+            || !is_wanted
+        {
             return Comparison::Wait;
         }
         let is_equal = |log: DormantLog| {

@@ -150,7 +150,9 @@ fn dormant_replicas_break_no_invariant() {
 
 #[test]
 fn leaving_a_rule_of_dormancy_out_is_noticed() {
-    for planted in [Planted::SleepsUncommitted, Planted::RowsNotCompared, Planted::WakeForgetsAddition] {
+    for planted in
+        [Planted::SleepsUncommitted, Planted::RowsNotCompared, Planted::WakeForgetsAddition]
+    {
         let planted = Some(planted);
         check_noticed(Setup { planted, sleeps: true, wipes: false, ..Setup::new(2, 1) });
     }

@@ -105,7 +105,8 @@ impl Replica {
         inner.core = Core::woken(name, shared.rules, view, assigned.assignment, memory);
         inner.throttled = assigned.throttled;
         inner.adding = assigned.adding;
-        inner.waking = was_dormant.then(|| Waking { since: shared.host.clock.now(), joins: Vec::new() });
+        inner.waking =
+            was_dormant.then(|| Waking { since: shared.host.clock.now(), joins: Vec::new() });
         drop(inner);
         replica
     }

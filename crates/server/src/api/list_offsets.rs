@@ -14,7 +14,9 @@ use millrace_model::limits::MAX_WAKES_OF_A_REQUEST;
 use millrace_model::special_timestamps::{
     EARLIEST, EARLIEST_LOCAL, EARLIEST_PENDING_UPLOAD, LATEST, LATEST_TIERED, MAX_TIMESTAMP,
 };
-use millrace_model::{ErrorCode, LeaderEpoch, Offset, Operation, PartitionId, ResourceKind, Timestamp};
+use millrace_model::{
+    ErrorCode, LeaderEpoch, Offset, Operation, PartitionId, ResourceKind, Timestamp,
+};
 use millrace_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest};
 use millrace_protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsResponse, ListOffsetsTopicResponse,
@@ -116,14 +118,14 @@ async fn find(
     let allow_follower = request.replica_id == -2;
     // A dormant replica wakes only if its records must be searched.
     let dormant = find_dormant(context, topic, index);
-    let (view, replica) = match dormant.filter(|log| !searches(partition) || log.log_start() == log.log_end())
-    {
-        Some(dormant) => (dormant.offsets(current, allow_follower), None),
-        None => {
-            let replica = find_replica(context, topic, index).await?;
-            (replica.offsets(current, allow_follower), Some(replica))
-        }
-    };
+    let (view, replica) =
+        match dormant.filter(|log| !searches(partition) || log.log_start() == log.log_end()) {
+            Some(dormant) => (dormant.offsets(current, allow_follower), None),
+            None => {
+                let replica = find_replica(context, topic, index).await?;
+                (replica.offsets(current, allow_follower), Some(replica))
+            }
+        };
     let view = view.map_err(|failure| code_of_read(&failure))?;
     let upper = match (request.replica_id, request.isolation_level) {
         (-1, 1) => view.last_stable,

@@ -75,7 +75,7 @@ impl World {
         let Some(leader) = following.leader.filter(|_| !is_in_sync) else { return };
         let log = node.is_dormant.then(|| row_of(&node.disk));
         let partition_epoch = following.partition_epoch;
- let row = FollowerRow { broker, broker_epoch: node.epoch, partition_epoch, log };
+        let row = FollowerRow { broker, broker_epoch: node.epoch, partition_epoch, log };
         self.bag.push((broker, leader, Message::Row(row)));
     }
 

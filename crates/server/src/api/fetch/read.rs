@@ -236,9 +236,14 @@ impl FetchTarget {
     }
 
     /// See [`PartitionReader::read_dormant`].
-    fn read_dormant(&self, reader: &PartitionReader<'_>, wakes_left: &mut usize) -> Option<PartitionRead> {
+    fn read_dormant(
+        &self,
+        reader: &PartitionReader<'_>,
+        wakes_left: &mut usize,
+    ) -> Option<PartitionRead> {
         let current = known_epoch(self.requested.current_leader_epoch);
-        let last_fetched = known_epoch(self.requested.last_fetched_epoch).filter(|_| self.is_rewound());
+        let last_fetched =
+            known_epoch(self.requested.last_fetched_epoch).filter(|_| self.is_rewound());
         reader.read_dormant((self.id.ok()?, self.next), current, last_fetched, wakes_left)
     }
 

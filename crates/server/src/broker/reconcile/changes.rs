@@ -136,7 +136,8 @@ impl Comparison<'_> {
     fn unconfirmed(&self) -> Vec<PartitionId> {
         let unconfirmed = self.placement.image.partitions_where(|count| {
             count.state.leader == Some(self.placement.me)
-                && (count.state.durability, count.durability) == (Durability::PageCache, Durability::Fsync)
+                && (count.state.durability, count.durability)
+                    == (Durability::PageCache, Durability::Fsync)
         });
         unconfirmed.map(|(id, _)| id).collect()
     }
