@@ -33,6 +33,14 @@ pub enum Record {
         /// `cluster.id`.
         id: String,
     },
+    /// The cluster was formed by a release with dormant replicas, and may begin to use them without
+    /// the operator. Older releases read this record as a repeated [`Record::Cluster`].
+    NewCluster {
+        /// `cluster.id`.
+        id: String,
+        /// The voters that must register first; at least one.
+        voters: Vec<BrokerId>,
+    },
     /// The cluster runs this version of a feature; level 0 removes it.
     FeatureLevel {
         /// The feature's name.
@@ -109,6 +117,17 @@ pub enum Record {
     },
     /// A partition changed.
     PartitionChange(PartitionChange),
+    /// Whole states changed. Each change names one partition, and holds for all partitions that had the
+    /// same [`SharedState`](crate::SharedState) and replication settings before this record. Their epochs
+    /// rise as those of the named partition do. Needs `millrace.records.version` 4.
+    StateChanges(Vec<PartitionChange>),
+    /// Several partitions changed alike. Needs `millrace.records.version` 4.
+    ListChange {
+        /// The change of one partition.
+        change: PartitionChange,
+        /// The partitions that get the same values, and whose epochs rise in the same way.
+        others: Vec<PartitionId>,
+    },
     /// A setting has this value, or none.
     Config {
         /// Whose setting.

@@ -1,6 +1,7 @@
 //! Bugs that tests plant, one at a time, to show that they would find them: the simulation of the
-//! whole cluster, and the model check of replication. Only tests turn the feature `planted` on.
-//! Without it, [`Planted::is_here`] is a constant and the bugs are not compiled.
+//! whole cluster, the model checks of replication and metadata, and the power cuts of storage. Only
+//! tests turn the feature `planted` on. Without it, [`Planted::is_here`] is a constant and the bugs are
+//! not compiled.
 
 #[cfg(feature = "planted")]
 use std::cell::Cell;
@@ -52,6 +53,12 @@ planted! {
         JoinsBehind,
         /// Whether a replica is fenced or was restarted does not matter when it joins the ISR.
         FencedJoins,
+        /// A dormant follower joins the ISR whatever its log holds.
+        RowsNotCompared,
+        /// A waking leader forgets the additions to the ISR that it requested while it was dormant.
+        WakeForgetsAddition,
+        /// A waking leader does not wake its followers.
+        WakeNotSent,
         /// If no replica in sync is alive, any other replica is elected.
         UncleanElection,
         /// A producer with acks=all is answered when the leader alone has its records.
@@ -144,6 +151,14 @@ planted! {
         MarkerCleanedEarly,
     }
     model_check_only {
+        /// A replica becomes dormant with records that are not committed.
+        SleepsUncommitted,
+        /// A woken log takes appends before the replica table durably says that it is awake.
+        AckBeforeAwake,
+        /// A log gets its row in the replica table before its files are synced.
+        AsleepBeforeSync,
+        /// A new log is made while the replica table still has the row of a deleted log of that name.
+        RowOutlivesLog,
         /// The high watermark moves while the ISR is smaller than `min.insync.replicas`.
         CommitsBelowMinIsr,
         /// A leader stops waiting for a new ISR member when the request to add it is refused.
@@ -160,6 +175,10 @@ planted! {
         JoinsBelowEpochStart,
         /// A follower truncates a damaged log in a leader epoch in which it has joined.
         RepairsInSameEpoch,
+        /// A change of all partitions in one state does not raise their leader epochs.
+        StateKeepsLeaderEpoch,
+        /// Partitions keep their shared state when the replication settings of their topic change.
+        StateKeepsOldSettings,
     }
 }
 

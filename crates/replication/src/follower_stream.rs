@@ -4,13 +4,13 @@
 //! A stream has queues of the replicas that have something to send, not a list of all replicas. So
 //! the cost of a message depends on what changed, not on how many partitions the stream serves.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use millrace_host::Mutex;
-use millrace_model::{BrokerEpoch, BrokerId, PartitionId};
+use millrace_model::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionId};
 use millrace_rpc::proto::replication as proto;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -25,6 +25,9 @@ use crate::wire;
 /// Most advances in one message.
 const MAX_ADVANCES: usize = 8192;
 
+/// Most wakes in one message.
+const MAX_WAKES: usize = 1024;
+
 /// How many throttled replicas are checked before the sender waits again.
 const MAX_THROTTLE_CHECKS: usize = 32;
 
@@ -36,6 +39,8 @@ pub(crate) struct FollowerStream {
     pub(crate) shared: Arc<ReplicationContext>,
     pub(crate) live: SendQueue,
     pub(crate) catch_up: SendQueue,
+    /// Whether a replica has ever been queued for `CatchUp`.
+    needs_catch_up: AtomicBool,
     began: Instant,
     heard: Mutex<Option<Instant>>,
     pub(crate) closed: CancellationToken,
@@ -46,6 +51,7 @@ pub(crate) struct FollowerStream {
 pub(crate) enum SendQueueKind {
     Live,
     Advance,
+    LazyAdvance,
     CatchUp,
 }
 
@@ -63,11 +69,16 @@ pub(crate) struct SendQueue {
 struct QueuedReplicas {
     batches: VecDeque<Arc<Replica>>,
     advances: VecDeque<Arc<Replica>>,
-    /// When the oldest advance must be sent, with or without batches.
+    /// When the advances must be sent, with or without batches. The time stays if batches take them
+    /// along: each new timer may cost two system calls.
     due: Option<Instant>,
     truncates: Vec<proto::Truncate>,
     refusals: Vec<proto::Refuse>,
+    /// A repeated `Wake` replaces the one that still waits.
+    wakes: BTreeMap<PartitionId, LeaderEpoch>,
     throttled: ThrottledReplicas,
+    /// The next message must ask the follower to open `CatchUp`.
+    asks_for_catch_up: bool,
 }
 
 /// Replicas with batches that must wait for a limit.
@@ -196,6 +207,7 @@ impl FollowerStream {
             shared: shared.clone(),
             live: SendQueue::new(shared.settings.live_window_bytes),
             catch_up: SendQueue::new(shared.settings.catch_up_window_bytes),
+            needs_catch_up: AtomicBool::new(false),
             began: shared.host.clock.now(),
             heard: Mutex::default(),
             closed: CancellationToken::new(),
@@ -236,17 +248,25 @@ impl FollowerStream {
             SendQueueKind::Live => self.live.queue.lock().batches.push_back(replica),
             SendQueueKind::CatchUp => {
                 self.catch_up.queue.lock().batches.push_back(replica);
-                return self.catch_up.not_empty.notify_one();
-            }
-            SendQueueKind::Advance => {
-                let mut queued = self.live.queue.lock();
-                queued.advances.push_back(replica);
-                if queued.due.is_some() {
-                    // The sender waits for the due time of an earlier advance already.
+                self.catch_up.not_empty.notify_one();
+                if self.needs_catch_up.swap(true, Ordering::Relaxed) {
                     return;
                 }
-                let delay = self.shared.settings.advance_delay;
-                queued.due = Some(self.shared.host.clock.now() + delay);
+                self.live.queue.lock().asks_for_catch_up = true;
+            }
+            SendQueueKind::Advance | SendQueueKind::LazyAdvance => {
+                let settings = &self.shared.settings;
+                let is_lazy = into == SendQueueKind::LazyAdvance;
+                let delay =
+                    if is_lazy { settings.lazy_advance_delay } else { settings.advance_delay };
+                let due = self.shared.host.clock.now() + delay;
+                let mut queued = self.live.queue.lock();
+                queued.advances.push_back(replica);
+                if queued.due.is_some_and(|earlier| earlier <= due) {
+                    // The sender waits for that time already.
+                    return;
+                }
+                queued.due = Some(due);
             }
         }
         self.live.not_empty.notify_one();
@@ -262,6 +282,7 @@ impl FollowerStream {
             MessageToFollower::Refusal(stream, refusal) if stream == self.id => {
                 self.live.queue.lock().refusals.push(wire::from_refuse(id, &refusal));
             }
+            MessageToFollower::Wake(epoch) => _ = self.live.queue.lock().wakes.insert(id, epoch),
             MessageToFollower::Truncate(..) | MessageToFollower::Refusal(..) => return,
         }
         self.live.not_empty.notify_one();
@@ -303,8 +324,11 @@ impl FollowerStream {
         let mut message = self.empty_message();
         {
             let mut queued = self.live.queue.lock();
+            message.needs_catch_up = std::mem::take(&mut queued.asks_for_catch_up);
             message.truncates = std::mem::take(&mut queued.truncates);
             message.refusals = std::mem::take(&mut queued.refusals);
+            let wakes = std::iter::from_fn(|| queued.wakes.pop_first()).take(MAX_WAKES);
+            message.wakes = wakes.map(|(id, epoch)| wire::wake(id, epoch)).collect();
         }
         let mut bytes = 0;
         while bytes < self.shared.settings.message_bytes
@@ -326,10 +350,10 @@ impl FollowerStream {
     /// Adds new high watermarks, if there are batches to send them with or they are due.
     fn gather_advances(self: &Arc<Self>, message: &mut proto::LeaderMessage) {
         let mut queued = self.live.queue.lock();
-        if is_empty(message) && queued.due.is_none_or(|due| due > self.shared.host.clock.now()) {
+        let is_due = queued.due.take_if(|due| *due <= self.shared.host.clock.now()).is_some();
+        if is_empty(message) && !is_due {
             return;
         }
-        queued.due = None;
         let taken = std::mem::take(&mut queued.advances);
         drop(queued);
         for replica in taken {
@@ -369,8 +393,10 @@ impl FollowerStream {
 }
 
 fn is_empty(message: &proto::LeaderMessage) -> bool {
-    message.appends.is_empty()
+    !message.needs_catch_up
+        && message.appends.is_empty()
         && message.advances.is_empty()
         && message.truncates.is_empty()
         && message.refusals.is_empty()
+        && message.wakes.is_empty()
 }

@@ -19,7 +19,8 @@ const DURABILITIES: [Durability; 2] = [Durability::Fsync, Durability::PageCache]
 
 pub(super) fn payload_of(record: &Record) -> Vec<u8> {
     match record {
-        Record::Cluster { id } => super::Cluster { id: id.clone() }.encode_to_vec(),
+        Record::Cluster { id } => cluster(id, &[]),
+        Record::NewCluster { id, voters } => cluster(id, voters),
         Record::FeatureLevel { name, level } => {
             super::FeatureLevel { name: name.clone(), level: i32::from(*level) }.encode_to_vec()
         }
@@ -42,7 +43,17 @@ pub(super) fn payload_of(record: &Record) -> Vec<u8> {
         Record::Partition { id, partition } => {
             with(&partition.unknown, &change_message(&as_change(*id, partition)))
         }
-        Record::PartitionChange(change) => with(&change.unknown, &change_message(change)),
+        Record::PartitionChange(change) => change_payload(change),
+        Record::StateChanges(changes) => {
+            super::StateChanges { changes: changes.iter().map(change_payload).collect() }
+                .encode_to_vec()
+        }
+        Record::ListChange { change, others } => super::ListChange {
+            change: change_payload(change),
+            topics: others.iter().flat_map(|id| id.topic.0.0).collect(),
+            indexes: others.iter().map(|id| id.index).collect(),
+        }
+        .encode_to_vec(),
         Record::Config { resource, name, value } => super::Config {
             kind: i32::from(resource.kind.code()),
             resource: resource.name.clone(),
@@ -61,7 +72,7 @@ pub(super) fn payload_of(record: &Record) -> Vec<u8> {
 /// Decodes the payload of a record whose type `number` is known.
 pub(super) fn record_of(number: u32, payload: &[u8]) -> Decoded<Record> {
     Ok(match number {
-        1 => Record::Cluster { id: super::Cluster::decode(payload)?.id },
+        1 => decode_cluster(payload)?,
         2 => {
             let super::FeatureLevel { name, level } = Message::decode(payload)?;
             Record::FeatureLevel { name, level: level.try_into()? }
@@ -101,6 +112,12 @@ pub(super) fn record_of(number: u32, payload: &[u8]) -> Decoded<Record> {
             Record::ProducerIds { next: ProducerId(ids.next), broker, broker_epoch }
         }
         24 => Record::UnregisterController { id: BrokerId(super::Node::decode(payload)?.id) },
+        25 => {
+            let super::StateChanges { changes } = Message::decode(payload)?;
+            let changes = changes.iter().map(|change| decode_change(change));
+            Record::StateChanges(changes.collect::<Decoded<_>>()?)
+        }
+        26 => decode_list(payload)?,
         _ => Record::Security(security::record_of(number, payload)?),
     })
 }
@@ -109,6 +126,11 @@ fn with(unknown: &UnknownFields, message: &impl Message) -> Vec<u8> {
     let mut bytes = message.encode_to_vec();
     bytes.extend_from_slice(unknown.as_bytes());
     bytes
+}
+
+fn cluster(id: &str, voters: &[BrokerId]) -> Vec<u8> {
+    let first_voters = voters.iter().map(|voter| voter.get()).collect();
+    super::Cluster { id: id.to_owned(), first_voters }.encode_to_vec()
 }
 
 fn event(id: BrokerId, epoch: BrokerEpoch, directories: &[DirectoryId]) -> Vec<u8> {
@@ -165,6 +187,10 @@ fn as_change(id: PartitionId, partition: &Partition) -> PartitionChange {
     }
 }
 
+fn change_payload(change: &PartitionChange) -> Vec<u8> {
+    with(&change.unknown, &change_message(change))
+}
+
 fn change_message(change: &PartitionChange) -> super::Partition {
     let list = |ids: &[BrokerId]| super::BrokerList { ids: ids.iter().map(|id| id.0).collect() };
     let brokers = |ids: &Option<Vec<BrokerId>>| ids.as_deref().map(list);
@@ -201,6 +227,12 @@ fn uuid(bytes: &[u8]) -> Decoded<Uuid> {
 
 fn directories(bytes: &[u8]) -> Decoded<Vec<DirectoryId>> {
     bytes.chunks(16).map(|id| uuid(id).map(DirectoryId)).collect()
+}
+
+fn decode_cluster(payload: &[u8]) -> Decoded<Record> {
+    let super::Cluster { id, first_voters } = Message::decode(payload)?;
+    let voters = Vec::from_iter(first_voters.into_iter().map(BrokerId));
+    Ok(if voters.is_empty() { Record::Cluster { id } } else { Record::NewCluster { id, voters } })
 }
 
 fn decode_node(payload: &[u8]) -> Decoded<Broker> {
@@ -243,6 +275,17 @@ fn decode_event(number: u32, payload: &[u8]) -> Decoded<Record> {
         7 => Record::ShutDownBroker { id, epoch },
         _ => Record::BrokerDirectories { id, epoch, directories: directories(&event.directories)? },
     })
+}
+
+fn decode_list(payload: &[u8]) -> Decoded<Record> {
+    let super::ListChange { change, topics, indexes } = Message::decode(payload)?;
+    let (topics, rest) = topics.as_chunks();
+    if topics.len() != indexes.len() || !rest.is_empty() {
+        return Err("its topic ids do not match its partition numbers".into());
+    }
+    let id = |(topic, index): (&[u8; 16], i32)| PartitionId { topic: TopicId(Uuid(*topic)), index };
+    let others = topics.iter().zip(indexes).map(id).collect();
+    Ok(Record::ListChange { change: decode_change(&change)?, others })
 }
 
 fn decode_change(payload: &[u8]) -> Decoded<PartitionChange> {

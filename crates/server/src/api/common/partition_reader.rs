@@ -9,7 +9,7 @@ use bytes::Bytes;
 use millrace_host::log_limited;
 use millrace_metadata::Image;
 use millrace_model::limits::{MIN_SKIPPED_BYTES, RECORDS_PIECE_BYTES};
-use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, Offset};
+use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, Offset, PartitionId};
 use millrace_protocol::batch::batches;
 use millrace_replication::{FetchIsolation, ReadRequest, Replica};
 use millrace_storage::{AbortedTransaction, ReadError, ReadPlan};
@@ -140,6 +140,38 @@ impl PartitionReader<'_> {
             }
             return PartitionRead { must_answer: true, ..read };
         }
+    }
+
+    /// Reads a dormant replica without its log. `None` if the replica is not dormant, or has begun
+    /// to wake because the consumer needs its records. With no `wakes_left`, such a consumer gets only
+    /// the offsets, as from a response that is full. The epochs are those of [`PartitionRequest`].
+    pub fn read_dormant(
+        &self,
+        (id, from): (PartitionId, Offset),
+        current_leader_epoch: Option<LeaderEpoch>,
+        last_fetched_epoch: Option<LeaderEpoch>,
+        wakes_left: &mut usize,
+    ) -> Option<PartitionRead> {
+        let replicas = &self.node.broker().replicas;
+        let dormant = replicas.dormant(id)?;
+        let offsets = match dormant.offsets(current_leader_epoch, self.allow_follower) {
+            Ok(offsets) => offsets,
+            Err(failure) => return Some(self.failed(code_of_read(&failure))),
+        };
+        if !dormant.ends_at(from, last_fetched_epoch) && *wakes_left > 0 {
+            *wakes_left -= 1;
+            replicas.wake(id);
+            return None;
+        }
+        let status = PartitionStatus {
+            high_watermark: offsets.high_watermark,
+            last_stable: offsets.last_stable,
+            log_start: offsets.log_start,
+            diverging: None,
+            preferred_replica: None,
+            aborted: Vec::new(),
+        };
+        Some(self.without_records(Ok(status), false))
     }
 
     /// The result for a partition that cannot be read.

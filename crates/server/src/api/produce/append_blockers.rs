@@ -17,7 +17,7 @@ use crate::api::Context;
 pub enum AppendBlocker {
     /// The log's write queue is full.
     NoRoom(Arc<Log>),
-    /// The image names this broker as leader, but the replica is not serving yet.
+    /// The image names this broker as leader, but the replica is dormant or not serving yet.
     NotLeading(PartitionId),
     /// A remote authorizer has not decided yet.
     Undecided(Pending),
@@ -34,11 +34,21 @@ pub fn find_blockers(context: &Context, produce: &ProduceBatches) -> Vec<AppendB
         };
         for partition in &topic.partitions {
             let id = PartitionId { topic: known.id, index: partition.index };
-            let replica = replicas.get(id).filter(|replica| replica.serves());
+            let replica = replicas.used(id).filter(|replica| replica.serves());
             match replica.as_ref().and_then(|replica| replica.open_log()) {
                 Some(log) if log.has_room() => {}
                 Some(log) => blockers.push(AppendBlocker::NoRoom(log.clone())),
-                None if leads(context, &image, id) => blockers.push(AppendBlocker::NotLeading(id)),
+                None if leads(context, &image, id)
+                    && !context.lacks(
+                        Operation::Write,
+                        ResourceKind::Topic,
+                        known.name.as_str(),
+                    ) =>
+                {
+                    // All dormant replicas of the request wake together.
+                    replicas.wake(id);
+                    blockers.push(AppendBlocker::NotLeading(id));
+                }
                 None => {}
             }
         }
@@ -75,6 +85,8 @@ impl AppendBlocker {
 
 /// Waits until the replica serves as leader, or the image no longer names this broker as leader.
 async fn wait_until_leading(context: &Context, id: PartitionId, deadline: Instant) {
+    let replicas = &context.node.broker().replicas;
+    let _awake = tokio::time::timeout_at(deadline, replicas.awake(id)).await;
     let deadline = deadline.min(context.node.host.clock.now() + LEADERSHIP_WAIT);
     let mut images = context.node.quorum.images();
     loop {
@@ -83,7 +95,6 @@ async fn wait_until_leading(context: &Context, id: PartitionId, deadline: Instan
         let Some(partition) = wanted.filter(|wanted| wanted.leader == Some(context.node.id)) else {
             return;
         };
-        let replicas = &context.node.broker().replicas;
         let epoch = partition.leader_epoch;
         tokio::select! {
             biased;
