@@ -11,6 +11,7 @@ mod transactions;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use millrace_metadata::Image;
@@ -58,6 +59,8 @@ pub struct Figures {
     pub transactions: (usize, usize),
     /// Faults that struck.
     pub faults: usize,
+    /// How often a replica woke, and how many rows were compared, on the brokers' last processes.
+    pub dormancy: (u64, u64),
     /// Segments that arrived.
     pub segments: u64,
     /// What the clients of churn got done, and how many replicas were read from files.
@@ -83,6 +86,8 @@ impl fmt::Display for Figures {
             self.acked,
             self.segments
         )?;
+        let (wakes, rows) = self.dormancy;
+        write!(out, ", {wakes} wakes, {rows} rows compared")?;
         let (begun, committed) = self.transactions;
         write!(out, ", {committed} of {begun} transactions committed, {}", self.files)
     }
@@ -175,6 +180,7 @@ pub fn run(plan: &Plan) -> Result<Figures, String> {
     }
     run.judge()?;
     run.conclude_churn(plan.seed)?;
+    let dormancy = run.dormancy();
     run.read_files()?;
     trace::fold(run.cluster.network.digest());
     let book = run.book.open();
@@ -184,6 +190,7 @@ pub fn run(plan: &Plan) -> Result<Figures, String> {
         acked: book.acked,
         transactions: (book.transactions.all.len(), book.transactions.committed().len()),
         faults: weather.struck(),
+        dormancy,
         segments: run.cluster.network.delivered_segments(),
         files: book.ledger.lock().to_string(),
     })
@@ -412,6 +419,14 @@ impl Run {
             }
         }
         self.cluster.is_whole()
+    }
+
+    /// See [`Figures::dormancy`].
+    fn dormancy(&self) -> (u64, u64) {
+        self.cluster.nodes().iter().fold((0, 0), |(wakes, rows), (_, node)| {
+            let metrics = node.broker().replicas.metrics();
+            (wakes + metrics.wakes.load(Relaxed), rows + metrics.rows_compared.load(Relaxed))
+        })
     }
 
     fn judge(&mut self) -> Result<(), String> {

@@ -86,6 +86,8 @@ async fn the_nearest_place_wins_and_is_told() {
     let node = TestNode::start("message.max.bytes=700000").await;
     let mut wire = node.connect().await;
     create(&mut wire, "t", 1).await;
+    // The first record opens the log, whose settings are checked below.
+    crate::fetching::produce_to(&mut wire, 0, 10).await;
     let name = "message.max.bytes";
     let in_file = " message.max.bytes=700000/4 message.max.bytes=1048588/5";
     assert_eq!(show(&mut wire, BROKER, "1", name).await, format!("700000/4{in_file}"));

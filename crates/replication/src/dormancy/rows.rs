@@ -116,7 +116,11 @@ fn own_row(shared: &ReplicationContext, id: PartitionId, leader: BrokerId) -> Op
     if let Some(replica) = shard.awake.get(&id) {
         return replica.lock().core.following().map(|_| proto::Row { is_awake: true, ..row });
     }
-    let log = shared.row(id, &placed)?.log;
+    let Some(log) = shared.row(id, &placed).map(|row| row.log) else {
+        // Only a wake can tell what the log holds.
+        shared.dormancy.wake_later([id]);
+        return None;
+    };
     Some(proto::Row {
         log_start: log.log_start.0,
         log_end: log.log_end.0,

@@ -9,6 +9,7 @@ use millrace_storage::{Log, StorageError};
 
 use super::Replica;
 use crate::core::Job;
+use crate::dormancy::WakeReason;
 
 /// The delay before a job is tried again on a full disk.
 pub(super) const RETRY: Duration = Duration::from_millis(500);
@@ -77,8 +78,9 @@ impl Replica {
 
     /// The partition left this broker while its log was being created. So the log is deleted here.
     fn discard_if_unassigned(&self, made: bool) {
-        let stopping = self.shared.stopping.is_cancelled();
-        if made && !stopping && self.shared.replica(self.id).is_none() {
+        // If the partition has come back, its replica may be dormant, and takes the log over.
+        let is_gone = made && self.shared.wake(self.id, WakeReason::Upkeep).is_none();
+        if is_gone && !self.shared.stopping.is_cancelled() {
             self.shared.delete(vec![self.id]);
         }
     }
