@@ -114,6 +114,7 @@ const PLANTED: &[&str] = &[
     "NamesNotSynced",
     "AckFromMemory",
     "NoSequenceCheck",
+    "RowsNotCompared",
     "OldPositionInNewFile",
     "NamedBeforeRename",
     "ReadSkipsDeleted",

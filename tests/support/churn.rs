@@ -15,6 +15,7 @@ mod offsets;
 mod plan;
 mod producers;
 mod readers;
+mod rows;
 
 use std::collections::BTreeMap;
 use std::fmt;

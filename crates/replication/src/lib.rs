@@ -5,7 +5,7 @@
 //! - `core` decides: one replica as a pure state machine.
 //! - [`Replica`] is a core and its log behind one short lock: appending, reading, waiting.
 //! - [`Replicas`] holds all replicas of a broker and passes images, durable records and time on.
-//! - `dormancy` puts idle replicas to sleep, wakes them, and answers for them meanwhile.
+//! - `shared::dormancy` puts idle replicas to sleep, wakes them, and answers for them meanwhile.
 //! - `follower_stream` sends batches to a follower broker: new ones from memory, and what is no
 //!   longer there by a second call with a window of its own.
 //! - `leader_connection` receives batches from a leader broker.
@@ -18,7 +18,6 @@
 //! - This crate does not know the metadata. The server's reconciler assigns replicas to it.
 
 mod core;
-mod dormancy;
 mod failure;
 mod follower_stream;
 mod leader_connection;
@@ -39,7 +38,6 @@ mod wire;
 pub use core::{
     Assignment, FollowerState, Following, IsrChange, Leadership, PeerView, ReplicaState, Role,
 };
-pub use dormancy::{DormantReplica, PlacedReplica, Placement};
 pub use failure::{AppendFailure, ReadFailure};
 pub use metrics::{ReplicatedBytes, ReplicationMetrics};
 pub use options::{
@@ -50,6 +48,7 @@ pub use replica::{
     Acks, DeleteFailure, FetchIsolation, OffsetsView, ReadRequest, ReadResult, Replica,
 };
 pub use replicas::{ClusterView, Events, ReplicaCounts, Replicas};
+pub use shared::dormancy::{DormantReplica, PlacedReplica, Placement};
 pub use traffic::{RecentTraffic, TopicTraffic, TrafficTotals};
 pub use waiting::Waiter;
 pub use watchers::{PartitionWatcher, Watchers};

@@ -13,11 +13,11 @@ use tokio::sync::mpsc::{self, UnboundedReceiver};
 use tokio::time::Instant;
 
 use crate::core::{Assignment, IsrChange, Leadership, Role, View};
-use crate::dormancy::{DormantReplica, Placement, WakeReason, sleeping, waking};
 use crate::metrics::ReplicationMetrics;
 use crate::options::{AssignedReplica, ReplicaOptions, ThrottleRates};
 use crate::replica::{Actions, Replica, succession};
-use crate::shared::ReplicationContext;
+use crate::shared::dormancy::{DormantReplica, Placement, WakeReason, sleeping, waking};
+use crate::shared::{ReplicationContext, request_isr_changes};
 use crate::traffic::RecentTraffic;
 use crate::watchers::Watchers;
 use crate::{remote_high_watermarks, service};
@@ -27,9 +27,6 @@ pub type ClusterView = View;
 
 /// Most ISR changes in one request to the controller.
 const MAX_CHANGES: usize = 2000;
-
-/// How long to wait for the controller's answer before a request may be repeated.
-const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// All replicas of one broker; cheap to clone.
 #[derive(Clone)]
@@ -438,27 +435,4 @@ async fn alter_isrs(
         }
         actions.run(&shared);
     }
-}
-
-/// Asks the controller for changes, and returns for each whether it was granted. The list is empty
-/// if the controller did not answer.
-pub(crate) async fn request_isr_changes(
-    shared: &ReplicationContext,
-    changes: Vec<IsrChange>,
-) -> Vec<bool> {
-    let count = changes.len();
-    tracing::debug!(changes = count, "sending ISR changes to the controller");
-    // If the controller's answers do not arrive, acknowledgements of followers may not arrive
-    // either. The controller would remove them from the ISR, and later fence this leader, the
-    // last member.
-    let controller_reachable = *shared.link.controller_reachable().borrow();
-    let granted = if controller_reachable {
-        let answer = shared.link.alter_partitions(changes);
-        tokio::time::timeout(CONTROLLER_TIMEOUT, answer).await.unwrap_or_default()
-    } else {
-        Vec::new()
-    };
-    let failed = count.saturating_sub(granted.iter().filter(|granted| **granted).count());
-    shared.metrics.failed_isr_updates.fetch_add(failed as u64, Ordering::Relaxed);
-    granted
 }

@@ -11,10 +11,10 @@ use millrace_rpc::tonic::Status;
 use millrace_rpc::{IncomingCall, IncomingMessages, OutgoingMessages, Routes, StreamingService};
 
 use crate::core::message::{MessageToFollower, Refusal, RefusalReason, StreamId};
-use crate::dormancy::rows;
 use crate::follower_stream::FollowerStream;
 use crate::replica::{Actions, succession};
 use crate::shared::ReplicationContext;
+use crate::shared::dormancy::rows;
 use crate::{remote_high_watermarks, wire};
 
 /// How long a follower may take to send its first message on a call.

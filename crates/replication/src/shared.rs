@@ -1,5 +1,7 @@
 //! State that all replicas of this broker share.
 
+pub(crate) mod dormancy;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -14,8 +16,8 @@ use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use self::dormancy::{Dormancy, Shard, WakeReason};
 use crate::core::{ActiveTime, IsrChange, Rules, View};
-use crate::dormancy::{Dormancy, Shard, WakeReason};
 use crate::follower_stream::FollowerStream;
 use crate::leader_connection::LeaderConnection;
 use crate::metrics::ReplicationMetrics;
@@ -32,6 +34,9 @@ const ISR_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Most logs that one image has deleted at a time.
 const MAX_DELETING: usize = 1024;
+
+/// How long to wait for the controller's answer before a request may be repeated.
+const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The state that all replicas of a broker share.
 pub(crate) struct ReplicationContext {
@@ -274,4 +279,27 @@ impl ReplicationContext {
         }
         self.deleting.send_if_modified(|ids| ids.remove(&id));
     }
+}
+
+/// Asks the controller for changes, and returns for each whether it was granted. The list is empty
+/// if the controller did not answer.
+pub(crate) async fn request_isr_changes(
+    shared: &ReplicationContext,
+    changes: Vec<IsrChange>,
+) -> Vec<bool> {
+    let count = changes.len();
+    tracing::debug!(changes = count, "sending ISR changes to the controller");
+    // If the controller's answers do not arrive, acknowledgements of followers may not arrive
+    // either. The controller would remove them from the ISR, and later fence this leader, the
+    // last member.
+    let controller_reachable = *shared.link.controller_reachable().borrow();
+    let granted = if controller_reachable {
+        let answer = shared.link.alter_partitions(changes);
+        tokio::time::timeout(CONTROLLER_TIMEOUT, answer).await.unwrap_or_default()
+    } else {
+        Vec::new()
+    };
+    let failed = count.saturating_sub(granted.iter().filter(|granted| **granted).count());
+    shared.metrics.failed_isr_updates.fetch_add(failed as u64, Ordering::Relaxed);
+    granted
 }

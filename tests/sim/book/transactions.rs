@@ -36,6 +36,8 @@ pub struct Leader {
     pub replicas: Vec<BrokerId>,
     /// The leader's own replica.
     pub replica: Weak<Replica>,
+    /// Its log end when the simulation last looked. A dormant replica has no more than that.
+    pub log_end: i64,
 }
 
 /// One transaction, as its producer saw it.

@@ -65,7 +65,9 @@ pub(super) fn note_leaders(view: &View, book: &mut TransactionBook) {
             let replicas = state.replicas.clone();
             let replica = broker.node.broker().replicas.get(id);
             let replica = replica.as_ref().map(Arc::downgrade).unwrap_or_default();
-            book.leaders.insert(place, Leader { broker: broker.id, epoch, replicas, replica });
+            let log_end = state.log_end.get();
+            book.leaders
+                .insert(place, Leader { broker: broker.id, epoch, replicas, replica, log_end });
         }
     }
 }

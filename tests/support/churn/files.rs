@@ -12,7 +12,7 @@ use millrace_host::disk::read_file;
 use millrace_model::TopicId;
 
 use super::batches::{self, Batch};
-use super::{Ledger, Plan};
+use super::{Ledger, Plan, rows};
 
 /// More than a file of these tests ever has.
 const MAX_FILE_BYTES: u64 = 1 << 30;
@@ -186,10 +186,13 @@ fn read_replica(broker: &BrokerDisk, partition: &Partition) -> Result<Option<Rep
     };
     let folder = directory.join(name);
     let (first_base, batches) = read_segments(disk, &folder)?;
+    let (log_start, high_watermark) =
+        rows::dormant_bounds(disk, directory, partition.id, partition.index)
+            .unwrap_or_else(|| (offset_in(LOG_STARTS), offset_in("replication-offset-checkpoint")));
     let replica = Replica {
         broker: broker.broker,
-        log_start: offset_in(LOG_STARTS).max(first_base),
-        high_watermark: offset_in("replication-offset-checkpoint"),
+        log_start: log_start.max(first_base),
+        high_watermark,
         batches,
     };
     check_epochs(&read_epochs(disk, &folder), replica.log_start, replica.batches.iter())?;

@@ -109,9 +109,13 @@ impl Leadership {
         }
         let is_equal = |log: DormantLog| {
             let has_records = log.log_end == own.log_end && log.last_epoch == own.last_epoch;
-            (has_records && log.log_start >= own.log_start) || Planted::RowsNotCompared.is_here()
+            has_records && log.log_start >= own.log_start
         };
-        if !row.log.is_some_and(is_equal) {
+        let mut are_equal = row.log.is_some_and(is_equal);
+        if Planted::RowsNotCompared.is_here() {
+            are_equal = row.log.is_some();
+        }
+        if !are_equal {
             return Comparison::Wake;
         }
         let with_epoch = |broker: &BrokerId| {
@@ -196,12 +200,13 @@ impl Core {
                 && follower.log_start >= Some(self.bounds.log_start)
                 && follower.last_sent == Some(self.offsets())
         };
-        let mut served = leader.followers.iter().filter(is_served);
+        let mut all_served = leader.followers.iter().filter(is_served).all(lacks_nothing);
+        all_served |= Planted::SleepsUncommitted.is_here();
         self.serving().is_some()
             && leader.pending.is_empty()
             && leader.request.is_none()
             && leader.unconfirmed.is_none()
-            && (served.all(lacks_nothing) || Planted::SleepsUncommitted.is_here())
+            && all_served
     }
 
     /// On a leader: the followers that may be dormant and would miss new batches (rule 19).

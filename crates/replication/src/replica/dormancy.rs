@@ -144,10 +144,12 @@ impl Replica {
 
     /// On a leader: sends `Wake` to the followers that have not joined by an open stream (rule 19).
     pub(crate) fn wake_followers(&self, inner: &LockedReplica, actions: &mut Actions) {
+        if Planted::WakeNotSent.is_here() {
+            return;
+        }
         let followers = inner.core.followers_to_wake(|follower| inner.has_stream(follower));
-        let is_sent = || self.shared.dormancy.is_allowed() && !Planted::WakeNotSent.is_here();
         let wake = |follower| (follower, self.id, MessageToFollower::Wake(inner.core.epoch()));
-        actions.replies.extend(followers.filter(|_| is_sent()).map(wake));
+        actions.replies.extend(followers.filter(|_| self.shared.dormancy.is_allowed()).map(wake));
     }
 
     /// Applies a `Wake`. A follower whose join was refused does not wait for its next attempt.

@@ -9,7 +9,7 @@ use millrace_storage::{Log, StorageError};
 
 use super::Replica;
 use crate::core::Job;
-use crate::dormancy::WakeReason;
+use crate::shared::dormancy::WakeReason;
 
 /// The delay before a job is tried again on a full disk.
 pub(super) const RETRY: Duration = Duration::from_millis(500);

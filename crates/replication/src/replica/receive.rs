@@ -9,8 +9,8 @@ use millrace_rpc::proto::replication as proto;
 
 use super::{Actions, Replica};
 use crate::core::message::{LeaderOffsets, MessageHeader, StreamId};
-use crate::dormancy::WakeReason;
 use crate::shared::ReplicationContext;
+use crate::shared::dormancy::WakeReason;
 use crate::wire;
 
 /// Handles a message, and returns the bytes of its batches once their logs have room for more.

@@ -42,8 +42,7 @@ pub async fn read_back(client: &Client) {
     let read = async |place: Place, broker: i32| {
         let mut consumer = Consumer::new(client, place);
         loop {
-            let leader = client.book.open().transactions.leaders[&place].replica.upgrade();
-            let end = leader.map_or(i64::MAX, |leader| leader.state().log_end.get());
+            let end = log_end(client, place).await;
             if consumer.fetch(broker, 2_000).await >= end {
                 break client.book.open().transactions.readings[consumer.number].position =
                     i64::MAX;
@@ -56,6 +55,18 @@ pub async fn read_back(client: &Client) {
         readings.extend(replicas.into_iter().map(|broker| read(place, broker.get())));
     }
     join_all(readings).await;
+}
+
+/// The log end of a partition's leader.
+async fn log_end(client: &Client, place: Place) -> i64 {
+    let leader = || client.book.open().transactions.leaders[&place].clone();
+    let of_awake = || leader().replica.upgrade().map(|replica| replica.state().log_end.get());
+    if let Some(end) = of_awake() {
+        return end;
+    }
+    // The replica may have woken since the simulation last looked.
+    sleep(Duration::from_millis(20)).await;
+    of_awake().unwrap_or_else(|| leader().log_end)
 }
 
 /// Fetches the offset of each group until it is stable.

@@ -19,8 +19,7 @@ use tokio::task::coop::consume_budget;
 use tokio::time::timeout;
 
 use crate::core::{Assignment, Comparison, DormantLog, FollowerRow, IsrChange};
-use crate::replicas::request_isr_changes;
-use crate::shared::ReplicationContext;
+use crate::shared::{ReplicationContext, request_isr_changes};
 use crate::wire;
 
 /// The method's name in `proto/`.
