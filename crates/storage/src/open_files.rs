@@ -1,4 +1,6 @@
 //! A cache of open files. Files are opened when they are used; the least recently used are closed.
+//!
+//! The cache has several parts, each with its own lock and its share of the limit.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,6 +9,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use millrace_host::{DiskFile, Mutex};
 
 use crate::names::FileKind;
+
+/// Most parts of the cache: enough that the threads of a large machine seldom meet.
+const MAX_PARTS: usize = 16;
+
+/// Least files of a part. In a smaller one, chance would close files that are still in use.
+const MIN_PART_FILES: usize = 256;
 
 /// Identifies the files of a segment. A number is never used again in a run, although names are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -21,8 +29,9 @@ pub(crate) struct FileKey {
 
 /// The open files of a store.
 pub(crate) struct OpenFiles {
+    /// The limit of each part.
     limit: usize,
-    open: Mutex<Cache>,
+    parts: Vec<Mutex<Cache>>,
     next_number: AtomicU64,
 }
 
@@ -46,7 +55,15 @@ impl Cache {
 
 impl OpenFiles {
     pub(crate) fn new(limit: usize) -> OpenFiles {
-        OpenFiles { limit: limit.max(1), open: Mutex::default(), next_number: AtomicU64::new(0) }
+        let count = (limit / MIN_PART_FILES).clamp(1, MAX_PARTS);
+        let parts = (0..count).map(|_| Mutex::default()).collect();
+        OpenFiles { limit: (limit / count).max(1), parts, next_number: AtomicU64::new(0) }
+    }
+
+    fn part(&self, segment: SegmentNumber) -> &Mutex<Cache> {
+        // The numbers of active segments can have a stride, so they are mixed first.
+        let mixed = segment.0.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 48;
+        &self.parts[(mixed as usize * self.parts.len()) >> 16]
     }
 
     /// A number that no other segment has.
@@ -56,12 +73,12 @@ impl OpenFiles {
 
     /// The file, if it is open.
     pub(crate) fn get(&self, key: FileKey) -> Option<Arc<dyn DiskFile>> {
-        self.open.lock().touch(key)
+        self.part(key.segment).lock().touch(key)
     }
 
     /// Keeps a file open. Returns the handle to use, which another thread may have opened first.
     pub(crate) fn insert(&self, key: FileKey, file: Arc<dyn DiskFile>) -> Arc<dyn DiskFile> {
-        let mut open = self.open.lock();
+        let mut open = self.part(key.segment).lock();
         if let Some(other) = open.touch(key) {
             return other;
         }
@@ -78,7 +95,7 @@ impl OpenFiles {
 
     /// Closes the files of a segment.
     pub(crate) fn close(&self, segment: SegmentNumber) {
-        let Cache { files, by_age, .. } = &mut *self.open.lock();
+        let Cache { files, by_age, .. } = &mut *self.part(segment).lock();
         for kind in FileKind::ALL {
             if let Some((_, used)) = files.remove(&FileKey { segment, kind }) {
                 by_age.remove(&used);
@@ -88,7 +105,7 @@ impl OpenFiles {
 
     /// How many files are open.
     pub(crate) fn len(&self) -> usize {
-        self.open.lock().files.len()
+        self.parts.iter().map(|part| part.lock().files.len()).sum()
     }
 }
 
@@ -96,6 +113,21 @@ impl OpenFiles {
 mod tests {
     use super::*;
     use millrace_host::disk::{Disk, OpenMode, RealDisk};
+
+    #[test]
+    fn the_parts_share_the_limit_evenly() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = RealDisk.open(&dir.path().join("file"), OpenMode::Create).unwrap();
+        let handles = OpenFiles::new(4096);
+        let open = |number: u64| {
+            let key = FileKey { segment: SegmentNumber(16 * number), kind: FileKind::Log };
+            handles.insert(key, file.clone());
+        };
+        (0..3_900).for_each(open);
+        assert_eq!(handles.len(), 3_900);
+        (3_900..9_000).for_each(open);
+        assert_eq!(handles.len(), 4096);
+    }
 
     #[test]
     fn the_least_recently_used_file_is_closed() {
