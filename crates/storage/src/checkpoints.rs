@@ -6,7 +6,6 @@
 //! that have changed, and leaves the entries of a log alone while the writer truncates, restarts or
 //! moves it.
 
-mod contents;
 pub(crate) mod epoch_files;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,13 +16,13 @@ use millrace_host::disk::OpenMode;
 use millrace_model::{Offset, PartitionId, Planted};
 
 use crate::agenda::{Duty, NEVER};
+use crate::checkpoint_contents::CheckpointContents;
 use crate::directory::Directory;
 use crate::error::{IfExists, IoContext, StorageError};
 use crate::log::{Log, LogMode, LogState};
 use crate::names::{FileKind, LogName, PARTITION_METADATA};
 use crate::segment_files::SegmentFiles;
 use crate::text_files::LogCheckpoint;
-pub(crate) use contents::CheckpointContents;
 
 /// The files that a checkpoint writes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -80,9 +79,16 @@ fn is_settled(directory: &Directory, log: &Log, state: &LogState) -> bool {
     is_at_rest && std::ptr::eq(&*log.directory(), directory)
 }
 
+impl Directory {
+    /// The entries of a log in the checkpoint files.
+    pub(crate) fn checkpoint_of(&self, name: &LogName) -> LogCheckpoint {
+        lock(self).get(name)
+    }
+}
+
 /// Locks the entries of a directory, adds those of logs that have woken, and removes those of logs
 /// that have left it.
-pub(crate) fn lock(directory: &Directory) -> MutexGuard<'_, CheckpointContents> {
+fn lock(directory: &Directory) -> MutexGuard<'_, CheckpointContents> {
     let mut contents = directory.checkpoints.lock();
     let departed = std::mem::take(&mut *directory.departed.lock());
     let woken = directory.table.lock().take_woken();

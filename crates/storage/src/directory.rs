@@ -1,5 +1,8 @@
 //! What the logs of one directory share, and what the logs of one store share.
 
+mod sync_probe;
+mod table_writes;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
@@ -13,18 +16,16 @@ use millrace_model::{DirectoryId, PartitionId, Timestamp};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::agenda::Agenda;
-use crate::checkpoints::{self, CheckpointContents};
+use crate::agenda::{Agenda, LogRef};
+use crate::checkpoint_contents::CheckpointContents;
 use crate::error::{IoContext, StorageError};
 use crate::files::Folder;
-use crate::log::Log;
 use crate::names::{self, LogName, SOUND};
 use crate::open_files::OpenFiles;
 use crate::settings::StoreOptions;
 use crate::sync_health::SyncHealth;
 use crate::table::Table;
 use crate::table::file::TableFile;
-use crate::text_files::LogCheckpoint;
 use crate::trash::Trash;
 use crate::trusted_clock::TrustedClock;
 
@@ -124,7 +125,7 @@ pub(crate) struct Directory {
     /// The condition that was reported last.
     pub(crate) reported: Mutex<DirectoryHealth>,
     /// How long group commits take.
-    pub(crate) sync_health: Mutex<SyncHealth>,
+    pub(crate) sync_health: Arc<Mutex<SyncHealth>>,
     pub(crate) sync_waits: Arc<Histogram>,
     /// The size of the file system; 0 before the first measurement.
     pub(crate) total_bytes: AtomicU64,
@@ -142,7 +143,7 @@ pub(crate) struct Directory {
     /// Changes of the table found no space. A log may be awake and not durably marked so.
     pub(crate) table_lags: AtomicBool,
     /// The logs that are open here.
-    pub(crate) logs: Mutex<BTreeMap<LogName, Weak<Log>>>,
+    pub(crate) logs: Mutex<BTreeMap<LogName, LogRef>>,
     /// The number of logs that makers are about to make here.
     pub(crate) reserved_logs: AtomicUsize,
     /// Logs that may have left. The next checkpoint removes their entries if they have.
@@ -217,30 +218,14 @@ impl Directory {
         self.root.sync_filesystem().doing("syncing", &self.path)
     }
 
-    /// The entries of a log in the checkpoint files.
-    pub(crate) fn checkpoint_of(&self, name: &LogName) -> LogCheckpoint {
-        checkpoints::lock(self).get(name)
-    }
-
-    /// Counts a log as open here.
-    pub(crate) fn admit(&self, log: &Log) {
-        self.logs.lock().insert(log.name(), log.weak());
-    }
-
-    /// A log is no longer open here.
-    pub(crate) fn release(&self, log: &Log) {
-        self.logs.lock().remove(&log.name());
-        self.agenda.remove(log);
-        self.note_departed(log.name());
-    }
-
     /// A log that had a folder here and was not open has left, or is open now.
     pub(crate) fn stop_keeping(&self, name: &LogName) {
         self.kept.lock().remove(name);
         self.note_departed(name.clone());
     }
 
-    fn note_departed(&self, name: LogName) {
+    /// Has the next checkpoint remove the entries of a log, unless it is here.
+    pub(crate) fn note_departed(&self, name: LogName) {
         self.departed.lock().push(name);
         self.mark_high_watermarks_changed();
     }
@@ -250,11 +235,6 @@ impl Directory {
         // A moving log is kept from before it leaves the open logs until it has entered them.
         let kept = self.kept.lock();
         kept.contains_key(name) || self.logs.lock().contains_key(name)
-    }
-
-    /// The logs that are open here, by name.
-    pub(crate) fn open_logs(&self) -> Vec<Arc<Log>> {
-        self.logs.lock().values().filter_map(Weak::upgrade).collect()
     }
 
     /// The number of logs here, with those that are dormant or being made.
@@ -322,7 +302,7 @@ impl Directory {
             }
             DirectoryHealth::SlowSync => {
                 let limit_ms = SLOW_SYNC.as_millis();
-                tracing::warn!(%directory, limit_ms, "log directory is slow: batches wait longer than the limit for their sync; brokers with faster disks take over, if there are any");
+                tracing::warn!(%directory, limit_ms, "log directory is slow: batches wait longer than the limit for their sync, and small syncs are slow too; brokers with faster disks take over, if there are any");
             }
             DirectoryHealth::Offline(_) => return,
         }
@@ -389,8 +369,13 @@ impl Directory {
         let mut sync_health = self.sync_health.lock();
         let was_slow = sync_health.slow;
         note(&mut sync_health, now);
-        if sync_health.slow != was_slow {
-            drop(sync_health);
+        let has_changed = sync_health.slow != was_slow;
+        let needs_probe = sync_health.begin_probe();
+        drop(sync_health);
+        if needs_probe {
+            self.probe_sync();
+        }
+        if has_changed {
             self.report_health();
         }
     }

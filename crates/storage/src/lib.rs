@@ -38,6 +38,7 @@
 
 mod agenda;
 mod batch;
+mod checkpoint_contents;
 mod checkpoints;
 mod cleaner;
 mod damaged_ranges;

@@ -5,6 +5,7 @@
 mod aborted;
 mod append;
 mod disk_read;
+mod listing;
 mod lookup;
 mod recompress;
 mod retention;

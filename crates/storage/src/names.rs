@@ -18,6 +18,8 @@ pub(crate) const SOUND: &str = ".millrace-sound";
 pub(crate) const SCRUB: &str = ".millrace-scrub";
 /// The replica table: a row for each dormant log.
 pub(crate) const REPLICA_TABLE: &str = ".millrace-replicas";
+/// The replica table while it is rewritten.
+pub(crate) const NEW_REPLICA_TABLE: &str = ".millrace-replicas.tmp";
 /// Exists in the directory of a partition that Kafka or format 1 made, once its gaps are recorded.
 pub(crate) const ADOPTED: &str = ".millrace-adopted";
 /// The identity of a log directory.

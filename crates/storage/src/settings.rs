@@ -5,8 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_host::{Host, Random};
-use millrace_model::{DirectoryId, Durability, Offset, PartitionId};
+use millrace_model::{DirectoryId, Durability, Offset, PartitionId, Timestamp};
 use millrace_protocol::compression::Compression;
+
+use crate::agenda::NEVER;
 
 pub use millrace_protocol::batch::TimestampType;
 
@@ -80,6 +82,19 @@ pub struct TopicCompression {
 }
 
 impl LogSettings {
+    /// Whether retention by size deletes a segment behind which the log has so many bytes.
+    pub(crate) fn is_beyond_size(&self, bytes_behind: u64) -> bool {
+        self.delete && u64::try_from(self.retention_bytes).is_ok_and(|limit| bytes_behind >= limit)
+    }
+
+    /// When retention by time deletes a segment whose newest record has this timestamp.
+    pub(crate) fn expiry_of(&self, newest: Timestamp) -> Timestamp {
+        if !self.delete || self.retention_ms < 0 {
+            return NEVER;
+        }
+        Timestamp(newest.get().saturating_add(self.retention_ms).saturating_add(1))
+    }
+
     pub(crate) fn file_delete_delay(&self) -> Duration {
         Duration::from_millis(u64::try_from(self.file_delete_delay_ms).unwrap_or(0))
     }

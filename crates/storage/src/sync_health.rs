@@ -5,6 +5,9 @@
 //! previous commit. A directory is slow when all waits were long for a while, or when nothing was
 //! written for as long.
 //!
+//! A commit of many files or bytes takes long on a healthy disk too. So a long wait starts a probe,
+//! which syncs one byte. If that is quick, the waits before it do not count.
+//!
 //! A pause of the whole process looks like one very long wait. So each observation counts for
 //! [`LONGEST_COUNTED_WAIT`] at most, and the disk must still be slow when the process runs again.
 
@@ -14,6 +17,13 @@ use millrace_model::limits::{
     HEALTHY_AFTER, LONGEST_COUNTED_WAIT, RECENT_SYNC_AGE, RECENT_SYNCS, SLOW_AFTER, SLOW_SYNC,
 };
 use tokio::time::Instant;
+
+/// A probe below this time shows a healthy disk. A batch waits for two syncs under load: that of the
+/// previous commit, and its own.
+const QUICK_PROBE: Duration = SLOW_SYNC.checked_div(2).expect("2 is not zero");
+
+/// If no commit ends for this long, quick probes no longer excuse the directory.
+const LONGEST_EXCUSED_COMMIT: Duration = Duration::from_secs(20);
 
 /// The recent group commits of a directory.
 #[derive(Debug, Default)]
@@ -28,7 +38,18 @@ pub(crate) struct SyncHealth {
     stuck: Option<Stuck>,
     /// A ring of the latest waits, each with its end.
     recent: [Option<(Duration, Instant)>; RECENT_SYNCS],
+    probe: Probe,
+    /// End of the last probe that was not quick.
+    last_slow_probe: Option<Instant>,
     pub(crate) slow: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Probe {
+    #[default]
+    Idle,
+    Wanted,
+    Running,
 }
 
 /// Batches wait, and no group commit ends.
@@ -39,6 +60,8 @@ struct Stuck {
     ended: u64,
     /// The counted time since the first check that saw this value of `ended`.
     lasted: Duration,
+    /// The time of that first check.
+    since: Instant,
 }
 
 fn counted(since: Instant, now: Instant) -> Duration {
@@ -55,6 +78,7 @@ impl SyncHealth {
             self.row = Duration::ZERO;
             return;
         }
+        self.want_probe();
         // Waits overlap, since batches queue behind the previous commit.
         self.row += counted(self.last.map_or(since, |last| last.max(since)), now);
         self.last = Some(now);
@@ -75,13 +99,49 @@ impl SyncHealth {
         let before = self.stuck.filter(|stuck| waits && stuck.ended == self.ended);
         let lasted = before.map(|stuck| stuck.lasted + counted(stuck.checked_at, now));
         let lasted = lasted.unwrap_or_default();
-        self.stuck = waits.then_some(Stuck { checked_at: now, ended: self.ended, lasted });
+        let since = before.map_or(now, |stuck| stuck.since);
+        self.stuck = waits.then_some(Stuck { checked_at: now, ended: self.ended, lasted, since });
+        if !lasted.is_zero() {
+            self.want_probe();
+        }
         if lasted >= SLOW_AFTER {
             self.last = Some(now);
             self.slow = true;
         }
         let is_recent = |last| now.saturating_duration_since(last) < HEALTHY_AFTER;
         self.slow &= self.last.is_some_and(is_recent);
+    }
+
+    fn want_probe(&mut self) {
+        if self.probe == Probe::Idle {
+            self.probe = Probe::Wanted;
+        }
+    }
+
+    /// Whether the caller must start a probe, and report it to [`SyncHealth::probed`].
+    pub(crate) fn begin_probe(&mut self) -> bool {
+        let is_wanted = self.probe == Probe::Wanted;
+        if is_wanted {
+            self.probe = Probe::Running;
+        }
+        is_wanted
+    }
+
+    /// A probe ended after this time; `None` if it failed.
+    pub(crate) fn probed(&mut self, took: Option<Duration>, now: Instant) {
+        self.probe = Probe::Idle;
+        let hangs = self.stuck.is_some_and(|stuck| {
+            stuck.ended == self.ended && now >= stuck.since + LONGEST_EXCUSED_COMMIT
+        });
+        if hangs || took.is_none_or(|took| took >= QUICK_PROBE) {
+            self.last_slow_probe = Some(now);
+            return;
+        }
+        self.row = Duration::ZERO;
+        self.last = self.last.min(self.last_slow_probe);
+        if let Some(stuck) = &mut self.stuck {
+            stuck.lasted = Duration::ZERO;
+        }
     }
 
     /// Whether no group commit ended between the last two checks although batches waited. The next
@@ -120,6 +180,37 @@ mod tests {
         assert!(after(&[5_000, 5_000]));
         assert!(!after(&[600, 600, 600, 1, 600, 600, 600]), "a quick one between");
         assert!(!after(&[400; 20]));
+    }
+
+    /// Simulates commits of this length, during which every probe takes `probe`. Returns whether the
+    /// directory was ever slow.
+    fn is_slow_with_probes(commit_seconds: u32, probe: Duration) -> bool {
+        let mut sync_health = SyncHealth::default();
+        let mut now = Instant::now();
+        let mut since = now;
+        let mut was_slow = false;
+        for second in 1..=60 {
+            now += Duration::from_secs(1);
+            if second % commit_seconds == 0 {
+                sync_health.synced(std::mem::replace(&mut since, now), now);
+            }
+            sync_health.check(true, now);
+            was_slow |= sync_health.slow;
+            if sync_health.begin_probe() {
+                assert!(!sync_health.begin_probe(), "one probe at a time");
+                sync_health.probed(Some(probe), now);
+            }
+        }
+        was_slow
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn wide_commits_on_a_disk_with_quick_syncs_are_not_slow() {
+        assert!(!is_slow_with_probes(1, GAP));
+        assert!(!is_slow_with_probes(10, GAP));
+        assert!(is_slow_with_probes(1, QUICK_PROBE));
+        assert!(is_slow_with_probes(10, QUICK_PROBE));
+        assert!(is_slow_with_probes(40, GAP), "the writer hangs");
     }
 
     #[tokio::test(start_paused = true)]

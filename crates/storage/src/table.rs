@@ -72,6 +72,21 @@ impl Table {
         self.rows.get(&id)
     }
 
+    /// The bytes of all rows in a snapshot.
+    pub(crate) fn encoded_bytes(&self) -> u64 {
+        self.encoded_bytes
+    }
+
+    /// Takes the changes that are not in the file yet.
+    pub(crate) fn take_changes(&mut self) -> Vec<u8> {
+        std::mem::take(&mut self.queue)
+    }
+
+    /// Returns changes that found no space, before those that were queued meanwhile.
+    pub(crate) fn put_back(&mut self, changes: Vec<u8>) {
+        self.queue.splice(..0, changes);
+    }
+
     /// The rows behind `after`, by rising id.
     pub(crate) fn behind(
         &self,

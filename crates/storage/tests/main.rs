@@ -11,6 +11,7 @@ mod dormant_files;
 mod failures;
 mod flipped_bits;
 mod gaps;
+mod idle_logs;
 mod kafka;
 mod moving;
 mod pausing;

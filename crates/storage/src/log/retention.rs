@@ -12,7 +12,6 @@ use crate::error::StorageError;
 use crate::names::FileKind;
 use crate::open_files::SegmentNumber;
 use crate::segment_view::SegmentView;
-use crate::settings::LogSettings;
 use crate::writer::Job;
 
 /// The result of a retention check.
@@ -104,21 +103,6 @@ impl Log {
         };
         // If the file system has no such time, the segment is as old as this run.
         Ok(modified.unwrap_or(created).max(newest.unwrap_or(Timestamp::NONE)))
-    }
-}
-
-impl LogSettings {
-    /// Whether retention by size deletes a segment behind which the log has so many bytes.
-    pub(crate) fn is_beyond_size(&self, bytes_behind: u64) -> bool {
-        self.delete && u64::try_from(self.retention_bytes).is_ok_and(|limit| bytes_behind >= limit)
-    }
-
-    /// When retention by time deletes a segment whose newest record has this timestamp.
-    pub(crate) fn expiry_of(&self, newest: Timestamp) -> Timestamp {
-        if !self.delete || self.retention_ms < 0 {
-            return NEVER;
-        }
-        Timestamp(newest.get().saturating_add(self.retention_ms).saturating_add(1))
     }
 }
 

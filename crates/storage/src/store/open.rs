@@ -19,7 +19,7 @@ use super::{
     DirectoryState, OpenDirectory, RecoveryReport, Store, StoreInner, maintenance, metrics, scrub,
 };
 use crate::agenda::Agenda;
-use crate::checkpoints::CheckpointContents;
+use crate::checkpoint_contents::CheckpointContents;
 use crate::cleaner::{self, LogCleaner};
 use crate::directory::{Closed, Directory, DirectoryHealth, StoreContext};
 use crate::error::{FailedLog, IoContext, StorageError};
@@ -267,7 +267,7 @@ fn lock_directory(
         low: AtomicBool::new(false),
         very_low: AtomicBool::new(false),
         reported: Mutex::default(),
-        sync_health: Mutex::default(),
+        sync_health: Arc::default(),
         sync_waits: Arc::default(),
         total_bytes: AtomicU64::new(0),
         free_bytes: AtomicU64::new(u64::MAX),

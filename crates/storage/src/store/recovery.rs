@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use bytes::Bytes;
 use millrace_host::Mutex;
 use millrace_host::disk::OpenMode;
 use millrace_host::task::joined;
@@ -94,7 +95,9 @@ fn sync_recovered(directory: &Directory, scanned: bool, all_opened: bool) {
         directory.fail(format!("syncing what was recovered: {error}"));
     } else if all_opened {
         // Without this file the next start after a crash is slower.
-        let _ = directory.context.host.disk.open(&sound, OpenMode::Create);
+        let marker = directory.context.host.disk.open(&sound, OpenMode::Create);
+        // A probe of the disk overwrites this byte.
+        let _ = marker.and_then(|file| file.write_at(&[Bytes::from_static(b"\n")], 0));
     } else {
         // A sync may have failed.
         let _ = directory.context.host.disk.remove_file(&sound);

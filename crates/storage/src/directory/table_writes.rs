@@ -1,0 +1,59 @@
+//! When the replica table of a directory is written, and what a failed write means.
+
+use std::sync::atomic::Ordering;
+
+use super::Directory;
+use crate::error::StorageError;
+use crate::names::NEW_REPLICA_TABLE;
+use crate::table::file::Snapshot;
+
+/// The file is rewritten when it has twice the bytes of its rows, and this many more.
+const SLACK_BYTES: u64 = 64 << 10;
+
+impl Directory {
+    /// Makes all changes of the table so far durable. On a full disk the directory refuses appends
+    /// until a later call succeeds. Any other error takes it offline.
+    pub(crate) fn flush_table(&self) -> Result<(), StorageError> {
+        let mut file = self.table_file.lock();
+        self.check_online()?;
+        let changes = self.table.lock().take_changes();
+        if changes.is_empty() {
+            return Ok(());
+        }
+        if file.is_closed {
+            return Err(StorageError::closed());
+        }
+        let written = file.append(&self.context.folder(&self.path), &changes);
+        match &written {
+            Ok(()) => self.table_lags.store(false, Ordering::SeqCst),
+            Err(StorageError::NoSpace) => {
+                self.table.lock().put_back(changes);
+                if !self.table_lags.swap(true, Ordering::SeqCst) {
+                    self.context.maintenance_wakeup.notify_one();
+                }
+            }
+            Err(error) => self.fail(error),
+        }
+        written
+    }
+
+    /// Replaces the file by a snapshot, if most of it is outdated. Wakes wait only for the last step.
+    pub(crate) fn shrink_table(&self) -> Result<(), StorageError> {
+        let from = self.table_file.lock().length;
+        if from <= 2 * self.table.lock().encoded_bytes() + SLACK_BYTES || self.is_full() {
+            return Ok(());
+        }
+        let root = self.context.folder(&self.path);
+        let replaced = Snapshot::write(&root, &self.table).and_then(|snapshot| {
+            let mut file = self.table_file.lock();
+            self.check_online()?;
+            file.replace(&root, snapshot, from)?;
+            // Without the sync it is not known which of the two files a start would find.
+            root.sync().inspect_err(|error| self.fail(error))
+        });
+        if replaced.is_err() {
+            let _ = root.remove(NEW_REPLICA_TABLE);
+        }
+        replaced
+    }
+}

@@ -1,0 +1,67 @@
+//! Logs that do not change cost the periodic tasks nothing, and logs that leave share their writes.
+
+use std::sync::Arc;
+
+use millrace_host::disk::sim::SimDisk;
+use millrace_model::DirectoryId;
+
+use crate::dormant::{A_WHILE, Machine, id, settings};
+use crate::support::*;
+
+#[test]
+fn a_checkpoint_of_one_changed_log_keeps_the_entries_of_the_others() {
+    simulate(async {
+        let machine = Machine::new().await;
+        for index in 0..3 {
+            machine.write(index, 1).await;
+        }
+        tokio::time::sleep(A_WHILE).await;
+        let changes = machine.sim.changes();
+        tokio::time::sleep(A_WHILE).await;
+        assert_eq!(machine.sim.changes(), changes);
+        machine.write(1, 1).await;
+        machine.store.delete(id(2)).await.unwrap();
+        tokio::time::sleep(A_WHILE).await;
+        for file in ["replication-offset-checkpoint", "recovery-point-offset-checkpoint"] {
+            let text = String::from_utf8(machine.read(&format!("/data/{file}"))).unwrap();
+            assert_eq!(text.trim_end(), "0\n2\nt 0 3\nt 1 6", "{file}");
+        }
+    });
+}
+
+#[test]
+fn making_a_deleted_topic_again_writes_the_checkpoints_once() {
+    simulate(async {
+        let machine = Machine::new().await;
+        for index in 0..30 {
+            machine.write(index, 1).await;
+        }
+        tokio::time::sleep(A_WHILE).await;
+        let syncs = machine.sim.syncs();
+        for index in 0..30 {
+            machine.store.delete(id(index)).await.unwrap();
+        }
+        for index in 0..30 {
+            machine.store.create(partition(2, index), &topic("t"), settings()).await.unwrap();
+        }
+        // A write takes two syncs for each of two files. A periodic checkpoint may add one write.
+        assert!(machine.sim.syncs() - syncs <= 8, "{}", machine.sim.syncs() - syncs);
+    });
+}
+
+#[test]
+fn concurrent_makers_spread_new_logs_evenly() {
+    simulate(async {
+        let machine = Arc::new(Machine::on(SimDisk::new(1), &["/a", "/b", "/c"]).await);
+        let make = |index| {
+            let machine = machine.clone();
+            tokio::spawn(async move { machine.wake(index).await.unwrap().directory_id() })
+        };
+        let mut places: Vec<DirectoryId> = Vec::new();
+        for made in (0..30).map(make).collect::<Vec<_>>() {
+            places.push(made.await.unwrap());
+        }
+        places.sort();
+        assert_eq!(places.chunk_by(|a, b| a == b).map(<[_]>::len).collect::<Vec<_>>(), [10; 3]);
+    });
+}
