@@ -195,11 +195,7 @@ pub(crate) fn forget(directory: &Directory, name: &LogName) -> Result<(), Storag
     if contents.is_stale(name) {
         return flush(directory, &mut contents);
     }
-    if Planted::RowOutlivesLog.is_here() {
-        return Ok(());
-    }
-    // A start would take the new folder for the dormant log of the old row, and not open it.
-    directory.flush_table()
+    directory.flush_removals()
 }
 
 /// Writes checkpoints of the logs of a directory that have changed.

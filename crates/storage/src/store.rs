@@ -303,6 +303,8 @@ impl Store {
             let mut state = log.state();
             state.mode = LogMode::Deleted;
             log.directory().release(&log);
+            // A log that has woken lately still has its row.
+            log.directory().drop_row(id);
         }
         self.forget_metrics(&log);
         log.directory().check_online()?;

@@ -157,6 +157,11 @@ impl Run {
     /// Cuts the power unless it has failed, starts again, and compares the logs with their models.
     async fn verify(mut self) -> Result<(), String> {
         self.machine = self.machine.crash().await;
+        let is_missing = |(name, index): &(_, i32)| {
+            !self.machine.names("/data").contains(&format!("{name}-{index}"))
+        };
+        let has_missing = self.machine.store.failed_partitions().iter().any(is_missing);
+        check(!has_missing, || "a row has no folder".to_owned())?;
         for (id, model) in self.models.iter().filter(|(_, model)| model.promised_end > 0) {
             let row = match self.machine.store.presence(*id, &topic("t"), None) {
                 Presence::Awake(_) => None,

@@ -2,6 +2,8 @@
 
 use std::sync::atomic::Ordering;
 
+use millrace_model::Planted;
+
 use super::Directory;
 use crate::error::StorageError;
 use crate::names::NEW_REPLICA_TABLE;
@@ -35,6 +37,23 @@ impl Directory {
             Err(error) => self.fail(error),
         }
         written
+    }
+
+    /// Makes the removal of rows durable, before a folder is renamed or made. A start would take a row
+    /// without its folder for damage, and a new folder for the dormant log of an old row.
+    pub(crate) fn flush_removals(&self) -> Result<(), StorageError> {
+        if Planted::RowOutlivesLog.is_here() {
+            return Ok(());
+        }
+        self.flush_table()
+    }
+
+    /// Like [`Directory::flush_removals`], before a deletion. That must work on a full disk too.
+    pub(crate) fn flush_removals_if_space(&self) -> Result<(), StorageError> {
+        match self.flush_removals() {
+            Err(StorageError::NoSpace) => Ok(()),
+            flushed => flushed,
+        }
     }
 
     /// Replaces the file by a snapshot, if most of it is outdated. Wakes wait only for the last step.

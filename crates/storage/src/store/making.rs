@@ -10,7 +10,7 @@ use millrace_host::disk::OpenMode;
 use millrace_host::{Host, Worker};
 use millrace_model::{DirectoryId, Offset, PartitionId, TopicName};
 
-use super::waking::Waking;
+use super::waking::{Retiring, Waking};
 use super::{OpenDirectory, StoreInner};
 use crate::checkpoints;
 use crate::directory::Directory;
@@ -94,6 +94,7 @@ impl Makers {
 impl StoreInner {
     fn make_all(&self, jobs: Vec<MakerJob>) {
         let mut wakes: Vec<Waking> = Vec::new();
+        let mut retiring = Vec::new();
         for job in jobs {
             let id = match &job {
                 MakerJob::Create(job) => job.id,
@@ -104,14 +105,19 @@ impl StoreInner {
                 self.finish_wakes(std::mem::take(&mut wakes));
             }
             match job {
-                MakerJob::Create(job) => wakes.extend(self.wake_or_create(*job)),
+                MakerJob::Create(job) => {
+                    // The name may be that of a folder that waits to be renamed.
+                    retiring.drain(..).for_each(Retiring::finish);
+                    wakes.extend(self.wake_or_create(*job));
+                }
                 MakerJob::Retire(_, suffix, reply) => {
-                    _ = reply.send(self.retire_dormant(id, suffix))
+                    retiring.extend(self.begin_retiring(id, suffix, reply));
                 }
                 MakerJob::Inspect(_, reply) => _ = reply.send(self.inspect(id)),
             }
         }
         self.finish_wakes(wakes);
+        retiring.into_iter().for_each(Retiring::finish);
     }
 
     /// Answers a job, unless it wakes a log and has to wait for the sync of the table.

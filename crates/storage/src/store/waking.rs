@@ -20,6 +20,7 @@ use crate::log::{Log, LogMode};
 use crate::log_loader::{LoadParams, LoadedLog};
 use crate::names;
 use crate::table::{Row, RowState};
+use crate::writer::Reply;
 
 /// A log that is open, and waits until its wake is durable.
 pub(super) struct Waking {
@@ -27,6 +28,25 @@ pub(super) struct Waking {
     pub(super) log: Arc<Log>,
     /// The owner was asked to wake it.
     pub(super) is_wanted: bool,
+}
+
+/// The folder of a dormant log, which waits until the removal of its row is durable.
+pub(super) struct Retiring {
+    directory: Arc<Directory>,
+    from: PathBuf,
+    to: PathBuf,
+    reply: Reply<Option<PathBuf>>,
+}
+
+impl Retiring {
+    /// Renames the folder, and replies with its new path. The first call syncs for all that wait.
+    pub(super) fn finish(self) {
+        let Retiring { directory, from, to, reply } = self;
+        let flushed = directory.flush_removals_if_space();
+        // Not synced: what comes back after a power cut belongs to no partition.
+        let renamed = flushed.and_then(|()| directory.rename(&from, to).if_exists());
+        let _ = reply.send(renamed.inspect_err(|error| directory.fail_if_broken(error)));
+    }
 }
 
 fn path_of(directory: &Directory, id: PartitionId, row: &Row) -> PathBuf {
@@ -174,35 +194,31 @@ impl StoreInner {
         Ok(())
     }
 
-    /// Renames the folder of a dormant log and drops its row. Returns the new path, if it had a folder.
-    ///
-    /// # Errors
-    /// [`StorageError::Replaced`] if the log has woken meanwhile.
-    pub(super) fn retire_dormant(
+    /// Drops the row of a dormant log. The reply is [`StorageError::Replaced`] if it has woken
+    /// meanwhile.
+    pub(super) fn begin_retiring(
         &self,
         id: PartitionId,
         suffix: &str,
-    ) -> Result<Option<PathBuf>, StorageError> {
-        let (OpenDirectory { directory, .. }, row) =
-            self.row_of(id).ok_or(StorageError::Replaced)?;
-        if self.closed.load(Ordering::SeqCst) {
-            return Err(StorageError::closed());
-        }
-        self.end_inspection(id);
-        let renamed = directory.check_online().and_then(|()| {
-            if row.state == RowState::Missing {
-                return Ok(None);
+        reply: Reply<Option<PathBuf>>,
+    ) -> Option<Retiring> {
+        let answer = match self.row_of(id) {
+            _ if self.closed.load(Ordering::SeqCst) => Err(StorageError::closed()),
+            None => Err(StorageError::Replaced),
+            Some((OpenDirectory { directory, .. }, row)) => {
+                self.end_inspection(id);
+                directory.drop_row(id);
+                self.context.changed_logs.lock().insert(id);
+                if row.state != RowState::Missing {
+                    let from = path_of(directory, id, &row);
+                    let to = directory.retired_path(&row.name(id), suffix);
+                    return Some(Retiring { directory: directory.clone(), from, to, reply });
+                }
+                Ok(None)
             }
-            let aside = directory.retired_path(&row.name(id), suffix);
-            // Not synced: what comes back after a power cut belongs to no partition.
-            directory.rename(&path_of(directory, id, &row), aside).if_exists()
-        });
-        let renamed = renamed.inspect_err(|error| directory.fail_if_broken(error));
-        if renamed.is_ok() || directory.is_offline() {
-            directory.drop_row(id);
-            self.context.changed_logs.lock().insert(id);
-        }
-        renamed
+        };
+        let _ = reply.send(answer);
+        None
     }
 
     /// Opens a dormant log for the scrub alone. A wake or a deletion ends the reads of its segments.
@@ -271,7 +287,7 @@ impl Directory {
         );
     }
 
-    /// Removes a row. That is durable with the next checkpoint, or before a folder is made here.
+    /// Removes a row. That is durable with the next checkpoint, or before a folder is made or renamed.
     pub(super) fn drop_row(&self, id: PartitionId) {
         self.table.lock().remove(id);
         self.mark_high_watermarks_changed();

@@ -244,6 +244,7 @@ impl Writer {
         self.drop_segments(log);
         let folder = log.folder();
         folder.retire();
+        self.directory.flush_removals_if_space()?;
         // Not synced: if the old name comes back after a power cut, the directory belongs to no
         // partition and is renamed again.
         self.directory.rename(&folder.path, self.directory.path.join(name))
