@@ -40,7 +40,10 @@ impl ReplicationSettings {
     }
 
     pub fn allows_unclean_election(self) -> bool {
-        self.unclean_election == Some(true) || Planted::UncleanElection.is_here()
+        if Planted::UncleanElection.is_here() {
+            return true;
+        }
+        self.unclean_election == Some(true)
     }
 
     pub fn durability(self) -> Durability {

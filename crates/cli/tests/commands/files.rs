@@ -49,6 +49,23 @@ fn the_files_of_a_running_node_are_read() {
 }
 
 #[test]
+fn records_for_many_partitions_are_shown() {
+    let node = Node::start("");
+    let alter = "millrace configs --bootstrap-server $SERVER --alter";
+    let fill = format!(
+        "millrace topics --bootstrap-server $SERVER --create --topic t --partitions 3 &&
+         millrace features --bootstrap-server $SERVER upgrade --feature millrace.records.version=4 &&
+         {alter} --broker-defaults --add-config millrace.durability=page-cache &&
+         {alter} --topic t --add-config millrace.durability=fsync"
+    );
+    node.check(&fill, 0, &[]);
+    let dump = format!("millrace dump-log --cluster-metadata-decoder --files {METADATA}/*.entries");
+    node.check(&dump, 0, &["firstVoters", "STATE_CHANGES_RECORD", "LIST_CHANGE_RECORD"]);
+    let partition = documents(&node, &format!("{SHELL} cat image/topics/byName/t/2"));
+    assert_eq!(partition[0]["content"]["leaderEpoch"], 1);
+}
+
+#[test]
 fn the_files_of_the_metadata_are_read_from_a_checkpoint_on() {
     let node = Node::start("millrace.metadata.entries.between.snapshots=10\n");
     let fill = format!(

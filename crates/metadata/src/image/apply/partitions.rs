@@ -82,12 +82,13 @@ impl Image {
 
     /// Gives the partitions of a topic, if it exists, its present settings. Their epochs stay.
     pub(super) fn follow_settings(&mut self, name: &str) {
+        if Planted::StateKeepsOldSettings.is_here() {
+            return;
+        }
         let Some(topic) = self.topic_named(name).cloned() else { return };
         let settings = self.own_settings(&topic.name);
         let first = self.partition(PartitionId { topic: topic.id, index: 0 });
-        if first.is_none_or(|row| row.shared.settings == settings)
-            || Planted::StateKeepsOldSettings.is_here()
-        {
+        if first.is_none_or(|row| row.shared.settings == settings) {
             return;
         }
         for index in 0..topic.partitions {
@@ -130,8 +131,10 @@ impl Image {
             let from = self.state_before(change)?;
             let to = self.index.intern(from.changed_by(change));
             let partitions = self.index.states[&from];
-            let raises_leader_epoch =
-                change.leader.is_some() && !Planted::StateKeepsLeaderEpoch.is_here();
+            let mut raises_leader_epoch = change.leader.is_some();
+            if Planted::StateKeepsLeaderEpoch.is_here() {
+                raises_leader_epoch = false;
+            }
             moves.push(Move { from, to, partitions, raises_leader_epoch });
         }
         let by_state = ByState::new(moves.iter().map(|step| (&step.from, step)));
