@@ -12,12 +12,12 @@ pub(crate) use pieces::pieces;
 use crate::core::Outgoing;
 use crate::core::message::{Ack, Join, MessageHeader, Refusal, RefusalReason, StreamId, Truncate};
 
+/// From this revision of the service on, a leader asks for the `CatchUp` call when it needs it.
+pub(crate) const ASKS_FOR_CATCH_UP: u32 = 1;
+
 fn topic(id: PartitionId) -> Bytes {
     Bytes::copy_from_slice(&id.topic.0.0)
 }
-
-/// From this revision of the service on, a leader asks for the `CatchUp` call when it needs it.
-pub(crate) const ASKS_FOR_CATCH_UP: u32 = 1;
 
 /// The partition of a message; `None` if the topic is no valid id.
 pub(crate) fn partition(topic: &[u8], index: i32) -> Option<PartitionId> {
