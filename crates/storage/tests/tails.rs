@@ -69,9 +69,10 @@ async fn committed_batches_keep_a_part_of_the_memory_and_others_all_of_it() {
     let log = log(&store, 0, Durability::PageCache).await;
     let large = Batch { count: 1, value_bytes: 1_000_000, ..Batch::default() };
     for _ in 0..20 {
+        // The batches of one round of the writer leave the memory together.
         append(&log, large);
+        written(&log).await;
     }
-    written(&log).await;
     assert!(store.tail_bytes() > 20_000_000);
     log.note_high_watermark(Offset(20));
     append(&log, Batch::default());
