@@ -46,5 +46,6 @@ mod rolling_restart;
 mod stopped_while_acks_one;
 mod too_few_in_sync_replicas;
 mod topic_deleted_and_made_anew;
+mod topic_for_each_device;
 mod two_fast_leader_changes;
 mod unclean_election_ordered;

@@ -67,7 +67,7 @@ const ARROWS: &[(&str, &[&str])] = &[
         "cli",
         &[
             "server", "config", "tools", "offline", "backup", "console", "client", "model",
-            "security", "host",
+            "protocol", "security", "host",
         ],
     ),
 ];

@@ -4,10 +4,14 @@
 //! Until a new feature is used, each broker can go back to the older version. So all of them do,
 //! after the new version has written to their disks and its features were finalized once. An older
 //! version that has every feature has nothing to refuse.
+//!
+//! `MILLRACE_UPGRADE_TOPICS` adds so many topics of one partition. The older version writes a record
+//! to each. They must all be in sync after each restart, and the records must be there at the end.
 
 use std::collections::BTreeMap;
+use std::io::{BufRead, BufReader, Lines};
 use std::path::PathBuf;
-use std::process::Command;
+use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::Duration;
 
 use kafka_protocol::ResponseError;
@@ -33,6 +37,14 @@ struct Upgrade {
     old: System,
     new: System,
     restarts: usize,
+    many_topics: Option<ManyTopics>,
+}
+
+/// A run of `millrace bench scale` that has written its records, and waits before it reads them.
+struct ManyTopics {
+    count: String,
+    bench: Child,
+    printed: Lines<BufReader<ChildStdout>>,
 }
 
 #[test]
@@ -42,9 +54,14 @@ fn brokers_upgraded_one_at_a_time_under_load() {
     let old = System::of_binary(PathBuf::from(old));
     let mut options = Options::three();
     options.system = old.clone();
+    let count = std::env::var("MILLRACE_UPGRADE_TOPICS").ok();
+    // With many topics, an older version misses the heartbeats of a short session.
+    options.short_times &= count.is_none();
     let run = Run::start("upgrade", &options, &Workload::default());
+    let many_topics = count.map(|count| ManyTopics::write(&run.cluster, count));
     let group = GroupRun::of_three(&run.cluster, "shared", Protocol::Consumer);
-    let mut upgrade = Upgrade { run, group, old, new: System::from_environment(), restarts: 0 };
+    let new = System::from_environment();
+    let mut upgrade = Upgrade { run, group, old, new, restarts: 0, many_topics };
     let first_levels = upgrade.levels_at(1);
     if upgrade.supports_newest_levels(1) {
         upgrade.go_forth_and_back();
@@ -54,8 +71,41 @@ fn brokers_upgraded_one_at_a_time_under_load() {
         upgrade.replace_all(&upgrade.new.clone());
         upgrade.finalize_and_use();
     }
+    let has_many_topics = upgrade.many_topics.take().map(ManyTopics::read).is_some();
     upgrade.group.finish().expect_sound();
-    upgrade.run.finish().expect_sound().expect_gap_below(Duration::from_secs(2));
+    let outcome = upgrade.run.finish();
+    let sound = outcome.expect_sound();
+    // The gap includes the time in which the older version creates and writes the many topics.
+    if !has_many_topics {
+        sound.expect_gap_below(Duration::from_secs(2));
+    }
+}
+
+impl ManyTopics {
+    fn write(cluster: &Cluster, count: String) -> ManyTopics {
+        let mut command = cluster.tool(&format!(
+            "bench scale --topics {count} --window {count} --records {count} \
+             --replication-factor 3 --steps create,write,pause,write,read"
+        ));
+        let mut bench =
+            command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("a bench");
+        let mut printed = BufReader::new(bench.stdout.take().expect("a pipe")).lines();
+        let mut lines = printed.by_ref().map_while(Result::ok).inspect(|line| eprintln!("{line}"));
+        assert!(lines.any(|line| line.starts_with("pause")), "the bench has failed");
+        ManyTopics { count, bench, printed }
+    }
+
+    fn wait_in_sync(&self, cluster: &Cluster) {
+        let line = format!("bench scale --topics {} --steps in-sync", self.count);
+        cluster.tool_output(&line).expect("all topics are in sync");
+    }
+
+    /// Writes to each topic again, and reads the old and the new records.
+    fn read(mut self) {
+        drop(self.bench.stdin.take());
+        self.printed.map_while(Result::ok).for_each(|line| eprintln!("{line}"));
+        assert!(self.bench.wait().expect("the bench ends").success(), "records are lost");
+    }
 }
 
 fn newest_levels() -> Levels {
@@ -167,6 +217,7 @@ impl Upgrade {
         cluster.wait_known();
         cluster.wait_in_sync(TOPIC, MINUTE);
         cluster.wait_in_sync("shared", MINUTE);
+        self.many_topics.iter().for_each(|topics| topics.wait_in_sync(cluster));
         self.group.wait_progress(20);
         self.restarts += 1;
         change_metadata(cluster, &format!("restart-{}", self.restarts));

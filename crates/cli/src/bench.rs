@@ -3,6 +3,7 @@
 //!
 //! - `produce`, `consume`, `e2e`: the options are those of Kafka's own `*-perf-test` tools where
 //!   they have one;
+//! - `scale`: very many topics, from their creation to their deletion;
 //! - `disk`: what the disk could do at most, to compare with the cluster's figures.
 
 mod client;
@@ -13,6 +14,7 @@ mod live;
 mod load;
 mod produce;
 mod report;
+mod scale;
 mod schedule;
 mod stats;
 mod topic;
@@ -39,6 +41,7 @@ enum BenchCommand {
     Produce(produce::ProduceArgs),
     Consume(consume::ConsumeArgs),
     E2e(e2e::E2eArgs),
+    Scale(scale::ScaleArgs),
     Disk(disk::DiskArgs),
 }
 
@@ -67,6 +70,7 @@ pub fn run(args: BenchArgs) -> Result<(), Failure> {
         BenchCommand::Produce(args) => runtime.block_on(produce::run(args)),
         BenchCommand::Consume(args) => runtime.block_on(consume::run(args)),
         BenchCommand::E2e(args) => runtime.block_on(e2e::run(args)),
+        BenchCommand::Scale(args) => runtime.block_on(scale::run(args)),
     };
     runtime.shutdown_background();
     done

@@ -139,6 +139,10 @@ impl millrace_console::Broker for OwnBroker {
         self.listener.bypassed_acl(principal, browser)
     }
 
+    fn partition_count(&self) -> usize {
+        self.node.image().partition_count()
+    }
+
     fn examine(
         &self,
         client: ClusterClient,

@@ -5,6 +5,7 @@ pub mod configs;
 pub mod features;
 pub mod log_dirs;
 pub mod nodes;
+pub mod pages;
 pub mod partitions;
 pub mod producers;
 pub mod quotas;
@@ -38,6 +39,11 @@ const TOPIC_RESOURCE_TYPE: i8 = 2;
 pub(crate) const DEFAULT_CONFIG_SOURCE: i8 = 5;
 /// Partitions in one answer to DescribeTopicPartitions, Kafka's own default.
 const MAX_PARTITIONS_PER_RESPONSE: i32 = 2000;
+/// Most topics in one request. The settings of each take some kilobytes in an answer, and one call
+/// has one time limit.
+pub const MAX_TOPICS_PER_REQUEST: usize = 1_000;
+/// Most partitions that one request names.
+pub const MAX_PARTITIONS_PER_REQUEST: usize = 5_000;
 
 /// A topic to be created; what is not given, the cluster's defaults decide.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -132,17 +138,31 @@ impl ClusterClient {
 
     /// Deletes a topic.
     pub async fn delete_topic(&self, name: &str) -> Result<(), ClientError> {
+        self.delete_topics(&[name.to_owned()]).await?.pop().expect("each name has a result")
+    }
+
+    /// Deletes topics in one request, so at most [`MAX_TOPICS_PER_REQUEST`] of them. The results
+    /// have the order of the names.
+    pub async fn delete_topics(
+        &self,
+        names: &[String],
+    ) -> Result<Vec<Result<(), ClientError>>, ClientError> {
         let newest = self.version_of::<DeleteTopicsRequest>().await?;
         let mut request = DeleteTopicsRequest { timeout_ms: self.limit_ms(), ..Default::default() };
         if newest >= 6 {
-            let name = Some(name.to_owned());
-            request.topics.push(DeleteTopicState { name, ..Default::default() });
+            let named = |name| DeleteTopicState { name: Some(name), ..Default::default() };
+            request.topics = names.iter().cloned().map(named).collect();
         } else {
-            request.topic_names.push(name.to_owned());
+            request.topic_names = names.to_vec();
         }
         let answer = self.call(&request).await?;
-        let topic = answer.responses.into_iter().next().ok_or_else(topic_missing_in_response)?;
-        ClientError::check(topic.error_code, topic.error_message)
+        let by_name = answer.responses.iter().map(|topic| (topic.name.as_deref(), topic));
+        let by_name = BTreeMap::from_iter(by_name);
+        let results = names.iter().map(|name| {
+            let topic = by_name.get(&Some(name.as_str())).ok_or_else(topic_missing_in_response)?;
+            ClientError::check(topic.error_code, topic.error_message.clone())
+        });
+        Ok(results.collect())
     }
 
     /// Raises the number of a topic's partitions to `count`; `added` names the replicas of the new
@@ -169,15 +189,6 @@ impl ClusterClient {
         let answer = self.call(&request).await?;
         let topic = answer.results.into_iter().next().ok_or_else(topic_missing_in_response)?;
         ClientError::check(topic.error_code, topic.error_message)
-    }
-
-    /// The names of all topics in order, and whether each is internal.
-    pub async fn list_topics(&self) -> Result<Vec<(String, bool)>, ClientError> {
-        let answer = self.refresh(None, false).await?;
-        let names = answer.topics.into_iter().filter_map(|t| Some((t.name?, t.is_internal)));
-        let mut names: Vec<_> = names.collect();
-        names.sort();
-        Ok(names)
     }
 
     /// Topics in full, in the order of their names; all with an empty list.
@@ -266,14 +277,17 @@ impl ClusterClient {
             configuration_keys: None,
             ..Default::default()
         };
-        let resources = names.iter().map(resource).collect();
-        let answer = self.call(&DescribeConfigsRequest { resources, ..Default::default() }).await?;
         let mut settings = BTreeMap::new();
-        for result in answer.results {
-            ClientError::check(result.error_code, result.error_message)?;
-            let entries = result.configs.into_iter();
-            let entries = entries.map(|c| (c.name, (c.value.unwrap_or_default(), c.config_source)));
-            settings.insert(result.resource_name, entries.collect());
+        for names in names.chunks(MAX_TOPICS_PER_REQUEST) {
+            let resources = names.iter().map(resource).collect();
+            let request = DescribeConfigsRequest { resources, ..Default::default() };
+            for result in self.call(&request).await?.results {
+                ClientError::check(result.error_code, result.error_message)?;
+                let entries = result.configs.into_iter().map(|entry| {
+                    (entry.name, (entry.value.unwrap_or_default(), entry.config_source))
+                });
+                settings.insert(result.resource_name, entries.collect());
+            }
         }
         Ok(settings)
     }

@@ -117,6 +117,17 @@ struct MetadataCache {
     is_counted_stale: bool,
 }
 
+impl MetadataCache {
+    fn remember(&mut self, mut seen: TopicMetadata) -> Arc<TopicMetadata> {
+        if let Some(before) = self.topics.get(&seen.name) {
+            seen.keep_newer_epochs(before);
+        }
+        let seen = Arc::new(seen);
+        self.topics.insert(seen.name.clone(), seen.clone());
+        seen
+    }
+}
+
 /// Why a topic cannot be used yet.
 #[derive(Debug, thiserror::Error)]
 enum NotReady {
@@ -417,15 +428,21 @@ impl ClusterClient {
         for topic in &answer.topics {
             let Some(name) = &topic.name else { continue };
             if ClientError::check(topic.error_code, None).is_ok() {
-                let mut seen = topic_metadata(name, topic);
-                if let Some(before) = known.topics.get(name) {
-                    seen.keep_newer_epochs(before);
-                }
-                known.topics.insert(name.clone(), Arc::new(seen));
+                known.remember(topic_metadata(name, topic));
             } else {
                 known.topics.remove(name);
             }
         }
+    }
+
+    /// Keeps a topic as the client's metadata.
+    pub(crate) fn remember(&self, seen: TopicMetadata) -> Arc<TopicMetadata> {
+        self.cache().remember(seen)
+    }
+
+    /// Drops the metadata of all topics, for a caller that works through very many.
+    pub fn forget_topics(&self) {
+        self.cache().topics.clear();
     }
 
     /// A topic as last seen.

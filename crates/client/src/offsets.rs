@@ -15,6 +15,7 @@ use millrace_protocol::messages::list_offsets_request::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
 };
 
+use crate::admin::MAX_PARTITIONS_PER_REQUEST;
 use crate::{ClientError, ClusterClient, Connection, Refresh, RetryPolicy, TopicPartition};
 
 /// How long a call that can do without a partition waits for its new leader.
@@ -51,10 +52,23 @@ impl ClusterClient {
     }
 
     /// The offsets of many partitions at a timestamp, with the timestamps of their records. It
-    /// sends one request to each leader. It uses the metadata of the last
+    /// asks each leader for thousands at once. It uses the metadata of the last
     /// [`ClusterClient::refresh`]. A partition without a leader there, or whose leader gives no
     /// offset, is left out.
     pub async fn list_offsets(
+        &self,
+        partitions: &[TopicPartition],
+        timestamp: i64,
+        read_committed: bool,
+    ) -> BTreeMap<TopicPartition, (Offset, Timestamp)> {
+        let mut found = BTreeMap::new();
+        for some in partitions.chunks(MAX_PARTITIONS_PER_REQUEST) {
+            found.extend(self.list_some_offsets(some, timestamp, read_committed).await);
+        }
+        found
+    }
+
+    async fn list_some_offsets(
         &self,
         partitions: &[TopicPartition],
         timestamp: i64,

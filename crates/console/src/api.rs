@@ -5,6 +5,7 @@
 //! is null.
 
 mod acls;
+mod census;
 mod charts;
 mod cluster;
 mod configs;

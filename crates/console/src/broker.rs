@@ -24,6 +24,9 @@ pub trait Broker: Send + Sync {
     /// What limits changes of a setting that DescribeConfigs calls changeable.
     fn restriction(&self, kind: ConfigKind, setting: &str) -> Option<Restriction>;
 
+    /// How many partitions the cluster has.
+    fn partition_count(&self) -> usize;
+
     /// Runs `millrace doctor` with a person's client. The error says why no broker answers.
     fn examine(
         &self,

@@ -206,6 +206,10 @@ mod tests {
             None
         }
 
+        fn partition_count(&self) -> usize {
+            0
+        }
+
         fn examine(
             &self,
             _: ClusterClient,

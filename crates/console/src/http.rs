@@ -120,6 +120,10 @@ mod tests {
             None
         }
 
+        fn partition_count(&self) -> usize {
+            0
+        }
+
         fn examine(
             &self,
             _: ClusterClient,

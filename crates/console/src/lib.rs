@@ -23,6 +23,7 @@ mod limits;
 mod listener;
 mod login;
 mod params;
+mod passes;
 mod registry;
 mod search;
 mod settings;

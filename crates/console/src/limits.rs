@@ -62,6 +62,10 @@ pub const DOCTOR_CALL_TIMEOUT: Duration = Duration::from_secs(3);
 pub const VERDICT_GRACE: Duration = Duration::from_secs(15);
 /// In a cluster with more partitions, doctor examines only brokers, disks and the quorum.
 pub const MAX_EXAMINED_PARTITIONS: usize = 50_000;
+/// In such a cluster, the result of a pass over all topics is used for this many times its duration.
+pub const PASS_REUSE_FACTOR: u32 = 50;
+/// Results of such passes that are kept, of all users. Each has at most a page of names.
+pub const MAX_KEPT_PASSES: usize = 256;
 /// Doctor does not examine the groups of a broker that coordinates more.
 pub const MAX_EXAMINED_GROUPS: usize = 10_000;
 /// Topics with trouble that a verdict lists. If there are more, no other topic counts as healthy.

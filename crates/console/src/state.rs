@@ -8,8 +8,9 @@ use crate::broker::{Broker, KafkaListener};
 use crate::concurrency::ConcurrencyLimit;
 use crate::health::Verdicts;
 use crate::history::{self, History};
-use crate::limits::{MAX_REQUESTS, MAX_SEARCHES, SWEEP_INTERVAL};
+use crate::limits::{MAX_EXAMINED_PARTITIONS, MAX_REQUESTS, MAX_SEARCHES, SWEEP_INTERVAL};
 use crate::login::Logins;
+use crate::passes::Passes;
 use crate::registry::Registry;
 use crate::search::Cursors;
 use crate::settings::Settings;
@@ -28,6 +29,7 @@ pub struct State {
     pub registry: Option<Arc<Registry>>,
     pub cursors: Mutex<Cursors>,
     pub verdicts: Arc<Verdicts>,
+    pub passes: Passes,
     pub history: Mutex<History>,
     pub requests: ConcurrencyLimit,
     pub searches: ConcurrencyLimit,
@@ -55,6 +57,7 @@ impl State {
             registry: Registry::open(&host, &settings)?.map(Arc::new),
             cursors: Mutex::default(),
             verdicts: Arc::new(Verdicts::new(broker.clone())),
+            passes: Passes::default(),
             history: Mutex::new(History::new(host.clock.now())),
             requests: ConcurrencyLimit::new(MAX_REQUESTS),
             searches: ConcurrencyLimit::new(MAX_SEARCHES),
@@ -62,6 +65,11 @@ impl State {
             host,
             settings,
         })
+    }
+
+    /// Whether the cluster has too many partitions to look at each of them for a page.
+    pub fn is_large(&self) -> bool {
+        self.broker.partition_count() > MAX_EXAMINED_PARTITIONS
     }
 
     /// Gathers the history for the charts, for ever.

@@ -27,6 +27,8 @@ declare namespace Api {
     node: number;
     controller: number | null;
     topics: number;
+    /** Whether the cluster has too many partitions to add up the sizes of all logs. */
+    large: boolean;
     brokers: Broker[];
   }
   interface Broker {
@@ -108,8 +110,8 @@ declare namespace Api {
     error: string | null;
     total_bytes: Long | null;
     usable_bytes: Long | null;
-    log_bytes: Long;
-    replicas: number;
+    log_bytes: Long | null;
+    replicas: number | null;
   }
   interface Quorum {
     leader: number;

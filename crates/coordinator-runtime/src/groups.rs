@@ -10,7 +10,7 @@ use millrace_coordinator::group::{
 };
 use millrace_coordinator::{GroupShard, Shard};
 use millrace_host::{RwLock, log_limited};
-use millrace_metadata::{Broker, Delta, Image, Partition};
+use millrace_metadata::{Broker, Delta, Image, Partition, Resource, ResourceKind};
 use millrace_model::{PartitionId, TopicId, TopicName};
 use millrace_protocol::compression::Compression;
 use millrace_protocol::hash::java_string_hash;
@@ -18,6 +18,7 @@ use millrace_protocol::messages::create_topics_request::CreatableTopic;
 
 use crate::group_settings::group_settings;
 use crate::kind::{CoordinatorKind, DriverOptions, EncodedRecord, ShardId};
+use crate::new_topics::NewTopics;
 use crate::topics;
 
 /// The group coordinator.
@@ -31,6 +32,7 @@ pub struct ClusterSnapshot {
     image: Arc<Image>,
     /// The version of the image in which topics changed last.
     topics_version: u64,
+    new_topics: Arc<NewTopics>,
     settings: Arc<Settings>,
     config: Arc<Config>,
 }
@@ -50,7 +52,8 @@ impl Groups {
     pub fn new(config: Arc<Config>) -> Groups {
         let image = Arc::new(Image::default());
         let settings = Arc::new(group_settings(&config.settings, &image));
-        let cluster = ClusterSnapshot { image, topics_version: 0, settings, config };
+        let new_topics = Arc::default();
+        let cluster = ClusterSnapshot { image, topics_version: 0, new_topics, settings, config };
         Groups { cluster: RwLock::new(Arc::new(cluster)) }
     }
 }
@@ -89,11 +92,15 @@ impl Topics for ClusterSnapshot {
     }
 
     fn each(&self, visit: &mut dyn FnMut(&TopicName, Topic)) {
-        let mut topics: Vec<_> = self.image.topics().collect();
-        topics.sort_by(|one, other| one.name.cmp(&other.name));
-        for topic in topics {
-            visit(&topic.name, topic_view(topic));
+        self.image.topics().for_each(|topic| visit(&topic.name, topic_view(topic)));
+    }
+
+    fn candidates(&self, prefix: &str, version: Option<u64>, visit: &mut dyn FnMut(&TopicName)) {
+        if let Some(new) = version.and_then(|version| self.new_topics.after(version)) {
+            return new.for_each(visit);
         }
+        let names = self.image.topics_from(prefix).map(|topic| &topic.name);
+        names.take_while(|name| name.as_str().starts_with(prefix)).for_each(visit);
     }
 }
 
@@ -145,7 +152,14 @@ impl CoordinatorKind for Groups {
         if changes_topics(delta) {
             cluster.topics_version = image.version().get();
         }
-        if !delta.configs.is_empty() || !delta.features.is_empty() {
+        if !delta.topics_created.is_empty() {
+            let names = delta.topics_created.iter().map(|topic| &topic.name);
+            Arc::make_mut(&mut cluster.new_topics).note(cluster.topics_version, names);
+        }
+        let concerns_groups = |resource: &Resource| {
+            resource.kind != ResourceKind::Topic || resource.name == OffsetsTopic::NAME
+        };
+        if delta.configs.iter().any(concerns_groups) || !delta.features.is_empty() {
             cluster.settings = Arc::new(group_settings(&config.settings, image));
         }
     }

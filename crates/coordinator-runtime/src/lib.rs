@@ -39,6 +39,7 @@ mod handle;
 mod kind;
 mod load;
 mod log;
+mod new_topics;
 pub mod producer_ids;
 mod service;
 mod topics;

@@ -9,6 +9,7 @@ mod security;
 mod settings;
 mod snapshot;
 mod validate;
+pub(crate) mod views;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

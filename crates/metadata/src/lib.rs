@@ -29,6 +29,7 @@ pub use config::{Resource, ResourceKind, names as config_names};
 pub use credential::{DelegationToken, ScramMechanism, ScramUser};
 pub use decide::{Decision, Refusal, internal_topics};
 pub use feature::{FeatureRange, SUPPORTED_FEATURES, names as feature_names};
+pub use image::views::{SharedState, StateCount};
 pub use image::{ApplyError, Changed, Delta, Image, Load, SnapshotError, Topic};
 pub use partition::{Partition, Recovery, UNASSIGNED_DIRECTORY};
 pub use quota::{ClientQuotas, EntityKind, QuotaEntity, QuotaKind, QuotaValue};

@@ -25,6 +25,7 @@ use millrace_protocol::{Decode, Message, Reader, Segment, Writer};
 use crate::access::quota::Meter;
 pub use crate::access::session::{Caller, ListenerKind, Session};
 pub use crate::net::connection::RequestError;
+use crate::net::connection::pieces::ResponsePieces;
 use crate::net::connection::records::ResponseRecords;
 use crate::net::connection::{Reply, RequestName, ResponseSegment};
 use crate::net::refusal::ClientRefusal;
@@ -170,6 +171,8 @@ pub enum Handler {
     Pipelined(fn(Context, RequestFrame) -> Result<PipelinedRequest, RequestError>),
     /// Runs alone on its connection, on the node that got the request.
     Serial(fn(Context, Bytes) -> ResponseBodyFuture),
+    /// Runs as a serial request does, and may answer with more than fits into memory.
+    InPieces(fn(Context, Bytes) -> BoxFuture<'static, Result<LongBody, RequestError>>),
     /// Runs alone on its connection, on the active controller.
     Controller {
         /// Answers the request on the active controller.
@@ -179,6 +182,14 @@ pub enum Handler {
         /// What the receiving node does first, in this order. Most APIs have no such step.
         before_forwarding: &'static [ForwardingStep],
     },
+}
+
+/// The body of a response that may be very long.
+pub struct LongBody {
+    /// The beginning, which has the throttle time.
+    pub head: Bytes,
+    /// What follows, unless the head is the whole body.
+    pub rest: Option<ResponsePieces>,
 }
 
 /// Work of the receiving node on a request for the controller. It gets the request's body, the
@@ -231,6 +242,13 @@ impl Context {
     /// The name of the listener that received the request.
     pub fn listener(&self) -> &str {
         &self.caller.listener
+    }
+
+    /// Lets all checks of the request use the ACLs of this moment.
+    fn pin_acls(&mut self) {
+        if self.node.authorizer.is_enabled() {
+            self.acls = Some(self.node.image().acls().clone());
+        }
     }
 
     /// Names the request in the log.

@@ -55,6 +55,8 @@ pub struct Node {
     pub request_memory: Arc<MemoryBudget>,
     /// Memory for records in the answers of all connections.
     pub records_memory: Arc<MemoryBudget>,
+    /// A permit for each thread that may work on a long answer.
+    pub(crate) long_answers: tokio::sync::Semaphore,
     /// The keys and certificates of the node's listeners.
     pub(crate) tls: Arc<NodeTls>,
     pub(crate) config: watch::Sender<Arc<Config>>,

@@ -154,3 +154,25 @@ async fn the_last_broker_is_listed_while_it_is_fenced() {
     assert!(was_fenced);
     assert_eq!(Vec::from_iter(response.brokers.iter().map(|broker| broker.node_id)), [1]);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn all_topics_in_pieces_are_answered_as_if_they_were_named() {
+    let node = TestNode::start("auto.create.topics.enable=false\n").await;
+    let mut wire = node.connect().await;
+    let names = ["a", "b", "c", "d"];
+    for (name, partitions) in names.into_iter().zip([1, 2_000, 2, 1]) {
+        create(&mut wire, name, partitions).await;
+    }
+    for version in 0..=13 {
+        let all = MetadataRequest {
+            topics: (version == 0).then(Vec::new),
+            include_topic_authorized_operations: version >= 10,
+            include_cluster_authorized_operations: version == 9,
+            ..Default::default()
+        };
+        let each = MetadataRequest { topics: Some(names.map(named).into()), ..all.clone() };
+        // The second answer shows that the first frame has the length that it announces.
+        let in_pieces = ask(&mut wire, version, &all).await;
+        assert!(in_pieces == ask(&mut wire, version, &each).await, "version {version}");
+    }
+}

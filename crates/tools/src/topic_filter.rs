@@ -7,7 +7,10 @@ use crate::failure::Failure;
 /// A regular expression over whole topic names, in which a comma means "or" (Kafka class
 /// `TopicFilter.IncludeList`).
 #[derive(Debug)]
-pub struct TopicFilter(Regex);
+pub struct TopicFilter {
+    regex: Regex,
+    prefix: String,
+}
 
 impl TopicFilter {
     /// Reads an expression.
@@ -16,18 +19,56 @@ impl TopicFilter {
         let trimmed = trimmed.trim_matches(['"', '\'']);
         let regex = Regex::new(&format!("^(?:{trimmed})$"));
         let refuse = |_| Failure::new(format!("{text} is an invalid regex."));
-        regex.map(TopicFilter).map_err(refuse)
+        Ok(TopicFilter { regex: regex.map_err(refuse)?, prefix: literal_prefix(trimmed) })
     }
 
     /// Whether the whole name of a topic matches the expression.
     pub fn matches(&self, topic: &str) -> bool {
-        self.0.is_match(topic)
+        self.regex.is_match(topic)
     }
+
+    /// A text with which all matching names begin, so that only a part of the topics is listed.
+    pub fn prefix(&self) -> &str {
+        &self.prefix
+    }
+}
+
+fn literal_prefix(expression: &str) -> String {
+    let mut prefix = String::new();
+    let mut rest = if expression.contains(['|', ')']) { "" } else { expression }.chars();
+    while let Some(next) = rest.next() {
+        match next {
+            'a'..='z' | 'A'..='Z' | '0'..='9' | '-' | '_' => prefix.push(next),
+            '\\' if rest.next() == Some('.') => prefix.push('.'),
+            '*' | '?' | '{' | '+' => {
+                prefix.pop();
+                break;
+            }
+            _ => break,
+        }
+    }
+    prefix
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_prefix_excludes_no_match() {
+        for (filter, prefix) in [
+            ("orders", "orders"),
+            ("device-1.*", "device-1"),
+            ("a\\.b\\d", "a.b"),
+            ("ab?", "a"),
+            ("ab{0}", "a"),
+            ("a,b", ""),
+            ("(?i)a", ""),
+            ("a)?(b", ""),
+        ] {
+            assert_eq!(TopicFilter::new(filter).unwrap().prefix(), prefix, "{filter}");
+        }
+    }
 
     #[test]
     fn names_are_matched_whole() {

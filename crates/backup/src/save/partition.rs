@@ -81,6 +81,10 @@ pub async fn save(
         let is_compacted = topic.is_compacted();
         let mut copier =
             Copier { run, leader, cut, saved, buffer: Vec::new(), oldest_ms: None, is_compacted };
+        // A log that has never had a record is not read, since reading wakes an idle replica.
+        if [start, cut.end, copier.saved.end] == [0; 3] {
+            return Ok(copier.saved);
+        }
         let continues = log_continues(leader, topic, &copier.saved).await?;
         if continues && copier.copy_all(topic).await? {
             copier.close_file().await?;

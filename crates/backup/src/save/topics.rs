@@ -60,14 +60,12 @@ pub async fn save(
     let mut saved = BTreeMap::new();
     let mut waiting: BTreeMap<TopicId, Topic> = BTreeMap::new();
     for stage in Stage::ALL {
-        let mut sources = Vec::new();
-        for name in names(cluster).await? {
-            if selection.has_topic(&name) && !saved.contains_key(&name) {
-                let metadata = cluster.topic(&name).await;
-                let metadata = metadata.map_err(cannot(format!("find topic {name}")))?;
-                sources.push(Source { metadata, is_deleted: Cell::new(false) });
-            }
-        }
+        let is_wanted = |name: &str, is_internal: bool| {
+            !is_internal && selection.has_topic(name) && !saved.contains_key(name)
+        };
+        let found = cluster.find_topics("", &is_wanted).await?.into_iter();
+        let mut sources =
+            Vec::from_iter(found.map(|metadata| Source { metadata, is_deleted: Cell::new(false) }));
         let new = Vec::from_iter(
             sources.iter().filter(|source| !waiting.contains_key(&source.metadata.id)),
         );

@@ -87,15 +87,19 @@ impl View {
     }
 
     async fn ask(client: &ClusterClient) -> Result<View, ClientError> {
-        let answer = client.refresh(None, false).await?;
-        let partitions = answer.topics.into_iter().flat_map(|topic| topic.partitions);
-        let partitions = partitions.map(|partition| Partition {
-            leader: partition.leader_id,
-            replicas: partition.replica_nodes,
-            isr: partition.isr_nodes,
-        });
+        let answer = client.refresh(Some(&[]), false).await?;
+        let mut partitions = Vec::new();
+        let mut pages = client.topic_pages("");
+        while let Some(page) = pages.next_page().await? {
+            let listed = page.into_iter().flat_map(|topic| topic.partitions);
+            partitions.extend(listed.map(|partition| Partition {
+                leader: partition.leader_id,
+                replicas: partition.replica_nodes,
+                isr: partition.isr_nodes,
+            }));
+        }
         let brokers = answer.brokers.iter().map(|broker| broker.node_id).collect();
-        Ok(View { brokers, partitions: partitions.collect() })
+        Ok(View { brokers, partitions })
     }
 
     /// How many partitions broker `id` leads.

@@ -6,10 +6,13 @@ use millrace_model::{BrokerId, ErrorCode};
 use millrace_protocol::messages::alter_replica_log_dirs_request::{
     AlterReplicaLogDir, AlterReplicaLogDirTopic, AlterReplicaLogDirsRequest,
 };
-use millrace_protocol::messages::describe_log_dirs_request::DescribeLogDirsRequest;
+use millrace_protocol::messages::describe_log_dirs_request::{
+    DescribableLogDirTopic, DescribeLogDirsRequest,
+};
 
-use super::by_topic;
+use super::pages::partitions_of;
 use super::partitions::PartitionResults;
+use super::{MAX_PARTITIONS_PER_REQUEST, by_topic};
 use crate::{ClientError, ClusterClient, TopicPartition};
 
 /// One log directory.
@@ -41,10 +44,52 @@ pub struct ReplicaLog {
 }
 
 impl ClusterClient {
-    /// The log directories of a broker. Needs Describe on the cluster.
+    /// The log directories of a broker with all their logs. Needs Describe on the cluster.
     pub async fn describe_log_dirs(&self, broker: BrokerId) -> Result<Vec<LogDir>, ClientError> {
-        let request = DescribeLogDirsRequest { topics: None, ..Default::default() };
-        let answer = self.call_node(broker, &request).await?;
+        match self.ask_log_dirs(broker, None).await {
+            // No array of an answer may have more than a million topics.
+            Err(ClientError::Codec(_)) => {
+                let mut partitions = Vec::new();
+                let mut pages = self.topic_pages("");
+                while let Some(page) = pages.next_page().await? {
+                    partitions.extend(page.iter().flat_map(partitions_of));
+                }
+                self.describe_logs(broker, &Vec::from_iter(&partitions)).await
+            }
+            described => described,
+        }
+    }
+
+    /// The log directories of a broker with only the logs of these partitions.
+    pub async fn describe_logs(
+        &self,
+        broker: BrokerId,
+        partitions: &[&TopicPartition],
+    ) -> Result<Vec<LogDir>, ClientError> {
+        let mut requests = partitions.chunks(MAX_PARTITIONS_PER_REQUEST);
+        let mut dirs = self.ask_log_dirs(broker, Some(requests.next().unwrap_or_default())).await?;
+        for partitions in requests {
+            for later in self.ask_log_dirs(broker, Some(partitions)).await? {
+                if let Some(dir) = dirs.iter_mut().find(|dir| dir.path == later.path) {
+                    dir.error = dir.error.or(later.error);
+                    dir.replicas.extend(later.replicas);
+                }
+            }
+        }
+        Ok(dirs)
+    }
+
+    async fn ask_log_dirs(
+        &self,
+        broker: BrokerId,
+        partitions: Option<&[&TopicPartition]>,
+    ) -> Result<Vec<LogDir>, ClientError> {
+        let topics = partitions.map(|partitions| {
+            let topics = by_topic(partitions.iter().copied().cloned());
+            topics.map(|(name, indexes)| DescribableLogDirTopic::new(name, indexes)).collect()
+        });
+        let request = DescribeLogDirsRequest { topics, ..Default::default() };
+        let answer = Box::pin(self.call_node(broker, &request)).await?;
         ClientError::check(answer.error_code, None)?;
         let dirs = answer.results.into_iter().map(|dir| {
             let mut replicas = BTreeMap::new();

@@ -9,7 +9,7 @@ use millrace_protocol::messages::alter_partition_reassignments_request::{
 use millrace_protocol::messages::elect_leaders_request::{ElectLeadersRequest, TopicPartitions};
 use millrace_protocol::messages::list_partition_reassignments_request::ListPartitionReassignmentsRequest;
 
-use super::{broker_ids, brokers, by_topic};
+use super::{MAX_PARTITIONS_PER_REQUEST, broker_ids, brokers, by_topic};
 use crate::{ClientError, ClusterClient, TopicPartition};
 
 /// How a request ended for each partition.
@@ -38,6 +38,24 @@ pub struct Reassignment {
 impl ClusterClient {
     /// Elects leaders of these partitions, or with `None` of all that need it.
     pub async fn elect_leaders(
+        &self,
+        election: ElectionType,
+        partitions: Option<Vec<TopicPartition>>,
+    ) -> Result<PartitionResults, ClientError> {
+        let requests = match partitions {
+            Some(all) if all.len() > MAX_PARTITIONS_PER_REQUEST => {
+                all.chunks(MAX_PARTITIONS_PER_REQUEST).map(|some| Some(some.to_vec())).collect()
+            }
+            few => vec![few],
+        };
+        let mut results = PartitionResults::new();
+        for partitions in requests {
+            results.extend(self.elect_in_one_request(election, partitions).await?);
+        }
+        Ok(results)
+    }
+
+    async fn elect_in_one_request(
         &self,
         election: ElectionType,
         partitions: Option<Vec<TopicPartition>>,

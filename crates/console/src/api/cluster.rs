@@ -1,7 +1,5 @@
 //! The cluster as a whole: its brokers, their disks, and the quorum of the controllers.
 
-use std::collections::BTreeMap;
-
 use millrace_client::{ClientError, ClusterClient, QuorumReplica};
 use millrace_model::{BrokerId, Operation};
 use millrace_protocol::messages::describe_cluster_request::DescribeClusterRequest;
@@ -9,12 +7,14 @@ use millrace_protocol::messages::describe_log_dirs_request::DescribeLogDirsReque
 use serde_json::{Value, json};
 
 use super::{Call, long, operations, sum};
+use crate::api::census;
 use crate::error::Result;
 use crate::limits::OPTIONAL_CALL_TIMEOUT;
 
 /// The brokers, and counts of the topics and partitions that the person may see.
-pub async fn describe(Call { state, client, .. }: Call) -> Result<Value> {
-    let topics = client.refresh(None, false).await?.topics;
+pub async fn describe(call: Call) -> Result<Value> {
+    let counts = census::counts(&call).await?;
+    let Call { state, client, .. } = call;
     let cluster = client.describe_cluster(true).await?;
     let rights = rights(&client).await?;
     let mut controller = None;
@@ -25,13 +25,6 @@ pub async fn describe(Call { state, client, .. }: Call) -> Result<Value> {
             tokio::time::timeout(OPTIONAL_CALL_TIMEOUT, own_client.describe_quorum()).await;
         controller = quorum.ok().and_then(|quorum| Some(quorum.ok()?.leader.get()));
     }
-    let partitions = || topics.iter().flat_map(|topic| &topic.partitions);
-    let mut leaders = BTreeMap::<i32, usize>::new();
-    let mut replicas = BTreeMap::<i32, usize>::new();
-    for partition in partitions() {
-        *leaders.entry(partition.leader_id).or_default() += 1;
-        partition.replica_nodes.iter().for_each(|id| *replicas.entry(*id).or_default() += 1);
-    }
     let brokers = cluster.nodes.iter().map(|node| {
         json!({
             "id": node.id.get(),
@@ -39,20 +32,20 @@ pub async fn describe(Call { state, client, .. }: Call) -> Result<Value> {
             "port": node.port,
             "rack": node.rack,
             "fenced": cluster.fenced.contains(&node.id),
-            "leaders": leaders.get(&node.id.get()).unwrap_or(&0),
-            "replicas": replicas.get(&node.id.get()).unwrap_or(&0),
+            "leaders": census::number(&counts["leaders"][node.id.to_string()]),
+            "replicas": census::number(&counts["replicas"][node.id.to_string()]),
         })
     });
-    let under_replicated = partitions().filter(|p| p.isr_nodes.len() < p.replica_nodes.len());
     Ok(json!({
         "id": cluster.id,
         "version": env!("CARGO_PKG_VERSION"),
         "node": state.logins.listener.node.get(),
         "controller": controller,
-        "topics": topics.len(),
-        "partitions": partitions().count(),
-        "under_replicated": under_replicated.count(),
-        "offline": leaders.get(&BrokerId::NONE.get()).unwrap_or(&0),
+        "topics": counts["topics"],
+        "partitions": counts["partitions"],
+        "under_replicated": counts["under_replicated"],
+        "offline": counts["offline"],
+        "large": state.is_large(),
         "brokers": Value::from_iter(brokers),
         "operations": operations(rights),
     }))
@@ -73,9 +66,11 @@ pub async fn rights(client: &ClusterClient) -> Result<i32> {
     Ok(client.call(&request).await?.cluster_authorized_operations)
 }
 
-/// The log directories of one broker.
-pub async fn disks(Call { client, params, .. }: Call) -> Result<Value> {
-    let request = DescribeLogDirsRequest { topics: None, ..Default::default() };
+/// The log directories of one broker. In a large cluster their logs are not counted.
+pub async fn disks(Call { state, client, params, .. }: Call) -> Result<Value> {
+    let counts_logs = !state.is_large();
+    let request =
+        DescribeLogDirsRequest { topics: (!counts_logs).then(Vec::new), ..Default::default() };
     let answer = client.call_node(BrokerId(params.number("broker")?), &request).await?;
     ClientError::check(answer.error_code, None)?;
     let items = answer.results.iter().map(|directory| {
@@ -85,8 +80,8 @@ pub async fn disks(Call { client, params, .. }: Call) -> Result<Value> {
             "error": ClientError::check(directory.error_code, None).err().map(|e| e.to_string()),
             "total_bytes": long(directory.total_bytes),
             "usable_bytes": long(directory.usable_bytes),
-            "log_bytes": long(sum(logs().map(|log| Some(log.partition_size)))),
-            "replicas": logs().count(),
+            "log_bytes": long(sum(logs().map(|log| Some(log.partition_size))).filter(|_| counts_logs)),
+            "replicas": counts_logs.then(|| logs().count()),
         })
     });
     Ok(json!({"items": Value::from_iter(items)}))

@@ -93,7 +93,9 @@ impl Sizes {
     async fn ask(client: &ClusterClient, active: &BTreeMap<TopicPartition, Reassignment>) -> Sizes {
         let brokers = BTreeSet::from_iter(active.values().flat_map(|one| &one.replicas).copied());
         let calls = brokers.into_iter().map(|broker| async move {
-            let answer = timeout(OPTIONAL_CALL_TIMEOUT, client.describe_log_dirs(broker)).await;
+            let moving = Vec::from_iter(active.keys());
+            let answer =
+                timeout(OPTIONAL_CALL_TIMEOUT, client.describe_logs(broker, &moving)).await;
             let logs = answer.ok()?.ok()?.into_iter().flat_map(|directory| directory.replicas);
             let moving = logs.filter(|(key, log)| !log.is_future && active.contains_key(key));
             Some((broker, moving.map(|(key, log)| (key, log.size_bytes)).collect()))

@@ -1,8 +1,10 @@
 //! Topics and their partitions. Offsets and sizes are asked only for the rows of a page.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use futures::future::join_all;
+use millrace_client::admin::pages::name_of;
 use millrace_client::{ClientError, ClusterClient, NewTopic, TopicPartition};
 use millrace_model::special_timestamps::{EARLIEST, LATEST};
 use millrace_model::{BrokerId, ErrorCode, Operation};
@@ -16,10 +18,11 @@ use millrace_protocol::messages::metadata_response::{
 use serde_json::{Value, json};
 
 use super::{Call, cluster, long, once_shown, operations, sum};
-use crate::error::Result;
+use crate::api::census;
+use crate::error::{Kind, Result};
 use crate::limits::OPTIONAL_CALL_TIMEOUT;
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 enum Sort {
     Name,
     Partitions,
@@ -32,30 +35,48 @@ const SORTS: [(&str, Sort); 3] =
 /// A number for each partition whose leader has answered.
 type Figures = BTreeMap<TopicPartition, i64>;
 
+/// Which topics a list has, and which of them are wanted.
+#[derive(Debug)]
+struct Listing {
+    internal: bool,
+    /// If only topics with problems are listed, the brokers that do not answer.
+    unhealthy: Option<BTreeSet<i32>>,
+    sort: Sort,
+    descending: bool,
+    rows: Range<usize>,
+}
+
 /// A page of the topics that the person may describe.
-pub async fn list(Call { state, client, principal, params }: Call) -> Result<Value> {
-    let silent = state.verdicts.silent_brokers(&principal, state.host.clock.now());
-    let internal = params.flag("internal")?;
-    let unhealthy = params.flag("unhealthy")?;
-    let is_wanted = params.filter()?;
-    let mut topics = client.refresh(None, false).await?.topics;
-    topics.retain(|topic| {
-        (internal || !topic.is_internal)
-            && (!unhealthy
-                || topic.partitions.iter().any(|partition| is_unhealthy(partition, &silent)))
-            && is_wanted(name(topic))
-    });
-    topics.sort_by(|one, other| one.name.cmp(&other.name));
-    match params.choice("sort", &SORTS)? {
-        Sort::Name => {}
-        Sort::Partitions => topics.sort_by_key(|topic| topic.partitions.len()),
-        Sort::Bytes => {
-            let sizes = sizes(&client, &topics).await?;
-            topics.sort_by_cached_key(|topic| sum(keys(topic).map(|key| sizes.get(&key).copied())));
+pub async fn list(call: Call) -> Result<Value> {
+    let Call { state, client, principal, params } = &call;
+    let silent = state.verdicts.silent_brokers(principal, state.host.clock.now());
+    let skip: usize = params.optional_number("skip")?.unwrap_or(0);
+    let mut listing = Listing {
+        internal: params.flag("internal")?,
+        unhealthy: params.flag("unhealthy")?.then_some(silent),
+        sort: params.choice("sort", &SORTS)?,
+        descending: params.flag("descending")?,
+        rows: skip..skip.saturating_add(params.limit()?),
+    };
+    if listing.sort == Sort::Bytes {
+        if state.is_large() {
+            let why = "The cluster has too many partitions to sort its topics by size.";
+            return Err(Kind::TooLarge.because(why));
         }
+        listing = Listing { descending: false, rows: 0..usize::MAX, ..listing };
     }
-    let (total, topics) = params.page(topics)?;
-    let [starts, ends, sizes] = figures(&client, &topics).await?;
+    let question = format!("{listing:?} {:?}", params.optional_text("q")?);
+    let found = census::recent(&call, question, Box::pin(select(&call, &listing))).await?;
+    let total = &found["total"];
+    let names = found["names"].as_array().into_iter().flatten().filter_map(Value::as_str);
+    let mut topics = client.refresh(Some(&Vec::from_iter(names)), false).await?.topics;
+    topics.retain(|topic| ClientError::check(topic.error_code, None).is_ok());
+    if listing.sort == Sort::Bytes {
+        let sizes = sizes(client, &topics).await?;
+        topics.sort_by_cached_key(|topic| sum(keys(topic).map(|key| sizes.get(&key).copied())));
+        topics = params.page(topics)?.1;
+    }
+    let [starts, ends, sizes] = figures(client, &topics).await?;
     let items = topics.iter().map(|topic| {
         let mut item = summary(topic);
         item["records"] =
@@ -64,6 +85,56 @@ pub async fn list(Call { state, client, principal, params }: Call) -> Result<Val
         item
     });
     Ok(json!({"total": total, "items": Value::from_iter(items)}))
+}
+
+/// The `total` of the topics in a list, and the `names` in its wanted rows.
+async fn select(call: &Call, listing: &Listing) -> Result<Value> {
+    let Listing { internal, unhealthy, sort, descending, rows } = listing;
+    let is_named = call.params.filter()?;
+    let is_whole = unhealthy.is_none() && is_named("");
+    // With the total at hand, a list by name ends at its last wanted row.
+    let mut known_total = None;
+    if call.state.is_large() && is_whole && *sort == Sort::Name && !descending {
+        let counts = census::counts(call).await?;
+        let hidden = if *internal { 0 } else { census::number(&counts["internal"]) };
+        known_total = Some(census::number(&counts["topics"]) - hidden);
+    }
+    let mut total = 0;
+    let mut first_rows: Vec<(usize, String)> = Vec::new();
+    let mut pages = call.client.topic_pages("");
+    while let Some(page) = pages.next_page().await? {
+        for topic in page.iter().filter(|topic| *internal || !topic.is_internal) {
+            let has_problem = |silent| {
+                let mut all = topic.partitions.iter();
+                all.any(|one| {
+                    is_unhealthy(one.leader_id, &one.replica_nodes, &one.isr_nodes, silent)
+                })
+            };
+            if is_named(name_of(topic)) && unhealthy.as_ref().is_none_or(has_problem) {
+                let rank = if *sort == Sort::Partitions { topic.partitions.len() } else { 0 };
+                first_rows.push((rank, name_of(topic).to_owned()));
+                total += 1;
+            }
+        }
+        if first_rows.len() / 2 > rows.end {
+            keep_first(&mut first_rows, listing);
+        }
+        if known_total.is_some() && total >= rows.end {
+            break;
+        }
+    }
+    keep_first(&mut first_rows, listing);
+    let names = Vec::from_iter(first_rows.into_iter().skip(rows.start).map(|(_, name)| name));
+    Ok(json!({"total": known_total.unwrap_or(total), "names": names}))
+}
+
+/// Sorts rows, and drops those behind the wanted ones.
+fn keep_first(rows: &mut Vec<(usize, String)>, listing: &Listing) {
+    rows.sort();
+    if listing.descending {
+        rows.reverse();
+    }
+    rows.truncate(listing.rows.end);
 }
 
 /// One topic with a page of its partitions.
@@ -80,7 +151,9 @@ pub async fn describe(Call { state, client, principal, params }: Call) -> Result
     let mut answer = summary(&topic);
     if params.flag("unhealthy")? {
         let silent = state.verdicts.silent_brokers(&principal, state.host.clock.now());
-        topic.partitions.retain(|partition| is_unhealthy(partition, &silent));
+        topic
+            .partitions
+            .retain(|one| is_unhealthy(one.leader_id, &one.replica_nodes, &one.isr_nodes, &silent));
     }
     topic.partitions.sort_by_key(|partition| partition.partition_index);
     let (total, partitions) = params.page(topic.partitions)?;
@@ -106,7 +179,7 @@ pub async fn describe(Call { state, client, principal, params }: Call) -> Result
 }
 
 /// Creates a topic.
-pub async fn create(Call { client, params, .. }: Call) -> Result<Value> {
+pub async fn create(Call { state, client, params, .. }: Call) -> Result<Value> {
     let configs = params.pairs("configs")?.into_iter();
     let topic = NewTopic {
         name: params.text("topic")?.to_owned(),
@@ -116,21 +189,24 @@ pub async fn create(Call { client, params, .. }: Call) -> Result<Value> {
         configs: configs.filter_map(|(key, value)| Some((key.into(), value?.into()))).collect(),
     };
     client.create_topic(&topic).await?;
+    state.passes.clear();
     once_shown(|| async { Ok(partition_count(&client, &topic.name).await? > 0) }).await
 }
 
 /// Deletes a topic.
-pub async fn delete(Call { client, params, .. }: Call) -> Result<Value> {
+pub async fn delete(Call { state, client, params, .. }: Call) -> Result<Value> {
     let topic = params.text("topic")?;
     client.delete_topic(topic).await?;
+    state.passes.clear();
     once_shown(|| async { Ok(partition_count(&client, topic).await? == 0) }).await
 }
 
 /// Raises the number of a topic's partitions to `partitions`.
-pub async fn add_partitions(Call { client, params, .. }: Call) -> Result<Value> {
+pub async fn add_partitions(Call { state, client, params, .. }: Call) -> Result<Value> {
     let topic = params.text("topic")?;
     let count = params.number("partitions")?;
     client.create_partitions(topic, count, &[]).await?;
+    state.passes.clear();
     once_shown(|| async { Ok(partition_count(&client, topic).await? >= count as usize) }).await
 }
 
@@ -210,8 +286,8 @@ fn is_under_replicated(partition: &Partition) -> bool {
 }
 
 /// Without a controller the metadata stays as it was, so the `silent` brokers count too.
-fn is_unhealthy(partition: &Partition, silent: &BTreeSet<i32>) -> bool {
-    is_offline(partition)
-        || is_under_replicated(partition)
-        || partition.replica_nodes.iter().any(|id| silent.contains(id))
+fn is_unhealthy(leader: i32, replicas: &[i32], isr: &[i32], silent: &BTreeSet<i32>) -> bool {
+    leader == BrokerId::NONE.get()
+        || isr.len() < replicas.len()
+        || replicas.iter().any(|id| silent.contains(id))
 }

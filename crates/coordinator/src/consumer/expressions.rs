@@ -3,7 +3,8 @@
 //!
 //! Kafka resolves on another thread and bumps the epoch in a later decision. Here an expression is
 //! resolved in the heartbeat that brings it: matching is linear and its automaton bounded, so that
-//! a pass over ten thousand topics takes a millisecond or so.
+//! a pass over ten thousand topics takes a millisecond or so. The first pass visits the topics that
+//! begin as the expression does, and later passes only the new ones.
 //!
 //! As in Kafka, an expression matches only topics that the member whose heartbeat resolves it may
 //! describe. A topic without a verdict keeps its state, and the next heartbeat resolves again.
@@ -32,7 +33,11 @@ pub(super) fn validate(text: &str) -> Result<(), ApiError> {
 /// Resolves new expressions and, when a refresh is due, all of them; returns whether the group's
 /// topics have changed.
 pub(super) fn resolve(draft: &mut GroupDraft<'_>, visible: &VisibleTopics) -> bool {
-    if draft.state.indexes.expressions.is_empty() {
+    let in_use = &draft.state.indexes.expressions;
+    if let Some(soft) = draft.soft.groups.get_mut(draft.id) {
+        soft.matches.retain(|text, _| in_use.contains_key(text));
+    }
+    if in_use.is_empty() {
         return false;
     }
     let all = is_refresh_due(draft);
@@ -46,7 +51,8 @@ pub(super) fn resolve(draft: &mut GroupDraft<'_>, visible: &VisibleTopics) -> bo
     let now = draft.context.wall;
     let mut changed = false;
     let mut undecided = false;
-    for (expression, mut topics) in wanted.iter().zip(matching(draft, &wanted)) {
+    for expression in &wanted {
+        let mut topics = matching(draft, expression);
         let known = draft.state.expressions.get(expression);
         topics.retain(|name| {
             let verdict = visible.contains(name);
@@ -79,17 +85,42 @@ fn is_refresh_due(draft: &mut GroupDraft<'_>) -> bool {
     age < 0 || (age > MIN_REFRESH_MS && version != draft.context.topics.version()) || age > refresh
 }
 
-/// The topics that match each expression. An expression of a log that another version wrote may be
+/// The topics that match an expression. An expression of a log that another version wrote may be
 /// invalid here; it matches none.
-fn matching(draft: &GroupDraft<'_>, expressions: &[Arc<str>]) -> Vec<BTreeSet<Arc<str>>> {
-    let compiled: Vec<_> = expressions.iter().map(|text| TopicExpression::parse(text)).collect();
-    let mut matching = vec![BTreeSet::new(); expressions.len()];
-    draft.context.topics.each(&mut |name, _| {
-        for (expression, topics) in compiled.iter().zip(&mut matching) {
-            if expression.as_ref().is_ok_and(|expression| expression.matches(name.as_str())) {
-                topics.insert(draft.state.indexes.intern_name(name.as_str()));
-            }
+fn matching(draft: &mut GroupDraft<'_>, text: &Arc<str>) -> BTreeSet<Arc<str>> {
+    let topics = draft.context.topics;
+    let (since, names) = draft.soft.group(draft.id).matches.remove(text).unzip();
+    let mut names = names.unwrap_or_default();
+    if since != Some(topics.version()) {
+        if let Ok(expression) = TopicExpression::parse(text) {
+            topics.candidates(literal_prefix(text), since, &mut |name| {
+                if expression.matches(name.as_str()) {
+                    names.insert(draft.state.indexes.intern_name(name.as_str()));
+                }
+            });
         }
-    });
-    matching
+        names.retain(|name| topics.by_name(name).is_some());
+    }
+    draft.soft.group(draft.id).matches.insert(text.clone(), (topics.version(), names.clone()));
+    names
+}
+
+/// A text with which every match of a valid expression begins.
+fn literal_prefix(text: &str) -> &str {
+    let plain =
+        text.bytes().take_while(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(byte));
+    // What follows may make the last plain character optional.
+    let length = if text.contains('|') { 0 } else { plain.count().saturating_sub(1) };
+    &text[..length]
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_prefix_excludes_no_match() {
+        let cases = [("logs-1.*", "logs-"), ("ab?", "a"), ("ab|c", ""), ("(?i)ab", ""), ("", "")];
+        for (expression, prefix) in cases {
+            assert_eq!(super::literal_prefix(expression), prefix);
+        }
+    }
 }

@@ -2,7 +2,8 @@
 //! lost when the leader changes. Handlers get replicated state read-only, so only records change
 //! it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use millrace_model::Timestamp;
 
@@ -75,6 +76,9 @@ pub(crate) struct GroupSoftState {
     pub epoch_topics_version: Option<(u64, i32)>,
     /// Consumer groups: the version against which expressions were last resolved, and when.
     pub last_resolved: Option<(u64, Timestamp)>,
+    /// Consumer groups: for each expression, a version of the cluster's topics and the topics that
+    /// matched then, including those that the members may not describe.
+    pub matches: BTreeMap<Arc<str>, (u64, BTreeSet<Arc<str>>)>,
 }
 
 /// The timeouts of a group.

@@ -32,6 +32,12 @@ pub trait Topics {
 
     /// Calls `visit` for every topic, in the order of names.
     fn each(&self, visit: &mut dyn FnMut(&TopicName, Topic));
+
+    /// Calls `visit` for each topic whose name begins with `prefix` and that was created after
+    /// `version`, or at any time for `None`. It may also visit other topics, and deleted ones.
+    fn candidates(&self, _prefix: &str, _version: Option<u64>, visit: &mut dyn FnMut(&TopicName)) {
+        self.each(&mut |name, _| visit(name));
+    }
 }
 
 /// What a decision may look at beside the groups' own state.

@@ -6,6 +6,8 @@
 //! settings. Only a broker itself has its settings and describes them. The broker without a name
 //! stands for the settings of all brokers. Each node describes its own log levels (KIP-412).
 
+use std::collections::BTreeMap;
+
 use millrace_config::describe::{self, Described};
 use millrace_config::{Settings, topic};
 use millrace_metadata::{Image, Refusal, Resource, ResourceKind};
@@ -20,6 +22,7 @@ use millrace_protocol::messages::describe_configs_response::{
 
 use super::Context;
 use crate::api::common::alterations::{authorize, refuse};
+use crate::api::common::internal::is_internal;
 use crate::api::common::loggers::{self, BROKER_LOGGER};
 
 /// The versions that are served.
@@ -36,16 +39,26 @@ pub async fn handle(context: &Context, request: DescribeConfigsRequest) -> Descr
     let id = context.node.id;
     // The image may be newer than the settings that this node has applied.
     let settings = context.node.config().settings.at_image(&image, Some(id));
+    // Most topics have the same settings as their neighbour in the request.
+    let mut previous: Option<(Likeness<'_>, Vec<DescribeConfigsResourceResult>)> = None;
     let results = request.resources.iter().zip(granted).map(|(resource, granted)| {
-        let all = granted.and_then(|()| {
-            if resource.resource_type == BROKER_LOGGER {
-                return loggers::describe(id, &resource.resource_name);
+        let described = granted.and_then(|()| {
+            let likeness = likeness(&image, resource);
+            if let Some((known, entries)) = &previous
+                && likeness.as_ref() == Some(known)
+            {
+                return Ok(entries.clone());
             }
-            let all = describe_resource(&image, &settings, id.get(), resource)?;
-            Ok(all.into_iter().map(|entry| respond(entry, &request)).collect())
+            let mut entries = if resource.resource_type == BROKER_LOGGER {
+                loggers::describe(id, &resource.resource_name)?
+            } else {
+                let all = describe_resource(&image, &settings, id.get(), resource)?;
+                all.into_iter().map(|entry| respond(entry, &request)).collect()
+            };
+            entries.retain(|entry| is_wanted(resource, entry));
+            previous = likeness.map(|likeness| (likeness, entries.clone()));
+            Ok(entries)
         });
-        let described =
-            all.map(|all| all.into_iter().filter(|entry| is_wanted(resource, entry)).collect());
         let mut result = DescribeConfigsResult {
             resource_type: resource.resource_type,
             resource_name: resource.resource_name.clone(),
@@ -61,6 +74,22 @@ pub async fn handle(context: &Context, request: DescribeConfigsRequest) -> Descr
         result
     });
     DescribeConfigsResponse { results: results.collect(), ..Default::default() }
+}
+
+/// All that the answer for a topic depends on within one request: its own settings, and the keys
+/// that are asked for.
+type Likeness<'a> = (Option<&'a BTreeMap<String, String>>, Option<&'a [String]>);
+
+/// `None` unless the resource is a topic that exists and is not internal.
+fn likeness<'a>(image: &'a Image, resource: &'a DescribeConfigsResource) -> Option<Likeness<'a>> {
+    let name = &resource.resource_name;
+    let kind = ResourceKind::Topic;
+    if resource.resource_type != kind.code() || is_internal(name) {
+        return None;
+    }
+    image.topic_named(name)?;
+    let own = image.configs_of(&Resource { kind, name: name.clone() });
+    Some((own.map(|own| &**own), resource.configuration_keys.as_deref()))
 }
 
 fn is_wanted(resource: &DescribeConfigsResource, entry: &DescribeConfigsResourceResult) -> bool {

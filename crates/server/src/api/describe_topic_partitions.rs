@@ -22,6 +22,9 @@ use crate::api::common::internal::is_internal;
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 0);
 
+/// The fewest topics whose rights are checked in one step of a page of all topics.
+const MIN_CHECKED_TOPICS: usize = 100;
+
 /// Describes the partitions of topics, from the cursor on.
 pub async fn handle(
     context: &Context,
@@ -39,27 +42,24 @@ pub async fn handle(
     let left = asked.min(context.node.config().limits.request_partitions).max(1);
     let image = context.node.image();
     let mut page = Page { image: &image, listener: context.listener(), left, topics: Vec::new() };
-    let operation = Operation::Describe;
     let kind = ResourceKind::Topic;
     let begin = cursor.unwrap_or_default();
-    let (wanted, grants): (Vec<&str>, _) = if names.is_empty() {
-        let all = image.topics().map(|topic| topic.name.as_str());
-        let wanted: Vec<&str> = all.skip_while(|name| *name < begin.0).collect();
-        let grants = context.filter(operation, kind, wanted.iter().copied());
-        (wanted, grants)
+    let mut denied = Vec::new();
+    let next_cursor = if names.is_empty() {
+        page.fill_from_all(context, begin).await
     } else {
         let wanted = names.range(begin.0..).copied();
-        (wanted.clone().collect(), context.authorize_each(operation, kind, wanted))
+        let grants = context.authorize_each(Operation::Describe, kind, wanted.clone()).await;
+        denied.extend(wanted.clone().filter(|name| !grants.allows(name)));
+        page.fill(wanted.filter(|name| grants.allows(name)), begin)
     };
-    let grants = grants.await;
-    let next_cursor = page.fill(wanted.into_iter().filter(|name| grants.allows(name)), begin);
     let mut topics = page.topics;
     let fields = topics
         .iter_mut()
         .filter_map(|topic| Some((topic.name.as_deref()?, &mut topic.topic_authorized_operations)));
     authorized::report(context, kind, fields.collect()).await;
-    let denied = names.range(begin.0..).filter(|name| !grants.allows(name));
-    topics.extend(denied.map(|name| refused(name, ErrorCode::TopicAuthorizationFailed)));
+    topics
+        .extend(denied.into_iter().map(|name| refused(name, ErrorCode::TopicAuthorizationFailed)));
     DescribeTopicPartitionsResponse { topics, next_cursor, ..Default::default() }
 }
 
@@ -79,6 +79,27 @@ struct Page<'a> {
 }
 
 impl Page<'_> {
+    /// Fills the page with the topics from `begin` on that the client may describe. It looks only at
+    /// the topics up to the page's end, and lets other tasks run while it passes over hidden ones.
+    async fn fill_from_all(&mut self, context: &Context, begin: (&str, i32)) -> Option<Cursor> {
+        let image = self.image;
+        let mut from = begin.0;
+        loop {
+            let step = self.left.saturating_add(1).max(MIN_CHECKED_TOPICS);
+            let names = image.topics_from(from).map(|topic| topic.name.as_str());
+            let mut names = Vec::from_iter(names.take(step.saturating_add(1)));
+            let next = if names.len() > step { names.pop() } else { None };
+            let checked = names.iter().copied();
+            let grants = context.filter(Operation::Describe, ResourceKind::Topic, checked).await;
+            let shown = names.into_iter().filter(|name| grants.allows(name));
+            if let Some(cursor) = self.fill(shown, begin) {
+                return Some(cursor);
+            }
+            from = next?;
+            tokio::task::yield_now().await;
+        }
+    }
+
     /// Adds the topics of the sorted `names`, starting at the topic and partition `begin`. If the
     /// page fills up, returns where the next page begins.
     fn fill<'n>(

@@ -21,6 +21,7 @@
 //! not describe gets TOPIC_AUTHORIZATION_FAILED, whether it exists or not.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use millrace_metadata::{Image, Partition, Topic};
 use millrace_model::{BrokerId, ErrorCode, Operation, ResourceKind, TopicId, TopicName};
@@ -29,40 +30,51 @@ use millrace_protocol::messages::metadata_response::{
     MetadataResponse, MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
 
-use super::Context;
+use super::{Context, LongBody, RequestError};
 use crate::access::authorize::Grants;
 use crate::api::common::authorized;
 use crate::api::common::internal::is_internal;
 use crate::node::endpoint;
 
+mod all_topics;
 pub(super) mod auto_creation;
+
+pub(crate) use all_topics::MAX_ENCODING_THREADS;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 13);
 
 /// Describes brokers and topics, and creates missing topics.
-pub async fn handle(context: &Context, request: MetadataRequest) -> MetadataResponse {
-    if let Err(error) = check(&request, context.api_version) {
-        return refused(&request, error);
-    }
+pub async fn handle(context: &Context, request: MetadataRequest) -> Result<LongBody, RequestError> {
     let wanted = Selection::of(&request, context.api_version);
-    let mut image = context.node.image();
+    let image = context.node.image();
+    let response = match check(&request, context.api_version) {
+        Err(error) => refused(&request, error),
+        Ok(()) if matches!(wanted, Selection::All) && all_topics::is_long(&image) => {
+            return Box::pin(all_topics::answer(context, &request, image)).await;
+        }
+        Ok(()) => describe(context, &request, &wanted, image).await,
+    };
+    Ok(LongBody { head: context.encode(&response)?, rest: None })
+}
+
+async fn describe(
+    context: &Context,
+    request: &MetadataRequest,
+    wanted: &Selection<'_>,
+    mut image: Arc<Image>,
+) -> MetadataResponse {
     let grants = wanted.authorize(context, &image).await;
     let mut not_creatable = BTreeSet::new();
-    if let Selection::Named(names) = &wanted
+    if let Selection::Named(names) = wanted
         && request.allow_auto_topic_creation
     {
         not_creatable = auto_creation::create_missing(context, names, &grants).await;
         image = context.node.image();
     }
-    let view = View {
-        image: &image,
-        grants,
-        not_creatable,
-        listener: context.listener(),
-        api_version: context.api_version,
-    };
-    let mut topics = view.topics(&wanted);
+    let view =
+        View { image: &image, listener: context.listener(), api_version: context.api_version };
+    let mut topics = view.topics(wanted, &grants, &not_creatable);
     if request.include_topic_authorized_operations {
         let denied = ErrorCode::TopicAuthorizationFailed.code();
         let fields =
@@ -71,11 +83,20 @@ pub async fn handle(context: &Context, request: MetadataRequest) -> MetadataResp
             });
         authorized::report(context, ResourceKind::Topic, fields.collect()).await;
     }
+    MetadataResponse { topics, ..without_topics(context, request, &image).await }
+}
+
+/// What a response says of the cluster and its brokers.
+async fn without_topics(
+    context: &Context,
+    request: &MetadataRequest,
+    image: &Image,
+) -> MetadataResponse {
+    let view = View { image, listener: context.listener(), api_version: context.api_version };
     let mut response = MetadataResponse {
         brokers: view.brokers(),
         cluster_id: Some(context.node.cluster_id.to_string()),
-        controller_id: named_controller(context, &image),
-        topics,
+        controller_id: named_controller(context, image),
         ..Default::default()
     };
     if request.include_cluster_authorized_operations {
@@ -165,10 +186,6 @@ pub(super) fn named_controller(context: &Context, image: &Image) -> i32 {
 /// The cluster as one client sees it.
 struct View<'a> {
     image: &'a Image,
-    /// The topics that the client may describe.
-    grants: Grants,
-    /// Missing topics that the client may not create.
-    not_creatable: BTreeSet<&'a str>,
     listener: &'a str,
     api_version: i16,
 }
@@ -191,19 +208,29 @@ impl View<'_> {
         listed.collect()
     }
 
-    fn topics(&self, wanted: &Selection<'_>) -> Vec<MetadataResponseTopic> {
+    /// `grants` has the topics that the client may describe, and `not_creatable` the missing topics
+    /// that it may not create.
+    fn topics(
+        &self,
+        wanted: &Selection<'_>,
+        grants: &Grants,
+        not_creatable: &BTreeSet<&str>,
+    ) -> Vec<MetadataResponseTopic> {
         match wanted {
             Selection::All => {
-                let shown = self.image.topics().filter(|t| self.grants.allows(t.name.as_str()));
+                let shown = self.image.topics().filter(|topic| grants.allows(topic.name.as_str()));
                 shown.map(|topic| self.topic(topic)).collect()
             }
-            Selection::Named(names) => names.iter().map(|name| self.named(name)).collect(),
-            Selection::Ids(ids) => ids.iter().map(|id| self.identified(*id)).collect(),
+            Selection::Named(names) => {
+                let is_allowed = |name| grants.allows(name) && !not_creatable.contains(name);
+                names.iter().map(|name| self.named(name, is_allowed(*name))).collect()
+            }
+            Selection::Ids(ids) => ids.iter().map(|id| self.identified(*id, grants)).collect(),
         }
     }
 
-    fn named(&self, name: &str) -> MetadataResponseTopic {
-        if !self.grants.allows(name) || self.not_creatable.contains(name) {
+    fn named(&self, name: &str, is_allowed: bool) -> MetadataResponseTopic {
+        if !is_allowed {
             let error_code = ErrorCode::TopicAuthorizationFailed.code();
             let name = Some(name.into());
             return MetadataResponseTopic { error_code, name, ..Default::default() };
@@ -219,9 +246,9 @@ impl View<'_> {
         }
     }
 
-    fn identified(&self, id: TopicId) -> MetadataResponseTopic {
+    fn identified(&self, id: TopicId, grants: &Grants) -> MetadataResponseTopic {
         let error_code = match self.image.topic(id) {
-            Some(topic) if self.grants.allows(topic.name.as_str()) => return self.topic(topic),
+            Some(topic) if grants.allows(topic.name.as_str()) => return self.topic(topic),
             Some(_) => ErrorCode::TopicAuthorizationFailed.code(),
             None => ErrorCode::UnknownTopicId.code(),
         };

@@ -206,6 +206,7 @@ async fn join_quorum(resources: &NodeResources) -> Result<Arc<Node>, StartError>
         client_metrics: ClientMetrics::new(host.clone(), shows_clients, max_push_bytes),
         request_memory: MemoryBudget::new(request_bytes.unwrap_or(MAX_REQUEST_BYTES_IN_FLIGHT)),
         records_memory: MemoryBudget::new(MAX_RECORDS_BYTES_IN_FLIGHT),
+        long_answers: tokio::sync::Semaphore::new(crate::api::metadata::MAX_ENCODING_THREADS),
         tls: resources.security.tls.clone(),
         config,
         lifecycle: Lifecycle::default(),

@@ -8,6 +8,7 @@
 pub mod frames;
 pub mod memory;
 mod output;
+pub mod pieces;
 pub mod records;
 mod request_name;
 

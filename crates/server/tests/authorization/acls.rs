@@ -178,3 +178,48 @@ async fn an_authorizer_fails_closed_at_its_start() {
     authorizer.acls_loaded();
     assert!(admits("alice").await);
 }
+
+#[tokio::test]
+async fn long_lists_of_all_topics_pass_over_the_hidden_ones() {
+    use millrace_protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
+    use millrace_protocol::messages::create_topics_response::CreateTopicsResponse;
+    use millrace_protocol::messages::describe_topic_partitions_request as paged;
+    use millrace_protocol::messages::describe_topic_partitions_response::DescribeTopicPartitionsResponse;
+    use millrace_protocol::messages::metadata_request::MetadataRequest;
+    use millrace_protocol::messages::metadata_response::MetadataResponse;
+
+    let mut bench = Bench::start("").await;
+    let topic = |number| CreatableTopic {
+        name: format!("t{number:03}"),
+        num_partitions: 7,
+        replication_factor: 1,
+        ..Default::default()
+    };
+    let topics = (0..300).map(topic).collect();
+    let creation = CreateTopicsRequest { topics, timeout_ms: 60_000, ..Default::default() };
+    let _: CreateTopicsResponse = bench.admin.ask(7, &creation).await;
+    let visible = ["t001", "t150", "t299"];
+    bench.add(&visible.map(|name| format!("Allow alice Describe Topic {name}"))).await;
+    let alice = &mut bench.login("alice").await;
+
+    let all = MetadataRequest {
+        topics: None,
+        include_topic_authorized_operations: true,
+        ..Default::default()
+    };
+    let listed: MetadataResponse = alice.ask(12, &all).await;
+    let listed = listed.topics.iter();
+    let listed = listed.map(|topic| (topic.name.as_deref(), topic.topic_authorized_operations));
+    assert_eq!(Vec::from_iter(listed), visible.map(|name| (Some(name), Operation::Describe.bit())));
+
+    let mut request =
+        paged::DescribeTopicPartitionsRequest { response_partition_limit: 7, ..Default::default() };
+    for (place, name) in visible.into_iter().enumerate() {
+        let page: DescribeTopicPartitionsResponse = alice.ask(0, &request).await;
+        let shown = page.topics.iter().map(|topic| (topic.name.as_deref(), topic.partitions.len()));
+        assert_eq!(Vec::from_iter(shown), [(Some(name), 7)]);
+        let next = page.next_cursor.map(|next| next.topic_name);
+        assert_eq!(next.as_deref(), visible.get(place + 1).copied());
+        request.cursor = next.map(|name| paged::Cursor::new(name, 0));
+    }
+}

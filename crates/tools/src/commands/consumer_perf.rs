@@ -171,9 +171,9 @@ async fn subscribe(reader: &mut Reader, args: &ConsumerPerfArgs) -> Result<(), F
         return reader.subscribe(topic).await.map_err(caught);
     }
     let filter = TopicFilter::new(args.include.as_deref().unwrap_or_default())?;
-    let topics = reader.cluster.list_topics().await?.into_iter();
-    let wanted = topics.filter(|(name, is_internal)| !is_internal && filter.matches(name));
-    reader.member.subscribe(wanted.map(|(name, _)| name).collect());
+    let is_wanted = |name: &str, is_internal: bool| !is_internal && filter.matches(name);
+    let topics = reader.cluster.find_topics(filter.prefix(), &is_wanted).await?;
+    reader.member.subscribe(topics.iter().map(|topic| topic.name.clone()).collect());
     Ok(())
 }
 

@@ -227,7 +227,7 @@ async fn create_if_missing(
     topic: &str,
     output: Output,
 ) -> Result<(), Failure> {
-    if cluster.list_topics().await?.iter().any(|(name, _)| name == topic) {
+    if cluster.has_topic(topic).await? {
         return Ok(());
     }
     output.note(format_args!(

@@ -1,11 +1,16 @@
 //! `millrace get-offsets`: the offsets of partitions at a time, as `topic:partition:offset`, with the
 //! options of `kafka-get-offsets.sh`.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use clap::Args;
+use millrace_client::admin::MAX_PARTITIONS_PER_REQUEST;
+use millrace_client::admin::pages::partitions_of;
 use millrace_client::{ClientError, ClusterClient, TopicPartition};
 use millrace_model::special_timestamps::{
     EARLIEST, EARLIEST_LOCAL, EARLIEST_PENDING_UPLOAD, LATEST, LATEST_TIERED, MAX_TIMESTAMP,
 };
+use millrace_model::{Offset, Timestamp};
 use regex::Regex;
 use serde_json::json;
 
@@ -64,13 +69,25 @@ async fn print_offsets(args: &GetOffsetsArgs) -> Result<(), Failure> {
     let partitions = partitions(&cluster, &wanted, args.exclude_internal_topics).await?;
     let progress = Progress::new("partitions", Some(partitions.len() as u64));
     let mut documents = Vec::new();
-    for (topic, index) in partitions {
-        match cluster.list_offset(&topic, index, time).await.map(|offset| offset.get()) {
+    let mut known = BTreeMap::new();
+    for (place, partition @ (topic, index)) in partitions.iter().enumerate() {
+        if place % MAX_PARTITIONS_PER_REQUEST == 0 {
+            let next = &partitions[place..partitions.len().min(place + MAX_PARTITIONS_PER_REQUEST)];
+            known = at_once(&cluster, next, time).await?;
+        }
+        let found = match known.get(partition) {
+            Some((offset, _)) => Ok(*offset),
+            None => cluster.list_offset(topic, *index, time).await,
+        };
+        match found.map(|offset| offset.get()) {
             // No record is that new.
             Ok(..0) => {}
             Ok(offset) => {
                 progress.suspend(|| args.output.line(format!("{topic}:{index}:{offset}")));
-                documents.push(json!({"topic": topic, "partition": index, "offset": offset}));
+                if args.output.is_json() {
+                    let document = json!({"topic": topic, "partition": index, "offset": offset});
+                    documents.push(document.to_string());
+                }
             }
             Err(error @ ClientError::Broker { .. }) => progress.suspend(|| {
                 let error = java::exception(&error);
@@ -84,8 +101,25 @@ async fn print_offsets(args: &GetOffsetsArgs) -> Result<(), Failure> {
         progress.advance(1);
     }
     drop(progress);
-    args.output.json(&documents.into());
+    if args.output.is_json() {
+        println!("[{}]", documents.join(","));
+    }
     Ok(())
+}
+
+/// The offsets that one request to each leader gives. The other partitions are asked for one by
+/// one, which tells their errors.
+async fn at_once(
+    cluster: &ClusterClient,
+    partitions: &[TopicPartition],
+    time: i64,
+) -> Result<BTreeMap<TopicPartition, (Offset, Timestamp)>, ClientError> {
+    let topics = BTreeSet::from_iter(partitions.iter().map(|(topic, _)| topic.as_str()));
+    cluster.forget_topics();
+    cluster.refresh(Some(&Vec::from_iter(topics)), false).await?;
+    // Only the single request checks that a broker knows the newer special times.
+    let asked = if time >= EARLIEST { partitions } else { &[] };
+    Ok(cluster.list_offsets(asked, time, false).await)
 }
 
 /// The wanted partitions; fails if there is none. The stock tool sorts them as text, so 10 comes
@@ -96,13 +130,12 @@ async fn partitions(
     excludes_internal: bool,
 ) -> Result<Vec<TopicPartition>, Failure> {
     let mut found = Vec::new();
-    for (topic, is_internal) in cluster.list_topics().await? {
-        if !(excludes_internal && is_internal) {
-            let partitions = &cluster.topic(&topic).await?.partitions;
-            found.extend(partitions.iter().map(|partition| (topic.clone(), partition.index)));
-        }
+    let mut pages = cluster.topic_pages(wanted.prefix());
+    while let Some(page) = pages.next_page().await? {
+        let topics = page.iter().filter(|topic| !(excludes_internal && topic.is_internal));
+        let partitions = topics.flat_map(partitions_of);
+        found.extend(partitions.filter(|(topic, index)| wanted.includes(topic, *index)));
     }
-    found.retain(|(topic, index)| wanted.includes(topic, *index));
     if found.is_empty() {
         return Err(Failure::new(
             "Could not match any topic-partitions with the specified filters",
@@ -164,6 +197,13 @@ impl Wanted {
             Ok(Rule { topic: topic()?, from, below: from.saturating_add(1) })
         };
         list.split(',').filter(|n| !n.is_empty()).map(rule).collect::<Result<_, _>>().map(Wanted)
+    }
+
+    /// A text with which the names of all wanted topics begin.
+    fn prefix(&self) -> &str {
+        let prefixes =
+            self.0.iter().map(|rule| rule.topic.as_ref().map_or("", TopicFilter::prefix));
+        prefixes.reduce(|one, other| if one == other { one } else { "" }).unwrap_or_default()
     }
 
     fn includes(&self, topic: &str, partition: i32) -> bool {

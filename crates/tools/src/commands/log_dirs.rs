@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use clap::Args;
 use millrace_client::admin::log_dirs::LogDir;
+use millrace_client::{ClusterClient, TopicPartition};
 use serde::Serialize;
 
 use crate::admin::{join, parse_brokers, partition_name, refuse_if, thrown};
@@ -82,8 +83,13 @@ pub async fn run(args: LogDirsArgs) -> Result<(), Failure> {
     args.output.line("Querying brokers for log directories information");
     let progress = Progress::new("brokers", Some(ids.len() as u64));
     let mut brokers = Vec::new();
+    let partitions = partitions_of_all(&cluster, &topics).await;
     for id in &ids {
-        let dirs = cluster.describe_log_dirs(*id).await.map_err(thrown)?;
+        let dirs = match &partitions {
+            Some(partitions) => cluster.describe_logs(*id, &Vec::from_iter(partitions)).await,
+            None => cluster.describe_log_dirs(*id).await,
+        };
+        let dirs = dirs.map_err(thrown)?;
         let log_dirs = dirs.into_iter().map(|dir| directory(dir, &topics)).collect();
         brokers.push(Broker { broker: id.get(), log_dirs });
         progress.advance(1);
@@ -93,6 +99,20 @@ pub async fn run(args: LogDirsArgs) -> Result<(), Failure> {
     let report = serde_json::to_string(&Report { brokers, version: 1 });
     println!("{}", report.expect("a report has only strings and numbers"));
     Ok(())
+}
+
+/// The partitions of `topics`. `None` if there are no topics, or the client cannot see one of them:
+/// the right to describe the cluster is enough to see its logs.
+async fn partitions_of_all(
+    cluster: &ClusterClient,
+    topics: &BTreeSet<&str>,
+) -> Option<Vec<TopicPartition>> {
+    let mut partitions = Vec::new();
+    for topic in topics {
+        let found = cluster.find_topics(topic, &|name, _| name == *topic).await.ok()?.pop()?;
+        partitions.extend(found.partitions.iter().map(|one| (found.name.clone(), one.index)));
+    }
+    (!topics.is_empty()).then_some(partitions)
 }
 
 fn directory(dir: LogDir, topics: &BTreeSet<&str>) -> Directory {

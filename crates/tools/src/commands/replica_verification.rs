@@ -129,8 +129,9 @@ async fn find_partitions(
     };
     let mut consumer = Consumer::new(cluster, ConsumerOptions::default());
     let mut partitions = BTreeMap::new();
-    for (topic, _) in cluster.list_topics().await?.iter().filter(|(name, _)| filter.matches(name)) {
-        for found in &cluster.topic(topic).await?.partitions {
+    for metadata in cluster.find_topics(filter.prefix(), &|name, _| filter.matches(name)).await? {
+        let topic = &metadata.name;
+        for found in &metadata.partitions {
             let next = consumer.assign(topic, found.index, start).await;
             let next =
                 next.map_err(|error| Failure::new(format!("{topic}-{}: {error}", found.index)))?;

@@ -18,7 +18,7 @@ mod remote;
 mod repair;
 mod report;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
@@ -142,17 +142,19 @@ async fn choose(
     cluster: &ClusterClient,
     args: &VerifyArgs,
 ) -> Result<Vec<TopicPartition>, Failure> {
-    let all = Vec::from_iter(cluster.list_topics().await?.into_iter().map(|(name, _)| name));
-    let mut chosen = BTreeSet::from_iter(all.iter().filter(|_| args.topic.is_empty()));
+    let mut chosen = Vec::new();
+    if args.topic.is_empty() {
+        chosen = cluster.find_topics("", &|_, _| true).await?;
+    }
     for text in &args.topic {
         let filter = TopicFilter::new(text)?;
-        let matching = Vec::from_iter(all.iter().filter(|name| filter.matches(name)));
+        let matching =
+            cluster.find_topics(filter.prefix(), &|name, _| filter.matches(name)).await?;
         refuse_if(matching.is_empty(), format!("--topic {text} matches no topic of the cluster."))?;
         chosen.extend(matching);
     }
     let mut names = Vec::new();
-    for topic in chosen {
-        let found = cluster.topic(topic).await?;
+    for (topic, found) in BTreeMap::from_iter(chosen.iter().map(|found| (&found.name, found))) {
         names.extend(found.partitions.iter().map(|partition| (topic.clone(), partition.index)));
     }
     for wanted in &args.partition {

@@ -6,6 +6,8 @@ mod describe;
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::{ArgAction, Args};
+use millrace_client::admin::MAX_TOPICS_PER_REQUEST;
+use millrace_client::admin::pages::name_of;
 use millrace_client::{ClientError, ClusterClient, NewTopic};
 use millrace_model::{BrokerId, ErrorCode, TopicId};
 use serde_json::json;
@@ -214,19 +216,21 @@ async fn act(cluster: &ClusterClient, args: &TopicsArgs) -> Result<(), Error> {
         return Ok(());
     }
     if args.action.describe {
-        return Ok(describe::describe(cluster, args, &names).await?);
+        return Ok(describe::describe(cluster, args, names).await?);
     }
     let progress = Progress::new("topics", Some(names.len() as u64));
-    for name in &names {
-        if args.action.delete {
-            cluster.delete_topic(name).await?;
-        } else if let Some(count) = args.partitions {
-            let existing = cluster.topic(name).await?.partitions.len();
-            cluster
-                .create_partitions(name, count, assignment.get(existing..).unwrap_or_default())
-                .await?;
+    if args.action.delete {
+        for some in names.chunks(MAX_TOPICS_PER_REQUEST) {
+            cluster.delete_topics(some).await?.into_iter().collect::<Result<(), _>>()?;
+            progress.advance(some.len() as u64);
         }
-        progress.advance(1);
+    } else if let Some(count) = args.partitions {
+        for name in &names {
+            let existing = cluster.fetch_topic(name, false).await?.partitions.len();
+            let added = assignment.get(existing..).unwrap_or_default();
+            cluster.create_partitions(name, count, added).await?;
+            progress.advance(1);
+        }
     }
     drop(progress);
     let done = if args.action.delete { "deleted" } else { "altered" };
@@ -313,14 +317,17 @@ async fn matching(cluster: &ClusterClient, args: &TopicsArgs) -> Result<Vec<Stri
     let id = args.topic_id.filter(|id| args.action.describe && !id.0.is_zero());
     let filter = args.topic.as_deref().map(TopicFilter::new).transpose()?;
     let mut names = Vec::new();
-    for (name, is_internal) in cluster.list_topics().await? {
-        let is_named = match id {
-            Some(id) => cluster.topic(&name).await?.id == id,
-            None => filter.as_ref().is_none_or(|filter| filter.matches(&name)),
-        };
-        if is_named && !(args.exclude_internal && is_internal) {
-            names.push(name);
-        }
+    let prefix = filter.as_ref().filter(|_| id.is_none()).map_or("", TopicFilter::prefix);
+    let mut pages = cluster.topic_pages(prefix);
+    while let Some(page) = pages.next_page().await? {
+        let wanted = page.into_iter().filter(|topic| {
+            let is_named = match id {
+                Some(id) => topic.topic_id == id.0,
+                None => filter.as_ref().is_none_or(|filter| filter.matches(name_of(topic))),
+            };
+            is_named && !(args.exclude_internal && topic.is_internal)
+        });
+        names.extend(wanted.filter_map(|topic| topic.name));
     }
     let wanted = id.map(|id| format!("TopicId '{id}'"));
     match wanted.or_else(|| args.topic.as_ref().map(|topic| format!("Topic '{topic}'"))) {

@@ -16,6 +16,7 @@ use millrace_tools::commands::txn::diagnosis::Diagnosis;
 use serde_json::{Value, json};
 
 use super::{advice, age, describe_all, open_since, tool};
+use crate::api::census;
 use crate::api::{Call, long};
 use crate::error::Result;
 use crate::limits::{MAX_CHECKED_PARTITIONS, MAX_HELD_PARTITIONS, MAX_SHOWN_HOLDS};
@@ -50,8 +51,10 @@ enum Standing {
 /// The partitions that are held back, each with the transaction that holds it, the oldest first.
 pub async fn holds(call: Call) -> Result<Value> {
     let client = &call.client;
-    let (mut partitions, readable) = visible_partitions(client, None).await?;
-    let visible = partitions.len();
+    let (topics, visible) = first_topics(&call).await?;
+    let topics = topics.iter().map(String::as_str).collect();
+    let (mut partitions, readable) = visible_partitions(client, topics).await?;
+    let visible = visible.max(partitions.len());
     partitions.truncate(MAX_CHECKED_PARTITIONS);
     let stops = stops(client, &partitions).await;
     let mut held = Vec::from_iter(stops.keys().filter(|key| stops[*key].held > 0).cloned());
@@ -98,7 +101,7 @@ pub async fn shares_of(
     partitions: &[TopicPartition],
 ) -> Result<Vec<Value>> {
     let topics = partitions.iter().map(|(topic, _)| topic.as_str()).collect();
-    let (_, readable) = visible_partitions(client, Some(topics)).await?;
+    let (_, readable) = visible_partitions(client, topics).await?;
     let stops = stops(client, partitions).await;
     let asked = stops.keys().filter(|(topic, _)| readable.contains(topic)).cloned();
     let open = client.open_transactions_in(&Vec::from_iter(asked)).await?;
@@ -162,15 +165,30 @@ impl Coordinated {
     }
 }
 
-/// The partitions of these topics or of all, and the topics whose producers the person may see.
+/// The topics whose partitions are checked, and how many partitions the person may see in all.
+async fn first_topics(call: &Call) -> Result<(Vec<String>, usize)> {
+    let mut topics = Vec::new();
+    let mut partitions = 0;
+    let mut pages = call.client.topic_pages("");
+    while let Some(page) = pages.next_page().await? {
+        if partitions >= MAX_CHECKED_PARTITIONS {
+            return Ok((topics, census::number(&census::counts(call).await?["partitions"])));
+        }
+        partitions += page.iter().map(|topic| topic.partitions.len()).sum::<usize>();
+        topics.extend(page.into_iter().filter_map(|topic| topic.name));
+    }
+    Ok((topics, partitions))
+}
+
+/// The partitions of these topics, and the topics whose producers the person may see.
 /// Asking for the others would put a denial in the audit log.
 async fn visible_partitions(
     client: &ClusterClient,
-    topics: Option<BTreeSet<&str>>,
+    topics: BTreeSet<&str>,
 ) -> Result<(Vec<TopicPartition>, BTreeSet<String>)> {
     let named = |name: &str| MetadataRequestTopic { name: Some(name.into()), ..Default::default() };
     let request = MetadataRequest {
-        topics: topics.map(|names| names.into_iter().map(named).collect()),
+        topics: Some(topics.into_iter().map(named).collect()),
         allow_auto_topic_creation: false,
         include_topic_authorized_operations: true,
         ..Default::default()

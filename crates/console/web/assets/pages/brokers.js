@@ -146,6 +146,7 @@ function fullestDisk({ id, disks }) {
 /** @param {BrokerRow} broker */
 function logBytes({ disks }) {
   if (disks instanceof ApiError || !disks.length) return UNKNOWN;
+  if (disks.some((disk) => disk.log_bytes === null)) return UNKNOWN;
   return bytes(disks.reduce((sum, disk) => sum + Number(disk.log_bytes), 0));
 }
 

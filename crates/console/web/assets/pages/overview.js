@@ -18,7 +18,8 @@ export async function overviewPage() {
   const [cluster, history] = await Promise.all([get("cluster"), tryGet("charts")]);
   const byLag = { sort: "lag", descending: true };
   const seesCluster = may(cluster, "DESCRIBE");
-  const bySize = seesCluster ? { sort: "bytes", descending: true } : {};
+  const ranksTopics = seesCluster && !cluster.large;
+  const bySize = ranksTopics ? { sort: "bytes", descending: true } : {};
   const [brokers, groups, topics] = await Promise.all([
     withDisks(cluster),
     // Without a majority a coordinator is slow to answer, and other requests would wait behind it.
@@ -57,7 +58,7 @@ export async function overviewPage() {
         link("All groups", ["groups"], byLag),
       ),
       card(
-        seesCluster ? "Largest topics" : "Your topics",
+        ranksTopics ? "Largest topics" : "Your topics",
         top("topics", topics, [TOPIC_COLUMNS.name, TOPIC_COLUMNS.messages, TOPIC_COLUMNS.size]),
         link("All topics", ["topics"], bySize),
       ),

@@ -6,17 +6,18 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use futures::future::BoxFuture;
 use millrace_host::log_limited;
 use millrace_metadata::Refusal;
 use millrace_model::ErrorCode;
-use millrace_protocol::Reader;
 use millrace_protocol::api::ApiKey;
 use millrace_protocol::header::{RequestHeader, decode_request_header, start_response};
+use millrace_protocol::{EncodeError, Reader, Segment};
 use millrace_quorum::ForwardError;
 use tokio::time::Instant;
 
 use crate::api::{
-    API_TABLE, Access, Api, Caller, Context, ErrorResponder, Handler, PipelinedRequest,
+    API_TABLE, Access, Api, Caller, Context, ErrorResponder, Handler, LongBody, PipelinedRequest,
     RequestError, RequestFrame, ResponseBodyFuture, ResponseFuture, api_versions,
     response_segments,
 };
@@ -84,6 +85,11 @@ impl ClientService {
             Handler::Serial(handle) => {
                 Box::pin(answer(api, handle, context, frame.split_off(body_at).freeze()))
             }
+            Handler::InPieces(handle) => {
+                let body = frame.split_off(body_at).freeze();
+                let answer = answer_in_pieces(handle, context, body, correlation_id);
+                return Ok(DispatchedRequest::Barrier(measured(Box::pin(answer))));
+            }
             Handler::Controller { refuse, before_forwarding, .. } => {
                 let body = frame.split_off(body_at).freeze();
                 let forwarded = forward_or_refuse(context.clone(), key, body.clone(), refuse);
@@ -132,9 +138,7 @@ async fn answer(
     mut context: Context,
     body: Bytes,
 ) -> Result<Bytes, RequestError> {
-    if context.node.authorizer.is_enabled() {
-        context.acls = Some(context.node.image().acls().clone());
-    }
+    context.pin_acls();
     if let Access::Cluster(operation, refuse) = api.access
         && let Err(error) = context.authorize_cluster(operation).await
     {
@@ -142,6 +146,30 @@ async fn answer(
         return refuse(&context, &body, Refusal::new(error, why));
     }
     handle(context, body).await
+}
+
+/// Runs a handler that checks rights itself, and frames its response.
+async fn answer_in_pieces(
+    handle: fn(Context, Bytes) -> BoxFuture<'static, Result<LongBody, RequestError>>,
+    mut context: Context,
+    body: Bytes,
+    correlation_id: i32,
+) -> Result<Reply, RequestError> {
+    context.pin_acls();
+    let key = context.api_key;
+    let version = context.api_version;
+    let meter = context.meter.clone();
+    let LongBody { head, rest } = handle(context, body).await?;
+    let mut rest = rest.map(ResponseSegment::Pieces);
+    let mut writer = start_response(key, version, correlation_id);
+    writer.share(&meter.throttle_response(key, version, head));
+    writer.hole(rest.as_ref().map_or(0, ResponseSegment::len));
+    i32::try_from(writer.len()).map_err(|_| EncodeError::TooLong(writer.len()))?;
+    let segments = writer.into_segments().into_iter().filter_map(|segment| match segment {
+        Segment::Bytes(bytes) => Some(bytes.into()),
+        Segment::Hole(_) => rest.take(),
+    });
+    Ok(Reply::Segments(segments.collect()))
 }
 
 /// A request that the metrics count as waiting, until it is answered or dropped.

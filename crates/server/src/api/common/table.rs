@@ -53,6 +53,19 @@ macro_rules! serial {
     }};
 }
 
+/// An API that the receiving broker answers, and whose answer may be made while it is sent.
+macro_rules! in_pieces {
+    ($key:ident, $module:ident, ByResource) => {{
+        use crate::api::$module::{VERSIONS, handle};
+        let handler = Handler::InPieces(|context, body| {
+            Box::pin(async move { handle(&context, decode(&body, context.api_version)?).await })
+        });
+        let listeners = Listeners::Broker;
+        let access = Access::ByResource;
+        Api { key: ApiKey::$key, versions: VERSIONS, listeners, access, handler }
+    }};
+}
+
 /// An API that the active controller answers. A row may name steps of the receiving node.
 macro_rules! at_controller {
     (
@@ -83,7 +96,7 @@ pub static API_TABLE: &[Api] = &[
     pipelined!(Produce, produce, ByResource),
     pipelined!(Fetch, fetch, ByResource),
     serial!(ListOffsets, list_offsets, Broker, ByResource),
-    serial!(Metadata, metadata, Broker, ByResource),
+    in_pieces!(Metadata, metadata, ByResource),
     serial!(OffsetCommit, offset_commit, Broker, ByResource),
     serial!(OffsetFetch, offset_fetch, Broker, ByResource),
     serial!(FindCoordinator, find_coordinator, Broker, ByResource),

@@ -18,7 +18,7 @@ pub(super) fn write(node: &Node, health: &PartitionHealth, page: &mut Page) {
     page.set(catalog::FENCED_BROKERS, image.brokers().filter(|broker| broker.fenced).count());
     page.set(catalog::TOPICS, image.topic_count());
     page.set(catalog::PARTITIONS, image.partition_count());
-    page.set(catalog::OFFLINE_PARTITIONS, health.offline.len());
+    page.set(catalog::OFFLINE_PARTITIONS, health.offline);
     page.set(catalog::IMBALANCED_PARTITIONS, imbalanced);
     page.set(catalog::IMAGE_VERSION, image.version().get());
     for (feature, level) in image.features() {

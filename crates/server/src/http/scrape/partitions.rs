@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use millrace_config::broker;
 use millrace_metadata::Partition;
+use millrace_model::PartitionId;
 use millrace_replication::{Replica, ReplicaState, Replicas};
 use millrace_storage::StoreMetrics;
 
@@ -21,10 +22,10 @@ pub(super) fn write(
     let load = health.image.load(node.id);
     page.set(catalog::REPLICAS, load.replicas);
     page.set(catalog::LED_PARTITIONS, load.leaders);
-    page.set(catalog::UNDER_REPLICATED_PARTITIONS, health.under_replicated.len());
-    page.set(catalog::UNDER_MIN_ISR_PARTITIONS, health.under_min_isr.len());
-    page.set(catalog::AT_MIN_ISR_PARTITIONS, health.at_min_isr.len());
-    page.set(catalog::REASSIGNING_PARTITIONS, health.reassigning.len());
+    page.set(catalog::UNDER_REPLICATED_PARTITIONS, health.under_replicated);
+    page.set(catalog::UNDER_MIN_ISR_PARTITIONS, health.under_min_isr);
+    page.set(catalog::AT_MIN_ISR_PARTITIONS, health.at_min_isr);
+    page.set(catalog::REASSIGNING_PARTITIONS, health.reassigning);
     let Some(broker) = node.broker.get() else { return };
     let limit = |setting| if with_names { node.config().settings.get(setting) } else { 0 };
     write_replication(&broker.replicas, page);
@@ -71,8 +72,8 @@ fn write_partitions(
 ) {
     let mut open = Vec::from_iter(&store.open_transactions);
     open.sort_by_key(|(_, written_at)| **written_at);
-    let unhealthy = [&health.under_min_isr, &health.under_replicated, &health.reassigning];
-    let ids = unhealthy.into_iter().flatten().chain(open.into_iter().map(|(id, _)| id));
+    let troubled = troubled(node, health);
+    let ids = troubled.iter().chain(open.into_iter().map(|(id, _)| id));
     let mut seen = BTreeSet::new();
     let mut max_lag = 0;
     for id in ids.chain(&store.active) {
@@ -90,6 +91,18 @@ fn write_partitions(
     }
     page.set(catalog::MAX_FOLLOWER_LAG_RECORDS, max_lag);
     page.add(catalog::LEFT_OUT, &[&"partitions"], seen.len().saturating_sub(limit));
+}
+
+/// The partitions in use that this broker leads and that have trouble, the most urgent first.
+fn troubled(node: &Node, health: &PartitionHealth) -> Vec<PartitionId> {
+    let replicas = if health.has_trouble() { node.broker().replicas.all() } else { Vec::new() };
+    let troubled = replicas.iter().filter_map(|replica| {
+        let partition = health.image.partition(replica.id())?;
+        (partition.leader == Some(node.id)).then_some(())?;
+        let min_insync = health.image.min_insync(replica.topic(), partition);
+        Some((health.trouble(partition, min_insync)?, replica.id()))
+    });
+    BTreeSet::from_iter(troubled).into_iter().map(|(_, id)| id).collect()
 }
 
 /// Each follower with its lag. A follower's lag is unknown until it has answered this leader.

@@ -12,6 +12,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::time::{sleep, timeout};
 
 use super::ConnectionLimits;
+use super::pieces::ResponsePieces;
 use super::records::ResponseRecords;
 
 /// A piece of an answer.
@@ -20,6 +21,8 @@ pub enum ResponseSegment {
     Bytes(Bytes),
     /// Records, which stay in memory unless the client stalls.
     Records(ResponseRecords),
+    /// Bytes that are made while they are sent.
+    Pieces(ResponsePieces),
 }
 
 impl From<Bytes> for ResponseSegment {
@@ -34,6 +37,7 @@ impl ResponseSegment {
         match self {
             ResponseSegment::Bytes(bytes) => bytes.len(),
             ResponseSegment::Records(records) => records.len(),
+            ResponseSegment::Pieces(pieces) => pieces.len(),
         }
     }
 
@@ -46,6 +50,7 @@ impl ResponseSegment {
         match self {
             ResponseSegment::Bytes(bytes) => bytes.advance(written),
             ResponseSegment::Records(records) => records.advance(written),
+            ResponseSegment::Pieces(pieces) => pieces.advance(written),
         }
     }
 
@@ -82,6 +87,7 @@ pub async fn write_segments(
                 interval = hold_limit;
                 next_check.set(sleep(interval));
             }
+            Some(ResponseSegment::Pieces(pieces)) => pieces.load().await?,
             Some(_) => {}
         }
         tokio::select! {
@@ -125,6 +131,11 @@ async fn write_some(
             ResponseSegment::Bytes(bytes) => {
                 slices[count] = IoSlice::new(bytes);
                 count += 1;
+            }
+            ResponseSegment::Pieces(pieces) => {
+                slices[count] = IoSlice::new(pieces.held());
+                count += 1;
+                break;
             }
             ResponseSegment::Records(records) => {
                 for (slice, held) in slices[count..].iter_mut().zip(records.slices()) {

@@ -40,7 +40,7 @@ pub async fn describe(
         None => existing(cluster, kind).await?,
         Some(name) => {
             check_name(kind, name)?;
-            if !all && !existing(cluster, kind).await?.contains(name) {
+            if !all && !exists(cluster, kind, name).await? {
                 output.fail_later(
                     "",
                     format!(
@@ -96,6 +96,17 @@ fn check_name(kind: ConfigKind, name: &str) -> Result<(), Failure> {
         TopicName::new(name).map_err(|error| Failure::new(error.0))?;
     }
     Ok(())
+}
+
+async fn exists(
+    cluster: &ClusterClient,
+    kind: ConfigKind,
+    name: &str,
+) -> Result<bool, ClientError> {
+    if kind == ConfigKind::Topic {
+        return cluster.has_topic(name).await;
+    }
+    Ok(existing(cluster, kind).await?.iter().any(|existing| existing == name))
 }
 
 /// The names of all resources of a kind.

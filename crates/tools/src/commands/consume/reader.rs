@@ -94,11 +94,11 @@ impl Reader {
         let topics = match &self.settings.topics {
             Topics::One(topic) => vec![topic.clone()],
             Topics::Matching { filter, excludes_internal } => {
-                let mut all = self.cluster.list_topics().await?;
-                all.retain(|(name, is_internal)| {
-                    filter.matches(name) && !(*is_internal && *excludes_internal)
-                });
-                all.into_iter().map(|(name, _)| name).collect()
+                let is_wanted = |name: &str, is_internal: bool| {
+                    filter.matches(name) && !(is_internal && *excludes_internal)
+                };
+                let found = self.cluster.find_topics(filter.prefix(), &is_wanted).await?;
+                found.iter().map(|topic| topic.name.clone()).collect()
             }
         };
         match &mut self.source {

@@ -1,6 +1,7 @@
 //! What is known of a cluster: plain data, without a judgement.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use millrace_client::admin::configs::ConfigEntry;
 use millrace_client::{TopicPartition, TransactionDescription};
@@ -107,9 +108,10 @@ pub struct Partition {
     pub offline: Vec<BrokerId>,
 }
 
-/// Some settings of a topic or broker; none if they could not be read.
+/// Some settings of a topic or broker; none if they could not be read. Topics with equal settings
+/// share them.
 #[derive(Default)]
-pub struct Settings(pub Vec<ConfigEntry>);
+pub struct Settings(pub Arc<Vec<ConfigEntry>>);
 
 /// The state and the lag of a group.
 #[derive(Default)]

@@ -32,6 +32,7 @@ pub async fn facts(
     let own_time = survey.cluster.host().clock.wall();
     facts.now = Timestamp(own_time.get().saturating_add(facts.median_clock().ahead_ms));
     Box::pin(metadata::gather(&survey, source, &mut facts)).await;
+    Box::pin(brokers::add_sizes(&survey, &mut facts)).await;
     // Ask for the offsets before the groups, so that a group that keeps up is at or beyond them.
     let offsets = Box::pin(Offsets::gather(&survey, &facts)).await;
     facts.groups = Box::pin(groups::gather(&survey, &facts, &offsets)).await;

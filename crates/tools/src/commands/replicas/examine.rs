@@ -149,7 +149,7 @@ impl Examiner {
         name: &TopicPartition,
         broker: BrokerId,
     ) -> Result<Option<i64>, ClientError> {
-        let directories = Box::pin(self.cluster.describe_log_dirs(broker)).await?;
+        let directories = Box::pin(self.cluster.describe_logs(broker, &[name])).await?;
         Ok(directories
             .iter()
             .find_map(|directory| directory.replicas.get(name))

@@ -153,7 +153,7 @@ impl Repair<'_> {
             self.is_moving().await? || state.replicas != replicas,
             "it is being moved; run the command again afterwards",
         )?;
-        let directories = cluster.retry("the logs", || cluster.describe_log_dirs(damaged)).await?;
+        let directories = cluster.retry("the logs", || cluster.describe_logs(damaged, &[])).await?;
         refuse_if(
             directories.iter().all(|directory| directory.is_cordoned || directory.error.is_some()),
             format!("broker {damaged} is cordoned and would not get its replica back; uncordon it"),

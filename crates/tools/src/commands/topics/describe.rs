@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Args;
+use millrace_client::admin::MAX_TOPICS_PER_REQUEST;
 use millrace_client::{ClientError, ClusterClient, PartitionDescription, TopicDescription};
 use millrace_model::BrokerId;
 use millrace_protocol::messages::list_partition_reassignments_request::ListPartitionReassignmentsRequest;
@@ -60,45 +61,60 @@ struct Shown {
     moves: Vec<OngoingPartitionReassignment>,
 }
 
+type Moves = BTreeMap<String, Vec<OngoingPartitionReassignment>>;
+
+/// Prints the topics of the sorted `names`, and looks up only a part of them at a time.
 pub(super) async fn describe(
     cluster: &ClusterClient,
     args: &TopicsArgs,
-    names: &[String],
+    mut names: Vec<String>,
 ) -> Result<(), ClientError> {
-    // A request without names would ask for all topics.
-    let mut topics =
-        if names.is_empty() { Vec::new() } else { look_up(cluster, args, names).await? };
-    topics.retain(|shown| !args.only.topics_with_overrides || !shown.configs.is_empty());
-    let live: Vec<BrokerId> = cluster.nodes().into_iter().map(|node| node.id).collect();
-    if args.output.is_json() {
-        args.output.json(&topics.iter().map(|shown| shown.json(&args.only, &live)).collect());
-        return Ok(());
+    let only = &args.only;
+    if !args.output.is_json() && !only.topics_with_overrides {
+        java::sort_as_hash_map_of(names.len(), &mut names, |name| java::string_hash(name));
     }
-    java::sort_as_hash_map_of(topics.len(), &mut topics, |shown| {
-        java::string_hash(&shown.topic.name)
-    });
-    for shown in topics {
-        if args.only.partition_filter().is_none() {
-            println!("{}", shown.head());
+    cluster.refresh(Some(&[]), false).await?;
+    let live: Vec<BrokerId> = cluster.nodes().into_iter().map(|node| node.id).collect();
+    let mut moves = if names.is_empty() { Moves::new() } else { moves(cluster).await };
+    let mut documents = Vec::new();
+    // The order of topics with overrides depends on how many they are.
+    let mut heads = Vec::new();
+    for some in names.chunks(MAX_TOPICS_PER_REQUEST) {
+        let mut topics = look_up(cluster, args, some, &mut moves).await?;
+        topics.retain(|shown| !only.topics_with_overrides || !shown.configs.is_empty());
+        for shown in topics {
+            if args.output.is_json() {
+                documents.push(shown.json(only, &live).to_string());
+            } else if only.topics_with_overrides {
+                heads.push((java::string_hash(&shown.topic.name), shown.head()));
+            } else {
+                if only.partition_filter().is_none() {
+                    println!("{}", shown.head());
+                }
+                shown.partitions(only, &live).for_each(|one| println!("{}", shown.line(one)));
+            }
         }
-        if !args.only.topics_with_overrides {
-            shown
-                .partitions(&args.only, &live)
-                .for_each(|partition| println!("{}", shown.line(partition)));
-        }
+    }
+    java::sort_as_hash_map_of(heads.len(), &mut heads, |(hash, _)| *hash);
+    heads.iter().for_each(|(_, head)| println!("{head}"));
+    if args.output.is_json() {
+        println!("[{}]", documents.join(","));
     }
     Ok(())
 }
 
+/// The topics of `names`, in that order.
 async fn look_up(
     cluster: &ClusterClient,
     args: &TopicsArgs,
     names: &[String],
+    moves: &mut Moves,
 ) -> Result<Vec<Shown>, ClientError> {
-    let topics =
+    let mut topics =
         cluster.describe_topics_in_pages(names, args.partition_size_limit_per_response).await?;
+    let places = BTreeMap::from_iter(names.iter().zip(0..));
+    topics.sort_by_cached_key(|topic| places.get(&topic.name).copied());
     let mut configs = cluster.topic_configs(names).await?;
-    let mut moves = moves(cluster).await;
     let shown = topics.into_iter().map(|topic| {
         let configs = configs.remove(&topic.name).unwrap_or_default();
         Shown { configs, min_isr: 1, moves: moves.remove(&topic.name).unwrap_or_default(), topic }
@@ -117,7 +133,7 @@ async fn look_up(
 
 /// The reassignments of each topic, as far as they can be known. Operators describe topics also
 /// while there is no controller, and without the right to describe the cluster.
-async fn moves(cluster: &ClusterClient) -> BTreeMap<String, Vec<OngoingPartitionReassignment>> {
+async fn moves(cluster: &ClusterClient) -> Moves {
     let request = ListPartitionReassignmentsRequest { topics: None, ..Default::default() };
     match tokio::time::timeout(CONTROLLER_LIMIT, cluster.call(&request)).await {
         Ok(Ok(answer)) => {

@@ -90,8 +90,9 @@ async fn scope(
         (Some(topic), Some(index)) => return Ok(vec![(topic.clone(), index)]),
         (Some(topic), None) => vec![topic.clone()],
         (None, _) => {
-            let topics = cluster.list_topics().await.map_err(call_failed("list topics"))?;
-            topics.into_iter().map(|(name, _)| name).collect()
+            let topics = cluster.find_topics("", &|_, _| true).await;
+            let topics = topics.map_err(call_failed("list topics"))?;
+            topics.iter().map(|topic| topic.name.clone()).collect()
         }
     };
     let action = format!("describe {} topics", names.len());

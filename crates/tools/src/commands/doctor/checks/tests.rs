@@ -40,7 +40,8 @@ fn check(expected: &str, words: &str, change: impl FnOnce(&mut Facts)) {
 
 fn inherit(facts: &mut Facts, key: &str, value: &str) {
     let entry = ConfigEntry { name: key.into(), value: Some(value.into()), ..Default::default() };
-    facts.topics.entry("t".to_owned()).or_default().0.insert(0, entry);
+    let settings = facts.topics.entry("t".to_owned()).or_default();
+    std::sync::Arc::make_mut(&mut settings.0).insert(0, entry);
 }
 
 fn broker(facts: &mut Facts, id: i32) -> &mut Broker {

@@ -12,12 +12,15 @@ use millrace_protocol::messages::describe_cluster_request::DescribeClusterReques
 use millrace_protocol::messages::describe_cluster_response::{
     DescribeClusterBroker, DescribeClusterResponse,
 };
-use millrace_protocol::messages::describe_log_dirs_request::DescribeLogDirsRequest;
+use millrace_protocol::messages::describe_log_dirs_request::{
+    DescribableLogDirTopic, DescribeLogDirsRequest,
+};
 use millrace_protocol::messages::describe_log_dirs_response::DescribeLogDirsResult;
 use millrace_protocol::messages::metadata_request::MetadataRequest;
 use millrace_protocol::report::{self, NodeReport};
 
-use super::survey::{SETTINGS, Subject, Survey};
+use super::survey::{BATCH, SETTINGS, Subject, Survey};
+use crate::commands::doctor::checks::causes::faults_of;
 use crate::commands::doctor::facts::{Broker, Clock, Directory, Facts, keys};
 use crate::failure::Failure;
 
@@ -153,8 +156,7 @@ async fn add_details(survey: &Survey, id: BrokerId, broker: &mut Broker) {
     if !survey.tries(Operation::Describe, DISKS) {
         return;
     }
-    let topics = survey.restraint.skips_partitions.then(Vec::new);
-    let request = DescribeLogDirsRequest { topics, ..Default::default() };
+    let request = DescribeLogDirsRequest { topics: Some(Vec::new()), ..Default::default() };
     let answer = survey.ask(id, DISKS, &request).await.unwrap_or_default();
     if answer.error_code == ErrorCode::ClusterAuthorizationFailed.code() {
         survey.denied(REPORT);
@@ -164,6 +166,32 @@ async fn add_details(survey: &Survey, id: BrokerId, broker: &mut Broker) {
     if survey.is_ok(DISKS, answer.error_code) {
         for described in answer.results {
             add_usage(broker.directories.entry(described.log_dir.clone()).or_default(), &described);
+        }
+    }
+}
+
+/// Adds the sizes of replicas on the brokers that show a fault. They tell which partitions a disk
+/// holds, and what fills it.
+pub async fn add_sizes(survey: &Survey, facts: &mut Facts) {
+    let is_faulty = |(id, broker): &(&BrokerId, &Broker)| {
+        let is_described = broker.directories.values().any(|directory| directory.total_bytes != 0);
+        is_described && !faults_of(facts, **id).is_empty()
+    };
+    for id in Vec::from_iter(facts.brokers.iter().filter(is_faulty).map(|(id, _)| *id)) {
+        let held =
+            facts.partitions.iter().filter(|(_, partition)| partition.replicas.contains(&id));
+        for batch in Vec::from_iter(held.map(|(name, _)| name)).chunks(BATCH) {
+            let topics = batch.chunk_by(|one, other| one.0 == other.0).map(|of_topic| {
+                let indexes = of_topic.iter().map(|(_, index)| *index).collect();
+                DescribableLogDirTopic::new(of_topic[0].0.clone(), indexes)
+            });
+            let request =
+                DescribeLogDirsRequest { topics: Some(topics.collect()), ..Default::default() };
+            let Some(answer) = survey.ask(id, DISKS, &request).await else { break };
+            let directories = &mut facts.brokers.entry(id).or_default().directories;
+            for described in answer.results {
+                add_usage(directories.entry(described.log_dir.clone()).or_default(), &described);
+            }
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Calls to single brokers, without retries. A call that fails leaves a note, and the work goes on.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use millrace_client::admin::configs::ConfigKind;
 use millrace_client::{BrokerNode, ClientError, ClusterClient, Connection, KafkaRequest};
@@ -142,13 +143,19 @@ impl Survey {
         let keys = Vec::from_iter(keys.iter().map(|key| (*key).to_owned()));
         let resource = |name| DescribeConfigsResource::new(kind as i8, name, Some(keys.clone()));
         let mut found = BTreeMap::new();
+        let mut previous = Arc::<Vec<_>>::default();
         for batch in names.chunks(BATCH) {
             let resources = batch.iter().cloned().map(resource).collect();
             let request = DescribeConfigsRequest { resources, ..Default::default() };
             let Some(answer) = self.ask(id, SETTINGS, &request).await else { break };
             let results =
                 answer.results.into_iter().filter(|result| self.is_ok(SETTINGS, result.error_code));
-            found.extend(results.map(|result| (result.resource_name, Settings(result.configs))));
+            for result in results {
+                if *previous != result.configs {
+                    previous = Arc::new(result.configs);
+                }
+                found.insert(result.resource_name, Settings(previous.clone()));
+            }
         }
         found
     }

@@ -88,8 +88,9 @@ impl Meter {
 /// The bytes that the `running` moves have copied. A broker that does not answer counts as 0.
 async fn copied_so_far(cluster: &ClusterClient, running: &[&Move]) -> u64 {
     let mut copied = 0;
+    let partitions = Vec::from_iter(running.iter().map(|planned| &planned.partition));
     for id in BTreeSet::from_iter(running.iter().flat_map(|planned| planned.added())) {
-        let dirs = cluster.describe_log_dirs(id).await.unwrap_or_default();
+        let dirs = cluster.describe_logs(id, &partitions).await.unwrap_or_default();
         for planned in running.iter().filter(|planned| !planned.from.contains(&id)) {
             let log = dirs.iter().find_map(|dir| dir.replicas.get(&planned.partition));
             copied += log.map_or(0, |log| log.size_bytes.unsigned_abs().min(planned.bytes));
