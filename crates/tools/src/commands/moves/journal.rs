@@ -1,12 +1,13 @@
 //! The state file of a command: where partitions were, and what is to be taken back if the command is
 //! killed. Each change of the cluster is noted before it is made. `kafka-reassign-partitions.sh` takes
-//! the file as a plan.
+//! the file as a plan, unless a command was killed after thousands of moves.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
+use millrace_client::TopicPartition;
 use serde::{Deserialize, Serialize};
 
 use super::layout::Move;
@@ -21,7 +22,15 @@ pub struct Journal {
     path: PathBuf,
     /// Keeps a second command from using the file.
     lock: Option<File>,
+    /// The names of `notes.partitions`.
+    known: BTreeSet<TopicPartition>,
+    /// How many of `notes.partitions` this command has written to the file in `lock`.
+    written: usize,
 }
+
+/// From this many partitions on, a save during the moves appends a document with what is new. To
+/// write all of them for each batch would take quadratic time.
+const APPEND_FROM: usize = 2_000;
 
 /// The content of the state file.
 #[derive(Default, Deserialize, Serialize)]
@@ -50,7 +59,7 @@ pub struct Origin {
 }
 
 /// A resource with a throttle.
-#[derive(Deserialize, Serialize)]
+#[derive(Clone, Deserialize, Serialize)]
 pub struct Throttled {
     /// The broker or topic.
     pub resource: Resource,
@@ -74,7 +83,7 @@ impl Journal {
         let mut notes = Notes { cluster_id, ..Notes::default() };
         let mut lock = None;
         if path.exists() {
-            let found: Notes = read_json(&path)?;
+            let found = read(&path)?;
             let name = path.display();
             refuse_if(
                 matches!(lock.insert(File::open(&path)?).try_lock(), Err(TryLockError::WouldBlock)),
@@ -92,7 +101,8 @@ impl Journal {
                 notes = found;
             }
         }
-        Ok(Journal { notes, path, lock })
+        let known = notes.partitions.iter().map(Origin::name).collect();
+        Ok(Journal { notes, path, lock, known, written: 0 })
     }
 
     /// Where the file is.
@@ -110,14 +120,12 @@ impl Journal {
         let notes = &mut self.notes;
         if std::mem::take(&mut notes.finished) {
             notes.partitions.clear();
+            self.known.clear();
+            self.written = 0;
         }
         notes.moving = moves.iter().map(origin).collect();
-        let known = BTreeSet::from_iter(
-            notes.partitions.iter().map(|origin| (&origin.topic, origin.partition)),
-        );
-        let mut new = notes.moving.clone();
-        new.retain(|origin| !known.contains(&(&origin.topic, origin.partition)));
-        notes.partitions.extend(new);
+        let new = notes.moving.iter().filter(|origin| self.known.insert(origin.name()));
+        notes.partitions.extend(new.cloned());
         self.save()
     }
 
@@ -132,12 +140,33 @@ impl Journal {
         if self.notes.partitions.is_empty() { Ok(()) } else { Ok(fs::remove_file(&self.path)?) }
     }
 
-    /// Replaces the file in one step.
+    /// Brings the file up to date in one step.
     pub fn save(&mut self) -> Result<(), Failure> {
-        self.write().map_err(|error| {
+        // After a failure the file may end in a torn document, so the next save replaces it.
+        let written = std::mem::take(&mut self.written);
+        let appends = written >= APPEND_FROM && !self.notes.moving.is_empty();
+        let saved = if appends { self.append(written) } else { self.write() };
+        saved.map_err(|error| {
             let name = self.path.display();
             Failure::new(format!("Cannot write {name}: {error}; name another --state-file."))
-        })
+        })?;
+        self.written = self.notes.partitions.len();
+        Ok(())
+    }
+
+    /// Appends the notes without the first `written` partitions.
+    fn append(&mut self, written: usize) -> io::Result<()> {
+        let notes = &self.notes;
+        let update = Notes {
+            cluster_id: notes.cluster_id.clone(),
+            finished: notes.finished,
+            partitions: notes.partitions[written..].to_vec(),
+            moving: notes.moving.clone(),
+            throttled: notes.throttled.clone(),
+        };
+        let file = self.lock.as_mut().expect("a file that was written is open");
+        file.write_all(&serde_json::to_vec(&update)?)?;
+        file.sync_all()
     }
 
     fn write(&mut self) -> io::Result<()> {
@@ -150,5 +179,66 @@ impl Journal {
         fs::rename(new, &self.path)?;
         self.lock = Some(file);
         Ok(())
+    }
+}
+
+impl Origin {
+    fn name(&self) -> TopicPartition {
+        (self.topic.clone(), self.partition)
+    }
+}
+
+/// Reads the first document and the appended ones. Nothing was done on the strength of a torn one.
+fn read(path: &Path) -> Result<Notes, Failure> {
+    let bytes = fs::read(path).unwrap_or_default();
+    let documents = serde_json::Deserializer::from_slice(&bytes).into_iter::<Notes>();
+    let notes = documents.map_while(Result::ok).reduce(|mut earlier, later| {
+        earlier.partitions.extend(later.partitions);
+        Notes { partitions: earlier.partitions, ..later }
+    });
+    // The usual reader words the error.
+    notes.map_or_else(|| read_json(path), Ok)
+}
+
+#[cfg(test)]
+mod tests {
+    use millrace_model::BrokerId;
+
+    use super::*;
+
+    fn moves(indexes: std::ops::Range<usize>) -> Vec<Move> {
+        let planned = |index| Move {
+            partition: ("t".to_owned(), index as i32),
+            from: vec![BrokerId(1)],
+            to: vec![BrokerId(2)],
+            bytes: 0,
+        };
+        indexes.map(planned).collect()
+    }
+
+    #[test]
+    fn a_long_journal_grows_at_its_end_and_outlasts_a_torn_write() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("state.json");
+        let open = || Journal::open(path.clone(), "c".to_owned()).unwrap();
+        let mut journal = open();
+        journal.begin(&moves(0..APPEND_FROM)).unwrap();
+        let first = fs::read(&path).unwrap();
+        journal.begin(&moves(APPEND_FROM - 1..APPEND_FROM + 2)).unwrap();
+        journal.begin(&moves(APPEND_FROM + 2..APPEND_FROM + 9)).unwrap();
+        drop(journal);
+        let all = fs::read(&path).unwrap();
+        assert!(all.starts_with(&first) && all.len() < first.len() + 2_000);
+
+        fs::write(&path, &all[..all.len() - 5]).unwrap();
+        let mut journal = open();
+        assert_eq!(
+            (journal.notes.partitions.len(), journal.notes.moving.len()),
+            (APPEND_FROM + 2, 3)
+        );
+        journal.begin(&moves(APPEND_FROM..APPEND_FROM + 3)).unwrap();
+        journal.notes.moving.clear();
+        journal.finish().unwrap();
+        assert_eq!(read_json::<Notes>(&path).unwrap().partitions.len(), APPEND_FROM + 3);
     }
 }

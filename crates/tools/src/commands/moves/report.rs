@@ -51,7 +51,9 @@ pub fn print(layout: &Layout, moves: &[Move], output: Output) {
         let to = numbers(to);
         json!({"topic": topic, "partition": index, "from": from, "replicas": to, "bytes": bytes})
     });
-    output.json(&json!({"brokers": brokers, "partitions": Vec::from_iter(partitions)}));
+    if output.is_json() {
+        output.json(&json!({"brokers": brokers, "partitions": Vec::from_iter(partitions)}));
+    }
     let narrowed = moves
         .iter()
         .filter(|planned| layout.racks(&planned.to) < layout.racks(&planned.from))

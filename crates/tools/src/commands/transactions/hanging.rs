@@ -4,6 +4,7 @@
 use clap::Args;
 use millrace_client::admin::producers::ProducerState;
 use millrace_client::{ClientError, ClusterClient, TopicPartition};
+use millrace_model::special_timestamps::LATEST;
 use millrace_model::{BrokerId, ProducerId};
 
 use super::report::{call_failed, print_rows};
@@ -14,6 +15,10 @@ use crate::progress::Progress;
 
 /// Partitions that are described at a time, as in Kafka's tool.
 const BATCH: usize = 500;
+
+/// Among more partitions, only those are described whose offsets show an open transaction, since
+/// describing wakes an idle replica.
+const MAX_UNSCREENED: usize = 10_000;
 
 const MINUTE_MS: i64 = 60_000;
 
@@ -103,6 +108,15 @@ async fn scope(
                 partitions.push((name.clone(), partition.index));
             }
         }
+    }
+    if partitions.len() > MAX_UNSCREENED {
+        // The high watermark comes first, so that a transaction that was open is below it.
+        let ends = cluster.list_offsets(&partitions, LATEST, false).await;
+        let stable = cluster.list_offsets(&partitions, LATEST, true).await;
+        partitions.retain(|partition| {
+            let offsets = stable.get(partition).zip(ends.get(partition));
+            offsets.is_none_or(|((stable, _), (end, _))| stable < end)
+        });
     }
     Ok(partitions)
 }
