@@ -221,7 +221,12 @@ async fn act(cluster: &ClusterClient, args: &TopicsArgs) -> Result<(), Error> {
     let progress = Progress::new("topics", Some(names.len() as u64));
     if args.action.delete {
         for some in names.chunks(MAX_TOPICS_PER_REQUEST) {
-            cluster.delete_topics(some).await?.into_iter().collect::<Result<(), _>>()?;
+            if some.len() == names.len() {
+                cluster.delete_topics(some).await?.into_iter().collect::<Result<(), _>>()?;
+            } else {
+                // A long deletion outlasts a change of the controller.
+                cluster.retry("the deletion", || delete_remaining(cluster, some)).await?;
+            }
             progress.advance(some.len() as u64);
         }
     } else if let Some(count) = args.partitions {
@@ -236,6 +241,14 @@ async fn act(cluster: &ClusterClient, args: &TopicsArgs) -> Result<(), Error> {
     let done = if args.action.delete { "deleted" } else { "altered" };
     args.output.json(&json!({done: names}));
     Ok(())
+}
+
+/// Deletes those of the topics that an earlier try has not deleted.
+async fn delete_remaining(cluster: &ClusterClient, names: &[String]) -> Result<(), ClientError> {
+    let mut errors = cluster.delete_topics(names).await?.into_iter().filter_map(Result::err);
+    errors
+        .find(|error| error.code() != Some(ErrorCode::UnknownTopicOrPartition))
+        .map_or(Ok(()), Err)
 }
 
 async fn create(
