@@ -14,8 +14,8 @@ use millrace_host::disk::paced::PacedDisk;
 use millrace_host::disk::sim::SimDisk;
 use millrace_host::network::sim::SimNetwork;
 use millrace_host::{Clock, Host, Network, Random, Tasks};
-use millrace_model::Timestamp;
-use tokio::runtime::{Builder, Runtime};
+use millrace_model::{Planted, Timestamp};
+use tokio::runtime::{Builder, EnterGuard, Runtime};
 
 use crate::jobs::Jobs;
 use crate::{seal, trace};
@@ -34,14 +34,17 @@ pub struct SharedClock(Arc<AtomicU64>);
 impl SharedClock {
     /// Sets the clock.
     pub fn set(&self, now: Duration) {
-        let micros = u64::try_from(now.as_micros()).unwrap_or(u64::MAX);
-        self.0.store(micros, Ordering::Relaxed);
+        self.0.store(micros(now), Ordering::Relaxed);
     }
 
     /// Since the beginning.
     pub fn now(&self) -> Duration {
         Duration::from_micros(self.0.load(Ordering::Relaxed))
     }
+}
+
+fn micros(span: Duration) -> u64 {
+    u64::try_from(span.as_micros()).unwrap_or(u64::MAX)
 }
 
 /// A machine of the simulation.
@@ -58,6 +61,10 @@ pub struct Machine {
     wall_offset: Arc<AtomicI64>,
     /// Microseconds that its disk takes for a round of work, and how much more it may take.
     disk_micros: Arc<(AtomicU64, AtomicU64)>,
+    /// Microseconds for which a metadata record blocks each thread that works on it.
+    record_micros: Arc<AtomicU64>,
+    /// The same for the reconciler.
+    reconciler_micros: Arc<AtomicU64>,
     /// The blocking jobs of its process.
     pub jobs: Jobs,
     process: Option<Process>,
@@ -87,6 +94,8 @@ impl Machine {
             clock: clock.clone(),
             wall_offset: Arc::default(),
             disk_micros: Arc::default(),
+            record_micros: Arc::default(),
+            reconciler_micros: Arc::default(),
             jobs: Jobs::new(name),
             process: None,
             paused: false,
@@ -109,7 +118,6 @@ impl Machine {
 
     /// How long a round of work takes its disk: at least `least`, and up to `more` on top.
     pub fn set_disk_latency(&self, least: Duration, more: Duration) {
-        let micros = |span: Duration| u64::try_from(span.as_micros()).unwrap_or(u64::MAX);
         self.disk_micros.0.store(micros(least), Ordering::Relaxed);
         self.disk_micros.1.store(micros(more), Ordering::Relaxed);
     }
@@ -117,6 +125,17 @@ impl Machine {
     /// Makes the disk take as long as it did in the beginning.
     pub fn reset_disk_latency(&self) {
         self.set_disk_latency(DISK_LEAST, DISK_MORE);
+    }
+
+    /// How long it takes to decide a metadata record, to apply it, and to reconcile it.
+    pub fn set_record_cost(&self, cost: Duration) {
+        self.record_micros.store(micros(cost), Ordering::Relaxed);
+        self.set_reconciler_cost(cost);
+    }
+
+    /// How long it takes to reconcile a metadata record.
+    pub fn set_reconciler_cost(&self, cost: Duration) {
+        self.reconciler_micros.store(micros(cost), Ordering::Relaxed);
     }
 
     /// An empty disk in the place of this one; no process may run.
@@ -160,13 +179,28 @@ impl Machine {
         let tasks = Tasks::simulated_with(latency, self.jobs.runner());
         let pace = self.jobs.pace(self.random.u64(), self.disk.clone());
         let name = self.name.clone();
+        let new_thread = |micros: &Arc<AtomicU64>| {
+            let micros = micros.clone();
+            tasks.on_simulated_thread(move || Duration::from_micros(micros.load(Ordering::Relaxed)))
+        };
+        let control = new_thread(&self.record_micros);
+        let beside_control = |micros| {
+            if Planted::WorkOnControlThread.is_here() {
+                control.clone()
+            } else {
+                new_thread(micros)
+            }
+        };
         Host {
             disk: Arc::new(PacedDisk::new(self.disk.mount(), pace)),
             network: self.network.clone(),
             clock: Clock::with_wall_clock(wall),
             random: self.random.clone(),
-            tasks: tasks.clone(),
-            control: tasks,
+            tasks: new_thread(&self.record_micros),
+            metadata: beside_control(&self.record_micros),
+            reconciler: beside_control(&self.reconciler_micros),
+            service: beside_control(&self.record_micros),
+            control,
             fatal: Arc::new(move |why| panic!("{name} broke an invariant: {why}")),
         }
     }
@@ -198,6 +232,11 @@ impl Machine {
                 tokio::time::sleep(TICK * ticks).await;
             }
         });
+    }
+
+    /// While the result lives, the caller reads the clock of this machine's process.
+    pub fn enter(&self) -> Option<EnterGuard<'_>> {
+        self.process.as_ref().map(|process| process.runtime.enter())
     }
 
     /// The process is killed: its kernel closes its connections, and what it wrote stays.

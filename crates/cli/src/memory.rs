@@ -10,6 +10,8 @@ use std::cell::Cell;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use millrace_host::Tasks;
+
 /// How often the node's processor time is checked.
 const LOOK: Duration = Duration::from_secs(2);
 
@@ -37,13 +39,16 @@ pub fn at_park() {
 }
 
 /// Asks all threads to return their free memory whenever the node becomes idle. Runs as long as the
-/// node.
-pub async fn give_back_at_rest() {
+/// node. It wakes the threads of `sleepers`, which have no periodic work.
+pub async fn give_back_at_rest(sleepers: [Tasks; 2]) {
     let mut rest = Rest::default();
     loop {
         tokio::time::sleep(LOOK).await;
         if rest.look(processor_ms()) {
             ASKED.fetch_add(1, Ordering::Relaxed);
+            for sleeper in &sleepers {
+                sleeper.spawn(async {});
+            }
         }
     }
 }

@@ -1,17 +1,18 @@
 //! `millrace start`: runs one node until it is asked to stop.
 
+mod pool;
+
 use std::path::PathBuf;
 
 use clap::{ArgAction, Args};
 use millrace_config::Config;
 use millrace_host::log_group;
 use millrace_model::BrokerId;
-use millrace_model::limits::{MAX_BLOCKING_THREADS, MAX_CONTROL_BLOCKING_THREADS};
 use millrace_server::telemetry::logging;
-use millrace_server::{Broker, Host, Tasks};
-use tokio::runtime::{Builder, Runtime};
+use millrace_server::{Broker, Host};
 use tokio::signal::unix::{SignalKind, signal};
 
+use self::pool::Pool;
 use crate::{dev, memory, node_config, systemd};
 use millrace_tools::failure::Failure;
 
@@ -30,17 +31,19 @@ pub struct StartArgs {
     needs_dev: bool,
 }
 
-/// Runs the command on two runtimes, so that load on the data path does not delay heartbeats and
-/// elections.
+/// Runs the command. Heartbeats and elections have a thread of their own, so that no load delays them.
 pub fn run(args: &StartArgs) -> Result<(), Failure> {
-    let data = runtime("data", workers(), MAX_BLOCKING_THREADS)?;
-    let control = runtime("control", 1, MAX_CONTROL_BLOCKING_THREADS)?;
+    let control = Pool::single("control")?;
     let loading = async {
         node_config::load_by(Config::load_for_start, args.properties.as_deref(), &args.overrides)
     };
-    let (config, warnings) = control.block_on(loading)?;
+    let (config, warnings) = control.runtime.block_on(loading)?;
     logging::begin(&config.settings, std::env::var("RUST_LOG").ok().as_deref());
-    control.spawn(log_group::summarize());
+    let data = Pool::data(&config)?;
+    let metadata = Pool::single("metadata")?;
+    let reconciler = Pool::single("reconcile")?;
+    let service = Pool::single("service")?;
+    service.tasks.spawn(log_group::summarize());
     for warning in warnings {
         tracing::warn!("{warning}");
     }
@@ -49,12 +52,19 @@ pub fn run(args: &StartArgs) -> Result<(), Failure> {
         None => None,
     };
     raise_open_files();
-    let host = Host::real(Tasks::on(data.handle().clone()), Tasks::on(control.handle().clone()));
-    control.spawn(memory::give_back_at_rest());
-    let done = control.block_on(serve(config, host));
+    let host = Host {
+        metadata: metadata.tasks.clone(),
+        reconciler: reconciler.tasks.clone(),
+        service: service.tasks.clone(),
+        ..Host::real(data.tasks.clone(), control.tasks.clone())
+    };
+    let sleepers = [metadata.tasks.clone(), reconciler.tasks.clone()];
+    service.tasks.spawn(memory::give_back_at_rest(sleepers));
+    let done = control.runtime.block_on(serve(config, host));
     log_group::finish();
-    data.shutdown_background();
-    control.shutdown_background();
+    for pool in [data, service, reconciler, metadata, control] {
+        pool.runtime.shutdown_background();
+    }
     done
 }
 
@@ -113,24 +123,6 @@ fn announce(node: BrokerId, is_broker: bool) {
         tracing::info!("[KafkaServer id={node}] started (kafka.server.KafkaServer)");
     }
     tracing::info!("[KafkaRaftServer nodeId={node}] Kafka Server started");
-}
-
-/// Threads of the data path: half the cores. The other half is for the writers of log directories, the
-/// kernel, and clients. On two cores, a second thread cost a fifth more processor time for each record.
-fn workers() -> usize {
-    let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-    cores.div_ceil(2)
-}
-
-fn runtime(name: &str, workers: usize, blocking: usize) -> Result<Runtime, Failure> {
-    let runtime = Builder::new_multi_thread()
-        .worker_threads(workers)
-        .max_blocking_threads(blocking)
-        .thread_name(format!("millrace-{name}"))
-        .on_thread_park(memory::at_park)
-        .enable_all()
-        .build();
-    runtime.map_err(|error| Failure::new(format!("cannot start threads: {error}")))
 }
 
 /// Raises the limit of open files to the most that the system allows. With a lower limit the node refuses

@@ -129,9 +129,8 @@ impl FakeCluster {
             network: Arc::new(self.clone()),
             clock: Clock::real(),
             random: Random::from_seed(1),
-            tasks: tasks.clone(),
-            control: tasks,
             fatal: Arc::new(|why| panic!("{why}")),
+            ..Host::real(tasks.clone(), tasks)
         };
         let bootstrap = format!("fake:{FIRST_PORT}");
         ClusterClient::new(&host, &bootstrap, "test", Duration::from_secs(5)).unwrap()

@@ -27,6 +27,7 @@ mod sources;
 pub mod subscription;
 mod suggestion;
 pub mod table;
+mod threads;
 pub mod topic;
 mod unsupported;
 pub mod valid;

@@ -51,8 +51,15 @@ pub struct Host {
     pub random: Random,
     /// Where the data path runs.
     pub tasks: Tasks,
-    /// Where Raft, broker sessions and the controller run, so that load never costs an election.
+    /// Where Raft and broker sessions run. Nothing here may take longer with more partitions or more
+    /// load, so that neither costs an election or a fence.
     pub control: Tasks,
+    /// Where the controller decides, and records are applied to the image.
+    pub metadata: Tasks,
+    /// Where the node acts on new images.
+    pub reconciler: Tasks,
+    /// Where HTTP is served and logins are kept up, so that probes wait for no metadata.
+    pub service: Tasks,
     /// Ends the process at once when an invariant is broken, see [`abort_process`].
     pub fatal: Arc<dyn Fn(&str) + Send + Sync>,
 }
@@ -64,7 +71,7 @@ pub fn abort_process(why: &str) {
 }
 
 impl Host {
-    /// The machine this process runs on. `tasks` and `control` name the runtimes to spawn on.
+    /// The machine this process runs on. The data path runs on `tasks`, and all else on `control`.
     pub fn real(tasks: Tasks, control: Tasks) -> Host {
         let disk: Arc<dyn Disk> = Arc::new(disk::RealDisk);
         #[cfg(feature = "delayed-disk")]
@@ -75,8 +82,17 @@ impl Host {
             clock: Clock::real(),
             random: Random::from_entropy(),
             tasks,
+            metadata: control.clone(),
+            reconciler: control.clone(),
+            service: control.clone(),
             control,
             fatal: Arc::new(abort_process),
         }
+    }
+
+    /// Declares work on so many metadata records. A simulation blocks the caller's thread for their cost.
+    /// On a real machine the work itself takes that time, and this returns at once.
+    pub async fn spend_on_records(&self, records: u64) {
+        self.control.spend(records).await;
     }
 }

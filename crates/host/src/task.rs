@@ -1,5 +1,8 @@
 //! Tasks and worker threads.
 
+mod block_watch;
+mod simulated_thread;
+
 use std::future::Future;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::{Arc, mpsc};
@@ -11,9 +14,24 @@ use tokio::sync::{mpsc as async_mpsc, oneshot};
 use tokio::task::{JoinError, JoinHandle};
 use tokio::time::Duration;
 
+pub use self::block_watch::BlockWatch;
+use self::simulated_thread::SimulatedThread;
+
 /// Where tasks run; cheap to clone.
 #[derive(Clone)]
-pub struct Tasks(Executor);
+pub struct Tasks(Arc<Pool>);
+
+struct Pool {
+    executor: Executor,
+    thread: Thread,
+}
+
+/// The one thread that runs the tasks, if its blocks are measured.
+enum Thread {
+    Unwatched,
+    Watched(Arc<BlockWatch>),
+    Simulated(Arc<SimulatedThread>),
+}
 
 #[derive(Clone)]
 enum Executor {
@@ -32,14 +50,24 @@ type Latency = Arc<dyn Fn() -> Duration + Send + Sync>;
 pub type JobRunner = Arc<dyn Fn(Box<dyn FnOnce() + Send>) -> BoxFuture<'static, ()> + Send + Sync>;
 
 impl Tasks {
+    fn new(executor: Executor, thread: Thread) -> Tasks {
+        Tasks(Arc::new(Pool { executor, thread }))
+    }
+
     /// Tasks of this runtime.
     pub fn on(runtime: Handle) -> Tasks {
-        Tasks(Executor::Runtime(runtime))
+        Tasks::new(Executor::Runtime(runtime), Thread::Unwatched)
+    }
+
+    /// Tasks of a runtime with one thread, which reports to `blocks`.
+    pub fn on_watched(runtime: Handle, blocks: Arc<BlockWatch>) -> Tasks {
+        Tasks::new(Executor::Runtime(runtime), Thread::Watched(blocks))
     }
 
     /// Tasks of a simulation: nothing leaves the current thread, and each job runs in one piece.
     pub fn simulated(disk_latency: Duration) -> Tasks {
-        Tasks(Executor::Simulated { disk_latency: Arc::new(move || disk_latency), runner: None })
+        let disk_latency = Arc::new(move || disk_latency);
+        Tasks::new(Executor::Simulated { disk_latency, runner: None }, Thread::Unwatched)
     }
 
     /// As [`Tasks::simulated`], with a new disk latency each time, and with jobs that `runner` may
@@ -48,7 +76,26 @@ impl Tasks {
         disk_latency: impl Fn() -> Duration + Send + Sync + 'static,
         runner: JobRunner,
     ) -> Tasks {
-        Tasks(Executor::Simulated { disk_latency: Arc::new(disk_latency), runner: Some(runner) })
+        let disk_latency = Arc::new(disk_latency);
+        Tasks::new(Executor::Simulated { disk_latency, runner: Some(runner) }, Thread::Unwatched)
+    }
+
+    /// These simulated tasks on a thread of their own. Each record of
+    /// [`Host::spend_on_records`](crate::Host::spend_on_records) blocks it for `record_cost`.
+    pub fn on_simulated_thread(
+        &self,
+        record_cost: impl Fn() -> Duration + Send + Sync + 'static,
+    ) -> Tasks {
+        let thread = SimulatedThread::new(Arc::new(record_cost));
+        Tasks::new(self.0.executor.clone(), Thread::Simulated(Arc::new(thread)))
+    }
+
+    pub(crate) async fn spend(&self, records: u64) {
+        if let Thread::Simulated(thread) = &self.0.thread
+            && let Some(until) = thread.block_current(records)
+        {
+            tokio::time::sleep_until(until).await;
+        }
     }
 
     /// Runs `task` beside the caller until it ends or its handle aborts it; dropping the handle
@@ -57,10 +104,22 @@ impl Tasks {
         &self,
         task: impl Future<Output = T> + Send + 'static,
     ) -> JoinHandle<T> {
-        match &self.0 {
-            Executor::Runtime(runtime) => runtime.spawn(task),
-            Executor::Simulated { .. } => tokio::spawn(task),
+        match (&self.0.executor, &self.0.thread) {
+            (Executor::Runtime(runtime), _) => runtime.spawn(task),
+            (_, Thread::Simulated(thread)) => tokio::spawn(thread.clone().run(Box::pin(task))),
+            (Executor::Simulated { .. }, _) => tokio::spawn(task),
         }
+    }
+
+    /// Runs `task` on these threads, and waits for its result. It runs on if the caller is dropped.
+    ///
+    /// # Panics
+    /// If `task` does.
+    pub fn run<T: Send + 'static, F: Future<Output = T> + Send + 'static>(
+        &self,
+        task: F,
+    ) -> impl Future<Output = T> + Send + use<T, F> {
+        joined(self.spawn(task))
     }
 
     /// Runs work that may wait for a disk, off the threads that serve sockets. If the runtime shuts
@@ -72,7 +131,7 @@ impl Tasks {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> T {
-        match &self.0 {
+        match &self.0.executor {
             Executor::Runtime(runtime) => joined(runtime.spawn_blocking(work)).await,
             Executor::Simulated { disk_latency, runner: None } => {
                 tokio::time::sleep(disk_latency()).await;
@@ -93,7 +152,7 @@ impl Tasks {
 
     /// How many threads run the tasks.
     pub fn threads(&self) -> usize {
-        match &self.0 {
+        match &self.0.executor {
             Executor::Runtime(runtime) => runtime.metrics().num_workers(),
             Executor::Simulated { .. } => 1,
         }
@@ -101,15 +160,24 @@ impl Tasks {
 
     /// How long these threads have worked, all together.
     pub fn busy_time(&self) -> Duration {
-        let Executor::Runtime(runtime) = &self.0 else { return Duration::ZERO };
+        let Executor::Runtime(runtime) = &self.0.executor else { return Duration::ZERO };
         let metrics = runtime.metrics();
         (0..metrics.num_workers()).map(|thread| metrics.worker_total_busy_duration(thread)).sum()
+    }
+
+    /// The longest time that the thread has lately worked without a pause; `None` if that is not measured.
+    pub fn longest_block(&self) -> Option<Duration> {
+        match &self.0.thread {
+            Thread::Unwatched => None,
+            Thread::Watched(blocks) => Some(blocks.longest()),
+            Thread::Simulated(thread) => Some(thread.blocks.longest()),
+        }
     }
 
     /// Gives the processor to another thread. Long background work calls this often: a thread that
     /// wakes up may otherwise wait milliseconds until the running one has used up its time slice.
     pub fn yield_thread(&self) {
-        match &self.0 {
+        match &self.0.executor {
             Executor::Runtime(_) => thread::yield_now(),
             Executor::Simulated { .. } => {}
         }
@@ -123,7 +191,7 @@ impl Tasks {
         name: &str,
         mut handle: impl FnMut(Vec<J>) + Send + 'static,
     ) -> Worker<J> {
-        match &self.0 {
+        match &self.0.executor {
             Executor::Runtime(_) => {
                 let (sender, receiver) = mpsc::channel::<J>();
                 thread::Builder::new()

@@ -142,7 +142,7 @@ impl Sessions {
     }
 
     /// Whether a process may still use this broker id, so that a second one must not register.
-    pub(crate) fn is_taken(&self, id: BrokerId, now: Duration) -> bool {
+    pub fn is_taken(&self, id: BrokerId, now: Duration) -> bool {
         self.is_live(id, now) && self.brokers[&id].contact.ends_at.is_none()
     }
 
@@ -195,6 +195,16 @@ impl Sessions {
         let is_due = |since| LEADER_RETURN.contains(&now.saturating_sub(since));
         let due = self.brokers.iter().filter(|(_, s)| s.healthy_since.is_some_and(is_due));
         due.map(|(id, _)| *id).collect()
+    }
+
+    /// Takes over what decisions have noted in `decided`, an earlier copy of these sessions.
+    pub fn adopt(&mut self, decided: &Sessions) {
+        for (id, session) in &mut self.brokers {
+            if let Some(copy) = decided.brokers.get(id).filter(|copy| copy.epoch == session.epoch) {
+                session.handed_over = copy.handed_over;
+                session.healthy_since = copy.healthy_since;
+            }
+        }
     }
 
     /// The broker has its leaderships back.

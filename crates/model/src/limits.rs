@@ -175,11 +175,18 @@ pub const MAX_HTTP_CONNECTIONS: usize = 64;
 /// Buffers in one vectored write to a socket. More do not make it faster.
 pub const MAX_SOCKET_SLICES: usize = 64;
 
-/// Threads of the data path for blocking work: reads outside the page cache, recovery, deletion.
-pub const MAX_BLOCKING_THREADS: usize = 16;
+/// The default of `millrace.blocking.threads` lies in this range. The threads start on demand.
+pub const DEFAULT_BLOCKING_THREADS: std::ops::RangeInclusive<usize> = 16..=512;
 
-/// Threads of Raft and the controller for blocking work.
+/// Blocking threads for each log directory by default: a fast disk needs several reads in flight, and
+/// threads that wait for one disk must leave some for the others.
+pub const BLOCKING_THREADS_PER_DIRECTORY: usize = 8;
+
+/// Blocking threads that each pool outside the data path may start.
 pub const MAX_CONTROL_BLOCKING_THREADS: usize = 4;
+
+/// The longest block of a thread stays on `/metrics` for at least this long, so that a scrape sees it.
+pub const THREAD_BLOCK_WINDOW: std::time::Duration = std::time::Duration::from_secs(5 * 60);
 
 /// A node that has not heard from an active controller for this long says so and is not ready. The
 /// election after a controller that hangs takes two seconds, on a busy machine some more.

@@ -88,6 +88,10 @@ planted! {
         VoteNotKept,
         /// The metadata log answers before it has synced.
         MetadataNotSynced,
+        /// Deciding, applying and reconciling run on the thread that sends heartbeats.
+        WorkOnControlThread,
+        /// Metadata counts as fresh when it is applied, though the replicas have not seen it.
+        FreshBeforeReconciled,
         /// A wiped disk votes and leads under the identity of the old one.
         WipedDiskCounts,
         /// A transaction coordinator answers before its records are committed.

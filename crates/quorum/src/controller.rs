@@ -3,19 +3,23 @@
 //! One batch of records is in flight at a time. Requests that arrive meanwhile are decided in order, each
 //! on the image that the previous one leaves, and proposed as the next batch. A batch applies only to the
 //! image that it was decided on; otherwise its requests are decided again.
+//!
+//! The task runs on the control thread and keeps the brokers' sessions. It hands each `round` of decisions
+//! to the metadata thread, and answers heartbeats meanwhile.
 
 mod active;
 mod pending;
+mod round;
 
-use std::sync::Arc;
-
-use millrace_metadata::Image;
-use millrace_metadata::decide::Heartbeat;
+use millrace_metadata::Refusal;
+use millrace_metadata::decide::{Heartbeat, HeartbeatReply, Registration};
 use millrace_model::{BrokerEpoch, BrokerId};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use self::active::ActiveController;
+use self::pending::decision_for;
 pub(crate) use self::pending::{DecisionResult, PendingDecision, new_decision};
+pub(crate) use self::round::Priority;
 use crate::error::DecideError;
 use crate::member::Member;
 use crate::membership;
@@ -26,9 +30,8 @@ const INBOX_CAPACITY: usize = 4096;
 
 /// What reaches the controller task.
 pub(crate) enum ControllerEvent {
-    Decide(Box<dyn PendingDecision>),
-    /// A broker's heartbeat, and the decision that answers it.
-    Heartbeat(Heartbeat, Box<dyn PendingDecision>),
+    Decide(Priority, Box<dyn PendingDecision>),
+    Session(SessionRequest),
     /// A session stream counts only in the controller's `term` in which it opened.
     StreamOpened {
         id: BrokerId,
@@ -42,6 +45,31 @@ pub(crate) enum ControllerEvent {
     },
     /// A probe has found the broker dead.
     BrokerDead(BrokerId, BrokerEpoch),
+}
+
+/// A message of a broker's session, and where its answer goes.
+pub(crate) enum SessionRequest {
+    Register(Box<Registration>, SessionAnswer<BrokerEpoch>),
+    Heartbeat(Heartbeat, SessionAnswer<HeartbeatReply>),
+}
+
+type SessionAnswer<T> = oneshot::Sender<DecisionResult<Result<T, Refusal>>>;
+
+impl SessionRequest {
+    fn broker(&self) -> BrokerId {
+        match self {
+            SessionRequest::Register(registration, _) => registration.id,
+            SessionRequest::Heartbeat(beat, _) => beat.id,
+        }
+    }
+
+    fn refuse(self, error: DecideError) {
+        // The broker may have given up.
+        match self {
+            SessionRequest::Register(_, answer) => _ = answer.send(Err(error)),
+            SessionRequest::Heartbeat(_, answer) => _ = answer.send(Err(error)),
+        }
+    }
 }
 
 /// How the rest of the node reaches the controller task.
@@ -58,7 +86,7 @@ impl ControllerHandle {
         let _ = self.inbox.send(event).await;
     }
 
-    /// Sends an event that holds a decision, and waits for its answer.
+    /// Sends an event that holds a request, and waits for its answer.
     pub(crate) async fn ask<T>(
         &self,
         event: ControllerEvent,
@@ -108,13 +136,15 @@ impl ControllerTask {
         }
     }
 
-    fn image(&self) -> Arc<Image> {
-        self.member.images.borrow().clone()
-    }
-
     fn refuse(&self, event: ControllerEvent) {
-        if let ControllerEvent::Decide(pending) | ControllerEvent::Heartbeat(_, pending) = event {
-            pending.resolve(Err(self.member.not_controller()));
+        match event {
+            ControllerEvent::Decide(_, pending) => {
+                pending.resolve(Err(self.member.not_controller()));
+            }
+            ControllerEvent::Session(request) => request.refuse(self.member.not_controller()),
+            ControllerEvent::StreamOpened { .. }
+            | ControllerEvent::StreamClosed { .. }
+            | ControllerEvent::BrokerDead(..) => {}
         }
     }
 

@@ -19,6 +19,7 @@ use millrace_rpc::{ChannelPurpose, PeerChannel, PeerIdentity};
 use tokio::time::Instant;
 
 use crate::control_wire::{self, decode_code, decode_partition, decode_uuid, encode_uuid};
+use crate::controller::Priority;
 use crate::describe::{self, QuorumDescription};
 use crate::error::{ControllerRequestError, ForwardError};
 use crate::options::Forwarded;
@@ -45,6 +46,9 @@ type Decide<T> = Box<dyn FnMut(&Image) -> Decision<Result<T, Refusal>> + Send>;
 pub(crate) trait ControllerRequest: Clone + Send + Sync + 'static {
     /// The message that answers the request.
     type Reply: Default + Send + 'static;
+
+    /// Whether the request goes before those of clients.
+    const PRIORITY: Priority = Priority::Urgent;
 
     /// The decision that the node `from` asks for.
     fn decision(self, from: PeerIdentity) -> Result<Decide<Self::Reply>, Status>;
@@ -106,6 +110,8 @@ impl ControllerRequest for wire::AllocateProducerIdsRequest {
 
 impl ControllerRequest for wire::AssignDirectoriesRequest {
     grpc_method!(assign_directories -> AssignDirectoriesReply);
+
+    const PRIORITY: Priority = Priority::Ordinary;
 
     fn decision(self, from: PeerIdentity) -> Result<Decide<Self::Reply>, Status> {
         let epoch = BrokerEpoch(self.broker_epoch);
@@ -214,7 +220,9 @@ impl QuorumInner {
         &self,
         request: Forwarded,
     ) -> Result<wire::ForwardReply, Status> {
-        let answer = self.member.options.forward.handle(request).await;
+        let handler = self.member.options.forward.clone();
+        let answering = async move { handler.handle(request).await };
+        let answer = self.member.host.metadata.run(answering).await;
         let (body, version) = answer.map_err(|error| control_wire::forward_error_status(&error))?;
         Ok(wire::ForwardReply { body, version: version.get() })
     }
@@ -227,7 +235,8 @@ impl QuorumInner {
     ) -> Result<R::Reply, Status> {
         let mut decide = request.decision(from)?;
         let deadline = self.member.host.clock.now() + REQUEST_TIMEOUT;
-        let (answer, at) = self.decide(deadline, move |image, _, _| decide(image)).await?;
+        let (answer, at) =
+            self.decide(R::PRIORITY, deadline, move |image, _, _| decide(image)).await?;
         let mut reply = R::Reply::default();
         let refused = answer.map(|answer| reply = answer).err();
         let (version, refusal) = R::outcome(&mut reply);

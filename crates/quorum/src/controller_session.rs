@@ -1,7 +1,7 @@
 //! A broker's session with the active controller, on the broker's side.
 //!
 //! One task finds the controller, registers, and sends heartbeats: one each interval, and one at once
-//! when the image has changed. If the stream ends or the controller changes, the task opens a new stream.
+//! when the broker has acted on a new image. If the stream ends or the controller changes, the task opens a new stream.
 //! The broker keeps its epoch.
 
 use std::sync::Arc;
@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use futures::stream::{StreamExt, poll_fn};
 use millrace_metadata::decide::Registration;
-use millrace_metadata::{DegradedDirectories, Image, Refusal};
+use millrace_metadata::{DegradedDirectories, Refusal};
 use millrace_model::liveness::Timeouts;
-use millrace_model::{BrokerEpoch, DirectoryId, ImageVersion};
+use millrace_model::{BrokerEpoch, DirectoryId, ImageVersion, Planted};
 use millrace_rpc::ChannelPurpose;
 use millrace_rpc::proto::control::control_client::ControlClient;
 use millrace_rpc::proto::control::session_down::Message as Down;
@@ -58,7 +58,14 @@ pub struct ControllerSession {
 impl Quorum {
     /// Registers this broker and keeps its session with the active controller. The registration's
     /// incarnation must be that of the channels' identity.
-    pub fn start_session(&self, registration: Registration) -> ControllerSession {
+    ///
+    /// `reconciled` is the version of the newest image that the broker's replicas follow. Only that image
+    /// counts: for fresh metadata, for unfencing, and for the hand-over of another broker that stops.
+    pub fn start_session(
+        &self,
+        registration: Registration,
+        reconciled: watch::Receiver<Option<ImageVersion>>,
+    ) -> ControllerSession {
         let inner = self.0.clone();
         let member = self.0.member.clone();
         member.peers.liveness.begin_session();
@@ -67,8 +74,7 @@ impl Quorum {
         let (heartbeat, next) = watch::channel(Heartbeat { interval_ms, ..Heartbeat::default() });
         let (status, state) = watch::channel(BrokerStatus { fenced: true, ..Default::default() });
         let (_ends_task, dropped) = oneshot::channel();
-        let images = inner.images();
-        let task = SessionTask { inner, images, registration, heartbeat: next, status };
+        let task = SessionTask { inner, reconciled, registration, heartbeat: next, status };
         member.spawn("broker session", async move {
             tokio::select! {
                 biased;
@@ -96,13 +102,13 @@ impl ControllerSession {
         self.member.peers.liveness.controller_confirmed_at()
     }
 
-    /// When this broker last had all metadata that the controller had; at first, when the session
+    /// When this broker's replicas last followed all metadata that the controller had; at first, when the session
     /// started. At that moment no other broker led this broker's partitions.
     pub fn metadata_fresh_at(&self) -> Instant {
         self.member.peers.liveness.metadata_fresh_at()
     }
 
-    /// Whether the controller answers, and is not suspect.
+    /// Whether the controller answers and is not suspect, and the replicas keep up with its metadata.
     pub fn controller_reachable(&self) -> watch::Receiver<bool> {
         self.member.peers.liveness.controller_reachable.subscribe()
     }
@@ -197,7 +203,7 @@ impl HeartbeatTimer {
 
 struct SessionTask {
     inner: Arc<QuorumInner>,
-    images: watch::Receiver<Arc<Image>>,
+    reconciled: watch::Receiver<Option<ImageVersion>>,
     registration: Registration,
     heartbeat: watch::Receiver<Heartbeat>,
     status: watch::Sender<BrokerStatus>,
@@ -272,12 +278,12 @@ impl SessionTask {
                     // A local controller answers even if the node is cut off.
                     let at = if is_local { member.majority().confirmed_at } else { clock.now() };
                     liveness.confirm_controller(at, sent_at, version);
-                    liveness.note_image(self.images.borrow().version());
-                    liveness.set_controller_reachable(true);
+                    self.note_reconciled();
+                    liveness.set_controller_reachable(!liveness.lags_behind());
                 }
                 Ok(()) = self.heartbeat.changed() => timer.send_early(Duration::ZERO),
-                Ok(()) = self.images.changed() => {
-                    liveness.note_image(self.images.borrow().version());
+                Ok(()) = self.reconciled.changed() => {
+                    self.note_reconciled();
                     timer.send_early(MIN_HEARTBEAT_INTERVAL);
                 }
                 _ = raft_heartbeats.changed() => is_due = timer.can_piggyback(clock.now()),
@@ -290,7 +296,7 @@ impl SessionTask {
                 }
             }
             if is_due {
-                let version = self.images.borrow_and_update().version().get();
+                let version = self.reconciled.borrow_and_update().unwrap_or_default().get();
                 let heartbeat = Heartbeat { version, ..self.heartbeat.borrow_and_update().clone() };
                 sent_at = clock.now();
                 timer.note_sent(sent_at);
@@ -300,6 +306,15 @@ impl SessionTask {
                 up.send(Up::Heartbeat(heartbeat)).await.map_err(|_| ended())?;
             }
         }
+    }
+
+    fn note_reconciled(&self) {
+        let Member { images, peers, .. } = &self.inner.member;
+        peers.liveness.note_image(if Planted::FreshBeforeReconciled.is_here() {
+            images.borrow().version()
+        } else {
+            self.reconciled.borrow().unwrap_or_default()
+        });
     }
 
     /// Returns the version of the controller's image at the time of the reply.

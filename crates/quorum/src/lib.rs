@@ -9,6 +9,9 @@
 //! - The active controller, one task on the leader that decides: `controller`; what brokers ask of
 //!   it: `controller_session` and `session_server`, `controller_requests` and `control_service`.
 //!
+//! Raft and the sessions run on the control thread. All work that grows with the metadata runs on the
+//! metadata thread or its blocking threads: deciding, applying, snapshots, and freeing old images.
+//!
 //! openraft stays inside this crate: others see [`Quorum`], images and decisions.
 
 mod checkpoint;
@@ -68,7 +71,7 @@ pub use self::types::RaftId;
 pub use self::voters::VoterChange;
 
 use self::control_service::ControlService;
-use self::controller::{ControllerEvent, ControllerHandle, DecisionResult, new_decision};
+use self::controller::{ControllerEvent, ControllerHandle, DecisionResult, Priority, new_decision};
 use self::log::LogStore;
 use self::member::Member;
 use self::raft_service::RaftService;
@@ -109,13 +112,14 @@ impl QuorumInner {
 
     async fn decide<T: Send + 'static>(
         &self,
+        priority: Priority,
         deadline: Instant,
         decide: impl FnMut(&Image, &mut Sessions, Duration) -> Decision<T> + Send + 'static,
     ) -> DecisionResult<T> {
         let controller = self.controller.as_ref().ok_or_else(|| self.member.not_controller())?;
         let (pending, answer) = new_decision(deadline, decide);
         let pending = self.decisions.measure(pending, &self.member.host.clock);
-        let deciding = controller.ask(ControllerEvent::Decide(pending), answer);
+        let deciding = controller.ask(ControllerEvent::Decide(priority, pending), answer);
         let decided = tokio::time::timeout_at(deadline, deciding).await;
         decided.unwrap_or(Err(DecideError::Unconfirmed))
     }
@@ -199,7 +203,7 @@ impl Quorum {
         T: Send + 'static,
         F: FnMut(&Image, &mut Sessions, Duration) -> Decision<T> + Send + 'static,
     {
-        self.0.decide(deadline, decide).await
+        self.0.decide(Priority::Ordinary, deadline, decide).await
     }
 
     /// How long ago this node last heard from an active controller that a majority of the voters

@@ -46,7 +46,7 @@ struct QuorumEvidence {
 
 struct SessionEvidence {
     controller: Contact<Instant>,
-    /// When this broker last had all metadata that the controller had. A reply alone does not prove
+    /// When the replicas last followed all metadata that the controller had. A reply alone does not prove
     /// that: after a network partition, replies arrive before the missed records do.
     metadata: Contact<Instant>,
     /// The send time of an answered heartbeat, which confirms `metadata` once the image has this version.
@@ -175,12 +175,20 @@ impl Liveness {
         session.awaited.get_or_insert_with(|| (sent_at.min(at), version));
     }
 
-    /// This broker has applied the image `own`.
+    /// This broker's replicas follow the image `own`.
     pub(crate) fn note_image(&self, own: ImageVersion) {
         let mut session = self.session.lock();
         if let Some((sent_at, _)) = session.awaited.take_if(|(_, version)| *version <= own) {
             session.metadata.confirm(sent_at);
         }
+    }
+
+    /// Whether the replicas have lacked an image for half a session. Only the peers' signs of life can
+    /// then keep this broker's leaders from taking themselves for cut off.
+    pub(crate) fn lags_behind(&self) -> bool {
+        let session = self.session.lock();
+        let stale_at = session.metadata.expires_at(self.session_timeouts.dead_after / 2);
+        session.awaited.is_some() && self.clock.now() >= stale_at
     }
 
     pub(crate) fn set_controller_reachable(&self, now: bool) {

@@ -15,12 +15,13 @@ mod writer;
 
 use std::fmt::Debug;
 use std::io;
-use std::ops::{Bound, RangeBounds};
+use std::ops::{Bound, Range, RangeBounds};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::{Stream, TryStreamExt, stream};
 use millrace_host::{Host, Mutex, Tasks, Worker};
 use millrace_model::limits::METADATA_CATCH_UP_BYTES;
 use millrace_rpc::proto::raft;
@@ -141,17 +142,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
         &mut self,
         range: RB,
     ) -> io::Result<Vec<Entry>> {
-        let start = match range.start_bound() {
-            Bound::Included(start) => *start,
-            Bound::Excluded(start) => start + 1,
-            Bound::Unbounded => 0,
-        };
-        let end = match range.end_bound() {
-            Bound::Included(end) => end + 1,
-            Bound::Excluded(end) => *end,
-            Bound::Unbounded => u64::MAX,
-        };
-        let (found, guard) = self.index.lock().find(start..end);
+        let (found, guard) = self.index.lock().find(indexes(&range));
         if found.iter().all(|found| matches!(found, EntryLookup::Entry(_))) {
             return found.into_iter().map(load).collect();
         }
@@ -165,6 +156,24 @@ impl RaftLogReader<TypeConfig> for LogStore {
         self.tasks.spawn(async move { tasks.blocking(read).await }).await?
     }
 
+    /// openraft reads committed entries with this, to apply them. At a start those are the whole log
+    /// since the last checkpoint, so they are read in pieces.
+    async fn entries_stream<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
+        &mut self,
+        range: RB,
+    ) -> impl Stream<Item = io::Result<Entry>> + OptionalSend {
+        let Range { start, end } = self.index.lock().present(indexes(&range));
+        let pieces = stream::try_unfold((self, start), move |(log, start)| async move {
+            let piece = log.limited_get_log_entries(start, end).await?;
+            if start < end && piece.first().is_none_or(|first| first.log_id.index != start) {
+                return Err(io::Error::other(format!("entry {start} went away during a read")));
+            }
+            let next = piece.last().map(|last| last.log_id.index + 1);
+            io::Result::Ok(next.map(|next| (stream::iter(piece.into_iter().map(Ok)), (log, next))))
+        });
+        pieces.try_flatten()
+    }
+
     /// The first entries of the range, up to the size of one catch-up message.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         let end = self.index.lock().end_within(start..end, METADATA_CATCH_UP_BYTES);
@@ -174,6 +183,20 @@ impl RaftLogReader<TypeConfig> for LogStore {
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
         Ok(self.index.lock().vote)
     }
+}
+
+fn indexes(range: &impl RangeBounds<u64>) -> Range<u64> {
+    let start = match range.start_bound() {
+        Bound::Included(start) => *start,
+        Bound::Excluded(start) => start + 1,
+        Bound::Unbounded => 0,
+    };
+    let end = match range.end_bound() {
+        Bound::Included(end) => end + 1,
+        Bound::Excluded(end) => *end,
+        Bound::Unbounded => u64::MAX,
+    };
+    start..end
 }
 
 fn load(found: EntryLookup) -> io::Result<Entry> {

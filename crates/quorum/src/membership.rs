@@ -142,9 +142,8 @@ pub(crate) async fn forget_silent_observers(inner: Weak<QuorumInner>, timeout: D
         if inner.member.is_dynamic()
             && let Ok(change) = MembershipChange::begin(&inner).await
         {
-            let image = inner.member.images.borrow().clone();
             let mut gone = &inner.contacts.silent(&inner.member) - &change.voters();
-            gone.retain(|id| image.broker(id.node).is_none());
+            gone.retain(|id| inner.member.images.borrow().broker(id.node).is_none());
             let nodes = Vec::from_iter(gone.iter().map(|id| id.node.get()));
             if !gone.is_empty() && change.commit(vec![Step::RemoveNodes(gone)]).await.is_ok() {
                 tracing::info!(?nodes, "removed silent observers from the quorum");

@@ -58,6 +58,11 @@ pub struct DecisionMetrics {
 }
 
 impl Quorum {
+    /// How many records this node has applied since its start.
+    pub fn records_applied(&self) -> u64 {
+        self.0.published.records.load(Ordering::Relaxed)
+    }
+
     /// The current metrics. Asks no other node.
     pub fn metrics(&self) -> QuorumMetrics {
         let status = self.0.member.status.borrow().clone();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use millrace_host::{Mutex, log_limited};
+use millrace_host::{Mutex, Tasks, log_limited};
 use millrace_model::{NodeAddress, limits};
 use millrace_rpc::proto::raft;
 use millrace_rpc::proto::raft::append_reply::Outcome;
@@ -49,13 +49,15 @@ type Acknowledged = Arc<Mutex<(u64, Option<LogId>)>>;
 /// Makes the clients of the members.
 pub(crate) struct Network {
     peers: Peers,
+    /// Where checksums of snapshots are computed.
+    tasks: Tasks,
     /// Shared by all clients of a member: openraft has one for entries and another for heartbeats.
     acknowledged: BTreeMap<RaftId, Acknowledged>,
 }
 
 impl Network {
-    pub(crate) fn new(peers: Peers) -> Network {
-        Network { peers, acknowledged: BTreeMap::new() }
+    pub(crate) fn new(peers: Peers, tasks: Tasks) -> Network {
+        Network { peers, tasks, acknowledged: BTreeMap::new() }
     }
 }
 
@@ -66,6 +68,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
         self.peers.learn_member(target, node);
         PeerClient {
             peers: self.peers.clone(),
+            tasks: self.tasks.clone(),
             target,
             calls: self.peers.channels.channel(target.node, ChannelPurpose::Raft),
             snapshots: self.peers.channels.channel(target.node, ChannelPurpose::Control),
@@ -77,6 +80,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 /// One member, as this node calls it.
 pub(crate) struct PeerClient {
     peers: Peers,
+    tasks: Tasks,
     target: RaftId,
     calls: PeerChannel,
     snapshots: PeerChannel,
@@ -211,9 +215,11 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         _: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        let chunks = futures::stream::iter(chunks(self.target, vote, &snapshot));
-        let mut client = RaftClient::new(self.snapshots.clone());
         let limit = SNAPSHOT_TIMEOUT + transfer_time(snapshot.snapshot.len());
+        let target = self.target;
+        let chunks = self.tasks.blocking(move || chunks(target, vote, &snapshot)).await;
+        let chunks = futures::stream::iter(chunks);
+        let mut client = RaftClient::new(self.snapshots.clone());
         let sending = within(limit, client.install_snapshot(chunks));
         let reply = tokio::select! {
             biased;

@@ -1,6 +1,6 @@
 //! The quorum's own calls, as this node answers them.
 
-use bytes::BytesMut;
+use bytes::Bytes;
 use millrace_model::limits::MAX_METADATA_SNAPSHOT_BYTES;
 use millrace_rpc::proto::raft;
 use millrace_rpc::proto::raft::append_reply::Outcome;
@@ -149,7 +149,8 @@ impl RaftService {
         mut chunks: Streaming<raft::SnapshotChunk>,
     ) -> Result<(Vote, Snapshot), Status> {
         let mut begun: Option<(Vote, SnapshotMeta)> = None;
-        let mut data = BytesMut::new();
+        let mut pieces = Vec::new();
+        let mut bytes = 0;
         while let Some(chunk) = chunks.message().await? {
             if begun.is_none() {
                 self.check_target(chunk.to.as_ref())?;
@@ -157,15 +158,22 @@ impl RaftService {
                 let meta = chunk.meta.as_ref().ok_or(wire::Malformed("snapshot"))?;
                 begun = Some((vote, wire::decode_meta(meta)?));
             }
-            if data.len() + chunk.data.len() > MAX_METADATA_SNAPSHOT_BYTES {
+            bytes += chunk.data.len();
+            if bytes > MAX_METADATA_SNAPSHOT_BYTES {
                 return Err(Status::resource_exhausted("the snapshot is too large"));
             }
-            data.extend_from_slice(&chunk.data);
+            // A copy, since the chunk may keep a larger buffer of the connection alive.
+            pieces.extend((!chunk.data.is_empty()).then(|| chunk.data.to_vec()));
             if let Some((vote, meta)) = begun.take_if(|_| chunk.last) {
-                if crc32c::crc32c(&data) != chunk.checksum {
+                let joining = move || {
+                    let snapshot = Bytes::from(pieces.concat());
+                    (crc32c::crc32c(&snapshot), snapshot)
+                };
+                let (checksum, snapshot) = self.member.host.metadata.blocking(joining).await;
+                if checksum != chunk.checksum {
                     return Err(Status::data_loss("the snapshot's checksum does not match"));
                 }
-                return Ok((vote, Snapshot { meta, snapshot: data.freeze() }));
+                return Ok((vote, Snapshot { meta, snapshot }));
             }
         }
         Err(Status::data_loss("the snapshot ended early"))

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::stream::{BoxStream, StreamExt, poll_fn};
-use millrace_metadata::decide::{self, Heartbeat};
+use millrace_metadata::decide::Heartbeat;
 use millrace_metadata::{DegradedDirectories, Refusal};
 use millrace_model::{BrokerEpoch, ImageVersion};
 use millrace_rpc::PeerIdentity;
@@ -11,18 +11,15 @@ use millrace_rpc::proto::control::session_down::Message as Down;
 use millrace_rpc::proto::control::session_up::Message as Up;
 use millrace_rpc::proto::control::{Registered, SessionDown, SessionUp};
 use millrace_rpc::tonic::Status;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 
 use crate::QuorumInner;
 use crate::control_wire::{self, decode_directories};
-use crate::controller::{ControllerEvent, ControllerHandle, new_decision};
+use crate::controller::{ControllerEvent, ControllerHandle, SessionRequest};
 use crate::member::Member;
 
 /// Messages that may wait in each direction of a stream.
 pub(crate) const STREAM_DEPTH: usize = 16;
-
-/// How long a registration or the answer to a heartbeat may take.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) type Messages<T> = BoxStream<'static, Result<T, Status>>;
 
@@ -66,12 +63,10 @@ impl SessionStream {
         if registration.incarnation != self.broker.incarnation {
             return Err(Status::invalid_argument("the registration is of another incarnation"));
         }
-        let deadline = self.member.host.clock.now() + ANSWER_TIMEOUT;
-        let (pending, answer) = new_decision(deadline, move |image, sessions, now| {
-            decide::register_broker(image, sessions, &registration, now)
-        });
+        let (sender, answer) = oneshot::channel();
+        let request = SessionRequest::Register(Box::new(registration), sender);
         let (epoch, version) =
-            self.controller.ask(ControllerEvent::Decide(pending), answer).await?;
+            self.controller.ask(ControllerEvent::Session(request), answer).await?;
         let epoch = match epoch {
             Ok(epoch) => epoch,
             Err(refusal) => return self.refuse(&refusal).await,
@@ -111,12 +106,8 @@ impl SessionStream {
                     slow_sync: decode_directories(&beat.slow_directories)?,
                 },
             };
-            let arrived = beat.clone();
-            let deadline = self.member.host.clock.now() + ANSWER_TIMEOUT;
-            let (pending, answer) = new_decision(deadline, move |image, sessions, now| {
-                decide::heartbeat(image, sessions, &beat, now)
-            });
-            let event = ControllerEvent::Heartbeat(arrived, pending);
+            let (sender, answer) = oneshot::channel();
+            let event = ControllerEvent::Session(SessionRequest::Heartbeat(beat, sender));
             let (reply, version) = self.controller.ask(event, answer).await?;
             match reply.map(|reply| control_wire::encode_state(reply, version)) {
                 Ok(state) => self.reply(Down::State(state)).await,

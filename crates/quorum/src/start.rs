@@ -28,6 +28,10 @@ pub const METADATA_FOLDER: &str = "__millrace_metadata";
 /// enough to start from.
 const CHECKPOINTS_OF_LOG: u64 = 2;
 
+/// Commits that may wait for the state machine. Beyond them openraft waits too, and answers no heartbeat. A
+/// node that applies slowly or loads a large snapshot stays below this for minutes.
+const MAX_WAITING_APPLIES: u64 = 65_536;
+
 impl Quorum {
     /// Opens the metadata on disk and starts to take part in the quorum; does not wait for other
     /// nodes. Mount [`Quorum::routes`] at once: the others need this node to answer.
@@ -67,6 +71,7 @@ fn config(options: &QuorumOptions, cluster_id: &str) -> Result<Config, QuorumErr
         max_in_snapshot_log_to_keep: CHECKPOINTS_OF_LOG * timing.entries_per_checkpoint,
         purge_batch_size: timing.entries_per_checkpoint / 8 + 1,
         replication_lag_threshold: 2 * timing.entries_per_checkpoint,
+        state_machine_channel_size: Some(MAX_WAITING_APPLIES),
         install_snapshot_timeout: 60_000,
         backoff: "20ms 50ms 100ms ..250ms".to_owned(),
         ..Config::default()
@@ -89,7 +94,7 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
     let checkpoint_end = published.applied.borrow().last;
     log.skip_to_checkpoint(checkpoint_end).await?;
     let config = Arc::new(config(&options, cluster_id)?);
-    let network = Network::new(peers.clone());
+    let network = Network::new(peers.clone(), host.metadata.clone());
     let raft = Raft::new(peers.me, config, network, log.clone(), machine).await;
     let raft = raft.map_err(|error| QuorumError::Stopped(error.to_string()))?;
     let status = quorum_status::follow(&raft, &host);

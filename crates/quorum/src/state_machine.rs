@@ -1,6 +1,8 @@
 //! The state machine: applies committed batches to the image and publishes it.
 //!
-//! The image's maps are persistent, so a snapshot of it is a pointer, encoded in the background.
+//! The image's maps are persistent, so a snapshot of it is a pointer, encoded in the background. openraft
+//! calls the machine on the control thread, which only passes images on: the metadata thread makes them,
+//! publishes them and frees the old ones.
 
 use std::io;
 use std::path::PathBuf;
@@ -13,6 +15,7 @@ use futures::{Stream, StreamExt};
 use millrace_host::{Disk, Host, Tasks, log_limited};
 use millrace_metadata::{Batch, Image};
 use millrace_model::ImageVersion;
+use millrace_model::limits::METADATA_CATCH_UP_BYTES;
 use openraft::OptionalSend;
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use tokio::sync::watch;
@@ -41,6 +44,8 @@ pub(crate) struct Published {
     /// Follows `images`: by the time an entry counts as applied, its image is published.
     pub(crate) applied: watch::Sender<AppliedState>,
     pub(crate) checkpoints: Arc<CheckpointCounts>,
+    /// How many records were applied since the start.
+    pub(crate) records: Arc<AtomicU64>,
 }
 
 /// Counts of checkpoints, for metrics.
@@ -55,11 +60,19 @@ impl Published {
     pub(crate) fn new() -> Published {
         Published::default()
     }
+
+    /// The old image is freed after the lock that readers take is released.
+    fn publish(&self, mut image: Arc<Image>) {
+        self.images.send_if_modified(|published| {
+            std::mem::swap(published, &mut image);
+            published.version() != image.version()
+        });
+    }
 }
 
 pub(crate) struct Machine {
+    host: Host,
     files: Files,
-    image: Arc<Image>,
     state: AppliedState,
     published: Published,
 }
@@ -84,11 +97,11 @@ impl Machine {
         published: Published,
     ) -> io::Result<Machine> {
         let disk = host.disk.clone();
-        let tasks = host.control.clone();
+        let tasks = host.metadata.clone();
         let counts = published.checkpoints.clone();
         let files = Files { disk, directory, tasks, any: Arc::default(), counts };
         let mut machine =
-            Machine { files, image: Arc::default(), state: AppliedState::default(), published };
+            Machine { host: host.clone(), files, state: AppliedState::default(), published };
         let found = machine.files.read().await?;
         if purged > found.as_ref().and_then(|found| found.meta.last_log_id) {
             return Err(invalid_data(format!(
@@ -101,36 +114,63 @@ impl Machine {
         if let Some(Snapshot { meta, snapshot }) = found {
             let image = machine.files.decode(snapshot).await?;
             machine.files.any.store(true, Ordering::Release);
-            machine.install(image, &meta);
+            machine.install(image, &meta).await;
         }
         Ok(machine)
     }
 
-    fn install(&mut self, image: Image, meta: &SnapshotMeta) {
-        self.image = Arc::new(image);
+    async fn install(&mut self, image: Image, meta: &SnapshotMeta) {
+        let published = self.published.clone();
+        self.host.metadata.run(async move { published.publish(Arc::new(image)) }).await;
         self.state =
             AppliedState { last: meta.last_log_id, membership: meta.last_membership.clone() };
-        self.publish();
+        self.published.applied.send_replace(self.state.clone());
+    }
+}
+
+/// Entries that are applied together, and published as one image.
+struct Application {
+    host: Host,
+    published: Published,
+    image: Arc<Image>,
+    /// The result of each entry so far.
+    results: Vec<Applied>,
+}
+
+/// An entry, with its batch if it has one.
+type Committed = (LogId, Option<Proposal>);
+
+impl Application {
+    async fn apply(mut self, entries: Vec<Committed>) -> io::Result<Application> {
+        for (id, proposal) in entries {
+            let accepted = match proposal {
+                Some(proposal) => self.apply_batch(proposal, id).await?,
+                None => true,
+            };
+            self.results.push(Applied { version: self.image.version(), accepted });
+        }
+        Ok(self)
     }
 
-    fn publish(&self) {
-        self.published.images.send_if_modified(|image| {
-            let changed = image.version() != self.image.version();
-            *image = self.image.clone();
-            changed
-        });
-        self.published.applied.send_replace(self.state.clone());
+    /// Applies the last entries and publishes the image. Returns the results of all entries.
+    async fn finish(self, entries: Vec<Committed>) -> io::Result<Vec<Applied>> {
+        let Application { published, image, results, .. } = self.apply(entries).await?;
+        published.publish(image);
+        Ok(results)
     }
 
     /// Applies one batch, or returns false if it is stale. Every node gets the same result.
-    fn apply_batch(&mut self, proposal: Proposal, id: LogId) -> io::Result<bool> {
+    async fn apply_batch(&mut self, proposal: Proposal, id: LogId) -> io::Result<bool> {
         let stop = |why: String| {
             invalid_data(format!("cannot apply entry {} of the metadata log: {why}", id.index))
         };
         let batch = Batch::decode(proposal.0).map_err(|error| stop(error.to_string()))?;
+        let records = batch.records.len() as u64;
+        self.host.spend_on_records(records).await;
         match self.image.apply(&batch, ImageVersion(id.index + 1)) {
             Ok(image) => {
                 self.image = Arc::new(image);
+                self.published.records.fetch_add(records, Ordering::Relaxed);
                 Ok(true)
             }
             Err(error) if error.is_harmless() => {
@@ -193,25 +233,43 @@ impl RaftStateMachine<TypeConfig> for Machine {
     where
         S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
     {
-        let mut replies = Vec::new();
+        let mut application = Application {
+            host: self.host.clone(),
+            published: self.published.clone(),
+            image: self.published.images.borrow().clone(),
+            results: Vec::new(),
+        };
+        let mut responders = Vec::new();
+        let mut piece = Vec::new();
+        let mut piece_bytes = 0;
         while let Some(entry) = entries.next().await {
+            // A start replays the whole log in one call. Only a piece of it is in memory at a time.
+            if piece_bytes >= METADATA_CATCH_UP_BYTES {
+                let applying = application.apply(std::mem::take(&mut piece));
+                application = self.host.metadata.run(applying).await?;
+                piece_bytes = 0;
+            }
             let (entry, responder) = entry?;
-            let accepted = match entry.payload {
-                Payload::Blank => true,
-                Payload::Normal(proposal) => self.apply_batch(proposal, entry.log_id)?,
+            let proposal = match entry.payload {
+                Payload::Blank => None,
+                Payload::Normal(proposal) => Some(proposal),
                 Payload::Membership(membership) => {
                     self.state.membership = StoredMembership::new(Some(entry.log_id), membership);
-                    true
+                    None
                 }
             };
             self.state.last = Some(entry.log_id);
-            let applied = Applied { version: self.image.version(), accepted };
-            replies.extend(responder.map(|responder| (responder, applied)));
+            piece_bytes += proposal.as_ref().map_or(0, |proposal| proposal.0.len());
+            piece.push((entry.log_id, proposal));
+            responders.push(responder);
         }
         // Publish first, so that a caller sees its own change when it gets the reply.
-        self.publish();
-        for (responder, applied) in replies {
-            responder.send(applied);
+        let results = self.host.metadata.run(application.finish(piece)).await?;
+        self.published.applied.send_replace(self.state.clone());
+        for (responder, applied) in responders.into_iter().zip(results) {
+            if let Some(responder) = responder {
+                responder.send(applied);
+            }
         }
         Ok(())
     }
@@ -219,7 +277,11 @@ impl RaftStateMachine<TypeConfig> for Machine {
     async fn get_snapshot_builder(&mut self) -> Builder {
         let AppliedState { last, membership } = self.state.clone();
         let meta = SnapshotMeta { last_log_id: last, last_membership: membership };
-        Builder { files: self.files.clone(), image: self.image.clone(), meta }
+        Builder {
+            files: self.files.clone(),
+            image: Some(self.published.images.borrow().clone()),
+            meta,
+        }
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, encoded: Bytes) -> io::Result<()> {
@@ -227,7 +289,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
         self.files
             .save(&Snapshot { meta: meta.clone(), snapshot: encoded }, Source::Leader)
             .await?;
-        self.install(image, meta);
+        self.install(image, meta).await;
         Ok(())
     }
 
@@ -239,7 +301,8 @@ impl RaftStateMachine<TypeConfig> for Machine {
 /// Makes a checkpoint of one image while newer ones are applied.
 pub(crate) struct Builder {
     files: Files,
-    image: Arc<Image>,
+    /// The thread that encodes the image takes it, since it may be the last to hold it.
+    image: Option<Arc<Image>>,
     meta: SnapshotMeta,
 }
 
@@ -247,7 +310,8 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
     type SnapshotData = Bytes;
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
-        let image = self.image.clone();
+        let image =
+            self.image.take().ok_or_else(|| io::Error::other("a checkpoint is built once"))?;
         let image = self.files.tasks.blocking(move || image.encode_snapshot()).await;
         let checkpoint = Snapshot { meta: self.meta.clone(), snapshot: image };
         self.files.save(&checkpoint, Source::OwnLog).await?;

@@ -12,6 +12,7 @@ use millrace_model::{ErrorCode, NodeAddress};
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::{Instant, timeout_at};
 
+use crate::controller::Priority;
 use crate::error::DecideError;
 use crate::member::Member;
 use crate::membership::{MembershipChange, Step};
@@ -208,7 +209,7 @@ async fn prepare(
     // If a voter does not register in time, the decision names it.
     drop(timeout_at(patience(&inner.member, deadline), registered).await);
     let announce = move |image: &Image, _: &mut _, _| decide::begin_voter_change(image, &nodes);
-    inner.decide(deadline, announce).await.map_err(undecided)?.0?;
+    inner.decide(Priority::Ordinary, deadline, announce).await.map_err(undecided)?.0?;
     Ok(live)
 }
 

@@ -246,7 +246,12 @@ impl Acceptor {
     }
 
     /// Serves another node or a client.
-    async fn serve(&self, stream: BoxStream, address: SocketAddr, number: u64) -> CloseReason {
+    async fn serve(
+        self: &Arc<Self>,
+        stream: BoxStream,
+        address: SocketAddr,
+        number: u64,
+    ) -> CloseReason {
         if !self.node.quotas.admit(&self.name, address.ip()).await {
             self.node.metrics.connection_refused(&self.name);
             return self.end(stream, address, CloseReason::Throttled, RefusedRequest::unread());
@@ -260,6 +265,13 @@ impl Acceptor {
             // The node secret gives no right to Kafka's APIs.
             Some(Ok(peer)) if proven_node(&peer.principal).is_some() => {
                 CloseReason::Unauthenticated
+            }
+            // The control thread accepts for a controller. A client's request may have a large answer.
+            Some(Ok(client)) if self.authenticator.policy().kind == ListenerKind::Controller => {
+                let acceptor = self.clone();
+                let handle = ConnectionHandle::new(number);
+                let serving = async move { acceptor.serve_client(client, handle).await };
+                self.node.host.service.run(Box::pin(serving)).await
             }
             Some(Ok(client)) => self.serve_client(client, ConnectionHandle::new(number)).await,
         }

@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 use millrace_config::Config;
 use millrace_coordinator_runtime::Coordinators;
 use millrace_coordinator_runtime::producer_ids::ProducerIds;
-use millrace_host::Host;
+use millrace_host::{Host, Tasks};
 use millrace_metadata::{Broker, Image, Listener};
 use millrace_model::{BrokerId, ImageVersion, Incarnation};
 use millrace_quorum::{ControllerSession, Quorum};
@@ -69,6 +69,7 @@ pub(crate) struct Lifecycle {
     /// How many replicas have not been in sync since the start; `None` until clients are served.
     pub replicas_behind: watch::Sender<Option<usize>>,
     /// The replicas follow the image of this version; `None` before they get their first one.
+    /// The metadata counts as fresh only up to this version (rule 1).
     pub reconciled: watch::Sender<Option<ImageVersion>>,
     /// Why the node must stop, once it has failed.
     pub failed: watch::Sender<Option<String>>,
@@ -116,14 +117,25 @@ impl Node {
         self.broker.get()?.session.get()
     }
 
-    /// Runs an essential task on the control thread until the node stops.
+    /// Runs an essential task on the reconciler's thread until the node stops. It waits while the
+    /// reconciler works on an image.
     pub(crate) fn spawn(
         &self,
         name: &'static str,
         task: impl Future<Output = ()> + Send + 'static,
     ) {
+        self.spawn_on(&self.host.reconciler, name, task);
+    }
+
+    /// Runs an essential task on `tasks` until the node stops.
+    pub(crate) fn spawn_on(
+        &self,
+        tasks: &Tasks,
+        name: &'static str,
+        task: impl Future<Output = ()> + Send + 'static,
+    ) {
         let task = self.lifecycle.stopping.clone().run_until_cancelled_owned(task);
-        self.host.spawn_essential(&self.host.control, name, task);
+        self.host.spawn_essential(tasks, name, task);
     }
 
     /// The parts that only a broker has. Listeners of controllers serve no API that needs them.

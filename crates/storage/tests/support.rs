@@ -81,9 +81,8 @@ pub fn sim_host(sim: &SimDisk, seed: u64) -> Host {
         network: Arc::new(RealNetwork),
         clock: Clock::with_wall_clock(|| NOW),
         random: Random::from_seed(seed),
-        tasks: tasks.clone(),
-        control: tasks,
         fatal: Arc::new(|why| panic!("{why}")),
+        ..Host::real(tasks.clone(), tasks)
     }
 }
 

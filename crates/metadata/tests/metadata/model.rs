@@ -277,8 +277,11 @@ impl World {
         };
         let mut sessions = Sessions::new(Duration::from_secs(1));
         // A report of slow directories counts once it has lasted.
-        let _ = heartbeat(&self.image, &mut sessions, &beat, Duration::ZERO);
+        let asks_for_change = note_heartbeat(&self.image, &mut sessions, &beat, Duration::ZERO);
         let decision = heartbeat(&self.image, &mut sessions, &beat, limits::SLOW_REPORT_DELAY);
+        if !asks_for_change {
+            assert_eq!(decision, Decision::unchanged(heartbeat_reply(&self.image, &beat)));
+        }
         self.apply(decision.records);
     }
 

@@ -1,21 +1,24 @@
 //! One term as the active controller.
 
-use std::collections::VecDeque;
-use std::sync::Arc;
+mod brokers;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use futures::FutureExt;
 use futures::future::{BoxFuture, OptionFuture};
-use millrace_host::{ActiveClock, log_limited};
-use millrace_metadata::{BatchWriter, Decision, Image, Sessions, decide};
-use millrace_model::liveness::{
-    LONGEST_SWEEP_GAP, PAUSE_GAP, PeerState, RAFT_HEARTBEAT_INTERVAL, SWEEP_INTERVAL, Timeouts,
-};
+use millrace_host::ActiveClock;
+use millrace_metadata::{Decision, Image, Sessions, decide};
+use millrace_model::liveness::{LONGEST_SWEEP_GAP, PAUSE_GAP, PeerState, SWEEP_INTERVAL, Timeouts};
 use millrace_model::{BrokerEpoch, BrokerId};
 use openraft::errors::{ClientWriteError, RaftError};
 use tokio::sync::oneshot::{self, error::TryRecvError};
 use tokio::time::{Instant, Interval, interval_at};
 
-use super::{ControllerEvent, ControllerTask, DecisionResult, PendingDecision, new_decision};
+use super::round::{DecidedBatch, Queue, Queued, Round};
+use super::{
+    ControllerEvent, ControllerTask, DecisionResult, Priority, SessionRequest, new_decision,
+};
 use crate::error::DecideError;
 use crate::member::Member;
 use crate::network::transfer_time;
@@ -26,9 +29,6 @@ use crate::{elections, hello};
 /// Sessions are checked after each event and when one may expire, but no more often than this.
 const MIN_SWEEP_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Records of one batch; what is beyond goes into the next.
-const MAX_RECORDS: usize = 20_000;
-
 /// How often leaderships are offered to brokers that are healthy again; these may not be in sync yet.
 const LEADER_RETURN_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -38,10 +38,10 @@ const OWN_DECISION_TIMEOUT: Duration = Duration::from_secs(60);
 /// Longest wait for a batch, beside the time for its bytes. Each caller has a timeout of its own.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 
-struct InFlightBatch {
-    proposed_at: Instant,
-    outcome: BoxFuture<'static, Result<Applied, DecideError>>,
-    decisions: Vec<Box<dyn PendingDecision>>,
+/// How a step of a round has ended.
+enum Step {
+    Decided(Box<Round>, Option<DecidedBatch>),
+    Written(Result<Applied, DecideError>),
 }
 
 /// Why the controller probes a broker.
@@ -61,10 +61,23 @@ pub(super) struct ActiveController<'a> {
     /// The clock of `sessions`.
     clock: ActiveClock,
     sessions: Sessions,
-    queue: VecDeque<Box<dyn PendingDecision>>,
-    in_flight: Option<InFlightBatch>,
+    queue: Queue,
+    /// The step that the running round is in.
+    step: Option<BoxFuture<'static, Step>>,
+    /// The requests whose batch is proposed.
+    proposed: Vec<Queued>,
+    /// The brokers whose session the running round may end.
+    at_stake: BTreeSet<BrokerId>,
+    /// Requests of sessions that wait for the end of the round, or for the majority.
+    held: Vec<SessionRequest>,
+    /// The brokers for which a new process has asked to register since the urgent requests last ran out.
+    registering: BTreeSet<BrokerId>,
+    /// For each broker, the answer to the last decision on one of its heartbeats.
+    queued_heartbeats: BTreeMap<BrokerId, oneshot::Receiver<DecisionResult<()>>>,
     /// The answer to the last decision to fence.
     fencing: Option<oneshot::Receiver<DecisionResult<()>>>,
+    /// The answer to the last decision to rebalance: whether it has left more to do.
+    rebalancing: Option<oneshot::Receiver<DecisionResult<bool>>>,
     last_sweep: Instant,
     next_sweep: Instant,
     /// After a pause of this process: until when the voters have to answer again.
@@ -84,9 +97,15 @@ impl<'a> ActiveController<'a> {
             controller,
             member,
             term,
-            queue: VecDeque::new(),
-            in_flight: None,
+            queue: Queue::default(),
+            step: None,
+            proposed: Vec::new(),
+            at_stake: BTreeSet::new(),
+            held: Vec::new(),
+            registering: BTreeSet::new(),
+            queued_heartbeats: BTreeMap::new(),
             fencing: None,
+            rebalancing: None,
             last_sweep: now,
             next_sweep: now + SWEEP_INTERVAL,
             majority_due_at: now,
@@ -100,18 +119,25 @@ impl<'a> ActiveController<'a> {
         let every = self.member.options.balance.map(|balance| balance.interval);
         let mut rebalance = every.map(|every| interval_at(self.last_sweep + every, every));
         while self.member.status.borrow_and_update().leads() == Some(self.term) {
-            if self.in_flight.is_none() && !self.waits_for_majority() {
-                self.propose();
+            if self.step.is_none() && !self.queue.is_empty() && !self.waits_for_majority() {
+                self.begin_round();
             }
-            let outcome =
-                OptionFuture::from(self.in_flight.as_mut().map(|batch| &mut batch.outcome));
+            let step = OptionFuture::from(self.step.as_mut());
             let rebalance = OptionFuture::from(rebalance.as_mut().map(Interval::tick));
+            let rebalanced = OptionFuture::from(self.rebalancing.as_mut());
             tokio::select! {
                 biased;
                 changed = self.member.status.changed() => if changed.is_err() { break },
-                Some(outcome) = outcome => self.finish_batch(outcome),
+                Some(step) = step => self.finish_step(step),
                 () = tokio::time::sleep_until(self.next_sweep) => self.sweep(),
-                Some(_) = rebalance => self.propose_rebalance(),
+                Some(_) = rebalance => self.begin_rebalance(),
+                Some(answer) = rebalanced => {
+                    self.rebalancing = None;
+                    if let Ok(Ok((true, _))) = answer {
+                        // A rebalance that has begun goes on below the percentage.
+                        self.propose_rebalance(0);
+                    }
+                }
                 event = self.controller.events.recv() => {
                     let Some(event) = event else { break };
                     self.handle_event(event);
@@ -121,13 +147,17 @@ impl<'a> ActiveController<'a> {
                 }
             }
         }
+        // A round that is still deciding drops its requests, which tells their callers that nothing was done.
         self.finish_batch(Err(DecideError::Unconfirmed));
         self.refuse_queued();
     }
 
     fn refuse_queued(&mut self) {
-        for decision in self.queue.drain(..) {
+        while let Some((_, decision)) = self.queue.pop() {
             decision.resolve(Err(self.member.not_controller()));
+        }
+        for request in self.held.drain(..) {
+            request.refuse(self.member.not_controller());
         }
     }
 
@@ -185,14 +215,17 @@ impl<'a> ActiveController<'a> {
             PeerState::Dead if self.waits_for_majority() => {}
             PeerState::Dead => self.give_way(answered_at, now),
         }
+        self.answer_held();
     }
 
     fn start_sessions(&mut self) {
-        let image = self.controller.image();
+        let image = self.member.images.borrow();
         self.sessions.activate(&image, self.clock.now());
+        let unfenced = Vec::from_iter(image.brokers().filter(|broker| !broker.fenced).cloned());
+        drop(image);
         let previous_leader = self.member.peers.liveness.last_leader();
         let me = self.member.peers.channels.identity();
-        for broker in image.brokers().filter(|broker| !broker.fenced) {
+        for broker in unfenced {
             if broker.id == me.node {
                 if broker.incarnation != me.incarnation {
                     self.sessions.end(broker.id, broker.epoch);
@@ -214,20 +247,13 @@ impl<'a> ActiveController<'a> {
     fn handle_event(&mut self, event: ControllerEvent) {
         let now = self.clock.now();
         match event {
-            ControllerEvent::Decide(_) | ControllerEvent::Heartbeat(..)
+            ControllerEvent::Decide(..) | ControllerEvent::Session(_)
                 if self.majority() == PeerState::Dead && !self.waits_for_majority() =>
             {
                 self.controller.refuse(event);
             }
-            ControllerEvent::Decide(pending) => self.queue.push_back(pending),
-            ControllerEvent::Heartbeat(beat, pending) => {
-                let image = self.controller.image();
-                if image.broker(beat.id).is_some_and(|broker| broker.epoch == beat.epoch) {
-                    // A heartbeat counts from its arrival, however long the decision takes.
-                    self.sessions.confirm(beat.id, beat.epoch, beat.image_version, now);
-                }
-                self.queue.push_back(pending);
-            }
+            ControllerEvent::Decide(priority, pending) => self.queue.push(priority, pending),
+            ControllerEvent::Session(request) => self.receive(request),
             ControllerEvent::StreamOpened { id, epoch, term } => {
                 if term == Some(self.term) {
                     self.sessions.stream_began(id, epoch, now);
@@ -249,7 +275,7 @@ impl<'a> ActiveController<'a> {
 
     /// Finds out in another task whether the registered process still runs.
     fn probe(&self, id: BrokerId, epoch: BrokerEpoch, why: Probe) {
-        let image = self.controller.image();
+        let image = self.member.images.borrow();
         let registered = image.broker(id).filter(|broker| broker.epoch == epoch);
         let Some((broker, inbox)) = registered.zip(self.controller.inbox.upgrade()) else { return };
         let incarnation = broker.incarnation;
@@ -277,11 +303,12 @@ impl<'a> ActiveController<'a> {
 
     fn fence_expired_brokers(&mut self, now: Duration) {
         self.fencing.take_if(|answer| answer.try_recv() != Err(TryRecvError::Empty));
-        if self.fencing.is_some() || self.sessions.expired(&self.controller.image(), now).is_empty()
+        if self.fencing.is_some()
+            || self.sessions.expired(&self.member.images.borrow(), now).is_empty()
         {
             return;
         }
-        self.fencing = Some(self.queue_own_decision(|image, sessions, now| {
+        self.fencing = Some(self.queue_own_decision(Priority::Urgent, |image, sessions, now| {
             let decision = decide::fence(image, &sessions.expired(image, now));
             if !decision.reply.is_empty() {
                 tracing::info!(brokers = ?decision.reply, "fencing brokers whose session is over");
@@ -295,17 +322,21 @@ impl<'a> ActiveController<'a> {
         if is_due && self.member.options.balance.is_some() {
             self.leaders_returned_at = self.last_sweep;
             if !self.sessions.healthy_again(now).is_empty() {
-                self.queue_own_decision(decide::restore_leaders);
+                self.queue_own_decision(Priority::Ordinary, decide::restore_leaders);
             }
         }
     }
 
-    fn propose_rebalance(&mut self) {
-        if let Some(rebalance) = self.member.options.balance {
-            self.queue_own_decision(move |image, _, _| {
-                decide::balance(image, rebalance.percentage).map(drop)
-            });
+    fn begin_rebalance(&mut self) {
+        if let Some(balance) = self.member.options.balance.filter(|_| self.rebalancing.is_none()) {
+            self.propose_rebalance(balance.percentage);
         }
+    }
+
+    fn propose_rebalance(&mut self, percentage: u32) {
+        self.rebalancing = Some(self.queue_own_decision(Priority::Ordinary, move |image, _, _| {
+            decide::balance(image, percentage)
+        }));
     }
 
     /// The first decisions of a new controller: the cluster exists, and this controller is registered.
@@ -313,7 +344,7 @@ impl<'a> ActiveController<'a> {
         let bootstrap = self.member.options.bootstrap.clone();
         let random = self.member.host.random.clone();
         let cluster_id = self.member.peers.channels.identity().cluster_id.clone();
-        self.queue_own_decision(move |image, _, _| {
+        self.queue_own_decision(Priority::Urgent, move |image, _, _| {
             let Bootstrap { features, settings, users } = &bootstrap;
             let decision = decide::bootstrap(image, &cluster_id, features, settings, users);
             if let Err(refusal) = &decision.reply {
@@ -322,107 +353,72 @@ impl<'a> ActiveController<'a> {
             decision.with_decoy_key(image, || random.uuid()).map(drop)
         });
         if let Some(registration) = self.member.options.registration.clone() {
-            self.queue_own_decision(move |image, _, _| {
+            self.queue_own_decision(Priority::Urgent, move |image, _, _| {
                 decide::register_controller(image, &registration).map(drop)
             });
         }
     }
 
-    fn queue_own_decision(
+    fn queue_own_decision<T: Send + 'static>(
         &mut self,
-        decide: impl FnMut(&Image, &mut Sessions, Duration) -> Decision<()> + Send + 'static,
-    ) -> oneshot::Receiver<DecisionResult<()>> {
+        priority: Priority,
+        decide: impl FnMut(&Image, &mut Sessions, Duration) -> Decision<T> + Send + 'static,
+    ) -> oneshot::Receiver<DecisionResult<T>> {
         let deadline = self.member.host.clock.now() + OWN_DECISION_TIMEOUT;
         let (pending, answer) = new_decision(deadline, decide);
-        self.queue.push_back(pending);
+        self.queue.push(priority, pending);
         answer
     }
 
-    /// Decides what has queued up and proposes it as one batch.
-    fn propose(&mut self) {
-        let base = self.controller.image();
-        let mut image = Arc::clone(&base);
-        let mut batch = BatchWriter::new(base.version());
-        let mut decisions = Vec::new();
+    /// Hands what has queued up to the metadata thread.
+    fn begin_round(&mut self) {
         let now = self.clock.now();
-        let instant = self.member.host.clock.now();
-        while batch.record_count() < MAX_RECORDS
-            && let Some(mut pending) = self.queue.pop_front()
-        {
-            if pending.deadline() <= instant {
-                pending.resolve(Err(DecideError::TimedOut));
-                continue;
-            }
-            let records = pending.decide(&image, &mut self.sessions, now);
-            if !records.is_empty() {
-                let next = match image.speculate(&records) {
-                    Ok(next) => next,
-                    Err(error) => {
-                        log_limited!(error, self.term, %error, "a decision does not fit the image it saw");
-                        pending.resolve(Err(DecideError::Invalid(error.to_string())));
-                        continue;
-                    }
-                };
-                if let Err(error) = batch.add(&records) {
-                    if batch.record_count() > 0 {
-                        // The request may fit the next batch, and is decided again for that batch.
-                        self.queue.push_front(pending);
-                        break;
-                    }
-                    log_limited!(warn, self.term, %error, "refused a change of the metadata that is too large");
-                    pending.resolve(Err(DecideError::TooLarge(error)));
-                    continue;
-                }
-                image = Arc::new(next);
-            }
-            decisions.push(pending);
-        }
-        if batch.record_count() == 0 {
-            for decision in decisions {
-                decision.resolve(Ok(base.version()));
-            }
-            return;
-        }
-        let batch = batch.finish();
-        let limit = WRITE_TIMEOUT + transfer_time(batch.len());
+        self.at_stake = self.sessions_at_stake(now);
+        let queue = std::mem::take(&mut self.queue);
+        let mut round = Box::new(Round { queue, sessions: self.sessions.clone(), now });
         let member = self.member.clone();
-        let outcome = async move {
-            renew_lease_if_slow(&member, instant).await;
-            write(member, Proposal(batch), limit).await
-        };
-        self.in_flight =
-            Some(InFlightBatch { proposed_at: instant, outcome: Box::pin(outcome), decisions });
+        let deciding = self.member.host.metadata.run(async move {
+            let batch = round.decide(&member).await;
+            Step::Decided(round, batch)
+        });
+        self.step = Some(deciding.boxed());
+    }
+
+    fn finish_step(&mut self, step: Step) {
+        self.step = None;
+        match step {
+            Step::Decided(round, batch) => {
+                self.sessions.adopt(&round.sessions);
+                self.queue.prepend(round.queue);
+                if let Some(DecidedBatch { records, decisions }) = batch {
+                    let limit = WRITE_TIMEOUT + transfer_time(records.len());
+                    let writing = write(self.member.clone(), Proposal(records), limit);
+                    self.step = Some(writing.map(Step::Written).boxed());
+                    self.proposed = decisions;
+                    return;
+                }
+            }
+            Step::Written(outcome) => self.finish_batch(outcome),
+        }
+        if !self.queue.has_urgent() {
+            self.registering.clear();
+        }
+        self.at_stake.clear();
+        self.answer_held();
     }
 
     fn finish_batch(&mut self, outcome: Result<Applied, DecideError>) {
-        let Some(InFlightBatch { proposed_at, decisions, .. }) = self.in_flight.take() else {
-            return;
-        };
-        if self.member.host.clock.now() > proposed_at + self.member.options.session_timeout / 2 {
-            // A broker sends no heartbeat while its last one waits behind the batch.
-            self.sessions.grant_grace(self.clock.now());
-        }
+        let decisions = std::mem::take(&mut self.proposed);
         if let Ok(Applied { accepted: false, .. }) = outcome {
             // The image had changed. These requests are decided again, before those that came later.
             decisions.into_iter().rev().for_each(|decision| self.queue.push_front(decision));
         } else {
+            // This frees the requests, which may be large.
             let version = outcome.map(|applied| applied.version);
-            decisions.into_iter().for_each(|decision| decision.resolve(version.clone()));
+            self.member.host.metadata.spawn(async move {
+                decisions.into_iter().for_each(|(_, decision)| decision.resolve(version.clone()));
+            });
         }
-    }
-}
-
-/// No heartbeat leaves while the controller decides. If the lease ran out meanwhile, openraft would refuse
-/// the batch, and again after each retry. So a slow batch waits for the majority's next answer.
-async fn renew_lease_if_slow(member: &Member, began: Instant) {
-    let clock = &member.host.clock;
-    let times = member.options.times;
-    let ended = clock.now();
-    while ended > began + RAFT_HEARTBEAT_INTERVAL
-        && member.majority().confirmed_at < ended
-        && clock.now() < ended + times.lease()
-    {
-        tokio::time::sleep(MIN_SWEEP_INTERVAL).await;
     }
 }
 

@@ -39,7 +39,20 @@ where
     F: FnMut(&Image, &mut Sessions, Duration) -> Decision<T> + Send + 'static,
 {
     let (answer, receiver) = oneshot::channel();
-    (Box::new(TypedDecision { decide, reply: None, answer, deadline }), receiver)
+    (decision_for(answer, deadline, decide), receiver)
+}
+
+/// A decision by a closure, for a caller that already waits for `answer`.
+pub(super) fn decision_for<T, F>(
+    answer: oneshot::Sender<DecisionResult<T>>,
+    deadline: Instant,
+    decide: F,
+) -> Box<dyn PendingDecision>
+where
+    T: Send + 'static,
+    F: FnMut(&Image, &mut Sessions, Duration) -> Decision<T> + Send + 'static,
+{
+    Box::new(TypedDecision { decide, reply: None, answer, deadline })
 }
 
 impl<T, F> PendingDecision for TypedDecision<T, F>

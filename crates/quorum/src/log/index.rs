@@ -188,10 +188,14 @@ impl Index {
         range.end.min(first + fitting.count().max(1) as u64)
     }
 
+    /// The part of a range that the log has.
+    pub(super) fn present(&self, range: Range<u64>) -> Range<u64> {
+        range.start.max(self.first)..range.end.min(self.end())
+    }
+
     /// The entries of a range, as far as the log has them.
     pub(super) fn find(&self, range: Range<u64>) -> (Vec<EntryLookup>, ReadGuard) {
-        let range = range.start.max(self.first)..range.end.min(self.end());
-        let found = range.map(|index| {
+        let found = self.present(range).map(|index| {
             let slot = &self.slots[usize::try_from(index - self.first).expect("it is in memory")];
             match (&slot.entry, &slot.location) {
                 (Some(entry), _) => EntryLookup::Entry(entry.clone()),

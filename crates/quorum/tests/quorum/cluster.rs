@@ -66,7 +66,21 @@ pub struct Node {
     pub id: i32,
     pub quorum: Quorum,
     pub runtime: Option<Runtime>,
+    metadata: Background,
     pub incarnation: Incarnation,
+}
+
+/// A runtime that does not wait for its threads when it is dropped.
+struct Background(Option<Runtime>);
+
+impl Drop for Background {
+    fn drop(&mut self) {
+        self.0.take().unwrap().shutdown_background();
+    }
+}
+
+fn one_thread() -> Runtime {
+    tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap()
 }
 
 /// How nodes know of the quorum.
@@ -149,16 +163,15 @@ impl Cluster {
     pub fn start(&mut self, id: i32) -> Result<(), QuorumError> {
         self.incarnations += 1;
         let incarnation = Incarnation(Uuid([self.incarnations; 16]));
-        let runtime = tokio::runtime::Builder::new_multi_thread()
-            .worker_threads(1)
-            .enable_all()
-            .build()
-            .unwrap();
+        let runtime = one_thread();
+        let metadata = one_thread();
         let tasks = Tasks::on(runtime.handle().clone());
         let host = Host {
             fatal: Arc::new(|why| tracing::error!("the process ends at once: {why}")),
+            metadata: Tasks::on(metadata.handle().clone()),
             ..Host::real(tasks.clone(), tasks)
         };
+        let metadata = Background(Some(metadata));
         let (number, cluster) = self.impostors.get(&id).copied().unwrap_or((id, CLUSTER));
         let identity = NodeIdentity {
             cluster_id: cluster.into(),
@@ -193,7 +206,7 @@ impl Cluster {
         let quorum = runtime.block_on(starting)?;
         echo.1.set(quorum.clone()).ok().unwrap();
         self.nodes[id as usize - 1] =
-            Some(Node { id, quorum, runtime: Some(runtime), incarnation });
+            Some(Node { id, quorum, runtime: Some(runtime), metadata, incarnation });
         Ok(())
     }
 
@@ -249,10 +262,19 @@ impl Cluster {
 
     /// As SIGSTOP, until what is returned is dropped.
     pub fn freeze(&self, id: i32) -> Frozen {
+        Cluster::block(self.node(id).runtime.as_ref().unwrap())
+    }
+
+    /// The node decides and applies nothing, until what is returned is dropped.
+    pub fn freeze_metadata(&self, id: i32) -> Frozen {
+        Cluster::block(self.node(id).metadata.0.as_ref().unwrap())
+    }
+
+    fn block(runtime: &Runtime) -> Frozen {
         let (sender, thaw) = std::sync::mpsc::channel();
         let (frozen, is_frozen) = std::sync::mpsc::channel();
         // It has but one worker.
-        self.node(id).runtime.as_ref().unwrap().spawn(async move {
+        runtime.spawn(async move {
             frozen.send(()).unwrap();
             let _ = thaw.recv();
         });
@@ -441,7 +463,15 @@ impl Cluster {
             node_listener: None,
             clean_shutdown_epoch: None,
         };
-        node.quorum.start_session(registration)
+        let (reconciled, versions) = tokio::sync::watch::channel(None);
+        let mut images = node.quorum.images();
+        images.mark_changed();
+        node.runtime.as_ref().unwrap().spawn(async move {
+            while images.changed().await.is_ok() {
+                reconciled.send_replace(Some(images.borrow().version()));
+            }
+        });
+        node.quorum.start_session(registration, versions)
     }
 
     /// Whether `of` is fenced, as node `seen_by` knows it.

@@ -105,6 +105,46 @@ fn sessions_follow_the_controller() {
 }
 
 #[test]
+fn sessions_go_on_while_no_node_decides_or_applies() {
+    trace();
+    let (mut cluster, sessions) = registered(3, 4);
+    let controller = cluster.wait_for_controller();
+    let frozen = [1, 2, 3].map(|id| cluster.freeze_metadata(id));
+    // The fence waits for the metadata thread, and the heartbeats of the others do not.
+    cluster.kill(4);
+    let later = Instant::now() + Duration::from_millis(2500);
+    until("answers to heartbeats after more than two sessions", || {
+        let mut contacts = sessions[..3].iter().map(|session| session.last_controller_contact());
+        contacts.all(|contact| contact.into_std() > later).then_some(())
+    });
+    assert_eq!(cluster.is_fenced(controller, 4), Some(false));
+    drop(frozen);
+    cluster.wait_for_fenced(controller, 4, true);
+}
+
+#[test]
+fn a_broker_whose_fence_is_under_way_gets_no_answer_before_it() {
+    trace();
+    let (cluster, sessions) = registered(1, 2);
+    let stuck = cluster.freeze_metadata(1);
+    let paused = cluster.freeze(2);
+    let expired = Instant::now() + Duration::from_secs(2);
+    let has_answer_after = |moment| sessions[0].last_controller_contact().into_std() > moment;
+    until("the session of broker 2 to expire", || has_answer_after(expired).then_some(()));
+    let resumed = Instant::now();
+    drop(paused);
+    until("time for broker 2 to ask", || {
+        has_answer_after(resumed + Duration::from_millis(500)).then_some(())
+    });
+    assert!(sessions[1].metadata_fresh_at().into_std() < resumed);
+    drop(stuck);
+    until("broker 2 to have fresh metadata", || {
+        (sessions[1].metadata_fresh_at().into_std() > resumed).then_some(())
+    });
+    cluster.wait_for_serving(2, &sessions[1]);
+}
+
+#[test]
 fn a_controlled_shutdown_is_granted_and_ends_fenced() {
     trace();
     let (cluster, mut sessions) = registered(3, 4);

@@ -17,6 +17,10 @@ use crate::telemetry::metrics::to_text_format;
 /// would cost the square of its partitions.
 const CATCH_UP_INTERVAL: Duration = Duration::from_millis(100);
 
+/// The interval is longer by this for each replica that is behind, so that a look at a million of them
+/// leaves most of the thread to the reconciler.
+const CATCH_UP_INTERVAL_PER_REPLICA: Duration = Duration::from_micros(1);
+
 const NOT_JOINED: &str = "it has not joined its cluster yet";
 
 /// Reports on a node.
@@ -57,7 +61,7 @@ impl Health for NodeHealth {
             match format {
                 MetricsFormat::OpenMetrics => page,
                 MetricsFormat::Text => {
-                    self.node.host.control.blocking(move || to_text_format(&page)).await
+                    self.node.host.service.blocking(move || to_text_format(&page)).await
                 }
             }
         })
@@ -107,7 +111,8 @@ pub(super) async fn follow_catch_up(node: Arc<Node>) {
         if behind.is_empty() {
             return;
         }
-        tokio::time::sleep(CATCH_UP_INTERVAL).await;
+        let count = u32::try_from(behind.len()).unwrap_or(u32::MAX);
+        tokio::time::sleep(CATCH_UP_INTERVAL + CATCH_UP_INTERVAL_PER_REPLICA * count).await;
     }
 }
 

@@ -10,6 +10,7 @@
 mod throttles;
 
 use std::collections::BTreeSet;
+use std::mem::replace;
 use std::sync::Arc;
 
 use millrace_config::{broker, configs_of};
@@ -39,8 +40,11 @@ impl Reconciler {
     pub async fn run(self, mut status: watch::Receiver<BrokerStatus>) {
         let mut images = self.node.quorum.images();
         let mut applied: Option<(Arc<Image>, Option<BrokerEpoch>)> = None;
+        let mut records_seen = 0;
         loop {
             let image = images.borrow_and_update().clone();
+            let records_before = replace(&mut records_seen, self.node.quorum.records_applied());
+            self.node.host.spend_on_records(records_seen - records_before).await;
             let version = image.version();
             let own_epoch = status.borrow_and_update().epoch;
             if let Some((applied_image, applied_epoch)) = &applied {

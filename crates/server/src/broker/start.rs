@@ -128,8 +128,8 @@ impl Broker {
             let access = http::Access::new(&resources.config, node.authorizer.is_enabled());
             let stopping = node.lifecycle.stopping.clone();
             let task =
-                http::serve(http.socket, health, access, node.host.control.clone(), stopping);
-            node.host.spawn_essential(&node.host.control, "HTTP listener", task);
+                http::serve(http.socket, health, access, node.host.service.clone(), stopping);
+            node.host.spawn_essential(&node.host.service, "HTTP listener", task);
         }
         Ok(Broker { node, peers, ports: resources.ports, http_port })
     }
@@ -162,7 +162,7 @@ async fn bind(
         bound.push(BoundListener::bind(host, tasks, name, (&endpoint.host, endpoint.port)).await?);
     }
     let Some((address, port)) = &config.http_listener else { return Ok((bound, None)) };
-    let http = BoundListener::bind(host, &host.control, "millrace.http.listener", (address, *port));
+    let http = BoundListener::bind(host, &host.service, "millrace.http.listener", (address, *port));
     match http.await {
         Err(why) if config.is_http_optional => {
             tracing::warn!(
@@ -216,6 +216,6 @@ async fn join_quorum(resources: &NodeResources) -> Result<Arc<Node>, StartError>
     node.spawn("ACL loading", loading);
     node.spawn("quotas", node.quotas.clone().follow(node.quorum.images()));
     node.spawn("token expiry", crate::broker::token_expiry::run(node.clone()));
-    node.spawn("quorum watch", watchers::watch_quorum(node.clone()));
+    node.spawn_on(&host.service, "quorum watch", watchers::watch_quorum(node.clone()));
     Ok(node)
 }

@@ -33,7 +33,7 @@ pub(super) fn register(
     let store = &node.broker().store;
     let (online, offline): (Vec<_>, Vec<_>) =
         store.directories().into_iter().partition(|directory| directory.offline().is_none());
-    let session = node.quorum.start_session(Registration {
+    let registration = Registration {
         id: node.id,
         cluster_id: node.cluster_id.to_string(),
         incarnation: node.incarnation,
@@ -44,14 +44,15 @@ pub(super) fn register(
         directories: online.iter().map(|directory| directory.id).collect(),
         has_offline_directories: !offline.is_empty(),
         clean_shutdown_epoch,
-    });
+    };
+    let session = node.quorum.start_session(registration, node.lifecycle.reconciled.subscribe());
     let session = node.broker().session.get_or_init(|| Arc::new(session));
     // Directories may have failed before the session was set.
     let failed = store.directories().into_iter().filter(|directory| directory.offline().is_some());
     session.report_failed_directories(&Vec::from_iter(failed.map(|directory| directory.id)));
     report_directory_health(session, store);
     let reconciler = Reconciler { node: node.clone(), channels: resources.channels.clone() };
-    node.host.spawn_essential(&node.host.control, "reconciler", reconciler.run(session.state()));
+    node.host.spawn_essential(&node.host.reconciler, "reconciler", reconciler.run(session.state()));
     node.spawn("log of changes", log_changes(node.clone()));
     node.spawn("readiness", serve_when_unfenced(node.clone(), session.state()));
     node.spawn("registration", log_registration_refusals(session.state()));

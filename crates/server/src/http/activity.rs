@@ -104,7 +104,7 @@ async fn report(node: &Arc<Node>, request: &ActivityRequest) -> ActivityReport {
     let shared = node.clone();
     let max_topics = request.limits.unwrap_or_default().topics as usize;
     // The blocking threads of the data path may all wait for a failing disk.
-    let traffic = node.host.control.blocking(move || traffic(&shared, max_topics)).await;
+    let traffic = node.host.service.blocking(move || traffic(&shared, max_topics)).await;
     let (groups, has_more_groups) = groups::report(node, request).await;
     ActivityReport { groups, has_more_groups, ..traffic }
 }

@@ -46,10 +46,10 @@ impl Agent {
             let (address, port) = split_address(text)
                 .ok_or_else(|| invalid(key.name, text, "it must be of the form host:port"))?;
             let bound =
-                BoundListener::bind(host, &host.control, key.name, (&address, port)).await?;
+                BoundListener::bind(host, &host.service, key.name, (&address, port)).await?;
             let listener = HttpListener::new(bound.socket, LIMITS);
             listeners.push(match tls {
-                Some(tls) => listener.with_tls(PortTls::new(tls, &host.control)),
+                Some(tls) => listener.with_tls(PortTls::new(tls, &host.service)),
                 None => listener,
             });
         }
@@ -69,8 +69,8 @@ impl Agent {
                 .layer(map_response(close))
                 .with_state(node.clone());
             let stop = node.lifecycle.stopping.clone().cancelled_owned();
-            let task = listener.serve(routes, node.host.control.clone(), stop);
-            node.host.spawn_essential(&node.host.control, "agent listener", task);
+            let task = listener.serve(routes, node.host.service.clone(), stop);
+            node.host.spawn_essential(&node.host.service, "agent listener", task);
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Makes the page of `/metrics`: the counted events, and the state of all parts of the node.
 //!
 //! **A scrape visits no idle partition**, and nothing is measured between scrapes. The page is
-//! written on a blocking thread, so that it does not delay the quorum.
+//! written on a blocking thread, so that it does not delay probes.
 
 mod cluster;
 mod coordinators;
@@ -31,7 +31,7 @@ pub(crate) async fn page(node: &Arc<Node>, with_names: bool) -> String {
         write(&shared, &coordinators, &health, with_names)
     };
     // The blocking threads of the data path may all wait for a failing disk.
-    let page = node.host.control.blocking(writing).await;
+    let page = node.host.service.blocking(writing).await;
     if with_names { node.client_metrics.add_to(page).await } else { page }
 }
 

@@ -105,16 +105,17 @@ impl Security {
     /// the calls that arrive on reverse connections.
     pub fn start(&self, node: &Arc<Node>, quorum: &PeerServer) {
         self.dialer.follow(node.quorum.images());
-        node.spawn(
+        node.spawn_on(
+            &node.host.service,
             "TLS stores",
             self.tls.clone().watch(node.config.subscribe(), node.metrics.clone()),
         );
         for keys in self.listeners.values().filter_map(|verifiers| verifiers.keys.clone()) {
-            node.spawn("key set", keys.keep_fresh());
+            node.spawn_on(&node.host.service, "key set", keys.keep_fresh());
         }
         if reverse::are_needed(node) {
             let offering = reverse::offer(node.clone(), self.dialer.clone(), quorum.clone());
-            node.spawn("reverse connections", offering);
+            node.spawn_on(&node.host.control, "reverse connections", offering);
         }
     }
 

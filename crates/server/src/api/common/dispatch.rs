@@ -179,6 +179,9 @@ impl Drop for WaitingRequest {
 /// Time limit for forwarded requests without a timeout of their own.
 const FORWARD_LIMIT: Duration = Duration::from_secs(30);
 
+/// How long the answer to a forwarded request waits until this broker has acted on the change.
+const RECONCILER_WAIT: Duration = Duration::from_secs(1);
+
 /// Forwards a client's request to the active controller. If that fails, `refuse` makes the
 /// response.
 async fn forward_or_refuse(
@@ -210,7 +213,15 @@ pub(crate) async fn forward(
     body: Bytes,
     limit: Duration,
 ) -> Result<Bytes, ForwardError> {
-    context.node.quorum.forward(context.caller.forwarded_request(key, version, body, limit)).await
+    let node = &context.node;
+    let request = context.caller.forwarded_request(key, version, body, limit);
+    let answer = node.quorum.forward(request).await?;
+    // The client's next request should find the change in force on this broker.
+    let changed = node.image().version();
+    let mut reconciled = node.lifecycle.reconciled.subscribe();
+    let in_force = reconciled.wait_for(|version| version.is_none_or(|version| version >= changed));
+    let _ = tokio::time::timeout(RECONCILER_WAIT, in_force).await;
+    Ok(answer)
 }
 
 /// Answers a request that another node forwarded here. Takes and returns a body without header.

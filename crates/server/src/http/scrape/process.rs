@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use millrace_host::Host;
 use millrace_host::disk::OpenMode;
 
 use crate::node::Node;
@@ -28,9 +29,20 @@ const IO_COUNTERS: [(Metric<0>, &str); 7] = [
 
 pub(super) fn write(node: &Node, page: &mut Page) {
     page.add(catalog::NODE_INFO, &[&node.cluster_id, &node.id, &env!("CARGO_PKG_VERSION")], 1);
-    for (pool, tasks) in [("data", &node.host.tasks), ("control", &node.host.control)] {
+    let Host { tasks, control, metadata, reconciler, service, .. } = &node.host;
+    let pools = [
+        ("data", tasks),
+        ("control", control),
+        ("metadata", metadata),
+        ("reconciler", reconciler),
+        ("service", service),
+    ];
+    for (pool, tasks) in pools {
         page.add(catalog::THREADS, &[&pool], tasks.threads());
         page.add(catalog::THREAD_BUSY_SECONDS, &[&pool], tasks.busy_time().as_secs_f64());
+        if let Some(block) = tasks.longest_block() {
+            page.add(catalog::THREAD_LONGEST_BLOCK_SECONDS, &[&pool], block.as_secs_f64());
+        }
     }
     page.set(catalog::REQUEST_MEMORY_BYTES, node.request_memory.used_bytes());
     page.set(catalog::REQUEST_MEMORY_FREE_BYTES, node.request_memory.free_bytes());

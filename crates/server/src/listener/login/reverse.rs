@@ -142,7 +142,7 @@ pub(super) async fn offer(node: Arc<Node>, dial: Arc<dyn Dial>, server: PeerServ
     while voters.changed().await.is_ok() {
         for &voter in voters.borrow_and_update().keys().filter(|voter| served.insert(**voter)) {
             let offering = offer_to(voter, node.clone(), dial.clone(), server.clone());
-            node.spawn("reverse connection", offering);
+            node.spawn_on(&node.host.control, "reverse connection", offering);
         }
     }
 }
