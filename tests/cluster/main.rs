@@ -44,6 +44,7 @@ mod replica_lacks_records;
 mod replicas_moved_between_directories;
 mod rolling_restart;
 mod stopped_while_acks_one;
+mod thirty_brokers_restarted;
 mod too_few_in_sync_replicas;
 mod topic_deleted_and_made_anew;
 mod two_fast_leader_changes;

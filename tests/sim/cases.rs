@@ -20,6 +20,9 @@ const CASES: &[Case] = &[
     ("brokers_are_far_apart", || alone(STEADY, "--distant")),
     ("one_broker_is_paused", || alone(STEADY, "--one-paused")),
     ("all_brokers_are_paused", || alone(STEADY, "--all-paused")),
+    ("metadata_is_slow", || alone(DRILLED, "--slow-metadata")),
+    ("reconciler_stands_still", || alone(DRILLED, "--slow-reconciler")),
+    ("large_cluster", large_cluster),
     ("regressions", regressions),
     ("fixed_seeds", fixed_seeds),
     ("fresh_seeds", fresh_seeds),
@@ -115,6 +118,8 @@ const PLANTED: &[&str] = &[
     "OldPositionInNewFile",
     "NamedBeforeRename",
     "ReadSkipsDeleted",
+    "WorkOnControlThread",
+    "FreshBeforeReconciled",
 ];
 /// A planted bug must be found within so many ordinary seeds, or within the fixed lean seeds with
 /// churn.
@@ -136,6 +141,10 @@ const DEAF: std::ops::RangeInclusive<u64> = 1..=if OPTIMIZED { 8 } else { 2 };
 const SLOW: std::ops::RangeInclusive<u64> = 4..=if OPTIMIZED { 6 } else { 4 };
 /// Seeds in which no replica moves, so that leaders and ISRs change only for a fault.
 const STEADY: std::ops::RangeInclusive<u64> = 4..=5;
+/// Seeds of the small drills; planted bugs are looked for from the first on.
+const DRILLED: std::ops::RangeInclusive<u64> = 1..=4;
+/// The brokers and partitions of the large drill. Its full size is `--large 100 100000`.
+const LARGE: [&str; 3] = ["--large", "20", "2000"];
 /// The first new seed for `MILLRACE_TEST_SEED=0`.
 const FIRST_DRAWN_SEED: u64 = 1_800_000_000_000;
 /// The number of new seeds.
@@ -232,6 +241,12 @@ fn alone(seeds: std::ops::RangeInclusive<u64>, flag: &str) -> Result<String, Str
         }
     }
     Ok(format!("{} seeds", seeds.count()))
+}
+
+/// A large cluster loses a rack and is restarted, at no more than the stated costs.
+fn large_cluster() -> Result<String, String> {
+    let run = child::run(*STEADY.start(), &LARGE);
+    if run.sound { Ok(LARGE.join(" ")) } else { Err(run.report) }
 }
 
 /// Seeds that found a bug stay sound.

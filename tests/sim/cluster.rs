@@ -139,6 +139,8 @@ pub struct Cluster {
     broker_delay: Duration,
     /// Whether brokers have the default times, and not the shortest ones.
     pub has_default_times: bool,
+    /// Over how many racks the brokers are spread, by their ids.
+    pub racks: Option<i32>,
     /// Broken promises that were found so far.
     pub findings: Vec<String>,
 }
@@ -194,8 +196,11 @@ impl Cluster {
             far: workload::pipelines(seed),
             broker_delay: Duration::ZERO,
             has_default_times: settings::has_default_times(seed),
+            racks: None,
             findings: Vec::new(),
         };
+        let cost = settings::record_cost(seed);
+        cluster.brokers.iter().for_each(|broker| broker.machine.set_record_cost(cost));
         cluster.mend_paths();
         cluster
     }

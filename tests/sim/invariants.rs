@@ -114,6 +114,14 @@ pub trait Invariant {
     }
 }
 
+/// The invariants that visit only awake replicas, for clusters of any size.
+pub fn of_replicas() -> Vec<(&'static str, Box<dyn Invariant>)> {
+    vec![
+        ("the ISR has what is committed", Box::new(isr_has_what_is_committed::Check)),
+        ("high watermarks rise", Box::<watermarks_rise::Check>::default()),
+    ]
+}
+
 /// The invariants for the run of this seed, by name.
 pub fn all(seed: u64) -> Vec<(&'static str, Box<dyn Invariant>)> {
     let mut all: Vec<(_, Box<dyn Invariant>)> = vec![

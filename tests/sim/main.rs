@@ -4,6 +4,7 @@ mod book;
 mod cases;
 mod child;
 mod cluster;
+mod drill;
 mod faults;
 mod invariants;
 mod jobs;
@@ -50,6 +51,7 @@ fn main() -> ExitCode {
             most_faults: options.most_faults,
             planted: options.planted.clone(),
             alone: options.alone,
+            drill: options.drill,
             scenario: options.scenario.clone(),
         }),
         Task::Shrink(seed) => shrink::run(*seed, options.planted.as_deref()),
@@ -69,6 +71,7 @@ fn one_seed(plan: Plan) -> ExitCode {
     let seed = plan.seed;
     let planted = plan.planted.clone();
     let scenario = plan.scenario.as_ref().map(|name| format!(" --scenario {name}"));
+    let drill = plan.drill.map(|drill| format!(" {}", drill.arguments())).unwrap_or_default();
     let began = speed::Stopwatch::start();
     let running = std::thread::Builder::new()
         .stack_size(STACK_BYTES)
@@ -88,7 +91,7 @@ fn one_seed(plan: Plan) -> ExitCode {
             let planted = planted.map(|bug| format!(" --planted {bug}"));
             let planted = planted.unwrap_or_default();
             let scenario = scenario.unwrap_or_default();
-            println!("to repeat it: {} --seed {seed}{scenario}{planted} --aloud", program());
+            println!("to repeat it: {} --seed {seed}{scenario}{drill}{planted} --aloud", program());
             ExitCode::FAILURE
         }
         Err(_) => {

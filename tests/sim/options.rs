@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::drill::Drill;
 use crate::run::Alone;
 use crate::soak::fresh_seed;
 use crate::workload::churn::{self, FIRST_CHURN_SEED};
@@ -49,6 +50,8 @@ pub struct Options {
     pub most_faults: Option<usize>,
     /// The only fault.
     pub alone: Option<Alone>,
+    /// The drill that a run of one seed goes through.
+    pub drill: Option<Drill>,
     /// The scenario that a run of one seed plays.
     pub scenario: Option<String>,
 }
@@ -60,6 +63,8 @@ sim --seed N [--aloud]          one seed; --faults K leaves out all faults after
                                 --deaf-controller all but that the controller receives nothing,
                                 --slow-disk all but that a disk is slow; likewise
                                 --all-disks-slow, --distant, --one-paused and --all-paused
+sim --seed N --large B P        B brokers with P partitions lose a rack and restart in turn;
+                                other drills are --slow-metadata and --slow-reconciler
 sim --seed N --shrink           looks for the fewest faults with which it fails
 sim --soak MINUTES [--seeds N] [--from N] [--jobs N] [--lean | --churn]
 sim --scenario NAME [--seed N]  one scenario of transactions
@@ -82,6 +87,7 @@ impl Options {
         let mut aloud = false;
         let mut most_faults = None;
         let mut alone = None;
+        let mut drill = None;
         let mut shrink = false;
         let mut lean = false;
         let mut only_churn = false;
@@ -110,6 +116,9 @@ impl Options {
                 "--distant" => alone = Some(Alone::Distant),
                 "--one-paused" => alone = Some(Alone::OnePaused),
                 "--all-paused" => alone = Some(Alone::AllPaused),
+                "--slow-metadata" => drill = Some(Drill::SlowMetadata),
+                "--slow-reconciler" => drill = Some(Drill::SlowReconciler),
+                "--large" => drill = Some(large(number("--large")?, number("--large")?)),
                 "--planted" => {
                     let name = words.next_if(|word| !word.starts_with('-'));
                     planted = Some(name.unwrap_or_default());
@@ -139,8 +148,13 @@ impl Options {
             },
             (None, None, None) => Task::Cases(filter),
         };
-        Ok(Options { task, aloud, planted, most_faults, alone, scenario })
+        Ok(Options { task, aloud, planted, most_faults, alone, drill, scenario })
     }
+}
+
+fn large(brokers: u64, partitions: u64) -> Drill {
+    let [brokers, partitions] = [brokers, partitions].map(|count| count.try_into().unwrap_or(0));
+    Drill::Large { brokers, partitions }
 }
 
 /// Moves a seed into the range of those that run churn alone, unless it is there already.

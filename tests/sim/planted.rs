@@ -31,6 +31,10 @@ const IN_CHURN: [Planted; 9] = [
     Planted::FirstBatchRefused,
 ];
 
+/// The bugs that a drill finds, each with the drill's flag.
+const IN_DRILLS: [(&str, &str); 2] =
+    [("WorkOnControlThread", "--slow-metadata"), ("FreshBeforeReconciled", "--slow-reconciler")];
+
 /// Plants the bug of this name on this thread.
 ///
 /// # Errors
@@ -68,6 +72,7 @@ pub fn look_for(name: &str, most_seeds: u64) -> Found {
     let scenario = scenarios::ALL.iter().find(|(_, bugs, _)| bugs.iter().any(is_named));
     let mut arguments = vec!["--planted", name];
     arguments.extend(scenario.into_iter().flat_map(|(scenario, ..)| ["--scenario", scenario]));
+    arguments.extend(IN_DRILLS.iter().filter(|(bug, _)| *bug == name).map(|(_, flag)| *flag));
     let first = match scenario {
         Some(_) => FIRST_LEAN_SEED,
         None if is_in_churn(name) => FIRST_CHURN_SEED + SKIPPED_CHURN_SEEDS as u64,

@@ -21,6 +21,7 @@ use tokio::sync::watch;
 pub use self::alone::Alone;
 use crate::book::{Book, SharedBook};
 use crate::cluster::{BROKERS, Cluster, Size};
+use crate::drill::{self, Drill};
 use crate::faults::{Weather, bits_flip};
 use crate::invariants::{self, Invariant, View};
 use crate::trace::event;
@@ -41,6 +42,8 @@ pub struct Plan {
     pub planted: Option<String>,
     /// Nothing goes wrong but this.
     pub alone: Option<Alone>,
+    /// A drill, which takes the place of the whole run.
+    pub drill: Option<Drill>,
     /// The name of a scenario, which takes the place of load and faults.
     pub scenario: Option<String>,
 }
@@ -136,6 +139,9 @@ pub fn run(plan: &Plan) -> Result<Figures, String> {
     trace::begin(plan.aloud);
     if let Some(name) = &plan.planted {
         planted::plant(name)?;
+    }
+    if let Some(drill) = plan.drill {
+        return drill::run(drill, plan.seed);
     }
     let size = Size { brokers: BROKERS, clients: if is_lean(plan.seed) { 1 } else { 2 } };
     let mut run = Run {

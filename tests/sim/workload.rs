@@ -3,6 +3,7 @@
 mod admin;
 pub mod churn;
 mod consumers;
+mod drill;
 mod groups;
 mod moves;
 mod pipelines;

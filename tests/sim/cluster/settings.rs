@@ -1,5 +1,7 @@
 //! The properties of a simulated broker.
 
+use std::time::Duration;
+
 use millrace_config::Config;
 
 use super::{CLIENT_PORT, Cluster, OFFSETS_PARTITIONS, broker_name};
@@ -20,9 +22,19 @@ const FIXED_SEEDS: u64 = 1_000;
 /// Whether the brokers of this seed have the default times. Eleven shares no factor with the numbers by
 /// which seeds choose other things.
 pub(super) fn has_default_times(seed: u64) -> bool {
+    varies(seed) && seed % 11 < 2
+}
+
+/// How long the brokers of this seed take to decide a metadata record, to apply it and to reconcile it.
+pub(super) fn record_cost(seed: u64) -> Duration {
+    let millis = [1, 1, 3, 3, 10].get((seed % 23) as usize).filter(|_| varies(seed));
+    Duration::from_millis(millis.copied().unwrap_or(0))
+}
+
+fn varies(seed: u64) -> bool {
     let firsts = [FIRST_MIXED_CHURN_SEED, FIRST_LEAN_SEED, FIRST_CHURN_SEED];
     let is_fixed = firsts.iter().any(|first| (*first..first + FIXED_SEEDS).contains(&seed));
-    seed >= FIRST_MIXED_CHURN_SEED && !is_fixed && seed % 11 < 2
+    seed >= FIRST_MIXED_CHURN_SEED && !is_fixed
 }
 
 impl Cluster {
@@ -63,14 +75,18 @@ impl Cluster {
         let churn = self.churn.iter().flat_map(|plan| &plan.properties);
         let churn: String = churn.map(|(name, value)| format!("{name}={value}\n")).collect();
         let directories = self.directories().join(",");
+        let rack = self.racks.map(|racks| format!("broker.rack=rack-{}\n", id % racks));
+        let rack = rack.unwrap_or_default();
+        // A large cluster waits for its leaders to return after each restart.
+        let rebalance = if self.racks.is_some() { 1 } else { 5 };
         let text = format!(
-            "{times}{scrub}{snapshots}{transactions}{churn}\
+            "{rack}{times}{scrub}{snapshots}{transactions}{churn}\
              transaction.state.log.num.partitions={STATE_PARTITIONS}\n\
              process.roles={roles}\nnode.id={id}\nlisteners={listeners}\n\
              controller.listener.names=CONTROLLER\ncontroller.quorum.voters={voters}\n\
              log.dirs={directories}\ndefault.replication.factor={replication}\n\
              min.insync.replicas={in_sync}\nauto.create.topics.enable=false\n\
-             leader.imbalance.check.interval.seconds=5\n\
+             leader.imbalance.check.interval.seconds={rebalance}\n\
              offsets.topic.num.partitions={OFFSETS_PARTITIONS}\noffsets.topic.segment.bytes=1048576\n\
              group.initial.rebalance.delay.ms=200\ngroup.min.session.timeout.ms=500\n\
              group.consumer.min.session.timeout.ms=500\n\

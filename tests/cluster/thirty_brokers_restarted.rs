@@ -1,0 +1,36 @@
+//! Thirty brokers are restarted in turn under load. The controller fences none of them for its silence. (R25)
+
+use std::time::Duration;
+
+use millrace_testkit::{Cluster, Options};
+use millrace_tests::run::TOPIC;
+use millrace_tests::{Run, Workload};
+
+const MINUTE: Duration = Duration::from_secs(60);
+const BROKERS: usize = 30;
+const CONTROLLERS: [i32; 3] = [1, 2, 3];
+
+fn expect_no_fence(cluster: &Cluster) {
+    for id in CONTROLLERS {
+        let output = cluster.node(id).output();
+        let fence = output.lines().find(|line| line.contains("brokers whose session is over"));
+        assert_eq!(fence, None, "in the log of controller {id}");
+    }
+}
+
+#[test]
+fn thirty_brokers_restarted() {
+    let options = Options::three().nodes(BROKERS).controllers(CONTROLLERS.len()).default_times();
+    let workload = Workload { partitions: BROKERS as i32, ..Workload::default() };
+    let mut run = Run::start("thirty brokers restarted", &options, &workload);
+    for id in run.cluster.ids() {
+        run.strike(id, Cluster::stop);
+        // A start begins a new output.
+        expect_no_fence(&run.cluster);
+        run.cluster.restart(id);
+        run.cluster.wait_in_sync(TOPIC, MINUTE);
+    }
+    run.wait_progress(MINUTE);
+    expect_no_fence(&run.cluster);
+    run.finish().expect_sound();
+}
