@@ -141,6 +141,8 @@ pub struct Cluster {
     pub has_default_times: bool,
     /// Over how many racks the brokers are spread, by their ids.
     pub racks: Option<i32>,
+    /// The seed of the run.
+    seed: u64,
     /// Broken promises that were found so far.
     pub findings: Vec<String>,
 }
@@ -195,6 +197,7 @@ impl Cluster {
             looked_for_rot: Duration::ZERO,
             far: workload::pipelines(seed),
             broker_delay: Duration::ZERO,
+            seed,
             has_default_times: settings::has_default_times(seed),
             racks: None,
             findings: Vec::new(),

@@ -11,6 +11,7 @@ mod transactions;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use millrace_metadata::Image;
@@ -61,6 +62,8 @@ pub struct Figures {
     pub transactions: (usize, usize),
     /// Faults that struck.
     pub faults: usize,
+    /// How often a replica woke, and how many rows were compared, on the brokers' last processes.
+    pub dormancy: (u64, u64),
     /// Segments that arrived.
     pub segments: u64,
     /// What the clients of churn got done, and how many replicas were read from files.
@@ -86,6 +89,8 @@ impl fmt::Display for Figures {
             self.acked,
             self.segments
         )?;
+        let (wakes, rows) = self.dormancy;
+        write!(out, ", {wakes} wakes, {rows} rows compared")?;
         let (begun, committed) = self.transactions;
         write!(out, ", {committed} of {begun} transactions committed, {}", self.files)
     }
@@ -128,6 +133,7 @@ fn note_draws(book: &mut Book, seed: u64, weather: &Weather) {
     book.bits_flip = bits_flip(seed);
     book.pipelines = workload::pipelines(seed);
     book.moves = workload::moves(seed);
+    book.has_idle_partitions = workload::dormancy::is_in(seed);
 }
 
 /// Runs it on this thread, which must be a fresh one.
@@ -180,6 +186,7 @@ pub fn run(plan: &Plan) -> Result<Figures, String> {
     }
     run.judge()?;
     run.conclude_churn(plan.seed)?;
+    let dormancy = run.dormancy();
     run.read_files()?;
     trace::fold(run.cluster.network.digest());
     let book = run.book.open();
@@ -189,6 +196,7 @@ pub fn run(plan: &Plan) -> Result<Figures, String> {
         acked: book.acked,
         transactions: (book.transactions.all.len(), book.transactions.committed().len()),
         faults: weather.struck(),
+        dormancy,
         segments: run.cluster.network.delivered_segments(),
         files: book.ledger.lock().to_string(),
     })
@@ -417,6 +425,14 @@ impl Run {
             }
         }
         self.cluster.is_whole()
+    }
+
+    /// See [`Figures::dormancy`].
+    fn dormancy(&self) -> (u64, u64) {
+        self.cluster.nodes().iter().fold((0, 0), |(wakes, rows), (_, node)| {
+            let metrics = node.broker().replicas.metrics();
+            (wakes + metrics.wakes.load(Relaxed), rows + metrics.rows_compared.load(Relaxed))
+        })
     }
 
     fn judge(&mut self) -> Result<(), String> {

@@ -5,7 +5,7 @@ mod simulated_thread;
 
 use std::future::Future;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
-use std::sync::{Arc, mpsc};
+use std::sync::Arc;
 use std::thread;
 
 use futures::future::BoxFuture;
@@ -16,6 +16,7 @@ use tokio::time::Duration;
 
 pub use self::block_watch::BlockWatch;
 use self::simulated_thread::SimulatedThread;
+use crate::worker_thread::WorkerThread;
 
 /// Where tasks run; cheap to clone.
 #[derive(Clone)]
@@ -193,18 +194,7 @@ impl Tasks {
     ) -> Worker<J> {
         match &self.0.executor {
             Executor::Runtime(_) => {
-                let (sender, receiver) = mpsc::channel::<J>();
-                thread::Builder::new()
-                    .name(name.to_owned())
-                    .spawn(move || {
-                        while let Ok(first) = receiver.recv() {
-                            let mut jobs = vec![first];
-                            jobs.extend(receiver.try_iter());
-                            handle(jobs);
-                        }
-                    })
-                    .expect("the system grants a thread at start");
-                Worker(JobSender::Thread(sender))
+                Worker(JobSender::Thread(Arc::new(WorkerThread::start(name, handle))))
             }
             Executor::Simulated { disk_latency, runner } => {
                 let disk_latency = disk_latency.clone();
@@ -263,7 +253,7 @@ async fn run_job<T: Send + 'static>(
 pub struct Worker<J>(JobSender<J>);
 
 enum JobSender<J> {
-    Thread(mpsc::Sender<J>),
+    Thread(Arc<WorkerThread<J>>),
     Task(async_mpsc::UnboundedSender<J>),
 }
 
@@ -280,7 +270,7 @@ impl<J> Worker<J> {
     /// Hands over a job; never blocks. False when the worker has ended.
     pub fn submit(&self, job: J) -> bool {
         match &self.0 {
-            JobSender::Thread(sender) => sender.send(job).is_ok(),
+            JobSender::Thread(thread) => thread.submit(job),
             JobSender::Task(sender) => sender.send(job).is_ok(),
         }
     }

@@ -5,6 +5,7 @@
 //! - `core` decides: one replica as a pure state machine.
 //! - [`Replica`] is a core and its log behind one short lock: appending, reading, waiting.
 //! - [`Replicas`] holds all replicas of a broker and passes images, durable records and time on.
+//! - `dormancy` puts idle replicas to sleep, wakes them, and answers for them meanwhile.
 //! - `follower_stream` sends batches to a follower broker: new ones from memory, and what is no
 //!   longer there by a second call with a window of its own.
 //! - `leader_connection` receives batches from a leader broker.
@@ -17,6 +18,7 @@
 //! - This crate does not know the metadata. The server's reconciler assigns replicas to it.
 
 mod core;
+mod dormancy;
 mod failure;
 mod follower_stream;
 mod leader_connection;
@@ -26,15 +28,18 @@ mod remote_high_watermarks;
 mod replica;
 mod replicas;
 mod service;
+mod shards;
 mod shared;
 mod throttle;
 mod traffic;
 mod waiting;
+mod watchers;
 mod wire;
 
 pub use core::{
     Assignment, FollowerState, Following, IsrChange, Leadership, PeerView, ReplicaState, Role,
 };
+pub use dormancy::{DormantReplica, PlacedReplica, Placement};
 pub use failure::{AppendFailure, ReadFailure};
 pub use metrics::{ReplicatedBytes, ReplicationMetrics};
 pub use options::{
@@ -44,6 +49,7 @@ pub use options::{
 pub use replica::{
     Acks, DeleteFailure, FetchIsolation, OffsetsView, ReadRequest, ReadResult, Replica,
 };
-pub use replicas::{ClusterView, Events, Replicas};
+pub use replicas::{ClusterView, Events, ReplicaCounts, Replicas};
 pub use traffic::{RecentTraffic, TopicTraffic, TrafficTotals};
 pub use waiting::Waiter;
+pub use watchers::{PartitionWatcher, Watchers};

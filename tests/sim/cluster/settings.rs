@@ -6,6 +6,7 @@ use millrace_config::Config;
 
 use super::{CLIENT_PORT, Cluster, OFFSETS_PARTITIONS, broker_name};
 use crate::workload::churn::{FIRST_CHURN_SEED, FIRST_MIXED_CHURN_SEED};
+use crate::workload::dormancy;
 use crate::workload::transactions::{FIRST_LEAN_SEED, STATE_PARTITIONS};
 
 /// The cluster's identity; Kafka's form of it is 22 characters of base64.
@@ -74,13 +75,14 @@ impl Cluster {
         // These come later, so they replace the lines above.
         let churn = self.churn.iter().flat_map(|plan| &plan.properties);
         let churn: String = churn.map(|(name, value)| format!("{name}={value}\n")).collect();
+        let dormancy = dormancy::properties(self.seed, id);
         let directories = self.directories().join(",");
         let rack = self.racks.map(|racks| format!("broker.rack=rack-{}\n", id % racks));
         let rack = rack.unwrap_or_default();
         // A large cluster waits for its leaders to return after each restart.
         let rebalance = if self.racks.is_some() { 1 } else { 5 };
         let text = format!(
-            "{rack}{times}{scrub}{snapshots}{transactions}{churn}\
+            "{rack}{times}{scrub}{snapshots}{transactions}{churn}{dormancy}\
              transaction.state.log.num.partitions={STATE_PARTITIONS}\n\
              process.roles={roles}\nnode.id={id}\nlisteners={listeners}\n\
              controller.listener.names=CONTROLLER\ncontroller.quorum.voters={voters}\n\

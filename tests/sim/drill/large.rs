@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use millrace_model::{BrokerId, Incarnation};
@@ -23,8 +24,10 @@ const CALM: Duration = Duration::from_secs(2);
 const CALM_MESSAGES: u64 = 100;
 /// Further messages for each broker of the cluster, when one broker leaves or returns.
 const MESSAGES_PER_BROKER: u64 = 150;
-/// Records for each replica on that broker.
-const RECORDS_PER_REPLICA: u64 = 4;
+/// Records for each state of partitions with a replica on that broker.
+const RECORDS_PER_STATE: u64 = 4;
+/// Visits for each written partition with a replica on that broker. Idle partitions allow none.
+const VISITS_PER_WRITTEN: u64 = 40;
 
 /// What the cluster did between two moments.
 #[derive(Clone, Copy, Debug, Default)]
@@ -34,12 +37,14 @@ struct Cost {
     messages: u64,
     /// Metadata records.
     records: u64,
+    /// Visits of replicas for new images, on all brokers.
+    visits: u64,
 }
 
 impl fmt::Display for Cost {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Cost { time, messages, records } = self;
-        write!(out, "{time:.1?}, {messages} messages, {records} records")
+        let Cost { time, messages, records, visits } = self;
+        write!(out, "{time:.1?}, {messages} messages, {records} records, {visits} visits")
     }
 }
 
@@ -47,17 +52,16 @@ impl fmt::Display for Cost {
 struct Counters {
     now: Duration,
     messages: u64,
-    /// The applied records of each process.
-    processes: BTreeMap<Incarnation, u64>,
+    /// The applied records and the visits of each process.
+    processes: BTreeMap<Incarnation, (u64, u64)>,
 }
 
 impl Counters {
     fn of(site: &Site) -> Counters {
-        let processes = site
-            .cluster
-            .nodes()
-            .into_iter()
-            .map(|(_, node)| (node.incarnation, node.quorum.records_applied()));
+        let processes = site.cluster.nodes().into_iter().map(|(_, node)| {
+            let visits = node.broker().replicas.metrics().replica_visits.load(Ordering::Relaxed);
+            (node.incarnation, (node.quorum.records_applied(), visits))
+        });
         Counters {
             now: site.cluster.now,
             messages: site.cluster.network.delivered_segments(),
@@ -71,10 +75,12 @@ impl Counters {
             messages: self.messages - before.messages,
             ..Cost::default()
         };
-        for (process, records) in &self.processes {
+        for (process, (records, visits)) in &self.processes {
             // The records of a new process do not count, since it replays the log.
-            let records_before = before.processes.get(process).copied().unwrap_or(*records);
+            let (records_before, visits_before) =
+                before.processes.get(process).copied().unwrap_or((*records, 0));
             cost.records = cost.records.max(records - records_before);
+            cost.visits += visits - visits_before;
         }
         cost
     }
@@ -83,12 +89,17 @@ impl Counters {
 /// The most that it may cost if `victims` leave or return, and that takes `time`.
 fn budget(site: &Site, victims: &[i32], time: Duration) -> Cost {
     let brokers = site.cluster.brokers.len() as u64;
+    let written = site.image.topic_named(site.written.name).map(|topic| topic.id);
     let millis = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     let messages = CALM_MESSAGES * brokers * millis / 1000;
     let mut budget = Cost { time, messages, ..Cost::default() };
     for victim in victims.iter().copied().map(BrokerId) {
+        let states = site.image.states().filter(|count| count.state.replicas.contains(&victim));
+        let written = written.into_iter().flat_map(|topic| site.image.partitions_of(topic));
+        let written = written.filter(|(_, partition)| partition.replicas.contains(&victim));
         budget.messages += MESSAGES_PER_BROKER * brokers;
-        budget.records += RECORDS_PER_REPLICA * site.image.hosted_by(victim).count() as u64;
+        budget.records += RECORDS_PER_STATE * states.count() as u64;
+        budget.visits += VISITS_PER_WRITTEN * written.count() as u64;
     }
     budget
 }
@@ -112,10 +123,12 @@ impl Report {
         steps(site).map_err(|why| format!("{name}: {why}\n{}", self.lines.join("\n")))?;
         let cost = Counters::of(site).since(&before);
         let most = budget(site, victims, cost.time);
-        let is_over = cost.messages > most.messages || cost.records > most.records;
+        let is_over = cost.messages > most.messages
+            || cost.records > most.records
+            || cost.visits > most.visits;
         let verdict = if is_over { "TOO MUCH" } else { "within" };
-        let Cost { messages, records, .. } = most;
-        self.lines.push(format!("{name}: {cost}; {verdict}: {messages}, {records}"));
+        let Cost { messages, records, visits, .. } = most;
+        self.lines.push(format!("{name}: {cost}; {verdict}: {messages}, {records}, {visits}"));
         self.is_over_budget |= is_over;
         Ok(())
     }

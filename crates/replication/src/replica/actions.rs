@@ -19,8 +19,9 @@ use crate::waiting::Wakeup;
 pub(crate) struct Actions {
     woken: Vec<oneshot::Sender<()>>,
     wakeups: Vec<Arc<Wakeup>>,
+    moved: Vec<PartitionId>,
     pub(super) pushes: Vec<(Arc<FollowerStream>, SendQueueKind, Arc<Replica>)>,
-    replies: Vec<(BrokerId, PartitionId, MessageToFollower)>,
+    pub(super) replies: Vec<(BrokerId, PartitionId, MessageToFollower)>,
     to_leader: Vec<(Arc<LeaderConnection>, PartitionId, MessageToLeader)>,
     retries: Vec<(Arc<Replica>, u32)>,
     jobs: Vec<(Arc<Replica>, Job)>,
@@ -43,6 +44,9 @@ impl Actions {
         }
         for wakeup in self.wakeups {
             wakeup.wake();
+        }
+        for id in self.moved {
+            shared.watchers.moved(id);
         }
         for (to, id, reply) in self.replies {
             if let Some(follower_stream) = shared.follower_stream(to) {
@@ -80,8 +84,10 @@ impl Replica {
     ) {
         if let (Some(epoch), Some(log)) = (fx.start_epoch, self.log.get()) {
             log.start_epoch(epoch);
+            self.wake_followers(inner, actions);
         }
         if fx.high_watermark_moved {
+            self.usage.note();
             let reached = inner.core.high_watermark();
             if let Some(log) = self.log.get() {
                 log.note_high_watermark(reached);
@@ -107,8 +113,12 @@ impl Replica {
         }
         if fx.high_watermark_moved || fx.role_changed || fx.low_watermark_moved {
             actions.wakeups.extend(inner.watchers.iter().filter_map(Weak::upgrade));
+            actions.moved.push(self.id);
         }
-        let sends = [(&fx.push, SendQueueKind::Live), (&fx.advance, SendQueueKind::Advance)];
+        let (isr, min_isr) = inner.core.isr_and_min();
+        let advance =
+            if isr > min_isr { SendQueueKind::LazyAdvance } else { SendQueueKind::Advance };
+        let sends = [(&fx.push, SendQueueKind::Live), (&fx.advance, advance)];
         for (followers, queue) in sends {
             for route in followers.iter().filter_map(|follower| inner.route(*follower)) {
                 let is_live = route.kind == StreamKind::Live;

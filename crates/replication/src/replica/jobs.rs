@@ -9,6 +9,7 @@ use millrace_storage::{Log, StorageError};
 
 use super::Replica;
 use crate::core::Job;
+use crate::dormancy::WakeReason;
 
 /// The delay before a job is tried again on a full disk.
 pub(super) const RETRY: Duration = Duration::from_millis(500);
@@ -19,8 +20,8 @@ const OCCUPIED_RETRY: Duration = Duration::from_millis(50);
 impl Replica {
     /// Opens or creates the log. A log that the store found at its start is open already.
     pub(crate) fn open(self: &Arc<Self>) {
-        if let Some(log) = self.shared.store.log(self.id)
-            && !self.shared.is_deleting(self.id)
+        if !self.shared.is_deleting(self.id)
+            && let Some(log) = self.shared.store.log(self.id)
             && log.missing_records_end().is_none()
         {
             return self.opened(log);
@@ -77,9 +78,10 @@ impl Replica {
 
     /// The partition left this broker while its log was being created. So the log is deleted here.
     fn discard_if_unassigned(&self, made: bool) {
-        let stopping = self.shared.stopping.is_cancelled();
-        if made && !stopping && self.shared.replica(self.id).is_none() {
-            self.shared.delete(self.id);
+        // If the partition has come back, its replica may be dormant, and takes the log over.
+        let is_gone = made && self.shared.wake(self.id, WakeReason::Upkeep).is_none();
+        if is_gone && !self.shared.stopping.is_cancelled() {
+            self.shared.delete(vec![self.id]);
         }
     }
 
@@ -100,6 +102,7 @@ impl Replica {
                 inner.core.fail(fx);
             }
         });
+        self.handle_deferred_joins();
         self.shared.link.opened(self.id, directory);
         self.make_synced();
         self.start_repair();

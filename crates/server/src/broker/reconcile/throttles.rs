@@ -89,8 +89,9 @@ fn throttled_leaders_of(
     follower: BrokerId,
     lists: &mut BTreeMap<TopicId, ThrottledReplicaList>,
 ) -> BTreeSet<BrokerId> {
-    let hosted = image.hosted_by(follower);
-    let behind = hosted.filter(|(_, partition)| !partition.isr.contains(&follower));
+    let behind = image.partitions_where(|count| {
+        count.state.replicas.contains(&follower) && !count.state.isr.contains(&follower)
+    });
     let sent = behind.filter_map(|(id, partition)| {
         let leader = partition.leader?;
         let list = lists.entry(id.topic).or_insert_with(|| {
@@ -105,7 +106,7 @@ fn throttled_leaders_of(
 
 #[cfg(test)]
 mod tests {
-    use millrace_metadata::{Batch, Broker, FeatureRange, Record, UnknownFields};
+    use millrace_metadata::{Batch, Broker, FeatureRange, Record, SharedState, UnknownFields};
     use millrace_model::{
         BrokerEpoch, DirectoryId, ImageVersion, Incarnation, PartitionId, TopicName, Uuid,
     };
@@ -123,13 +124,13 @@ mod tests {
     }
 
     fn partition(replicas: &[i32], isr: &[i32]) -> Partition {
-        Partition {
+        Partition::from(SharedState {
             replicas: ids(replicas),
             directories: replicas.iter().copied().map(directory).collect(),
             isr: ids(isr),
             leader: isr.first().copied().map(BrokerId),
-            ..Partition::default()
-        }
+            ..SharedState::default()
+        })
     }
 
     fn register(id: i32) -> Record {
