@@ -32,6 +32,10 @@ const IN_CHURN: [Planted; 9] = [
     Planted::FirstBatchRefused,
 ];
 
+/// The bugs that a drill finds, each with the drill's flag.
+const IN_DRILLS: [(&str, &str); 2] =
+    [("WorkOnControlThread", "--slow-metadata"), ("FreshBeforeReconciled", "--slow-reconciler")];
+
 /// The bugs that show only where replicas become dormant.
 const IN_DORMANCY: [Planted; 3] =
     [Planted::RowsNotCompared, Planted::WakeForgetsAddition, Planted::WakeNotSent];
@@ -73,6 +77,7 @@ pub fn look_for(name: &str, most_seeds: u64) -> Found {
     let scenario = scenarios::ALL.iter().find(|(_, bugs, _)| bugs.iter().any(is_named));
     let mut arguments = vec!["--planted", name];
     arguments.extend(scenario.into_iter().flat_map(|(scenario, ..)| ["--scenario", scenario]));
+    arguments.extend(IN_DRILLS.iter().filter(|(bug, _)| *bug == name).map(|(_, flag)| *flag));
     let first = match scenario {
         Some(_) => FIRST_LEAN_SEED,
         None if is_in_churn(name) => FIRST_CHURN_SEED + SKIPPED_CHURN_SEEDS as u64,

@@ -4,6 +4,7 @@ mod admin;
 pub mod churn;
 mod consumers;
 pub mod dormancy;
+mod drill;
 mod groups;
 mod moves;
 mod pipelines;

@@ -11,6 +11,7 @@ mod changes;
 mod placement;
 mod throttles;
 
+use std::mem::replace;
 use std::sync::Arc;
 
 use millrace_config::broker;
@@ -44,8 +45,11 @@ impl Reconciler {
         let mut images = self.node.quorum.images();
         let mut settings = ResolvedSettings::new(self.node.config());
         let mut applied: Option<(Arc<Image>, Option<BrokerEpoch>)> = None;
+        let mut records_seen = 0;
         loop {
             let image = images.borrow_and_update().clone();
+            let records_before = replace(&mut records_seen, self.node.quorum.records_applied());
+            self.node.host.spend_on_records(records_seen - records_before).await;
             let version = image.version();
             let own_epoch = status.borrow_and_update().epoch;
             if let Some((applied_image, applied_epoch)) = &applied {
