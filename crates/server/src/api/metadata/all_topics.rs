@@ -126,7 +126,7 @@ impl Source {
         let _turn = node.long_answers.acquire().await;
         let source = self.clone();
         // The blocking threads of the data path may all wait for a failing disk.
-        node.host.control.blocking(move || work(&source)).await
+        node.host.service.blocking(move || work(&source)).await
     }
 
     /// The names in the piece that begins with `first`, and the first name of the next piece.
