@@ -21,9 +21,9 @@ const RACK_FAILOVER: Duration = Duration::from_secs(7);
 const CALM: Duration = Duration::from_secs(2);
 
 /// Messages a second for each broker of a calm cluster: heartbeats of Raft and of its session, and the load.
-const CALM_MESSAGES: u64 = 100;
+const CALM_MESSAGES: u64 = 130;
 /// Further messages for each broker of the cluster, when one broker leaves or returns.
-const MESSAGES_PER_BROKER: u64 = 150;
+const MESSAGES_PER_BROKER: u64 = 250;
 /// Records for each state of partitions with a replica on that broker.
 const RECORDS_PER_STATE: u64 = 4;
 /// Visits for each written partition with a replica on that broker. Idle partitions allow none.

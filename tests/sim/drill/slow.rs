@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use millrace_model::BrokerId;
 use millrace_replication::Role;
 
 use super::{PATIENCE, Site};
@@ -75,10 +74,13 @@ pub(super) fn reconciler(seed: u64) -> Result<Figures, String> {
     site.cluster.broker(id).machine.set_reconciler_cost(STANDSTILL);
     site.cluster.broker(id).machine.paused = true;
     site.until_fenced(&[id], 3 * SESSION)?;
+    let fenced_at = site.image.version();
+    // The followers' last answers may be newer than the last heartbeat.
+    site.pass(SESSION / 2)?;
     site.cluster.broker(id).machine.paused = false;
     let node = site.cluster.broker(id).node().ok_or("the paused broker has ended")?;
-    site.until("the broker to apply its fence", SESSION, |_| {
-        node.image().broker(BrokerId(id)).is_some_and(|own| own.fenced)
+    site.until("the broker to apply its fence", 2 * SESSION, |_| {
+        node.image().version() >= fenced_at
     })?;
     let end = site.cluster.now + STANDSTILL / 2;
     while site.cluster.now < end {
