@@ -246,6 +246,7 @@ impl Site {
             acked: book.acked,
             transactions: (0, 0),
             faults: self.faults,
+            dormancy: crate::run::dormancy(&self.cluster),
             segments: self.cluster.network.delivered_segments(),
             files: counts,
         })

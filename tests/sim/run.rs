@@ -186,7 +186,7 @@ pub fn run(plan: &Plan) -> Result<Figures, String> {
     }
     run.judge()?;
     run.conclude_churn(plan.seed)?;
-    let dormancy = run.dormancy();
+    let dormancy = dormancy(&run.cluster);
     run.read_files()?;
     trace::fold(run.cluster.network.digest());
     let book = run.book.open();
@@ -427,14 +427,6 @@ impl Run {
         self.cluster.is_whole()
     }
 
-    /// See [`Figures::dormancy`].
-    fn dormancy(&self) -> (u64, u64) {
-        self.cluster.nodes().iter().fold((0, 0), |(wakes, rows), (_, node)| {
-            let metrics = node.broker().replicas.metrics();
-            (wakes + metrics.wakes.load(Relaxed), rows + metrics.rows_compared.load(Relaxed))
-        })
-    }
-
     fn judge(&mut self) -> Result<(), String> {
         let mut findings = Vec::new();
         let book = self.book.open();
@@ -517,4 +509,12 @@ fn verdict(findings: Vec<String>) -> Result<(), String> {
         [] => Ok(()),
         findings => Err(findings.join("\n")),
     }
+}
+
+/// See [`Figures::dormancy`].
+pub fn dormancy(cluster: &Cluster) -> (u64, u64) {
+    cluster.nodes().iter().fold((0, 0), |(wakes, rows), (_, node)| {
+        let metrics = node.broker().replicas.metrics();
+        (wakes + metrics.wakes.load(Relaxed), rows + metrics.rows_compared.load(Relaxed))
+    })
 }
