@@ -181,7 +181,7 @@ async fn sizes_follow_appends_restarts_and_deletions() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn idle_topics_and_partitions_add_no_series() {
-    let node = TestNode::start(HTTP).await;
+    let node = TestNode::start(&format!("{HTTP}millrace.replica.idle.ms=-1\n")).await;
     let mut wire = node.connect().await;
     let series = async |partitions| {
         let counts = format!("log_segments {partitions}\nat_min_isr_partitions {partitions}");

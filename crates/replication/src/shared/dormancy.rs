@@ -182,6 +182,11 @@ impl ReplicationContext {
         Some(replica)
     }
 
+    /// The awake replicas that count towards the limit. Failed ones never sleep, so they do not.
+    fn working_awake(&self) -> usize {
+        self.dormancy.awake.load(Ordering::Relaxed).saturating_sub(self.offline.lock().len())
+    }
+
     /// How long a replica stays awake if it is not used.
     fn stay(&self, why: WakeReason) -> Duration {
         let idle = self.settings.idle.unwrap_or_default();

@@ -13,6 +13,7 @@ mod throttles;
 
 use std::sync::Arc;
 
+use futures::StreamExt;
 use millrace_config::broker;
 use millrace_host::log_limited;
 use millrace_metadata::{Delta, Image, Partition, Resource};
@@ -29,6 +30,9 @@ use placement::{ImagePlacement, ResolvedSettings};
 
 /// How many rows of dormant replicas are checked for strays at a time.
 const ROWS_AT_A_TIME: usize = 10_000;
+
+/// How many stray logs are renamed at a time. They share their syncs.
+const RENAMES_AT_A_TIME: usize = 1024;
 
 /// Keeps the replicas of this broker in line with the newest image.
 pub struct Reconciler {
@@ -114,11 +118,11 @@ impl Reconciler {
         let broker = self.node.broker();
         let placement = Arc::new(placement);
         let comparison = Comparison { broker, delta, placement: &placement };
+        broker.replicas.update(view.clone(), Vec::new(), comparison.outdated());
         let allows_dormant = placement.image.allows_dormant_replicas();
         if allows_dormant {
             broker.store.enable_dormancy();
             broker.replicas.show(view.clone(), placement.clone());
-            comparison.count_isr_changes();
         }
         let keeps_all =
             placement.settings.config.settings.get(broker::MILLRACE_REPLICA_IDLE_MS) < 0;
@@ -128,6 +132,7 @@ impl Reconciler {
         broker.replicas.wake_later(changes.to_wake);
         if allows_dormant {
             comparison.notify_watchers();
+            comparison.count_isr_changes();
         }
     }
 
@@ -146,11 +151,12 @@ impl Reconciler {
             strays.extend(rows.iter().map(|row| row.id).filter(is_stray));
             rows = store.dormant_logs(Some(last), ROWS_AT_A_TIME);
         }
-        for id in strays {
+        let rename = |id: PartitionId| async move {
             if let Err(error) = store.rename_to_stray(id).await {
                 tracing::error!(partition = %id, %error, "cannot rename a stray log");
             }
-        }
+        };
+        futures::stream::iter(strays).for_each_concurrent(RENAMES_AT_A_TIME, rename).await;
         self.rename_unusable_strays(image).await;
     }
 

@@ -112,6 +112,8 @@ impl ReplicationContext {
             return None;
         }
         match self.store.presence(id, placed.topic, placed.directory) {
+            // A wake reports the directory. Until then its failure would go unnoticed.
+            Presence::Dormant(row) if placed.directory != Some(row.directory) => None,
             Presence::Dormant(row) => {
                 let log = DormantLog {
                     log_start: row.log_start,

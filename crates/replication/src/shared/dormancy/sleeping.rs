@@ -36,7 +36,7 @@ pub(crate) async fn run(shared: Arc<ReplicationContext>) {
 
 async fn put_to_sleep(shared: &Arc<ReplicationContext>, idle: Duration) {
     let now = shared.uptime();
-    let awake = shared.dormancy.awake.load(Ordering::Relaxed);
+    let awake = shared.working_awake();
     let mut excess = awake.saturating_sub(shared.settings.max_awake);
     let mut unused = unused(shared, now, idle, excess > 0);
     unused.sort_unstable();

@@ -2,7 +2,6 @@
 //! followers have another log. A bounded number of them is at work at a time.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use millrace_model::PartitionId;
@@ -30,7 +29,7 @@ pub(crate) async fn run(shared: Arc<ReplicationContext>) {
             shared.dormancy.queued.notified().await;
         }
         let now = shared.host.clock.now();
-        let awake = shared.dormancy.awake.load(Ordering::Relaxed);
+        let awake = shared.working_awake();
         let is_over_limit = awake >= shared.settings.max_awake;
         at_work.retain(|(id, since)| {
             let replica = shared.replica(*id).filter(|_| now < *since + LONGEST_TURN);

@@ -47,6 +47,19 @@ enum Arrival {
 }
 
 impl Comparison<'_> {
+    /// The logs that must be copied anew. They must be deleted before the placement is shown: after
+    /// that, a replica may wake with its old log, and its leader would count on it.
+    pub(super) fn outdated(&self) -> Vec<PartitionId> {
+        let ImagePlacement { me, image, .. } = self.placement;
+        if !image.states().any(|count| count.state.adding.contains(me)) {
+            return Vec::new();
+        }
+        let logs = self.broker.store.logs().into_iter();
+        let waiting = logs.filter(|log| log.first_unstable().is_some());
+        let assigned = waiting.filter_map(|log| self.placement.assigned(log.id()));
+        assigned.filter(|replica| self.must_copy_anew(replica)).map(|replica| replica.id).collect()
+    }
+
     /// The changes of a broker that keeps all its replicas awake.
     pub(super) fn of_all(&self) -> Changes {
         let changed = self.delta.partitions.iter().map(|change| change.id);
@@ -113,9 +126,7 @@ impl Comparison<'_> {
             Vec::from_iter(awake.into_iter().filter_map(|id| self.placement.assigned(id)));
         let placed = self.delta.partitions.placed();
         let gone = placed.filter(|change| self.hosts(change.before) && !self.hosts(change.after));
-        let outdated = assigned.iter().filter(|replica| self.must_copy_anew(replica));
-        let removed = gone.map(|change| change.id).chain(outdated.map(|replica| replica.id));
-        Changes { removed: removed.collect(), assigned, to_wake }
+        Changes { removed: gone.map(|change| change.id).collect(), assigned, to_wake }
     }
 
     /// The awake replicas whose partitions have changed. Goes through the shorter of the two lists.
@@ -174,8 +185,8 @@ impl Comparison<'_> {
         }
     }
 
-    /// Whether the log waits for a marker that compaction may have removed, because the partition
-    /// left this broker and came back unseen (`TRANSACTIONS.md` rule 23). A dormant log waits for none.
+    /// Whether compaction may have removed the marker for which a log waits, because the partition left
+    /// this broker and came back unseen (`TRANSACTIONS.md` rule 23). A dormant log waits for none.
     fn must_copy_anew(&self, replica: &AssignedReplica) -> bool {
         let own = &self.placement.me;
         if !replica.adding.contains(own) || !replica.settings.compact {
@@ -191,10 +202,7 @@ impl Comparison<'_> {
                 && (after.partition_epoch > before.partition_epoch.next()
                     || before.leader.is_none())
         });
-        let log = self.broker.store.log(replica.id);
-        has_missed_changes
-            && replica.assignment.can_be_refetched()
-            && log.is_some_and(|log| log.first_unstable().is_some())
+        has_missed_changes && replica.assignment.can_be_refetched()
     }
 
     fn hosts(&self, partition: Option<&Partition>) -> bool {
