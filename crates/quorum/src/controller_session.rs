@@ -279,7 +279,7 @@ impl SessionTask {
                     let at = if is_local { member.majority().confirmed_at } else { clock.now() };
                     liveness.confirm_controller(at, sent_at, version);
                     self.note_reconciled();
-                    liveness.set_controller_reachable(!liveness.lags_behind());
+                    liveness.set_controller_reachable(true);
                 }
                 Ok(()) = self.heartbeat.changed() => timer.send_early(Duration::ZERO),
                 Ok(()) = self.reconciled.changed() => {

@@ -183,14 +183,6 @@ impl Liveness {
         }
     }
 
-    /// Whether the replicas have lacked an image for half a session. Only the peers' signs of life can
-    /// then keep this broker's leaders from taking themselves for cut off.
-    pub(crate) fn lags_behind(&self) -> bool {
-        let session = self.session.lock();
-        let stale_at = session.metadata.expires_at(self.session_timeouts.dead_after / 2);
-        session.awaited.is_some() && self.clock.now() >= stale_at
-    }
-
     pub(crate) fn set_controller_reachable(&self, now: bool) {
         self.controller_reachable.send_if_modified(|was| std::mem::replace(was, now) != now);
     }

@@ -7,7 +7,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::StreamExt;
-use millrace_host::Mutex;
+use millrace_host::{Mutex, log_limited};
 use millrace_model::{BrokerEpoch, BrokerId, PartitionId, limits};
 use millrace_rpc::proto::replication as proto;
 use millrace_rpc::proto::replication::replication_server::SERVICE_NAME;
@@ -183,7 +183,7 @@ impl ConnectionTask {
         own_epoch.filter(|_| for_dormant || !self.connection.followed.lock().is_empty())
     }
 
-    /// Opens a stream and handles it until it ends. Returns an error if a call cannot be opened.
+    /// Opens a stream and handles it until it ends. Returns an error if `Follow` cannot be opened.
     async fn serve(&self, own_epoch: BrokerEpoch) -> Result<(), Status> {
         let leader = self.connection.leader;
         let stream = StreamId(self.shared.next_stream.fetch_add(1, Ordering::Relaxed));
@@ -199,14 +199,13 @@ impl ConnectionTask {
         }
         let catching_up = async {
             catch_up_needed.notified().await;
-            let mut call = self.open(ChannelPurpose::CatchUp, hello).await?;
-            Ok(self.receive(&mut call, stream, &catch_up_needed).await)
+            let mut call = self.open_catch_up(hello).await;
+            self.receive(&mut call, stream, &catch_up_needed).await
         };
-        // The outer error is that of opening a call.
-        let ended: Result<Result<(), Status>, Status> = tokio::select! {
+        let ended = tokio::select! {
             biased;
-            () = self.no_longer_needed(own_epoch) => Ok(Ok(())),
-            ended = self.receive(&mut live, stream, &catch_up_needed) => Ok(ended),
+            () = self.no_longer_needed(own_epoch) => Ok(()),
+            ended = self.receive(&mut live, stream, &catch_up_needed) => ended,
             ended = catching_up => ended,
         };
         tracing::debug!(%leader, ?ended, "a stream to a leader has ended");
@@ -214,7 +213,25 @@ impl ConnectionTask {
         for replica in self.connection.followed() {
             replica.lock().core.detach(stream);
         }
-        ended.map(drop)
+        Ok(())
+    }
+
+    /// Tries until the call is open. The replicas that are in sync go on by the other call meanwhile.
+    async fn open_catch_up(&self, hello: proto::Hello) -> OpenCall {
+        let leader = self.connection.leader;
+        let mut pause = FIRST_PAUSE;
+        loop {
+            match self.open(ChannelPurpose::CatchUp, hello).await {
+                Ok(call) => return call,
+                Err(status) if pause == LONGEST_PAUSE => {
+                    log_limited!(warn, leader.to_string(), %leader, %status,
+                        "cannot open a further connection to a leader; replicas that lag wait for it");
+                }
+                Err(_) => {}
+            }
+            tokio::time::sleep(pause).await;
+            pause = (pause * 2).min(LONGEST_PAUSE);
+        }
     }
 
     async fn open(&self, purpose: ChannelPurpose, hello: proto::Hello) -> Result<OpenCall, Status> {

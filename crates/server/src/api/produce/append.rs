@@ -118,8 +118,16 @@ pub fn append_all(context: &Context, produce: ProduceBatches) -> Vec<TopicOutcom
         let TopicBatches { name, id, partitions, .. } = sent;
         let partitions = partitions.into_iter().map(
             |PartitionBatches { index, batches, not_joined, .. }| {
-                let target =
-                    PartitionTarget { context, name: &name, id, index, topic, not_joined, acks };
+                let target = PartitionTarget {
+                    context,
+                    image: &image,
+                    name: &name,
+                    id,
+                    index,
+                    topic,
+                    not_joined,
+                    acks,
+                };
                 let partition = topic.ok().map(|topic| PartitionId { topic: topic.id, index });
                 let size = batches.len();
                 let outcome = target.append_in_sequence(batches);
@@ -137,6 +145,7 @@ pub fn append_all(context: &Context, produce: ProduceBatches) -> Vec<TopicOutcom
 /// A partition as the request names it.
 struct PartitionTarget<'a> {
     context: &'a Context,
+    image: &'a Image,
     name: &'a str,
     id: TopicId,
     index: i32,
@@ -185,7 +194,13 @@ impl PartitionTarget<'_> {
             let message = format!("Cannot append to internal topic {name}");
             return Err(PartitionError::with(ErrorCode::InvalidTopicException, message));
         }
-        let replica = context.node.broker().replicas.get(PartitionId { topic: topic.id, index });
+        let id = PartitionId { topic: topic.id, index };
+        // The replica may not have seen this image yet, and no follower checks such a batch (rule 1).
+        let leader = || self.image.partition(id).and_then(|partition| partition.leader);
+        if acks != Acks::All && leader() != Some(context.node.id) {
+            return Err(ErrorCode::NotLeaderOrFollower.into());
+        }
+        let replica = context.node.broker().replicas.get(id);
         let replica = replica.ok_or(ErrorCode::NotLeaderOrFollower)?;
         if let Some(error) = self.not_joined {
             return Err(transaction::refusal(error, context.api_version));

@@ -83,7 +83,7 @@ impl PartialFrame {
         let bytes = &mut self.frame.bytes;
         if bytes.len() == bytes.capacity() {
             let mut more = bytes.len().max(FRAME_RESERVE_BYTES);
-            if bytes.len() + arrived >= UNDER_WAY_BYTES {
+            if bytes.len() + arrived >= UNDER_WAY_BYTES && !memory.is_short() {
                 more = more.max(memory.free_bytes() / FREE_MEMORY_PARTS);
             }
             let mut larger = BytesMut::with_capacity(self.expected.min(bytes.len() + more));
