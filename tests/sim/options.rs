@@ -110,12 +110,7 @@ impl Options {
                 "--lean" => lean = true,
                 "--scenario" => scenario = words.next(),
                 "--shrink" => shrink = true,
-                "--deaf-controller" => alone = Some(Alone::DeafController),
-                "--slow-disk" => alone = Some(Alone::SlowDisk),
-                "--all-disks-slow" => alone = Some(Alone::AllDisksSlow),
-                "--distant" => alone = Some(Alone::Distant),
-                "--one-paused" => alone = Some(Alone::OnePaused),
-                "--all-paused" => alone = Some(Alone::AllPaused),
+                option if only_fault(option).is_some() => alone = only_fault(option),
                 "--slow-metadata" => drill = Some(Drill::SlowMetadata),
                 "--slow-reconciler" => drill = Some(Drill::SlowReconciler),
                 "--large" => drill = Some(large(number("--large")?, number("--large")?)),
@@ -149,6 +144,19 @@ impl Options {
             (None, None, None) => Task::Cases(filter),
         };
         Ok(Options { task, aloud, planted, most_faults, alone, drill, scenario })
+    }
+}
+
+/// The only fault that an option asks for.
+fn only_fault(option: &str) -> Option<Alone> {
+    match option {
+        "--deaf-controller" => Some(Alone::DeafController),
+        "--slow-disk" => Some(Alone::SlowDisk),
+        "--all-disks-slow" => Some(Alone::AllDisksSlow),
+        "--distant" => Some(Alone::Distant),
+        "--one-paused" => Some(Alone::OnePaused),
+        "--all-paused" => Some(Alone::AllPaused),
+        _ => None,
     }
 }
 
