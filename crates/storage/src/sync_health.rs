@@ -39,8 +39,8 @@ pub(crate) struct SyncHealth {
     /// A ring of the latest waits, each with its end.
     recent: [Option<(Duration, Instant)>; RECENT_SYNCS],
     probe: Probe,
-    /// End of the last probe that was not quick.
-    last_slow_probe: Option<Instant>,
+    /// End of the first quick probe after the last slow one.
+    quick_since: Option<Instant>,
     pub(crate) slow: bool,
 }
 
@@ -134,11 +134,13 @@ impl SyncHealth {
             stuck.ended == self.ended && now >= stuck.since + LONGEST_EXCUSED_COMMIT
         });
         if hangs || took.is_none_or(|took| took >= QUICK_PROBE) {
-            self.last_slow_probe = Some(now);
+            self.quick_since = None;
             return;
         }
         self.row = Duration::ZERO;
-        self.last = self.last.min(self.last_slow_probe);
+        // Earlier waits stay counted, so that disks that recover together are healthy together.
+        let quick_since = *self.quick_since.get_or_insert(now);
+        self.last = self.last.min(Some(quick_since));
         if let Some(stuck) = &mut self.stuck {
             stuck.lasted = Duration::ZERO;
         }
