@@ -17,6 +17,11 @@ use crate::record::{Record, UnknownFields};
 /// How many partitions one request may create.
 pub(super) const MAX_PARTITIONS_AT_ONCE: usize = 10_000;
 
+/// From this many topics in one request on, their ids begin with the same [`SHARED_ID_BITS`]. The image is
+/// sorted by id, so the request then changes a few of its chunks, and not one for each topic.
+const TOPICS_WITH_NEIGHBOURING_IDS: usize = 100;
+const SHARED_ID_BITS: u32 = 12;
+
 /// A topic to create.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NewTopic {
@@ -73,7 +78,10 @@ pub fn create_topics(
     }
     let mut draft = Draft::of(image);
     let rules = NewTopicRules::new(rules);
-    let results = topics.iter().map(|topic| draft.create_topic(&rules, topic, defaults, random));
+    let is_large = topics.len() >= TOPICS_WITH_NEIGHBOURING_IDS;
+    let neighbour = is_large.then(|| Uuid::from_random(|| random_bits(random)));
+    let results =
+        topics.iter().map(|topic| draft.create_topic(&rules, topic, defaults, neighbour, random));
     let results = results.collect();
     draft.finish(results).dry_run_if(validate_only)
 }
@@ -97,11 +105,12 @@ impl Draft {
         rules: &dyn ConfigRules,
         topic: &NewTopic,
         defaults: TopicDefaults,
+        neighbour: Option<Uuid>,
         random: Random<'_>,
     ) -> Result<CreatedTopic, Refusal> {
         let name = self.check_name(&topic.name)?;
         check_no_null_configs(topic)?;
-        let id = self.fresh_topic_id(random);
+        let id = self.fresh_topic_id(neighbour, random);
         // Kafka reports an invalid setting before an invalid assignment.
         let settings = internal_topics::initial_settings(&topic.name, &topic.configs);
         let settings = self.settings_changed(rules, &Resource::topic(&name), settings)?;
@@ -255,14 +264,21 @@ impl Draft {
         }
     }
 
-    fn fresh_topic_id(&self, random: Random<'_>) -> TopicId {
+    /// An unused id, which begins like `neighbour` if there is one.
+    fn fresh_topic_id(&self, neighbour: Option<Uuid>, random: Random<'_>) -> TopicId {
+        let own_bits = neighbour.map_or(u128::MAX, |_| u128::MAX >> SHARED_ID_BITS);
+        let shared = neighbour.map_or(0, |id| u128::from_be_bytes(id.0)) & !own_bits;
         loop {
-            let uuid = Uuid::from_random(|| u128::from(random()) << 64 | u128::from(random()));
+            let uuid = Uuid::from_random(|| shared | (random_bits(random) & own_bits));
             if self.image.topic(TopicId(uuid)).is_none() {
                 return TopicId(uuid);
             }
         }
     }
+}
+
+fn random_bits(random: Random<'_>) -> u128 {
+    u128::from(random()) << 64 | u128::from(random())
 }
 
 fn check_no_null_configs(topic: &NewTopic) -> Result<(), Refusal> {

@@ -311,3 +311,18 @@ fn elections_answer_for_each_partition() {
     let refusal = decision.reply[0].result.clone().unwrap_err();
     assert_eq!(refusal.code, ErrorCode::EligibleLeadersNotAvailable);
 }
+
+#[test]
+fn only_the_ids_of_a_large_request_begin_alike() {
+    let beginnings = |count| {
+        let topics = Vec::from_iter((0..count).map(|number| topic(&format!("t{number}"), 1, 1)));
+        let created = create(&image(), &topics).reply.into_iter().map(Result::unwrap);
+        let mut beginnings =
+            Vec::from_iter(created.map(|topic| topic.id.to_string()[..2].to_owned()));
+        beginnings.sort();
+        beginnings.dedup();
+        beginnings.len()
+    };
+    assert!(beginnings(99) > 90);
+    assert_eq!(beginnings(100), 1);
+}
