@@ -53,7 +53,8 @@ async fn find_end(
     if let Some(dormant) = find_dormant(context, topic, asked.partition) {
         dormant.offsets(current, false).map_err(|failure| code_of_read(&failure))?;
         // After a failover, consumers ask this of each idle partition.
-        let (last, leading) = (dormant.last_epoch(), dormant.leader_epoch());
+        let last = dormant.last_epoch();
+        let leading = dormant.leader_epoch();
         if (last.max(LeaderEpoch(0))..=leading).contains(&epoch) {
             let is_known = epoch == leading || last == LeaderEpoch::NONE;
             return Ok(Some((if is_known { epoch } else { last }, dormant.log_end())));

@@ -49,7 +49,9 @@ impl TestNode {
 
     async fn serve(config: Config, directory: TempDir, disk: Arc<dyn Disk>) -> TestNode {
         let tasks = Tasks::on(Handle::current());
-        let host = Host { disk: disk.clone(), ..Host::real(tasks.clone(), tasks) };
+        // The control thread of a real node is watched too, which gives it a metric.
+        let control = Tasks::on_watched(Handle::current(), Arc::default());
+        let host = Host { disk: disk.clone(), ..Host::real(tasks, control) };
         let broker = Broker::start(config.clone(), host).await.unwrap();
         broker.ready().await.unwrap();
         TestNode { broker, config, disk, directory }
