@@ -3,6 +3,7 @@
 //! each data format, beside the script that writes them. From format 2 on they also hold ACLs, SCRAM
 //! users, quotas and ended transactions. Delegation tokens and open transactions would expire.
 //! Format 3 has `metadata.version` 4.4-IV2, and an ACL for a range of addresses.
+//! Format 4 has dormant replicas in a replica table.
 
 use std::fmt::Write;
 use std::fs;
@@ -135,7 +136,8 @@ fn open(archive: &Path) {
 /// Writes a data directory and packs it, with what must be found in it.
 fn write(archive: &Path) {
     let format = format_of(archive);
-    let cluster = Cluster::start(&options(format).with("log.cleaner.backoff.ms", "100"));
+    let options = options(format).with("log.cleaner.backoff.ms", "100");
+    let cluster = Cluster::start(&options.with("millrace.replica.idle.ms", "500"));
     for (name, partitions, codec, configs) in TOPICS {
         let mut configs = configs.to_vec();
         configs.push(("retention.ms", "-1"));
@@ -178,6 +180,9 @@ fn write(archive: &Path) {
         write_transactions(&cluster, 10);
     }
     let expected = describe(&cluster, format);
+    if format >= 4 {
+        wait_for_rows(&cluster);
+    }
     let mut cluster = cluster;
     cluster.stop(1);
     let folder = cluster.node(1).data().parent().expect("it is below the node's").to_owned();
@@ -185,6 +190,17 @@ fn write(archive: &Path) {
     let mut pack = Command::new("tar");
     pack.arg("-czf").arg(archive).arg("-C").arg(&folder).args(["data", "expected"]);
     assert!(output_within(pack, MINUTE).status.success(), "cannot write {}", archive.display());
+}
+
+/// Waits until the replica table names every topic.
+fn wait_for_rows(cluster: &Cluster) {
+    let path = cluster.node(1).partition(".millrace-replicas");
+    wait::until("dormant replicas", MINUTE, || {
+        let table = fs::read(&path).map_err(|error| error.to_string())?;
+        let table = String::from_utf8_lossy(&table);
+        let awake = TOPICS.iter().find(|(name, ..)| !table.contains(name));
+        awake.map_or(Ok(()), |(name, ..)| Err(format!("{name} has no row")))
+    });
 }
 
 /// Sends records by an idempotent producer, which all have arrived then.
