@@ -71,6 +71,7 @@ fn brokers_upgraded_one_at_a_time_under_load() {
         upgrade.replace_all(&upgrade.new.clone());
         upgrade.finalize_and_use();
     }
+    upgrade.allow_large_clusters();
     let has_many_topics = upgrade.many_topics.take().map(ManyTopics::read).is_some();
     upgrade.group.finish().expect_sound();
     let outcome = upgrade.run.finish();
@@ -188,6 +189,15 @@ impl Upgrade {
         outdated.kill_if_running();
         self.start(node, &self.new.clone());
         self.wait_levels(&levels);
+    }
+
+    /// The shared states and dormant replicas begin under load, on logs that the older version wrote.
+    fn allow_large_clusters(&mut self) {
+        self.expect_success("features upgrade --feature millrace.records.version=4");
+        for broker in self.run.cluster.ids() {
+            self.run.cluster.node_mut(broker).set_property("millrace.replica.idle.ms", "500");
+            self.replace(broker, &self.new.clone());
+        }
     }
 
     fn finalize(&self) -> Levels {
