@@ -233,7 +233,7 @@ def an_unclean_election_raises_its_alert(rig: Rig) -> None:
     rig.tool("topics --create --topic safe --replica-assignment 2:3")
     rig.tool("topics --create --topic risky --replica-assignment 2:3 "
              "--config min.insync.replicas=1 --config unclean.leader.election.enable=true")
-    rig.expect("sum(millrace_log_segments) == 25")
+    rig.expect("sum(millrace_awake_replicas + millrace_dormant_replicas) == 25")
     rig.brokers[3].end()
     until_none("broker 3 is not fenced", lambda: "\nmillrace_fenced_brokers 1\n" not in rig.page(1))
     rig.brokers[2].end(signal.SIGKILL)

@@ -362,13 +362,15 @@ impl Replicas {
     }
 
     /// Makes sure that a hand-over of all leaderships loses no acknowledged record (rule 4). From now
-    /// on acks=1 waits for the ISR too. Returns when the ISRs have what was acknowledged before, or
-    /// at `deadline`.
+    /// on acks=1 waits for the ISR too. A leader without a possible successor takes no further batch.
+    /// Returns when the ISRs have what was acknowledged before and such leaders have committed their last
+    /// batches, or at `deadline`.
     pub async fn prepare_hand_over(&self, deadline: Instant) {
         self.0.handing_over.store(true, Ordering::Relaxed);
         let mut partitions = 0;
         for replica in self.0.replicas() {
             partitions += usize::from(replica.wait_until_copied(deadline).await);
+            replica.wait_for_last_batches(deadline).await;
         }
         if partitions > 0 {
             tracing::warn!(

@@ -105,6 +105,9 @@ impl Replica {
             if only_in.is_some_and(|wanted| wanted != epoch) {
                 return Err(AppendFailure::NotLeader);
             }
+            if only_in.is_none() && self.ends_without_successor(inner) {
+                return Err(AppendFailure::NotLeader);
+            }
             let appended = opened.append_as_leader(batch?, epoch, wall, previous)?;
             if !appended.duplicate {
                 inner.core.log_moved(log, now, fx);
@@ -210,6 +213,25 @@ impl Replica {
         let Some((epoch, end)) = self.lock().acknowledged_alone else { return false };
         let waited = self.wait_as_leader(end, epoch, Acks::All, deadline).await;
         waited.is_err() && self.lock().tenures.leads_since(epoch)
+    }
+
+    /// Whether this leadership is about to end, and no successor can say which batches are committed.
+    /// A producer would write a batch again that waits for the disk at that moment (rule 4).
+    fn ends_without_successor(&self, inner: &LockedReplica) -> bool {
+        self.shared.handing_over.load(Ordering::Relaxed) && !inner.core.has_possible_successor()
+    }
+
+    /// Waits until a leader that ends without a successor has committed the batches that it took.
+    pub(crate) async fn wait_for_last_batches(&self, deadline: Instant) {
+        let (end, epoch) = {
+            let inner = self.lock();
+            let (isr, min) = inner.core.isr_and_min();
+            let can_commit = isr >= min && self.ends_without_successor(&inner);
+            let Some(epoch) = inner.core.serving().filter(|_| can_commit) else { return };
+            (self.log().bounds().log_end, epoch)
+        };
+        // After an error the producers get one too, and decide for themselves.
+        let _ = self.wait_as_leader(end, epoch, Acks::All, deadline).await;
     }
 
     /// What a caller that asked for `acks` must wait for. The caller holds the replica's lock, so a

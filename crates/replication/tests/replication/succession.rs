@@ -146,3 +146,23 @@ fn a_hand_over_with_too_small_an_isr_refuses_acks_one_and_waits_for_a_follower()
         assert_eq!(values(&cluster.on_disk(2, 0)), ["alone"]);
     });
 }
+
+#[test]
+fn the_only_replica_commits_what_it_took_before_a_hand_over_and_takes_no_more() {
+    run(async {
+        let cluster = Cluster::started(Setup::default(), 1).await;
+        cluster.create(0, &[1], &[1], 1).await;
+        cluster.produce(1, 0, batch(b"first"), Acks::All).await.unwrap();
+        cluster.broker(1).syncs.hold();
+        let waiting = append(&cluster, "second");
+        let deadline = Instant::now() + Duration::from_secs(30);
+        let mut prepared = pin!(cluster.broker(1).replicas.prepare_hand_over(deadline));
+        assert!(futures::poll!(&mut prepared).is_pending());
+        let refused = cluster.produce(1, 0, batch(b"late"), Acks::All).await;
+        assert!(matches!(refused, Err(AppendFailure::NotLeader)));
+        cluster.broker(1).syncs.release();
+        prepared.await;
+        assert_eq!(cluster.state(1, 0).high_watermark, end_of(&waiting.0));
+        assert_eq!(values(&cluster.on_disk(1, 0)), ["first", "second"]);
+    });
+}
