@@ -58,14 +58,19 @@ pub(super) fn register(
     node.spawn("registration", log_registration_refusals(session.state()));
 }
 
-/// Serves clients once the controller has unfenced this registration.
+/// Serves clients once the controller has unfenced this registration, and the replicas know it.
 async fn serve_when_unfenced(node: Arc<Node>, mut status: watch::Receiver<BrokerStatus>) {
     let registered = status.wait_for(|status| status.epoch.is_some());
     let Ok(Some(epoch)) = registered.await.map(|status| status.epoch) else { return };
     let is_unfenced = |image: &Arc<Image>| {
         image.broker(node.id).is_some_and(|own| own.epoch == epoch && !own.fenced)
     };
-    if node.quorum.images().wait_for(is_unfenced).await.is_ok() {
+    let mut images = node.quorum.images();
+    let Ok(unfenced) = images.wait_for(is_unfenced).await.map(|image| image.version()) else {
+        return;
+    };
+    let mut reconciled = node.lifecycle.reconciled.subscribe();
+    if reconciled.wait_for(|version| *version >= Some(unfenced)).await.is_ok() {
         node.lifecycle.serving.send_replace(true);
     }
 }
