@@ -11,7 +11,7 @@ The figures of the image need Docker, and come from `tests/run image figures`.
     --rounds 1
     --systems LIST   of kafka, millrace, millrace-page-cache and kafka-fsync. Without it the first two run,
                      and the third too for producing, consuming, many partitions and TLS throughput
-    --warm-up 240    seconds after which the first warm-up of three brokers begins no further pass.
+    --warm-up 900    seconds after which the first warm-up of three brokers begins no further pass.
                      Every other warm-up gets a third
     --seconds 5      of a measured phase; some take a multiple or a half
     --limit 300      seconds that a workload may take beyond --warm-up
