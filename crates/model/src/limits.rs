@@ -119,6 +119,19 @@ pub const LEADERSHIP_WAIT: std::time::Duration = std::time::Duration::from_secs(
 /// directory.
 pub const WAKE_WAIT: std::time::Duration = std::time::Duration::from_secs(5);
 
+/// How long the answer to a forwarded request waits until this broker has acted on the change.
+pub const RECONCILER_WAIT_OF_A_CHANGE: std::time::Duration = std::time::Duration::from_secs(1);
+
+/// How long a Metadata answer waits until this broker has acted on what it says. Impatient clients
+/// give a request half a second.
+pub const RECONCILER_WAIT_OF_METADATA: std::time::Duration = std::time::Duration::from_millis(250);
+
+/// How long a former coordinator tries to pass an offset commit on. Then it answers NOT_COORDINATOR.
+pub const COMMIT_RELAY_WAIT: std::time::Duration = std::time::Duration::from_secs(1);
+
+/// Replicas that have fallen asleep, and whose topics keep their counters of traffic for a while.
+pub const MAX_SLEEPING_TRAFFIC_COUNTERS: usize = 10_000;
+
 /// Dormant replicas that a reading request wakes at once. They share a sync; the others wake later.
 pub const MAX_WAKES_OF_A_REQUEST: usize = 256;
 

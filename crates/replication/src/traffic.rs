@@ -4,12 +4,12 @@
 //! by which a scrape finds the active topics. So counting takes no lock, and a scrape reads no idle
 //! topic, except those that share a mark with an active one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
-use millrace_model::limits::METRICS_IDLE_AFTER;
+use millrace_model::limits::{MAX_SLEEPING_TRAFFIC_COUNTERS, METRICS_IDLE_AFTER};
 use millrace_model::{TopicId, TopicName};
 use tokio::time::Instant;
 
@@ -71,11 +71,13 @@ impl TopicTraffic {
     }
 }
 
-/// The counters of all topics with a replica here.
+/// The counters of all topics with a replica here that is awake, or has been so lately.
 #[derive(Default)]
 pub(crate) struct Traffic {
     by_mark: BTreeMap<u16, (Arc<AtomicBool>, BTreeMap<TopicId, Entry>)>,
     active: BTreeMap<TopicName, (RecentTraffic, Instant)>,
+    /// The replicas that still count although they have fallen asleep, the earliest first.
+    asleep: VecDeque<(Instant, TopicId)>,
 }
 
 struct Entry {
@@ -121,8 +123,25 @@ impl Traffic {
         }
     }
 
+    /// A replica has fallen asleep. It is removed when its last traffic is no longer shown.
+    pub(crate) fn replica_sleeps(&mut self, topic: TopicId, now: Instant) {
+        self.asleep.push_back((now, topic));
+        self.remove_long_asleep(now);
+    }
+
+    fn remove_long_asleep(&mut self, now: Instant) {
+        while let Some(&(since, topic)) = self.asleep.front()
+            && (now - since >= METRICS_IDLE_AFTER
+                || self.asleep.len() > MAX_SLEEPING_TRAFFIC_COUNTERS)
+        {
+            self.asleep.pop_front();
+            self.remove_replica(topic);
+        }
+    }
+
     /// The topics whose totals have grown within [`METRICS_IDLE_AFTER`], by name.
     pub(crate) fn active(&mut self, now: Instant) -> Vec<(TopicName, RecentTraffic)> {
+        self.remove_long_asleep(now);
         let marked = self.by_mark.values_mut().filter(|(mark, _)| mark.swap(false, Acquire));
         for entry in marked.flat_map(|(_, topics)| topics.values_mut()) {
             let totals = entry.counters.totals();
@@ -165,5 +184,22 @@ mod tests {
         assert_eq!(traffic.active(later)[0].1, RecentTraffic { totals: grown, earlier: totals });
         traffic.remove_replica(busy);
         assert_eq!(traffic.active(later), []);
+    }
+
+    #[test]
+    fn the_totals_of_a_topic_outlast_a_short_sleep() {
+        let mut traffic = Traffic::default();
+        let start = Instant::now();
+        let topic = TopicId(Uuid([1; 16]));
+        let name = TopicName::new("batch-job").unwrap();
+        let mut now = start;
+        for runs in 1..=10 {
+            traffic.add_replica(topic, &name).produced(10, 1);
+            traffic.replica_sleeps(topic, now);
+            now += METRICS_IDLE_AFTER / 3;
+            assert_eq!(traffic.active(now)[0].1.totals.produced_records, runs);
+        }
+        assert_eq!(traffic.active(now + METRICS_IDLE_AFTER), []);
+        assert!(traffic.by_mark.values().all(|(_, topics)| topics.is_empty()));
     }
 }

@@ -115,7 +115,7 @@ fn fall_asleep(shared: &Arc<ReplicationContext>, id: PartitionId) -> Option<()> 
     shared.dormancy.awake.fetch_sub(1, Ordering::Relaxed);
     shard.awake.remove(&id);
     drop(shard);
-    shared.traffic.lock().remove_replica(id.topic);
+    shared.traffic.lock().replica_sleeps(id.topic, shared.host.clock.now());
     actions.run(shared);
     Some(())
 }
