@@ -3,6 +3,7 @@
 pub(crate) mod fetch_sessions;
 
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use millrace_config::Config;
 use millrace_coordinator_runtime::Coordinators;
@@ -107,6 +108,14 @@ impl Node {
     /// The newest metadata this node has applied.
     pub fn image(&self) -> Arc<Image> {
         self.quorum.image()
+    }
+
+    /// Waits until the replicas, coordinators and settings follow `image`, but at most for `limit`.
+    pub(crate) async fn wait_until_in_force(&self, image: &Image, limit: Duration) {
+        let wanted = image.version();
+        let mut reconciled = self.lifecycle.reconciled.subscribe();
+        let in_force = reconciled.wait_for(|version| version.is_none_or(|seen| seen >= wanted));
+        let _ = tokio::time::timeout(limit, in_force).await;
     }
 
     /// The current settings: those that the node was started with, and dynamic changes.

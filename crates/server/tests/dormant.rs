@@ -1,5 +1,7 @@
 //! Dormant replicas on one broker: what wakes them, and what does not.
 
+use std::time::Duration;
+
 use millrace_model::special_timestamps::{EARLIEST, LATEST};
 use millrace_protocol::messages::describe_log_dirs_request::DescribeLogDirsRequest;
 use millrace_protocol::messages::describe_log_dirs_response::DescribeLogDirsResponse;
@@ -8,6 +10,7 @@ use millrace_protocol::messages::list_offsets_request::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
 };
 use millrace_protocol::messages::list_offsets_response::ListOffsetsResponse;
+use millrace_server::Tasks;
 
 use crate::configs::alter;
 use crate::fetching::{fetch, produce_to, until};
@@ -85,6 +88,33 @@ async fn only_records_wake_a_replica() {
     let sent = send_fetch(&mut wire, 1, 60_000).await;
     produce_to(&mut node.connect().await, 0, 100).await;
     assert_eq!(fetched_bytes(&mut wire, sent).await, size);
+}
+
+/// A thread that stands still after each step of a task.
+fn slow_thread() -> Tasks {
+    let mut builder = tokio::runtime::Builder::new_current_thread();
+    let runtime = builder.enable_all().event_interval(1).build().unwrap();
+    let tasks = Tasks::on(runtime.handle().clone());
+    std::thread::spawn(move || {
+        runtime.block_on(async {
+            loop {
+                std::thread::sleep(Duration::from_millis(10));
+                tokio::task::yield_now().await;
+            }
+        })
+    });
+    tasks
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_dormant_leader_answers_as_soon_as_its_broker_serves() {
+    let mut node = TestNode::start(SOON_IDLE).await;
+    create(&mut node.connect().await, "t", 1).await;
+    let reconciler = slow_thread();
+    for _ in 0..5 {
+        node = node.restart_on(reconciler.clone()).await;
+        assert_eq!(list_offset(&mut node.connect().await, LATEST).await, 0);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -24,6 +24,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use millrace_metadata::{Image, Partition, Topic};
+use millrace_model::limits::RECONCILER_WAIT_OF_METADATA;
 use millrace_model::{BrokerId, ErrorCode, Operation, ResourceKind, TopicId, TopicName};
 use millrace_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
 use millrace_protocol::messages::metadata_response::{
@@ -48,6 +49,8 @@ pub const VERSIONS: (i16, i16) = (0, 13);
 pub async fn handle(context: &Context, request: MetadataRequest) -> Result<LongBody, RequestError> {
     let wanted = Selection::of(&request, context.api_version);
     let image = context.node.image();
+    // A client acts on the answer at once, and should not be ahead of this broker's replicas.
+    context.node.wait_until_in_force(&image, RECONCILER_WAIT_OF_METADATA).await;
     let response = match check(&request, context.api_version) {
         Err(error) => refused(&request, error),
         Ok(()) if matches!(wanted, Selection::All) && all_topics::is_long(&image) => {

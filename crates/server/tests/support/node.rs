@@ -32,7 +32,7 @@ impl TestNode {
     pub async fn start_on(disk: impl Disk, properties: &str) -> TestNode {
         let directory = TempDir::new().unwrap();
         let config = config(directory.path(), properties);
-        TestNode::serve(config, directory, Arc::new(disk)).await
+        TestNode::serve(config, directory, Arc::new(disk), None).await
     }
 
     /// Stops the node in order and starts it again on what it left.
@@ -44,14 +44,26 @@ impl TestNode {
     pub async fn restart_after(self, meanwhile: impl Future<Output = ()>) -> TestNode {
         self.broker.stop().await;
         meanwhile.await;
-        TestNode::serve(self.config, self.directory, self.disk).await
+        TestNode::serve(self.config, self.directory, self.disk, None).await
     }
 
-    async fn serve(config: Config, directory: TempDir, disk: Arc<dyn Disk>) -> TestNode {
+    /// Like [`TestNode::restart`], but the node then acts on its metadata on `reconciler`.
+    pub async fn restart_on(self, reconciler: Tasks) -> TestNode {
+        self.broker.stop().await;
+        TestNode::serve(self.config, self.directory, self.disk, Some(reconciler)).await
+    }
+
+    async fn serve(
+        config: Config,
+        directory: TempDir,
+        disk: Arc<dyn Disk>,
+        reconciler: Option<Tasks>,
+    ) -> TestNode {
         let tasks = Tasks::on(Handle::current());
         // The control thread of a real node is watched too, which gives it a metric.
         let control = Tasks::on_watched(Handle::current(), Arc::default());
-        let host = Host { disk: disk.clone(), ..Host::real(tasks, control) };
+        let reconciler = reconciler.unwrap_or_else(|| control.clone());
+        let host = Host { disk: disk.clone(), reconciler, ..Host::real(tasks, control) };
         let broker = Broker::start(config.clone(), host).await.unwrap();
         broker.ready().await.unwrap();
         TestNode { broker, config, disk, directory }

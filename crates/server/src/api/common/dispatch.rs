@@ -10,6 +10,7 @@ use futures::future::BoxFuture;
 use millrace_host::log_limited;
 use millrace_metadata::Refusal;
 use millrace_model::ErrorCode;
+use millrace_model::limits::RECONCILER_WAIT_OF_A_CHANGE;
 use millrace_protocol::api::ApiKey;
 use millrace_protocol::header::{RequestHeader, decode_request_header, start_response};
 use millrace_protocol::{EncodeError, Reader, Segment};
@@ -207,9 +208,6 @@ impl Drop for WaitingRequest {
 /// Time limit for forwarded requests without a timeout of their own.
 const FORWARD_LIMIT: Duration = Duration::from_secs(30);
 
-/// How long the answer to a forwarded request waits until this broker has acted on the change.
-const RECONCILER_WAIT: Duration = Duration::from_secs(1);
-
 /// Forwards a client's request to the active controller. If that fails, `refuse` makes the
 /// response.
 async fn forward_or_refuse(
@@ -245,10 +243,7 @@ pub(crate) async fn forward(
     let request = context.caller.forwarded_request(key, version, body, limit);
     let answer = node.quorum.forward(request).await?;
     // The client's next request should find the change in force on this broker.
-    let changed = node.image().version();
-    let mut reconciled = node.lifecycle.reconciled.subscribe();
-    let in_force = reconciled.wait_for(|version| version.is_none_or(|version| version >= changed));
-    let _ = tokio::time::timeout(RECONCILER_WAIT, in_force).await;
+    node.wait_until_in_force(&node.image(), RECONCILER_WAIT_OF_A_CHANGE).await;
     Ok(answer)
 }
 
