@@ -96,9 +96,16 @@ impl Replica {
         if let Assignment::Lead(lead) = &assigned.assignment {
             replica.assigned_leadership(lead.epoch);
         }
-        // A log that was open all along, or cannot be opened, is not worth a wait.
-        let presence = shared.store.presence(assigned.id, &assigned.topic, assigned.directory);
-        let was_dormant = matches!(presence, Presence::Dormant(_) | Presence::Empty);
+        let is_worth_a_wait =
+            match shared.store.presence(assigned.id, &assigned.topic, assigned.directory) {
+                Presence::Dormant(_) | Presence::Empty => true,
+                Presence::Awake(_) => false,
+                // A repair takes long. In a failed directory the replica is offline in a moment, and says so.
+                Presence::Unavailable => assigned.directory.is_some_and(|wanted| {
+                    let directories = shared.store.directories();
+                    !directories.iter().any(|found| found.id == wanted && found.offline().is_none())
+                }),
+            };
         let view = shared.view.read().clone();
         let mut inner = replica.lock();
         let name = (assigned.id, shared.node);
@@ -106,7 +113,7 @@ impl Replica {
         inner.throttled = assigned.throttled;
         inner.adding = assigned.adding;
         inner.waking =
-            was_dormant.then(|| Waking { since: shared.host.clock.now(), joins: Vec::new() });
+            is_worth_a_wait.then(|| Waking { since: shared.host.clock.now(), joins: Vec::new() });
         drop(inner);
         replica
     }

@@ -66,7 +66,9 @@ pub fn begin(context: Context, request: RequestFrame) -> Result<PipelinedRequest
     if blockers.is_empty() && produce.transaction.is_none() && produce.acks != restored::ACKS {
         return Ok(PipelinedRequest::Started(start(context, produce)));
     }
+    let held = append_blockers::hold_replicas(&context, &produce);
     Ok(PipelinedRequest::Blocked(Box::pin(async move {
+        let _held = held;
         for blocker in blockers {
             blocker.wait(&context, deadline).await;
         }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use millrace_metadata::Image;
 use millrace_model::limits::LEADERSHIP_WAIT;
 use millrace_model::{Operation, PartitionId, ResourceKind};
+use millrace_replication::Replica;
 use millrace_storage::Log;
 use tokio::time::Instant;
 
@@ -65,6 +66,23 @@ pub fn find_blockers(context: &Context, produce: &ProduceBatches) -> Vec<AppendB
         blockers.extend(pending.map(AppendBlocker::Undecided));
     }
     blockers
+}
+
+/// The awake replicas of the request. A replica does not fall asleep while it is held.
+pub fn hold_replicas(context: &Context, produce: &ProduceBatches) -> Vec<Arc<Replica>> {
+    let image = context.node.image();
+    let replicas = &context.node.broker().replicas;
+    let mut held = Vec::new();
+    for topic in &produce.topics {
+        if let Some(known) = find_topic(context, &image, topic) {
+            let ids = topic
+                .partitions
+                .iter()
+                .map(|sent| PartitionId { topic: known.id, index: sent.index });
+            held.extend(ids.filter_map(|id| replicas.get(id)));
+        }
+    }
+    held
 }
 
 fn leads(context: &Context, image: &Image, id: PartitionId) -> bool {
