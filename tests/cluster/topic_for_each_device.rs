@@ -26,6 +26,8 @@ fn topic_for_each_device() {
     let mut cluster = Cluster::start(&Options::three().default_times());
     let created = results(&run(&cluster, &bench("create,in-sync")));
     assert_eq!([&created[0]["topics"], &created[1]["topics"]], [TOPICS; 2]);
+    // The bench has asked one broker, and the commands may ask any.
+    cluster.wait_in_sync(&format!("device-{:07}", TOPICS - 1), LIMIT);
     let mut excesses = over_budget(&cluster, "after the creation", 0);
     commands_see_all_topics(&cluster);
     excesses.extend(over_budget(&cluster, "after the commands", 0));

@@ -102,6 +102,9 @@ pub struct CapturedLog(Arc<Mutex<Vec<u8>>>);
 impl CapturedLog {
     /// Captures what this thread logs until the guard is dropped.
     pub fn of_this_thread() -> (CapturedLog, tracing::subscriber::DefaultGuard) {
+        // With only one subscriber, the first thread to reach a log line decides for all whether it is written.
+        static SECOND: std::sync::OnceLock<tracing::Dispatch> = std::sync::OnceLock::new();
+        SECOND.get_or_init(|| tracing::Dispatch::new(tracing_subscriber::registry()));
         let log = CapturedLog::default();
         let writer = log.clone();
         let subscriber =

@@ -23,6 +23,8 @@ use millrace_rpc::{NodeIdentity, PeerChannels, PeerServer};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
+use crate::power::Power;
+
 pub const CLUSTER: &str = "cluster-under-test";
 
 /// Longest any test waits for a state.
@@ -67,6 +69,7 @@ pub struct Node {
     pub quorum: Quorum,
     pub runtime: Option<Runtime>,
     metadata: Background,
+    power: Arc<Power>,
     pub incarnation: Incarnation,
 }
 
@@ -166,7 +169,9 @@ impl Cluster {
         let runtime = one_thread();
         let metadata = one_thread();
         let tasks = Tasks::on(runtime.handle().clone());
+        let power = Arc::new(Power::default());
         let host = Host {
+            disk: power.disk(),
             fatal: Arc::new(|why| tracing::error!("the process ends at once: {why}")),
             metadata: Tasks::on(metadata.handle().clone()),
             ..Host::real(tasks.clone(), tasks)
@@ -206,7 +211,7 @@ impl Cluster {
         let quorum = runtime.block_on(starting)?;
         echo.1.set(quorum.clone()).ok().unwrap();
         self.nodes[id as usize - 1] =
-            Some(Node { id, quorum, runtime: Some(runtime), metadata, incarnation });
+            Some(Node { id, quorum, runtime: Some(runtime), metadata, power, incarnation });
         Ok(())
     }
 
@@ -258,6 +263,7 @@ impl Cluster {
     pub fn kill(&mut self, id: i32) {
         let mut node = self.nodes[id as usize - 1].take().unwrap();
         node.runtime.take().unwrap().shutdown_background();
+        node.power.cut();
     }
 
     /// As SIGSTOP, until what is returned is dropped.

@@ -7,5 +7,6 @@ mod cluster;
 mod elections;
 mod failures;
 mod membership;
+mod power;
 mod sessions;
 mod voters;

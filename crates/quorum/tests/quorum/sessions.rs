@@ -2,10 +2,16 @@
 
 use std::time::{Duration, Instant};
 
+use millrace_model::liveness::QuorumTimes;
+
 use crate::cluster::{Cluster, Stopwatch, trace, until};
 
 pub fn registered(voters: usize, all: usize) -> (Cluster, Vec<millrace_quorum::ControllerSession>) {
-    let cluster = Cluster::started(voters, all);
+    register_all(Cluster::started(voters, all))
+}
+
+fn register_all(cluster: Cluster) -> (Cluster, Vec<millrace_quorum::ControllerSession>) {
+    let all = cluster.nodes.len();
     let sessions: Vec<_> = (1..=all as i32).map(|id| cluster.register(id)).collect();
     for (id, session) in (1..).zip(&sessions) {
         cluster.wait_for_serving(id, session);
@@ -107,7 +113,11 @@ fn sessions_follow_the_controller() {
 #[test]
 fn sessions_go_on_while_no_node_decides_or_applies() {
     trace();
-    let (mut cluster, sessions) = registered(3, 4);
+    let mut cluster = Cluster::new(3, 4);
+    // A new controller could not begin its work while its metadata thread stands still.
+    cluster.times = QuorumTimes::default();
+    cluster.start_all();
+    let (mut cluster, sessions) = register_all(cluster);
     let controller = cluster.wait_for_controller();
     let frozen = [1, 2, 3].map(|id| cluster.freeze_metadata(id));
     // The fence waits for the metadata thread, and the heartbeats of the others do not.
