@@ -19,7 +19,7 @@ pub enum ChannelPurpose {
     Control,
     /// New batches of partitions, from memory.
     Replication,
-    /// Requests to transaction coordinators, and their markers.
+    /// Requests to transaction coordinators, their markers, and relayed offset commits.
     Transactions,
     /// Batches from disk for followers that lag.
     CatchUp,

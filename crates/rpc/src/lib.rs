@@ -29,11 +29,12 @@ mod server;
 pub mod proto {
     #![allow(missing_docs, clippy::all, clippy::pedantic)]
     include!(concat!(env!("OUT_DIR"), "/packages.rs"));
-    pub use millrace::{activity, control, raft, replication, transactions};
+    pub use millrace::{activity, commits, control, raft, replication, transactions};
 }
 
 pub use calls::{
-    IncomingCall, IncomingMessages, OutgoingMessages, StreamingService, streaming_routes,
+    IncomingCall, IncomingMessages, OutgoingMessages, StreamingService, only_message,
+    streaming_routes,
 };
 pub use channel::{ConnectionFailure, ConnectionState, PeerChannel};
 pub use channels::{ChannelPurpose, PeerChannels};

@@ -6,6 +6,8 @@
 //! Partitions that do not exist are refused here. The coordinator's results follow them in the
 //! response.
 
+pub(crate) mod relay;
+
 use millrace_coordinator::group::GroupRequest;
 use millrace_metadata::{Image, Topic};
 use millrace_model::{ErrorCode, Operation, PartitionId, ResourceKind, TopicId};
@@ -18,7 +20,6 @@ use millrace_protocol::messages::offset_commit_response::{
 
 use super::Context;
 use crate::access::authorize::Grants;
-use crate::api::common::groups::ask;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (2, 10);
@@ -46,7 +47,7 @@ pub async fn handle(context: &Context, mut request: OffsetCommitRequest) -> Offs
         return OffsetCommitResponse { topics: refused, ..Default::default() };
     }
     context.node.metrics.commit_received(&request.group_id, context.node.host.clock.now());
-    let mut response = ask(context, request).await;
+    let mut response = relay::commit(context, request).await;
     merge(&mut refused, response.topics);
     response.topics = refused;
     response

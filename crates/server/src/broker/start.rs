@@ -112,6 +112,8 @@ impl Broker {
             let routes = replication.merge(coordinators.reset_fallback());
             let activity = http::activity::routes(&node).into_axum_router();
             let routes = routes.merge(activity.reset_fallback());
+            let commits = crate::api::offset_commit::relay::routes(&node).into_axum_router();
+            let routes = routes.merge(commits.reset_fallback());
             let routes = routes.merge(node.quorum.routes().into_axum_router());
             peers.push(serve(of_brokers, routes.into()));
             watchers::register(&resources, &node, clean_shutdown);

@@ -19,7 +19,9 @@ use millrace_rpc::proto::activity::activity_server::SERVICE_NAME;
 pub use millrace_rpc::proto::activity::{ActivityReport, ActivityRequest, Counters, Limits};
 use millrace_rpc::proto::activity::{Bucket, Topic};
 use millrace_rpc::tonic::Status;
-use millrace_rpc::{ChannelPurpose, IncomingCall, OutgoingMessages, Routes, StreamingService};
+use millrace_rpc::{
+    ChannelPurpose, IncomingCall, OutgoingMessages, Routes, StreamingService, only_message,
+};
 use tokio::time::timeout;
 
 use super::scrape::high_watermarks;
@@ -79,7 +81,7 @@ impl StreamingService for Service {
         let request = timeout(CALL_TIMEOUT, call.messages.next::<ActivityRequest>()).await;
         let request = request.map_err(|_| Status::deadline_exceeded("no request in time"))??;
         let node = self.0.upgrade().ok_or_else(|| Status::unavailable("the broker has stopped"))?;
-        Ok(once(&report(&node, &request.unwrap_or_default()).await))
+        Ok(only_message(&report(&node, &request.unwrap_or_default()).await))
     }
 }
 
@@ -93,7 +95,8 @@ async fn of_broker(
             return Ok(Some(report(node, request).await));
         }
         let channel = node.broker().channels.channel(id, ChannelPurpose::CatchUp);
-        let opening = channel.open(SERVICE_NAME, METHOD, once(request), MAX_PEER_MESSAGE_BYTES);
+        let opening =
+            channel.open(SERVICE_NAME, METHOD, only_message(request), MAX_PEER_MESSAGE_BYTES);
         opening.await?.next::<ActivityReport>().await
     };
     let answer = timeout(CALL_TIMEOUT, Box::pin(asking)).await.ok()?;
@@ -158,8 +161,4 @@ fn counters(totals: TrafficTotals) -> Counters {
 
 fn micros(duration: Duration) -> u64 {
     duration.as_micros().try_into().unwrap_or(u64::MAX)
-}
-
-fn once(message: &impl prost::Message) -> OutgoingMessages {
-    Box::pin(futures::stream::iter([millrace_rpc::encode_message(message)]))
 }
