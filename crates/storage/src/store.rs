@@ -11,6 +11,7 @@ mod open;
 mod open_failures;
 mod recovery;
 pub(crate) mod scrub;
+mod size_check;
 pub(crate) mod sleep;
 mod waking;
 

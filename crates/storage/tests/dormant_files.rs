@@ -100,6 +100,24 @@ fn a_wake_finds_a_shorter_log_and_the_folder_of_another_topic() {
 }
 
 #[test]
+fn after_a_start_only_the_logs_with_short_files_are_woken() {
+    simulate(async {
+        let machine = Machine::new().await;
+        for index in 0..3 {
+            machine.write_and_sleep(index, 2).await;
+        }
+        let change = |machine: &Machine| {
+            write(machine, &format!("/data/t-1/{:020}.log", 0), Batch::default().stored(0, 0));
+        };
+        let machine = machine.restart(change).await;
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        let presences = [0, 1, 2].map(|index| machine.presence(index));
+        assert_eq!(presences, ["dormant", "unavailable", "dormant"]);
+        assert_eq!(machine.take_wanted(), [id(1)]);
+    });
+}
+
+#[test]
 fn longer_files_win_over_the_row() {
     simulate(async {
         let machine = Machine::new().await;

@@ -98,6 +98,7 @@ pub(super) async fn store(options: StoreOptions) -> Result<(Store, RecoveryRepor
     let host = &inner.context.host;
     host.spawn_essential(&host.tasks, "log maintenance", maintenance::run(Arc::downgrade(&inner)));
     host.spawn_essential(&host.tasks, "log scrub", scrub::run(Arc::downgrade(&inner)));
+    host.tasks.spawn(super::size_check::run(Arc::downgrade(&inner)));
     cleaner::start(&inner);
     Ok((Store(inner), report))
 }
