@@ -46,7 +46,7 @@ reports! {
         lacks_controller: bool,
         /// The topics of the cluster, also those that the client may not describe.
         topic_count: u32,
-        /// The node's replicas with damaged batches.
+        /// The node's replicas with damaged or missing records.
         damaged_replicas: u32,
         /// The node's log directories.
         directories: Vec<DirectoryReport>,

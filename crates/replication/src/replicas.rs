@@ -351,6 +351,13 @@ impl Replicas {
         replicas.filter(|replica| replica.lock().core.role() == Role::Offline).count()
     }
 
+    /// How many replicas serve nothing, because their log cannot be opened or lacks committed records.
+    pub fn unusable_count(&self) -> usize {
+        let known = Vec::from_iter(self.0.unusable.lock().values().cloned());
+        let replicas = known.iter().filter_map(Weak::upgrade);
+        replicas.filter(|replica| replica.lock().core.is_opening()).count()
+    }
+
     /// The topics that clients have lately written or read here, by name.
     pub fn active_topics(&self) -> Vec<(TopicName, RecentTraffic)> {
         self.0.traffic.lock().active(self.0.host.clock.now())

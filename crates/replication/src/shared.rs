@@ -3,8 +3,8 @@
 pub(crate) mod dormancy;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -55,6 +55,8 @@ pub(crate) struct ReplicationContext {
     pub(crate) traffic: Mutex<Traffic>,
     /// The replicas that have failed.
     pub(crate) offline: Mutex<BTreeSet<PartitionId>>,
+    /// The replicas whose log could not be opened, or lacked records. Some may be repaired by now.
+    pub(crate) unusable: Mutex<BTreeMap<PartitionId, Weak<Replica>>>,
     /// Takes replicas that begin to need regular ticks. Each is in there at most once.
     pub(crate) tick_list: mpsc::UnboundedSender<Arc<Replica>>,
     pub(crate) throttle: Throttle,
@@ -101,6 +103,7 @@ impl ReplicationContext {
             metrics: ReplicationMetrics::default(),
             traffic: Mutex::default(),
             offline: Mutex::default(),
+            unusable: Mutex::default(),
             tick_list,
             throttle: Throttle::default(),
             watchers: Arc::default(),
@@ -163,6 +166,7 @@ impl ReplicationContext {
         self.dormancy.awake.fetch_sub(1, Ordering::Relaxed);
         self.traffic.lock().remove_replica(id.topic);
         self.offline.lock().remove(&id);
+        self.unusable.lock().remove(&id);
         Some(replica)
     }
 

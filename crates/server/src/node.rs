@@ -14,7 +14,7 @@ use millrace_model::{BrokerId, ImageVersion, Incarnation};
 use millrace_quorum::{ControllerSession, Quorum};
 use millrace_replication::Replicas;
 use millrace_rpc::PeerChannels;
-use millrace_storage::Store;
+use millrace_storage::{ScrubStats, Store};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -102,6 +102,13 @@ pub struct BrokerServices {
     pub(crate) internal_topic_creation: tokio::sync::Mutex<()>,
     /// The session with the controller; set when the broker begins to register.
     pub(crate) session: Arc<OnceLock<Arc<ControllerSession>>>,
+}
+
+impl BrokerServices {
+    /// The replicas with damaged batches, and those whose damage keeps their log closed.
+    pub(crate) fn damaged_replicas(&self, scrubbed: &ScrubStats) -> u64 {
+        scrubbed.damaged_logs + self.replicas.unusable_count() as u64
+    }
 }
 
 impl Node {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use millrace_model::PartitionId;
 use millrace_model::special_timestamps::{EARLIEST, LATEST};
 use millrace_protocol::messages::describe_log_dirs_request::DescribeLogDirsRequest;
 use millrace_protocol::messages::describe_log_dirs_response::DescribeLogDirsResponse;
@@ -14,6 +15,7 @@ use millrace_server::Tasks;
 
 use crate::configs::alter;
 use crate::fetching::{fetch, produce_to, until};
+use crate::metrics::{HTTP, expect};
 use crate::support::node::TestNode;
 use crate::support::wire::Wire;
 use crate::topics::{create, create_with};
@@ -88,6 +90,29 @@ async fn only_records_wake_a_replica() {
     let sent = send_fetch(&mut wire, 1, 60_000).await;
     produce_to(&mut node.connect().await, 0, 100).await;
     assert_eq!(fetched_bytes(&mut wire, sent).await, size);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_only_replica_counts_as_damaged_when_its_files_are_short_or_gone() {
+    let node = TestNode::start(&format!("{SOON_IDLE}{HTTP}")).await;
+    let mut wire = node.connect().await;
+    create(&mut wire, "t", 2).await;
+    for index in 0..2 {
+        produce_to(&mut wire, index, 100).await;
+    }
+    until_dormant(&node, 2).await;
+    expect(&node, "damaged_replicas 0").await;
+    let path = node.path().to_owned();
+    let damage = async {
+        std::fs::write(path.join("t-0/00000000000000000000.log"), "").unwrap();
+        std::fs::remove_dir_all(path.join("t-1")).unwrap();
+    };
+    let node = node.restart_after(damage).await;
+    let topic = node.broker.node().image().topic_named("t").unwrap().id;
+    for index in 0..2 {
+        node.broker.node().broker().replicas.wake(PartitionId { topic, index });
+    }
+    expect(&node, "damaged_replicas 2").await;
 }
 
 /// A thread that stands still after each step of a task.

@@ -74,6 +74,12 @@ impl Replica {
         }
     }
 
+    /// Reports the damage of a log that is not open, which the store does not count.
+    async fn report_unusable(self: &Arc<Self>, epoch: LeaderEpoch) {
+        self.shared.unusable.lock().insert(self.id, Arc::downgrade(self));
+        self.report_damage(epoch).await;
+    }
+
     /// The partition's directory exists and cannot be opened. Sets it aside if the log can be
     /// fetched from a leader, and else reports the damage to the controller.
     pub(super) async fn recover_unusable_directory(
@@ -98,7 +104,7 @@ impl Replica {
             let store = &self.shared.store;
             return store.rename_failed_to_stray(&self.topic, self.id.index).await;
         }
-        self.report_damage(assignment.epoch()).await;
+        self.report_unusable(assignment.epoch()).await;
         tokio::time::sleep(*pause).await;
         *pause = (*pause * 2).min(LONGEST_PAUSE);
         Ok(())
@@ -144,7 +150,7 @@ impl Replica {
                      \"Damaged data\" in the manual to let the longest one lead"
                 );
             }
-            self.report_damage(assignment.epoch()).await;
+            self.report_unusable(assignment.epoch()).await;
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(LONGEST_IDLE_PAUSE);
         }

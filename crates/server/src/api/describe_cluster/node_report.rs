@@ -17,11 +17,12 @@ pub fn fields(node: &Node) -> TaggedFields {
 
 fn of_itself(node: &Node) -> NodeReport {
     let store = node.broker.get().map(|broker| &broker.store);
+    let damaged = node.broker.get().map(|broker| broker.damaged_replicas(&broker.store.scrubbed()));
     NodeReport {
         wall_ms: node.host.clock.wall().get(),
         lacks_controller: !node.quorum.has_controller(),
         topic_count: capped(node.image().topic_count()),
-        damaged_replicas: store.map_or(0, |store| capped(store.scrubbed().damaged_logs)),
+        damaged_replicas: damaged.map_or(0, capped),
         directories: store.map(directories).unwrap_or_default(),
         certificates: node.tls.certificates(),
     }

@@ -10,7 +10,7 @@ pub(super) fn write(node: &Node, store: &StoreMetrics, page: &mut Page) {
     page.set(catalog::LOG_BYTES, total.bytes);
     page.set(catalog::LOG_SEGMENTS, total.segments);
     page.set(catalog::PRODUCER_IDS, total.producers);
-    page.set(catalog::DAMAGED_REPLICAS, scrubbed.damaged_logs);
+    page.set(catalog::DAMAGED_REPLICAS, node.broker().damaged_replicas(scrubbed));
     page.set(catalog::SCRUBBED_BYTES, scrubbed.bytes);
     page.set(catalog::SCRUB_PASSES, scrubbed.passes);
     page.set(catalog::DAMAGES_FOUND, scrubbed.damages);

@@ -129,12 +129,13 @@ impl Case<'_> {
         let report = self.facts.brokers[&self.id].report.as_ref();
         let replicas =
             counted(report.map_or(0, |report| report.damaged_replicas as usize), "replica");
-        let problem = format!("broker {} has damaged batches in {replicas}", self.id);
+        let problem = format!("broker {} has damaged or missing records in {replicas}", self.id);
         let advice = "its log names them, and it fetches them again if another replica has them; \
                       if damage returns, replace the disk";
         Check::DamagedData
             .found(Severity::Critical, problem)
             .step(advice, [])
+            .step("if this finding stays, follow \"Damaged data\" in the manual", [])
             .step(WATCH, self.watch())
     }
 
