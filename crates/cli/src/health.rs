@@ -73,7 +73,10 @@ async fn ask_http(address: &str, path: &str) -> Result<String, Failure> {
     if head.split_whitespace().nth(1) == Some("200") {
         Ok(body.trim_end().to_owned())
     } else {
-        Err(Failure::new(format!("not ready: {}", body.trim_end())))
+        Err(Failure::new(format!(
+            "not ready: {}",
+            body.trim_start_matches("not ready: ").trim_end()
+        )))
     }
 }
 
