@@ -187,8 +187,16 @@ fn read_replica(broker: &BrokerDisk, partition: &Partition) -> Result<Option<Rep
     let folder = directory.join(name);
     let (first_base, batches) = read_segments(disk, &folder)?;
     let (log_start, high_watermark) =
-        rows::dormant_bounds(disk, directory, partition.id, partition.index)
-            .unwrap_or_else(|| (offset_in(LOG_STARTS), offset_in("replication-offset-checkpoint")));
+        (offset_in(LOG_STARTS), offset_in("replication-offset-checkpoint"));
+    let (log_start, high_watermark) =
+        match rows::find(disk, directory, partition.id, partition.index) {
+            None => (log_start, high_watermark),
+            // The broker stopped while the log woke. A start takes the larger of row and checkpoint.
+            Some(row) if row.is_awake => {
+                (log_start.max(row.log_start), high_watermark.max(row.log_end))
+            }
+            Some(row) => (row.log_start, row.log_end),
+        };
     let replica = Replica {
         broker: broker.broker,
         log_start: log_start.max(first_base),

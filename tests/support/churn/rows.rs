@@ -18,30 +18,34 @@ const KEY_BYTES: usize = 21;
 /// The fields of a row before its topic's name. The last two are the flags and the name's length.
 const FIELD_BYTES: usize = 66;
 const ROW: u8 = 1;
+const WAKE: u8 = 2;
 const IS_AWAKE: u8 = 1;
 
-/// The log start and the log end of a replica, if it is dormant.
-pub(super) fn dormant_bounds(
-    disk: &dyn Disk,
-    directory: &Path,
-    topic: TopicId,
-    index: i32,
-) -> Option<(i64, i64)> {
+/// A row of the table. One that is awake has the offsets with which its log fell asleep.
+pub(super) struct Row {
+    pub(super) log_start: i64,
+    pub(super) log_end: i64,
+    pub(super) is_awake: bool,
+}
+
+/// The row of a replica, if it has one.
+pub(super) fn find(disk: &dyn Disk, directory: &Path, topic: TopicId, index: i32) -> Option<Row> {
     let file = read_file(disk, &directory.join(FILE), MAX_BYTES).ok()?;
     let wanted = [topic.0.0.as_slice(), &index.to_be_bytes()].concat();
     let mut rest = file.as_slice();
-    let mut bounds = None;
+    let mut row = None;
     // The first frame holds the version.
     next_frame(&mut rest)?;
     while let Some(mut records) = next_frame(&mut rest) {
         while let Some(key) = records.split_off(..KEY_BYTES) {
-            let found = if key[0] == ROW { next_row(&mut records)? } else { None };
+            let found = if key[0] == ROW { Some(next_row(&mut records)?) } else { None };
             if key[1..] == wanted[..] {
-                bounds = found;
+                let woken = row.filter(|_| key[0] == WAKE).map(|row| Row { is_awake: true, ..row });
+                row = found.or(woken);
             }
         }
     }
-    bounds
+    row
 }
 
 fn next_frame<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
@@ -50,11 +54,11 @@ fn next_frame<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
     rest.split_off(..usize::try_from(length).ok()?)
 }
 
-/// The bounds in a row, unless its replica is awake. `None` if the row is cut off.
-fn next_row(records: &mut &[u8]) -> Option<Option<(i64, i64)>> {
+/// `None` if the row is cut off.
+fn next_row(records: &mut &[u8]) -> Option<Row> {
     let fields = records.split_off(..FIELD_BYTES)?;
     records.split_off(..usize::from(fields[FIELD_BYTES - 1]))?;
     let log_start = i64::from_be_bytes(fields[..8].try_into().ok()?);
     let log_end = i64::from_be_bytes(fields[8..16].try_into().ok()?);
-    Some((fields[FIELD_BYTES - 2] & IS_AWAKE == 0).then_some((log_start, log_end)))
+    Some(Row { log_start, log_end, is_awake: fields[FIELD_BYTES - 2] & IS_AWAKE != 0 })
 }
