@@ -11,6 +11,7 @@ use millrace_protocol::messages::offset_commit_request::{
 use millrace_protocol::messages::offset_fetch_request::{
     OffsetFetchRequest, OffsetFetchRequestGroup,
 };
+use millrace_protocol::report::Omissions;
 use millrace_tools::failure::Failure;
 
 use crate::manifest::Position;
@@ -74,12 +75,18 @@ async fn list(cluster: &ClusterClient) -> Result<Vec<String>, ClientError> {
 async fn fetch(cluster: &ClusterClient, id: &str) -> Result<Vec<Position>, ClientError> {
     let group =
         OffsetFetchRequestGroup { group_id: id.to_owned(), topics: None, ..Default::default() };
-    let request = OffsetFetchRequest { groups: vec![group], ..Default::default() };
+    let request = OffsetFetchRequest {
+        groups: vec![group],
+        unknown_tagged_fields: Omissions::question(),
+        ..Default::default()
+    };
     let asked = cluster.call_coordinator(id, &request, VERSION, |answer| {
         answer.groups.first().map_or(0, |group| group.error_code)
     });
+    let (_, answer) = asked.await?;
+    ClientError::check_list(&answer.unknown_tagged_fields, "positions")?;
     let mut positions = Vec::new();
-    for topic in asked.await?.1.groups.into_iter().flat_map(|group| group.topics) {
+    for topic in answer.groups.into_iter().flat_map(|group| group.topics) {
         for found in topic.partitions {
             ClientError::check(found.error_code, None)?;
             positions.push(Position {

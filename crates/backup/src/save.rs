@@ -107,7 +107,7 @@ async fn save(args: &BackupArgs, archive: &Archive) -> Result<(), Failure> {
     let snapshots = archive.snapshots().await?;
     let (built_on, mut previous) = previous(args, archive, &snapshots, &cluster_id).await?;
     let mut losses = loss::standing(archive, &snapshots, built_on, &previous.manifest).await?;
-    let names = topics::names(cluster).await?;
+    let (names, hidden) = topics::names(cluster).await?;
     args.selection.check(&Vec::from_iter(names.iter().map(String::as_str)), "the cluster")?;
     if !args.full {
         let inventory = Inventory::of(archive).await?;
@@ -116,6 +116,11 @@ async fn save(args: &BackupArgs, archive: &Archive) -> Result<(), Failure> {
     let snapshot = snapshots.last().map_or(1, |last| last.saturating_add(1));
     let mut manifest = Manifest { cluster_id, began_ms, ..Manifest::default() };
     save_parts(cluster, &args.selection, &mut manifest).await?;
+    if hidden > 0 {
+        manifest
+            .not_saved
+            .push(format!("{hidden} topic(s) that the backup's user may not describe"));
+    }
     let run = Run {
         archive,
         snapshot,

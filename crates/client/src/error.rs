@@ -3,6 +3,8 @@
 use std::io;
 
 use millrace_model::ErrorCode;
+use millrace_protocol::TaggedFields;
+use millrace_protocol::report::Omissions;
 
 /// Why a call of the client failed.
 #[derive(Debug, thiserror::Error)]
@@ -59,6 +61,15 @@ pub enum ClientError {
     TooOld {
         /// What was asked for.
         what: String,
+    },
+    /// The broker left entries out of a list, because its policy service gave no verdict on them.
+    #[error(
+        "the list of {what} is incomplete, because the broker's policy service does not answer; \
+         check the service at opa.authorizer.url, and try again"
+    )]
+    IncompleteList {
+        /// What is listed, in the plural.
+        what: &'static str,
     },
     /// The other side sent what cannot be read, or this client was asked to send what cannot be written.
     #[error("{0}")]
@@ -117,6 +128,19 @@ impl ClientError {
             Some(ErrorCode::None) => Ok(()),
             Some(code) => Err(ClientError::Broker { code, message }),
             None => Err(ClientError::Codec(format!("unknown error code {code}"))),
+        }
+    }
+
+    /// What a list of `what` lacks, by the tagged fields of the answer to [`Omissions::question`].
+    ///
+    /// # Errors
+    /// [`ClientError::IncompleteList`] if it may lack entries that this client has a right to.
+    pub fn check_list(fields: &TaggedFields, what: &'static str) -> Result<Omissions, ClientError> {
+        let omissions = Omissions::of(fields);
+        if omissions.lacks_verdict {
+            Err(ClientError::IncompleteList { what })
+        } else {
+            Ok(omissions)
         }
     }
 

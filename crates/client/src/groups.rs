@@ -20,6 +20,7 @@ use millrace_protocol::messages::offset_delete_request::{
 use millrace_protocol::messages::offset_fetch_request::{
     OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics,
 };
+use millrace_protocol::report::Omissions;
 use millrace_protocol::{Decode, Message, Reader};
 
 use crate::{BrokerNode, ClientError, ClusterClient};
@@ -101,13 +102,14 @@ impl ClusterClient {
         let request = ListGroupsRequest {
             states_filter: states.to_vec(),
             types_filter: types.to_vec(),
-            ..Default::default()
+            unknown_tagged_fields: Omissions::question(),
         };
         let mut groups = BTreeMap::new();
         for node in self.nodes() {
             let connection = self.connect(&node).await?;
             let answer = connection.call(&request, self.request_timeout()).await?;
             ClientError::check(answer.error_code, None)?;
+            ClientError::check_list(&answer.unknown_tagged_fields, "groups")?;
             for group in answer.groups {
                 let listing = GroupListing {
                     id: group.group_id.clone(),

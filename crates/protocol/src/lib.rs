@@ -5,7 +5,7 @@
 //! - [`api`]: the table of API keys; [`header`]: the headers of requests and responses.
 //! - [`batch`]: record batches, split, checked, stamped in place, iterated, built and validated;
 //!   [`compression`]: their codecs; [`hash`]: which partition a key or a group belongs to.
-//! - [`report`]: the tagged fields that `millrace doctor` asks for.
+//! - [`report`]: the tagged fields that our own commands ask for.
 //! - [`values`]: stored records as the JSON that Kafka's tools print.
 //! - [`Reader`] and [`Writer`]: the primitive types. A `Writer` gives out a list of [`Segment`]s, so
 //!   that records are sent from where they are: shared memory, or a hole that a file fills.

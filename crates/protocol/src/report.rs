@@ -1,4 +1,4 @@
-//! What a broker tells `millrace doctor` beyond Kafka's messages.
+//! What a broker tells our own commands beyond Kafka's messages.
 //!
 //! A report is a tagged field (KIP-482) of a response, and is sent only if the request has the same
 //! tag. So stock clients never get one, and a broker without reports answers as usual. Every struct
@@ -11,6 +11,9 @@ const TAG: u32 = 10_000;
 
 /// The tag of the [`FencingReport`]s beside a [`NodeReport`]. Older brokers do not send it.
 const FENCINGS_TAG: u32 = 10_001;
+
+/// The tag of [`Omissions`], and of the question for them.
+const OMISSIONS_TAG: u32 = 10_002;
 
 macro_rules! reports {
     ($($(#[$doc:meta])* $name:ident { $($(#[$about:meta])* $field:ident: $type:ty,)* })*) => {$(
@@ -98,6 +101,45 @@ reports! {
         since_last_ms: i64,
         /// The most members that the group had in these rebalances.
         most_members: u32,
+    }
+
+    /// What a list lacks, in a response to DescribeTopicPartitions, ListGroups or OffsetFetch.
+    Omissions {
+        /// Whether the policy service gave no verdict on some entry, which is therefore left out.
+        lacks_verdict: bool,
+        /// The ordinary topics that a page of all topics passes over, because the client may not
+        /// describe them. Only a client with Describe on the cluster is told.
+        hidden_topics: u32,
+        /// The internal topics that it passes over.
+        hidden_internal_topics: u32,
+    }
+}
+
+impl Omissions {
+    /// The tagged fields of a request that asks what its answer lacks.
+    pub fn question() -> TaggedFields {
+        let mut fields = TaggedFields::default();
+        fields.push(OMISSIONS_TAG, &[]);
+        fields
+    }
+
+    /// Whether the tagged fields of a request ask what its answer lacks.
+    pub fn is_asked(fields: &TaggedFields) -> bool {
+        fields.iter().any(|(tag, _)| tag == OMISSIONS_TAG)
+    }
+
+    /// The tagged fields of the response to a request with the tagged fields `asked`.
+    pub fn answer(&self, asked: &TaggedFields) -> TaggedFields {
+        let mut fields = TaggedFields::default();
+        if Omissions::is_asked(asked) {
+            push(&mut fields, OMISSIONS_TAG, self);
+        }
+        fields
+    }
+
+    /// The omissions in the tagged fields of a response. Kafka and releases before 0.3.0 tell none.
+    pub fn of(fields: &TaggedFields) -> Omissions {
+        read_tag(fields, OMISSIONS_TAG).unwrap_or_default()
     }
 }
 

@@ -16,12 +16,13 @@ use std::sync::atomic::AtomicBool;
 
 use bytes::{Bytes, BytesMut};
 use futures::future::BoxFuture;
-use millrace_metadata::{Acls, Refusal};
+use millrace_metadata::Refusal;
 use millrace_model::Operation;
 use millrace_protocol::api::ApiKey;
 use millrace_protocol::header::start_response;
 use millrace_protocol::{Decode, Message, Reader, Segment, Writer};
 
+use crate::access::authorize::RequestScope;
 use crate::access::quota::Meter;
 pub use crate::access::session::{Caller, ListenerKind, Session};
 pub use crate::net::connection::RequestError;
@@ -124,8 +125,8 @@ pub struct Context {
     /// Counts what the client uses of its quotas.
     pub meter: Meter,
     api_key: ApiKey,
-    /// The ACLs at the start of the request, so that all its checks agree. The data path has none.
-    acls: Option<Arc<Acls>>,
+    /// What the checks of the request share. The data path has none.
+    scope: Option<Arc<RequestScope>>,
 }
 
 /// The rights that the requests of an API need.
@@ -235,7 +236,7 @@ impl Context {
             sent_batches: Arc::default(),
             meter: Meter::default(),
             api_key: ApiKey::ApiVersions,
-            acls: None,
+            scope: None,
         }
     }
 
@@ -244,10 +245,11 @@ impl Context {
         &self.caller.listener
     }
 
-    /// Lets all checks of the request use the ACLs of this moment.
-    fn pin_acls(&mut self) {
+    /// Lets all checks of the request share one scope, with the ACLs of this moment.
+    fn begin_checks(&mut self) {
         if self.node.authorizer.is_enabled() {
-            self.acls = Some(self.node.image().acls().clone());
+            let acls = self.node.image().acls().clone();
+            self.scope = Some(Arc::new(RequestScope::new(acls, self.node.host.clock.now())));
         }
     }
 

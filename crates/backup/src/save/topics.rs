@@ -42,10 +42,16 @@ struct Source {
     is_deleted: Cell<bool>,
 }
 
-/// The names of all topics but the internal ones.
-pub async fn names(cluster: &ClusterClient) -> Result<Vec<String>, Failure> {
-    let all = cluster.list_topics().await?.into_iter();
-    Ok(all.filter(|(_, is_internal)| !is_internal).map(|(name, _)| name).collect())
+/// The names of all topics but the internal ones, and how many more the client may not describe.
+pub async fn names(cluster: &ClusterClient) -> Result<(Vec<String>, u64), Failure> {
+    let mut names = Vec::new();
+    let mut pages = cluster.topic_pages("");
+    while let Some(page) = pages.next_page().await? {
+        names.extend(
+            page.into_iter().filter(|topic| !topic.is_internal).filter_map(|topic| topic.name),
+        );
+    }
+    Ok((names, pages.hidden().ordinary))
 }
 
 /// Saves the chosen topics, stage by stage. Each stage lists the topics anew, because a saved

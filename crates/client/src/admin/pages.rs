@@ -8,6 +8,7 @@ use millrace_protocol::messages::describe_topic_partitions_request::{
     Cursor, DescribeTopicPartitionsRequest,
 };
 pub use millrace_protocol::messages::describe_topic_partitions_response::DescribeTopicPartitionsResponseTopic as ListedTopic;
+use millrace_protocol::report::Omissions;
 
 use super::{MAX_PARTITIONS_PER_RESPONSE, PartitionDescription, partition};
 use crate::{ClientError, ClusterClient, PartitionMetadata, TopicMetadata, TopicPartition};
@@ -24,10 +25,29 @@ pub struct TopicPages {
     cursor: Option<Cursor>,
     /// The topic that the next page continues.
     unfinished: Option<ListedTopic>,
+    hidden: HiddenTopics,
+}
+
+/// How many topics a list lacks because the client may not describe them. Only Millrace tells that,
+/// and only a client with Describe on the cluster.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct HiddenTopics {
+    /// Those that are not internal.
+    pub ordinary: u64,
+    /// The internal ones.
+    pub internal: u64,
 }
 
 impl TopicPages {
+    /// The topics that the pages so far have passed over, also behind the prefix.
+    pub fn hidden(&self) -> HiddenTopics {
+        self.hidden
+    }
+
     /// The next topics, each with all its partitions; `None` at the end. A page may be empty.
+    ///
+    /// # Errors
+    /// Also [`ClientError::IncompleteList`].
     // Boxed, since an `async fn` and all that it awaits are compiled again in each crate that calls it.
     #[inline(never)]
     pub fn next_page(&mut self) -> BoxFuture<'_, Result<Option<Vec<ListedTopic>>, ClientError>> {
@@ -36,9 +56,13 @@ impl TopicPages {
             let request = DescribeTopicPartitionsRequest {
                 response_partition_limit: MAX_PARTITIONS_PER_RESPONSE,
                 cursor: Some(cursor.clone()).filter(|at| !at.topic_name.is_empty()),
+                unknown_tagged_fields: Omissions::question(),
                 ..Default::default()
             };
             let answer = self.cluster.call(&request).await?;
+            let omissions = ClientError::check_list(&answer.unknown_tagged_fields, "topics")?;
+            self.hidden.ordinary += u64::from(omissions.hidden_topics);
+            self.hidden.internal += u64::from(omissions.hidden_internal_topics);
             let next = answer.next_cursor.map(|at| Cursor::new(at.topic_name, at.partition_index));
             let place = |at: &Cursor| (at.topic_name.clone(), at.partition_index);
             if next.as_ref().is_some_and(|next| place(next) <= place(&cursor)) {
@@ -89,7 +113,13 @@ impl ClusterClient {
     /// The topics whose names begin with `prefix`. The broker looks at little more than these.
     pub fn topic_pages(&self, prefix: &str) -> TopicPages {
         let cursor = Some(Cursor::new(prefix.to_owned(), 0));
-        TopicPages { cluster: self.clone(), prefix: prefix.to_owned(), cursor, unfinished: None }
+        TopicPages {
+            cluster: self.clone(),
+            prefix: prefix.to_owned(),
+            cursor,
+            unfinished: None,
+            hidden: HiddenTopics::default(),
+        }
     }
 
     /// The names of all topics in order, and whether each is internal.

@@ -23,7 +23,7 @@ use millrace_model::{BrokerId, ErrorCode, Incarnation, Operation, Principal, Res
 use tokio::sync::watch;
 
 use crate::access::audit::{Action, Audit, Requester};
-pub use checks::{Checks, Denials, GrantsFuture};
+pub use checks::{Checks, Denials, GrantsFuture, RequestScope};
 pub use permits::Permits;
 pub use remote::Pending;
 use remote::PolicyService;

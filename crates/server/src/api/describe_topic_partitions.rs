@@ -3,6 +3,7 @@
 //! Topics come in the order of their names, as many partitions as the request and
 //! `max.request.partition.size.limit` allow, and a cursor to where the next answer begins. No
 //! topics means all. A partition without a leader has leader -1 and, unlike in Metadata, no error.
+//! On request, a page tells its [`Omissions`].
 
 use std::collections::BTreeSet;
 
@@ -13,6 +14,7 @@ use millrace_protocol::messages::describe_topic_partitions_response::{
     Cursor, DescribeTopicPartitionsResponse, DescribeTopicPartitionsResponsePartition,
     DescribeTopicPartitionsResponseTopic,
 };
+use millrace_protocol::report::Omissions;
 
 use super::metadata::{missing, offline_replicas, reachable_leader};
 use super::{Context, broker_numbers};
@@ -41,7 +43,9 @@ pub async fn handle(
     let asked = usize::try_from(request.response_partition_limit).unwrap_or(0);
     let left = asked.min(context.node.config().limits.request_partitions).max(1);
     let image = context.node.image();
-    let mut page = Page { image: &image, listener: context.listener(), left, topics: Vec::new() };
+    let listener = context.listener();
+    let mut page =
+        Page { image: &image, listener, left, topics: Vec::new(), hidden: Omissions::default() };
     let kind = ResourceKind::Topic;
     let begin = cursor.unwrap_or_default();
     let mut denied = Vec::new();
@@ -53,6 +57,13 @@ pub async fn handle(
         denied.extend(wanted.clone().filter(|name| !grants.allows(name)));
         page.fill(wanted.filter(|name| grants.allows(name)), begin)
     };
+    let tags = &request.unknown_tagged_fields;
+    let tells_hidden = Omissions::is_asked(tags)
+        && page.hidden != Omissions::default()
+        && context.may_on_cluster(Operation::Describe).await;
+    let hidden = if tells_hidden { page.hidden } else { Omissions::default() };
+    let omissions = Omissions { lacks_verdict: context.omissions().lacks_verdict, ..hidden };
+    let unknown_tagged_fields = omissions.answer(tags);
     let mut topics = page.topics;
     let fields = topics
         .iter_mut()
@@ -60,7 +71,12 @@ pub async fn handle(
     authorized::report(context, kind, fields.collect()).await;
     topics
         .extend(denied.into_iter().map(|name| refused(name, ErrorCode::TopicAuthorizationFailed)));
-    DescribeTopicPartitionsResponse { topics, next_cursor, ..Default::default() }
+    DescribeTopicPartitionsResponse {
+        topics,
+        next_cursor,
+        unknown_tagged_fields,
+        ..Default::default()
+    }
 }
 
 fn refused(name: &str, error: ErrorCode) -> DescribeTopicPartitionsResponseTopic {
@@ -76,6 +92,8 @@ struct Page<'a> {
     /// How many more partitions fit.
     left: usize,
     topics: Vec<DescribeTopicPartitionsResponseTopic>,
+    /// Counts the topics that the page has passed over.
+    hidden: Omissions,
 }
 
 impl Page<'_> {
@@ -91,9 +109,16 @@ impl Page<'_> {
             let next = if names.len() > step { names.pop() } else { None };
             let checked = names.iter().copied();
             let grants = context.filter(Operation::Describe, ResourceKind::Topic, checked).await;
-            let shown = names.into_iter().filter(|name| grants.allows(name));
-            if let Some(cursor) = self.fill(shown, begin) {
-                return Some(cursor);
+            let (shown, mut hidden): (Vec<&str>, Vec<&str>) =
+                names.into_iter().partition(|name| grants.allows(name));
+            let cursor = self.fill(shown.into_iter(), begin);
+            hidden.retain(|name| cursor.as_ref().is_none_or(|end| *name < end.topic_name.as_str()));
+            for name in hidden {
+                let Omissions { hidden_topics, hidden_internal_topics, .. } = &mut self.hidden;
+                *(if is_internal(name) { hidden_internal_topics } else { hidden_topics }) += 1;
+            }
+            if cursor.is_some() {
+                return cursor;
             }
             from = next?;
             tokio::task::yield_now().await;

@@ -36,5 +36,6 @@ pub async fn handle(context: &Context, request: ListGroupsRequest) -> ListGroups
         let grants = context.filter(Operation::Describe, ResourceKind::Group, names).await;
         response.groups.retain(|group| grants.allows(&group.group_id));
     }
+    response.unknown_tagged_fields = context.omissions().answer(&request.unknown_tagged_fields);
     response
 }

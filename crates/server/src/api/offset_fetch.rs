@@ -32,7 +32,9 @@ pub async fn handle(context: &Context, request: OffsetFetchRequest) -> OffsetFet
     let stable = request.require_stable;
     if context.api_version >= FIRST_BATCHED_VERSION {
         let groups = request.groups.into_iter().map(|group| fetch(context, group, stable));
-        return OffsetFetchResponse { groups: join_all(groups).await, ..Default::default() };
+        let groups = join_all(groups).await;
+        let unknown_tagged_fields = context.omissions().answer(&request.unknown_tagged_fields);
+        return OffsetFetchResponse { groups, unknown_tagged_fields, ..Default::default() };
     }
     let batched = |topic: OffsetFetchRequestTopic| {
         OffsetFetchRequestTopics::new(topic.name, Uuid::ZERO, topic.partition_indexes)

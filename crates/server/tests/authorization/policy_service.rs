@@ -7,12 +7,18 @@ use axum::Router;
 use axum::routing::post;
 use millrace_model::Uuid;
 use millrace_model::limits::MAX_POLICY_QUESTIONS;
+use millrace_protocol::messages::describe_topic_partitions_request::{
+    Cursor, DescribeTopicPartitionsRequest,
+};
+use millrace_protocol::messages::describe_topic_partitions_response::DescribeTopicPartitionsResponse;
 use millrace_protocol::messages::metadata_request::MetadataRequestTopic;
+use millrace_protocol::report::Omissions;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 
 use super::bench::{Bench, pause, until};
 use super::requests::{CONSUMERS, TOPIC, request};
+use crate::support::wire::Wire;
 use crate::topics::create;
 
 /// Allows alice everything that has no `secret` in its name.
@@ -133,4 +139,48 @@ async fn a_silent_service_denies_what_has_no_living_verdict() {
 
     agent.lock().unwrap().is_silent = false;
     until(&[], request("Fetch", "", 12, id), alice).await;
+}
+
+/// A page of one partition from this topic on, for a client that asks what the page lacks.
+async fn page_from(wire: &mut Wire, first: &str) -> Omissions {
+    let request = DescribeTopicPartitionsRequest {
+        response_partition_limit: 1,
+        cursor: Some(Cursor::new(first.to_owned(), 0)),
+        unknown_tagged_fields: Omissions::question(),
+        ..Default::default()
+    };
+    let page: DescribeTopicPartitionsResponse = wire.ask(0, &request).await;
+    Omissions::of(&page.unknown_tagged_fields)
+}
+
+#[tokio::test]
+async fn each_hidden_topic_is_counted_by_one_page_and_only_for_an_operator() {
+    let (mut bench, _agent, _) = start("millrace.opa.timeout.ms=20000").await;
+    for name in ["a", "a-secret", "b", "b-secret", "c-secret"] {
+        create(&mut bench.admin, name, 1).await;
+    }
+    let alice = &mut bench.login("alice").await;
+    let hiding = |hidden_topics| Omissions { hidden_topics, ..Omissions::default() };
+    assert_eq!(page_from(alice, "a").await, hiding(1));
+    assert_eq!(page_from(alice, "b").await, hiding(2));
+    assert_eq!(page_from(&mut bench.login("bob").await, "a").await, hiding(0));
+}
+
+#[tokio::test]
+async fn a_long_list_waits_for_a_silent_service_once_and_tells_only_who_asks() {
+    let (mut bench, agent, _) = start("millrace.opa.timeout.ms=200").await;
+    for name in ["a", "b"] {
+        // Each of them is a piece of the answer.
+        create(&mut bench.admin, name, 2_000).await;
+    }
+    agent.lock().unwrap().is_silent = true;
+    let alice = &mut bench.login("alice").await;
+    let listed = call!(Metadata 12; topics: None).by(alice).await.succeeds();
+    assert!(listed.shows("topics: []"), "{}", listed.0);
+    assert_eq!(bench.node.broker.node().authorizer.policy_failures(), 1);
+
+    let page: DescribeTopicPartitionsResponse =
+        alice.ask(0, &DescribeTopicPartitionsRequest::default()).await;
+    assert_eq!(page, DescribeTopicPartitionsResponse::default());
+    assert!(page_from(alice, "a").await.lacks_verdict);
 }

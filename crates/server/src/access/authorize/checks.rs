@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures::future::{BoxFuture, Either, Ready, ready};
 use futures::{StreamExt, stream};
 use millrace_metadata::{Acls, Rights};
 use millrace_model::limits::MAX_POLICY_QUESTIONS;
 use millrace_model::{ErrorCode, Operation, ResourceKind};
+use tokio::time::Instant;
 
 use super::remote::{AccessRequest, Pending};
 use super::rule::Rule;
@@ -30,11 +31,32 @@ pub enum Denials {
 /// Resolves to [`Grants`]; at once, unless a policy service must be asked.
 pub type GrantsFuture = Either<Ready<Grants>, BoxFuture<'static, Grants>>;
 
+/// What all checks of one request share.
+pub struct RequestScope {
+    /// The ACLs at the start of the request, so that all its checks agree.
+    pub acls: Arc<Acls>,
+    began: Instant,
+    lacks_verdict: AtomicBool,
+}
+
 struct Subject {
     authorizer: Arc<Authorizer>,
     requester: Requester,
     is_super_user: bool,
     rights: Rights,
+    scope: Option<Arc<RequestScope>>,
+}
+
+impl RequestScope {
+    /// The scope of a request that begins now.
+    pub fn new(acls: Arc<Acls>, now: Instant) -> RequestScope {
+        RequestScope { acls, began: now, lacks_verdict: AtomicBool::new(false) }
+    }
+
+    /// Whether an action was denied so far because the policy service gave no verdict.
+    pub fn lacks_verdict(&self) -> bool {
+        self.lacks_verdict.load(Ordering::Relaxed)
+    }
 }
 
 impl Checks {
@@ -47,7 +69,16 @@ impl Checks {
             is_super_user: authorizer.super_users.contains(&requester.principal),
             rights: Rights::new(&acls, &requester.principal, requester.address.ip()),
             requester,
+            scope: None,
         }))
+    }
+
+    /// Makes these checks part of a request, which waits for a silent policy service only once.
+    pub fn within(mut self, scope: Option<Arc<RequestScope>>) -> Checks {
+        if let Some(subject) = &mut self.0 {
+            subject.scope = scope;
+        }
+        self
     }
 
     /// Checks one action.
@@ -147,7 +178,10 @@ impl Subject {
         Ok(match &self.authorizer.decider {
             None => Rule::NoAuthorizer,
             Some(_) if self.is_super_user => Rule::SuperUser,
-            Some(Decider::Remote(service)) => service.cached(&self.requester, request)?,
+            Some(Decider::Remote(service)) => {
+                let began = self.scope.as_ref().map(|scope| scope.began);
+                service.cached(&self.requester, request, began)?
+            }
             Some(_) if !self.authorizer.is_loaded.load(Ordering::Acquire) => Rule::NotLoaded,
             &Some(Decider::Acls { allow_if_no_acl }) => {
                 let verdict = match name {
@@ -210,6 +244,9 @@ impl Subject {
         rule: &Rule,
         denials: Denials,
     ) -> Result<Granted<'a>, ErrorCode> {
+        if let (Rule::NoAnswer, Some(scope)) = (rule, &self.scope) {
+            scope.lacks_verdict.store(true, Ordering::Relaxed);
+        }
         match denials {
             Denials::Silent => {}
             Denials::Audited if rule.allows() => {

@@ -73,6 +73,8 @@ struct Inquiry {
     key: Key,
     requester: Requester,
     made_at: Instant,
+    /// When the client's request began.
+    request_began: Instant,
 }
 
 impl<'a> From<Action<'a>> for AccessRequest<&'a str> {
@@ -97,11 +99,13 @@ impl PolicyService {
         self.state.lock().failures
     }
 
-    /// The unexpired verdict, or else the request to await.
+    /// The unexpired verdict, or else the request to await. `request_began` is the start of the
+    /// client's request, if that was earlier.
     pub(super) fn cached(
         self: &Arc<Self>,
         requester: &Requester,
         AccessRequest { operation, kind, name }: AccessRequest<&str>,
+        request_began: Option<Instant>,
     ) -> Result<Rule, Pending> {
         let key = Key {
             request: AccessRequest { operation, kind, name: name.map(Arc::from) },
@@ -115,6 +119,7 @@ impl PolicyService {
             key,
             requester: requester.clone(),
             made_at: now,
+            request_began: request_began.unwrap_or(now),
         };
         let living = self.state.lock().cache.living(&key, now).cloned();
         let Some(verdict) = living else { return Err(Pending(Box::new(inquiry(key)))) };
@@ -140,7 +145,7 @@ impl Pending {
                 return verdict.rule.clone();
             }
             // A client's request that needs many verdicts waits for a silent service only once.
-            if state.failed_at.is_some_and(|failed_at| failed_at > self.0.made_at) {
+            if state.failed_at.is_some_and(|failed_at| failed_at > self.0.request_began) {
                 return state.cache.store(&self.0.key, None, now);
             }
             self.0.send(&mut state)

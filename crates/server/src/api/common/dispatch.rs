@@ -139,7 +139,7 @@ async fn answer(
     mut context: Context,
     body: Bytes,
 ) -> Result<Bytes, RequestError> {
-    context.pin_acls();
+    context.begin_checks();
     if let Access::Cluster(operation, refuse) = api.access
         && let Err(error) = context.authorize_cluster(operation).await
     {
@@ -156,7 +156,7 @@ async fn answer_in_pieces(
     body: Bytes,
     correlation_id: i32,
 ) -> Result<Reply, RequestError> {
-    context.pin_acls();
+    context.begin_checks();
     let key = context.api_key;
     let version = context.api_version;
     let meter = context.meter.clone();

@@ -8,6 +8,7 @@ use std::fmt::Display;
 use millrace_coordinator::group::VisibleTopics;
 use millrace_metadata::{Image, Topic};
 use millrace_model::{ErrorCode, Operation, ResourceKind};
+use millrace_protocol::report::Omissions;
 
 use crate::access::audit::{Action, Requester};
 use crate::access::authorize::{CLUSTER, Checks, Denials, Granted, Grants, GrantsFuture, Pending};
@@ -75,6 +76,12 @@ impl Context {
         names: impl IntoIterator<Item = &'a str>,
     ) -> GrantsFuture {
         self.checks().each(operation, kind, names, Denials::Silent)
+    }
+
+    /// What the checks so far have left out of a list for lack of a verdict.
+    pub fn omissions(&self) -> Omissions {
+        let lacks_verdict = self.scope.as_ref().is_some_and(|scope| scope.lacks_verdict());
+        Omissions { lacks_verdict, ..Omissions::default() }
     }
 
     /// The topics that the client may describe, for a coordinator, which cannot wait.
@@ -151,10 +158,11 @@ impl Context {
     }
 
     fn checks(&self) -> Checks {
-        self.node.authorizer.checks(|| {
-            let newest = || self.node.image().acls().clone();
-            (self.requester(), self.acls.clone().unwrap_or_else(newest))
-        })
+        let checks = self.node.authorizer.checks(|| {
+            let pinned = self.scope.as_ref().map(|scope| scope.acls.clone());
+            (self.requester(), pinned.unwrap_or_else(|| self.node.image().acls().clone()))
+        });
+        checks.within(self.scope.clone())
     }
 
     fn requester(&self) -> Requester {

@@ -73,7 +73,7 @@ impl Job {
         Ok(Job { args, cluster, journal, stop: OnceCell::new(), moved: 0 })
     }
 
-    /// The layout to plan from. Fails while another command moves partitions.
+    /// The layout to plan from. Fails while another command moves partitions, and if topics are hidden.
     pub async fn survey(&self) -> Result<Layout, Failure> {
         if let Some(name) = self.cluster.list_reassignments().await?.keys().next() {
             return Err(Failure::new(format!(
@@ -82,7 +82,16 @@ impl Job {
                 partition_name(name)
             )));
         }
-        Ok(self.cluster.retry("the brokers", || survey::whole(&self.cluster)).await?)
+        let layout = self.cluster.retry("the brokers", || survey::whole(&self.cluster)).await?;
+        let hidden = layout.hidden_topics;
+        refuse_if(
+            hidden > 0,
+            format!(
+                "This user may not describe {hidden} topic(s), so a plan would miss their replicas; \
+                 give it Describe on all topics, the internal ones too."
+            ),
+        )?;
+        Ok(layout)
     }
 
     /// The moves that restore the replicas in the journal. Partitions whose replication factor has

@@ -12,6 +12,8 @@ pub struct Layout {
     pub brokers: BTreeMap<BrokerId, Broker>,
     /// The partitions of all topics.
     pub partitions: BTreeMap<TopicPartition, Partition>,
+    /// How many topics are left out, because the client may not describe them.
+    pub hidden_topics: u64,
 }
 
 /// One broker.

@@ -6,7 +6,7 @@ use futures::future::try_join_all;
 use millrace_client::admin::MAX_PARTITIONS_PER_REQUEST;
 use millrace_client::admin::pages::partitions_of;
 use millrace_client::{ClientError, ClusterClient, TopicPartition};
-use millrace_model::BrokerId;
+use millrace_model::{BrokerId, ErrorCode};
 use millrace_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
 
 use super::layout::{Broker, Layout, Partition, State};
@@ -61,6 +61,8 @@ pub async fn places(
                 }
             }
         }
+        let hidden = pages.hidden();
+        layout.hidden_topics = hidden.ordinary + hidden.internal;
         return Ok(layout);
     };
     let topic = |name: &str| MetadataRequestTopic { name: Some(name.into()), ..Default::default() };
@@ -68,6 +70,10 @@ pub async fn places(
     let request =
         MetadataRequest { topics, allow_auto_topic_creation: false, ..Default::default() };
     for topic in cluster.call(&request).await?.topics {
+        // A topic that is only refused must not pass for deleted, which would end its move.
+        if topic.error_code == ErrorCode::TopicAuthorizationFailed.code() {
+            ClientError::check(topic.error_code, None)?;
+        }
         for found in &topic.partitions {
             let name = (topic.name.clone().unwrap_or_default(), found.partition_index);
             let lists = [&found.replica_nodes[..], &found.offline_replicas];

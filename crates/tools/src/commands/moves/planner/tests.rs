@@ -25,7 +25,7 @@ fn layout(racks: &str, partitions: impl IntoIterator<Item = (Vec<i32>, u64)>) ->
         let name = (format!("t{}", number / 12), number % 12);
         (name, Partition { replicas, offline: Vec::new(), leader, bytes })
     });
-    Layout { brokers: brokers.collect(), partitions: partitions.collect() }
+    Layout { brokers: brokers.collect(), partitions: partitions.collect(), hidden_topics: 0 }
 }
 
 /// Clusters whose partitions lie on the first brokers only.
