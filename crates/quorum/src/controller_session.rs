@@ -108,7 +108,14 @@ impl ControllerSession {
         self.member.peers.liveness.metadata_fresh_at()
     }
 
-    /// Whether the controller answers and is not suspect, and the replicas keep up with its metadata.
+    /// Whether this node has not applied an image that the controller named a session before its latest
+    /// answer. Heartbeats go on meanwhile, so no fence ends such a lag.
+    pub fn lags_behind(&self) -> bool {
+        let overdue = self.member.peers.liveness.overdue_version();
+        self.member.images.borrow().version() < overdue
+    }
+
+    /// Whether the controller answers and is not suspect.
     pub fn controller_reachable(&self) -> watch::Receiver<bool> {
         self.member.peers.liveness.controller_reachable.subscribe()
     }

@@ -5,6 +5,7 @@
 //! [`millrace_model::liveness`]. The controller's contacts with brokers follow the same rule; they are in
 //! [`millrace_metadata::Sessions`], because pure decisions read them.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use millrace_host::{Clock, Mutex};
@@ -51,13 +52,19 @@ struct SessionEvidence {
     metadata: Contact<Instant>,
     /// The send time of an answered heartbeat, which confirms `metadata` once the image has this version.
     awaited: Option<(Instant, ImageVersion)>,
+    /// The versions that the replies of the last session have named, each with the time of the first
+    /// such reply.
+    named: VecDeque<(Instant, ImageVersion)>,
+    /// The newest version that a reply named a whole session before the latest reply.
+    overdue: ImageVersion,
 }
 
 impl SessionEvidence {
     fn new(now: Instant) -> SessionEvidence {
         let controller = Contact::new(now);
         let metadata = Contact::new(now);
-        SessionEvidence { controller, metadata, awaited: None }
+        let overdue = ImageVersion::default();
+        SessionEvidence { controller, metadata, awaited: None, named: VecDeque::new(), overdue }
     }
 }
 
@@ -173,6 +180,15 @@ impl Liveness {
         session.controller.confirm(at);
         // An older reply stays: the image might never reach the newest version of a busy controller.
         session.awaited.get_or_insert_with(|| (sent_at.min(at), version));
+        if version > session.named.back().map_or(session.overdue, |(_, newest)| *newest) {
+            session.named.push_back((at, version));
+        }
+        while let Some((since, named)) = session.named.front().copied()
+            && since + self.session_timeouts.dead_after <= at
+        {
+            session.named.pop_front();
+            session.overdue = named;
+        }
     }
 
     /// This broker's replicas follow the image `own`.
@@ -189,6 +205,12 @@ impl Liveness {
 
     pub(crate) fn controller_confirmed_at(&self) -> Instant {
         self.session.lock().controller.confirmed_at
+    }
+
+    /// The version that this node must have applied, unless it lags a session behind a controller
+    /// that answers.
+    pub(crate) fn overdue_version(&self) -> ImageVersion {
+        self.session.lock().overdue
     }
 
     pub(crate) fn metadata_fresh_at(&self) -> Instant {
@@ -231,6 +253,21 @@ mod tests {
         assert_eq!(liveness.metadata_fresh_at(), began + ms(200));
         reply(400, new, new);
         assert_eq!(liveness.metadata_fresh_at(), began + ms(400));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_version_is_overdue_when_the_controller_has_answered_for_a_session_since() {
+        let liveness = liveness();
+        let began = Instant::now();
+        let reply = |at, version| {
+            liveness.confirm_controller(began + ms(at), began + ms(at), ImageVersion(version));
+            liveness.overdue_version().0
+        };
+        let replies = [(0, 7), (500, 8), (999, 8), (1000, 9), (1500, 9)];
+        assert_eq!(replies.map(|(at, version)| reply(at, version)), [0, 0, 0, 7, 8]);
+        advance(ms(60_000)).await;
+        assert_eq!(liveness.overdue_version(), ImageVersion(8), "a silent controller adds nothing");
+        assert_eq!(reply(60_000, 20), 9, "its news after the silence are not overdue at once");
     }
 
     #[tokio::test(start_paused = true)]

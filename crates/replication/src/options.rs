@@ -97,6 +97,9 @@ pub trait ControllerLink: Send + Sync + 'static {
     /// calls this under its lock, so it must take no lock that is held around
     /// [`crate::Replicas::update`].
     fn metadata_fresh_at(&self) -> Instant;
+    /// Whether this broker's newest image has lagged for a session behind a controller that answers.
+    /// A replica calls this under its lock too.
+    fn lags_behind(&self) -> bool;
     /// Whether the controller answers this broker. While it does, brokers send each other no
     /// keep-alives.
     fn controller_reachable(&self) -> watch::Receiver<bool>;

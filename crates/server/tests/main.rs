@@ -25,6 +25,7 @@ mod quotas;
 mod record_validation;
 mod records;
 mod refusals;
+mod replaced_leader;
 mod resent_batches;
 mod support;
 mod topics;

@@ -2,4 +2,5 @@
 
 pub mod disk;
 pub mod node;
+pub mod second_broker;
 pub mod wire;

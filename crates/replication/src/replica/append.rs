@@ -151,16 +151,20 @@ impl Replica {
     }
 
     /// Whether another broker may have been elected: for a session this broker's metadata was
-    /// stale, and at least one other ISR member did not answer. It acknowledges nothing on its own
-    /// then (rule 1).
+    /// stale, and it lagged behind the controller or at least one other ISR member did not answer.
+    /// It acknowledges nothing on its own then (rule 1).
     pub fn is_cut_off(&self) -> bool {
         self.may_have_successor(&self.lock())
     }
 
     fn may_have_successor(&self, inner: &LockedReplica) -> bool {
+        if !self.contact_lost(inner, None) {
+            return false;
+        }
         let others = inner.core.others_in_sync();
         let followed = others.map(|id| inner.confirmed_at(id)).min().flatten();
-        self.contact_lost(inner, followed)
+        // Answers on a stream rule out a fence, but not the election that a missing image may hold.
+        self.contact_lost(inner, followed) || self.shared.link.lags_behind()
     }
 
     /// Whether for a session this broker's metadata was stale, and no other ISR member answered.

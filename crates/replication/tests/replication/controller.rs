@@ -263,6 +263,10 @@ impl ControllerLink for Link {
         self.0.silent_since.lock().unwrap().unwrap_or_else(Instant::now)
     }
 
+    fn lags_behind(&self) -> bool {
+        false
+    }
+
     fn controller_reachable(&self) -> watch::Receiver<bool> {
         self.0.reachable.subscribe()
     }

@@ -64,6 +64,10 @@ impl ControllerLink for ControllerClient {
         }
     }
 
+    fn lags_behind(&self) -> bool {
+        self.session.get().is_some_and(|session| session.lags_behind())
+    }
+
     fn controller_reachable(&self) -> watch::Receiver<bool> {
         match self.session.get() {
             Some(session) => session.controller_reachable(),
