@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use millrace_model::TopicId;
+use millrace_model::{ErrorCode, TopicId};
 use millrace_protocol::messages::describe_topic_partitions_request::{
     Cursor, DescribeTopicPartitionsRequest,
 };
@@ -104,6 +104,20 @@ pub fn name_of(topic: &ListedTopic) -> &str {
     topic.name.as_deref().unwrap_or_default()
 }
 
+/// Whether a listed topic exists. A broker that answers by Metadata may list one with an error in
+/// place of its partitions.
+///
+/// # Errors
+/// The topic's error, unless that says that it was deleted.
+pub fn exists(topic: &ListedTopic) -> Result<bool, ClientError> {
+    if topic.error_code == ErrorCode::UnknownTopicOrPartition.code() {
+        return Ok(false);
+    }
+    let message =
+        (topic.error_code != 0).then(|| format!("cannot describe topic {}", name_of(topic)));
+    ClientError::check(topic.error_code, message).map(|()| true)
+}
+
 /// The partitions of a listed topic.
 pub fn partitions_of(topic: &ListedTopic) -> impl Iterator<Item = TopicPartition> {
     topic.partitions.iter().map(|partition| (name_of(topic).to_owned(), partition.partition_index))
@@ -157,11 +171,24 @@ impl ClusterClient {
         let mut found = Vec::new();
         let mut pages = self.topic_pages(prefix);
         while let Some(page) = pages.next_page().await? {
-            let wanted = page.iter().filter(|topic| is_wanted(name_of(topic), topic.is_internal));
-            found.extend(wanted.map(|topic| self.remember(metadata(topic))));
+            found.extend(wanted(&page, is_wanted)?.into_iter().map(|topic| self.remember(topic)));
         }
         Ok(found)
     }
+}
+
+/// The wanted topics of a page. Fails if one of them has an error.
+fn wanted(
+    page: &[ListedTopic],
+    is_wanted: TopicChoice<'_>,
+) -> Result<Vec<TopicMetadata>, ClientError> {
+    let mut found = Vec::new();
+    for topic in page {
+        if is_wanted(name_of(topic), topic.is_internal) && exists(topic)? {
+            found.push(metadata(topic));
+        }
+    }
+    Ok(found)
 }
 
 fn metadata(topic: &ListedTopic) -> TopicMetadata {
@@ -199,6 +226,24 @@ mod tests {
         let next =
             pages.cursor.take().map(|at| format!("{}-{}", at.topic_name, at.partition_index));
         format!("{}> {}", String::from_iter(whole), next.unwrap_or_default())
+    }
+
+    #[test]
+    fn a_topic_with_an_error_does_not_pass_for_one_without_partitions() {
+        let listed = |name: &str, error: ErrorCode| ListedTopic {
+            name: Some(name.to_owned()),
+            error_code: error.code(),
+            ..Default::default()
+        };
+        let page = [
+            listed("deleted", ErrorCode::UnknownTopicOrPartition),
+            listed("new", ErrorCode::LeaderNotAvailable),
+            listed("whole", ErrorCode::None),
+        ];
+        let found = wanted(&page, &|name, _| name != "new").unwrap();
+        assert_eq!(Vec::from_iter(found.iter().map(|topic| &topic.name)), ["whole"]);
+        let error = wanted(&page, &|_, _| true).unwrap_err().to_string();
+        assert!(error.ends_with("cannot describe topic new"), "{error}");
     }
 
     #[tokio::test]

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use futures::future::try_join_all;
 use millrace_client::admin::MAX_PARTITIONS_PER_REQUEST;
-use millrace_client::admin::pages::partitions_of;
+use millrace_client::admin::pages::{exists, partitions_of};
 use millrace_client::{ClientError, ClusterClient, TopicPartition};
 use millrace_model::{BrokerId, ErrorCode};
 use millrace_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
@@ -55,6 +55,9 @@ pub async fn places(
         let mut pages = cluster.topic_pages("");
         while let Some(page) = pages.next_page().await? {
             for topic in &page {
+                if !exists(topic)? {
+                    continue;
+                }
                 for (name, found) in partitions_of(topic).zip(&topic.partitions) {
                     let lists = [&found.replica_nodes[..], &found.offline_replicas];
                     add(&mut layout, name, found.leader_id, lists);
