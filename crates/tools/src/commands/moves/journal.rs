@@ -1,6 +1,6 @@
 //! The state file of a command: where partitions were, and what is to be taken back if the command is
 //! killed. Each change of the cluster is noted before it is made. `kafka-reassign-partitions.sh` takes
-//! the file as a plan, unless a command was killed after thousands of moves.
+//! the file as a plan. If a command was killed after thousands of moves, other tools refuse the file.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, TryLockError};
@@ -24,13 +24,17 @@ pub struct Journal {
     lock: Option<File>,
     /// The names of `notes.partitions`.
     known: BTreeSet<TopicPartition>,
-    /// How many of `notes.partitions` this command has written to the file in `lock`.
+    /// How many of `notes.partitions` the file in `lock` has, if this command may append to it; else 0.
     written: usize,
 }
 
 /// From this many partitions on, a save during the moves appends a document with what is new. To
 /// write all of them for each batch would take quadratic time.
 const APPEND_FROM: usize = 2_000;
+
+/// Begins a file that may have several documents. It is no JSON, because other tools would read only
+/// the first document and take it for the whole plan.
+const HEADING: &[u8] = b"Unfinished: run the millrace command again to make this file a plan.\n";
 
 /// The content of the state file.
 #[derive(Default, Deserialize, Serialize)]
@@ -144,13 +148,17 @@ impl Journal {
     pub fn save(&mut self) -> Result<(), Failure> {
         // After a failure the file may end in a torn document, so the next save replaces it.
         let written = std::mem::take(&mut self.written);
-        let appends = written >= APPEND_FROM && !self.notes.moving.is_empty();
-        let saved = if appends { self.append(written) } else { self.write() };
+        let grows = self.notes.partitions.len() >= APPEND_FROM && !self.notes.moving.is_empty();
+        let saved = match (grows, written) {
+            (false, _) => self.write(b""),
+            (true, 0) => self.write(HEADING),
+            (true, _) => self.append(written),
+        };
         saved.map_err(|error| {
             let name = self.path.display();
             Failure::new(format!("Cannot write {name}: {error}; name another --state-file."))
         })?;
-        self.written = self.notes.partitions.len();
+        self.written = if grows { self.notes.partitions.len() } else { 0 };
         Ok(())
     }
 
@@ -169,11 +177,12 @@ impl Journal {
         file.sync_all()
     }
 
-    fn write(&mut self) -> io::Result<()> {
+    fn write(&mut self, heading: &[u8]) -> io::Result<()> {
         let new = self.path.with_added_extension("new");
         let mut file = File::create(&new)?;
         // Some network file systems have no locks.
         let _ = file.try_lock();
+        file.write_all(heading)?;
         file.write_all(&serde_json::to_vec(&self.notes)?)?;
         file.sync_all()?;
         fs::rename(new, &self.path)?;
@@ -191,7 +200,8 @@ impl Origin {
 /// Reads the first document and the appended ones. Nothing was done on the strength of a torn one.
 fn read(path: &Path) -> Result<Notes, Failure> {
     let bytes = fs::read(path).unwrap_or_default();
-    let documents = serde_json::Deserializer::from_slice(&bytes).into_iter::<Notes>();
+    let bytes = bytes.strip_prefix(HEADING).unwrap_or(&bytes);
+    let documents = serde_json::Deserializer::from_slice(bytes).into_iter::<Notes>();
     let notes = documents.map_while(Result::ok).reduce(|mut earlier, later| {
         earlier.partitions.extend(later.partitions);
         Notes { partitions: earlier.partitions, ..later }
@@ -205,6 +215,7 @@ mod tests {
     use millrace_model::BrokerId;
 
     use super::*;
+    use crate::commands::reassign_partitions::plan::Plan;
 
     fn moves(indexes: std::ops::Range<usize>) -> Vec<Move> {
         let planned = |index| Move {
@@ -214,6 +225,27 @@ mod tests {
             bytes: 0,
         };
         indexes.map(planned).collect()
+    }
+
+    #[test]
+    fn other_tools_read_all_of_the_file_or_refuse_it() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("state.json");
+        let planned = || Plan::read(&path).ok().map(|plan| plan.replicas.len());
+        let mut journal = Journal::open(path.clone(), "c".to_owned()).unwrap();
+        journal.begin(&moves(0..APPEND_FROM - 1)).unwrap();
+        assert_eq!(planned(), Some(APPEND_FROM - 1));
+        // A drain may need several rounds of moves.
+        for first in [APPEND_FROM - 1, APPEND_FROM + 1] {
+            for index in first..first + 2 {
+                journal.begin(&moves(index..index + 1)).unwrap();
+                assert_eq!(planned(), None);
+                assert_eq!(read(&path).unwrap().partitions.len(), index + 1);
+            }
+            journal.notes.moving.clear();
+            journal.save().unwrap();
+            assert_eq!(planned(), Some(first + 2));
+        }
     }
 
     #[test]
