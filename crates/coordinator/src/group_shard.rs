@@ -118,6 +118,12 @@ impl GroupShard {
         &self.replicated
     }
 
+    /// The soft state, for tests in this crate.
+    #[cfg(test)]
+    pub(crate) fn soft(&self) -> &SoftState {
+        &self.soft
+    }
+
     /// Counters since the shard was created.
     pub fn counters(&self) -> GroupCounters {
         self.soft.counters

@@ -242,6 +242,10 @@ pub const MAX_PENDING_MEMBERS: usize = 10_000;
 /// too.
 pub const MAX_GROUP_SUBSCRIPTION_BYTES: usize = 16 * 1024 * 1024;
 
+/// Topics that a consumer group remembers although its members may not describe them, because its
+/// regular expressions match them. An expression with more is matched against all topics each time.
+pub const MAX_HIDDEN_MATCHES: usize = 1_000;
+
 /// Tombstones in one step of the removal of expired or deleted offsets. Other requests run between
 /// the steps.
 pub const MAX_SWEEP_RECORDS: usize = 1_000;

@@ -13,10 +13,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use millrace_model::ErrorCode;
+use millrace_model::limits::MAX_HIDDEN_MATCHES;
 
 use super::draft::{ApiError, GroupDraft};
 use super::records;
 use crate::group::VisibleTopics;
+use crate::group::state::Matches;
 use crate::regex::{InvalidExpression, TopicExpression};
 
 /// Least time between two passes for expressions that are resolved already, as in Kafka.
@@ -52,14 +54,18 @@ pub(super) fn resolve(draft: &mut GroupDraft<'_>, visible: &VisibleTopics) -> bo
     let mut changed = false;
     let mut undecided = false;
     for expression in &wanted {
-        let mut topics = matching(draft, expression);
+        let names = matching(draft, expression);
         let known = draft.state.expressions.get(expression);
-        topics.retain(|name| {
+        let shown = names.iter().filter(|&name| {
             let verdict = visible.contains(name);
             undecided |= verdict.is_none();
             verdict.unwrap_or_else(|| known.is_some_and(|known| known.topics.contains(name)))
         });
-        if known.is_none_or(|known| *known.topics != topics) {
+        let topics = BTreeSet::from_iter(shown.cloned());
+        let is_new = known.is_none_or(|known| *known.topics != topics);
+        let hidden = names.len() - topics.len();
+        remember(draft, expression, Matches { version, names, hidden });
+        if is_new {
             changed = true;
             let record = records::regular_expression(draft.id, expression, &topics, version, now);
             draft.add_record(record);
@@ -89,7 +95,8 @@ fn is_refresh_due(draft: &mut GroupDraft<'_>) -> bool {
 /// invalid here; it matches none.
 fn matching(draft: &mut GroupDraft<'_>, text: &Arc<str>) -> BTreeSet<Arc<str>> {
     let topics = draft.context.topics;
-    let (since, names) = draft.soft.group(draft.id).matches.remove(text).unzip();
+    let earlier = draft.soft.group(draft.id).matches.remove(text);
+    let (since, names) = earlier.map(|matches| (matches.version, matches.names)).unzip();
     let mut names = names.unwrap_or_default();
     if since != Some(topics.version()) {
         if let Ok(expression) = TopicExpression::parse(text) {
@@ -101,8 +108,17 @@ fn matching(draft: &mut GroupDraft<'_>, text: &Arc<str>) -> BTreeSet<Arc<str>> {
         }
         names.retain(|name| topics.by_name(name).is_some());
     }
-    draft.soft.group(draft.id).matches.insert(text.clone(), (topics.version(), names.clone()));
     names
+}
+
+/// Keeps matches for the next pass. The size limit of subscriptions does not count the hidden ones,
+/// so they have a limit of their own.
+fn remember(draft: &mut GroupDraft<'_>, text: &Arc<str>, matches: Matches) {
+    let kept = &mut draft.soft.group(draft.id).matches;
+    let others = || kept.values().map(|other| other.hidden).sum::<usize>();
+    if matches.hidden == 0 || matches.hidden + others() <= MAX_HIDDEN_MATCHES {
+        kept.insert(text.clone(), matches);
+    }
 }
 
 /// A text with which every match of a valid expression begins.

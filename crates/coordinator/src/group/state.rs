@@ -76,9 +76,19 @@ pub(crate) struct GroupSoftState {
     pub epoch_topics_version: Option<(u64, i32)>,
     /// Consumer groups: the version against which expressions were last resolved, and when.
     pub last_resolved: Option<(u64, Timestamp)>,
-    /// Consumer groups: for each expression, a version of the cluster's topics and the topics that
-    /// matched then, including those that the members may not describe.
-    pub matches: BTreeMap<Arc<str>, (u64, BTreeSet<Arc<str>>)>,
+    /// Consumer groups: what expressions matched when they were last resolved.
+    pub matches: BTreeMap<Arc<str>, Matches>,
+}
+
+/// The topics that match a regular expression.
+#[derive(Debug)]
+pub(crate) struct Matches {
+    /// The version of the cluster's topics.
+    pub version: u64,
+    /// The topics, including those that the members may not describe.
+    pub names: BTreeSet<Arc<str>>,
+    /// How many of the topics the members may not describe.
+    pub hidden: usize,
 }
 
 /// The timeouts of a group.

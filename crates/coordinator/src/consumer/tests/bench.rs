@@ -9,6 +9,7 @@ use millrace_model::{Offset, Timestamp, TopicId, TopicName, Uuid};
 use crate::consumer::ConsumerGroup;
 use crate::group::{
     Call, ClientInfo, ClusterView, Record, Request, Response, Settings, Topic, Topics,
+    VisibleTopics,
 };
 use crate::shard::{Input, Now, RecordOrigin, ReplyTo, Shard};
 use crate::{Effects, GroupShard};
@@ -85,6 +86,8 @@ pub(super) struct Bench {
     pub wall_ahead: i64,
     pub topics: FakeTopics,
     pub settings: Settings,
+    /// The topics that clients may describe.
+    pub visible_topics: VisibleTopics,
     /// Keys and values, as they lie on the disk.
     pub log: Vec<(Bytes, Option<Bytes>)>,
     /// Answers that the test has not read yet.
@@ -107,6 +110,7 @@ impl Bench {
             wall_ahead: 0,
             topics: FakeTopics::default(),
             settings: Settings::default(),
+            visible_topics: VisibleTopics::default(),
             log: Vec::new(),
             replies: BTreeMap::new(),
             asked: 0,
@@ -126,7 +130,7 @@ impl Bench {
             client_id: client.to_owned(),
             client_host: "/127.0.0.1".to_owned(),
             fresh_id: Uuid(u128::from(0xf000 + self.asked).to_be_bytes()),
-            ..ClientInfo::default()
+            visible_topics: self.visible_topics.clone(),
         };
         let request = Request { client, call };
         let reply_to = ReplyTo(self.asked);

@@ -1,6 +1,10 @@
 //! Topics by regular expression.
 
-use super::script::check;
+use millrace_model::limits::MAX_HIDDEN_MATCHES;
+
+use super::bench::GROUP;
+use super::script::{Play, check};
+use crate::group::VisibleTopics;
 
 #[test]
 fn topics_that_match_are_subscribed_to_at_once() {
@@ -126,5 +130,35 @@ fn what_is_no_expression_is_refused() {
          a join t => 2 t:0
          a sub t regex=*t => INVALID_REGULAR_EXPRESSION
          a beat => 2 .",
+    );
+}
+
+#[test]
+fn a_group_remembers_few_topics_that_its_members_may_not_describe() {
+    let mut play = Play::new();
+    play.bench.visible_topics = VisibleTopics::new(|name| Some(!name.contains("secret")));
+    for number in 0..MAX_HIDDEN_MATCHES {
+        play.bench.topics.make(&format!("logs-secret-{number}"), 1);
+    }
+    let remembered = |play: &Play| -> usize {
+        let matches = play.bench.groups.soft().groups[GROUP].matches.values();
+        matches.map(|matches| matches.names.len()).sum()
+    };
+    play.run("a join - regex=logs-.* => 2 -");
+    assert_eq!(remembered(&play), MAX_HIDDEN_MATCHES);
+    play.run("b join - regex=log.*");
+    assert_eq!(remembered(&play), MAX_HIDDEN_MATCHES, "the limit is that of the group");
+    play.run(
+        "b leave
+         topic logs-secret 1
+         topic logs-a 1
+         +11000
+         a beat => 5 logs-a:0",
+    );
+    assert_eq!(remembered(&play), 0);
+    play.run(
+        "topic logs-b 1
+         +11000
+         a beat => 6 logs-a:0 logs-b:0",
     );
 }
