@@ -28,6 +28,7 @@ use crate::broker::log_settings::{rate, reconfigure_store};
 use crate::node::Node;
 use changes::Comparison;
 use placement::{ImagePlacement, ResolvedSettings};
+use throttles::ThrottledTopics;
 
 /// How many rows of dormant replicas are checked for strays at a time.
 const ROWS_AT_A_TIME: usize = 10_000;
@@ -43,11 +44,18 @@ pub struct Reconciler {
     pub channels: PeerChannels,
 }
 
+/// What the reconciler has derived from the images so far.
+struct Derived {
+    settings: Arc<ResolvedSettings>,
+    throttled: ThrottledTopics,
+}
+
 impl Reconciler {
     /// Follows the images and this broker's registration until the node stops.
     pub async fn run(self, mut status: watch::Receiver<BrokerStatus>) {
         let mut images = self.node.quorum.images();
-        let mut settings = ResolvedSettings::new(self.node.config());
+        let settings = ResolvedSettings::new(self.node.config());
+        let mut derived = Derived { settings, throttled: ThrottledTopics::default() };
         let mut applied: Option<(Arc<Image>, Option<BrokerEpoch>)> = None;
         let mut records_seen = 0;
         loop {
@@ -59,7 +67,7 @@ impl Reconciler {
             if let Some((applied_image, applied_epoch)) = &applied {
                 let delta = Delta::between(applied_image, &image);
                 if !delta.is_empty() || *applied_epoch != own_epoch {
-                    self.apply(&delta, &image, own_epoch, &mut settings);
+                    self.apply(&delta, &image, own_epoch, &mut derived);
                     self.rename_unusable_strays(&image).await;
                     applied = Some((image, own_epoch));
                 }
@@ -68,7 +76,7 @@ impl Reconciler {
                     &Delta::between(&Image::default(), &image),
                     &image,
                     own_epoch,
-                    &mut settings,
+                    &mut derived,
                 );
                 self.node.lifecycle.reconciled.send_replace(Some(ImageVersion::default()));
                 self.rename_stray_logs(&image).await;
@@ -91,7 +99,7 @@ impl Reconciler {
         delta: &Delta,
         image: &Arc<Image>,
         own_epoch: Option<BrokerEpoch>,
-        settings: &mut Arc<ResolvedSettings>,
+        Derived { settings, throttled }: &mut Derived,
     ) {
         apply_dynamic_settings(&self.node, delta, image);
         let broker = self.node.broker();
@@ -106,11 +114,8 @@ impl Reconciler {
             *settings = ResolvedSettings::new(config.clone());
         }
         let leader_rate = rate(config.settings.get(broker::LEADER_REPLICATION_THROTTLED_RATE));
-        broker.replicas.throttle(throttles::replication_throttles(
-            image,
-            self.node.id,
-            leader_rate,
-        ));
+        throttled.update(delta, image);
+        broker.replicas.throttle(throttled.rates(image, self.node.id, leader_rate));
         let placement =
             ImagePlacement { me: self.node.id, image: image.clone(), settings: settings.clone() };
         self.update_replicas(delta, placement, cluster_view(image, own_epoch));

@@ -5,9 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use millrace_config::{broker, configs_of, topic};
-use millrace_metadata::{Image, Partition, Resource};
-use millrace_model::{BrokerId, TopicId};
+use millrace_config::{broker, topic};
+use millrace_metadata::{Delta, Image, Partition, Resource, ResourceKind, SharedState};
+use millrace_model::BrokerId;
 use millrace_replication::{ThrottleRates, ThrottledTraffic};
 
 use crate::broker::log_settings::rate;
@@ -38,6 +38,10 @@ impl ThrottledReplicaList {
         ThrottledReplicaList::Listed(list.split(',').filter_map(pair).collect())
     }
 
+    fn is_empty(&self) -> bool {
+        matches!(self, ThrottledReplicaList::Listed(pairs) if pairs.is_empty())
+    }
+
     fn contains(&self, partition: i32, broker: BrokerId) -> bool {
         match self {
             ThrottledReplicaList::All => true,
@@ -60,21 +64,57 @@ pub(super) fn throttled_replicas(
     ThrottledTraffic { leading: leaders.contains(index, me), followers: named.collect() }
 }
 
-/// The rate limits that `me` enforces as a leader.
-pub(super) fn replication_throttles(
-    image: &Image,
-    me: BrokerId,
-    leading: Option<u64>,
-) -> ThrottleRates {
-    let others = image.brokers().map(|broker| broker.id).filter(|id| *id != me);
-    let mut lists = BTreeMap::new();
-    let shares = others.filter_map(|id| {
-        let limit = follower_rate(image, id)?;
-        let mut senders = throttled_leaders_of(image, id, &mut lists);
-        senders.insert(me);
-        Some((id, (limit / senders.len() as u64).max(1)))
-    });
-    ThrottleRates { leading, followers: shares.collect() }
+/// The topics that have throttled followers, by name. They are few, so an image costs no look at the
+/// other topics.
+#[derive(Default)]
+pub(super) struct ThrottledTopics(BTreeMap<String, ThrottledReplicaList>);
+
+impl ThrottledTopics {
+    /// Takes over the settings that `delta` has changed to those of `image`.
+    pub(super) fn update(&mut self, delta: &Delta, image: &Image) {
+        for topic in delta.configs.iter().filter(|resource| resource.kind == ResourceKind::Topic) {
+            let settings = image.configs_of(topic);
+            let list =
+                settings.map(|own| ThrottledReplicaList::parse(own, THROTTLED_FOLLOWER_REPLICAS));
+            match list.filter(|list| !list.is_empty()) {
+                Some(list) => self.0.insert(topic.name.clone(), list),
+                None => self.0.remove(&topic.name),
+            };
+        }
+    }
+
+    /// The rate limits that `me` enforces as a leader.
+    pub(super) fn rates(&self, image: &Image, me: BrokerId, leading: Option<u64>) -> ThrottleRates {
+        let others = image.brokers().map(|broker| broker.id).filter(|id| *id != me);
+        let shares = others.filter_map(|id| {
+            let limit = follower_rate(image, id)?;
+            let mut senders = self.leaders_of(image, id);
+            senders.insert(me);
+            Some((id, (limit / senders.len() as u64).max(1)))
+        });
+        ThrottleRates { leading, followers: shares.collect() }
+    }
+
+    /// The leaders of the partitions in which `follower` is throttled and outside the ISR.
+    fn leaders_of(&self, image: &Image, follower: BrokerId) -> BTreeSet<BrokerId> {
+        let sender = |state: &SharedState| {
+            let is_behind = state.replicas.contains(&follower) && !state.isr.contains(&follower);
+            state.leader.filter(|_| is_behind)
+        };
+        // All topics may be throttled, so the search ends when it can find no further leader.
+        let possible = BTreeSet::from_iter(image.states().filter_map(|count| sender(count.state)));
+        let mut leaders = BTreeSet::new();
+        for (name, list) in &self.0 {
+            if leaders.len() == possible.len() {
+                break;
+            }
+            let Some(topic) = image.topic_named(name) else { continue };
+            let named =
+                image.partitions_of(topic.id).filter(|(id, _)| list.contains(id.index, follower));
+            leaders.extend(named.filter_map(|(_, partition)| sender(partition)));
+        }
+        leaders
+    }
 }
 
 fn follower_rate(image: &Image, broker: BrokerId) -> Option<u64> {
@@ -83,32 +123,11 @@ fn follower_rate(image: &Image, broker: BrokerId) -> Option<u64> {
     rate(given?.parse().ok()?)
 }
 
-/// The leaders of the partitions in which `follower` is throttled and outside the ISR.
-fn throttled_leaders_of(
-    image: &Image,
-    follower: BrokerId,
-    lists: &mut BTreeMap<TopicId, ThrottledReplicaList>,
-) -> BTreeSet<BrokerId> {
-    let behind = image.partitions_where(|count| {
-        count.state.replicas.contains(&follower) && !count.state.isr.contains(&follower)
-    });
-    let sent = behind.filter_map(|(id, partition)| {
-        let leader = partition.leader?;
-        let list = lists.entry(id.topic).or_insert_with(|| {
-            let topic = image.topic(id.topic).expect("a partition has a topic");
-            let settings = configs_of(image, &Resource::topic(&topic.name));
-            ThrottledReplicaList::parse(settings, THROTTLED_FOLLOWER_REPLICAS)
-        });
-        list.contains(id.index, follower).then_some(leader)
-    });
-    sent.collect()
-}
-
 #[cfg(test)]
 mod tests {
-    use millrace_metadata::{Batch, Broker, FeatureRange, Record, SharedState, UnknownFields};
+    use millrace_metadata::{Batch, Broker, FeatureRange, Record, UnknownFields};
     use millrace_model::{
-        BrokerEpoch, DirectoryId, ImageVersion, Incarnation, PartitionId, TopicName, Uuid,
+        BrokerEpoch, DirectoryId, ImageVersion, Incarnation, PartitionId, TopicId, TopicName, Uuid,
     };
 
     use super::*;
@@ -174,6 +193,31 @@ mod tests {
         let before = Image::default();
         let batch = Batch { based_on: before.version(), records };
         before.apply(&batch, ImageVersion(1)).expect("it fits")
+    }
+
+    fn replication_throttles(image: &Image, me: BrokerId, leading: Option<u64>) -> ThrottleRates {
+        let mut topics = ThrottledTopics::default();
+        topics.update(&Delta::between(&Image::default(), image), image);
+        topics.rates(image, me, leading)
+    }
+
+    #[test]
+    fn only_topics_with_throttled_followers_are_kept() {
+        let topic = Resource::topic(&TopicName::new("t").expect("a name"));
+        let throttled = image("*", vec![partition(&[1, 4], &[1])], Vec::new());
+        let name = THROTTLED_FOLLOWER_REPLICAS.to_owned();
+        for end in [
+            set(topic.clone(), THROTTLED_FOLLOWER_REPLICAS, ""),
+            Record::Config { resource: topic, name, value: None },
+            Record::RemoveTopic { id: TOPIC },
+        ] {
+            let mut topics = ThrottledTopics::default();
+            topics.update(&Delta::between(&Image::default(), &throttled), &throttled);
+            assert_eq!(topics.leaders_of(&throttled, BrokerId(4)), [BrokerId(1)].into());
+            let next = throttled.speculate(&[end]).expect("it fits");
+            topics.update(&Delta::between(&throttled, &next), &next);
+            assert!(topics.0.is_empty());
+        }
     }
 
     #[test]
