@@ -50,8 +50,9 @@ pub trait Placement: Send + Sync + 'static {
     fn replica_count(&self) -> usize;
     /// The brokers that this one follows, each with the length of [`Placement::outside_isr`].
     fn leaders(&self) -> BTreeMap<BrokerId, usize>;
-    /// The partitions of a leader whose ISR lacks this broker and could take it.
-    fn outside_isr(&self, leader: BrokerId) -> Vec<PartitionId>;
+    /// The partitions of a leader whose ISR lacks this broker and could take it. If the answer of an
+    /// `earlier` image has them all, no other partition is looked at.
+    fn outside_isr(&self, leader: BrokerId, earlier: Vec<PartitionId>) -> Vec<PartitionId>;
 }
 
 /// A replica of this broker in an image.

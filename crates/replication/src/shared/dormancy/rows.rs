@@ -62,9 +62,12 @@ async fn keep_sending(
     mut outside: watch::Receiver<usize>,
 ) {
     let mut pause = FIRST_PAUSE;
+    let mut ids = Vec::new();
     while let Ok(count) = outside.wait_for(|count| *count > 0).await.map(|count| *count) {
         let began = shared.host.clock.now();
-        pause = match send_all(&shared, leader).await {
+        let placement = shared.dormancy.placement();
+        ids = placement.map(|placement| placement.outside_isr(leader, ids)).unwrap_or_default();
+        pause = match send_all(&shared, leader, &ids).await {
             Ok(1..) => FIRST_PAUSE,
             Ok(0) => {
                 let took = shared.host.clock.now() - began;
@@ -80,14 +83,20 @@ async fn keep_sending(
         if timeout(pause, has_news).await.is_ok() {
             pause = FIRST_PAUSE;
         }
+        if *outside.borrow() == 0 {
+            ids = Vec::new();
+        }
     }
 }
 
-/// Sends all rows once, block by block. Returns how many additions the controller has granted.
-async fn send_all(shared: &Arc<ReplicationContext>, leader: BrokerId) -> Result<u32, Status> {
-    let outside = shared.dormancy.placement().map(|placement| placement.outside_isr(leader));
+/// Sends the rows of `ids` once, block by block. Returns how many additions the controller has granted.
+async fn send_all(
+    shared: &Arc<ReplicationContext>,
+    leader: BrokerId,
+    ids: &[PartitionId],
+) -> Result<u32, Status> {
     let mut added = 0;
-    for block in outside.unwrap_or_default().chunks(MAX_ROWS_COMPARED) {
+    for block in ids.chunks(MAX_ROWS_COMPARED) {
         let view = shared.view.read().clone();
         let Some(broker_epoch) = view.own_epoch.filter(|_| view.shows(shared.node)) else { break };
         let mut request = proto::CompareRequest { broker_epoch: broker_epoch.0, rows: Vec::new() };

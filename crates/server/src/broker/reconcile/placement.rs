@@ -7,7 +7,7 @@ use millrace_config::topic::TopicOverrides;
 use millrace_config::{Config, configs_of};
 use millrace_host::Mutex;
 use millrace_metadata::internal_topics::is_internal;
-use millrace_metadata::{Image, Partition, Resource, StateCount, UNASSIGNED_DIRECTORY};
+use millrace_metadata::{Image, Partition, Resource, SharedState, UNASSIGNED_DIRECTORY};
 use millrace_model::limits::MIN_HEALTHY_ISR;
 use millrace_model::{BrokerId, Durability, PartitionId, TopicName};
 use millrace_replication::{
@@ -62,14 +62,13 @@ impl ImagePlacement {
         Some((partition, &topic.name))
     }
 
-    /// Whether the ISR of these partitions lacks this broker, and the controller would add it.
-    fn may_join(&self, count: &StateCount<'_>) -> bool {
-        let state = count.state;
+    /// Whether an ISR lacks this broker, and the controller would add it.
+    fn may_join(&self, state: &SharedState, min_insync: usize) -> bool {
         let directory = state.directory(self.me).filter(|_| !state.isr.contains(&self.me));
         let Some((directory, own)) = directory.zip(self.image.broker(self.me)) else {
             return false;
         };
-        let is_small = state.isr.len() < count.min_insync.max(MIN_HEALTHY_ISR);
+        let is_small = state.isr.len() < min_insync.max(MIN_HEALTHY_ISR);
         own.is_active()
             && own.has_online(directory)
             && (is_small || own.degraded.slow_sync.is_empty())
@@ -141,17 +140,58 @@ impl Placement for ImagePlacement {
         let mut leaders = BTreeMap::new();
         for count in self.image.states().filter(|count| count.state.replicas.contains(&self.me)) {
             if let Some(leader) = count.state.leader.filter(|leader| *leader != self.me) {
-                let outside = if self.may_join(&count) { count.partitions } else { 0 };
+                let outside =
+                    if self.may_join(count.state, count.min_insync) { count.partitions } else { 0 };
                 *leaders.entry(leader).or_default() += outside;
             }
         }
         leaders
     }
 
-    fn outside_isr(&self, leader: BrokerId) -> Vec<PartitionId> {
-        let outside = self
-            .image
-            .partitions_where(|count| count.state.leader == Some(leader) && self.may_join(count));
+    fn outside_isr(&self, leader: BrokerId, mut earlier: Vec<PartitionId>) -> Vec<PartitionId> {
+        let image = &self.image;
+        let is_outside = |state: &SharedState, min_insync| {
+            state.leader == Some(leader) && self.may_join(state, min_insync)
+        };
+        earlier.retain(|id| {
+            image.partition(*id).is_some_and(|known| is_outside(known, image.min_insync_of(known)))
+        });
+        let states = image.states().filter(|count| is_outside(count.state, count.min_insync));
+        if earlier.len() == states.map(|count| count.partitions).sum::<usize>() {
+            return earlier;
+        }
+        let outside = image.partitions_where(|count| is_outside(count.state, count.min_insync));
         outside.map(|(id, _)| id).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::broker::reconcile::throttles::tests::{TOPIC, image, partition};
+
+    #[test]
+    fn an_earlier_list_of_replicas_outside_isrs_serves_only_if_it_has_them_all() {
+        let behind = partition(&[1, 2], &[1]);
+        let partitions =
+            vec![behind.clone(), partition(&[1, 2], &[1, 2]), behind, partition(&[3, 2], &[3])];
+        let config = Config::parse(
+            "process.roles=broker\nnode.id=2\ncontroller.quorum.voters=1@127.0.0.1:9093\n\
+             listeners=PLAINTEXT://127.0.0.1:0\ncontroller.listener.names=CONTROLLER\nlog.dirs=unused",
+        );
+        let placement = ImagePlacement {
+            me: BrokerId(2),
+            image: Arc::new(image("", partitions, Vec::new())),
+            settings: ResolvedSettings::new(Arc::new(config.expect("it is valid"))),
+        };
+        let outside = |earlier: &[i32]| {
+            let earlier = earlier.iter().map(|index| PartitionId { topic: TOPIC, index: *index });
+            let found = placement.outside_isr(BrokerId(1), earlier.collect());
+            Vec::from_iter(found.iter().map(|id| id.index))
+        };
+        for earlier in [&[][..], &[2], &[0, 1], &[3, 9]] {
+            assert_eq!(outside(earlier), [0, 2]);
+        }
+        assert_eq!(outside(&[9, 3, 2, 1, 0]), [2, 0], "a search would have sorted them");
     }
 }

@@ -124,7 +124,7 @@ fn follower_rate(image: &Image, broker: BrokerId) -> Option<u64> {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use millrace_metadata::{Batch, Broker, FeatureRange, Record, UnknownFields};
     use millrace_model::{
         BrokerEpoch, DirectoryId, ImageVersion, Incarnation, PartitionId, TopicId, TopicName, Uuid,
@@ -132,7 +132,7 @@ mod tests {
 
     use super::*;
 
-    const TOPIC: TopicId = TopicId(Uuid([7; 16]));
+    pub const TOPIC: TopicId = TopicId(Uuid([7; 16]));
 
     fn ids(ids: &[i32]) -> Vec<BrokerId> {
         ids.iter().copied().map(BrokerId).collect()
@@ -142,7 +142,7 @@ mod tests {
         DirectoryId(Uuid([id as u8; 16]))
     }
 
-    fn partition(replicas: &[i32], isr: &[i32]) -> Partition {
+    pub fn partition(replicas: &[i32], isr: &[i32]) -> Partition {
         Partition::from(SharedState {
             replicas: ids(replicas),
             directories: replicas.iter().copied().map(directory).collect(),
@@ -175,7 +175,7 @@ mod tests {
     }
 
     /// Brokers 1 to 4 and a topic of these partitions, whose replicas `list` names.
-    fn image(list: &str, partitions: Vec<Partition>, more: Vec<Record>) -> Image {
+    pub fn image(list: &str, partitions: Vec<Partition>, more: Vec<Record>) -> Image {
         let name = TopicName::new("t").expect("a name");
         let mut records = vec![Record::Cluster { id: "test".into() }];
         records.extend((1..=4).map(register));
