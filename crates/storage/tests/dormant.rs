@@ -94,7 +94,7 @@ impl Machine {
     }
 
     pub async fn write_and_sleep(&self, index: i32, batches: usize) {
-        self.store.sleep(&self.write(index, batches).await).await.unwrap();
+        put_to_sleep(&self.store, &self.write(index, batches).await).await.unwrap();
     }
 
     pub fn presence(&self, index: i32) -> &'static str {
@@ -123,6 +123,12 @@ impl Machine {
     }
 }
 
+/// Both steps of falling asleep, with nothing between them.
+pub async fn put_to_sleep(store: &Store, log: &Arc<Log>) -> Result<(), SleepRefusal> {
+    store.prepare_sleep(log).await?;
+    store.try_sleep(log)
+}
+
 async fn commit(log: &Log) {
     log.make_durable().await.unwrap();
     log.note_high_watermark(log.bounds().log_end);
@@ -147,7 +153,7 @@ fn no_table_is_made_until_the_owner_allows_it() {
         let options = options(Path::new("/data"), host.clone(), Arc::default());
         let (store, _) = Store::open(options).await.unwrap();
         let log = store.create(id(0), &topic("t"), settings()).await.unwrap();
-        assert!(matches!(store.sleep(&log).await, Err(SleepRefusal::Disabled)));
+        assert!(matches!(put_to_sleep(&store, &log).await, Err(SleepRefusal::Disabled)));
         assert!(store.try_sleep(&log).is_err());
         store.delete(id(0)).await.unwrap();
         store.close(BrokerEpoch(1)).await.unwrap();
@@ -170,7 +176,7 @@ fn offsets_epochs_and_producers_survive_sleep_and_a_power_cut() {
         log.advance_log_start(Offset(4));
         tokio::time::sleep(A_WHILE).await;
         let size = log.size_bytes();
-        machine.store.sleep(&log).await.unwrap();
+        put_to_sleep(&machine.store, &log).await.unwrap();
         assert!(matches!(
             log.append_as_follower(Offset(12), batch(4).stored(12, 9)),
             Err(AppendError::Busy)
@@ -216,7 +222,10 @@ fn a_log_that_is_not_idle_stays_awake() {
         let log = machine.write(0, 1).await;
         store.prepare_sleep(&log).await.unwrap();
         append(&log, Batch::default());
-        assert!(matches!(store.sleep(&log).await, Err(SleepRefusal::NotIdle)), "not written");
+        assert!(
+            matches!(put_to_sleep(store, &log).await, Err(SleepRefusal::NotIdle)),
+            "not written"
+        );
         log.make_durable().await.unwrap();
         assert!(!log.may_sleep(), "not committed");
         commit(&log).await;
@@ -233,9 +242,12 @@ fn a_log_that_is_not_idle_stays_awake() {
         open.push(NOW, None, Some(b"v"), &[]);
         log.append_as_follower(Offset(6), open.build().unwrap().freeze()).unwrap();
         commit(&log).await;
-        assert!(matches!(store.sleep(&log).await, Err(SleepRefusal::NotIdle)), "a transaction");
+        assert!(
+            matches!(put_to_sleep(store, &log).await, Err(SleepRefusal::NotIdle)),
+            "a transaction"
+        );
         log.truncate_to(Offset(6)).await.unwrap();
-        store.sleep(&log).await.unwrap();
+        put_to_sleep(store, &log).await.unwrap();
     });
 }
 
@@ -252,7 +264,7 @@ fn many_logs_share_the_syncs_of_sleep_and_wake_and_a_start_opens_none() {
         let before = machine.sim.syncs();
         let sleep = |index| {
             let store = machine.store.clone();
-            async move { store.sleep(&store.log(id(index)).unwrap()).await.unwrap() }
+            async move { put_to_sleep(&store, &store.log(id(index)).unwrap()).await.unwrap() }
         };
         for_all(LOGS, sleep).await;
         assert!(machine.sim.syncs() - before <= 16, "{}", machine.sim.syncs() - before);
@@ -303,7 +315,7 @@ fn retention_asks_for_a_wake_when_it_is_due_also_by_new_settings() {
         let keeping = |retention_ms| LogSettings { retention_ms, ..settings() };
         let log = machine.write(0, 2).await;
         log.reconfigure(keeping(5_000));
-        machine.store.sleep(&log).await.unwrap();
+        put_to_sleep(&machine.store, &log).await.unwrap();
         machine.write_and_sleep(1, 2).await;
         machine.write_and_sleep(2, 12).await;
         let machine = machine.restart(|_| {}).await;
@@ -315,7 +327,7 @@ fn retention_asks_for_a_wake_when_it_is_due_also_by_new_settings() {
         let log = machine.store.create(id(0), &topic("t"), keeping(5_000)).await.unwrap();
         assert_eq!(log.bounds().log_start, Offset(6));
         tokio::time::sleep(A_WHILE).await;
-        machine.store.sleep(&log).await.unwrap();
+        put_to_sleep(&machine.store, &log).await.unwrap();
         assert_eq!(machine.store.dormant(id(0)).unwrap().last_epoch, LeaderEpoch::NONE);
         assert!(!machine.names("/data/t-0").iter().any(|name| name.ends_with(".deleted")));
 
@@ -344,20 +356,20 @@ fn compaction_asks_for_a_wake_and_keeps_its_offset() {
         }
         commit(&log).await;
         let size = log.size_bytes();
-        machine.store.sleep(&log).await.unwrap();
+        put_to_sleep(&machine.store, &log).await.unwrap();
         tokio::time::sleep(Duration::from_secs(4)).await;
         assert_eq!(machine.take_wanted(), []);
         tokio::time::sleep(Duration::from_secs(2)).await;
         assert_eq!(machine.take_wanted(), [id(0)]);
         let log = wake().await.unwrap();
-        while machine.store.sleep(&log).await.is_err() {
+        while put_to_sleep(&machine.store, &log).await.is_err() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
         assert!(machine.store.dormant(id(0)).unwrap().size_bytes < size / 2);
         tokio::time::sleep(A_WHILE).await;
         assert_eq!(machine.read("/data/cleaner-offset-checkpoint"), b"0\n0\n");
         // With its cleaner offset lost, the log would be dirty and refuse.
-        machine.store.sleep(&wake().await.unwrap()).await.unwrap();
+        put_to_sleep(&machine.store, &wake().await.unwrap()).await.unwrap();
     });
 }
 
@@ -443,9 +455,9 @@ fn a_woken_log_moves_and_sleeps_in_its_new_directory() {
         machine.write_and_sleep(0, 12).await;
         let log = machine.wake(0).await.unwrap();
         machine.store.move_log(id(0), Path::new("/more")).unwrap();
-        assert!(matches!(machine.store.sleep(&log).await, Err(SleepRefusal::NotIdle)));
+        assert!(matches!(put_to_sleep(&machine.store, &log).await, Err(SleepRefusal::NotIdle)));
         tokio::time::sleep(A_WHILE).await;
-        machine.store.sleep(&log).await.unwrap();
+        put_to_sleep(&machine.store, &log).await.unwrap();
         let machine = machine.restart(|_| {}).await;
         let row = machine.store.dormant(id(0)).unwrap();
         assert_eq!((row.directory, row.log_end), (DirectoryId(Uuid([2; 16])), Offset(36)));

@@ -11,7 +11,7 @@ use millrace_host::disk::sim::SimDisk;
 use millrace_model::{BrokerEpoch, Durability, Offset, PartitionId, Planted};
 use millrace_storage::{Log, LogSettings, Presence};
 
-use crate::dormant::{A_WHILE, Machine, settings};
+use crate::dormant::{A_WHILE, Machine, put_to_sleep, settings};
 use crate::support::*;
 
 #[derive(Clone, Copy, Debug)]
@@ -102,7 +102,7 @@ impl Run {
             Sleep => {
                 let Some(log) = store.log(id) else { return Some(()) };
                 log.note_high_watermark(log.bounds().log_end);
-                if store.sleep(&log).await.is_ok() {
+                if put_to_sleep(&store, &log).await.is_ok() {
                     self.models.entry(id).or_default().promised_end = log.bounds().log_end.0;
                 }
             }

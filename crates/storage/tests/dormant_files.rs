@@ -9,7 +9,7 @@ use millrace_host::disk::sim::SimDisk;
 use millrace_model::Offset;
 use millrace_storage::{OpenFailure, StorageError};
 
-use crate::dormant::{A_WHILE, Machine, TABLE, id, settings};
+use crate::dormant::{A_WHILE, Machine, TABLE, id, put_to_sleep, settings};
 use crate::support::*;
 
 fn write(machine: &Machine, path: &str, content: impl Into<Bytes>) {
@@ -150,7 +150,7 @@ fn a_folder_that_is_moved_or_copied_by_hand_is_one_log() {
         let log = machine.write(0, 2).await;
         log.advance_log_start(Offset(2));
         tokio::time::sleep(A_WHILE).await;
-        machine.store.sleep(&log).await.unwrap();
+        put_to_sleep(&machine.store, &log).await.unwrap();
         machine.write_and_sleep(1, 2).await;
         let by_hand = |machine: &Machine| {
             let disk = &machine.host.disk;

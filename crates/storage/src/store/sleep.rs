@@ -56,12 +56,6 @@ impl Store {
         self.0.allows_sleep.store(true, Ordering::Relaxed);
     }
 
-    /// [`Store::prepare_sleep`], then [`Store::try_sleep`].
-    pub async fn sleep(&self, log: &Arc<Log>) -> Result<(), SleepRefusal> {
-        self.prepare_sleep(log).await?;
-        self.try_sleep(log)
-    }
-
     /// Writes the indexes, the leader epochs and a producer snapshot of an idle log, and syncs all its
     /// files. The log stays usable. Concurrent calls share their syncs.
     ///
