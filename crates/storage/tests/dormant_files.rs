@@ -51,6 +51,22 @@ fn a_damaged_table_makes_the_start_open_all_folders() {
 }
 
 #[test]
+fn without_its_row_a_log_begins_with_its_first_segment() {
+    simulate(async {
+        let machine = Machine::new().await;
+        let log = machine.write(0, 2).await;
+        log.advance_log_start(Offset(2));
+        tokio::time::sleep(A_WHILE).await;
+        put_to_sleep(&machine.store, &log).await.unwrap();
+        tokio::time::sleep(A_WHILE).await;
+        machine.write_and_sleep(1, 1).await;
+        let flip = |machine: &Machine| machine.sim.flip_bit(Path::new(TABLE), 60).unwrap();
+        let bounds = machine.restart(flip).await.store.log(id(0)).unwrap().bounds();
+        assert_eq!((bounds.log_start, bounds.log_end), (Offset(0), Offset(6)));
+    });
+}
+
+#[test]
 fn a_row_with_records_and_no_folder_is_damaged_until_it_is_given_up() {
     simulate(async {
         let machine = Machine::new().await;
