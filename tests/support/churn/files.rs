@@ -186,8 +186,8 @@ fn read_replica(broker: &BrokerDisk, partition: &Partition) -> Result<Option<Rep
     };
     let folder = directory.join(name);
     let (first_base, batches) = read_segments(disk, &folder)?;
-    let (log_start, high_watermark) =
-        (offset_in(LOG_STARTS), offset_in("replication-offset-checkpoint"));
+    let log_start = offset_in(LOG_STARTS);
+    let high_watermark = offset_in("replication-offset-checkpoint");
     let (log_start, high_watermark) =
         match rows::find(disk, directory, partition.id, partition.index) {
             None => (log_start, high_watermark),
