@@ -5,7 +5,8 @@ use std::process::Command;
 
 use crate::source::Tree;
 
-const PURE: &[&str] = &["model", "protocol", "metadata", "coordinator", "security", "decode"];
+const PURE: &[&str] =
+    &["model", "protocol", "metadata", "queue", "coordinator", "security", "decode"];
 
 /// What a pure crate must not even link: with these in reach, time, I/O or chance creep in.
 const IMPURE: &[&str] =
@@ -16,7 +17,8 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("model", &[]),
     ("protocol", &["model"]),
     ("metadata", &["model"]),
-    ("coordinator", &["model", "protocol"]),
+    ("queue", &["model"]),
+    ("coordinator", &["model", "protocol", "queue"]),
     ("security", &["model"]),
     ("host", &["model"]),
     ("storage", &["model", "protocol", "host"]),
@@ -30,6 +32,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "model",
             "protocol",
             "metadata",
+            "queue",
             "coordinator",
             "config",
             "host",
@@ -47,6 +50,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "model",
             "protocol",
             "metadata",
+            "queue",
             "coordinator",
             "security",
             "host",

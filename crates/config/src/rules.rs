@@ -41,6 +41,7 @@ impl ConfigRules for TableRules<'_> {
             }
             ResourceKind::Group => {
                 validate_named(resource, settings, "group")?;
+                super::share_groups::check(self.settings, settings).map_err(invalid_config)?;
                 super::check_group(self.settings, settings).map_err(invalid_config)
             }
             ResourceKind::ClientMetrics if resource.name.is_empty() => {

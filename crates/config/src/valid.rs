@@ -205,9 +205,7 @@ pub fn parse_place(text: &str) -> Option<NodeAddress> {
 
 fn check_offset_reset(name: &str, text: &str) -> Result<(), String> {
     let lower = text.to_ascii_lowercase();
-    let duration = lower.strip_prefix("by_duration:p").unwrap_or_default();
-    let is_duration = !duration.is_empty()
-        && duration.chars().all(|c| c.is_ascii_digit() || "dthms.".contains(c));
+    let is_duration = crate::offset_reset::duration_of_offset_reset(text).is_some();
     if lower == "earliest" || lower == "latest" || is_duration {
         return Ok(());
     }

@@ -4,16 +4,19 @@
 use std::sync::Arc;
 
 use millrace_config::Config;
-use millrace_coordinator::{group, txn};
+use millrace_coordinator::{group, share_state, txn};
 use millrace_host::Host;
 use millrace_metadata::{Delta, Image};
 use millrace_quorum::Quorum;
 use millrace_replication::Replicas;
 use millrace_rpc::{PeerChannels, Routes};
+use tokio::sync::mpsc;
 
 use crate::groups::Groups;
 use crate::kind::CoordinatorKind;
+use crate::queues::Queues;
 use crate::service::{Coordinator, DriverMetrics};
+use crate::share_states::ShareStates;
 use crate::transactional_ids::TransactionalIds;
 use crate::transactions::Transactions;
 
@@ -23,6 +26,8 @@ pub struct Coordinators {
     pub groups: Arc<Coordinator<Groups>>,
     /// Transactional ids, and the markers of their transactions.
     pub transactions: Arc<Transactions>,
+    /// The state of share groups, and their windows.
+    pub queues: Arc<Queues>,
 }
 
 impl Coordinators {
@@ -34,37 +39,56 @@ impl Coordinators {
         replicas: Replicas,
         channels: PeerChannels,
     ) -> Coordinators {
-        let groups = Groups::new(config.clone());
+        let (order_sender, orders) = mpsc::unbounded_channel();
+        let groups = Groups::new(config.clone(), order_sender);
         let groups = Arc::new(Coordinator::new(groups, host.clone(), replicas.clone()));
+        let queues = Queues::start(
+            config.clone(),
+            host.clone(),
+            quorum.clone(),
+            replicas.clone(),
+            groups.clone(),
+            channels.clone(),
+            orders,
+        );
         let transactions =
             Transactions::start(config, host, quorum, replicas, groups.clone(), channels);
-        Coordinators { groups, transactions }
+        Coordinators { groups, transactions, queues }
     }
 
     /// Follows a new image. Call it after the replicas have been updated.
     pub fn update(&self, config: &Arc<Config>, image: &Arc<Image>, delta: &Delta) {
-        let Coordinators { groups, transactions } = self;
+        let Coordinators { groups, transactions, queues } = self;
+        // An order that a group gives under this image must find its settings.
+        queues.update(config, image, delta);
         groups.update(config, image, delta);
         transactions.update(config, image, delta);
     }
 
     /// Ends all coordinators; waiting requests get NOT_COORDINATOR.
     pub fn stop(&self) {
-        let Coordinators { groups, transactions } = self;
+        let Coordinators { groups, transactions, queues } = self;
         groups.stop();
         transactions.stop();
+        queues.stop();
     }
 
     /// The gRPC services that the coordinators offer to other brokers.
     pub fn routes(&self) -> Routes {
-        let Coordinators { groups: _, transactions } = self;
-        transactions.routes()
+        let Coordinators { groups: _, transactions, queues } = self;
+        // Only one of two merged routers may have a fallback.
+        let queues = queues.routes().into_axum_router().reset_fallback();
+        transactions.routes().into_axum_router().merge(queues).into()
     }
 
     /// The state of each coordinator's drivers, in the order of the page of metrics.
     pub fn driver_metrics(&self) -> Vec<DriverMetrics> {
-        let Coordinators { groups, transactions } = self;
-        vec![transactions.coordinator.driver_metrics(), groups.driver_metrics()]
+        let Coordinators { groups, transactions, queues } = self;
+        vec![
+            transactions.coordinator.driver_metrics(),
+            groups.driver_metrics(),
+            queues.coordinator.driver_metrics(),
+        ]
     }
 
     /// Checks that the coordinator of an internal topic could load a record. A record of an unknown
@@ -79,6 +103,9 @@ impl Coordinators {
                 Err(error) => Err(error.to_string()),
             },
             TransactionalIds::TOPIC => txn::Record::decode(key, value).map(drop),
+            ShareStates::TOPIC => {
+                share_state::Record::decode(key, value).map(drop).map_err(|error| error.to_string())
+            }
             _ => Err("this version has no such coordinator".to_owned()),
         }
     }

@@ -8,6 +8,8 @@ use millrace_config::{
 use millrace_coordinator::group::{self, GroupSettings, MigrationPolicy};
 use millrace_metadata::{Image, Resource, ResourceKind};
 
+use crate::share_settings::share_settings;
+
 /// The settings of groups: the broker's, and those that single groups have in the image.
 pub fn group_settings(given: &Settings, image: &Image) -> group::Settings {
     let consumer =
@@ -21,6 +23,7 @@ pub fn group_settings(given: &Settings, image: &Image) -> group::Settings {
         max_session_timeout_ms: given.get(broker::GROUP_MAX_SESSION_TIMEOUT_MS),
         initial_rebalance_delay_ms: given.get(broker::GROUP_INITIAL_REBALANCE_DELAY_MS),
         max_size: given.get(broker::GROUP_MAX_SIZE),
+        share: share_settings(given, image),
         consumer_session_timeout_ms: given.get(broker::GROUP_CONSUMER_SESSION_TIMEOUT_MS),
         consumer_heartbeat_interval_ms: given.get(broker::GROUP_CONSUMER_HEARTBEAT_INTERVAL_MS),
         consumer_max_size: given.get(broker::GROUP_CONSUMER_MAX_SIZE),

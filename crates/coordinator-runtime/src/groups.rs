@@ -1,9 +1,9 @@
 //! The group coordinator: shards of groups over `__consumer_offsets`.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use millrace_config::{Config, OffsetsTopic, broker, or_zero};
+use millrace_coordinator::group::share::Order;
 use millrace_coordinator::group::{
     ClusterView, Event, GroupCounters, GroupStateCounts, Record, RecordError, Request, Response,
     Settings, Topic, Topics,
@@ -15,6 +15,7 @@ use millrace_model::{PartitionId, TopicId, TopicName};
 use millrace_protocol::compression::Compression;
 use millrace_protocol::hash::java_string_hash;
 use millrace_protocol::messages::create_topics_request::CreatableTopic;
+use tokio::sync::mpsc;
 
 use crate::group_settings::group_settings;
 use crate::kind::{CoordinatorKind, DriverOptions, EncodedRecord, ShardId};
@@ -23,6 +24,8 @@ use crate::topics;
 /// The group coordinator.
 pub struct Groups {
     cluster: RwLock<Arc<ClusterSnapshot>>,
+    /// Not bounded: a shard sends one message for each record of an order.
+    orders: mpsc::UnboundedSender<(ShardId, Order)>,
 }
 
 /// The topics and settings that a decision uses.
@@ -46,12 +49,13 @@ pub struct GroupShardMetrics {
 }
 
 impl Groups {
-    /// The coordinator of a broker that has no image of the cluster yet.
-    pub fn new(config: Arc<Config>) -> Groups {
+    /// The coordinator of a broker that has no image of the cluster yet. It sends the committed
+    /// orders of share groups to `orders`.
+    pub fn new(config: Arc<Config>, orders: mpsc::UnboundedSender<(ShardId, Order)>) -> Groups {
         let image = Arc::new(Image::default());
         let settings = Arc::new(group_settings(&config.settings, &image));
         let cluster = ClusterSnapshot { image, topics_version: 0, settings, config };
-        Groups { cluster: RwLock::new(Arc::new(cluster)) }
+        Groups { cluster: RwLock::new(Arc::new(cluster)), orders }
     }
 }
 
@@ -107,7 +111,7 @@ impl CoordinatorKind for Groups {
     type Response = Response;
     type Record = Record;
     type Event = Event;
-    type Work = Infallible;
+    type Work = Order;
     type ClusterSnapshot = ClusterSnapshot;
     type Metrics = GroupShardMetrics;
 
@@ -173,8 +177,9 @@ impl CoordinatorKind for Groups {
         request.call.runs_inline()
     }
 
-    fn after_commit(&self, _shard: ShardId, work: Infallible) {
-        match work {}
+    fn after_commit(&self, shard: ShardId, order: Order) {
+        // The receiver ends when the broker stops.
+        let _ = self.orders.send((shard, order));
     }
 
     fn encode(&self, record: &Record) -> Result<EncodedRecord, String> {

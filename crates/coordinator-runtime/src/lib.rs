@@ -3,8 +3,11 @@
 //!
 //! **The coordinators**
 //! - [`Coordinators`] lists them all, and starts, updates and stops them together;
-//! - [`Groups`] runs groups over `__consumer_offsets`, and [`TransactionalIds`] transactions over
-//!   `__transaction_state`; `topics` says how both topics are created;
+//! - [`Groups`] runs groups over `__consumer_offsets`, [`TransactionalIds`] transactions over
+//!   `__transaction_state`, and [`ShareStates`] the state of share groups over
+//!   `__share_group_state`; `topics` says how these topics are created;
+//! - [`queues`] holds the windows of share groups at the leaders of partitions, and connects them
+//!   with both of their coordinators;
 //! - [`transactions`] connects the transaction coordinator with the leaders of partitions: Join
 //!   before a transaction's first batch, End for its markers;
 //! - `connections` keeps an old transactional client's requests in order;
@@ -40,7 +43,10 @@ mod kind;
 mod load;
 mod log;
 pub mod producer_ids;
+pub mod queues;
 mod service;
+mod share_settings;
+mod share_states;
 mod topics;
 mod transactional_ids;
 pub mod transactions;
@@ -53,4 +59,5 @@ pub use coordinators::Coordinators;
 pub use groups::{GroupShardMetrics, Groups};
 pub use kind::{CoordinatorKind, ShardId};
 pub use service::{Conditions, DriverMetrics};
+pub use share_states::{ShareStateMetrics, ShareStates};
 pub use transactional_ids::TransactionalIds;

@@ -1,7 +1,7 @@
 //! The topics of the coordinators, as Kafka creates them.
 
 use millrace_config::{Config, broker};
-use millrace_model::topic_names::{GROUP_OFFSETS, TRANSACTION_STATE};
+use millrace_model::topic_names::{GROUP_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
 use millrace_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 
 /// The smallest `segment.bytes` that a topic may have.
@@ -38,6 +38,29 @@ pub(super) fn transaction_state(config: &Config) -> CreatableTopic {
             set("cleanup.policy", "compact"),
             set("compression.type", "uncompressed"),
             set("min.insync.replicas", settings.text(broker::TRANSACTION_STATE_LOG_MIN_ISR)),
+            set("segment.bytes", &segment_bytes.max(MIN_TOPIC_SEGMENT_BYTES).to_string()),
+            set("unclean.leader.election.enable", "false"),
+        ],
+        ..Default::default()
+    }
+}
+
+/// The topic of share groups. Kafka prunes its own; here each record is a whole state, so compaction
+/// is enough.
+pub(super) fn share_group_state(config: &Config) -> CreatableTopic {
+    let settings = &config.settings;
+    let segment_bytes: i64 = settings.get(broker::SHARE_COORDINATOR_STATE_TOPIC_SEGMENT_BYTES);
+    CreatableTopic {
+        name: SHARE_GROUP_STATE.to_owned(),
+        num_partitions: settings.get(broker::SHARE_COORDINATOR_STATE_TOPIC_NUM_PARTITIONS),
+        replication_factor: settings.get(broker::SHARE_COORDINATOR_STATE_TOPIC_REPLICATION_FACTOR),
+        configs: vec![
+            set("cleanup.policy", "compact"),
+            set("compression.type", "producer"),
+            set(
+                "min.insync.replicas",
+                settings.text(broker::SHARE_COORDINATOR_STATE_TOPIC_MIN_ISR),
+            ),
             set("segment.bytes", &segment_bytes.max(MIN_TOPIC_SEGMENT_BYTES).to_string()),
             set("unclean.leader.election.enable", "false"),
         ],

@@ -17,6 +17,7 @@ pub(crate) mod offsets;
 mod record;
 mod request;
 mod settings;
+pub mod share;
 pub(crate) mod state;
 mod streaks;
 pub(crate) mod sync;

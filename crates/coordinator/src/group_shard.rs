@@ -1,8 +1,6 @@
 //! The shard of all groups of one partition of `__consumer_offsets`: dispatches inputs and applies
 //! records.
 
-use std::convert::Infallible;
-
 use millrace_model::Timestamp;
 
 use crate::consumer;
@@ -13,7 +11,7 @@ use crate::group::state::{Effects, Group, ReplicatedState, SoftState};
 use crate::group::topics::Context;
 use crate::group::{
     ClusterView, CommittedOffset, Event, GroupCounters, GroupId, GroupStateCounts, Record, Request,
-    Response, list,
+    Response, list, share,
 };
 use crate::shard::{Input, Now, RecordOrigin, Shard, TransactionMarker};
 
@@ -30,7 +28,7 @@ impl Shard for GroupShard {
     type Response = Response;
     type Record = Record;
     type Event = Event;
-    type Work = Infallible;
+    type Work = share::Order;
     type ClusterView<'a> = ClusterView<'a>;
 
     fn handle(&mut self, input: Input<Request, Event>, now: Now, view: ClusterView<'_>) -> Effects {
@@ -57,6 +55,7 @@ impl Shard for GroupShard {
                 self.offset_sweeper.schedule_next_sweep(shard.context);
                 resume_groups(&mut shard);
             }
+            Input::Tick if !shard.soft.unsent_orders.is_empty() => share::send_orders(&mut shard),
             Input::Tick => {
                 expire::expire_timers(&mut shard);
                 // The records of a sweep may be split over batches, those of a rebalance may not.
@@ -84,6 +83,14 @@ impl Shard for GroupShard {
                 self.replicated.groups.insert(id, Group::Classic(recorded));
             }
             Record::GroupMetadata(key, None) => self.remove_classic_group(&key.group),
+            Record::ShareGroupMemberMetadata(..)
+            | Record::ShareGroupMetadata(..)
+            | Record::ShareGroupTargetAssignmentMetadata(..)
+            | Record::ShareGroupTargetAssignmentMember(..)
+            | Record::ShareGroupCurrentMemberAssignment(..)
+            | Record::ShareGroupStatePartitionMetadata(..) => {
+                share::replay(&mut self.replicated, &mut self.soft, &record, origin.offset);
+            }
             Record::ConsumerGroupMetadata(..)
             | Record::ConsumerGroupPartitionMetadata(..)
             | Record::ConsumerGroupMemberMetadata(..)
@@ -101,6 +108,9 @@ impl Shard for GroupShard {
     }
 
     fn next_deadline(&self) -> Option<Timestamp> {
+        if !self.soft.unsent_orders.is_empty() {
+            return Some(Timestamp(0));
+        }
         let timers = self.soft.deadlines.next();
         timers.into_iter().chain(self.offset_sweeper.next()).min()
     }
@@ -171,6 +181,7 @@ impl GroupShard {
 fn resume_groups(shard: &mut Decision<'_>) {
     for (id, group) in &shard.replicated.groups {
         match group {
+            Group::Share(group) => share::start_timers(shard, id, group),
             Group::Consumer(group) => consumer::start_timers(shard, id, group),
             Group::Classic(recorded) if recorded.0.members.is_empty() => {}
             Group::Classic(_) => {

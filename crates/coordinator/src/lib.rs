@@ -9,6 +9,7 @@
 //! - [`assignor`] and [`regex`]: which member gets which partition, and which topics match.
 //! - [`GroupShard`]: the shard that holds every group of one partition of `__consumer_offsets`.
 //! - [`txn`]: the transaction coordinator. Its rules are in `TRANSACTIONS.md`.
+//! - [`share_state`]: the shard that stores how far share groups have come.
 //!
 //! # How a request flows
 //!
@@ -32,7 +33,7 @@
 //!
 //! # Types of groups
 //!
-//! A type of group is a folder (`group/classic`, `consumer`) and a variant of `Group` and of
+//! A type of group is a folder (`group/classic`, `group/share`, `consumer`) and a variant of `Group` and of
 //! `GroupView`. The APIs that all types share ask `group/view.rs`. `group_shard.rs` gives each
 //! record to its type by name.
 //!
@@ -52,6 +53,7 @@ pub mod group;
 mod group_shard;
 pub mod regex;
 mod shard;
+pub mod share_state;
 pub mod txn;
 mod wire;
 

@@ -53,6 +53,27 @@ pub(crate) use millrace_protocol::messages::{
     txn_offset_commit_response::{self, TxnOffsetCommitResponse},
 };
 
+pub(crate) use millrace_protocol::messages::{
+    alter_share_group_offsets_request::AlterShareGroupOffsetsRequest,
+    alter_share_group_offsets_response::AlterShareGroupOffsetsResponse,
+    delete_share_group_offsets_request::DeleteShareGroupOffsetsRequest,
+    delete_share_group_offsets_response::DeleteShareGroupOffsetsResponse,
+    share_group_current_member_assignment_key::ShareGroupCurrentMemberAssignmentKey,
+    share_group_current_member_assignment_value::ShareGroupCurrentMemberAssignmentValue,
+    share_group_heartbeat_request::ShareGroupHeartbeatRequest,
+    share_group_heartbeat_response::ShareGroupHeartbeatResponse,
+    share_group_member_metadata_key::ShareGroupMemberMetadataKey,
+    share_group_member_metadata_value::ShareGroupMemberMetadataValue,
+    share_group_metadata_key::ShareGroupMetadataKey,
+    share_group_metadata_value::ShareGroupMetadataValue,
+    share_group_state_partition_metadata_key::ShareGroupStatePartitionMetadataKey,
+    share_group_state_partition_metadata_value::ShareGroupStatePartitionMetadataValue,
+    share_group_target_assignment_member_key::ShareGroupTargetAssignmentMemberKey,
+    share_group_target_assignment_member_value::ShareGroupTargetAssignmentMemberValue,
+    share_group_target_assignment_metadata_key::ShareGroupTargetAssignmentMetadataKey,
+    share_group_target_assignment_metadata_value::ShareGroupTargetAssignmentMetadataValue,
+};
+
 #[cfg(test)]
 pub(crate) use millrace_protocol::messages::{
     consumer_protocol_subscription, offset_commit_request, sync_group_request,

@@ -38,7 +38,7 @@ pub const SUPPORTED_FEATURES: &[(&str, i16, i16)] = &[
     (names::GROUP, 0, 1),
     (names::KRAFT, 0, 1),
     (names::METADATA_VERSION, release::FIRST, release::LATEST),
-    (names::SHARE, 0, 0),
+    (names::SHARE, 0, 2),
     (names::STREAMS, 0, 0),
     (names::TRANSACTION, 0, 2),
 ];

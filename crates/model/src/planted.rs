@@ -142,6 +142,34 @@ planted! {
         AbortedNotNamed,
         /// Compaction removes a marker while records of its transaction remain.
         MarkerCleanedEarly,
+        /// A share group begins at the end of a partition that was added to its topic.
+        AddedPartitionStartsAtEnd,
+        /// A state shard obeys an order that is not newer than its state.
+        LateOrderCounts,
+        /// A state shard takes a snapshot from a deposed leader.
+        SaveInAnyEpoch,
+        /// A state shard takes a snapshot that is older than its own.
+        OlderSaveCounts,
+        /// A leader keeps its window although the group's offsets were altered.
+        WindowSurvivesReset,
+        /// An acknowledgement is confirmed before its snapshot is committed.
+        AckBeforeSave,
+        /// An acknowledgement that changes nothing is confirmed at once.
+        RepeatedAckAnsweredAtOnce,
+        /// A snapshot shows locked records as finished.
+        AcquiredSavedAsFinished,
+        /// A share group with read_committed gets aborted records.
+        AcquiresAborted,
+        /// Offsets without a record for a member are never finished.
+        GapStaysAvailable,
+        /// A member may acknowledge the records of another.
+        AckByAnyMember,
+        /// The locks of a closed share session stay until their deadline.
+        CloseKeepsLocks,
+        /// A record is finished before its dead letter is committed.
+        ArchivedBeforeDeadLetter,
+        /// A new leader does not write the dead letters that its predecessor left.
+        ArchivingNotResumed,
     }
     model_check_only {
         /// The high watermark moves while the ISR is smaller than `min.insync.replicas`.

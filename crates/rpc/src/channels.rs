@@ -21,6 +21,8 @@ pub enum ChannelPurpose {
     Replication,
     /// Requests to transaction coordinators, and their markers.
     Transactions,
+    /// The state of share groups, and their dead letters.
+    Queues,
     /// Batches from disk for followers that lag.
     CatchUp,
 }
@@ -31,6 +33,7 @@ impl ChannelPurpose {
             ChannelPurpose::Raft | ChannelPurpose::Control => PeerListener::Controller,
             ChannelPurpose::Replication
             | ChannelPurpose::Transactions
+            | ChannelPurpose::Queues
             | ChannelPurpose::CatchUp => PeerListener::Broker,
         }
     }

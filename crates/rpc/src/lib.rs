@@ -29,7 +29,7 @@ mod server;
 pub mod proto {
     #![allow(missing_docs, clippy::all, clippy::pedantic)]
     include!(concat!(env!("OUT_DIR"), "/packages.rs"));
-    pub use millrace::{activity, control, raft, replication, transactions};
+    pub use millrace::{activity, control, queues, raft, replication, transactions};
 }
 
 pub use calls::{

@@ -16,6 +16,7 @@ use std::sync::atomic::AtomicBool;
 
 use bytes::{Bytes, BytesMut};
 use futures::future::BoxFuture;
+use millrace_coordinator_runtime::queues::ConnectionSessions;
 use millrace_metadata::{Acls, Refusal};
 use millrace_model::Operation;
 use millrace_protocol::api::ApiKey;
@@ -40,6 +41,7 @@ pub mod alter_client_quotas;
 pub mod alter_configs;
 pub mod alter_partition_reassignments;
 pub mod alter_replica_log_dirs;
+pub mod alter_share_group_offsets;
 pub mod alter_user_scram_credentials;
 pub mod api_versions;
 pub mod consumer_group_describe;
@@ -51,6 +53,8 @@ pub mod create_topics;
 pub mod delete_acls;
 pub mod delete_groups;
 pub mod delete_records;
+pub mod delete_share_group_offsets;
+pub mod delete_share_group_state;
 pub mod delete_topics;
 pub mod describe_acls;
 pub mod describe_client_quotas;
@@ -61,6 +65,7 @@ pub mod describe_groups;
 pub mod describe_log_dirs;
 pub mod describe_producers;
 pub mod describe_quorum;
+pub mod describe_share_group_offsets;
 pub mod describe_topic_partitions;
 pub mod describe_transactions;
 pub mod describe_user_scram_credentials;
@@ -73,6 +78,7 @@ pub mod get_telemetry_subscriptions;
 pub mod heartbeat;
 pub mod incremental_alter_configs;
 pub mod init_producer_id;
+pub mod initialize_share_group_state;
 pub mod join_group;
 pub mod leave_group;
 pub mod list_config_resources;
@@ -87,16 +93,23 @@ pub mod offset_fetch;
 pub mod offset_for_leader_epoch;
 pub mod produce;
 pub mod push_telemetry;
+pub mod read_share_group_state;
+pub mod read_share_group_state_summary;
 pub mod remove_raft_voter;
 pub mod renew_delegation_token;
 pub mod sasl_authenticate;
 pub mod sasl_handshake;
+pub mod share_acknowledge;
+pub mod share_fetch;
+pub mod share_group_describe;
+pub mod share_group_heartbeat;
 pub mod sync_group;
 pub mod txn_offset_commit;
 pub mod unregister_broker;
 pub mod unregister_controller;
 pub mod update_features;
 pub mod update_raft_voter;
+pub mod write_share_group_state;
 pub mod write_txn_markers;
 
 pub use common::controller_decisions::decide;
@@ -122,6 +135,8 @@ pub struct Context {
     pub sent_batches: Arc<produce::SentBatches>,
     /// Counts what the client uses of its quotas.
     pub meter: Meter,
+    /// The share sessions that end with this connection.
+    share_sessions: Arc<ConnectionSessions>,
     api_key: ApiKey,
     /// The ACLs at the start of the request, so that all its checks agree. The data path has none.
     acls: Option<Arc<Acls>>,
@@ -223,6 +238,7 @@ impl Context {
             moved: None,
             sent_batches: Arc::default(),
             meter: Meter::default(),
+            share_sessions: Arc::default(),
             api_key: ApiKey::ApiVersions,
             acls: None,
         }

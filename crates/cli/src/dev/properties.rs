@@ -47,6 +47,8 @@ pub fn of_broker(cluster: &Cluster, id: u16, console_port: Option<u16>) -> Strin
          offsets.topic.replication.factor={replicas}\n\
          transaction.state.log.replication.factor={replicas}\n\
          transaction.state.log.min.isr={in_sync}\n\
+         share.coordinator.state.topic.replication.factor={replicas}\n\
+         share.coordinator.state.topic.min.isr={in_sync}\n\
          group.initial.rebalance.delay.ms=0\n\
          leader.imbalance.check.interval.seconds=1\n\
          millrace.http.listener=127.0.0.1:{http}\n{}",

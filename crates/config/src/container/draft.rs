@@ -66,6 +66,8 @@ impl Draft<'_> {
         self.set_default("offsets.topic.replication.factor", brokers.to_string());
         self.set_default("transaction.state.log.replication.factor", brokers.to_string());
         self.set_default("transaction.state.log.min.isr", "1");
+        self.set_default("share.coordinator.state.topic.replication.factor", brokers.to_string());
+        self.set_default("share.coordinator.state.topic.min.isr", "1");
     }
 
     /// Adds a warning to the log of the start.

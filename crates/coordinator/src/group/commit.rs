@@ -188,7 +188,7 @@ fn validate<'a>(
     }
     let group = shard.find(group);
     // An administrator, or a consumer that manages its partitions itself.
-    if committer.generation < 0 && group.is_none_or(GroupView::is_empty) {
+    if committer.generation < 0 && group.is_none_or(GroupView::takes_any_commit) {
         return Ok(());
     }
     let partitions = offsets.map(|offset| (offset.topic_id, offset.partition));

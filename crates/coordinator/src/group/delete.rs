@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use millrace_model::ErrorCode;
 
 use super::decision::{Caller, Decision, Outcome};
-use super::{GroupRequest, offsets};
+use super::{GroupRequest, offsets, share};
 use crate::wire::delete_groups_response::DeletableGroupResult;
 use crate::wire::offset_delete_response::{
     OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
@@ -83,6 +83,9 @@ fn result(id: &str, code: ErrorCode) -> DeletableGroupResult {
 
 /// Deletes a group without members and all its offsets, including those in open transactions.
 fn delete_group(shard: &mut Decision<'_>, id: &str) -> ErrorCode {
+    if let Some(group) = shard.replicated.share(id) {
+        return share::delete_group(shard, id, group);
+    }
     let tombstones = match shard.find(id) {
         Some(group) if group.is_empty() => group.tombstones(id),
         Some(_) => return ErrorCode::NonEmptyGroup,

@@ -14,7 +14,7 @@ use super::offsets::{self, CommittedOffset, Offsets};
 use super::state::{ReplicatedState, Timer};
 use super::topics::Context;
 use super::view::GroupView;
-use super::{GroupId, Record};
+use super::{GroupId, Record, share};
 use crate::consumer;
 
 /// Handles due timers up to the first that writes a record, since the next decision must see that
@@ -24,6 +24,9 @@ pub(crate) fn expire_timers(shard: &mut Decision<'_>) {
     while shard.effects.records.is_empty()
         && let Some(id) = shard.soft.deadlines.expire(now)
     {
+        if let Some(group) = shard.replicated.share(&id) {
+            share::expire(shard, &id, group);
+        }
         if let Some(group) = shard.replicated.consumer(&id) {
             consumer::expire(shard, &id, group);
         }

@@ -58,6 +58,9 @@ impl GroupRequest for JoinGroupRequest {
             _ => self,
         };
         let id = self.group_id.as_str();
+        if shard.replicated.share(id).is_some() {
+            return Err(ErrorCode::InconsistentGroupProtocol);
+        }
         let mut records = match shard.replicated.consumer(id) {
             // An empty consumer group is replaced by a classic one.
             Some(group) if group.is_empty() => group.tombstones(id),

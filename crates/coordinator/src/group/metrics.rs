@@ -26,6 +26,10 @@ pub struct GroupStateCounts {
     pub classic_completing_rebalance: u64,
     /// Classic groups at rest.
     pub classic_stable: u64,
+    /// Share groups without members.
+    pub share_empty: u64,
+    /// Share groups with members.
+    pub share_stable: u64,
     /// Consumer groups without members.
     pub consumer_empty: u64,
     /// Consumer groups that compute an assignment.

@@ -80,6 +80,25 @@ records! {
     OffsetCommit(OffsetCommitKey, OffsetCommitValue), version offset_commit_version;
     /// A classic group: its generation, its members and their assignment.
     GroupMetadata(GroupMetadataKey, GroupMetadataValue), version |_: &_| GROUP_METADATA_VERSION;
+    /// A share group's member and its subscription.
+    ShareGroupMemberMetadata(
+        ShareGroupMemberMetadataKey, ShareGroupMemberMetadataValue), version first;
+    /// A share group's epoch.
+    ShareGroupMetadata(ShareGroupMetadataKey, ShareGroupMetadataValue), version first;
+    /// The epoch of a share group's target assignment.
+    ShareGroupTargetAssignmentMetadata(
+        ShareGroupTargetAssignmentMetadataKey, ShareGroupTargetAssignmentMetadataValue),
+        version first;
+    /// The target assignment of a share group's member.
+    ShareGroupTargetAssignmentMember(
+        ShareGroupTargetAssignmentMemberKey, ShareGroupTargetAssignmentMemberValue), version first;
+    /// The epoch and the partitions of a share group's member.
+    ShareGroupCurrentMemberAssignment(
+        ShareGroupCurrentMemberAssignmentKey, ShareGroupCurrentMemberAssignmentValue),
+        version first;
+    /// The partitions for which a share group has a state, and its order to the state shard.
+    ShareGroupStatePartitionMetadata(
+        ShareGroupStatePartitionMetadataKey, ShareGroupStatePartitionMetadataValue), version first;
     /// A consumer group's epoch.
     ConsumerGroupMetadata(ConsumerGroupMetadataKey, ConsumerGroupMetadataValue), version first;
     /// Metadata of a consumer group's topics, written by Kafka before 4.1.

@@ -9,6 +9,7 @@ use super::decision::{Caller, Decision, Outcome};
 use super::delete::DeleteGroups;
 use super::describe::DescribeGroups;
 use super::fetch::FetchOffsets;
+use super::share;
 use super::visible_topics::VisibleTopics;
 use crate::consumer::DescribeConsumerGroups;
 use crate::wire;
@@ -167,6 +168,12 @@ group_requests! {
     DescribeGroups(DescribeGroups),
     ListGroups(wire::ListGroupsRequest),
     DeleteGroups(DeleteGroups),
+    ShareGroupHeartbeat(wire::ShareGroupHeartbeatRequest),
+    ShareGroupDescribe(share::DescribeShareGroups),
+    AlterShareGroupOffsets(wire::AlterShareGroupOffsetsRequest),
+    DeleteShareGroupOffsets(wire::DeleteShareGroupOffsetsRequest),
+    ListSharePartitions(share::ListSharePartitions),
+    CompleteOrder(share::CompleteOrder),
     ConsumerGroupHeartbeat(wire::ConsumerGroupHeartbeatRequest),
     ConsumerGroupDescribe(DescribeConsumerGroups),
 }

@@ -3,6 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use super::share::ShareSettings;
+
 /// Settings of the broker, and of single groups.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Settings {
@@ -14,6 +16,8 @@ pub struct Settings {
     pub initial_rebalance_delay_ms: i32,
     /// `group.max.size`: members of a classic group.
     pub max_size: usize,
+    /// The settings of share groups.
+    pub share: ShareSettings,
     /// `group.consumer.session.timeout.ms`, where the group has none of its own.
     pub consumer_session_timeout_ms: i32,
     /// `group.consumer.heartbeat.interval.ms`, where the group has none of its own.
@@ -89,6 +93,7 @@ impl Default for Settings {
             max_session_timeout_ms: 1_800_000,
             initial_rebalance_delay_ms: 3_000,
             max_size: i32::MAX as usize,
+            share: ShareSettings::default(),
             consumer_session_timeout_ms: 45_000,
             consumer_heartbeat_interval_ms: 5_000,
             consumer_max_size: i32::MAX as usize,

@@ -2,12 +2,13 @@
 //! lost when the leader changes. Handlers get replicated state read-only, so only records change
 //! it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_model::Timestamp;
 
 use super::classic::{ClassicGroup, ClassicGroupState, RecordedGroup};
 use super::offsets::Offsets;
+use super::share::{Order, ShareGroup};
 use super::streaks::Streaks;
 use super::timers::Timers;
 use super::topic_hash::TopicHashes;
@@ -15,7 +16,7 @@ use super::{GroupCounters, GroupId, MemberId, Record, Response};
 use crate::consumer;
 
 /// The records and responses of a decision about groups.
-pub(crate) type Effects = crate::shard::Effects<Record, Response>;
+pub(crate) type Effects = crate::shard::Effects<Record, Response, Order>;
 
 /// The replicated state: a function of the log's records.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -30,6 +31,8 @@ pub(crate) struct ReplicatedState {
 pub(crate) enum Group {
     /// A group whose members agree on an assignment among themselves.
     Classic(RecordedGroup),
+    /// A group whose members share partitions (KIP-932).
+    Share(ShareGroup),
     /// A group whose assignment the coordinator computes (KIP-848).
     Consumer(consumer::ConsumerGroup),
 }
@@ -39,6 +42,14 @@ impl ReplicatedState {
     pub fn consumer(&self, id: &str) -> Option<&consumer::ConsumerGroup> {
         match self.groups.get(id) {
             Some(Group::Consumer(state)) => Some(state),
+            _ => None,
+        }
+    }
+
+    /// The group, if it is a share group.
+    pub fn share(&self, id: &str) -> Option<&ShareGroup> {
+        match self.groups.get(id) {
+            Some(Group::Share(group)) => Some(group),
             _ => None,
         }
     }
@@ -60,6 +71,8 @@ pub(crate) struct SoftState {
     pub deadlines: Timers<GroupId>,
     pub counters: GroupCounters,
     pub streaks: Streaks,
+    /// Share groups with an order that the broker has not been given.
+    pub unsent_orders: BTreeSet<GroupId>,
     /// Cached hashes of topics; a changed hash starts a new epoch of a consumer group.
     pub topic_hashes: TopicHashes,
 }

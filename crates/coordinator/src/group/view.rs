@@ -8,6 +8,7 @@ use millrace_model::{ErrorCode, TopicId};
 use super::classic::{self, CONSUMER_PROTOCOL_TYPE, ClassicGroup, ClassicGroupView};
 use super::commit::Committer;
 use super::expire::ExpirationBase;
+use super::share::ShareGroup;
 use super::state::{Group, ReplicatedState, SoftState};
 use super::{GroupStateCounts, Record};
 use crate::consumer::ConsumerGroup;
@@ -15,6 +16,7 @@ use crate::consumer::ConsumerGroup;
 /// A group of any type, read-only.
 #[derive(Clone, Copy)]
 pub(crate) enum GroupView<'a> {
+    Share(&'a ShareGroup),
     Classic(ClassicGroupView<'a>),
     Consumer(&'a ConsumerGroup),
 }
@@ -25,6 +27,7 @@ impl<'a> GroupView<'a> {
         let recorded = match replicated.groups.get(id) {
             Some(Group::Consumer(group)) => return Some(Self::Consumer(group)),
             Some(Group::Classic(recorded)) => Some(recorded.view()),
+            Some(Group::Share(group)) => return Some(Self::Share(group)),
             None => None,
         };
         soft.classic(id).map(ClassicGroup::view).or(recorded).map(Self::Classic)
@@ -33,6 +36,7 @@ impl<'a> GroupView<'a> {
     /// The group, if it is a classic group.
     pub fn as_classic(self) -> Option<ClassicGroupView<'a>> {
         match self {
+            Self::Share(_) => None,
             Self::Classic(group) => Some(group),
             Self::Consumer(_) => None,
         }
@@ -41,6 +45,7 @@ impl<'a> GroupView<'a> {
     /// The name of the group's type in ListGroups.
     pub fn type_name(self) -> &'static str {
         match self {
+            Self::Share(_) => "share",
             Self::Classic(_) => "classic",
             Self::Consumer(_) => "consumer",
         }
@@ -49,6 +54,7 @@ impl<'a> GroupView<'a> {
     /// The name of the group's state in ListGroups.
     pub fn state_name(self) -> &'static str {
         match self {
+            Self::Share(group) => group.state_name(),
             Self::Classic(group) => group.state.name(),
             Self::Consumer(group) => group.state_name(),
         }
@@ -57,6 +63,7 @@ impl<'a> GroupView<'a> {
     /// The protocol type of the group's members; empty for a group that only commits offsets.
     pub fn protocol_type(self) -> &'a str {
         match self {
+            Self::Share(_) => "share",
             Self::Classic(group) => group.protocol_type.unwrap_or(""),
             Self::Consumer(_) => CONSUMER_PROTOCOL_TYPE,
         }
@@ -65,6 +72,7 @@ impl<'a> GroupView<'a> {
     /// Counts the group among the groups of its type and state.
     pub fn count(self, states: &mut GroupStateCounts) {
         match self {
+            Self::Share(group) => group.count(states),
             Self::Classic(group) => group.count(states),
             Self::Consumer(group) => group.count(states),
         }
@@ -73,14 +81,21 @@ impl<'a> GroupView<'a> {
     /// Whether the group has no members.
     pub fn is_empty(self) -> bool {
         match self {
+            Self::Share(group) => group.is_empty(),
             Self::Classic(group) => group.is_empty(),
             Self::Consumer(group) => group.is_empty(),
         }
     }
 
+    /// Whether a caller that is no member may commit offsets.
+    pub fn takes_any_commit(self) -> bool {
+        self.is_empty() && !matches!(self, Self::Share(_))
+    }
+
     /// Whether the group may be deleted once its last offset has expired.
     pub fn is_unused(self) -> bool {
         match self {
+            Self::Share(_) => false,
             Self::Classic(ClassicGroupView { active: Some(group), .. }) => group.is_unused(),
             Self::Classic(_) | Self::Consumer(_) => self.is_empty(),
         }
@@ -89,6 +104,7 @@ impl<'a> GroupView<'a> {
     /// Whether a member subscribes to this topic.
     pub fn is_subscribed(self, topic: &str) -> bool {
         match self {
+            Self::Share(_) => false,
             Self::Classic(group) => group.active.is_some_and(|group| group.is_subscribed(topic)),
             Self::Consumer(group) => group.indexes.topics.contains_key(topic),
         }
@@ -101,6 +117,7 @@ impl<'a> GroupView<'a> {
         partitions: impl Iterator<Item = (TopicId, i32)>,
     ) -> Result<(), ErrorCode> {
         match self {
+            Self::Share(_) => Err(ErrorCode::GroupIdNotFound),
             Self::Classic(group) => group.validate_commit(committer),
             Self::Consumer(group) => group.validate_commit(committer, partitions),
         }
@@ -109,6 +126,7 @@ impl<'a> GroupView<'a> {
     /// Whether a caller that names this member id and epoch may fetch offsets.
     pub fn validate_fetch(self, member: Option<&str>, epoch: i32) -> Result<(), ErrorCode> {
         match self {
+            Self::Share(_) => Ok(()),
             Self::Classic(_) => Ok(()),
             Self::Consumer(group) => group.validate_fetch(member, epoch),
         }
@@ -117,6 +135,7 @@ impl<'a> GroupView<'a> {
     /// Whether OffsetDelete may delete the offsets of topics that no member subscribes to.
     pub fn validate_offset_delete(self) -> Result<(), ErrorCode> {
         match self {
+            Self::Share(_) => Err(ErrorCode::GroupIdNotFound),
             Self::Classic(group) => group.validate_offset_delete(),
             Self::Consumer(_) => Ok(()),
         }
@@ -125,6 +144,7 @@ impl<'a> GroupView<'a> {
     /// The time from which the retention of the group's offsets counts; `None` if they do not expire.
     pub fn expiration_base(self) -> Option<ExpirationBase> {
         match self {
+            Self::Share(_) => None,
             Self::Classic(group) => group.expiration_base(),
             Self::Consumer(_) => Some(ExpirationBase::CommitTime),
         }
@@ -133,6 +153,7 @@ impl<'a> GroupView<'a> {
     /// The records that delete the group, but not its offsets.
     pub fn tombstones(self, id: &str) -> Vec<Record> {
         match self {
+            Self::Share(_) => ShareGroup::tombstones(id),
             Self::Classic(_) => vec![classic::record(id, None)],
             Self::Consumer(group) => group.tombstones(id),
         }

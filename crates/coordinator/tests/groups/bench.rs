@@ -135,7 +135,10 @@ impl Bench {
         events
     }
 
-    fn append(&mut self, effects: Effects<Record, Response>) -> Vec<Event> {
+    fn append(
+        &mut self,
+        effects: Effects<Record, Response, millrace_coordinator::group::share::Order>,
+    ) -> Vec<Event> {
         if self.append_fails && !effects.records.is_empty() {
             self.append_fails = false;
             let callers = effects.replies.iter().map(|(to, _)| *to);

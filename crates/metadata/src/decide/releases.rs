@@ -4,7 +4,7 @@
 //! only when all brokers and voters have registered as able to read it. The same batch finalizes
 //! [`RECORDS_FEATURE`], and from then on an older node cannot register.
 
-use millrace_model::topic_names::TRANSACTION_STATE;
+use millrace_model::topic_names::{SHARE_GROUP_STATE, TRANSACTION_STATE};
 use millrace_model::{BrokerId, ErrorCode};
 
 use super::{Decision, Draft, Refusal, all_or_nothing, refuse};
@@ -122,12 +122,17 @@ impl Draft {
             && self.image.feature(names::METADATA_VERSION) > LEVEL_OF_KAFKA_4_3
             && !can_run(names::METADATA_VERSION)
             && supports(features, names::METADATA_VERSION, LEVEL_OF_KAFKA_4_3);
+        let lowers_share =
+            !can_run(names::SHARE) && self.image.topic_named(SHARE_GROUP_STATE).is_none();
         let lowers_kraft = !can_run(names::KRAFT);
         if !can_run(names::TRANSACTION) && self.image.topic_named(TRANSACTION_STATE).is_none() {
             self.push(Record::FeatureLevel { name: names::TRANSACTION.into(), level: 0 });
         }
         if lowers_kraft {
             self.push(Record::FeatureLevel { name: names::KRAFT.into(), level: 0 });
+        }
+        if lowers_share {
+            self.push(Record::FeatureLevel { name: names::SHARE.into(), level: 0 });
         }
         if lowers_metadata {
             let name = names::METADATA_VERSION.into();

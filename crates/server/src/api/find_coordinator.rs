@@ -7,19 +7,19 @@
 //! topic, which is made when the first client asks. Kafka answers COORDINATOR_NOT_AVAILABLE
 //! meanwhile; here the answer waits for it.
 //!
-//! Left out: coordinators of share groups. Their keys are answered with COORDINATOR_NOT_AVAILABLE.
+//! The key of a share partition is `group:topic id:partition`. Its group alone chooses the coordinator.
 
 use millrace_coordinator_runtime::transactions::check_brokers;
-use millrace_coordinator_runtime::{CoordinatorKind, Groups, TransactionalIds};
+use millrace_coordinator_runtime::{CoordinatorKind, Groups, ShareStates, TransactionalIds};
 use millrace_metadata::Image;
-use millrace_model::{ErrorCode, Operation, ResourceKind};
+use millrace_model::{ErrorCode, Operation, ResourceKind, Uuid};
 use millrace_protocol::messages::find_coordinator_request::FindCoordinatorRequest;
 use millrace_protocol::messages::find_coordinator_response::{
     Coordinator, FindCoordinatorResponse,
 };
 
 use super::Context;
-use crate::api::common::internal;
+use crate::api::common::{internal, share_groups};
 use crate::node::endpoint;
 
 /// The versions that are served.
@@ -47,7 +47,7 @@ pub async fn handle(context: &Context, request: FindCoordinatorRequest) -> FindC
                 .await
         }
         (SHARE, 6..) => match context.authorize_cluster(Operation::ClusterAction).await {
-            Ok(_) => refuse_all(ErrorCode::CoordinatorNotAvailable, NOT_AVAILABLE),
+            Ok(_) => find_share_coordinators(context, &keys).await,
             Err(error) => refuse_all(error, None),
         },
         _ => refuse_all(ErrorCode::InvalidRequest, Some("Unknown coordinator key type")),
@@ -86,6 +86,31 @@ async fn find<K: CoordinatorKind>(
             .unwrap_or_else(|| refused(key, ErrorCode::CoordinatorNotAvailable, NOT_AVAILABLE)),
     });
     found.collect()
+}
+
+async fn find_share_coordinators(context: &Context, keys: &[String]) -> Vec<Coordinator> {
+    if share_groups::check_enabled(context).is_ok()
+        && keys.iter().any(|key| group_of(key).is_some())
+    {
+        internal::create_missing::<ShareStates>(context).await;
+    }
+    let image = context.node.image();
+    let found = keys.iter().map(|key| {
+        match group_of(key).map(|group| coordinator::<ShareStates>(context, &image, group)) {
+            Some(Some(found)) => Coordinator { key: key.clone(), ..found },
+            Some(None) => refused(key, ErrorCode::CoordinatorNotAvailable, NOT_AVAILABLE),
+            None => refused(key, ErrorCode::InvalidRequest, None),
+        }
+    });
+    found.collect()
+}
+
+/// The group in the key of a share partition; `None` if the key is malformed.
+fn group_of(key: &str) -> Option<&str> {
+    let (rest, partition) = key.rsplit_once(':')?;
+    let (group, topic) = rest.rsplit_once(':')?;
+    let is_valid = partition.parse::<i32>().is_ok() && topic.parse::<Uuid>().is_ok();
+    (is_valid && !group.trim().is_empty()).then_some(group)
 }
 
 fn coordinator<K: CoordinatorKind>(

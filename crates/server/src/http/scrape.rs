@@ -8,6 +8,7 @@ mod coordinators;
 mod logs;
 mod partitions;
 mod process;
+mod queues;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,17 +19,19 @@ use crate::node::Node;
 use crate::telemetry::metrics::PartitionHealth;
 use coordinators::Coordinators;
 pub(crate) use coordinators::high_watermarks;
+use queues::Queues;
 
 /// All metrics in Prometheus' text format. `with_names` adds the series that name topics, groups,
 /// users and clients.
 pub(crate) async fn page(node: &Arc<Node>, with_names: bool) -> String {
     let coordinators = Coordinators::ask(node, with_names).await;
+    let queues = Queues::ask(node, with_names).await;
     let unreachable = unreachable_brokers(node).await;
     let shared = node.clone();
     let mut health = node.metrics.partition_health.clone().lock_owned().await;
     let writing = move || {
         health.update(shared.id, shared.image(), unreachable);
-        write(&shared, &coordinators, &health, with_names)
+        write(&shared, &coordinators, &queues, &health, with_names)
     };
     // The blocking threads of the data path may all wait for a failing disk.
     let page = node.host.control.blocking(writing).await;
@@ -38,6 +41,7 @@ pub(crate) async fn page(node: &Arc<Node>, with_names: bool) -> String {
 fn write(
     node: &Node,
     coordinators: &Coordinators,
+    queues: &Queues,
     health: &PartitionHealth,
     with_names: bool,
 ) -> String {
@@ -48,6 +52,7 @@ fn write(
     logs::write(node, &store, &mut page);
     partitions::write(node, health, &store, with_names, &mut page);
     coordinators.write(node, &store, &mut page);
+    queues.write(node, &mut page);
     if with_names {
         node.quotas.write_metrics(&mut page);
     }

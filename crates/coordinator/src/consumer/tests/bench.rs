@@ -153,7 +153,7 @@ impl Bench {
         self.carry_out(effects);
     }
 
-    fn carry_out(&mut self, mut effects: Effects<Record, Response>) {
+    fn carry_out(&mut self, mut effects: Effects<Record, Response, crate::group::share::Order>) {
         if std::mem::take(&mut self.fails_append) && !effects.records.is_empty() {
             return;
         }

@@ -41,6 +41,11 @@ pub(super) fn position(key: ApiKey, version: i16, length: usize) -> Option<usize
         ApiVersions | Produce => None,
         // These responses have no throttle time.
         SaslHandshake | SaslAuthenticate | DescribeQuorum | WriteTxnMarkers => None,
+        InitializeShareGroupState
+        | ReadShareGroupState
+        | WriteShareGroupState
+        | DeleteShareGroupState
+        | ReadShareGroupStateSummary => None,
         // The throttle time is the last field. From version 2 on, an empty list of tagged fields
         // follows.
         CreateDelegationToken

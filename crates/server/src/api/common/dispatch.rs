@@ -112,7 +112,7 @@ impl RequestService for ClientService {
     }
 
     fn is_latest_a_fetch(&self) -> bool {
-        self.context.api_key == ApiKey::Fetch
+        matches!(self.context.api_key, ApiKey::Fetch | ApiKey::ShareFetch)
     }
 
     fn latest_request(&self) -> RequestName {

@@ -18,6 +18,9 @@ const LEVEL_WITH_CONSUMER_GROUPS: i16 = 22;
 /// From this level on (4.0-IV2) a new cluster has `transaction.version` 2 (KIP-890).
 const LEVEL_WITH_TRANSACTIONS_V2: i16 = 24;
 
+/// From these levels on (4.2-IV0, 4.4-IV0) a new cluster has `share.version` 1 and 2.
+const LEVELS_WITH_SHARE_GROUPS: [i16; 2] = [28, 31];
+
 /// The name of a metadata version.
 pub(super) fn release_name(level: i16) -> &'static str {
     release::name_of(level).unwrap_or("unknown")
@@ -83,11 +86,13 @@ pub(super) fn finalized(
 pub(super) fn defaults(metadata_level: i16) -> Vec<(String, i16)> {
     let elr = i16::from(metadata_level >= LEVEL_WITH_ELR);
     let groups = i16::from(metadata_level >= LEVEL_WITH_CONSUMER_GROUPS);
+    let share = LEVELS_WITH_SHARE_GROUPS.map(|from| i16::from(metadata_level >= from));
     let transactions = if metadata_level >= LEVEL_WITH_TRANSACTIONS_V2 { 2 } else { 0 };
     vec![
         (feature_names::ELIGIBLE_LEADER_REPLICAS.to_owned(), elr),
         (feature_names::GROUP.to_owned(), groups),
         (feature_names::METADATA_VERSION.to_owned(), metadata_level),
+        (feature_names::SHARE.to_owned(), share.iter().sum()),
         (feature_names::TRANSACTION.to_owned(), transactions),
     ]
 }

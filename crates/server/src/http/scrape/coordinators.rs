@@ -16,16 +16,18 @@ use crate::node::Node;
 use crate::telemetry::metrics::{Page, catalog};
 
 /// How long a scrape waits for shards and other brokers. The series of a late answer are left out.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A type of group, one of its states, and how to read the number of groups in that state.
 type GroupState = (&'static str, &'static str, fn(&GroupStateCounts) -> u64);
 
-const GROUP_STATES: [GroupState; 8] = [
+const GROUP_STATES: [GroupState; 10] = [
     ("classic", "empty", |counts| counts.classic_empty),
     ("classic", "preparing_rebalance", |counts| counts.classic_preparing_rebalance),
     ("classic", "completing_rebalance", |counts| counts.classic_completing_rebalance),
     ("classic", "stable", |counts| counts.classic_stable),
+    ("share", "empty", |counts| counts.share_empty),
+    ("share", "stable", |counts| counts.share_stable),
     ("consumer", "empty", |counts| counts.consumer_empty),
     ("consumer", "assigning", |counts| counts.consumer_assigning),
     ("consumer", "reconciling", |counts| counts.consumer_reconciling),

@@ -1,0 +1,216 @@
+//! This broker's part in share groups. "Rule 9" and the like refer to `crates/queue/QUEUES.md`.
+//!
+//! As the leader of partitions:
+//! - `sessions`: members open sessions, and acknowledge records in them;
+//! - `partition`: one group's window on one partition, and the task that maintains it;
+//! - `fetch`: what a ShareFetch does with a window, and whose turn it is;
+//! - `sync`: loads and saves windows;
+//! - `dead_letters`: writes the records that a group has given up to its dead-letter topic.
+//!
+//! As the coordinator of groups:
+//! - `orders`: has the state shard make and delete states;
+//! - `offsets`: asks leaders where a group begins, and how far it lags.
+//!
+//! `peers` carries the requests of both to other brokers.
+//!
+//! Locks are taken in this order: all sessions, one session, all partitions, one partition, its
+//! replica.
+
+mod dead_letters;
+mod fetch;
+mod offsets;
+mod orders;
+mod partition;
+mod peers;
+mod sessions;
+mod sync;
+
+use std::collections::BTreeMap;
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use millrace_config::{Config, broker};
+use millrace_coordinator::group::share::Order;
+use millrace_host::{Host, Mutex, RwLock};
+use millrace_metadata::{Delta, Image};
+use millrace_model::{BrokerId, PartitionId, Timestamp};
+use millrace_queue::Verdict;
+use millrace_quorum::Quorum;
+use millrace_replication::Replicas;
+use millrace_rpc::{ExchangeClient, PeerChannels};
+use tokio::sync::{Notify, mpsc};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use crate::service::Coordinator;
+use crate::share_settings::AllQueueSettings;
+pub use crate::share_settings::QueueSettings;
+use crate::{Groups, ShardId, ShareStates};
+pub use dead_letters::check_topic_name;
+pub use fetch::{NextRead, SessionPartition, Turn};
+pub use offsets::Progress;
+use partition::SharePartition;
+pub use sessions::{Confirmation, ConnectionSessions, ShareSession};
+
+/// Bounds of the pause before a request to another broker is repeated.
+const MIN_PAUSE: Duration = Duration::from_millis(5);
+const MAX_PAUSE: Duration = Duration::from_millis(250);
+
+/// A request that has failed for this long is logged.
+const WARN_AFTER: Duration = Duration::from_secs(10);
+
+/// The id of a group, and one of its partitions or members.
+type InGroup<T> = (Arc<str>, T);
+
+/// This broker's part in share groups.
+pub struct Queues {
+    /// The state shards that this broker leads.
+    pub coordinator: Coordinator<ShareStates>,
+    /// What has happened in the windows of this broker.
+    pub counters: QueueCounters,
+    /// Notified whenever the order of a group on this broker is complete.
+    pub order_completed: Notify,
+    node: BrokerId,
+    host: Host,
+    quorum: Quorum,
+    replicas: Replicas,
+    groups: Arc<Coordinator<Groups>>,
+    peers: ExchangeClient<peers::Service>,
+    config: RwLock<Arc<Config>>,
+    settings: RwLock<AllQueueSettings>,
+    /// `share.coordinator.write.timeout.ms`.
+    write_timeout: Duration,
+    /// The zero of the clock of locks.
+    started_at: Instant,
+    /// The connection of a session owns it.
+    sessions: Mutex<BTreeMap<InGroup<Arc<str>>, Weak<ShareSession>>>,
+    /// The task of a partition owns it.
+    partitions: Mutex<BTreeMap<InGroup<PartitionId>, Weak<SharePartition>>>,
+    stopping: CancellationToken,
+}
+
+/// Records, counted since the start of the broker.
+#[derive(Default)]
+pub struct QueueCounters {
+    /// Records that were handed to a member.
+    pub delivered: AtomicU64,
+    /// Acknowledged records, in the order of [`Verdict::ALL`].
+    pub acknowledged: [AtomicU64; Verdict::ALL.len()],
+    /// Records whose lock ran out.
+    pub timed_out: AtomicU64,
+    /// Offsets that the log lost before they were finished.
+    pub expired: AtomicU64,
+    /// Dead letters that were committed.
+    pub dead_letters: AtomicU64,
+}
+
+impl Queues {
+    /// Starts the share coordinator, without partitions, and the task that carries out `orders`.
+    pub(crate) fn start(
+        config: Arc<Config>,
+        host: Host,
+        quorum: Quorum,
+        replicas: Replicas,
+        groups: Arc<Coordinator<Groups>>,
+        channels: PeerChannels,
+        mut orders: mpsc::UnboundedReceiver<(ShardId, Order)>,
+    ) -> Arc<Queues> {
+        let queues = Arc::new(Queues {
+            coordinator: Coordinator::new(
+                ShareStates::new(&config),
+                host.clone(),
+                replicas.clone(),
+            ),
+            counters: QueueCounters::default(),
+            order_completed: Notify::new(),
+            node: config.node_id,
+            started_at: host.clock.now(),
+            host,
+            quorum,
+            replicas,
+            groups,
+            peers: ExchangeClient::new(channels),
+            settings: RwLock::new(AllQueueSettings::new(&config.settings, &Image::default())),
+            write_timeout: config.settings.get(broker::SHARE_COORDINATOR_WRITE_TIMEOUT_MS),
+            config: RwLock::new(config),
+            sessions: Mutex::default(),
+            partitions: Mutex::default(),
+            stopping: CancellationToken::new(),
+        });
+        let this = queues.clone();
+        queues.spawn(async move {
+            while let Some((shard, order)) = orders.recv().await {
+                this.spawn(this.clone().carry_out(shard, order));
+            }
+        });
+        queues
+    }
+
+    /// Follows a new image. Call it after the replicas have been updated.
+    pub(crate) fn update(&self, config: &Arc<Config>, image: &Arc<Image>, delta: &Delta) {
+        if !delta.configs.is_empty() || !delta.features.is_empty() {
+            let settings = AllQueueSettings::new(&config.settings, image);
+            *self.settings.write() = settings;
+            *self.config.write() = config.clone();
+        }
+        self.coordinator.update(config, image, delta);
+    }
+
+    /// Ends all tasks. The next leaders load what was saved.
+    pub(crate) fn stop(&self) {
+        self.coordinator.stop();
+        self.stopping.cancel();
+    }
+
+    /// The present settings of a group.
+    pub fn settings_of(&self, group: &str) -> Arc<QueueSettings> {
+        self.settings.read().of(group)
+    }
+
+    /// How long a client waits for the state shard: `share.coordinator.write.timeout.ms`.
+    pub fn write_timeout(&self) -> Duration {
+        self.write_timeout
+    }
+
+    /// The number of open sessions.
+    pub fn session_count(&self) -> usize {
+        self.sessions.lock().len()
+    }
+
+    /// The number of windows.
+    pub fn window_count(&self) -> usize {
+        self.partitions.lock().len()
+    }
+
+    /// The time by the clock of locks, which never jumps.
+    fn now(&self) -> Timestamp {
+        Timestamp(0).after(self.host.clock.now().saturating_duration_since(self.started_at))
+    }
+
+    /// Runs a task until the broker stops.
+    fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        let task = self.stopping.clone().run_until_cancelled_owned(task);
+        self.host.spawn_essential(&self.host.tasks, "queues", task);
+    }
+}
+
+/// The pauses between the attempts of one request.
+#[derive(Default)]
+struct Backoff {
+    waited: Duration,
+}
+
+impl Backoff {
+    /// Waits a quarter of the time that has been waited so far.
+    async fn pause(&mut self) {
+        let pause = (self.waited / 4).clamp(MIN_PAUSE, MAX_PAUSE);
+        self.waited += pause;
+        tokio::time::sleep(pause).await;
+    }
+
+    /// Whether the request has failed for so long that an operator should know.
+    fn is_overdue(&self) -> bool {
+        self.waited >= WARN_AFTER
+    }
+}

@@ -1,0 +1,163 @@
+//! Loads and saves windows (rules 8, 9 and 19).
+//!
+//! A window has one request under way at a time, which is repeated until it is answered. Changes and
+//! sessions that come meanwhile join the next. The windows of one client's request share a message
+//! and a commit.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use millrace_coordinator::share_state::{Operation, ShareState};
+use millrace_host::log_limited;
+use millrace_model::{ErrorCode, LeaderEpoch, Planted};
+use millrace_queue::Window;
+
+use super::partition::{Live, Loaded, SharePartition};
+use super::{Backoff, Queues};
+
+/// After a save, its windows wait a millisecond for each so many bytes. A large window is saved less
+/// often then.
+const BYTES_PER_MILLISECOND: usize = 4 << 10;
+
+/// A request for one window, and what its success will mean.
+struct Step {
+    partition: Arc<SharePartition>,
+    operation: Operation,
+    /// The version of the window that is saved.
+    version: u64,
+    /// The sessions that had arrived when the step began.
+    arrivals: u64,
+}
+
+impl Queues {
+    /// Syncs windows of one group until none needs it. The caller has called
+    /// [`Live::begin_sync`] for each.
+    pub(super) fn sync(self: &Arc<Self>, partitions: Vec<Arc<SharePartition>>) {
+        if let Some(first) = partitions.first() {
+            self.spawn(self.clone().run_sync(first.group.clone(), partitions));
+        }
+    }
+
+    async fn run_sync(self: Arc<Self>, group: Arc<str>, mut partitions: Vec<Arc<SharePartition>>) {
+        let mut steps = Vec::new();
+        let mut backoff = Backoff::default();
+        loop {
+            steps.extend(partitions.drain(..).filter_map(Step::next));
+            if steps.is_empty() {
+                return;
+            }
+            let operations = steps.iter().map(|step| (step.partition.id, step.operation.clone()));
+            let results = self.ask_state_shard(&group, &Vec::from_iter(operations)).await;
+            let largest = steps.iter().map(Step::size).max().unwrap_or(0);
+            for (step, result) in std::mem::take(&mut steps).into_iter().zip(results) {
+                if result != Err(ErrorCode::CoordinatorNotAvailable) {
+                    partitions.push(step.finish(result));
+                } else if step.partition.if_live(|_| ()).is_some() {
+                    steps.push(step);
+                }
+            }
+            if steps.is_empty() {
+                backoff = Backoff::default();
+            } else {
+                if backoff.is_overdue() {
+                    log_limited!(
+                        warn,
+                        &*group,
+                        group = &*group,
+                        "cannot load or save the state of a share group, so its members wait; check \
+                         that __share_group_state has leaders and enough replicas in sync"
+                    );
+                }
+                backoff.pause().await;
+            }
+            if let pause @ 1.. = (largest / BYTES_PER_MILLISECOND) as u64 {
+                tokio::time::sleep(Duration::from_millis(pause)).await;
+            }
+        }
+    }
+}
+
+impl Step {
+    /// The next request of a window. If it needs none, its sync ends.
+    fn next(partition: Arc<SharePartition>) -> Option<Step> {
+        let next = partition.if_live(|live| {
+            let (operation, version) = match &live.loaded {
+                Some(Loaded { window, stored }) if partition.has_changed(window) => {
+                    let next = ShareState {
+                        number: stored.number.wrapping_add(1),
+                        saved_in: partition.epoch,
+                        snapshot: window.snapshot(),
+                        ..*stored
+                    };
+                    (Operation::Save(next), window.version())
+                }
+                _ if live.confirmed_arrivals < live.arrivals => {
+                    (Operation::Load(partition.epoch), 0)
+                }
+                _ => {
+                    live.is_syncing = false;
+                    return None;
+                }
+            };
+            Some((operation, version, live.arrivals))
+        });
+        let (operation, version, arrivals) = next??;
+        Some(Step { partition, operation, version, arrivals })
+    }
+
+    fn size(&self) -> usize {
+        match &self.operation {
+            Operation::Save(state) => state.size(),
+            _ => 0,
+        }
+    }
+
+    /// Takes the state shard's answer. A refusal ends the partition.
+    fn finish(self, result: Result<Option<ShareState>, ErrorCode>) -> Arc<SharePartition> {
+        let Step { partition, operation, version, arrivals } = self;
+        // Clients get the error from the partition, which has ended with it.
+        let _ = partition.with(|live| {
+            match (operation, result, &mut live.loaded) {
+                (Operation::Save(saved), Ok(_), Some(loaded)) => loaded.stored = saved,
+                (_, Ok(Some(found)), None) => {
+                    live.loaded = Some(load(live, partition.epoch, found)?);
+                    partition.wakeup.notify_one();
+                }
+                (_, Ok(Some(found)), Some(Loaded { stored, .. }))
+                    if (found.order, found.number) == (stored.order, stored.number)
+                        || Planted::WindowSurvivesReset.is_here() => {}
+                (Operation::Load(_), Err(error @ ErrorCode::UnknownTopicOrPartition), _) => {
+                    return Err(error);
+                }
+                _ => return Err(ErrorCode::NotLeaderOrFollower),
+            }
+            partition.saved_version.fetch_max(version, Ordering::Release);
+            partition.saved.notify_waiters();
+            if std::mem::replace(&mut live.confirmed_arrivals, arrivals) < arrivals {
+                live.waiting.iter().for_each(|fetch| fetch.notify_one());
+            }
+            let loaded = live.loaded.as_ref();
+            if live.sessions == 0
+                || loaded.is_some_and(|loaded| loaded.stored.snapshot.archiving() > 0)
+            {
+                partition.wakeup.notify_one();
+            }
+            Ok(())
+        });
+        partition
+    }
+}
+
+/// The window of a stored state. If an unclean election has cut the log that the state was saved
+/// for, its offsets behind the cut belong to other records now.
+fn load(live: &Live, epoch: LeaderEpoch, stored: ShareState) -> Result<Loaded, ErrorCode> {
+    live.offsets(epoch)?;
+    let mut window = Window::new(&stored.snapshot);
+    if (LeaderEpoch(0)..epoch).contains(&stored.saved_in) {
+        let log = live.replica.log();
+        let end = log.epoch_end_for_clients(stored.saved_in).map(|(_, end)| end);
+        window.truncate(end.unwrap_or_else(|| log.bounds().log_end));
+    }
+    Ok(Loaded { window, stored })
+}

@@ -1,0 +1,198 @@
+//! Chooses the records of a fetch, and locks them (rules 12 to 16).
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use millrace_model::{Offset, Planted, Timestamp};
+
+use crate::limits::{MAX_EXTRA_LOCKS, MAX_SPAN};
+use crate::window::{Cause, Rules, State, Window, length};
+
+/// Consecutive records of one batch that a member may get.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Span {
+    /// The offsets of the records.
+    pub offsets: Range<Offset>,
+    /// The batch's place in the read.
+    pub batch: usize,
+}
+
+/// How many records a fetch wants.
+#[derive(Clone, Copy, Debug)]
+pub struct Demand {
+    /// The number of records.
+    pub max_records: i64,
+    /// Whether the number is exact (KIP-1206). Otherwise the last batch is completed.
+    pub is_exact: bool,
+}
+
+/// Records that a member gets.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Acquired {
+    /// The offsets of the records.
+    pub offsets: Range<Offset>,
+    /// The number of this delivery, from 1.
+    pub count: i16,
+}
+
+/// What a fetch would get. It holds until the window changes.
+#[derive(Debug, Default)]
+pub struct Selection {
+    /// The records, in ascending order.
+    pub acquired: Vec<Acquired>,
+    /// The batches that hold them, in ascending order.
+    pub batches: Vec<usize>,
+    /// The number of records.
+    pub records: i64,
+    /// Whether a limit ended the selection, so that waiting would not enlarge it.
+    pub is_full: bool,
+    steps: Vec<(Range<Offset>, Step)>,
+    /// The most records in this selection, if they have failed before.
+    allowance: Option<i64>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Step {
+    Lock,
+    /// The offsets have no record for a member.
+    Skip,
+    /// The limit of deliveries was lowered to the records' count.
+    GiveUp,
+}
+
+impl Window {
+    /// The offset from which the next fetch reads; `None` if the window is full.
+    pub fn next_available(&self, rules: &Rules) -> Option<Offset> {
+        let again = self.runs.iter().find(|run| run.state == State::Available);
+        again.map(|run| run.offsets.start).or_else(|| {
+            let has_room = self.unfinished() < rules.max_locks;
+            (has_room && length(&(self.start..self.end())) < MAX_SPAN).then(|| self.end())
+        })
+    }
+
+    /// Chooses among the offsets that a read of the log has covered. Those outside of `spans`, which
+    /// ascend, have no record for a member.
+    pub fn select(
+        &self,
+        read: &Range<Offset>,
+        mut spans: &[Span],
+        demand: Demand,
+        rules: &Rules,
+    ) -> Selection {
+        let fresh_from = self.end();
+        let mut free_locks = rules.max_locks - self.unfinished();
+        let again = self.runs.iter().filter(|run| run.state == State::Available);
+        let again = again.map(|run| (run.offsets.clone(), run.count));
+        let fresh = fresh_from..Offset(self.start.get().saturating_add(MAX_SPAN));
+        let mut selection = Selection::default();
+        for (offsets, count) in again.chain([(fresh, 0)]) {
+            let mut at = offsets.start.max(read.start);
+            let end = offsets.end.min(read.end);
+            while at < end {
+                spans = &spans[spans.partition_point(|span| span.offsets.end <= at)..];
+                let Some(span) = spans.first().filter(|span| span.offsets.start <= at) else {
+                    let next = spans.first().map_or(end, |span| span.offsets.start.min(end));
+                    at = selection.step(at..next, Step::Skip);
+                    continue;
+                };
+                let stretch = at..span.offsets.end.min(end);
+                if count >= rules.delivery_limit {
+                    at = selection.step(stretch, Step::GiveUp);
+                    continue;
+                }
+                let allowance = allowance(count, demand, rules);
+                let locks = (at >= fresh_from).then_some(free_locks);
+                let taken = selection.room(span, demand, allowance, locks).min(length(&stretch));
+                if taken <= 0 {
+                    return Selection { is_full: true, ..selection };
+                }
+                free_locks -= locks.map_or(0, |_| taken);
+                selection.allowance = allowance;
+                at = selection.take(at..at.plus(taken), count + 1, span.batch);
+            }
+        }
+        selection.is_full = selection.records >= demand.max_records;
+        selection
+    }
+
+    /// Locks the records of a selection for `member`, and finishes the offsets that it has skipped.
+    pub fn acquire(
+        &mut self,
+        selection: &Selection,
+        member: &Arc<str>,
+        rules: &Rules,
+        now: Timestamp,
+    ) {
+        let deadline = rules.deadline(now);
+        self.rewrite(selection.steps.iter().cloned(), |run, step| match step {
+            Step::Lock => {
+                run.count += 1;
+                run.state = State::Acquired { member: member.clone(), deadline };
+            }
+            Step::Skip if Planted::GapStaysAvailable.is_here() => {}
+            Step::Skip => run.state = State::Finished,
+            Step::GiveUp => run.state = rules.given_up(Cause::Exhausted),
+        });
+    }
+}
+
+/// The most records of a fetch if they were delivered `count` times before; `None` if that is too
+/// seldom to suspect them. Else one poison record would take its neighbours with it (rule 15).
+fn allowance(count: i16, demand: Demand, rules: &Rules) -> Option<i64> {
+    let suspect_from = ((rules.delivery_limit + 1) / 2).max(2);
+    if rules.delivery_limit > 2 && count == rules.delivery_limit - 1 {
+        return Some(1);
+    }
+    let halvings = u32::try_from(count - suspect_from).ok()? + 1;
+    Some(demand.max_records.checked_shr(halvings).unwrap_or(0).max(1))
+}
+
+impl Selection {
+    /// How many records of `span` may be added. `free_locks` is given for records that are new to
+    /// the window.
+    fn room(
+        &self,
+        span: &Span,
+        demand: Demand,
+        allowance: Option<i64>,
+        free_locks: Option<i64>,
+    ) -> i64 {
+        if self.records > 0 && allowance != self.allowance {
+            return 0;
+        }
+        let wanted = demand.max_records - self.records;
+        let exact = wanted.min(free_locks.unwrap_or(i64::MAX));
+        let completes_batch = exact > 0 || self.batches.last() == Some(&span.batch);
+        let room = if completes_batch && !demand.is_exact {
+            free_locks.map_or(i64::MAX, |free| free + MAX_EXTRA_LOCKS)
+        } else {
+            exact
+        };
+        allowance.map_or(room, |allowance| room.min(allowance - self.records))
+    }
+
+    /// Adds records, and returns the offset behind them.
+    fn take(&mut self, offsets: Range<Offset>, count: i16, batch: usize) -> Offset {
+        self.records += length(&offsets);
+        if self.batches.last() != Some(&batch) {
+            self.batches.push(batch);
+        }
+        match self.acquired.last_mut() {
+            Some(last) if last.offsets.end == offsets.start && last.count == count => {
+                last.offsets.end = offsets.end;
+            }
+            _ => self.acquired.push(Acquired { offsets: offsets.clone(), count }),
+        }
+        self.step(offsets, Step::Lock)
+    }
+
+    /// Notes a step, and returns the offset behind it.
+    fn step(&mut self, offsets: Range<Offset>, step: Step) -> Offset {
+        let end = offsets.end;
+        match self.steps.last_mut() {
+            Some((last, known)) if last.end == offsets.start && *known == step => last.end = end,
+            _ => self.steps.push((offsets, step)),
+        }
+        end
+    }
+}

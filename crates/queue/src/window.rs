@@ -1,0 +1,176 @@
+//! The state of each offset, kept as runs of offsets that are alike. Runs split and merge regardless
+//! of batches.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::sync::Arc;
+
+use millrace_model::{Offset, Timestamp};
+
+/// The settings of a group that a window obeys. They may differ from one call to the next.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Rules {
+    /// `share.delivery.count.limit`.
+    pub delivery_limit: i16,
+    /// `share.partition.max.record.locks`.
+    pub max_locks: i64,
+    /// `share.record.lock.duration.ms`.
+    pub lock_duration_ms: i32,
+    /// `share.renew.acknowledge.enable`.
+    pub allows_renewal: bool,
+    /// Whether the group has a dead-letter topic (KIP-1191).
+    pub has_dead_letters: bool,
+}
+
+/// Why a record becomes a dead letter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cause {
+    /// A member rejected the record.
+    Rejected,
+    /// The record was delivered as often as the limit allows.
+    Exhausted,
+}
+
+/// One group's view of one partition. All offsets before its start are finished, and all behind its
+/// runs have never been delivered.
+#[derive(Clone, Debug)]
+pub struct Window {
+    pub(crate) start: Offset,
+    /// Without holes, from `start` on. The first is not finished, and neighbours differ.
+    pub(crate) runs: Vec<Run>,
+    pub(crate) version: u64,
+}
+
+/// Offsets with the same state and delivery count.
+#[derive(Clone, Debug)]
+pub(crate) struct Run {
+    pub offsets: Range<Offset>,
+    pub count: i16,
+    pub state: State,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum State {
+    Available,
+    Acquired {
+        member: Arc<str>,
+        deadline: Timestamp,
+    },
+    Archiving(Cause),
+    /// Kafka's Acknowledged and Archived. If they were told apart, the finished records behind one
+    /// slow record would need any number of runs.
+    Finished,
+}
+
+impl Rules {
+    /// When a lock that begins now ends.
+    pub(crate) fn deadline(&self, now: Timestamp) -> Timestamp {
+        Timestamp(now.get().saturating_add(self.lock_duration_ms.into()))
+    }
+
+    /// The state of a record that is not delivered again.
+    pub(crate) fn given_up(&self, cause: Cause) -> State {
+        if self.has_dead_letters { State::Archiving(cause) } else { State::Finished }
+    }
+
+    /// The state of a record whose lock ends without success.
+    pub(crate) fn released(&self, count: i16) -> State {
+        if count < self.delivery_limit { State::Available } else { self.given_up(Cause::Exhausted) }
+    }
+}
+
+impl Window {
+    /// The first offset that is not finished.
+    pub fn start(&self) -> Offset {
+        self.start
+    }
+
+    /// Rises whenever [`Window::snapshot`] changes.
+    pub fn version(&self) -> u64 {
+        self.version
+    }
+
+    /// The records before `end` that are not finished (KIP-1226).
+    pub fn lag(&self, end: Offset) -> i64 {
+        let finished = self.runs.iter().filter(|run| run.state == State::Finished);
+        let finished: i64 =
+            finished.map(|run| length(&(run.offsets.start..run.offsets.end.min(end)))).sum();
+        length(&(self.start..end)) - finished
+    }
+
+    /// The offset behind the last run.
+    pub(crate) fn end(&self) -> Offset {
+        self.runs.last().map_or(self.start, |run| run.offsets.end)
+    }
+
+    /// The records in the runs that are not finished.
+    pub(crate) fn unfinished(&self) -> i64 {
+        self.lag(self.end())
+    }
+
+    /// Calls `change` for the runs within each of `ranges`, which ascend and do not overlap. Every
+    /// change of a window goes through here, in one pass over its runs.
+    pub(crate) fn rewrite<T>(
+        &mut self,
+        ranges: impl IntoIterator<Item = (Range<Offset>, T)>,
+        mut change: impl FnMut(&mut Run, &T),
+    ) {
+        let mut old = Cursor { at: self.start, rest: std::mem::take(&mut self.runs).into() };
+        for (range, argument) in ranges {
+            while let Some(run) = old.next_before(range.start) {
+                self.push(run);
+            }
+            while let Some(mut run) = old.next_before(range.end) {
+                let before = run.as_saved();
+                change(&mut run, &argument);
+                self.version += u64::from(run.as_saved() != before);
+                self.push(run);
+            }
+        }
+        old.rest.into_iter().for_each(|run| self.push(run));
+        self.runs.pop_if(|last| last.state == State::Available && last.count == 0);
+    }
+
+    fn push(&mut self, mut run: Run) {
+        if run.state == State::Finished {
+            run.count = 0;
+        }
+        match self.runs.last_mut() {
+            None if run.state == State::Finished => self.start = run.offsets.end,
+            Some(last) if last.count == run.count && last.state == run.state => {
+                last.offsets.end = run.offsets.end;
+            }
+            _ => self.runs.push(run),
+        }
+    }
+}
+
+/// Takes runs apart at given offsets.
+struct Cursor {
+    at: Offset,
+    rest: VecDeque<Run>,
+}
+
+impl Cursor {
+    /// The next run, cut at `end`. Behind the last run come offsets that were never delivered.
+    fn next_before(&mut self, end: Offset) -> Option<Run> {
+        if self.at >= end {
+            return None;
+        }
+        let run = match self.rest.front_mut() {
+            Some(next) if next.offsets.end > end => {
+                next.offsets.start = end;
+                Run { offsets: self.at..end, ..next.clone() }
+            }
+            Some(_) => self.rest.pop_front()?,
+            None => Run { offsets: self.at..end, count: 0, state: State::Available },
+        };
+        self.at = run.offsets.end;
+        Some(run)
+    }
+}
+
+/// The number of offsets in a range; 0 if it ends before it begins.
+pub(crate) fn length(range: &Range<Offset>) -> i64 {
+    range.end.get().saturating_sub(range.start.get()).max(0)
+}

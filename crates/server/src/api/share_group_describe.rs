@@ -1,0 +1,54 @@
+//! ShareGroupDescribe (key 77), version 1 (KIP-932).
+
+use millrace_coordinator::group::share::DescribeShareGroups;
+use millrace_model::{ErrorCode, Operation, ResourceKind};
+use millrace_protocol::messages::share_group_describe_request::ShareGroupDescribeRequest;
+use millrace_protocol::messages::share_group_describe_response::{
+    DescribedGroup, ShareGroupDescribeResponse,
+};
+
+use super::Context;
+use crate::api::common::authorized;
+use crate::api::common::groups::ask_each;
+
+/// The versions that are served.
+pub const VERSIONS: (i16, i16) = (1, 1);
+
+/// Describes share groups and their members.
+pub async fn handle(
+    context: &Context,
+    request: ShareGroupDescribeRequest,
+) -> ShareGroupDescribeResponse {
+    let mut groups =
+        ask_each(context, Operation::Describe, request.group_ids, DescribeShareGroups).await;
+    hide_denied_topics(context, &mut groups).await;
+    if request.include_authorized_operations {
+        let found = groups.iter_mut().filter(|group| group.error_code == 0);
+        let fields = found.map(|group| (&*group.group_id, &mut group.authorized_operations));
+        authorized::report(context, ResourceKind::Group, fields.collect()).await;
+    }
+    ShareGroupDescribeResponse { groups, ..Default::default() }
+}
+
+/// Replaces each group by an error if the client may not describe one of its assigned topics.
+async fn hide_denied_topics(context: &Context, groups: &mut [DescribedGroup]) {
+    let names = groups.iter().flat_map(assigned_topics);
+    let grants = context.authorize_each(Operation::Describe, ResourceKind::Topic, names).await;
+    for group in groups {
+        if assigned_topics(group).any(|name| !grants.allows(name)) {
+            let why =
+                "The group has described topic(s) that the client is not authorized to describe.";
+            *group = DescribedGroup {
+                group_id: group.group_id.clone(),
+                error_code: ErrorCode::TopicAuthorizationFailed.code(),
+                error_message: Some(why.to_owned()),
+                ..Default::default()
+            };
+        }
+    }
+}
+
+fn assigned_topics(group: &DescribedGroup) -> impl Iterator<Item = &str> {
+    let topics = group.members.iter().flat_map(|member| &member.assignment.topic_partitions);
+    topics.map(|topic| topic.topic_name.as_str())
+}
