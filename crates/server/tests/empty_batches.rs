@@ -46,12 +46,12 @@ fn batch(letter: char, offset: i64, value_bytes: usize) -> Vec<u8> {
 }
 
 /// Appends a batch for each letter, as a restore does.
-async fn append(wire: &mut Wire, from: i64, letters: &str, value_bytes: usize) {
+pub async fn append(wire: &mut Wire, from: i64, letters: &str, value_bytes: usize) {
     let all = letters.chars().zip(from..).map(|(letter, at)| batch(letter, at, value_bytes));
     append_bytes(wire, restored::ACKS, &Vec::from_iter(all).concat()).await;
 }
 
-async fn append_bytes(wire: &mut Wire, acks: i16, records: &[u8]) {
+pub async fn append_bytes(wire: &mut Wire, acks: i16, records: &[u8]) {
     let partition_data =
         vec![PartitionProduceData { records: Some(records), ..Default::default() }];
     let topic_data = vec![TopicProduceData { name: "t", partition_data, ..Default::default() }];

@@ -18,6 +18,7 @@ use crate::configs::alter;
 use crate::consumer_groups::http_get;
 use crate::fetching::{fetch, produce_to};
 use crate::groups::{ALONE, commit, commit_of, find};
+use crate::share_groups::worker::{GROUP, SHARE_ALONE, Worker};
 use crate::support::node::TestNode;
 use crate::support::wire::Wire;
 use crate::topics::create;
@@ -83,7 +84,7 @@ fn table(text: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_metric_is_explained_and_every_bean_names_one_that_is_served() {
-    let node = TestNode::start(&format!("{ALONE}{HTTP}max.connections=10\n")).await;
+    let node = TestNode::start(&format!("{ALONE}{SHARE_ALONE}{HTTP}max.connections=10\n")).await;
     // Some metrics are served only once they have a value.
     quotas::set(&node, &[("user", None)], "producer_byte_rate", 1e9).await;
     let mut wire = node.connect().await;
@@ -93,6 +94,8 @@ async fn every_metric_is_explained_and_every_bean_names_one_that_is_served() {
     assert_eq!(commit(&mut wire, 9, &request).await, [ErrorCode::None]);
     produce_to(&mut wire, 0, 1).await;
     produce_in_vain(&mut wire).await;
+    find(&mut wire, GROUP).await;
+    Worker { wire: node.connect().await, member: "m", session_epoch: 0, topic: id }.assignment(1).await;
     let metrics = &node.broker.node().metrics;
     metrics.client_throttled("produce", Duration::ZERO);
     metrics.tls_stores_checked("PLAINTEXT", false, Some(1));

@@ -293,7 +293,8 @@ fn features_change_as_far_as_all_nodes_can() {
     check(name, 22, down, "Refusing to perform the requested downgrade");
     check(name, 30, down, "Can't downgrade to a newer version.");
     check("eligible.leader.replicas.version", 1, up, "");
-    check("share.version", 1, up, "Local controller 9 does not support this feature.");
+    check("share.version", 2, up, "");
+    check("share.version", 3, up, "Local controller 9 only supports versions 0-2");
     let unknown =
         "Invalid update version 1 for feature no.such. Local controller 9 does not support";
     check("no.such", 1, up, unknown);

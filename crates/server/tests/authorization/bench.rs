@@ -8,6 +8,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use super::call::{Call, ResponseText};
+use crate::share_groups::worker::SHARE_ALONE;
 use crate::support::node::TestNode;
 use crate::support::wire::Wire;
 
@@ -46,6 +47,7 @@ impl Bench {
              transaction.state.log.num.partitions=1\n\
              transaction.state.log.replication.factor=1\n\
              transaction.state.log.min.isr=1\n\
+             {SHARE_ALONE}\
              {properties}",
             audit.path().display()
         ))

@@ -6,11 +6,12 @@
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
+use std::time::Instant;
 
 use millrace_model::Uuid;
 use millrace_server::api::{API_TABLE, Access, Api};
 
-use super::bench::{Bench, USERS, until};
+use super::bench::{Bench, USERS, pause, until};
 use super::call::ResponseText;
 use super::requests::{OPEN_ID, TOPIC, request};
 use crate::topics::create;
@@ -109,6 +110,10 @@ async fn prepare(bench: &mut Bench) -> Uuid {
     until(&[], request("FindCoordinator", "", 4, id), admin).await;
     until(&[], request("FindCoordinator", "transactional", 4, id), admin).await;
     until(&[], request("OffsetCommit", "", 9, id), admin).await;
+    let began = Instant::now();
+    while !request("ShareGroupHeartbeat", "", 1, id).by(admin).await.shows("partitions: [0]") {
+        pause(began, "no assignment").await;
+    }
     let init = call!(InitProducerId 4; transactional_id = OPEN_ID, transaction_timeout_ms: 600_000);
     let producer = until(&[], init, admin).await.numbers("producer_id")[0];
     let add = call!(AddPartitionsToTxn 3; v3_and_below_transactional_id = OPEN_ID,
@@ -155,6 +160,9 @@ impl Case {
         for version in self.versions.clone() {
             if self.api.key.name().starts_with("Sasl") {
                 wire = bench.login(user).await;
+            }
+            if self.api.key.name() == "ShareAcknowledge" {
+                request("ShareFetch", "", version, id).by(&mut wire).await;
             }
             let call = request(self.api.key.name(), self.variant, version, id);
             let response = call.try_by(&mut wire).await;

@@ -14,12 +14,16 @@ pub const CONSUMERS: &str = "group-consumers";
 pub const OPEN_ID: &str = "id-open";
 const ID: &str = "id-a";
 
+/// A share group with a member, and one without.
+const WORKERS: &str = "group-workers";
+const IDLE: &str = "group-idle";
+
 const TIMEOUT: i32 = 10_000;
 const ANY: i8 = 1;
 
 /// The request of this API and variant in version `v`. `id` is that of [`TOPIC`].
 pub fn request(api: &str, variant: &str, v: i16, id: Uuid) -> Call {
-    let subjects = [of_records, of_topics, of_groups, of_transactions, of_security, of_cluster];
+    let subjects = [of_records, of_topics, of_groups, of_queues, of_transactions, of_security, of_cluster];
     let found = subjects.iter().find_map(|subject| subject((api, variant), v, id));
     found.unwrap_or_else(|| panic!("there is no request for {api} {variant}"))
 }
@@ -159,6 +163,43 @@ fn of_transactions(name: (&str, &str), v: i16, id: Uuid) -> Option<Call> {
         }
         ("DescribeTransactions", "") => call!(DescribeTransactions v; transactional_ids = OPEN_ID),
         ("ListTransactions", "") => call!(ListTransactions v;),
+        _ => return None,
+    })
+}
+
+fn of_queues(name: (&str, &str), v: i16, id: Uuid) -> Option<Call> {
+    Some(match name {
+        ("ShareGroupHeartbeat", "") => call!(ShareGroupHeartbeat v; group_id = WORKERS,
+            member_id = "m", subscribed_topic_names = TOPIC),
+        ("ShareGroupDescribe", "") => call!(ShareGroupDescribe v; group_ids = WORKERS),
+        ("ShareFetch", "") => call!(ShareFetch v; group_id = WORKERS, member_id = "m",
+            max_records: 1, topics[topic_id: id, partitions[]]),
+        ("ShareAcknowledge", "") => call!(ShareAcknowledge v; group_id = WORKERS, member_id = "m",
+            share_session_epoch: 1, topics[topic_id: id, partitions[]]),
+        ("InitializeShareGroupState", "") => {
+            call!(InitializeShareGroupState v; group_id = GROUP, topics[topic_id: id, partitions[]])
+        }
+        ("ReadShareGroupState", "") => {
+            call!(ReadShareGroupState v; group_id = GROUP, topics[topic_id: id, partitions[]])
+        }
+        ("WriteShareGroupState", "") => {
+            call!(WriteShareGroupState v; group_id = GROUP, topics[topic_id: id, partitions[]])
+        }
+        ("DeleteShareGroupState", "") => {
+            call!(DeleteShareGroupState v; group_id = GROUP, topics[topic_id: id, partitions[]])
+        }
+        ("ReadShareGroupStateSummary", "") => call!(ReadShareGroupStateSummary v; group_id = GROUP,
+            topics[topic_id: id, partitions[]]),
+        ("DescribeShareGroupOffsets", "") => call!(DescribeShareGroupOffsets v;
+            groups[group_id = WORKERS, topics[topic_name = TOPIC, partitions[]]]),
+        ("DescribeShareGroupOffsets", "all") => {
+            call!(DescribeShareGroupOffsets v; groups[group_id = WORKERS, topics: None])
+        }
+        ("AlterShareGroupOffsets", "") => call!(AlterShareGroupOffsets v; group_id = IDLE,
+            topics[topic_name = TOPIC, partitions[]]),
+        ("DeleteShareGroupOffsets", "") => {
+            call!(DeleteShareGroupOffsets v; group_id = IDLE, topics[topic_name = TOPIC])
+        }
         _ => return None,
     })
 }

@@ -64,11 +64,13 @@ const BY_CONTROLLER: &[(&str, &str, Decided)] = &[
 const BY_REPLICATION: &[&str] =
     &["follower.replication.throttled.replicas", "leader.replication.throttled.replicas"];
 
-/// Properties that are refused unless they are at their defaults: tiered storage and share groups
-/// are not there, and the packer of lz4 knows no levels.
+/// The property that lets share groups write dead letters; see `coordinator_runtime::queues`.
+const BY_QUEUES: &str = "errors.deadletterqueue.group.enable";
+
+/// Properties that are refused unless they are at their defaults: tiered storage is not there,
+/// and the packer of lz4 knows no levels.
 const REFUSED: &[(&str, &str)] = &[
     ("compression.lz4.level", "10"),
-    ("errors.deadletterqueue.group.enable", "true"),
     ("local.retention.bytes", "77"),
     ("local.retention.ms", "77"),
     ("remote.copy.lag.bytes", "77"),
@@ -113,6 +115,7 @@ fn every_topic_property_is_known_here() {
     let replication = BY_REPLICATION.iter().copied();
     let mut ours: Vec<&str> = logs.chain(controller).chain(replication).collect();
     ours.extend(refused);
+    ours.push(BY_QUEUES);
     ours.sort_unstable();
     let rows = properties(Scope::Topic);
     let mut rows: Vec<&str> = rows.map(|row| row.name).collect();

@@ -26,6 +26,9 @@ apis! {
         alter_partition_reassignments_response::AlterPartitionReassignmentsResponse;
     AlterReplicaLogDirs: alter_replica_log_dirs_request::AlterReplicaLogDirsRequest,
         alter_replica_log_dirs_response::AlterReplicaLogDirsResponse;
+    AlterShareGroupOffsets:
+        alter_share_group_offsets_request::AlterShareGroupOffsetsRequest,
+        alter_share_group_offsets_response::AlterShareGroupOffsetsResponse;
     AlterUserScramCredentials:
         alter_user_scram_credentials_request::AlterUserScramCredentialsRequest,
         alter_user_scram_credentials_response::AlterUserScramCredentialsResponse;
@@ -47,6 +50,12 @@ apis! {
         delete_groups_response::DeleteGroupsResponse;
     DeleteRecords: delete_records_request::DeleteRecordsRequest,
         delete_records_response::DeleteRecordsResponse;
+    DeleteShareGroupOffsets:
+        delete_share_group_offsets_request::DeleteShareGroupOffsetsRequest,
+        delete_share_group_offsets_response::DeleteShareGroupOffsetsResponse;
+    DeleteShareGroupState:
+        delete_share_group_state_request::DeleteShareGroupStateRequest,
+        delete_share_group_state_response::DeleteShareGroupStateResponse;
     DeleteTopics: delete_topics_request::DeleteTopicsRequest,
         delete_topics_response::DeleteTopicsResponse;
     DescribeAcls: describe_acls_request::DescribeAclsRequest,
@@ -67,6 +76,9 @@ apis! {
         describe_producers_response::DescribeProducersResponse;
     DescribeQuorum: describe_quorum_request::DescribeQuorumRequest,
         describe_quorum_response::DescribeQuorumResponse;
+    DescribeShareGroupOffsets:
+        describe_share_group_offsets_request::DescribeShareGroupOffsetsRequest,
+        describe_share_group_offsets_response::DescribeShareGroupOffsetsResponse;
     DescribeTopicPartitions: describe_topic_partitions_request::DescribeTopicPartitionsRequest,
         describe_topic_partitions_response::DescribeTopicPartitionsResponse;
     DescribeTransactions: describe_transactions_request::DescribeTransactionsRequest,
@@ -89,6 +101,9 @@ apis! {
         incremental_alter_configs_response::IncrementalAlterConfigsResponse;
     InitProducerId: init_producer_id_request::InitProducerIdRequest,
         init_producer_id_response::InitProducerIdResponse;
+    InitializeShareGroupState:
+        initialize_share_group_state_request::InitializeShareGroupStateRequest,
+        initialize_share_group_state_response::InitializeShareGroupStateResponse;
     JoinGroup: join_group_request::JoinGroupRequest, join_group_response::JoinGroupResponse;
     LeaveGroup: leave_group_request::LeaveGroupRequest, leave_group_response::LeaveGroupResponse;
     ListConfigResources: list_config_resources_request::ListConfigResourcesRequest,
@@ -113,12 +128,30 @@ apis! {
     Produce: produce_request::ProduceRequest, produce_response::ProduceResponse;
     PushTelemetry: push_telemetry_request::PushTelemetryRequest,
         push_telemetry_response::PushTelemetryResponse;
+    ReadShareGroupState:
+        read_share_group_state_request::ReadShareGroupStateRequest,
+        read_share_group_state_response::ReadShareGroupStateResponse;
+    ReadShareGroupStateSummary:
+        read_share_group_state_summary_request::ReadShareGroupStateSummaryRequest,
+        read_share_group_state_summary_response::ReadShareGroupStateSummaryResponse;
     RemoveRaftVoter: remove_raft_voter_request::RemoveRaftVoterRequest,
         remove_raft_voter_response::RemoveRaftVoterResponse;
     RenewDelegationToken: renew_delegation_token_request::RenewDelegationTokenRequest,
         renew_delegation_token_response::RenewDelegationTokenResponse;
     SaslAuthenticate: sasl_authenticate_request::SaslAuthenticateRequest,
         sasl_authenticate_response::SaslAuthenticateResponse;
+    ShareAcknowledge:
+        share_acknowledge_request::ShareAcknowledgeRequest,
+        share_acknowledge_response::ShareAcknowledgeResponse;
+    ShareFetch:
+        share_fetch_request::ShareFetchRequest,
+        share_fetch_response::ShareFetchResponse;
+    ShareGroupDescribe:
+        share_group_describe_request::ShareGroupDescribeRequest,
+        share_group_describe_response::ShareGroupDescribeResponse;
+    ShareGroupHeartbeat:
+        share_group_heartbeat_request::ShareGroupHeartbeatRequest,
+        share_group_heartbeat_response::ShareGroupHeartbeatResponse;
     SaslHandshake: sasl_handshake_request::SaslHandshakeRequest,
         sasl_handshake_response::SaslHandshakeResponse;
     SyncGroup: sync_group_request::SyncGroupRequest, sync_group_response::SyncGroupResponse;
@@ -132,6 +165,9 @@ apis! {
         update_features_response::UpdateFeaturesResponse;
     UpdateRaftVoter: update_raft_voter_request::UpdateRaftVoterRequest,
         update_raft_voter_response::UpdateRaftVoterResponse;
+    WriteShareGroupState:
+        write_share_group_state_request::WriteShareGroupStateRequest,
+        write_share_group_state_response::WriteShareGroupStateResponse;
     WriteTxnMarkers: write_txn_markers_request::WriteTxnMarkersRequest,
         write_txn_markers_response::WriteTxnMarkersResponse;
 }
