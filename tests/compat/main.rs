@@ -21,6 +21,7 @@ mod kerberos;
 mod measured;
 mod mirror;
 mod programs;
+mod queues;
 mod quick_start;
 mod secured;
 mod tools;
@@ -71,7 +72,7 @@ const CASES: &[&[Case]] = &[
 
 /// These kill brokers and wait for sessions to end.
 const GROUP_CASES: &[&[Case]] =
-    &[groups::CASES, exactly_once::CASES, connect::CASES, mirror::CASES];
+    &[groups::CASES, exactly_once::CASES, connect::CASES, mirror::CASES, queues::CASES];
 
 /// These run on one node with TLS, SASL and an authorizer. The tools list all rules, tokens and
 /// transactions, so each comes before the cases that make more.

@@ -64,7 +64,7 @@ impl Client {
 }
 
 /// Builds the Go programs at the first call.
-fn go_binary() -> &'static Path {
+pub fn go_binary() -> &'static Path {
     static BINARY: LazyLock<PathBuf> = LazyLock::new(|| {
         let binary = system::top().join("target/test-franz-go");
         let mut build = Command::new("go");

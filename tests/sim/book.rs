@@ -1,5 +1,6 @@
 //! What clients were answered, judged by the same checks as in the chaos tests.
 
+pub mod queues;
 pub mod transactions;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -59,6 +60,8 @@ pub struct Book {
     pub groups: BTreeMap<String, GroupBook>,
     /// The book of the transactional clients.
     pub transactions: transactions::TransactionBook,
+    /// The book of the share groups.
+    pub queues: queues::QueueBook,
     /// How often each error was met.
     pub errors: BTreeMap<String, u64>,
     /// What no client should ever see.

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use crate::speed::Speed;
 use crate::workload::churn::{FIRST_CHURN_SEED, FIRST_MIXED_CHURN_SEED};
+use crate::workload::queues::FIRST_QUEUE_SEED;
 use crate::workload::transactions::{FIRST_LEAN_SEED, FIRST_MIXED_SEED, scenarios};
 use crate::{child, planted, seal, soak};
 
@@ -27,6 +28,7 @@ const CASES: &[Case] = &[
     ("transaction_seeds", transaction_seeds),
     ("transaction_scenarios", transaction_scenarios),
     ("churn_seeds", churn_seeds),
+    ("queue_seeds", || sound(FIRST_QUEUE_SEED..FIRST_QUEUE_SEED + 2)),
 ];
 
 /// Seeds that found a bug in Millrace, and what it was.

@@ -9,6 +9,7 @@ mod isr_has_what_is_committed;
 mod nothing_hangs;
 mod one_leader_an_epoch;
 mod one_outcome;
+mod queues_keep_their_word;
 mod replicas_are_identical;
 mod stable_stays_stable;
 mod stays_within_limits;
@@ -123,6 +124,9 @@ pub fn all(seed: u64) -> Vec<(&'static str, Box<dyn Invariant>)> {
         ("images agree", Box::<images_agree::Check>::default()),
         ("everything stays within its limits", Box::new(stays_within_limits::Check)),
     ];
+    if crate::workload::queues::are_in(seed) {
+        all.push(("queues keep their word", Box::new(queues_keep_their_word::Check)));
+    }
     if !transactions::is_lean(seed) {
         all.push(("history is sound", Box::new(history_is_sound::Check)));
         all.push(("groups keep their place", Box::new(groups_keep_their_place::Check)));

@@ -11,12 +11,31 @@ use std::process::ExitCode;
 use millrace_model::Planted;
 
 use crate::workload::churn::FIRST_CHURN_SEED;
+use crate::workload::queues::FIRST_QUEUE_SEED;
 use crate::workload::transactions::{FIRST_LEAN_SEED, FIRST_MIXED_SEED, scenarios};
 use crate::{child, invariants};
 
 /// The search in seeds with churn begins behind so many. `ReadSkipsDeleted` needs a rare order of jobs,
 /// and a change of the brokers can move it to other seeds.
 pub const SKIPPED_CHURN_SEEDS: usize = 10;
+
+/// The bugs that need share groups.
+const IN_QUEUES: [Planted; 14] = [
+    Planted::AddedPartitionStartsAtEnd,
+    Planted::LateOrderCounts,
+    Planted::SaveInAnyEpoch,
+    Planted::OlderSaveCounts,
+    Planted::WindowSurvivesReset,
+    Planted::AckBeforeSave,
+    Planted::RepeatedAckAnsweredAtOnce,
+    Planted::AcquiredSavedAsFinished,
+    Planted::AcquiresAborted,
+    Planted::GapStaysAvailable,
+    Planted::AckByAnyMember,
+    Planted::CloseKeepsLocks,
+    Planted::ArchivedBeforeDeadLetter,
+    Planted::ArchivingNotResumed,
+];
 
 /// The bugs that show only while the files of a log change.
 const IN_CHURN: [Planted; 9] = [
@@ -70,6 +89,7 @@ pub fn look_for(name: &str, most_seeds: u64) -> Found {
     arguments.extend(scenario.into_iter().flat_map(|(scenario, ..)| ["--scenario", scenario]));
     let first = match scenario {
         Some(_) => FIRST_LEAN_SEED,
+        None if IN_QUEUES.iter().any(is_named) => FIRST_QUEUE_SEED,
         None if is_in_churn(name) => FIRST_CHURN_SEED + SKIPPED_CHURN_SEEDS as u64,
         None => 1,
     };

@@ -199,9 +199,11 @@ impl Run {
         let book = self.book.clone();
         let churn = self.cluster.churn.clone();
         book.open().churns = churn.is_some();
+        book.open().queues.is_preparing = workload::queues::are_in(seed);
         self.cluster.clients[0].start(|host| async move {
             let client = client(host);
             client.clone().prepare(seed).await;
+            book.open().queues.is_preparing = false;
             if let Some(plan) = churn {
                 workload::churn::clients(&client, seed, plan).prepare().await;
                 book.open().churns = false;
@@ -210,6 +212,7 @@ impl Run {
         self.until("the cluster to form", FORMATION, |run| {
             run.cluster.is_whole()
                 && !run.book.open().churns
+                && !run.book.open().queues.is_preparing
                 && (!run.cluster.has_transactions || run.knows_leaders())
         })?;
         event!("the cluster is there");
@@ -252,6 +255,11 @@ impl Run {
             run.book.open().under_way == 0 && !run.cluster.network.is_retransmitting()
         })?;
         self.until("replicas to be alike", SETTLING, |run| run.is_settled())?;
+        let settled = self.cluster.now;
+        self.until("queues to drain", CATCHING_UP, |run| {
+            let queues = &run.book.open().queues;
+            queues.epochs.is_empty() || queues.drained.as_ref().is_some_and(|(at, _)| *at > settled)
+        })?;
         self.until("groups to have read everything", CATCHING_UP, |run| run.unread().is_empty())?;
         self.reach(Stage::ReadBack);
         let all = TOPICS.iter().map(|topic| topic.partitions).sum::<i32>();
@@ -308,6 +316,7 @@ impl Run {
         self.cluster.restart_for_failed_directories();
         let view = View::of(&self.cluster);
         transactions::note_leaders(&view, &mut self.book.open().transactions);
+        workload::queues::note_epochs(&view, &mut self.book.open().queues);
         for (name, invariant) in &mut self.invariants {
             let found = invariant.watch(&view).into_iter();
             findings.extend(found.map(|what| format!("{name}: {what}")));

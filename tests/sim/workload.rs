@@ -7,6 +7,7 @@ mod groups;
 mod moves;
 mod pipelines;
 mod producers;
+pub mod queues;
 pub mod transactions;
 
 use std::collections::BTreeMap;
@@ -86,6 +87,7 @@ pub const TOPICS: &[Topic] = &[
 /// The topics in the run of this seed.
 pub fn topics(seed: u64) -> Vec<&'static Topic> {
     let plain = TOPICS.iter().filter(|_| !transactions::is_lean(seed));
+    let plain = plain.chain(queues::TOPICS.iter().filter(|_| queues::are_in(seed)));
     plain.chain(transactions::TOPICS.iter().filter(|_| transactions::are_in(seed))).collect()
 }
 
@@ -173,6 +175,9 @@ impl Client {
         if transactions::are_in(seed) {
             transactions::prepare(&cluster).await;
         }
+        if queues::are_in(seed) {
+            queues::prepare(&cluster).await;
+        }
     }
 
     /// Starts everything that a client machine does.
@@ -182,6 +187,9 @@ impl Client {
         }
         if transactions::is_lean(seed) {
             return;
+        }
+        if queues::are_in(seed) {
+            queues::spawn(&self, seed, administers);
         }
         for (number, topic) in TOPICS.iter().enumerate() {
             let tasks = &self.host.tasks;

@@ -22,16 +22,28 @@ enum State {
 
 #[derive(Clone, Debug)]
 enum Step {
-    Fetch { member: usize, max_records: i64, is_exact: bool, read: usize },
+    Fetch {
+        member: usize,
+        max_records: i64,
+        is_exact: bool,
+        read: usize,
+    },
     /// Verdicts from the n-th locked offset on, by its holder or else by the next member.
-    Acknowledge { nth: usize, by_holder: bool, types: Vec<i8> },
+    Acknowledge {
+        nth: usize,
+        by_holder: bool,
+        types: Vec<i8>,
+    },
     Wait(i64),
     Close(usize),
     DeleteRecords(usize),
     Archive(usize),
     Reload,
     Truncate(usize),
-    Configure { delivery_limit: i16, has_dead_letters: bool },
+    Configure {
+        delivery_limit: i16,
+        has_dead_letters: bool,
+    },
 }
 
 struct Walk {
@@ -55,7 +67,10 @@ impl Walk {
 
     /// Behind the last offset that was ever touched.
     fn end(&self) -> usize {
-        self.model.iter().rposition(|cell| *cell != (State::Available, 0)).map_or(0, |last| last + 1)
+        self.model
+            .iter()
+            .rposition(|cell| *cell != (State::Available, 0))
+            .map_or(0, |last| last + 1)
     }
 
     fn unfinished(&self, end: usize) -> i64 {
@@ -63,7 +78,8 @@ impl Walk {
     }
 
     fn give_up(&mut self, at: usize, cause: Cause) {
-        self.model[at].0 = if self.rules.has_dead_letters { State::Archiving(cause) } else { State::Finished };
+        self.model[at].0 =
+            if self.rules.has_dead_letters { State::Archiving(cause) } else { State::Finished };
     }
 
     fn release(&mut self, at: usize) {
@@ -98,15 +114,26 @@ impl Walk {
         assert_eq!(self.window.next_available(&self.rules), from.map(offset));
         let Some(from) = from else { return };
         let read = from..(from + read).min(LOG_END);
-        let spans = read.clone().filter_map(|at| Some(Span { offsets: offset(at)..offset(at + 1), batch: self.log[at]? }));
+        let spans = read.clone().filter_map(|at| {
+            Some(Span { offsets: offset(at)..offset(at + 1), batch: self.log[at]? })
+        });
         let mut joined: Vec<Span> = Vec::new();
         for span in spans {
             match joined.last_mut() {
-                Some(last) if (last.offsets.end, last.batch) == (span.offsets.start, span.batch) => last.offsets.end = span.offsets.end,
+                Some(last)
+                    if (last.offsets.end, last.batch) == (span.offsets.start, span.batch) =>
+                {
+                    last.offsets.end = span.offsets.end
+                }
                 _ => joined.push(span),
             }
         }
-        let selection = self.window.select(&(offset(read.start)..offset(read.end)), &joined, demand, &self.rules);
+        let selection = self.window.select(
+            &(offset(read.start)..offset(read.end)),
+            &joined,
+            demand,
+            &self.rules,
+        );
         self.window.acquire(&selection, &MEMBERS[member].into(), &self.rules, Timestamp(self.now));
         let mut taken: Vec<(usize, i16)> = Vec::new();
         for at in read {
@@ -120,10 +147,17 @@ impl Walk {
                 continue;
             }
             let allowance = self.allowance(count, demand.max_records);
-            let is_wanted = (taken.len() as i64) < demand.max_records && (at < end || unfinished < self.rules.max_locks);
-            let completes = !demand.is_exact && taken.last().is_some_and(|(last, _)| self.log[*last] == self.log[at]);
-            let is_alike = taken.iter().all(|(_, count)| self.allowance(count - 1, demand.max_records) == allowance);
-            if !(is_wanted || completes) || !is_alike || allowance.is_some_and(|most| taken.len() as i64 >= most) {
+            let is_wanted = (taken.len() as i64) < demand.max_records
+                && (at < end || unfinished < self.rules.max_locks);
+            let completes = !demand.is_exact
+                && taken.last().is_some_and(|(last, _)| self.log[*last] == self.log[at]);
+            let is_alike = taken
+                .iter()
+                .all(|(_, count)| self.allowance(count - 1, demand.max_records) == allowance);
+            if !(is_wanted || completes)
+                || !is_alike
+                || allowance.is_some_and(|most| taken.len() as i64 >= most)
+            {
                 break;
             }
             let deadline = self.now + i64::from(self.rules.lock_duration_ms);
@@ -132,7 +166,8 @@ impl Walk {
             taken.push((at, count + 1));
         }
         let acquired = selection.acquired.iter().flat_map(|acquired| {
-            (acquired.offsets.start.get()..acquired.offsets.end.get()).map(|at| (at as usize, acquired.count))
+            (acquired.offsets.start.get()..acquired.offsets.end.get())
+                .map(|at| (at as usize, acquired.count))
         });
         assert_eq!(Vec::from_iter(acquired), taken);
         let mut batches = Vec::from_iter(taken.iter().map(|(at, _)| self.log[*at].unwrap()));
@@ -147,15 +182,24 @@ impl Walk {
         });
         let (first, holder) = holders.cycle().nth(nth).unwrap_or((0, 0));
         let member = (holder + usize::from(!by_holder)) % MEMBERS.len();
-        let verdicts = Vec::from_iter((first..).zip(types.iter().map(|number| Verdict::ALL[*number as usize])));
+        let verdicts = Vec::from_iter(
+            (first..).zip(types.iter().map(|number| Verdict::ALL[*number as usize])),
+        );
         let start = self.start();
         let is_valid = verdicts.iter().all(|(at, verdict)| match self.model.get(*at) {
             Some((State::Acquired { member: holder, .. }, _)) => *holder == member,
             Some((State::Finished, _)) => *at < start || *verdict == Verdict::Gap,
             _ => false,
         });
-        let batch = Acknowledgement { first: offset(first), last: offset(first + types.len() - 1), types };
-        let result = self.window.acknowledge(MEMBERS[member], &[batch], true, &self.rules, Timestamp(self.now));
+        let batch =
+            Acknowledgement { first: offset(first), last: offset(first + types.len() - 1), types };
+        let result = self.window.acknowledge(
+            MEMBERS[member],
+            &[batch],
+            true,
+            &self.rules,
+            Timestamp(self.now),
+        );
         assert_eq!(result.is_ok(), is_valid, "{result:?}");
         for (at, verdict) in verdicts.into_iter().filter(|(at, _)| is_valid && *at >= start) {
             let deadline = self.now + i64::from(self.rules.lock_duration_ms);
@@ -177,24 +221,34 @@ impl Walk {
 
     fn take(&mut self, step: Step) {
         match step {
-            Step::Fetch { member, max_records, is_exact, read } => self.fetch(member, Demand { max_records, is_exact }, read),
+            Step::Fetch { member, max_records, is_exact, read } => {
+                self.fetch(member, Demand { max_records, is_exact }, read)
+            }
             Step::Acknowledge { nth, by_holder, types } => self.acknowledge(nth, by_holder, types),
             Step::Wait(time) => {
                 self.now += time;
                 let now = self.now;
-                assert_eq!(self.window.expire(&self.rules, Timestamp(now)), self.unlock(|_, deadline| deadline <= now));
+                assert_eq!(
+                    self.window.expire(&self.rules, Timestamp(now)),
+                    self.unlock(|_, deadline| deadline <= now)
+                );
             }
-            Step::Close(member) => assert_eq!(self.window.release(MEMBERS[member], &self.rules), self.unlock(|holder, _| holder == member)),
+            Step::Close(member) => assert_eq!(
+                self.window.release(MEMBERS[member], &self.rules),
+                self.unlock(|holder, _| holder == member)
+            ),
             Step::DeleteRecords(more) => {
                 let log_start = (self.start() + more).min(LOG_END);
-                let lost = self.model[..log_start].iter_mut().filter(|cell| cell.0 == State::Available);
+                let lost =
+                    self.model[..log_start].iter_mut().filter(|cell| cell.0 == State::Available);
                 let lost = lost.map(|cell| cell.0 = State::Finished).count();
                 assert_eq!(self.window.follow_log_start(offset(log_start)), lost as u64);
             }
             Step::Archive(count) => {
                 let letters = Vec::from_iter(self.window.dead_letters().take(count));
                 self.window.archive(&letters);
-                let cells = self.model.iter_mut().filter(|cell| matches!(cell.0, State::Archiving(_)));
+                let cells =
+                    self.model.iter_mut().filter(|cell| matches!(cell.0, State::Archiving(_)));
                 cells.take(count).for_each(|cell| cell.0 = State::Finished);
             }
             Step::Reload => self.reload(),
@@ -204,7 +258,9 @@ impl Walk {
                 self.window.truncate(offset(end));
                 self.model[end..].fill((State::Available, 0));
             }
-            Step::Configure { delivery_limit, has_dead_letters } => self.rules = Rules { delivery_limit, has_dead_letters, ..self.rules },
+            Step::Configure { delivery_limit, has_dead_letters } => {
+                self.rules = Rules { delivery_limit, has_dead_letters, ..self.rules }
+            }
         }
     }
 
@@ -224,7 +280,11 @@ impl Walk {
                 State::Finished => (SavedState::Finished, 0),
             };
             let range = snapshot.ranges.iter().find(|range| range.offsets.contains(&offset(at)));
-            assert_eq!(range.map_or((SavedState::Available, 0), |range| (range.state, range.count)), expected, "{at}");
+            assert_eq!(
+                range.map_or((SavedState::Available, 0), |range| (range.state, range.count)),
+                expected,
+                "{at}"
+            );
         }
         assert_eq!(self.window.next_deadline(), deadlines.into_iter().min());
         let most_ranges = 2 * self.unfinished(self.end());

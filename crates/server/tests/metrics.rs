@@ -95,7 +95,9 @@ async fn every_metric_is_explained_and_every_bean_names_one_that_is_served() {
     produce_to(&mut wire, 0, 1).await;
     produce_in_vain(&mut wire).await;
     find(&mut wire, GROUP).await;
-    Worker { wire: node.connect().await, member: "m", session_epoch: 0, topic: id }.assignment(1).await;
+    Worker { wire: node.connect().await, member: "m", session_epoch: 0, topic: id }
+        .assignment(1)
+        .await;
     let metrics = &node.broker.node().metrics;
     metrics.client_throttled("produce", Duration::ZERO);
     metrics.tls_stores_checked("PLAINTEXT", false, Some(1));

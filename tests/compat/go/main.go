@@ -19,6 +19,8 @@ func main() {
 		}
 	case "transactions":
 		story{ctx, os.Args[2], os.Args[3]}.run()
+	case "queue":
+		work(os.Args[2], os.Args[3])
 	default:
 		log.Fatalf("there is no program %q", os.Args[1])
 	}

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use millrace_host::Disk;
+use millrace_model::topic_names::SHARE_GROUP_STATE;
 use millrace_metadata::{Image, Partition, Topic};
 
 use super::{CHURN_DIRECTORIES, Cluster, GROUP_OFFSETS};
@@ -64,6 +65,7 @@ impl Cluster {
         self.topics.iter().all(|topic| image.topic_named(topic.name).is_some_and(hold))
             && churned.all(|topic| image.topic_named(topic.name).map_or(topic.is_remade, hold))
             && image.topic_named(GROUP_OFFSETS).is_none_or(hold)
+            && image.topic_named(SHARE_GROUP_STATE).is_none_or(hold)
             && image.topic_named(transactions::STATE).is_none_or(hold)
     }
 }

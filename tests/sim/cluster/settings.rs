@@ -66,6 +66,8 @@ impl Cluster {
         let text = format!(
             "{times}{scrub}{snapshots}{transactions}{churn}\
              transaction.state.log.num.partitions={STATE_PARTITIONS}\n\
+             share.coordinator.state.topic.num.partitions=2\n\
+             group.share.session.timeout.ms=3500\ngroup.share.record.lock.duration.ms=1500\n\
              process.roles={roles}\nnode.id={id}\nlisteners={listeners}\n\
              controller.listener.names=CONTROLLER\ncontroller.quorum.voters={voters}\n\
              log.dirs={directories}\ndefault.replication.factor={replication}\n\

@@ -108,6 +108,20 @@ kafka_requests! {
         => describe_producers_response::DescribeProducersResponse;
     add_partitions_to_txn_request::AddPartitionsToTxnRequest
         => add_partitions_to_txn_response::AddPartitionsToTxnResponse;
+    share_group_heartbeat_request::ShareGroupHeartbeatRequest
+        => share_group_heartbeat_response::ShareGroupHeartbeatResponse;
+    share_group_describe_request::ShareGroupDescribeRequest
+        => share_group_describe_response::ShareGroupDescribeResponse;
+    share_fetch_request::ShareFetchRequest
+        => share_fetch_response::ShareFetchResponse;
+    share_acknowledge_request::ShareAcknowledgeRequest
+        => share_acknowledge_response::ShareAcknowledgeResponse;
+    describe_share_group_offsets_request::DescribeShareGroupOffsetsRequest
+        => describe_share_group_offsets_response::DescribeShareGroupOffsetsResponse;
+    alter_share_group_offsets_request::AlterShareGroupOffsetsRequest
+        => alter_share_group_offsets_response::AlterShareGroupOffsetsResponse;
+    delete_share_group_offsets_request::DeleteShareGroupOffsetsRequest
+        => delete_share_group_offsets_response::DeleteShareGroupOffsetsResponse;
     add_offsets_to_txn_request::AddOffsetsToTxnRequest
         => add_offsets_to_txn_response::AddOffsetsToTxnResponse;
     txn_offset_commit_request::TxnOffsetCommitRequest

@@ -83,7 +83,8 @@ fn security_records_wait_for_every_node_and_then_keep_older_nodes_out() {
 #[test]
 fn the_share_version_gives_way_to_an_older_node_until_it_is_used() {
     let name = feature_names::SHARE;
-    let mut fresh = after(&cluster(&[1]), vec![Record::FeatureLevel { name: name.into(), level: 2 }]);
+    let mut fresh =
+        after(&cluster(&[1]), vec![Record::FeatureLevel { name: name.into(), level: 2 }]);
     let mut used = with_topic(&fresh, 1, "__share_group_state", vec![partition(&[1], &[1])]);
     assert_eq!(join_broker(&mut used, older()), Err(ErrorCode::UnsupportedVersion));
     assert_eq!(used.feature(name), 2);

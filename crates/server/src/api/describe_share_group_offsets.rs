@@ -72,7 +72,10 @@ async fn describe(
         let topic = id_of(topic_name);
         let partitions = partitions.iter().map(|&index| {
             let found = topic.and_then(|topic| progress.get(&PartitionId { topic, index }));
-            partition(index, grants.get(topic_name).and_then(|_| found.copied().unwrap_or(Ok(None))))
+            partition(
+                index,
+                grants.get(topic_name).and_then(|_| found.copied().unwrap_or(Ok(None))),
+            )
         });
         Topic::new(
             topic_name.clone(),

@@ -23,7 +23,8 @@ const ANY: i8 = 1;
 
 /// The request of this API and variant in version `v`. `id` is that of [`TOPIC`].
 pub fn request(api: &str, variant: &str, v: i16, id: Uuid) -> Call {
-    let subjects = [of_records, of_topics, of_groups, of_queues, of_transactions, of_security, of_cluster];
+    let subjects =
+        [of_records, of_topics, of_groups, of_queues, of_transactions, of_security, of_cluster];
     let found = subjects.iter().find_map(|subject| subject((api, variant), v, id));
     found.unwrap_or_else(|| panic!("there is no request for {api} {variant}"))
 }

@@ -21,12 +21,21 @@ async fn letters(queue: &mut Queue) -> Vec<String> {
     request.topics[0].topic = "dlq.t";
     let mut answer: FetchResponse = queue.admin.ask(12, &request).await;
     let records = answer.responses[0].partitions.remove(0).records.unwrap();
-    let text = |bytes: Option<&[u8]>| String::from_utf8_lossy(bytes.unwrap_or(b"null")).replace("__dlq.errors.", "");
+    let text = |bytes: Option<&[u8]>| {
+        String::from_utf8_lossy(bytes.unwrap_or(b"null")).replace("__dlq.errors.", "")
+    };
     let mut letters = Vec::new();
     for batch in batches(records.as_bytes().unwrap()) {
         for record in batch.unwrap().records(1 << 20).unwrap().iter().map(Result::unwrap) {
-            let headers = record.headers().map(|header| format!(" {}={}", text(Some(header.key)), text(header.value)));
-            letters.push(format!("{} {:?}{}", text(record.key), record.value.map(<[u8]>::len), String::from_iter(headers)));
+            let headers = record
+                .headers()
+                .map(|header| format!(" {}={}", text(Some(header.key)), text(header.value)));
+            letters.push(format!(
+                "{} {:?}{}",
+                text(record.key),
+                record.value.map(<[u8]>::len),
+                String::from_iter(headers)
+            ));
         }
     }
     letters
@@ -63,8 +72,12 @@ async fn a_dead_letter_waits_for_its_topic_and_outlasts_a_restart() {
     assert_eq!(
         letters(&mut queue).await,
         [
-            format!("rejected Some(5) own=header topic=t partition=0 offset=0 group=workers {rejected}"),
-            format!("poison Some(7) own=header topic=t partition=0 offset=2 group=workers {exhausted}"),
+            format!(
+                "rejected Some(5) own=header topic=t partition=0 offset=0 group=workers {rejected}"
+            ),
+            format!(
+                "poison Some(7) own=header topic=t partition=0 offset=2 group=workers {exhausted}"
+            ),
             format!("null None topic=t partition=0 offset=3 group=workers {rejected}"),
         ]
     );

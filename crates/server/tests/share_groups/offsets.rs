@@ -4,22 +4,31 @@ use millrace_model::ErrorCode::{
     self, FencedLeaderEpoch, FencedStateEpoch, GroupIdNotFound, NonEmptyGroup, NotLeaderOrFollower,
     UnknownTopicOrPartition,
 };
-use millrace_protocol::messages::{
-    alter_share_group_offsets_request as alter, alter_share_group_offsets_response::AlterShareGroupOffsetsResponse,
-    create_partitions_request::{CreatePartitionsRequest, CreatePartitionsTopic},
-    create_partitions_response::CreatePartitionsResponse,
-    delete_groups_request::DeleteGroupsRequest, delete_groups_response::DeleteGroupsResponse,
-    delete_share_group_offsets_request as delete, delete_share_group_offsets_response::DeleteShareGroupOffsetsResponse,
-    delete_topics_request::DeleteTopicsRequest, delete_topics_response::DeleteTopicsResponse,
-    find_coordinator_request::FindCoordinatorRequest, find_coordinator_response::FindCoordinatorResponse,
-    initialize_share_group_state_request as initialize, initialize_share_group_state_response::InitializeShareGroupStateResponse,
-    produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData}, produce_response::ProduceResponse,
-    read_share_group_state_request as read, read_share_group_state_response::{PartitionResult, ReadShareGroupStateResponse},
-    write_share_group_state_request as write, write_share_group_state_response::WriteShareGroupStateResponse,
-};
 use millrace_model::Timestamp;
 use millrace_protocol::batch::BatchBuilder;
 use millrace_protocol::compression::Compression;
+use millrace_protocol::messages::{
+    alter_share_group_offsets_request as alter,
+    alter_share_group_offsets_response::AlterShareGroupOffsetsResponse,
+    create_partitions_request::{CreatePartitionsRequest, CreatePartitionsTopic},
+    create_partitions_response::CreatePartitionsResponse,
+    delete_groups_request::DeleteGroupsRequest,
+    delete_groups_response::DeleteGroupsResponse,
+    delete_share_group_offsets_request as delete,
+    delete_share_group_offsets_response::DeleteShareGroupOffsetsResponse,
+    delete_topics_request::DeleteTopicsRequest,
+    delete_topics_response::DeleteTopicsResponse,
+    find_coordinator_request::FindCoordinatorRequest,
+    find_coordinator_response::FindCoordinatorResponse,
+    initialize_share_group_state_request as initialize,
+    initialize_share_group_state_response::InitializeShareGroupStateResponse,
+    produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData},
+    produce_response::ProduceResponse,
+    read_share_group_state_request as read,
+    read_share_group_state_response::{PartitionResult, ReadShareGroupStateResponse},
+    write_share_group_state_request as write,
+    write_share_group_state_response::WriteShareGroupStateResponse,
+};
 
 use super::members::describe;
 use super::records::filled;
@@ -31,14 +40,22 @@ use crate::records::produce;
 async fn reset(queue: &mut Queue, partition: i32, offset: i64) -> ErrorCode {
     let partitions = vec![alter::AlterShareGroupOffsetsRequestPartition::new(partition, offset)];
     let topics = vec![alter::AlterShareGroupOffsetsRequestTopic::new("t".into(), partitions)];
-    let request = alter::AlterShareGroupOffsetsRequest { group_id: GROUP.into(), topics, ..Default::default() };
+    let request = alter::AlterShareGroupOffsetsRequest {
+        group_id: GROUP.into(),
+        topics,
+        ..Default::default()
+    };
     let answer: AlterShareGroupOffsetsResponse = queue.admin.ask(0, &request).await;
     code(answer.responses.first().map_or(answer.error_code, |topic| topic.partitions[0].error_code))
 }
 
 async fn delete_offsets(queue: &mut Queue) -> ErrorCode {
     let topics = vec![delete::DeleteShareGroupOffsetsRequestTopic::new("t".into())];
-    let request = delete::DeleteShareGroupOffsetsRequest { group_id: GROUP.into(), topics, ..Default::default() };
+    let request = delete::DeleteShareGroupOffsetsRequest {
+        group_id: GROUP.into(),
+        topics,
+        ..Default::default()
+    };
     let answer: DeleteShareGroupOffsetsResponse = queue.admin.ask(0, &request).await;
     code(answer.responses.first().map_or(answer.error_code, |topic| topic.error_code))
 }
@@ -51,8 +68,11 @@ async fn delete_group(queue: &mut Queue) -> ErrorCode {
 async fn read_state(queue: &mut Queue, leader_epoch: i32) -> PartitionResult {
     let partitions = vec![read::PartitionData { leader_epoch, ..Default::default() }];
     let topics = vec![read::ReadStateData::new(queue.topic, partitions)];
-    let request = read::ReadShareGroupStateRequest { group_id: GROUP.into(), topics, ..Default::default() };
-    queue.admin.ask::<_, ReadShareGroupStateResponse>(0, &request).await.results[0].partitions.remove(0)
+    let request =
+        read::ReadShareGroupStateRequest { group_id: GROUP.into(), topics, ..Default::default() };
+    queue.admin.ask::<_, ReadShareGroupStateResponse>(0, &request).await.results[0]
+        .partitions
+        .remove(0)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -64,11 +84,15 @@ async fn latest_is_the_end_at_the_assignment_and_an_added_partition_begins_at_it
     assert_eq!(worker.fetch(9).await, [(3, 5, 1)]);
     let topics = vec![CreatePartitionsTopic::new("t".into(), 2, None)];
     let request = CreatePartitionsRequest { topics, timeout_ms: 10_000, ..Default::default() };
-    assert_eq!(queue.admin.ask::<_, CreatePartitionsResponse>(3, &request).await.results[0].error_code, 0);
+    assert_eq!(
+        queue.admin.ask::<_, CreatePartitionsResponse>(3, &request).await.results[0].error_code,
+        0
+    );
     let mut batch = BatchBuilder::compressed(Compression::None);
     batch.push(Timestamp(1_000), None, None, &[]);
     let batch = batch.build().unwrap();
-    let partition_data = vec![PartitionProduceData { index: 1, records: Some(&batch), ..Default::default() }];
+    let partition_data =
+        vec![PartitionProduceData { index: 1, records: Some(&batch), ..Default::default() }];
     let topic_data = vec![TopicProduceData { name: "t", partition_data, ..Default::default() }];
     let request = ProduceRequest { acks: -1, timeout_ms: 10_000, topic_data, ..Default::default() };
     let produced: ProduceResponse = queue.admin.ask(9, &request).await;
@@ -119,8 +143,15 @@ async fn the_state_of_a_deleted_topic_is_dropped() {
     let mut worker = queue.join("a").await;
     assert_eq!(worker.fetch(1).await, [(0, 0, 1)]);
     queue.wait_for_metric("left_out{of=\"share_lags\"} 1").await;
-    let request = DeleteTopicsRequest { topic_names: vec!["t".into()], timeout_ms: 10_000, ..Default::default() };
-    assert_eq!(queue.admin.ask::<_, DeleteTopicsResponse>(5, &request).await.responses[0].error_code, 0);
+    let request = DeleteTopicsRequest {
+        topic_names: vec!["t".into()],
+        timeout_ms: 10_000,
+        ..Default::default()
+    };
+    assert_eq!(
+        queue.admin.ask::<_, DeleteTopicsResponse>(5, &request).await.responses[0].error_code,
+        0
+    );
     queue.wait_for_metric("left_out{of=\"share_lags\"} 0").await;
     queue.wait_for_metric("share_partitions 0").await;
     assert_eq!(worker.beat(0).await.assignment.unwrap().topic_partitions, []);
@@ -136,16 +167,36 @@ async fn kafkas_apis_for_the_state_fence_the_leader() {
     let found = queue.admin.ask::<_, FindCoordinatorResponse>(6, &request).await.coordinators;
     assert_eq!((found[0].node_id, code(found[1].error_code)), (1, ErrorCode::InvalidRequest));
 
-    let partitions = vec![initialize::PartitionData { state_epoch: 7, start_offset: 2, ..Default::default() }];
+    let partitions =
+        vec![initialize::PartitionData { state_epoch: 7, start_offset: 2, ..Default::default() }];
     let topics = vec![initialize::InitializeStateData::new(queue.topic, partitions)];
-    let request = initialize::InitializeShareGroupStateRequest { group_id: GROUP.into(), topics, ..Default::default() };
+    let request = initialize::InitializeShareGroupStateRequest {
+        group_id: GROUP.into(),
+        topics,
+        ..Default::default()
+    };
     let answer: InitializeShareGroupStateResponse = queue.admin.ask(0, &request).await;
     assert_eq!(answer.results[0].partitions[0].error_code, 0);
     for (state_epoch, error) in [(6, FencedStateEpoch), (7, OK)] {
-        let state_batches = vec![write::StateBatch { first_offset: 4, last_offset: 6, delivery_state: 2, ..Default::default() }];
-        let data = write::PartitionData { state_epoch, leader_epoch: -1, start_offset: 3, state_batches, ..Default::default() };
+        let state_batches = vec![write::StateBatch {
+            first_offset: 4,
+            last_offset: 6,
+            delivery_state: 2,
+            ..Default::default()
+        }];
+        let data = write::PartitionData {
+            state_epoch,
+            leader_epoch: -1,
+            start_offset: 3,
+            state_batches,
+            ..Default::default()
+        };
         let topics = vec![write::WriteStateData::new(queue.topic, vec![data])];
-        let request = write::WriteShareGroupStateRequest { group_id: GROUP.into(), topics, ..Default::default() };
+        let request = write::WriteShareGroupStateRequest {
+            group_id: GROUP.into(),
+            topics,
+            ..Default::default()
+        };
         let answer: WriteShareGroupStateResponse = queue.admin.ask(1, &request).await;
         assert_eq!(code(answer.results[0].partitions[0].error_code), error);
     }

@@ -39,7 +39,9 @@ async fn confirmed_acknowledgements_and_counts_survive_a_restart() {
     assert_eq!(queue.progress().await, [(1, 6)]);
     let mut other = queue.join("b").await;
     assert_eq!(other.fetch(2).await, [(1, 1, 2), (6, 6, 1)]);
-    queue.wait_for_metric("share_lag_records{group=\"workers\",topic=\"t\",partition=\"0\"} 6").await;
+    queue
+        .wait_for_metric("share_lag_records{group=\"workers\",topic=\"t\",partition=\"0\"} 6")
+        .await;
     queue.wait_for_metric("share_acknowledged_records_total{type=\"accept\"} 2").await;
     assert_eq!(worker.acknowledge(&[(4, 5, &[ACCEPT])]).await, OK);
 
@@ -60,7 +62,12 @@ async fn a_fetch_carries_acknowledgements_in_both_versions() {
     for version in 1..=2 {
         let next = 3 * i64::from(version);
         let mut request = worker.request(1);
-        let batch = AcknowledgementBatch { first_offset: next - 3, last_offset: next - 1, acknowledge_types: vec![ACCEPT], ..Default::default() };
+        let batch = AcknowledgementBatch {
+            first_offset: next - 3,
+            last_offset: next - 1,
+            acknowledge_types: vec![ACCEPT],
+            ..Default::default()
+        };
         request.topics[0].partitions[0].acknowledgement_batches.push(batch);
         let data = data_of(worker.wire.ask(version, &request).await);
         assert_eq!((data.acknowledge_error_code, acquired(&data)), (0, vec![(next, next + 2, 1)]));
@@ -147,7 +154,12 @@ async fn bad_requests_get_kafkas_codes_and_change_nothing() {
         (|request| request.member_id = Some("m".repeat(37)), InvalidRequest),
         (|request| request.is_renew_ack = true, InvalidRequest),
         (|request| request.share_acquire_mode = 2, InvalidRequest),
-        (|request| request.topics[0].partitions[0].acknowledgement_batches.push(Default::default()), InvalidRequest),
+        (
+            |request| {
+                request.topics[0].partitions[0].acknowledgement_batches.push(Default::default())
+            },
+            InvalidRequest,
+        ),
         (|request| request.share_session_epoch = 1, ShareSessionNotFound),
         (|request| request.share_session_epoch = -1, ShareSessionNotFound),
         (|_| {}, ShareSessionLimitReached),
@@ -163,7 +175,10 @@ async fn bad_requests_get_kafkas_codes_and_change_nothing() {
     }
     other.session_epoch = 0;
     other.topic = Uuid([7; 16]);
-    assert_eq!(code(other.fetch_data(|request| request.max_wait_ms = 10).await.error_code), UnknownTopicId);
+    assert_eq!(
+        code(other.fetch_data(|request| request.max_wait_ms = 10).await.error_code),
+        UnknownTopicId
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -171,7 +186,8 @@ async fn markers_aborted_records_and_holes_are_finished_without_delivery() {
     let mut queue = filled("", 0).await;
     queue.set("share.isolation.level", "read_committed").await;
     append(&mut queue.admin, 0, "rettarer", 2_000).await;
-    let mut thinned = BatchBuilder::new(BatchOptions { base_offset: Offset(10), ..Default::default() });
+    let mut thinned =
+        BatchBuilder::new(BatchOptions { base_offset: Offset(10), ..Default::default() });
     for delta in [0, 1, 4] {
         thinned.push_at(delta, Timestamp(1_000), None, Some(b"value"), &[]);
     }

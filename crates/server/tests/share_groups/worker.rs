@@ -4,9 +4,13 @@ use std::time::{Duration, Instant};
 
 use millrace_model::{ErrorCode, Uuid};
 use millrace_protocol::messages::{
-    describe_share_group_offsets_request::{DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestGroup},
+    describe_share_group_offsets_request::{
+        DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestGroup,
+    },
     describe_share_group_offsets_response::DescribeShareGroupOffsetsResponse,
-    share_acknowledge_request::{AcknowledgePartition, AcknowledgeTopic, AcknowledgementBatch, ShareAcknowledgeRequest},
+    share_acknowledge_request::{
+        AcknowledgePartition, AcknowledgeTopic, AcknowledgementBatch, ShareAcknowledgeRequest,
+    },
     share_acknowledge_response::ShareAcknowledgeResponse,
     share_fetch_request::{FetchPartition, FetchTopic, ShareFetchRequest},
     share_fetch_response::{PartitionData, ShareFetchResponse},
@@ -82,7 +86,8 @@ impl Queue {
 
     /// Sets a setting of the group, and waits until the broker obeys it.
     pub async fn set(&mut self, name: &str, value: &str) {
-        let settings = |node: &TestNode| node.broker.node().broker().coordinators.queues.settings_of(GROUP);
+        let settings =
+            |node: &TestNode| node.broker.node().broker().coordinators.queues.settings_of(GROUP);
         let before = settings(&self.node);
         let answer = self.try_set(name, value).await;
         let began = Instant::now();
@@ -193,10 +198,14 @@ impl Worker {
 
     /// Fetches up to so many records, exactly.
     pub async fn fetch(&mut self, max_records: i32) -> Acquired {
-        acquired(&self.fetch_data(|request| {
-            request.max_records = max_records;
-            request.share_acquire_mode = 1;
-        }).await)
+        acquired(
+            &self
+                .fetch_data(|request| {
+                    request.max_records = max_records;
+                    request.share_acquire_mode = 1;
+                })
+                .await,
+        )
     }
 
     /// Fetches what comes within a moment.
@@ -207,12 +216,13 @@ impl Worker {
     /// Acknowledges ranges of partition 0. Returns the error of the request, or else of the partition.
     pub async fn acknowledge(&mut self, batches: &[(i64, i64, &[i8])]) -> ErrorCode {
         let is_renew_ack = batches.iter().any(|(.., types)| types.contains(&RENEW));
-        let batches = batches.iter().map(|&(first_offset, last_offset, types)| AcknowledgementBatch {
-            first_offset,
-            last_offset,
-            acknowledge_types: types.to_vec(),
-            ..Default::default()
-        });
+        let batches =
+            batches.iter().map(|&(first_offset, last_offset, types)| AcknowledgementBatch {
+                first_offset,
+                last_offset,
+                acknowledge_types: types.to_vec(),
+                ..Default::default()
+            });
         let partitions = vec![AcknowledgePartition::new(0, batches.collect())];
         let request = ShareAcknowledgeRequest {
             group_id: Some(GROUP.into()),
@@ -224,7 +234,12 @@ impl Worker {
         };
         self.session_epoch += 1;
         let answer: ShareAcknowledgeResponse = self.wire.ask(2, &request).await;
-        code(answer.responses.first().map_or(answer.error_code, |topic| topic.partitions[0].error_code))
+        code(
+            answer
+                .responses
+                .first()
+                .map_or(answer.error_code, |topic| topic.partitions[0].error_code),
+        )
     }
 }
 

@@ -46,6 +46,8 @@ data:
     offsets.topic.replication.factor={{ $copies }}
     transaction.state.log.replication.factor={{ $copies }}
     transaction.state.log.min.isr={{ $inSync }}
+    share.coordinator.state.topic.replication.factor={{ $copies }}
+    share.coordinator.state.topic.min.isr={{ $inSync }}
     {{- if $tls.secretName }}
     ssl.keystore.type=PEM
     {{- if $tls.combinedFile }}
