@@ -33,7 +33,10 @@ impl Bench {
     /// Starts a cluster whose brokers the cases kill. What a tool logs then depends on timing, on Kafka
     /// too, so its warnings are not compared.
     pub fn start_for_faults() -> Bench {
-        Bench { has_faults: true, ..Bench::start() }
+        let options = Options::three()
+            .with("group.streams.min.session.timeout.ms", "1000")
+            .with("group.streams.min.heartbeat.interval.ms", "100");
+        Bench { has_faults: true, ..Bench::around(Cluster::start(&options), None) }
     }
 
     /// Starts the secured node, at which tools log in as `admin`.

@@ -17,6 +17,7 @@ pub const CASES: &[Case] = &[
     ("exactly_once::a_sink_resumes_its_transaction_and_all_brokers_die_before_the_marker", sink),
     ("exactly_once::transaction_version_changes_while_transactions_are_open", version_changes),
     ("exactly_once::streams_counts_words_while_brokers_and_instances_are_killed", streams),
+    ("exactly_once::a_streams_group_with_standbys_counts_words_amid_kills", streams_group),
 ];
 
 const STATE: &str = "__transaction_state";
@@ -121,12 +122,24 @@ pub fn start_jvm(bench: &Bench, name: &str, arguments: &[&str]) -> Process {
 
 /// The input and the output of `java/WordCount.java`.
 struct Words {
+    input: String,
     producer: BaseProducer,
     sent: Counts,
     counted: CountReader,
 }
 
 impl Words {
+    /// Makes the topics of the application whose names begin with `prefix`.
+    fn new(bench: &Bench, prefix: &str) -> Words {
+        let [input, output] = ["lines", "word-counts"].map(|name| format!("{prefix}{name}"));
+        bench.make_spread_topic(&input, 2);
+        bench.make_spread_topic(&output, 2);
+        let bootstrap = bench.bootstrap();
+        let producer = client(&bootstrap).set("enable.idempotence", "true").create();
+        let counted = CountReader::start(&bootstrap, &output, 2);
+        Words { input, producer: producer.expect("a producer"), sent: Counts::new(), counted }
+    }
+
     /// Sends lines until one of them is counted. Later ones are then amid their transactions.
     fn flow(&mut self) {
         let mut first = None;
@@ -134,7 +147,7 @@ impl Words {
             let lines = |counts: &Counts| counts.get("mill").copied().unwrap_or(0);
             let has_room = first.is_none() || lines(&self.sent) < lines(counted) + MAX_BACKLOG;
             for partition in (0..2).filter(|_| has_room) {
-                let line = BaseRecord::<(), _>::to("lines").partition(partition).payload(LINE);
+                let line = BaseRecord::<(), _>::to(&self.input).partition(partition).payload(LINE);
                 self.producer.send(line).expect("the queue has room");
                 LINE.split(' ').for_each(|word| *self.sent.entry(word.into()).or_default() += 1);
             }
@@ -146,17 +159,13 @@ impl Words {
 }
 
 fn streams(bench: &mut Bench) {
-    bench.make_spread_topic("lines", 2);
-    bench.make_spread_topic("word-counts", 2);
+    let mut words = Words::new(bench, "");
     let bootstrap = bench.bootstrap();
     let start = |bench: &Bench, name: &str| {
         let state = bench.cluster.folder().join(name).display().to_string();
         start_jvm(bench, name, &["WordCount", &bootstrap, name, &state])
     };
     let mut instances = ["streams-1", "streams-2"].map(|name| (name, start(bench, name)));
-    let producer = client(&bootstrap).set("enable.idempotence", "true").create();
-    let counted = CountReader::start(&bootstrap, "word-counts", 2);
-    let mut words = Words { producer: producer.expect("a producer"), sent: Counts::new(), counted };
     words.flow();
     for broker in bench.cluster.ids() {
         kill_and_restart(bench, &[broker]);
@@ -169,5 +178,40 @@ fn streams(bench: &mut Bench) {
         *instance = start(bench, name);
     }
     words.flow();
+    words.counted.wait_until(&format!("{:?}", words.sent), |counted| *counted == words.sent);
+}
+
+/// The same with `group.protocol=streams`. An instance is killed while the other has its standby.
+fn streams_group(bench: &mut Bench) {
+    let mut words = Words::new(bench, "streams-");
+    let settings = "streams.num.standby.replicas=1,streams.session.timeout.ms=6000,\
+                    streams.heartbeat.interval.ms=300,streams.initial.rebalance.delay.ms=0";
+    let alter = format!("--alter --group streams-word-count --add-config {settings}");
+    bench.run("kafka-configs.sh", &alter).expect_success();
+    let bootstrap = bench.bootstrap();
+    let start = |bench: &Bench, name: &str| {
+        let state = bench.cluster.folder().join(name).display().to_string();
+        start_jvm(bench, name, &["WordCount", &bootstrap, name, &state, "streams"])
+    };
+    let mut instances = ["threads-1", "threads-2"].map(|name| (name, start(bench, name)));
+    words.flow();
+    for broker in bench.cluster.ids() {
+        kill_and_restart(bench, &[broker]);
+        words.flow();
+    }
+    for (name, instance) in &mut instances {
+        wait::until("both instances to have an active task and a standby", 2 * MINUTE, || {
+            let arguments = "--describe --members --group streams-word-count";
+            let members = bench.run("kafka-streams-groups.sh", arguments).output;
+            let counts = ["ACTIVE: ", "STANDBY: 1:"].map(|role| members.matches(role).count());
+            if counts == [2, 2] { Ok(()) } else { Err(members) }
+        });
+        words.flow();
+        let output = instance.output();
+        assert!(instance.is_running() && !output.contains("now PENDING_ERROR"), "{output}");
+        instance.kill();
+        words.flow();
+        *instance = start(bench, name);
+    }
     words.counted.wait_until(&format!("{:?}", words.sent), |counted| *counted == words.sent);
 }

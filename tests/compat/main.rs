@@ -38,6 +38,7 @@ mod tool_options;
 mod tool_quorum;
 mod tool_reassign;
 mod tool_streams;
+mod tool_streams_groups;
 mod tool_tokens;
 mod tool_topics;
 mod tool_transactions;
@@ -61,6 +62,7 @@ const CASES: &[&[Case]] = &[
     tool_inspect::CASES,
     tool_groups::CASES,
     tool_streams::CASES,
+    tool_streams_groups::CASES,
     tool_options::CASES,
     clients::CASES,
     client_transactions::CASES,
@@ -95,6 +97,7 @@ const OWN_CASES: &[&[Case]] = &[
     tool_inspect::CASES,
     tool_groups::CASES,
     tool_streams::CASES,
+    tool_streams_groups::CASES,
     tool_load::TRANSCRIBED,
     tool_load::OWN,
 ];

@@ -20,10 +20,13 @@ pub const CASES: &[Case] = &[
 ];
 
 /// What Kafka 4.4 announces beyond 4.3, which wrote the golden files.
-const NEWER_APIS: [&str; 4] = [
+const NEWER_APIS: &[&str] = &[
     "ApiVersions(18): 0 to 5",
     "TxnOffsetCommit(28): 0 to 6",
     "DeleteGroups(42): 0 to 3",
+    "StreamsGroupHeartbeat(88): 0 to 1",
+    "StreamsGroupDescribe(89): 0 to 1",
+    "(93): 0",
     "(94): 0",
 ];
 

@@ -83,6 +83,7 @@ pub fn class_of(tool: &str) -> &'static str {
         "kafka-replica-verification.sh" => "org.apache.kafka.tools.ReplicaVerificationTool",
         "kafka-storage.sh" => "kafka.tools.StorageTool",
         "kafka-streams-application-reset.sh" => "org.apache.kafka.tools.StreamsResetter",
+        "kafka-streams-groups.sh" => "org.apache.kafka.tools.streams.StreamsGroupCommand",
         "kafka-verifiable-consumer.sh" => "org.apache.kafka.tools.VerifiableConsumer",
         other => panic!("no class known for {other}"),
     }

@@ -8,6 +8,7 @@ use std::sync::{Arc, MutexGuard};
 use millrace_client::ClientError;
 use millrace_host::Mutex;
 use millrace_model::ErrorCode;
+use millrace_protocol::messages::streams_group_describe_response::DescribedGroup;
 use millrace_testkit::history::{History, Mark, Placed};
 
 use crate::churn::Ledger;
@@ -57,6 +58,8 @@ pub struct Book {
     pub topics: BTreeMap<String, TopicBook>,
     /// The book of each group, by name.
     pub groups: BTreeMap<String, GroupBook>,
+    /// Each description of the streams group that its observer got.
+    pub streams: Vec<DescribedGroup>,
     /// The book of the transactional clients.
     pub transactions: transactions::TransactionBook,
     /// How often each error was met.

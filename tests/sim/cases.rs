@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use crate::speed::Speed;
 use crate::workload::churn::{FIRST_CHURN_SEED, FIRST_MIXED_CHURN_SEED};
+use crate::workload::streams::FIRST_STREAMS_SEED;
 use crate::workload::transactions::{FIRST_LEAN_SEED, FIRST_MIXED_SEED, scenarios};
 use crate::{child, planted, seal, soak};
 
@@ -24,6 +25,7 @@ const CASES: &[Case] = &[
     ("fixed_seeds", fixed_seeds),
     ("fresh_seeds", fresh_seeds),
     ("planted_bugs", planted_bugs),
+    ("streams_seeds", || sound(FIRST_STREAMS_SEED..FIRST_STREAMS_SEED + 2)),
     ("transaction_seeds", transaction_seeds),
     ("transaction_scenarios", transaction_scenarios),
     ("churn_seeds", churn_seeds),
@@ -112,6 +114,9 @@ const PLANTED: &[&str] = &[
     "NamesNotSynced",
     "AckFromMemory",
     "NoSequenceCheck",
+    "TaskBeforeRelease",
+    "StandbyBesideActive",
+    "CommitOfLostTask",
     "OldPositionInNewFile",
     "NamedBeforeRename",
     "ReadSkipsDeleted",

@@ -12,6 +12,7 @@ mod one_outcome;
 mod replicas_are_identical;
 mod stable_stays_stable;
 mod stays_within_limits;
+mod tasks_have_one_holder;
 mod watermarks_rise;
 mod whole_or_not_at_all;
 
@@ -127,6 +128,9 @@ pub fn all(seed: u64) -> Vec<(&'static str, Box<dyn Invariant>)> {
         all.push(("history is sound", Box::new(history_is_sound::Check)));
         all.push(("groups keep their place", Box::new(groups_keep_their_place::Check)));
         all.push(("replicas are identical", Box::new(replicas_are_identical::Check)));
+    }
+    if crate::workload::streams::is_in(seed) {
+        all.push(("tasks have one holder", Box::new(tasks_have_one_holder::Check)));
     }
     if transactions::are_in(seed) {
         all.push(("one outcome", Box::<one_outcome::Check>::default()));

@@ -11,6 +11,7 @@ use std::process::ExitCode;
 use millrace_model::Planted;
 
 use crate::workload::churn::FIRST_CHURN_SEED;
+use crate::workload::streams::FIRST_STREAMS_SEED;
 use crate::workload::transactions::{FIRST_LEAN_SEED, FIRST_MIXED_SEED, scenarios};
 use crate::{child, invariants};
 
@@ -30,6 +31,10 @@ const IN_CHURN: [Planted; 9] = [
     Planted::CheckpointOfOldList,
     Planted::FirstBatchRefused,
 ];
+
+/// The bugs that need a streams group.
+const IN_STREAMS: [Planted; 3] =
+    [Planted::TaskBeforeRelease, Planted::StandbyBesideActive, Planted::CommitOfLostTask];
 
 /// Plants the bug of this name on this thread.
 ///
@@ -71,6 +76,7 @@ pub fn look_for(name: &str, most_seeds: u64) -> Found {
     let first = match scenario {
         Some(_) => FIRST_LEAN_SEED,
         None if is_in_churn(name) => FIRST_CHURN_SEED + SKIPPED_CHURN_SEEDS as u64,
+        None if IN_STREAMS.iter().any(is_named) => FIRST_STREAMS_SEED,
         None => 1,
     };
     for (seeds, seed) in (1..=most_seeds).zip(first..) {

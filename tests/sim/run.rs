@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use millrace_metadata::Image;
 use millrace_model::{Offset, PartitionId};
+use millrace_protocol::messages::streams_group_describe_response::DescribedGroup;
 use millrace_replication::ReplicaState;
 use tokio::sync::watch;
 
@@ -167,7 +168,7 @@ pub fn run(plan: &Plan) -> Result<Figures, String> {
         None => run.endure(plan, &mut weather)?,
     }
     if !is_lean(plan.seed) {
-        run.read_back()?;
+        run.read_back(plan.seed)?;
     }
     if run.cluster.has_transactions {
         run.conclude_transactions()?;
@@ -240,7 +241,7 @@ impl Run {
     }
 
     /// Ends the load, and reads the topics without transactions back.
-    fn read_back(&mut self) -> Result<(), String> {
+    fn read_back(&mut self, seed: u64) -> Result<(), String> {
         self.progress(HEALING)?;
         self.reach(Stage::Drain);
         let end = self.cluster.now + DRAIN;
@@ -253,6 +254,12 @@ impl Run {
         })?;
         self.until("replicas to be alike", SETTLING, |run| run.is_settled())?;
         self.until("groups to have read everything", CATCHING_UP, |run| run.unread().is_empty())?;
+        let looks = self.book.open().streams.len();
+        self.until("the streams group to be stable", CATCHING_UP, |run| {
+            let is_stable = |group: &DescribedGroup| group.group_state == "Stable";
+            !workload::streams::is_in(seed)
+                || run.book.open().streams[looks..].iter().any(is_stable)
+        })?;
         self.reach(Stage::ReadBack);
         let all = TOPICS.iter().map(|topic| topic.partitions).sum::<i32>();
         self.until("everything to be read back", READING, |run| {

@@ -7,6 +7,7 @@ mod groups;
 mod moves;
 mod pipelines;
 mod producers;
+pub mod streams;
 pub mod transactions;
 
 use std::collections::BTreeMap;
@@ -194,6 +195,9 @@ impl Client {
                 }
             }
             tasks.spawn(consumers::keep_reading(self.clone(), topic.clone(), part));
+        }
+        if streams::is_in(seed) {
+            streams::spawn(&self, administers);
         }
         for (number, group) in GROUPS.iter().enumerate() {
             for place in 0..groups::MEMBERS {

@@ -64,6 +64,7 @@ fn newest_levels() -> Levels {
         ("group.version", 1),
         ("kraft.version", 1),
         ("metadata.version", 33),
+        ("streams.version", 1),
         ("transaction.version", 2),
     ];
     newest.map(|(name, level)| (name.to_owned(), level)).into()

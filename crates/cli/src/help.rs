@@ -20,7 +20,8 @@ const GROUPS: &[(&str, &str)] = &[
     ),
     (
         "Look after data",
-        "backup restore get-offsets records all-groups txn transactions streams-application-reset",
+        "backup restore get-offsets records all-groups txn transactions streams-groups \
+         streams-application-reset",
     ),
     ("Control access", "acls delegation-tokens security"),
     ("Examine", "replicas replica-verification dump-log metadata-shell api-versions"),

@@ -32,6 +32,13 @@ const FORMS: &[Form] = &[
         nameless_actions: &["list"],
         instead_of_name: &["group", "all_groups"],
     },
+    Form {
+        verb: "streams-groups",
+        actions: &["list", "describe", "delete", "reset-offsets", "delete-offsets"],
+        option: "group",
+        nameless_actions: &["list"],
+        instead_of_name: &["group", "all_groups"],
+    },
     Form { verb: "produce", ..OF_A_TOPIC },
     Form { verb: "consume", instead_of_name: &["topic", "include"], ..OF_A_TOPIC },
 ];

@@ -50,6 +50,8 @@ pub struct GroupDescription {
     pub id: String,
     /// Whether the group uses the consumer protocol (KIP-848).
     pub is_consumer_protocol: bool,
+    /// Whether the group uses the streams protocol (KIP-1071).
+    pub is_streams_protocol: bool,
     /// The group's state, in Kafka's words.
     pub state: String,
     /// The group's coordinator.
@@ -349,6 +351,7 @@ fn consumer_group_description(
     GroupDescription {
         id: group.group_id,
         is_consumer_protocol: true,
+        is_streams_protocol: false,
         state: group.group_state,
         coordinator,
         assignor: group.assignor_name,
@@ -370,6 +373,7 @@ fn classic_group_description(group: DescribedGroup, coordinator: BrokerNode) -> 
     GroupDescription {
         id: group.group_id,
         is_consumer_protocol: false,
+        is_streams_protocol: false,
         state: group.group_state,
         coordinator,
         assignor: group.protocol_data,

@@ -19,6 +19,7 @@ mod offsets;
 mod producer;
 mod quorum;
 mod security;
+mod streams_groups;
 mod transactions;
 mod waits;
 
@@ -42,5 +43,6 @@ pub use producer::{
 };
 pub use quorum::{BrokerVersions, QuorumInfo, QuorumReplica, known_apis};
 pub use security::{Sasl, Security, TokenSource};
+pub use streams_groups::StreamsGroup;
 pub use transactions::{OpenTransaction, TransactionDescription, TransactionListings};
 pub use waits::Wait;

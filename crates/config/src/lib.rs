@@ -24,6 +24,7 @@ pub mod rules;
 mod security;
 pub mod settings;
 mod sources;
+mod streams_groups;
 pub mod subscription;
 mod suggestion;
 pub mod table;
@@ -320,6 +321,7 @@ impl Checked {
             reasons.keep(listeners.check_roles(is_broker, is_controller));
         }
         reasons.keep(groups::check_broker(settings));
+        reasons.keep(streams_groups::check_broker(settings));
         let http_listener = reasons.keep(http_listener(settings));
         let rack_aware_reads = reasons.keep(rack_aware_reads(settings));
         let limits = reasons.keep(limits(settings));

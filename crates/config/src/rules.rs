@@ -41,6 +41,8 @@ impl ConfigRules for TableRules<'_> {
             }
             ResourceKind::Group => {
                 validate_named(resource, settings, "group")?;
+                super::streams_groups::check_group(self.settings, settings)
+                    .map_err(invalid_config)?;
                 super::check_group(self.settings, settings).map_err(invalid_config)
             }
             ResourceKind::ClientMetrics if resource.name.is_empty() => {

@@ -8,6 +8,8 @@ use millrace_config::{
 use millrace_coordinator::group::{self, GroupSettings, MigrationPolicy};
 use millrace_metadata::{Image, Resource, ResourceKind};
 
+use crate::streams_settings::streams_settings;
+
 /// The settings of groups: the broker's, and those that single groups have in the image.
 pub fn group_settings(given: &Settings, image: &Image) -> group::Settings {
     let consumer =
@@ -30,6 +32,7 @@ pub fn group_settings(given: &Settings, image: &Image) -> group::Settings {
             .get(broker::GROUP_CONSUMER_REGEX_REFRESH_INTERVAL_MS),
         consumer_assignment_interval_ms: given.get(broker::GROUP_CONSUMER_ASSIGNMENT_INTERVAL_MS),
         consumer_protocol: consumer && image.feature("group.version") >= 1,
+        streams: streams_settings(given, image),
         offset_metadata_max_bytes: or_zero(given.get(broker::OFFSET_METADATA_MAX_BYTES)),
         offsets_retention_ms: minutes.saturating_mul(60_000),
         offsets_retention_check_interval_ms: given.get(broker::OFFSETS_RETENTION_CHECK_INTERVAL_MS),

@@ -41,6 +41,7 @@ mod load;
 mod log;
 pub mod producer_ids;
 mod service;
+mod streams_settings;
 mod topics;
 mod transactional_ids;
 pub mod transactions;

@@ -37,13 +37,17 @@ mod records;
 mod replay;
 mod target;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 mod upgrade;
 
 pub(crate) use classic_join::join;
 pub(crate) use classic_member::{heartbeat as classic_heartbeat, sync};
 pub(crate) use consumer_group::ConsumerGroup;
 pub use describe::DescribeConsumerGroups;
+pub(crate) use draft::ApiError;
 pub(crate) use expire::{expire, start_timers};
-pub(crate) use leave::leave;
+pub(crate) use heartbeat::WAITING_INTERVAL_MS;
+pub(crate) use leave::{LEAVE_RETRY_MS, leave};
+pub(crate) use member::{JOIN_EPOCH, LEAVE_EPOCH, STATIC_LEAVE_EPOCH};
+pub(crate) use offsets::FIRST_COMMIT_WITH_EPOCH;
 pub(crate) use replay::replay;

@@ -19,6 +19,7 @@ mod request;
 mod settings;
 pub(crate) mod state;
 mod streaks;
+pub(crate) mod streams;
 pub(crate) mod sync;
 pub(crate) mod timers;
 pub(crate) mod topic_hash;
@@ -36,6 +37,9 @@ pub use offsets::CommittedOffset;
 pub use record::{Record, RecordError};
 pub use request::{Call, CallVariant, ClientInfo, Event, GroupRequest, Request, Response};
 pub use settings::{GroupSettings, MigrationPolicy, Settings};
+pub use streams::{
+    DescribeStreamsGroups, StreamsGroupSettings, StreamsHeartbeatAnswer, StreamsSettings,
+};
 pub use topics::{ClusterView, Topic, Topics};
 pub use visible_topics::VisibleTopics;
 

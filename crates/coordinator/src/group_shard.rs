@@ -13,7 +13,7 @@ use crate::group::state::{Effects, Group, ReplicatedState, SoftState};
 use crate::group::topics::Context;
 use crate::group::{
     ClusterView, CommittedOffset, Event, GroupCounters, GroupId, GroupStateCounts, Record, Request,
-    Response, list,
+    Response, list, streams,
 };
 use crate::shard::{Input, Now, RecordOrigin, Shard, TransactionMarker};
 
@@ -92,6 +92,14 @@ impl Shard for GroupShard {
             | Record::ConsumerGroupCurrentMemberAssignment(..)
             | Record::ConsumerGroupRegularExpression(..) => {
                 consumer::replay(&mut self.replicated.groups, &record);
+            }
+            Record::StreamsGroupMetadata(..)
+            | Record::StreamsGroupMemberMetadata(..)
+            | Record::StreamsGroupTargetAssignmentMetadata(..)
+            | Record::StreamsGroupTargetAssignmentMember(..)
+            | Record::StreamsGroupCurrentMemberAssignment(..)
+            | Record::StreamsGroupTopology(..) => {
+                streams::replay(&mut self.replicated.groups, &record);
             }
         }
     }
@@ -172,6 +180,7 @@ fn resume_groups(shard: &mut Decision<'_>) {
     for (id, group) in &shard.replicated.groups {
         match group {
             Group::Consumer(group) => consumer::start_timers(shard, id, group),
+            Group::Streams(group) => streams::start_timers(shard, id, group),
             Group::Classic(recorded) if recorded.0.members.is_empty() => {}
             Group::Classic(_) => {
                 let mut active = shard.activate_classic(id);

@@ -32,7 +32,7 @@
 //!
 //! # Types of groups
 //!
-//! A type of group is a folder (`group/classic`, `consumer`) and a variant of `Group` and of
+//! A type of group is a folder (`group/classic`, `consumer`, `group/streams`) and a variant of `Group` and of
 //! `GroupView`. The APIs that all types share ask `group/view.rs`. `group_shard.rs` gives each
 //! record to its type by name.
 //!

@@ -39,7 +39,7 @@ pub const SUPPORTED_FEATURES: &[(&str, i16, i16)] = &[
     (names::KRAFT, 0, 1),
     (names::METADATA_VERSION, release::FIRST, release::LATEST),
     (names::SHARE, 0, 0),
-    (names::STREAMS, 0, 0),
+    (names::STREAMS, 0, 1),
     (names::TRANSACTION, 0, 2),
 ];
 

@@ -195,6 +195,17 @@ pub const MAX_PENDING_MEMBERS: usize = 10_000;
 /// too.
 pub const MAX_GROUP_SUBSCRIPTION_BYTES: usize = 16 * 1024 * 1024;
 
+/// Tasks of a streams group. The record of a member that holds them all fits the smallest batch of an
+/// internal topic.
+pub const MAX_STREAMS_TASKS: usize = 50_000;
+
+/// Offsets of tasks that the coordinator keeps for the members of one streams group: an offset and an
+/// end offset of each task on five members. Further reports only lose their say in the assignment.
+pub const MAX_STREAMS_TASK_OFFSETS: usize = 10 * MAX_STREAMS_TASKS;
+
+/// The part of a batch that the record of a topology leaves to the other records of its decision.
+pub const STREAMS_BATCH_RESERVE_BYTES: usize = 64 * 1024;
+
 /// Tombstones in one step of the removal of expired or deleted offsets. Other requests run between
 /// the steps.
 pub const MAX_SWEEP_RECORDS: usize = 1_000;

@@ -1,5 +1,5 @@
 //! Bugs that tests plant, one at a time, to show that they would find them: the simulation of the
-//! whole cluster, and the model check of replication. Only tests turn the feature `planted` on.
+//! whole cluster, and the models of replication and groups. Only tests turn the feature `planted` on.
 //! Without it, [`Planted::is_here`] is a constant and the bugs are not compiled.
 
 #[cfg(feature = "planted")]
@@ -90,6 +90,12 @@ planted! {
         MetadataNotSynced,
         /// A wiped disk votes and leads under the identity of the old one.
         WipedDiskCounts,
+        /// A member of a streams group gets an active task that another member still runs.
+        TaskBeforeRelease,
+        /// A member of a streams group gets a standby of a task that its own process still runs.
+        StandbyBesideActive,
+        /// A member of a streams group commits offsets of a task that it has lost.
+        CommitOfLostTask,
         /// A transaction coordinator answers before its records are committed.
         AnswersBeforeCommit,
         /// A transaction coordinator sends markers before its decision is committed.

@@ -24,6 +24,7 @@ mod record_validation;
 mod records;
 mod refusals;
 mod resent_batches;
+mod streams_groups;
 mod support;
 mod topics;
 mod transaction_coordinator;

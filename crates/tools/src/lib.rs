@@ -124,6 +124,8 @@ verbs! {
     /// Show the metadata quorum, and add or remove controllers
     #[command(alias = "metadata-quorum")]
     Quorum(quorum::QuorumArgs) => quorum::run,
+    /// List, describe or delete groups of Kafka Streams applications, or move their offsets
+    StreamsGroups(groups::StreamsGroupsArgs) => groups::run_streams,
     /// Make a Kafka Streams application process its input again
     StreamsApplicationReset(streams_reset::StreamsResetArgs) => streams_reset::run,
     /// Wait until a cluster has enough brokers

@@ -73,6 +73,9 @@ impl Cluster {
              leader.imbalance.check.interval.seconds=5\n\
              offsets.topic.num.partitions={OFFSETS_PARTITIONS}\noffsets.topic.segment.bytes=1048576\n\
              group.initial.rebalance.delay.ms=200\ngroup.min.session.timeout.ms=500\n\
+             group.streams.min.session.timeout.ms=500\ngroup.streams.session.timeout.ms=3500\n\
+             group.streams.min.heartbeat.interval.ms=50\ngroup.streams.heartbeat.interval.ms=300\n\
+             group.streams.initial.rebalance.delay.ms=200\ngroup.streams.num.standby.replicas=1\n\
              group.consumer.min.session.timeout.ms=500\n\
              group.consumer.session.timeout.ms=3500\n\
              group.consumer.min.heartbeat.interval.ms=50\n\

@@ -33,7 +33,8 @@ impl Invariant for Check {
     }
 }
 
-fn commits_that_went_back(seen: &GroupBook) -> Vec<String> {
+/// The commits that an observer saw go back or vanish.
+pub fn commits_that_went_back(seen: &GroupBook) -> Vec<String> {
     let mut findings = Vec::new();
     let mut newest: BTreeMap<i32, i64> = BTreeMap::new();
     for committed in &seen.committed {

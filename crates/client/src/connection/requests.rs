@@ -85,6 +85,10 @@ kafka_requests! {
     consumer_group_heartbeat_request::ConsumerGroupHeartbeatRequest
         => consumer_group_heartbeat_response::ConsumerGroupHeartbeatResponse;
     join_group_request::JoinGroupRequest => join_group_response::JoinGroupResponse;
+    streams_group_describe_request::StreamsGroupDescribeRequest
+        => streams_group_describe_response::StreamsGroupDescribeResponse;
+    streams_group_heartbeat_request::StreamsGroupHeartbeatRequest
+        => streams_group_heartbeat_response::StreamsGroupHeartbeatResponse;
     sync_group_request::SyncGroupRequest => sync_group_response::SyncGroupResponse;
     heartbeat_request::HeartbeatRequest => heartbeat_response::HeartbeatResponse;
     delete_groups_request::DeleteGroupsRequest => delete_groups_response::DeleteGroupsResponse;

@@ -47,7 +47,8 @@ pub async fn list(Call { client, params, .. }: Call) -> Result<Value> {
     };
     let mut items = Vec::new();
     for rows in rows.chunks(GROUPS_AT_ONCE) {
-        let described = join_all(rows.iter().map(|row| client.describe_group(&row.group.id))).await;
+        let described =
+            join_all(rows.iter().map(|row| client.describe_any_group(&row.group.id))).await;
         for (Listed { group, topics, lag }, described) in rows.iter().zip(described) {
             items.push(json!({
                 "group": group.id,
@@ -95,7 +96,7 @@ async fn with_lags(
 
 /// One group, with a page of the partitions that it has committed on or is assigned.
 pub async fn describe(Call { client, params, .. }: Call) -> Result<Value> {
-    let group = client.describe_group(params.text("group")?).await?;
+    let group = client.describe_any_group(params.text("group")?).await?;
     let commits = client.committed_offsets(&group.id).await?;
     let rights = rights(&client, &group).await?;
     let owners = owners(&group);
@@ -124,7 +125,7 @@ pub async fn describe(Call { client, params, .. }: Call) -> Result<Value> {
     Ok(json!({
         "group": group.id,
         "state": group.state,
-        "type": if group.is_consumer_protocol { "consumer" } else { "classic" },
+        "type": type_of(&group),
         "coordinator": group.coordinator.id.get(),
         "assignor": group.assignor,
         "lag": long(sum(commits.keys().map(lag)).filter(|_| !commits.is_empty())),
@@ -170,8 +171,20 @@ impl Ends {
     }
 }
 
+fn type_of(group: &GroupDescription) -> &'static str {
+    match (group.is_streams_protocol, group.is_consumer_protocol) {
+        (true, _) => "streams",
+        (false, true) => "consumer",
+        (false, false) => "classic",
+    }
+}
+
 /// The bits of the person's operations on a group.
 async fn rights(client: &ClusterClient, group: &GroupDescription) -> Result<Option<i32>> {
+    if group.is_streams_protocol {
+        let group = client.describe_streams_group(&group.id, false).await?;
+        return Ok(Some(group.described.authorized_operations));
+    }
     let coordinator = client.connect(&group.coordinator).await?;
     let ids = vec![group.id.clone()];
     Ok(if group.is_consumer_protocol {

@@ -23,7 +23,7 @@ enum Target {
 /// The offsets that a reset would commit. Each lies within its log, as with Kafka's tool.
 pub async fn preview(Call { client, params, .. }: Call) -> Result<Value> {
     let target = target(&params)?;
-    let group = client.describe_group(params.text("group")?).await?;
+    let group = client.describe_any_group(params.text("group")?).await?;
     let commits = client.committed_offsets(&group.id).await?;
     let keys = match params.optional_text("topic")? {
         Some(topic) => chosen_partitions(&client.fetch_topic(topic, false).await?, &params)?,
@@ -66,7 +66,7 @@ pub async fn preview(Call { client, params, .. }: Call) -> Result<Value> {
 /// Commits the items of a preview, unless the group has moved since.
 pub async fn execute(Call { client, mut params, .. }: Call) -> Result<Value> {
     let items = params.take_list("items", "topic partition current target")?;
-    let group = client.describe_group(params.text("group")?).await?;
+    let group = client.describe_any_group(params.text("group")?).await?;
     if !group.members.is_empty() {
         return Err(Kind::Conflict.because("The group has members; stop its consumers first."));
     }

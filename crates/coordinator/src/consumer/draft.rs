@@ -14,7 +14,7 @@ use crate::group::{Record, topic_hash};
 
 /// An error for the client, with its message.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct ApiError {
+pub(crate) struct ApiError {
     pub code: ErrorCode,
     pub message: String,
 }

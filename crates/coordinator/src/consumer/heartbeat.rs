@@ -27,7 +27,7 @@ use crate::wire::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse}
 
 /// The heartbeat interval of a member that waits for partitions. These are released by another
 /// member's heartbeat, so a short interval ends the rebalance sooner.
-const WAITING_INTERVAL_MS: i32 = 500;
+pub(crate) const WAITING_INTERVAL_MS: i32 = 500;
 
 impl GroupRequest for ConsumerGroupHeartbeatRequest {
     type Response = ConsumerGroupHeartbeatResponse;

@@ -17,7 +17,7 @@ use crate::wire::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse}
 
 /// A leaving member is checked again after this long: if it is still there, its tombstone could not
 /// be appended.
-const LEAVE_RETRY_MS: i32 = 5_000;
+pub(crate) const LEAVE_RETRY_MS: i32 = 5_000;
 
 /// ConsumerGroupHeartbeat with epoch -1 or -2 (Kafka method `consumerGroupLeave`).
 pub(super) fn leave_by_heartbeat(

@@ -7,7 +7,7 @@ use super::member::ConsumerGroupMember;
 use crate::group::commit::Committer;
 
 /// First version of OffsetCommit that carries a member epoch.
-const FIRST_COMMIT_WITH_EPOCH: i16 = 9;
+pub(crate) const FIRST_COMMIT_WITH_EPOCH: i16 = 9;
 
 impl ConsumerGroup {
     /// Whether this caller may commit offsets of these partitions (Kafka method

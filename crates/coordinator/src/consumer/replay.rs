@@ -43,8 +43,7 @@ fn group_of_record(record: &Record) -> (&str, bool) {
             (&key.group_id, value.is_some())
         }
         Record::ConsumerGroupRegularExpression(key, value) => (&key.group_id, value.is_some()),
-        Record::OffsetCommit(key, _) => (&key.group, false),
-        Record::GroupMetadata(key, _) => (&key.group, false),
+        _ => unreachable!("the shard gives each type of group only its own records"),
     }
 }
 
@@ -86,9 +85,7 @@ impl ConsumerGroup {
             Record::ConsumerGroupRegularExpression(key, value) => {
                 self.apply_expression(&key.regular_expression, value.as_ref());
             }
-            Record::ConsumerGroupMetadata(_, None)
-            | Record::OffsetCommit(..)
-            | Record::GroupMetadata(..) => {}
+            _ => {}
         }
     }
 

@@ -2,7 +2,7 @@
 //! runs on virtual time, its records go through their bytes, and after each of them the whole log
 //! is checked to give the same state.
 
-mod bench;
+pub(crate) mod bench;
 mod classic_members;
 mod client;
 mod expressions;

@@ -10,7 +10,7 @@ use millrace_model::{ErrorCode, Timestamp};
 
 use super::draft::{ApiError, GroupDraft};
 use super::member::{ClassicMemberInfo, ConsumerGroupMember, OwnedPartitions};
-use super::{consumer_protocol, records};
+use super::{consumer_protocol, lookup, records};
 use crate::assignor::Partitions;
 use crate::group::classic::{self, ClassicGroup};
 use crate::group::decision::Decision;
@@ -32,8 +32,10 @@ pub(super) fn create_or_upgrade<'a>(
     shard: &'a mut Decision<'_>,
     id: &'a str,
 ) -> Result<GroupDraft<'a>, ApiError> {
-    let Some(view) = shard.find(id).and_then(GroupView::as_classic) else {
-        return Ok(GroupDraft::new(shard, id, None));
+    let view = match shard.find(id) {
+        None => return Ok(GroupDraft::new(shard, id, None)),
+        Some(GroupView::Classic(view)) => view,
+        Some(_) => return lookup::group_not_found(shard, id),
     };
     let restore = || ClassicGroup::new(shard.replicated.classic(id), shard.context.wall);
     let group = view.active.map_or_else(|| Cow::Owned(restore()), Cow::Borrowed);

@@ -191,7 +191,7 @@ fn validate<'a>(
     if committer.generation < 0 && group.is_none_or(GroupView::is_empty) {
         return Ok(());
     }
-    let partitions = offsets.map(|offset| (offset.topic_id, offset.partition));
+    let partitions = offsets.map(|offset| (offset.topic, offset.topic_id, offset.partition));
     let knows_new_codes = committer.version >= if transactional { 6 } else { 9 };
     match group {
         Some(group) => match group.validate_commit(committer, partitions) {

@@ -14,7 +14,7 @@ use super::offsets::{self, CommittedOffset, Offsets};
 use super::state::{ReplicatedState, Timer};
 use super::topics::Context;
 use super::view::GroupView;
-use super::{GroupId, Record};
+use super::{GroupId, Record, streams};
 use crate::consumer;
 
 /// Handles due timers up to the first that writes a record, since the next decision must see that
@@ -26,6 +26,9 @@ pub(crate) fn expire_timers(shard: &mut Decision<'_>) {
     {
         if let Some(group) = shard.replicated.consumer(&id) {
             consumer::expire(shard, &id, group);
+        }
+        if let Some(group) = shard.replicated.streams(&id) {
+            streams::expire(shard, &id, group);
         }
         while shard.effects.records.is_empty()
             && let Some(group) = shard.soft.groups.get_mut(&id)

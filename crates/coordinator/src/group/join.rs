@@ -64,6 +64,11 @@ impl GroupRequest for JoinGroupRequest {
             Some(group) => return consumer::join(shard, group, &caller.client, request),
             None => Vec::new(),
         };
+        match shard.replicated.streams(id) {
+            Some(group) if group.is_empty() => records = group.tombstones(id),
+            Some(_) => return Err(ErrorCode::InconsistentGroupProtocol),
+            None => {}
+        }
         let is_recorded = shard.replicated.classic(id).is_some();
         if !is_recorded && shard.soft.classic(id).is_none() && !self.member_id.is_empty() {
             return Err(ErrorCode::UnknownMemberId);

@@ -13,6 +13,8 @@ pub struct GroupCounters {
     pub classic_rebalances: u64,
     /// New target epochs of consumer groups (`consumer-group-rebalance-count`).
     pub consumer_rebalances: u64,
+    /// New epochs of streams groups (`streams-group-rebalance-count`).
+    pub streams_rebalances: u64,
 }
 
 /// Groups by state, and offsets, of one shard.
@@ -34,6 +36,16 @@ pub struct GroupStateCounts {
     pub consumer_reconciling: u64,
     /// Consumer groups at rest.
     pub consumer_stable: u64,
+    /// Streams groups without members.
+    pub streams_empty: u64,
+    /// Streams groups whose topics are missing or do not fit.
+    pub streams_not_ready: u64,
+    /// Streams groups that wait for an assignment.
+    pub streams_assigning: u64,
+    /// Streams groups whose members move to an assignment.
+    pub streams_reconciling: u64,
+    /// Streams groups at rest.
+    pub streams_stable: u64,
     /// Committed offsets.
     pub offsets: u64,
 }

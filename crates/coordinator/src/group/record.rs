@@ -103,6 +103,25 @@ records! {
     /// The topics that match a regular expression of a consumer group.
     ConsumerGroupRegularExpression(
         ConsumerGroupRegularExpressionKey, ConsumerGroupRegularExpressionValue), version first;
+    /// A streams group's epoch.
+    StreamsGroupMetadata(StreamsGroupMetadataKey, StreamsGroupMetadataValue), version first;
+    /// A streams group's member.
+    StreamsGroupMemberMetadata(
+        StreamsGroupMemberMetadataKey, StreamsGroupMemberMetadataValue), version first;
+    /// The epoch of a streams group's target assignment.
+    StreamsGroupTargetAssignmentMetadata(
+        StreamsGroupTargetAssignmentMetadataKey, StreamsGroupTargetAssignmentMetadataValue),
+        version first;
+    /// The target tasks of a streams group's member.
+    StreamsGroupTargetAssignmentMember(
+        StreamsGroupTargetAssignmentMemberKey, StreamsGroupTargetAssignmentMemberValue),
+        version first;
+    /// The tasks that a streams group's member holds, and those it has yet to revoke.
+    StreamsGroupCurrentMemberAssignment(
+        StreamsGroupCurrentMemberAssignmentKey, StreamsGroupCurrentMemberAssignmentValue),
+        version first;
+    /// A streams group's topology.
+    StreamsGroupTopology(StreamsGroupTopologyKey, StreamsGroupTopologyValue), version first;
 }
 
 fn offset_commit_version(value: &wire::OffsetCommitValue) -> i16 {

@@ -9,6 +9,7 @@ use super::decision::{Caller, Decision, Outcome};
 use super::delete::DeleteGroups;
 use super::describe::DescribeGroups;
 use super::fetch::FetchOffsets;
+use super::streams::DescribeStreamsGroups;
 use super::visible_topics::VisibleTopics;
 use crate::consumer::DescribeConsumerGroups;
 use crate::wire;
@@ -169,6 +170,9 @@ group_requests! {
     DeleteGroups(DeleteGroups),
     ConsumerGroupHeartbeat(wire::ConsumerGroupHeartbeatRequest),
     ConsumerGroupDescribe(DescribeConsumerGroups),
+    StreamsGroupHeartbeat(wire::StreamsGroupHeartbeatRequest),
+    StreamsGroupDescribe(DescribeStreamsGroups),
+    StreamsGroupTopologyDescriptionUpdate(wire::StreamsGroupTopologyDescriptionUpdateRequest),
 }
 
 /// A change of the cluster that a shard must act on. New topics and partitions need no event: the

@@ -3,6 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use super::streams::StreamsSettings;
+
 /// Settings of the broker, and of single groups.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Settings {
@@ -32,6 +34,8 @@ pub struct Settings {
     /// Whether `group.coordinator.rebalance.protocols` lists `consumer` and `group.version` is at
     /// least 1.
     pub consumer_protocol: bool,
+    /// The settings of streams groups.
+    pub streams: StreamsSettings,
     /// `offset.metadata.max.bytes`: of one committed offset, in characters as Kafka counts them.
     pub offset_metadata_max_bytes: usize,
     /// `offsets.retention.minutes`, in milliseconds.
@@ -97,6 +101,7 @@ impl Default for Settings {
             consumer_regex_refresh_interval_ms: 600_000,
             consumer_assignment_interval_ms: 1_000,
             consumer_protocol: true,
+            streams: StreamsSettings::default(),
             offset_metadata_max_bytes: 4_096,
             offsets_retention_ms: 7 * 24 * 60 * 60 * 1_000,
             offsets_retention_check_interval_ms: 600_000,

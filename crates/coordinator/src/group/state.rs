@@ -9,6 +9,7 @@ use millrace_model::Timestamp;
 use super::classic::{ClassicGroup, ClassicGroupState, RecordedGroup};
 use super::offsets::Offsets;
 use super::streaks::Streaks;
+use super::streams::{StreamsGroup, StreamsSoftState};
 use super::timers::Timers;
 use super::topic_hash::TopicHashes;
 use super::{GroupCounters, GroupId, MemberId, Record, Response};
@@ -32,6 +33,8 @@ pub(crate) enum Group {
     Classic(RecordedGroup),
     /// A group whose assignment the coordinator computes (KIP-848).
     Consumer(consumer::ConsumerGroup),
+    /// A Kafka Streams application whose tasks the coordinator assigns (KIP-1071).
+    Streams(StreamsGroup),
 }
 
 impl ReplicatedState {
@@ -39,6 +42,14 @@ impl ReplicatedState {
     pub fn consumer(&self, id: &str) -> Option<&consumer::ConsumerGroup> {
         match self.groups.get(id) {
             Some(Group::Consumer(state)) => Some(state),
+            _ => None,
+        }
+    }
+
+    /// The group, if it is a streams group.
+    pub fn streams(&self, id: &str) -> Option<&StreamsGroup> {
+        match self.groups.get(id) {
+            Some(Group::Streams(state)) => Some(state),
             _ => None,
         }
     }
@@ -70,6 +81,8 @@ pub(crate) struct GroupSoftState {
     pub timers: Timers<Timer>,
     /// The members and the rebalance of a classic group; `None` if it is unused.
     pub classic: Option<ClassicGroup>,
+    /// What a streams group has beside its records and timers.
+    pub streams: Option<Box<StreamsSoftState>>,
     /// Consumer groups: the version of the cluster's topics that an epoch reflects, and that epoch.
     /// If the group has a lower epoch, the record of the epoch was not appended.
     pub epoch_topics_version: Option<(u64, i32)>,
@@ -86,7 +99,7 @@ pub(crate) enum Timer {
     Sync,
     /// A member's session ends, or the time in which a member id must be used.
     Session(MemberId),
-    /// A consumer group's member has had time to revoke partitions.
+    /// A member has had time to revoke partitions or tasks.
     Revocation(MemberId),
     /// A consumer group's member that joined by the classic protocol has had time to join again.
     ClassicJoin(MemberId),

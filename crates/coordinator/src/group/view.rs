@@ -9,6 +9,7 @@ use super::classic::{self, CONSUMER_PROTOCOL_TYPE, ClassicGroup, ClassicGroupVie
 use super::commit::Committer;
 use super::expire::ExpirationBase;
 use super::state::{Group, ReplicatedState, SoftState};
+use super::streams::StreamsGroup;
 use super::{GroupStateCounts, Record};
 use crate::consumer::ConsumerGroup;
 
@@ -17,6 +18,7 @@ use crate::consumer::ConsumerGroup;
 pub(crate) enum GroupView<'a> {
     Classic(ClassicGroupView<'a>),
     Consumer(&'a ConsumerGroup),
+    Streams(&'a StreamsGroup),
 }
 
 impl<'a> GroupView<'a> {
@@ -24,6 +26,7 @@ impl<'a> GroupView<'a> {
     pub fn find(replicated: &'a ReplicatedState, soft: &'a SoftState, id: &str) -> Option<Self> {
         let recorded = match replicated.groups.get(id) {
             Some(Group::Consumer(group)) => return Some(Self::Consumer(group)),
+            Some(Group::Streams(group)) => return Some(Self::Streams(group)),
             Some(Group::Classic(recorded)) => Some(recorded.view()),
             None => None,
         };
@@ -35,6 +38,7 @@ impl<'a> GroupView<'a> {
         match self {
             Self::Classic(group) => Some(group),
             Self::Consumer(_) => None,
+            Self::Streams(_) => None,
         }
     }
 
@@ -43,6 +47,7 @@ impl<'a> GroupView<'a> {
         match self {
             Self::Classic(_) => "classic",
             Self::Consumer(_) => "consumer",
+            Self::Streams(_) => StreamsGroup::TYPE,
         }
     }
 
@@ -51,6 +56,7 @@ impl<'a> GroupView<'a> {
         match self {
             Self::Classic(group) => group.state.name(),
             Self::Consumer(group) => group.state_name(),
+            Self::Streams(group) => group.state_name(),
         }
     }
 
@@ -59,6 +65,7 @@ impl<'a> GroupView<'a> {
         match self {
             Self::Classic(group) => group.protocol_type.unwrap_or(""),
             Self::Consumer(_) => CONSUMER_PROTOCOL_TYPE,
+            Self::Streams(_) => StreamsGroup::TYPE,
         }
     }
 
@@ -67,6 +74,7 @@ impl<'a> GroupView<'a> {
         match self {
             Self::Classic(group) => group.count(states),
             Self::Consumer(group) => group.count(states),
+            Self::Streams(group) => group.count(states),
         }
     }
 
@@ -75,6 +83,7 @@ impl<'a> GroupView<'a> {
         match self {
             Self::Classic(group) => group.is_empty(),
             Self::Consumer(group) => group.is_empty(),
+            Self::Streams(group) => group.is_empty(),
         }
     }
 
@@ -83,6 +92,7 @@ impl<'a> GroupView<'a> {
         match self {
             Self::Classic(ClassicGroupView { active: Some(group), .. }) => group.is_unused(),
             Self::Classic(_) | Self::Consumer(_) => self.is_empty(),
+            Self::Streams(_) => self.is_empty(),
         }
     }
 
@@ -91,18 +101,24 @@ impl<'a> GroupView<'a> {
         match self {
             Self::Classic(group) => group.active.is_some_and(|group| group.is_subscribed(topic)),
             Self::Consumer(group) => group.indexes.topics.contains_key(topic),
+            Self::Streams(group) => group.is_subscribed(topic),
         }
     }
 
     /// Whether this caller may commit offsets of these partitions.
-    pub fn validate_commit(
+    pub fn validate_commit<'p>(
         self,
         committer: &Committer<'_>,
-        partitions: impl Iterator<Item = (TopicId, i32)>,
+        partitions: impl Iterator<Item = (&'p str, TopicId, i32)>,
     ) -> Result<(), ErrorCode> {
         match self {
             Self::Classic(group) => group.validate_commit(committer),
-            Self::Consumer(group) => group.validate_commit(committer, partitions),
+            Self::Consumer(group) => {
+                group.validate_commit(committer, partitions.map(|(_, id, index)| (id, index)))
+            }
+            Self::Streams(group) => {
+                group.validate_commit(committer, partitions.map(|(name, _, index)| (name, index)))
+            }
         }
     }
 
@@ -111,6 +127,7 @@ impl<'a> GroupView<'a> {
         match self {
             Self::Classic(_) => Ok(()),
             Self::Consumer(group) => group.validate_fetch(member, epoch),
+            Self::Streams(group) => group.validate_fetch(member, epoch),
         }
     }
 
@@ -119,6 +136,7 @@ impl<'a> GroupView<'a> {
         match self {
             Self::Classic(group) => group.validate_offset_delete(),
             Self::Consumer(_) => Ok(()),
+            Self::Streams(_) => Ok(()),
         }
     }
 
@@ -127,6 +145,7 @@ impl<'a> GroupView<'a> {
         match self {
             Self::Classic(group) => group.expiration_base(),
             Self::Consumer(_) => Some(ExpirationBase::CommitTime),
+            Self::Streams(_) => Some(ExpirationBase::CommitTime),
         }
     }
 
@@ -135,6 +154,7 @@ impl<'a> GroupView<'a> {
         match self {
             Self::Classic(_) => vec![classic::record(id, None)],
             Self::Consumer(group) => group.tombstones(id),
+            Self::Streams(group) => group.tombstones(id),
         }
     }
 }

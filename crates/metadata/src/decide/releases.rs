@@ -4,7 +4,7 @@
 //! only when all brokers and voters have registered as able to read it. The same batch finalizes
 //! [`RECORDS_FEATURE`], and from then on an older node cannot register.
 
-use millrace_model::topic_names::TRANSACTION_STATE;
+use millrace_model::topic_names::{GROUP_OFFSETS, TRANSACTION_STATE};
 use millrace_model::{BrokerId, ErrorCode};
 
 use super::{Decision, Draft, Refusal, all_or_nothing, refuse};
@@ -123,8 +123,13 @@ impl Draft {
             && !can_run(names::METADATA_VERSION)
             && supports(features, names::METADATA_VERSION, LEVEL_OF_KAFKA_4_3);
         let lowers_kraft = !can_run(names::KRAFT);
+        let lowers_streams =
+            !can_run(names::STREAMS) && self.image.topic_named(GROUP_OFFSETS).is_none();
         if !can_run(names::TRANSACTION) && self.image.topic_named(TRANSACTION_STATE).is_none() {
             self.push(Record::FeatureLevel { name: names::TRANSACTION.into(), level: 0 });
+        }
+        if lowers_streams {
+            self.push(Record::FeatureLevel { name: names::STREAMS.into(), level: 0 });
         }
         if lowers_kraft {
             self.push(Record::FeatureLevel { name: names::KRAFT.into(), level: 0 });

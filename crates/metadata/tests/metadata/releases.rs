@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use millrace_metadata::decide::*;
 use millrace_metadata::feature_names::{
-    ELIGIBLE_LEADER_REPLICAS, KRAFT, METADATA_VERSION, TRANSACTION,
+    ELIGIBLE_LEADER_REPLICAS, KRAFT, METADATA_VERSION, STREAMS, TRANSACTION,
 };
 use millrace_metadata::*;
 use millrace_model::{ErrorCode, Incarnation};
@@ -96,6 +96,17 @@ fn the_transaction_version_gives_way_to_an_older_node_until_it_is_used() {
     assert_eq!(used.feature(TRANSACTION), 2);
     let mut used = after(&used, vec![Record::FeatureLevel { name: TRANSACTION.into(), level: 0 }]);
     assert_eq!(join_broker(&mut used, older()), Err(ErrorCode::UnsupportedVersion));
+}
+
+#[test]
+fn the_streams_version_gives_way_to_an_older_node_until_there_are_groups() {
+    let level = Record::FeatureLevel { name: STREAMS.into(), level: 1 };
+    let mut fresh = after(&cluster(&[1]), vec![level]);
+    let mut used = with_topic(&fresh, 1, "__consumer_offsets", vec![partition(&[1], &[1])]);
+    assert_eq!(join_broker(&mut used, older()), Err(ErrorCode::UnsupportedVersion));
+    assert_eq!(used.feature(STREAMS), 1);
+    join_broker(&mut fresh, older()).unwrap();
+    assert_eq!(fresh.feature(STREAMS), 0);
 }
 
 #[test]

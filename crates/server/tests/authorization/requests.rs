@@ -3,6 +3,9 @@
 use millrace_model::{ProducerEpoch, ProducerId, Sequence, Timestamp, Uuid};
 use millrace_protocol::batch::{BatchBuilder, BatchOptions};
 use millrace_protocol::messages::fetch_request::ReplicaState;
+use millrace_protocol::messages::streams_group_heartbeat_request::{
+    Subtopology, TopicInfo, Topology,
+};
 
 use super::bench::creation;
 use super::call::Call;
@@ -10,6 +13,7 @@ use super::call::Call;
 pub const TOPIC: &str = "topic-a";
 pub const GROUP: &str = "group-a";
 pub const CONSUMERS: &str = "group-consumers";
+const STREAMS: &str = "group-streams";
 /// A transactional id that has an open transaction, and one that has none.
 pub const OPEN_ID: &str = "id-open";
 const ID: &str = "id-a";
@@ -19,7 +23,8 @@ const ANY: i8 = 1;
 
 /// The request of this API and variant in version `v`. `id` is that of [`TOPIC`].
 pub fn request(api: &str, variant: &str, v: i16, id: Uuid) -> Call {
-    let subjects = [of_records, of_topics, of_groups, of_transactions, of_security, of_cluster];
+    let subjects =
+        [of_records, of_topics, of_groups, of_streams, of_transactions, of_security, of_cluster];
     let found = subjects.iter().find_map(|subject| subject((api, variant), v, id));
     found.unwrap_or_else(|| panic!("there is no request for {api} {variant}"))
 }
@@ -133,6 +138,29 @@ fn of_groups(name: (&str, &str), v: i16, id: Uuid) -> Option<Call> {
             member_id = "m", rebalance_timeout_ms: TIMEOUT, subscribed_topic_names = TOPIC,
             topic_partitions: Some(Vec::new())),
         ("ConsumerGroupDescribe", "") => call!(ConsumerGroupDescribe v; group_ids = CONSUMERS),
+        _ => return None,
+    })
+}
+
+fn of_streams(name: (&str, &str), v: i16, _: Uuid) -> Option<Call> {
+    Some(match name {
+        ("StreamsGroupHeartbeat", variant) => {
+            let group = format!("{STREAMS}{variant}");
+            let mut reader =
+                Subtopology { source_topics: vec![TOPIC.into()], ..Default::default() };
+            if !variant.is_empty() {
+                let changelog = TopicInfo { name: format!("topic-{variant}"), ..Default::default() };
+                reader.state_changelog_topics.push(changelog);
+            }
+            call!(StreamsGroupHeartbeat v; group_id: group, member_id = "m",
+                rebalance_timeout_ms: TIMEOUT, topology: Some(Topology::new(0, vec![reader])),
+                active_tasks: Some(Vec::new()), standby_tasks: Some(Vec::new()),
+                warmup_tasks: Some(Vec::new()))
+        }
+        ("StreamsGroupDescribe", "") => call!(StreamsGroupDescribe v; group_ids = STREAMS),
+        ("StreamsGroupTopologyDescriptionUpdate", "") => {
+            call!(StreamsGroupTopologyDescriptionUpdate v; group_id = STREAMS, member_id = "m")
+        }
         _ => return None,
     })
 }

@@ -4,6 +4,7 @@
 mod describe;
 mod list;
 mod reset;
+mod streams;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -22,6 +23,7 @@ use crate::table::Table;
 use crate::{dialect, java};
 
 pub use list::{AllGroupsArgs, run_all};
+pub use streams::{StreamsGroupsArgs, run_streams};
 
 /// What stands in a column that has no value.
 const MISSING: &str = "-";
@@ -157,7 +159,7 @@ pub async fn run(args: GroupsArgs) -> Result<(), Failure> {
         Some(1) => describe::describe(&cluster, &args).await,
         Some(2) => delete(&cluster, &args).await,
         Some(3) => reset::reset(&cluster, &args).await,
-        _ => delete_offsets(&cluster, &args).await,
+        _ => delete_partitions(&cluster, &args.group[0], &args.topic, args.output).await,
     };
     match done {
         Err(error) if args.output.is_json() => Err(error.with_exit_code(1)),
@@ -312,10 +314,15 @@ async fn deletion_error(cluster: &ClusterClient, group: &str, error: &ClientErro
     )
 }
 
-async fn delete_offsets(cluster: &ClusterClient, args: &GroupsArgs) -> Result<(), Failure> {
-    let group = &args.group[0];
+/// Deletes a group's offsets of the partitions that arguments like `t` and `t:0,1` name.
+async fn delete_partitions(
+    cluster: &ClusterClient,
+    group: &str,
+    topics: &[String],
+    output: Output,
+) -> Result<(), Failure> {
     let mut outcomes: BTreeMap<TopicPartition, Option<String>> = BTreeMap::new();
-    let partitions = partitions_of(cluster, &args.topic, |topic, error| {
+    let partitions = partitions_of(cluster, topics, |topic, error| {
         outcomes.insert((topic.to_owned(), -1), Some(java::exception(error)));
     });
     let partitions = partitions.await?;
@@ -326,21 +333,20 @@ async fn delete_offsets(cluster: &ClusterClient, args: &GroupsArgs) -> Result<()
                 (partition, outcome.err().map(|e| java::exception(&e)))
             }));
             if failed {
-                args.output.stock_line(
+                output.stock_line(
                     "\nError: Encountered some partition-level error, see the follow-up details.",
                 );
             } else if dialect::is_stock() || outcomes.values().all(Option::is_none) {
-                args.output
-                    .line(format!("Request succeeded for deleting offsets from group {group}."));
+                output.line(format!("Request succeeded for deleting offsets from group {group}."));
             }
         }
         Err(error) => {
-            args.output.stock_line(format!("\nError: {}", java::message(&error)));
+            output.stock_line(format!("\nError: {}", java::message(&error)));
             let refused = partitions.into_iter();
             outcomes.extend(refused.map(|partition| (partition, Some(java::exception(&error)))));
         }
     }
-    print_deletions(outcomes, args.output);
+    print_deletions(outcomes, output);
     Ok(())
 }
 

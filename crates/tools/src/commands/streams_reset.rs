@@ -5,6 +5,7 @@ mod members;
 mod offsets;
 
 use std::path::PathBuf;
+use std::sync::LazyLock;
 
 use clap::Args;
 use millrace_client::ClusterClient;
@@ -144,15 +145,21 @@ fn announce<'a>(args: &'a StreamsResetArgs, existing: &[String]) -> Vec<&'a Stri
     all_missing
 }
 
+/// Whether Kafka Streams would give this name to an internal topic of the application.
+pub(crate) fn is_internal(topic: &str, application: &str) -> bool {
+    static ENDING: LazyLock<Regex> =
+        LazyLock::new(|| Regex::new(INTERNAL_ENDINGS).expect("the expression is well formed"));
+    topic.strip_prefix(application).is_some_and(|rest| rest.starts_with('-'))
+        && ENDING.is_match(topic)
+}
+
 /// The topics to delete. An input topic stays even if its name looks internal (KAFKA-7930).
 fn internal_topics(args: &StreamsResetArgs, existing: &[String]) -> Result<Vec<String>, Failure> {
-    let prefix = format!("{}-", args.application_id);
-    let ending = Regex::new(INTERNAL_ENDINGS).expect("the expression is well formed");
     let mut inferred = existing.to_vec();
     inferred.retain(|topic| {
         let is_given =
             args.input_topics.contains(topic) || args.intermediate_topics.contains(topic);
-        !is_given && topic.starts_with(&prefix) && ending.is_match(topic)
+        !is_given && is_internal(topic, &args.application_id)
     });
     if !args.internal_topics.iter().all(|topic| inferred.contains(topic)) {
         return Err(Failure::new(java::with_class(

@@ -28,7 +28,7 @@ import { resetOffsets } from "./reset.js";
 
 const REBALANCING = ["PreparingRebalance", "CompletingRebalance", "Assigning", "Reconciling"];
 /** @type {[string, string][]} */
-const STATES = ["", "Stable", "Empty", ...REBALANCING].map((state) => [
+const STATES = ["", "Stable", "Empty", "NotReady", ...REBALANCING].map((state) => [
   state,
   words(state) || "Any state",
 ]);
@@ -127,6 +127,11 @@ function offsetTable({ group }) {
  * @param {Api.Group} group
  */
 function whyBehind({ state, lag }) {
+  if (state === "NotReady")
+    return banner(
+      "warn",
+      "The application has no tasks. A topic of its topology is missing, or has the wrong number of partitions; its log says which.",
+    );
   if (!Number(lag)) return null;
   if (REBALANCING.includes(state))
     return banner(
@@ -195,7 +200,7 @@ function lagText(lag) {
 /** @param {Api.GroupHead} group */
 function stateBadge({ state }) {
   if (state === "Stable") return badge(state, "good");
-  return badge(words(state), REBALANCING.includes(state) ? "warn" : "");
+  return badge(words(state), [...REBALANCING, "NotReady"].includes(state) ? "warn" : "");
 }
 
 /** @param {string} group */

@@ -14,11 +14,11 @@ use crate::shard::{Input, Now, RecordOrigin, ReplyTo, Shard};
 use crate::{Effects, GroupShard};
 
 /// The only group.
-pub(super) const GROUP: &str = "g";
+pub(crate) const GROUP: &str = "g";
 
 /// Topics as a broker's image would show them.
 #[derive(Clone, Debug, Default)]
-pub(super) struct FakeTopics {
+pub(crate) struct FakeTopics {
     version: u64,
     made: u128,
     topics: BTreeMap<TopicName, (Topic, Vec<Arc<str>>)>,
@@ -78,7 +78,7 @@ impl Topics for FakeTopics {
 }
 
 #[derive(Debug)]
-pub(super) struct Bench {
+pub(crate) struct Bench {
     pub groups: GroupShard,
     pub now: i64,
     /// How far the wall clock is ahead.

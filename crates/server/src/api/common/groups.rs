@@ -69,7 +69,7 @@ pub async fn ask_each<R: CallVariant<Response = Vec<GroupResponse>>, GroupRespon
     context: &Context,
     operation: Operation,
     groups: Vec<String>,
-    request: fn(Vec<String>) -> R,
+    request: impl Fn(Vec<String>) -> R,
 ) -> Vec<GroupResponse> {
     let names = groups.iter().map(String::as_str);
     let grants = context.authorize_each(operation, ResourceKind::Group, names).await;

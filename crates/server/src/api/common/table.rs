@@ -154,6 +154,14 @@ pub static API_TABLE: &[Api] = &[
     at_controller!(AddRaftVoter, add_raft_voter, Cluster(Alter)),
     at_controller!(RemoveRaftVoter, remove_raft_voter, Cluster(Alter)),
     serial!(UpdateRaftVoter, update_raft_voter, Controller, Cluster(ClusterAction)),
+    serial!(StreamsGroupHeartbeat, streams_group_heartbeat, Broker, ByResource),
+    serial!(StreamsGroupDescribe, streams_group_describe, Broker, ByResource),
+    serial!(
+        StreamsGroupTopologyDescriptionUpdate,
+        streams_group_topology_description_update,
+        Broker,
+        ByResource
+    ),
     at_controller!(UnregisterController, unregister_controller, Cluster(Alter)),
 ];
 

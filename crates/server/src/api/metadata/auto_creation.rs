@@ -12,7 +12,9 @@ use millrace_model::limits::{LEADERSHIP_WAIT, MAX_ENDS_ASKED};
 use millrace_model::{BrokerId, ErrorCode, Operation, PartitionId, Principal, TopicName};
 use millrace_protocol::api::ApiKey;
 use millrace_protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
-use millrace_protocol::messages::create_topics_response::CreateTopicsResponse;
+use millrace_protocol::messages::create_topics_response::{
+    CreatableTopicResult, CreateTopicsResponse,
+};
 
 use crate::access::authorize::{Grants, NODE_PRINCIPAL_KIND};
 use crate::api::common::dispatch::forward;
@@ -91,17 +93,27 @@ pub async fn create(context: &Context, topics: Vec<CreatableTopic>) {
 
 /// Asks the controller to create `topics` and waits briefly for it. Failures are only logged.
 async fn request_creation(context: &Context, topics: Vec<CreatableTopic>) {
-    let request = CreateTopicsRequest { topics, timeout_ms: TIMEOUT_MS, ..Default::default() };
-    let response = send(context, &request).await.unwrap_or_else(|error| {
-        let why = Refusal::new(ErrorCode::RequestTimedOut, error.to_string());
-        create_topics::refuse(&request, why)
-    });
-    let benign = [ErrorCode::None, ErrorCode::TopicAlreadyExists].map(ErrorCode::code);
-    for topic in response.topics.iter().filter(|topic| !benign.contains(&topic.error_code)) {
+    for topic in create_as_caller(context, topics).await {
         let why = topic.error_message.as_deref().unwrap_or_default();
         log_limited!(warn, topic.error_code, topic = topic.name, %why,
             "cannot create a topic automatically; the client's next request tries again");
     }
+}
+
+/// Asks the controller to create `topics` in the caller's name, and waits briefly for it. Returns the
+/// topics that were refused; one that exists already is not among them.
+pub async fn create_as_caller(
+    context: &Context,
+    topics: Vec<CreatableTopic>,
+) -> Vec<CreatableTopicResult> {
+    let request = CreateTopicsRequest { topics, timeout_ms: TIMEOUT_MS, ..Default::default() };
+    let mut response = send(context, &request).await.unwrap_or_else(|error| {
+        let why = Refusal::new(ErrorCode::RequestTimedOut, error.to_string());
+        create_topics::refuse(&request, why)
+    });
+    let benign = [ErrorCode::None, ErrorCode::TopicAlreadyExists].map(ErrorCode::code);
+    response.topics.retain(|topic| !benign.contains(&topic.error_code));
+    response.topics
 }
 
 async fn send(

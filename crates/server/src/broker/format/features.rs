@@ -18,6 +18,9 @@ const LEVEL_WITH_CONSUMER_GROUPS: i16 = 22;
 /// From this level on (4.0-IV2) a new cluster has `transaction.version` 2 (KIP-890).
 const LEVEL_WITH_TRANSACTIONS_V2: i16 = 24;
 
+/// From this level on (4.2-IV1) a new cluster has streams groups (KIP-1071).
+const LEVEL_WITH_STREAMS_GROUPS: i16 = 29;
+
 /// The name of a metadata version.
 pub(super) fn release_name(level: i16) -> &'static str {
     release::name_of(level).unwrap_or("unknown")
@@ -88,6 +91,7 @@ pub(super) fn defaults(metadata_level: i16) -> Vec<(String, i16)> {
         (feature_names::ELIGIBLE_LEADER_REPLICAS.to_owned(), elr),
         (feature_names::GROUP.to_owned(), groups),
         (feature_names::METADATA_VERSION.to_owned(), metadata_level),
+        (feature_names::STREAMS.to_owned(), i16::from(metadata_level >= LEVEL_WITH_STREAMS_GROUPS)),
         (feature_names::TRANSACTION.to_owned(), transactions),
     ]
 }

@@ -21,7 +21,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 /// A type of group, one of its states, and how to read the number of groups in that state.
 type GroupState = (&'static str, &'static str, fn(&GroupStateCounts) -> u64);
 
-const GROUP_STATES: [GroupState; 8] = [
+const GROUP_STATES: &[GroupState] = &[
     ("classic", "empty", |counts| counts.classic_empty),
     ("classic", "preparing_rebalance", |counts| counts.classic_preparing_rebalance),
     ("classic", "completing_rebalance", |counts| counts.classic_completing_rebalance),
@@ -30,6 +30,11 @@ const GROUP_STATES: [GroupState; 8] = [
     ("consumer", "assigning", |counts| counts.consumer_assigning),
     ("consumer", "reconciling", |counts| counts.consumer_reconciling),
     ("consumer", "stable", |counts| counts.consumer_stable),
+    ("streams", "empty", |counts| counts.streams_empty),
+    ("streams", "not_ready", |counts| counts.streams_not_ready),
+    ("streams", "assigning", |counts| counts.streams_assigning),
+    ("streams", "reconciling", |counts| counts.streams_reconciling),
+    ("streams", "stable", |counts| counts.streams_stable),
 ];
 
 /// The metrics that this broker's shards have reported for one scrape.
@@ -96,7 +101,7 @@ impl Coordinators {
         self.groups.iter().for_each(|(shard, metrics)| totals.add(*shard, &metrics.counters));
         totals.write(page);
         let states = || self.groups.iter().map(|(_, metrics)| &metrics.states);
-        for (kind, state, count) in GROUP_STATES {
+        for (kind, state, count) in GROUP_STATES.iter().copied() {
             page.add(catalog::GROUPS, &[&kind, &state], states().map(count).sum::<u64>());
         }
         let offsets: u64 = states().map(|counts| counts.offsets).sum();

@@ -10,12 +10,13 @@ use super::catalog::{self, Metric};
 
 type Row = (Metric<0>, fn(&GroupCounters) -> u64);
 
-const COUNTERS: [Row; 5] = [
+const COUNTERS: [Row; 6] = [
     (catalog::GROUP_OFFSET_COMMITS, |counters| counters.offset_commits),
     (catalog::GROUP_OFFSET_EXPIRATIONS, |counters| counters.offset_expirations),
     (catalog::GROUP_OFFSET_DELETIONS, |counters| counters.offset_deletions),
     (catalog::GROUP_CLASSIC_REBALANCES, |counters| counters.classic_rebalances),
     (catalog::GROUP_CONSUMER_REBALANCES, |counters| counters.consumer_rebalances),
+    (catalog::GROUP_STREAMS_REBALANCES, |counters| counters.streams_rebalances),
 ];
 
 /// What all shards have counted since the start of the node.

@@ -121,6 +121,13 @@ apis! {
         sasl_authenticate_response::SaslAuthenticateResponse;
     SaslHandshake: sasl_handshake_request::SaslHandshakeRequest,
         sasl_handshake_response::SaslHandshakeResponse;
+    StreamsGroupDescribe: streams_group_describe_request::StreamsGroupDescribeRequest,
+        streams_group_describe_response::StreamsGroupDescribeResponse;
+    StreamsGroupHeartbeat: streams_group_heartbeat_request::StreamsGroupHeartbeatRequest,
+        streams_group_heartbeat_response::StreamsGroupHeartbeatResponse;
+    StreamsGroupTopologyDescriptionUpdate:
+        streams_group_topology_description_update_request::StreamsGroupTopologyDescriptionUpdateRequest,
+        streams_group_topology_description_update_response::StreamsGroupTopologyDescriptionUpdateResponse;
     SyncGroup: sync_group_request::SyncGroupRequest, sync_group_response::SyncGroupResponse;
     TxnOffsetCommit: txn_offset_commit_request::TxnOffsetCommitRequest,
         txn_offset_commit_response::TxnOffsetCommitResponse;

@@ -116,6 +116,8 @@ pub struct Settings(pub Vec<ConfigEntry>);
 pub struct Group {
     /// Kafka's name of the group's state.
     pub state: String,
+    /// Whether the group uses the streams protocol, which has a command of its own.
+    pub is_streams: bool,
     pub rebalances: Option<RebalanceReport>,
     /// The partitions that the group has not read to their end.
     pub lags: BTreeMap<TopicPartition, Lag>,

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use millrace_client::{ClientError, ClusterClient, TopicPartition};
+use millrace_client::{ClientError, ClusterClient, CommittedOffset, TopicPartition};
 use millrace_model::Offset;
 use millrace_model::special_timestamps::{EARLIEST, LATEST};
 use serde_json::json;
 
-use super::{GroupsArgs, TOLD, java_failure, partitions_of, wanted};
+use super::{GroupsArgs, Reset, TOLD, java_failure, partitions_of, wanted};
 use crate::dialect;
 use crate::failure::Failure;
 use crate::java;
@@ -17,6 +17,9 @@ use crate::time;
 
 const SCENARIOS: &str = "[[shift-by], [from-file], [to-datetime], [by-duration], [to-latest], \
                          [to-current], [to-earliest], [to-offset]]";
+
+/// The least width of the columns of groups and topics.
+const NAME_WIDTH: usize = 15;
 
 pub(super) async fn reset(cluster: &ClusterClient, args: &GroupsArgs) -> Result<(), Failure> {
     let execute = args.reset.execute;
@@ -28,10 +31,10 @@ pub(super) async fn reset(cluster: &ClusterClient, args: &GroupsArgs) -> Result<
              current default behavior without prompting."
         );
     }
-    check(args)?;
+    check(&args.reset, args.all_topics || !args.topic.is_empty(), "--all-topics, --topic")?;
     let mut plans: BTreeMap<String, Plan> = BTreeMap::new();
     let groups = wanted(cluster, args).await?;
-    let mut from_file = read_plans(args, &groups)?;
+    let mut from_file = read_plans(&args.reset, &args.group, &groups)?;
     for group in groups {
         // A group that is not there yet may be given offsets to begin with.
         let state = match cluster.describe_group(&group).await {
@@ -42,25 +45,13 @@ pub(super) async fn reset(cluster: &ClusterClient, args: &GroupsArgs) -> Result<
             Err(error) => return Err(java_failure(&error)),
         };
         if !matches!(state.as_str(), "Empty" | "Dead") {
-            let reason = format!(
-                "Assignments can only be reset if the group '{group}' is inactive, but the current \
-                 state is {state}."
-            );
-            args.output.fail_later("\nError: ", reason);
+            refuse_active(&group, &state, args.output);
             plans.insert(group, Plan::new());
             continue;
         }
-        let plan = match from_file.as_mut().map(|plans| plans.remove(&group)) {
+        let plan = match &mut from_file {
+            Some(plans) => plan_in_file(cluster, plans, &group, args.output).await?,
             None => plan(cluster, args, &group).await?,
-            Some(Some(plan)) => {
-                check_partitions(cluster, plan.keys()).await?;
-                within_range(cluster, plan).await?
-            }
-            Some(None) => {
-                args.output
-                    .fail_later("\nError: ", format!("No reset plan for group {group} found"));
-                Plan::new()
-            }
         };
         if execute && !plan.is_empty() {
             let committed = cluster.commit_offsets(&group, &plan).await;
@@ -68,24 +59,60 @@ pub(super) async fn reset(cluster: &ClusterClient, args: &GroupsArgs) -> Result<
         }
         plans.insert(group, plan);
     }
-    if args.output.is_json() {
+    report(&plans, &args.reset, &args.group, args.output, NAME_WIDTH)
+}
+
+/// Says that a group with members keeps its offsets.
+pub(super) fn refuse_active(group: &str, state: &str, output: Output) {
+    let reason = format!(
+        "Assignments can only be reset if the group '{group}' is inactive, but the current state is \
+         {state}."
+    );
+    output.fail_later("\nError: ", reason);
+}
+
+/// Takes a group's plan out of those of `--from-file`.
+pub(super) async fn plan_in_file(
+    cluster: &ClusterClient,
+    plans: &mut BTreeMap<String, Plan>,
+    group: &str,
+    output: Output,
+) -> Result<Plan, Failure> {
+    let Some(plan) = plans.remove(group) else {
+        output.fail_later("\nError: ", format!("No reset plan for group {group} found"));
+        return Ok(Plan::new());
+    };
+    check_partitions(cluster, plan.keys()).await?;
+    within_range(cluster, plan).await
+}
+
+/// Prints the plans as JSON, as CSV, or as a table whose names take at least `name_width`. `named` are
+/// the groups of `--group`.
+pub(super) fn report(
+    plans: &BTreeMap<String, Plan>,
+    reset: &Reset,
+    named: &[String],
+    output: Output,
+    name_width: usize,
+) -> Result<(), Failure> {
+    if output.is_json() {
         let documents = plans.iter().map(|(group, plan)| {
-            let executed = execute && !plan.is_empty();
+            let executed = reset.execute && !plan.is_empty();
             json!({"group": group, "executed": executed, "offsets": plan_file::to_json(plan)})
         });
-        args.output.json(&documents.collect());
-    } else if args.reset.export {
-        let csv = plan_file::to_csv(&plans, args.group.len() != 1);
+        output.json(&documents.collect());
+    } else if reset.export {
+        let csv = plan_file::to_csv(plans, named.len() != 1);
         println!("{}", csv.map_err(|error| Failure::new(error.to_string()))?);
     } else if dialect::is_stock() || plans.values().any(|plan| !plan.is_empty()) {
-        print(&plans);
+        print(plans, name_width);
     }
     Ok(())
 }
 
 /// Checks that the options name the scope and the way of the reset, before the cluster is asked.
-fn check(args: &GroupsArgs) -> Result<(), Failure> {
-    let reset = &args.reset;
+/// `scopes` are the options that name topics.
+pub(super) fn check(reset: &Reset, has_topics: bool, scopes: &str) -> Result<(), Failure> {
     let mut ways = vec![
         ("to-offset", reset.to_offset.is_some()),
         ("to-datetime", reset.to_datetime.is_some()),
@@ -100,10 +127,8 @@ fn check(args: &GroupsArgs) -> Result<(), Failure> {
     if let [(first, _), (second, _), ..] = ways[..] {
         return Err(Failure::conflict(first, second));
     }
-    if !args.all_topics && args.topic.is_empty() && reset.from_file.is_none() {
-        return Err(Failure::new(
-            "One of the reset scopes should be defined: --all-topics, --topic.",
-        ));
+    if !has_topics && reset.from_file.is_none() {
+        return Err(Failure::new(format!("One of the reset scopes should be defined: {scopes}.")));
     }
     if ways.is_empty() {
         return Err(Failure::new(format!(
@@ -114,12 +139,13 @@ fn check(args: &GroupsArgs) -> Result<(), Failure> {
 }
 
 /// The plans of `--from-file`. The file is read once, since it may be a pipe.
-fn read_plans(
-    args: &GroupsArgs,
+pub(super) fn read_plans(
+    reset: &Reset,
+    named: &[String],
     groups: &[String],
 ) -> Result<Option<BTreeMap<String, Plan>>, Failure> {
-    let Some(file) = &args.reset.from_file else { return Ok(None) };
-    let plans = plan_file::read(file, (args.group.len() == 1).then(|| args.group[0].as_str()))?;
+    let Some(file) = &reset.from_file else { return Ok(None) };
+    let plans = plan_file::read(file, (named.len() == 1).then(|| named[0].as_str()))?;
     for other in plans.keys().filter(|group| !groups.contains(group)) {
         eprintln!("WARN: the lines of group {other:?} are skipped: no --group names it");
     }
@@ -127,23 +153,37 @@ fn read_plans(
 }
 
 async fn plan(cluster: &ClusterClient, args: &GroupsArgs, group: &str) -> Result<Plan, Failure> {
-    let reset = &args.reset;
     let committed = cluster.committed_offsets(group).await;
     let committed = committed.map_err(|error| java_failure(&error))?;
     let partitions: Vec<TopicPartition> = if args.all_topics {
         committed.keys().cloned().collect()
     } else {
-        let mut missing = None;
-        let found = partitions_of(cluster, &args.topic, |topic, error| {
-            missing = Some(of_topic(topic, error))
-        });
-        let found = found.await?;
-        match missing {
-            Some(failure) => return Err(failure),
-            None => found,
-        }
+        named_partitions(cluster, &args.topic).await?
     };
     check_partitions(cluster, partitions.iter()).await?;
+    plan_partitions(cluster, &args.reset, args.output, &committed, partitions).await
+}
+
+/// The partitions that arguments like `t` and `t:0,1` name; a missing topic is a failure.
+pub(super) async fn named_partitions(
+    cluster: &ClusterClient,
+    topics: &[String],
+) -> Result<Vec<TopicPartition>, Failure> {
+    let mut missing = None;
+    let found =
+        partitions_of(cluster, topics, |topic, error| missing = Some(of_topic(topic, error)));
+    let found = found.await?;
+    missing.map_or(Ok(found), Err)
+}
+
+/// Where the options move these partitions from the offsets that are `committed`.
+pub(super) async fn plan_partitions(
+    cluster: &ClusterClient,
+    reset: &Reset,
+    output: Output,
+    committed: &BTreeMap<TopicPartition, CommittedOffset>,
+    partitions: Vec<TopicPartition>,
+) -> Result<Plan, Failure> {
     let now = cluster.host().clock.wall();
     let timestamp = time::moment(reset.to_datetime.as_deref(), reset.by_duration.as_deref(), now)?;
     let mut plan = Plan::new();
@@ -161,7 +201,7 @@ async fn plan(cluster: &ClusterClient, args: &GroupsArgs, group: &str) -> Result
             })?;
             Offset(current.get().saturating_add(by))
         } else if let Some(timestamp) = timestamp {
-            since(cluster, &partition, timestamp, args.output).await?
+            since(cluster, &partition, timestamp, output).await?
         } else if reset.to_current
             && let Some(current) = current
         {
@@ -181,7 +221,7 @@ async fn plan(cluster: &ClusterClient, args: &GroupsArgs, group: &str) -> Result
 }
 
 /// Refuses partitions for which ListOffsets would be retried until the time is over.
-async fn check_partitions(
+pub(super) async fn check_partitions(
     cluster: &ClusterClient,
     partitions: impl Iterator<Item = &TopicPartition>,
 ) -> Result<(), Failure> {
@@ -266,10 +306,10 @@ async fn within_range(cluster: &ClusterClient, plan: Plan) -> Result<Plan, Failu
     Ok(moved)
 }
 
-fn print(plans: &BTreeMap<String, Plan>) {
-    let groups = plans.keys().map(String::len).max().unwrap_or(0).max(15);
+fn print(plans: &BTreeMap<String, Plan>, name_width: usize) {
+    let groups = plans.keys().map(String::len).max().unwrap_or(0).max(name_width);
     let topics = plans.values().flat_map(|plan| plan.keys());
-    let topics = topics.map(|(topic, _)| topic.len()).max().unwrap_or(0).max(15);
+    let topics = topics.map(|(topic, _)| topic.len()).max().unwrap_or(0).max(name_width);
     print!("\n{:<groups$} {:<topics$} {:<10} NEW-OFFSET", "GROUP", "TOPIC", "PARTITION");
     for (group, plan) in plans {
         let mut rows = Vec::from_iter(plan);

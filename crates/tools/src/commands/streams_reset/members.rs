@@ -15,8 +15,14 @@ pub(super) async fn ensure_none(
     args: &StreamsResetArgs,
 ) -> Result<(), Failure> {
     let group = &args.application_id;
-    let members = match cluster.describe_group(group).await {
+    let members = match cluster.describe_any_group(group).await {
         Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => Vec::new(),
+        Ok(described) if described.is_streams_protocol && !described.members.is_empty() => {
+            return Err(Failure::new(format!(
+                "Streams group '{group}' still has members, and --force cannot remove them. Stop \
+                 all instances of the application, and wait until their sessions have ended."
+            )));
+        }
         described => described?.members,
     };
     if members.is_empty() {

@@ -28,17 +28,23 @@ const LONGEST_RESTART_MS: i64 = 60 * 60 * 1_000;
 /// A loop is over after this long without a rebalance, plus twice its period.
 const LOOP_END_MS: i64 = 60_000;
 
+/// The state of a streams group whose topics do not fit its topology.
+const NOT_READY: &str = "NotReady";
+
+/// How long a streams group may be in that state, while its internal topics are created.
+const NOT_READY_GRACE_MS: i64 = 10_000;
+
 /// Finds groups with old unread records, the largest lag first.
 pub fn behind(facts: &Facts, commands: &Commands) -> Vec<Finding> {
     let mut groups = Vec::from_iter(&facts.groups);
     // Rebalances explain a lag, and their finding names it.
-    groups.retain(|(_, group)| unrest(facts, group).is_none());
+    groups.retain(|(_, group)| group.state != NOT_READY && unrest(facts, group).is_none());
     groups.retain(|(name, group)| group.state != "Empty" || !name.starts_with(THROWAWAY_PREFIX));
     groups.sort_by_cached_key(|(_, group)| Reverse(sum(group, |lag| lag.unread)));
     let findings = groups.into_iter().filter_map(|(name, group)| {
         let name = quoted(name);
         let lag = lateness(facts, group)?;
-        let command = |action| [commands.line("groups", &format!("{action} --group {name}"))];
+        let command = |action| [commands.line(verb(group), &format!("{action} --group {name}"))];
         let mut finding = if group.state == "Empty" {
             Check::GroupBehind
                 .warning(format!("group {name} has no members, and is {lag}"))
@@ -63,15 +69,37 @@ pub fn behind(facts: &Facts, commands: &Commands) -> Vec<Finding> {
 pub fn rebalancing(facts: &Facts, commands: &Commands) -> Vec<Finding> {
     let findings = facts.groups.iter().filter_map(|(name, group)| {
         let name = quoted(name);
+        if group.state == NOT_READY {
+            return not_ready(facts, &name, group, commands);
+        }
         let unrest = unrest(facts, group)?;
         let mut finding = Check::GroupRebalances.warning(format!("group {name} {unrest}"));
         finding.effects.extend(lateness(facts, group).map(|lag| format!("it is {lag}")));
         let advice = "find the member that crashes or polls too seldom; lower its max.poll.records, \
                       or raise its max.poll.interval.ms";
         let arguments = format!("--describe --members --verbose --group {name}");
-        Some(finding.step(advice, [commands.line("groups", &arguments)]))
+        Some(finding.step(advice, [commands.line(verb(group), &arguments)]))
     });
     findings.collect()
+}
+
+/// A streams group without tasks. A new one is in that state until its internal topics are created.
+fn not_ready(facts: &Facts, name: &str, group: &Group, commands: &Commands) -> Option<Finding> {
+    if group.rebalances.as_ref().is_some_and(|report| report.since_last_ms < NOT_READY_GRACE_MS) {
+        return None;
+    }
+    let problem =
+        format!("streams group {name} has no tasks: its topics are missing or do not fit");
+    let mut finding = Check::GroupRebalances.warning(problem);
+    finding.effects.extend(lateness(facts, group).map(|lag| format!("it is {lag}")));
+    let advice = "its instances log which topic is missing, could not be created, or has the wrong \
+                  number of partitions; compare with the topics";
+    Some(finding.step(advice, [commands.line("topics", "--describe")]))
+}
+
+/// The command that shows a group.
+fn verb(group: &Group) -> &'static str {
+    if group.is_streams { "streams-groups" } else { "groups" }
 }
 
 fn unrest(facts: &Facts, group: &Group) -> Option<String> {

@@ -144,6 +144,22 @@ fn a_disk_is_found_before_the_broker_gives_it_up() {
 }
 
 #[test]
+fn a_streams_group_without_tasks_is_found_and_has_its_own_command() {
+    for (expected, words, state, since_last_ms) in [
+        ("", "", "NotReady", 9_000),
+        ("Warning group-rebalances", "g has no tasks", "NotReady", 10_000),
+        ("Warning group-rebalances", "streams-groups", "Reconciling", 400_000),
+    ] {
+        check(expected, words, |facts| {
+            let group = facts.groups.entry("g".into()).or_default();
+            group.state = state.into();
+            group.is_streams = true;
+            group.rebalances = Some(RebalanceReport { since_last_ms, ..Default::default() });
+        });
+    }
+}
+
+#[test]
 fn a_rolling_restart_of_consumers_is_no_loop() {
     const FOUND: &str = "Warning group-rebalances";
     for (expected, state, count, most_members, first_s, last_s) in [

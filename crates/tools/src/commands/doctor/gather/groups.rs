@@ -60,7 +60,8 @@ async fn coordinated_by(survey: &Survey, id: BrokerId, ends: &Offsets) -> BTreeM
     let mut groups = BTreeMap::from_iter(listed.iter().map(|group| {
         let rebalances = report::read(&group.unknown_tagged_fields);
         let state = group.group_state.clone();
-        (group.group_id.clone(), Group { state, rebalances, lags: BTreeMap::new() })
+        let is_streams = group.group_type == "streams";
+        (group.group_id.clone(), Group { state, is_streams, rebalances, lags: BTreeMap::new() })
     }));
     let version = survey
         .connect(id, SUBJECT)
