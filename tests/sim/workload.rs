@@ -8,6 +8,7 @@ mod moves;
 mod pipelines;
 mod producers;
 pub mod queues;
+pub mod streams;
 pub mod transactions;
 
 use std::collections::BTreeMap;
@@ -202,6 +203,9 @@ impl Client {
                 }
             }
             tasks.spawn(consumers::keep_reading(self.clone(), topic.clone(), part));
+        }
+        if streams::is_in(seed) {
+            streams::spawn(&self, administers);
         }
         for (number, group) in GROUPS.iter().enumerate() {
             for place in 0..groups::MEMBERS {

@@ -47,6 +47,7 @@ pub mod queues;
 mod service;
 mod share_settings;
 mod share_states;
+mod streams_settings;
 mod topics;
 mod transactional_ids;
 pub mod transactions;

@@ -11,7 +11,7 @@ use crate::group::state::{Effects, Group, ReplicatedState, SoftState};
 use crate::group::topics::Context;
 use crate::group::{
     ClusterView, CommittedOffset, Event, GroupCounters, GroupId, GroupStateCounts, Record, Request,
-    Response, list, share,
+    Response, list, share, streams,
 };
 use crate::shard::{Input, Now, RecordOrigin, Shard, TransactionMarker};
 
@@ -100,6 +100,14 @@ impl Shard for GroupShard {
             | Record::ConsumerGroupRegularExpression(..) => {
                 consumer::replay(&mut self.replicated.groups, &record);
             }
+            Record::StreamsGroupMetadata(..)
+            | Record::StreamsGroupMemberMetadata(..)
+            | Record::StreamsGroupTargetAssignmentMetadata(..)
+            | Record::StreamsGroupTargetAssignmentMember(..)
+            | Record::StreamsGroupCurrentMemberAssignment(..)
+            | Record::StreamsGroupTopology(..) => {
+                streams::replay(&mut self.replicated.groups, &record);
+            }
         }
     }
 
@@ -183,6 +191,7 @@ fn resume_groups(shard: &mut Decision<'_>) {
         match group {
             Group::Share(group) => share::start_timers(shard, id, group),
             Group::Consumer(group) => consumer::start_timers(shard, id, group),
+            Group::Streams(group) => streams::start_timers(shard, id, group),
             Group::Classic(recorded) if recorded.0.members.is_empty() => {}
             Group::Classic(_) => {
                 let mut active = shard.activate_classic(id);

@@ -25,6 +25,7 @@ mod records;
 mod refusals;
 mod resent_batches;
 mod share_groups;
+mod streams_groups;
 mod support;
 mod topics;
 mod transaction_coordinator;

@@ -27,7 +27,7 @@ use crate::wire::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse}
 
 /// The heartbeat interval of a member that waits for partitions. These are released by another
 /// member's heartbeat, so a short interval ends the rebalance sooner.
-const WAITING_INTERVAL_MS: i32 = 500;
+pub(crate) const WAITING_INTERVAL_MS: i32 = 500;
 
 impl GroupRequest for ConsumerGroupHeartbeatRequest {
     type Response = ConsumerGroupHeartbeatResponse;
@@ -127,7 +127,7 @@ fn join_or_continue(
     let is_joining = request.member_epoch == JOIN_EPOCH;
     let mut draft = match shard.replicated.consumer(group) {
         Some(state) => GroupDraft::new(shard, group, Some(state)),
-        None if is_joining && shard.replicated.share(group).is_none() => {
+        None if is_joining => {
             upgrade::create_or_upgrade(shard, group)?
         }
         None => return lookup::group_not_found(shard, group),

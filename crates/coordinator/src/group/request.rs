@@ -10,6 +10,7 @@ use super::delete::DeleteGroups;
 use super::describe::DescribeGroups;
 use super::fetch::FetchOffsets;
 use super::share;
+use super::streams::DescribeStreamsGroups;
 use super::visible_topics::VisibleTopics;
 use crate::consumer::DescribeConsumerGroups;
 use crate::wire;
@@ -176,6 +177,9 @@ group_requests! {
     CompleteOrder(share::CompleteOrder),
     ConsumerGroupHeartbeat(wire::ConsumerGroupHeartbeatRequest),
     ConsumerGroupDescribe(DescribeConsumerGroups),
+    StreamsGroupHeartbeat(wire::StreamsGroupHeartbeatRequest),
+    StreamsGroupDescribe(DescribeStreamsGroups),
+    StreamsGroupTopologyDescriptionUpdate(wire::StreamsGroupTopologyDescriptionUpdateRequest),
 }
 
 /// A change of the cluster that a shard must act on. New topics and partitions need no event: the

@@ -10,6 +10,7 @@ use super::commit::Committer;
 use super::expire::ExpirationBase;
 use super::share::ShareGroup;
 use super::state::{Group, ReplicatedState, SoftState};
+use super::streams::StreamsGroup;
 use super::{GroupStateCounts, Record};
 use crate::consumer::ConsumerGroup;
 
@@ -19,6 +20,7 @@ pub(crate) enum GroupView<'a> {
     Share(&'a ShareGroup),
     Classic(ClassicGroupView<'a>),
     Consumer(&'a ConsumerGroup),
+    Streams(&'a StreamsGroup),
 }
 
 impl<'a> GroupView<'a> {
@@ -26,6 +28,7 @@ impl<'a> GroupView<'a> {
     pub fn find(replicated: &'a ReplicatedState, soft: &'a SoftState, id: &str) -> Option<Self> {
         let recorded = match replicated.groups.get(id) {
             Some(Group::Consumer(group)) => return Some(Self::Consumer(group)),
+            Some(Group::Streams(group)) => return Some(Self::Streams(group)),
             Some(Group::Classic(recorded)) => Some(recorded.view()),
             Some(Group::Share(group)) => return Some(Self::Share(group)),
             None => None,
@@ -39,6 +42,7 @@ impl<'a> GroupView<'a> {
             Self::Share(_) => None,
             Self::Classic(group) => Some(group),
             Self::Consumer(_) => None,
+            Self::Streams(_) => None,
         }
     }
 
@@ -48,6 +52,7 @@ impl<'a> GroupView<'a> {
             Self::Share(_) => "share",
             Self::Classic(_) => "classic",
             Self::Consumer(_) => "consumer",
+            Self::Streams(_) => StreamsGroup::TYPE,
         }
     }
 
@@ -57,6 +62,7 @@ impl<'a> GroupView<'a> {
             Self::Share(group) => group.state_name(),
             Self::Classic(group) => group.state.name(),
             Self::Consumer(group) => group.state_name(),
+            Self::Streams(group) => group.state_name(),
         }
     }
 
@@ -66,6 +72,7 @@ impl<'a> GroupView<'a> {
             Self::Share(_) => "share",
             Self::Classic(group) => group.protocol_type.unwrap_or(""),
             Self::Consumer(_) => CONSUMER_PROTOCOL_TYPE,
+            Self::Streams(_) => StreamsGroup::TYPE,
         }
     }
 
@@ -75,6 +82,7 @@ impl<'a> GroupView<'a> {
             Self::Share(group) => group.count(states),
             Self::Classic(group) => group.count(states),
             Self::Consumer(group) => group.count(states),
+            Self::Streams(group) => group.count(states),
         }
     }
 
@@ -84,6 +92,7 @@ impl<'a> GroupView<'a> {
             Self::Share(group) => group.is_empty(),
             Self::Classic(group) => group.is_empty(),
             Self::Consumer(group) => group.is_empty(),
+            Self::Streams(group) => group.is_empty(),
         }
     }
 
@@ -98,6 +107,7 @@ impl<'a> GroupView<'a> {
             Self::Share(_) => false,
             Self::Classic(ClassicGroupView { active: Some(group), .. }) => group.is_unused(),
             Self::Classic(_) | Self::Consumer(_) => self.is_empty(),
+            Self::Streams(_) => self.is_empty(),
         }
     }
 
@@ -107,19 +117,25 @@ impl<'a> GroupView<'a> {
             Self::Share(_) => false,
             Self::Classic(group) => group.active.is_some_and(|group| group.is_subscribed(topic)),
             Self::Consumer(group) => group.indexes.topics.contains_key(topic),
+            Self::Streams(group) => group.is_subscribed(topic),
         }
     }
 
     /// Whether this caller may commit offsets of these partitions.
-    pub fn validate_commit(
+    pub fn validate_commit<'p>(
         self,
         committer: &Committer<'_>,
-        partitions: impl Iterator<Item = (TopicId, i32)>,
+        partitions: impl Iterator<Item = (&'p str, TopicId, i32)>,
     ) -> Result<(), ErrorCode> {
         match self {
             Self::Share(_) => Err(ErrorCode::GroupIdNotFound),
             Self::Classic(group) => group.validate_commit(committer),
-            Self::Consumer(group) => group.validate_commit(committer, partitions),
+            Self::Consumer(group) => {
+                group.validate_commit(committer, partitions.map(|(_, id, index)| (id, index)))
+            }
+            Self::Streams(group) => {
+                group.validate_commit(committer, partitions.map(|(name, _, index)| (name, index)))
+            }
         }
     }
 
@@ -129,6 +145,7 @@ impl<'a> GroupView<'a> {
             Self::Share(_) => Ok(()),
             Self::Classic(_) => Ok(()),
             Self::Consumer(group) => group.validate_fetch(member, epoch),
+            Self::Streams(group) => group.validate_fetch(member, epoch),
         }
     }
 
@@ -138,6 +155,7 @@ impl<'a> GroupView<'a> {
             Self::Share(_) => Err(ErrorCode::GroupIdNotFound),
             Self::Classic(group) => group.validate_offset_delete(),
             Self::Consumer(_) => Ok(()),
+            Self::Streams(_) => Ok(()),
         }
     }
 
@@ -147,6 +165,7 @@ impl<'a> GroupView<'a> {
             Self::Share(_) => None,
             Self::Classic(group) => group.expiration_base(),
             Self::Consumer(_) => Some(ExpirationBase::CommitTime),
+            Self::Streams(_) => Some(ExpirationBase::CommitTime),
         }
     }
 
@@ -156,6 +175,7 @@ impl<'a> GroupView<'a> {
             Self::Share(_) => ShareGroup::tombstones(id),
             Self::Classic(_) => vec![classic::record(id, None)],
             Self::Consumer(group) => group.tombstones(id),
+            Self::Streams(group) => group.tombstones(id),
         }
     }
 }

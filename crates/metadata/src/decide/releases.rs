@@ -4,7 +4,7 @@
 //! only when all brokers and voters have registered as able to read it. The same batch finalizes
 //! [`RECORDS_FEATURE`], and from then on an older node cannot register.
 
-use millrace_model::topic_names::{SHARE_GROUP_STATE, TRANSACTION_STATE};
+use millrace_model::topic_names::{GROUP_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
 use millrace_model::{BrokerId, ErrorCode};
 
 use super::{Decision, Draft, Refusal, all_or_nothing, refuse};
@@ -125,8 +125,13 @@ impl Draft {
         let lowers_share =
             !can_run(names::SHARE) && self.image.topic_named(SHARE_GROUP_STATE).is_none();
         let lowers_kraft = !can_run(names::KRAFT);
+        let lowers_streams =
+            !can_run(names::STREAMS) && self.image.topic_named(GROUP_OFFSETS).is_none();
         if !can_run(names::TRANSACTION) && self.image.topic_named(TRANSACTION_STATE).is_none() {
             self.push(Record::FeatureLevel { name: names::TRANSACTION.into(), level: 0 });
+        }
+        if lowers_streams {
+            self.push(Record::FeatureLevel { name: names::STREAMS.into(), level: 0 });
         }
         if lowers_kraft {
             self.push(Record::FeatureLevel { name: names::KRAFT.into(), level: 0 });

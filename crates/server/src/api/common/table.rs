@@ -163,9 +163,17 @@ pub static API_TABLE: &[Api] = &[
     serial!(WriteShareGroupState, write_share_group_state, Broker, ByResource),
     serial!(DeleteShareGroupState, delete_share_group_state, Broker, ByResource),
     serial!(ReadShareGroupStateSummary, read_share_group_state_summary, Broker, ByResource),
+    serial!(StreamsGroupHeartbeat, streams_group_heartbeat, Broker, ByResource),
+    serial!(StreamsGroupDescribe, streams_group_describe, Broker, ByResource),
     serial!(DescribeShareGroupOffsets, describe_share_group_offsets, Broker, ByResource),
     serial!(AlterShareGroupOffsets, alter_share_group_offsets, Broker, ByResource),
     serial!(DeleteShareGroupOffsets, delete_share_group_offsets, Broker, ByResource),
+    serial!(
+        StreamsGroupTopologyDescriptionUpdate,
+        streams_group_topology_description_update,
+        Broker,
+        ByResource
+    ),
     at_controller!(UnregisterController, unregister_controller, Cluster(Alter)),
 ];
 

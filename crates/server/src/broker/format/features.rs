@@ -21,6 +21,9 @@ const LEVEL_WITH_TRANSACTIONS_V2: i16 = 24;
 /// From these levels on (4.2-IV0, 4.4-IV0) a new cluster has `share.version` 1 and 2.
 const LEVELS_WITH_SHARE_GROUPS: [i16; 2] = [28, 31];
 
+/// From this level on (4.2-IV1) a new cluster has streams groups (KIP-1071).
+const LEVEL_WITH_STREAMS_GROUPS: i16 = 29;
+
 /// The name of a metadata version.
 pub(super) fn release_name(level: i16) -> &'static str {
     release::name_of(level).unwrap_or("unknown")
@@ -93,6 +96,7 @@ pub(super) fn defaults(metadata_level: i16) -> Vec<(String, i16)> {
         (feature_names::GROUP.to_owned(), groups),
         (feature_names::METADATA_VERSION.to_owned(), metadata_level),
         (feature_names::SHARE.to_owned(), share.iter().sum()),
+        (feature_names::STREAMS.to_owned(), i16::from(metadata_level >= LEVEL_WITH_STREAMS_GROUPS)),
         (feature_names::TRANSACTION.to_owned(), transactions),
     ]
 }
