@@ -49,7 +49,11 @@ fn job(offset: i64) -> &'static str {
 /// The jobs of which a worker has printed `word`.
 fn printed(worker: &Process, word: &str) -> Vec<String> {
     let output = worker.output();
-    output.lines().filter_map(|line| line.strip_prefix(word)).map(|id| id.trim().to_owned()).collect()
+    output
+        .lines()
+        .filter_map(|line| line.strip_prefix(word))
+        .map(|id| id.trim().to_owned())
+        .collect()
 }
 
 impl Queue {
@@ -59,14 +63,19 @@ impl Queue {
             let name = format!("queue-{language}-{}", self.workers.len());
             let mut command = match language {
                 "java" => {
-                    self.workers.push(start_jvm(bench, &name, &["QueueWorker", &bootstrap, QUEUE, "2"]));
+                    self.workers.push(start_jvm(
+                        bench,
+                        &name,
+                        &["QueueWorker", &bootstrap, QUEUE, "2"],
+                    ));
                     continue;
                 }
                 "python" => python("confluent_queue.py"),
                 _ => Command::new(go_binary()),
             };
             command.args((language == "go").then_some("queue")).args([&bootstrap, QUEUE]);
-            self.workers.push(Process::start(command, &bench.cluster.folder().join(format!("{name}.log"))));
+            self.workers
+                .push(Process::start(command, &bench.cluster.folder().join(format!("{name}.log"))));
         }
     }
 
@@ -78,7 +87,8 @@ impl Queue {
         wait::until("each worker to finish jobs", MINUTE * 2, || {
             for offset in self.next..self.next + 5 {
                 for partition in 0..PARTITIONS {
-                    let record = BaseRecord::<(), _>::to(QUEUE).partition(partition).payload(job(offset));
+                    let record =
+                        BaseRecord::<(), _>::to(QUEUE).partition(partition).payload(job(offset));
                     self.producer.send(record).expect("the queue has room");
                 }
             }
@@ -99,7 +109,8 @@ fn drain(bench: &mut Bench) {
     bench.make_spread_topic(QUEUE, PARTITIONS as usize);
     let everywhere = vec![bench.cluster.ids()];
     bench.make_topic(LETTERS, everywhere, vec![("errors.deadletterqueue.group.enable", "true")]);
-    let change = format!("--alter --entity-type groups --entity-name {QUEUE} --add-config {SETTINGS}");
+    let change =
+        format!("--alter --entity-type groups --entity-name {QUEUE} --add-config {SETTINGS}");
     bench.run("kafka-configs.sh", &change).expect_success();
     let producer = client(&bench.bootstrap()).set("enable.idempotence", "true").create();
     let mut queue = Queue { producer: producer.expect("a producer"), next: 0, workers: Vec::new() };
@@ -133,29 +144,43 @@ fn judge(queue: &Queue, letters: &BTreeMap<String, String>) {
     let mut done = BTreeSet::new();
     let twice = Vec::from_iter(all("done").filter(|id| !done.insert(id.clone())));
     assert!(twice.is_empty(), "came again after a confirmed acknowledgement: {twice:?}");
-    for (partition, offset) in (0..PARTITIONS).flat_map(|partition| (0..queue.next).map(move |offset| (partition, offset))) {
+    for (partition, offset) in
+        (0..PARTITIONS).flat_map(|partition| (0..queue.next).map(move |offset| (partition, offset)))
+    {
         let id = format!("{partition}/{offset}");
         match (job(offset), letters.get(&id)) {
             ("plain", None) => assert!(accepted.contains(&id), "{id} was skipped"),
-            (value, copy) => assert_eq!(copy.map(String::as_str), Some(value), "the dead letter of {id}"),
+            (value, copy) => {
+                assert_eq!(copy.map(String::as_str), Some(value), "the dead letter of {id}")
+            }
         }
     }
 }
 
 /// The value of each dead letter, by its job.
 fn dead_letters(bootstrap: &str) -> BTreeMap<String, String> {
-    let consumer: BaseConsumer = client(bootstrap).set("group.id", "not-joined").create().expect("a consumer");
+    let consumer: BaseConsumer =
+        client(bootstrap).set("group.id", "not-joined").create().expect("a consumer");
     let mut partitions = TopicPartitionList::new();
     partitions.add_partition_offset(LETTERS, 0, Offset::Beginning).expect("it is a valid offset");
     consumer.assign(&partitions).expect("partitions can be assigned");
     let (_, end) = consumer.fetch_watermarks(LETTERS, 0, MINUTE).expect("the leader answers");
     let mut letters = BTreeMap::new();
-    let text = |bytes: Option<&[u8]>| String::from_utf8_lossy(bytes.unwrap_or_default()).into_owned();
+    let text =
+        |bytes: Option<&[u8]>| String::from_utf8_lossy(bytes.unwrap_or_default()).into_owned();
     wait::until("all dead letters to be read", MINUTE, || {
         while let Some(Ok(record)) = consumer.poll(Duration::from_millis(100)) {
             let headers = record.headers().expect("a dead letter has headers");
-            let header = |name: &str| text(headers.iter().find(|header| header.key == name).and_then(|header| header.value));
-            let id = format!("{}/{}", header("__dlq.errors.partition"), header("__dlq.errors.offset"));
+            let header = |name: &str| {
+                text(
+                    headers
+                        .iter()
+                        .find(|header| header.key == name)
+                        .and_then(|header| header.value),
+                )
+            };
+            let id =
+                format!("{}/{}", header("__dlq.errors.partition"), header("__dlq.errors.offset"));
             letters.insert(id, text(record.payload()));
             if record.offset() + 1 >= end {
                 return Ok(());

@@ -300,8 +300,9 @@ fn api_versions(bench: &mut Bench) {
         return;
     }
     let stock = std::fs::read_to_string(golden).expect("the golden file is there");
-    // This name has as many letters as an id, and golden files hide ids.
+    // These names have as many letters as an id, and golden files hide ids.
     let stock = stock.replace("<id>(68)", "ConsumerGroupHeartbeat(68)");
+    let stock = stock.replace("<id>(91)", "AlterShareGroupOffsets(91)");
     let stock: BTreeSet<&str> = stock.lines().collect();
     // The client lists what a broker lacks as UNSUPPORTED.
     let differing: Vec<&String> = apis
@@ -310,19 +311,10 @@ fn api_versions(bench: &mut Bench) {
         .filter(|api| !NEWER_APIS.iter().any(|newer| api.ends_with(newer)))
         .collect();
     assert!(differing.is_empty(), "not as stock Kafka announces it: {differing:?}");
-    for needed in [
-        "Produce(0)",
-        "Fetch(1)",
-        "Metadata(3)",
-        "InitProducerId(22)",
-        "DescribeQuorum(55)",
-        "SaslHandshake(17)",
-        "EndTxn(26)",
-        "CreateAcls(30)",
-    ] {
-        assert!(
-            apis.iter().any(|api| api.starts_with(needed) && !api.contains("UNSUPPORTED")),
-            "{needed}"
-        );
-    }
+    let name_of = |api: &str| api.split_once(':').map(|(name, _)| name.to_owned());
+    let served = apis.iter().filter(|api| !api.contains("UNSUPPORTED"));
+    let served: BTreeSet<String> = served.filter_map(|api| name_of(api)).collect();
+    let wanted = stock.iter().filter(|api| !api.contains("UNSUPPORTED"));
+    let lacking = wanted.filter_map(|api| name_of(api)).filter(|name| !served.contains(name));
+    assert_eq!(Vec::from_iter(lacking), [""; 0], "stock Kafka announces these too");
 }

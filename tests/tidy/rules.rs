@@ -1,4 +1,4 @@
-//! Comments cite the rules of replication and transactions by number. Each number must stand in its
+//! Comments cite the rules of replication, transactions and queues by number. Each number must stand in its
 //! list, so that a reader can look it up.
 
 use std::collections::BTreeSet;
@@ -11,9 +11,13 @@ pub const PROTOCOL: &str = "crates/replication/PROTOCOL.md";
 /// The list for the transaction coordinator, and for sources that name this file.
 const TRANSACTIONS: &str = "crates/coordinator/TRANSACTIONS.md";
 
+/// The list for sources whose path has one of [`QUEUE_PATHS`].
+const QUEUES: &str = "crates/queue/QUEUES.md";
+const QUEUE_PATHS: [&str; 4] = ["crates/queue/", "/queues", "/share/", "/share_"];
+
 /// Rules that are cited and not defined.
 pub fn undefined(tree: &Tree) -> Vec<String> {
-    let [replication, transactions] = [PROTOCOL, TRANSACTIONS].map(|list| {
+    let [replication, transactions, queues] = [PROTOCOL, TRANSACTIONS, QUEUES].map(|list| {
         let text = tree.text(list).unwrap_or_default();
         (list, text.lines().filter_map(defined_number).collect::<BTreeSet<u32>>())
     });
@@ -21,10 +25,15 @@ pub fn undefined(tree: &Tree) -> Vec<String> {
     for source in tree.sources() {
         let of_transactions = source.path.starts_with("crates/coordinator")
             || source.text.contains("TRANSACTIONS.md");
-        let (list, defined) = if of_transactions { &transactions } else { &replication };
+        let path = source.path.to_string_lossy();
+        let of_queues = QUEUE_PATHS.iter().any(|part| path.contains(part));
+        let (list, defined) = match (of_queues, of_transactions) {
+            (true, _) => &queues,
+            (_, true) => &transactions,
+            _ => &replication,
+        };
         let numbers = cited_numbers(&source.text).into_iter();
         for number in numbers.filter(|number| !defined.contains(number)) {
-            let path = source.path.display();
             findings.push(format!("{path} cites rule {number}, which {list} does not define"));
         }
     }

@@ -64,6 +64,7 @@ fn newest_levels() -> Levels {
         ("group.version", 1),
         ("kraft.version", 1),
         ("metadata.version", 33),
+        ("share.version", 2),
         ("streams.version", 1),
         ("transaction.version", 2),
     ];

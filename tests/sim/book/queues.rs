@@ -47,12 +47,17 @@ pub struct Exchange {
 impl QueueBook {
     /// The leader epochs in which an exchange about a partition may have been served; `None` if the
     /// broker was down in between.
-    pub fn epochs_of(&self, exchange: &Exchange, partition: i32) -> Option<RangeInclusive<LeaderEpoch>> {
+    pub fn epochs_of(
+        &self,
+        exchange: &Exchange,
+        partition: i32,
+    ) -> Option<RangeInclusive<LeaderEpoch>> {
         /// The next look after an answer is no later than this.
         const LOOK: Duration = Duration::from_millis(20);
         let changes = self.epochs.get(&(exchange.broker, partition))?;
         let first = changes.partition_point(|(time, _)| *time <= exchange.asked).checked_sub(1)?;
-        let during = changes[first..].iter().take_while(|(time, _)| *time <= exchange.answered + LOOK);
+        let during =
+            changes[first..].iter().take_while(|(time, _)| *time <= exchange.answered + LOOK);
         let epochs: Vec<LeaderEpoch> = during.map(|(_, epoch)| *epoch).collect::<Option<_>>()?;
         Some(*epochs.iter().min()?..=*epochs.iter().max()?)
     }

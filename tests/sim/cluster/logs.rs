@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use millrace_host::Disk;
-use millrace_model::topic_names::SHARE_GROUP_STATE;
 use millrace_metadata::{Image, Partition, Topic};
+use millrace_model::topic_names::SHARE_GROUP_STATE;
 
 use super::{CHURN_DIRECTORIES, Cluster, GROUP_OFFSETS};
 use crate::trace::event;

@@ -41,7 +41,11 @@ impl Invariant for Check {
 }
 
 /// Judges the deliveries of one job.
-fn wrong_delivery(book: &QueueBook, id: RecordId, deliveries: &[(Exchange, i16)]) -> Option<String> {
+fn wrong_delivery(
+    book: &QueueBook,
+    id: RecordId,
+    deliveries: &[(Exchange, i16)],
+) -> Option<String> {
     let epochs = |exchange| book.epochs_of(exchange, id.0);
     for (place, (exchange, count)) in deliveries.iter().enumerate() {
         if !(1..=DELIVERY_LIMIT).contains(count) {

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use millrace_model::topic_names::SHARE_GROUP_STATE;
 use millrace_metadata::Image;
+use millrace_model::topic_names::SHARE_GROUP_STATE;
 
 use super::{ARRIVING, HEALING, READING, Run, verdict};
 use crate::churn::files::{self, BrokerDisk, Partition};
@@ -97,7 +97,8 @@ impl Run {
             .iter()
             .map(|topic| (topic.name, topic.configs.contains(&compacted)));
         let churned = self.cluster.churn.iter().flat_map(|plan| &plan.topics);
-        let internal = [(GROUP_OFFSETS, true), (transactions::STATE, true), (SHARE_GROUP_STATE, true)];
+        let internal =
+            [(GROUP_OFFSETS, true), (transactions::STATE, true), (SHARE_GROUP_STATE, true)];
         let mut partitions = Vec::new();
         for (name, compacts) in
             ordinary.chain(churned.map(|topic| (topic.name, topic.compacts))).chain(internal)

@@ -109,7 +109,8 @@ pub async fn prepare(cluster: &ClusterClient) {
         (AUDITORS, "share.auto.offset.reset", "earliest"),
     ];
     for (group, name, value) in settings {
-        while cluster.alter_configs(ConfigKind::Group, group, &[(name, Some(value))]).await.is_err() {
+        while cluster.alter_configs(ConfigKind::Group, group, &[(name, Some(value))]).await.is_err()
+        {
             sleep(Duration::from_millis(50)).await;
         }
     }
@@ -140,10 +141,17 @@ pub fn spawn(client: &Client, seed: u64, administers: bool) {
 
 /// Has a group begin at offset 0 of the first two partitions.
 async fn reset(cluster: &ClusterClient, group: &str) -> Result<(), ClientError> {
-    let partitions = (0..2).map(|index| alter::AlterShareGroupOffsetsRequestPartition::new(index, 0));
-    let topics = vec![alter::AlterShareGroupOffsetsRequestTopic::new(JOBS.into(), partitions.collect())];
-    let request = alter::AlterShareGroupOffsetsRequest { group_id: group.into(), topics, ..Default::default() };
-    let (_, answer) = cluster.call_coordinator(group, &request, 0, |answer| answer.error_code).await?;
+    let partitions =
+        (0..2).map(|index| alter::AlterShareGroupOffsetsRequestPartition::new(index, 0));
+    let topics =
+        vec![alter::AlterShareGroupOffsetsRequestTopic::new(JOBS.into(), partitions.collect())];
+    let request = alter::AlterShareGroupOffsetsRequest {
+        group_id: group.into(),
+        topics,
+        ..Default::default()
+    };
+    let (_, answer) =
+        cluster.call_coordinator(group, &request, 0, |answer| answer.error_code).await?;
     let mut partitions = answer.responses.iter().flat_map(|topic| &topic.partitions);
     partitions.try_for_each(|partition| ClientError::check(partition.error_code, None))
 }
@@ -155,7 +163,12 @@ async fn keep_producing(client: Client) {
     let grows_at = client.host.clock.now() + millis(&mut rng, 1_000..8_000);
     let mut partitions = TOPICS[0].partitions;
     while client.stage() == Stage::Load {
-        let options = ProducerOptions { delivery_timeout: ANSWER, request_timeout: ANSWER, idempotent: false, ..ProducerOptions::default() };
+        let options = ProducerOptions {
+            delivery_timeout: ANSWER,
+            request_timeout: ANSWER,
+            idempotent: false,
+            ..ProducerOptions::default()
+        };
         let producer = Producer::new(&cluster, options);
         let mut is_sound = true;
         while is_sound && client.stage() == Stage::Load {
@@ -179,7 +192,8 @@ async fn keep_producing(client: Client) {
 /// Follows the dead letters, and notes whenever no group has a lag.
 async fn observe(client: Client, audits: bool) {
     let cluster = client.cluster("watch-queues");
-    let options = ConsumerOptions { max_wait: Duration::from_millis(50), ..ConsumerOptions::default() };
+    let options =
+        ConsumerOptions { max_wait: Duration::from_millis(50), ..ConsumerOptions::default() };
     let mut letters = Consumer::new(&cluster, options);
     while client.stage() < Stage::ReadBack {
         if let Err(error) = look(&client, &cluster, &mut letters, audits).await {
@@ -189,10 +203,16 @@ async fn observe(client: Client, audits: bool) {
     }
 }
 
-async fn look(client: &Client, cluster: &ClusterClient, letters: &mut Consumer, audits: bool) -> Result<(), ClientError> {
+async fn look(
+    client: &Client,
+    cluster: &ClusterClient,
+    letters: &mut Consumer,
+    audits: bool,
+) -> Result<(), ClientError> {
     let began = client.book.open().queues.now;
     let ends = ends_without_lag(cluster, WORKERS, JOBS).await?;
-    let is_audited = !audits || ends_without_lag(cluster, AUDITORS, transactions::TOPICS[0].name).await?.is_some();
+    let is_audited = !audits
+        || ends_without_lag(cluster, AUDITORS, transactions::TOPICS[0].name).await?.is_some();
     let end = cluster.list_offset(LETTERS, 0, LATEST).await?;
     if letters.position(LETTERS, 0).is_none() {
         letters.assign(LETTERS, 0, StartPosition::Earliest).await?;
@@ -213,13 +233,19 @@ async fn look(client: &Client, cluster: &ClusterClient, letters: &mut Consumer, 
 }
 
 /// The start offsets of a group, if it has no lag in any partition of the topic.
-async fn ends_without_lag(cluster: &ClusterClient, group: &str, topic: &str) -> Result<Option<Vec<i64>>, ClientError> {
+async fn ends_without_lag(
+    cluster: &ClusterClient,
+    group: &str,
+    topic: &str,
+) -> Result<Option<Vec<i64>>, ClientError> {
     let count = cluster.fetch_topic(topic, false).await?.partitions.len();
     let groups = vec![DescribeShareGroupOffsetsRequestGroup::new(group.into(), None)];
     let request = DescribeShareGroupOffsetsRequest { groups, ..Default::default() };
-    let (_, answer) = cluster.call_coordinator(group, &request, 1, |answer| answer.groups[0].error_code).await?;
+    let (_, answer) =
+        cluster.call_coordinator(group, &request, 1, |answer| answer.groups[0].error_code).await?;
     let partitions = answer.groups[0].topics.iter().flat_map(|topic| &topic.partitions);
-    let drained = partitions.filter(|partition| partition.error_code == ErrorCode::None.code() && partition.lag == 0);
+    let drained = partitions
+        .filter(|partition| partition.error_code == ErrorCode::None.code() && partition.lag == 0);
     let ends = Vec::from_iter(drained.map(|partition| partition.start_offset));
     Ok((ends.len() == count).then_some(ends))
 }
@@ -227,7 +253,10 @@ async fn ends_without_lag(cluster: &ClusterClient, group: &str, topic: &str) -> 
 /// The job of a dead letter, whether it was rejected, and its delivery count.
 fn read_letter(record: &ConsumerRecord) -> Option<(RecordId, (bool, i16))> {
     let header = |name: &str| {
-        let (_, value) = record.headers.iter().find(|(key, _)| key.strip_prefix("__dlq.errors.") == Some(name))?;
+        let (_, value) = record
+            .headers
+            .iter()
+            .find(|(key, _)| key.strip_prefix("__dlq.errors.") == Some(name))?;
         str::from_utf8(value.as_ref()?).ok()
     };
     record.value.as_ref().filter(|value| **value == b"job"[..])?;

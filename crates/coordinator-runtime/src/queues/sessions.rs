@@ -167,9 +167,13 @@ impl ShareSession {
                     partition.wakeup.notify_one();
                 }
                 partition.offer(live, &settings);
-                let skips_save = Planted::AckBeforeSave.is_here()
-                    || (Planted::RepeatedAckAnsweredAtOnce.is_here() && version == before);
-                Ok(if skips_save { 0 } else { version })
+                if Planted::AckBeforeSave.is_here() {
+return Ok(0);
+}
+if Planted::RepeatedAckAnsweredAtOnce.is_here() && version == before {
+return Ok(0);
+}
+Ok(version)
             });
             let version = version.unwrap_or_else(|| Err(without_window()))?;
             Ok(Confirmation { partition, version, deadline })

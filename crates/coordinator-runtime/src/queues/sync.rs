@@ -125,8 +125,8 @@ impl Step {
                     partition.wakeup.notify_one();
                 }
                 (_, Ok(Some(found)), Some(Loaded { stored, .. }))
-                    if (found.order, found.number) == (stored.order, stored.number)
-                        || Planted::WindowSurvivesReset.is_here() => {}
+                    if (found.order, found.number) == (stored.order, stored.number) => {}
+(_, Ok(Some(_)), Some(_)) if Planted::WindowSurvivesReset.is_here() => {}
                 (Operation::Load(_), Err(error @ ErrorCode::UnknownTopicOrPartition), _) => {
                     return Err(error);
                 }

@@ -127,9 +127,7 @@ fn join_or_continue(
     let is_joining = request.member_epoch == JOIN_EPOCH;
     let mut draft = match shard.replicated.consumer(group) {
         Some(state) => GroupDraft::new(shard, group, Some(state)),
-        None if is_joining => {
-            upgrade::create_or_upgrade(shard, group)?
-        }
+        None if is_joining => upgrade::create_or_upgrade(shard, group)?,
         None => return lookup::group_not_found(shard, group),
     };
     lookup::check_group_size(&draft, &request.member_id)?;

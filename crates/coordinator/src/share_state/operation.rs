@@ -48,7 +48,10 @@ impl Operation {
 
     pub(super) fn decide(self, stored: Option<&ShareState>) -> Result<Change, ErrorCode> {
         let is_newer = |order: Offset| {
-            stored.is_none_or(|stored| stored.order < order) || Planted::LateOrderCounts.is_here()
+            if Planted::LateOrderCounts.is_here() {
+ return true;
+}
+stored.is_none_or(|stored| stored.order < order)
         };
         let existing = stored.ok_or(ErrorCode::UnknownTopicOrPartition);
         let new = match self {
@@ -102,7 +105,10 @@ fn save(stored: &ShareState, next: ShareState) -> Result<Option<ShareState>, Err
     if next.leader_epoch != stored.leader_epoch {
         return Err(ErrorCode::FencedLeaderEpoch);
     }
-    if next.number == stored.number.wrapping_add(1) || Planted::OlderSaveCounts.is_here() {
+    if Planted::OlderSaveCounts.is_here() {
+ return Ok(Some(next));
+}
+if next.number == stored.number.wrapping_add(1) {
         return Ok(Some(next));
     }
     // Two windows in one leader epoch may send the same number, so a repetition is known by its content.

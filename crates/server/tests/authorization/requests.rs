@@ -27,8 +27,16 @@ const ANY: i8 = 1;
 
 /// The request of this API and variant in version `v`. `id` is that of [`TOPIC`].
 pub fn request(api: &str, variant: &str, v: i16, id: Uuid) -> Call {
-    let subjects =
-        [of_records, of_topics, of_groups, of_streams, of_queues, of_transactions, of_security, of_cluster];
+    let subjects = [
+        of_records,
+        of_topics,
+        of_groups,
+        of_streams,
+        of_queues,
+        of_transactions,
+        of_security,
+        of_cluster,
+    ];
     let found = subjects.iter().find_map(|subject| subject((api, variant), v, id));
     found.unwrap_or_else(|| panic!("there is no request for {api} {variant}"))
 }
@@ -153,7 +161,8 @@ fn of_streams(name: (&str, &str), v: i16, _: Uuid) -> Option<Call> {
             let mut reader =
                 Subtopology { source_topics: vec![TOPIC.into()], ..Default::default() };
             if !variant.is_empty() {
-                let changelog = TopicInfo { name: format!("topic-{variant}"), ..Default::default() };
+                let changelog =
+                    TopicInfo { name: format!("topic-{variant}"), ..Default::default() };
                 reader.state_changelog_topics.push(changelog);
             }
             call!(StreamsGroupHeartbeat v; group_id: group, member_id = "m",

@@ -50,7 +50,9 @@ impl Member {
         let clock = &client.host.clock;
         let leaving = clock.now() + millis(rng, 2_000..12_000);
         let mut next_beat = clock.now();
-        while client.stage() == Stage::Drain || (client.stage() == Stage::Load && clock.now() < leaving) {
+        while client.stage() == Stage::Drain
+            || (client.stage() == Stage::Load && clock.now() < leaving)
+        {
             if clock.now() >= next_beat {
                 self.beat().await?;
                 next_beat = clock.now() + HEARTBEAT_INTERVAL;
@@ -85,7 +87,8 @@ impl Member {
             subscribed_topic_names: (self.epoch == 0).then(|| vec![(*topic).into()]),
             ..Default::default()
         };
-        let (_, answer) = cluster.call_coordinator(group, &request, 1, |answer| answer.error_code).await?;
+        let (_, answer) =
+            cluster.call_coordinator(group, &request, 1, |answer| answer.error_code).await?;
         self.epoch = answer.member_epoch;
         if let Some(assignment) = answer.assignment {
             let topics = assignment.topic_partitions.into_iter();
@@ -95,8 +98,14 @@ impl Member {
     }
 
     /// Fetches records of a partition, and acknowledges them.
-    async fn work(&mut self, client: &Client, partition: i32, rng: &mut StdRng) -> Result<(), ClientError> {
-        let (exchange, data) = self.sessions.fetch(partition, rng.random_range(1..40), rng.random()).await?;
+    async fn work(
+        &mut self,
+        client: &Client,
+        partition: i32,
+        rng: &mut StdRng,
+    ) -> Result<(), ClientError> {
+        let (exchange, data) =
+            self.sessions.fetch(partition, rng.random_range(1..40), rng.random()).await?;
         let offsets = self.note(exchange, &data);
         if offsets.is_empty() {
             return Ok(());
@@ -116,11 +125,14 @@ impl Member {
             _ => (offset, if rng.random_bool(0.03) { RELEASE } else { ACCEPT }),
         }));
         let with = |wanted: &'static [i8]| {
-            let found = verdicts.iter().filter(move |(_, verdict)| is_worker && wanted.contains(verdict));
+            let found =
+                verdicts.iter().filter(move |(_, verdict)| is_worker && wanted.contains(verdict));
             found.map(move |(offset, _)| (partition, *offset))
         };
         client.book.open().queues.accepted.extend(with(&[ACCEPT]));
-        if let Some(confirmed) = self.sessions.acknowledge(exchange.broker, partition, &verdicts).await? {
+        if let Some(confirmed) =
+            self.sessions.acknowledge(exchange.broker, partition, &verdicts).await?
+        {
             let mut book = client.book.open();
             for id in with(&[ACCEPT, REJECT]) {
                 book.queues.confirmed.entry(id).or_insert(confirmed);
@@ -138,7 +150,8 @@ impl Member {
         for acquired in &data.acquired_records {
             for offset in acquired.first_offset..=acquired.last_offset {
                 let batch = batches.iter().rfind(|batch| batch.base_offset().get() <= offset);
-                let batch = batch.filter(|batch| batch.last_offset().is_ok_and(|last| offset <= last.get()));
+                let batch = batch
+                    .filter(|batch| batch.last_offset().is_ok_and(|last| offset <= last.get()));
                 if batch.is_none() {
                     book.findings.push(format!("offset {offset} was acquired without its record"));
                 } else if self.sessions.group == WORKERS {
@@ -161,7 +174,8 @@ pub async fn keep_stealing(client: Client) {
         sleep(Duration::from_millis(70)).await;
         let newest = {
             let book = client.book.open();
-            let mut held = book.queues.deliveries.range(..(1, 0)).rev().take(30).map(|(id, _)| id.1);
+            let mut held =
+                book.queues.deliveries.range(..(1, 0)).rev().take(30).map(|(id, _)| id.1);
             held.find(|offset| Job::at(*offset) == Job::Invalid)
         };
         let Some(offset) = newest else { continue };

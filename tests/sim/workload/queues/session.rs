@@ -8,7 +8,9 @@ use millrace_model::{BrokerId, ErrorCode, Uuid};
 use millrace_protocol::messages::share_acknowledge_request::{
     AcknowledgePartition, AcknowledgeTopic, AcknowledgementBatch, ShareAcknowledgeRequest,
 };
-use millrace_protocol::messages::share_fetch_request::{FetchPartition, FetchTopic, ForgottenTopic, ShareFetchRequest};
+use millrace_protocol::messages::share_fetch_request::{
+    FetchPartition, FetchTopic, ForgottenTopic, ShareFetchRequest,
+};
 use millrace_protocol::messages::share_fetch_response::PartitionData;
 
 use super::{ANSWER, GROWN};
@@ -44,7 +46,12 @@ impl Sessions {
     }
 
     /// Fetches one partition from its leader, and forgets the others there.
-    pub async fn fetch(&mut self, index: i32, max_records: i32, is_exact: bool) -> Result<(Exchange, PartitionData), ClientError> {
+    pub async fn fetch(
+        &mut self,
+        index: i32,
+        max_records: i32,
+        is_exact: bool,
+    ) -> Result<(Exchange, PartitionData), ClientError> {
         let topic = self.cluster.topic(self.topic).await?;
         let Some(leader) = topic.partition(index).and_then(|partition| partition.leader) else {
             return self.fail(ErrorCode::LeaderNotAvailable.code()).await;
@@ -72,7 +79,8 @@ impl Sessions {
         if !self.goes_on(leader, epoch, answer.error_code)? {
             return Ok((self.exchange(leader, asked), PartitionData::default()));
         }
-        let data = answer.responses.pop().map(|mut topic| topic.partitions.remove(0)).unwrap_or_default();
+        let data =
+            answer.responses.pop().map(|mut topic| topic.partitions.remove(0)).unwrap_or_default();
         if data.error_code != 0 {
             return self.fail(data.error_code).await;
         }
@@ -81,22 +89,31 @@ impl Sessions {
 
     /// Sends a verdict for each offset to the broker of an earlier exchange. Returns the new exchange
     /// if the broker has confirmed the verdicts.
-    pub async fn acknowledge(&mut self, broker: i32, index: i32, verdicts: &[(i64, i8)]) -> Result<Option<Exchange>, ClientError> {
+    pub async fn acknowledge(
+        &mut self,
+        broker: i32,
+        index: i32,
+        verdicts: &[(i64, i8)],
+    ) -> Result<Option<Exchange>, ClientError> {
         let leader = BrokerId(broker);
         let topic: Uuid = self.cluster.topic(self.topic).await?.id.0;
         let Some(epoch) = self.epochs.remove(&leader) else { return Ok(None) };
-        let batches = verdicts.chunk_by(|one, next| one.0 + 1 == next.0).map(|run| AcknowledgementBatch {
-            first_offset: run[0].0,
-            last_offset: run[run.len() - 1].0,
-            acknowledge_types: run.iter().map(|(_, verdict)| *verdict).collect(),
-            ..Default::default()
-        });
+        let batches =
+            verdicts.chunk_by(|one, next| one.0 + 1 == next.0).map(|run| AcknowledgementBatch {
+                first_offset: run[0].0,
+                last_offset: run[run.len() - 1].0,
+                acknowledge_types: run.iter().map(|(_, verdict)| *verdict).collect(),
+                ..Default::default()
+            });
         let request = ShareAcknowledgeRequest {
             group_id: Some(self.group.into()),
             member_id: Some(self.member.clone()),
             share_session_epoch: epoch,
             is_renew_ack: verdicts.iter().any(|(_, verdict)| *verdict == RENEW),
-            topics: vec![AcknowledgeTopic::new(topic, vec![AcknowledgePartition::new(index, batches.collect())])],
+            topics: vec![AcknowledgeTopic::new(
+                topic,
+                vec![AcknowledgePartition::new(index, batches.collect())],
+            )],
             ..Default::default()
         };
         let asked = self.client.book.open().queues.now;
@@ -106,7 +123,10 @@ impl Sessions {
         }
         let error = answer.responses[0].partitions[0].error_code;
         // The lock has ended. After a change of leader the offsets may lie behind the new window.
-        if [ErrorCode::InvalidRecordState, ErrorCode::InvalidRequest].map(ErrorCode::code).contains(&error) {
+        if [ErrorCode::InvalidRecordState, ErrorCode::InvalidRequest]
+            .map(ErrorCode::code)
+            .contains(&error)
+        {
             return Ok(None);
         }
         ClientError::check(error, None)?;

@@ -105,7 +105,10 @@ impl Partitions {
         let ids = (0..topic.partitions).map(|index| PartitionId { topic: topic.id, index });
         let missing: Vec<PartitionId> = ids.filter(is_missing).collect();
         // Producers write to an added partition before the group learns of it (KAFKA-20742).
-        let is_added = missing.len() < count && !Planted::AddedPartitionStartsAtEnd.is_here();
+        let mut is_added = missing.len() < count;
+        if Planted::AddedPartitionStartsAtEnd.is_here() {
+            is_added = false;
+        }
         let action = if is_added { Action::StartAtLogStart } else { Action::StartAsConfigured };
         missing.into_iter().map(|id| (id, action)).collect()
     }

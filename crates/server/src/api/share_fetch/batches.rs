@@ -119,5 +119,8 @@ fn is_aborted(header: &BatchHeader, aborted: &[AbortedTransaction]) -> bool {
         transaction.producer == header.producer_id
             && (transaction.first..=transaction.last).contains(&header.last_offset())
     };
-    header.is_transactional() && aborted.iter().any(covers) && !Planted::AcquiresAborted.is_here()
+    if Planted::AcquiresAborted.is_here() {
+return false;
+}
+header.is_transactional() && aborted.iter().any(covers)
 }
