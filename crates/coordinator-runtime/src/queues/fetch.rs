@@ -13,6 +13,9 @@ use tokio::sync::Notify;
 use super::partition::{Loaded, SharePartition};
 use super::{QueueSettings, ShareSession};
 
+/// A smaller read saves nothing, and would hardly reach past a record that is delivered again.
+const MIN_READ_BYTES: usize = 16 << 10;
+
 /// A session's use of a share partition. The window lives at least as long.
 pub struct SessionPartition {
     pub(super) partition: Arc<SharePartition>,
@@ -42,7 +45,7 @@ pub(super) struct ReadSizes {
 
 impl Default for ReadSizes {
     fn default() -> ReadSizes {
-        ReadSizes { record_bytes: 1 << 10, batch_bytes: 16 << 10 }
+        ReadSizes { record_bytes: 1 << 10, batch_bytes: MIN_READ_BYTES }
     }
 }
 
@@ -76,7 +79,7 @@ impl SessionPartition {
             let ReadSizes { record_bytes, batch_bytes } = live.read_sizes;
             let records =
                 usize::try_from(demand.max_records.min(settings.rules.max_locks)).unwrap_or(0);
-            let bytes = records.saturating_mul(record_bytes).saturating_add(batch_bytes);
+            let bytes = records.saturating_mul(record_bytes).saturating_add(batch_bytes).max(MIN_READ_BYTES);
             Ok(Ok(from.map(|from| NextRead { replica: live.replica.clone(), epoch, from, bytes })))
         });
         next?

@@ -140,6 +140,7 @@ async fn an_empty_group_is_reset_and_deleted_although_a_session_holds_its_window
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_state_of_a_deleted_topic_is_dropped() {
     let mut queue = filled("millrace.metrics.group.lags=0\n", 1).await;
+    queue.set("share.assignment.interval.ms", "0").await;
     let mut worker = queue.join("a").await;
     assert_eq!(worker.fetch(1).await, [(0, 0, 1)]);
     queue.wait_for_metric("left_out{of=\"share_lags\"} 1").await;
