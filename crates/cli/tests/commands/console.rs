@@ -2,6 +2,7 @@
 
 mod records;
 mod rights;
+mod streams;
 
 use millrace_client::{ClusterClient, this_host};
 use millrace_host::tls::Tls;

@@ -25,6 +25,10 @@ pub const VERSIONS: (i16, i16) = (0, 1);
 /// How many refused topics a status names.
 const NAMED_TOPICS: usize = 3;
 
+/// The partitions that one heartbeat creates, unless a single topic has more. The controller refuses a
+/// request for more than 10,000 as a whole.
+const PARTITIONS_AT_ONCE: i64 = 5_000;
+
 /// Updates a member's state and returns its tasks.
 pub async fn handle(
     context: &Context,
@@ -80,12 +84,36 @@ async fn create(context: &Context, topics: Vec<CreatableTopic>) -> Result<(), St
     if !denied.is_empty() {
         return Err(format!("Unauthorized to CREATE on topics {denied}."));
     }
-    let refused = create_as_caller(context, topics).await;
+    let refused = create_as_caller(context, first_portion(topics)).await;
     let reasons = refused.iter().take(NAMED_TOPICS).map(|topic| {
         format!("{} ({})", topic.name, topic.error_message.as_deref().unwrap_or("no reason given"))
     });
     match Vec::from_iter(reasons).join(", ") {
         reasons if reasons.is_empty() => Ok(()),
         reasons => Err(format!("Creation failed: {reasons}.")),
+    }
+}
+
+/// The topics that this heartbeat creates. The next one follows soon, and creates more.
+fn first_portion(mut topics: Vec<CreatableTopic>) -> Vec<CreatableTopic> {
+    let mut partitions = 0;
+    let fitting = topics.iter().take_while(|topic| {
+        partitions += i64::from(topic.num_partitions);
+        partitions <= PARTITIONS_AT_ONCE
+    });
+    topics.truncate(fitting.count().max(1));
+    topics
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_large_application_gets_its_topics_in_portions() {
+        for (num_partitions, portion) in [(1, 200), (64, 78), (9_000, 1)] {
+            let topics = vec![CreatableTopic { num_partitions, ..Default::default() }; 200];
+            assert_eq!(first_portion(topics).len(), portion);
+        }
     }
 }

@@ -149,7 +149,8 @@ fn of_streams(name: (&str, &str), v: i16, _: Uuid) -> Option<Call> {
             let mut reader =
                 Subtopology { source_topics: vec![TOPIC.into()], ..Default::default() };
             if !variant.is_empty() {
-                let changelog = TopicInfo { name: format!("topic-{variant}"), ..Default::default() };
+                let changelog =
+                    TopicInfo { name: format!("topic-{variant}"), ..Default::default() };
                 reader.state_changelog_topics.push(changelog);
             }
             call!(StreamsGroupHeartbeat v; group_id: group, member_id = "m",
