@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use crate::speed::Speed;
 use crate::workload::churn::{FIRST_CHURN_SEED, FIRST_MIXED_CHURN_SEED};
+use crate::workload::dormancy::DORMANT_SEEDS;
 use crate::workload::queues::FIRST_QUEUE_SEED;
 use crate::workload::streams::FIRST_STREAMS_SEED;
 use crate::workload::transactions::{FIRST_LEAN_SEED, FIRST_MIXED_SEED, scenarios};
@@ -22,6 +23,9 @@ const CASES: &[Case] = &[
     ("brokers_are_far_apart", || alone(STEADY, "--distant")),
     ("one_broker_is_paused", || alone(STEADY, "--one-paused")),
     ("all_brokers_are_paused", || alone(STEADY, "--all-paused")),
+    ("metadata_is_slow", || alone(DRILLED, "--slow-metadata")),
+    ("reconciler_stands_still", || alone(DRILLED, "--slow-reconciler")),
+    ("large_cluster", large_cluster),
     ("regressions", regressions),
     ("fixed_seeds", fixed_seeds),
     ("fresh_seeds", fresh_seeds),
@@ -30,6 +34,7 @@ const CASES: &[Case] = &[
     ("transaction_seeds", transaction_seeds),
     ("transaction_scenarios", transaction_scenarios),
     ("churn_seeds", churn_seeds),
+    ("dormant_seeds", || sound(DORMANT_SEEDS.take(DORMANT))),
     ("queue_seeds", || sound(FIRST_QUEUE_SEED..FIRST_QUEUE_SEED + 2)),
 ];
 
@@ -116,12 +121,15 @@ const PLANTED: &[&str] = &[
     "NamesNotSynced",
     "AckFromMemory",
     "NoSequenceCheck",
+    "RowsNotCompared",
     "TaskBeforeRelease",
     "StandbyBesideActive",
     "CommitOfLostTask",
     "OldPositionInNewFile",
     "NamedBeforeRename",
     "ReadSkipsDeleted",
+    "WorkOnControlThread",
+    "FreshBeforeReconciled",
 ];
 /// A planted bug must be found within so many ordinary seeds, or within the fixed lean seeds with
 /// churn.
@@ -143,6 +151,10 @@ const DEAF: std::ops::RangeInclusive<u64> = 1..=if OPTIMIZED { 8 } else { 2 };
 const SLOW: std::ops::RangeInclusive<u64> = 4..=if OPTIMIZED { 6 } else { 4 };
 /// Seeds in which no replica moves, so that leaders and ISRs change only for a fault.
 const STEADY: std::ops::RangeInclusive<u64> = 4..=5;
+/// Seeds of the small drills; planted bugs are looked for from the first on.
+const DRILLED: std::ops::RangeInclusive<u64> = 1..=4;
+/// The brokers and partitions of the large drill. Its full size is `--large 100 100000`.
+const LARGE: [&str; 3] = ["--large", "20", "2000"];
 /// The first new seed for `MILLRACE_TEST_SEED=0`.
 const FIRST_DRAWN_SEED: u64 = 1_800_000_000_000;
 /// The number of new seeds.
@@ -152,6 +164,9 @@ const LEAN: usize = 20;
 
 /// The number of lean seeds with churn that are the same every time, and of new ones.
 const CHURN: usize = 50;
+
+/// The number of fixed seeds in which replicas become dormant within milliseconds.
+const DORMANT: usize = 6;
 
 /// Runs the cases whose names contain `filter`.
 pub fn run(filter: Option<&str>) -> ExitCode {
@@ -239,6 +254,12 @@ fn alone(seeds: std::ops::RangeInclusive<u64>, flag: &str) -> Result<String, Str
         }
     }
     Ok(format!("{} seeds", seeds.count()))
+}
+
+/// A large cluster loses a rack and is restarted, at no more than the stated costs.
+fn large_cluster() -> Result<String, String> {
+    let run = child::run(*STEADY.start(), &LARGE);
+    if run.sound { Ok(LARGE.join(" ")) } else { Err(run.report) }
 }
 
 /// Seeds that found a bug stay sound.

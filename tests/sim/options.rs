@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::drill::Drill;
 use crate::run::Alone;
 use crate::soak::fresh_seed;
 use crate::workload::churn::{self, FIRST_CHURN_SEED};
@@ -49,6 +50,8 @@ pub struct Options {
     pub most_faults: Option<usize>,
     /// The only fault.
     pub alone: Option<Alone>,
+    /// The drill that a run of one seed goes through.
+    pub drill: Option<Drill>,
     /// The scenario that a run of one seed plays.
     pub scenario: Option<String>,
 }
@@ -60,6 +63,8 @@ sim --seed N [--aloud]          one seed; --faults K leaves out all faults after
                                 --deaf-controller all but that the controller receives nothing,
                                 --slow-disk all but that a disk is slow; likewise
                                 --all-disks-slow, --distant, --one-paused and --all-paused
+sim --seed N --large B P        B brokers with P partitions lose a rack and restart in turn;
+                                other drills are --slow-metadata and --slow-reconciler
 sim --seed N --shrink           looks for the fewest faults with which it fails
 sim --soak MINUTES [--seeds N] [--from N] [--jobs N] [--lean | --churn]
 sim --scenario NAME [--seed N]  one scenario of transactions
@@ -82,6 +87,7 @@ impl Options {
         let mut aloud = false;
         let mut most_faults = None;
         let mut alone = None;
+        let mut drill = None;
         let mut shrink = false;
         let mut lean = false;
         let mut only_churn = false;
@@ -104,12 +110,10 @@ impl Options {
                 "--lean" => lean = true,
                 "--scenario" => scenario = words.next(),
                 "--shrink" => shrink = true,
-                "--deaf-controller" => alone = Some(Alone::DeafController),
-                "--slow-disk" => alone = Some(Alone::SlowDisk),
-                "--all-disks-slow" => alone = Some(Alone::AllDisksSlow),
-                "--distant" => alone = Some(Alone::Distant),
-                "--one-paused" => alone = Some(Alone::OnePaused),
-                "--all-paused" => alone = Some(Alone::AllPaused),
+                option if only_fault(option).is_some() => alone = only_fault(option),
+                "--slow-metadata" => drill = Some(Drill::SlowMetadata),
+                "--slow-reconciler" => drill = Some(Drill::SlowReconciler),
+                "--large" => drill = Some(large(number("--large")?, number("--large")?)),
                 "--planted" => {
                     let name = words.next_if(|word| !word.starts_with('-'));
                     planted = Some(name.unwrap_or_default());
@@ -139,8 +143,26 @@ impl Options {
             },
             (None, None, None) => Task::Cases(filter),
         };
-        Ok(Options { task, aloud, planted, most_faults, alone, scenario })
+        Ok(Options { task, aloud, planted, most_faults, alone, drill, scenario })
     }
+}
+
+/// The only fault that an option asks for.
+fn only_fault(option: &str) -> Option<Alone> {
+    match option {
+        "--deaf-controller" => Some(Alone::DeafController),
+        "--slow-disk" => Some(Alone::SlowDisk),
+        "--all-disks-slow" => Some(Alone::AllDisksSlow),
+        "--distant" => Some(Alone::Distant),
+        "--one-paused" => Some(Alone::OnePaused),
+        "--all-paused" => Some(Alone::AllPaused),
+        _ => None,
+    }
+}
+
+fn large(brokers: u64, partitions: u64) -> Drill {
+    let [brokers, partitions] = [brokers, partitions].map(|count| count.try_into().unwrap_or(0));
+    Drill::Large { brokers, partitions }
 }
 
 /// Moves a seed into the range of those that run churn alone, unless it is there already.

@@ -11,6 +11,7 @@ use std::process::ExitCode;
 use millrace_model::Planted;
 
 use crate::workload::churn::FIRST_CHURN_SEED;
+use crate::workload::dormancy::DORMANT_SEEDS;
 use crate::workload::queues::FIRST_QUEUE_SEED;
 use crate::workload::streams::FIRST_STREAMS_SEED;
 use crate::workload::transactions::{FIRST_LEAN_SEED, FIRST_MIXED_SEED, scenarios};
@@ -55,6 +56,14 @@ const IN_CHURN: [Planted; 9] = [
 const IN_STREAMS: [Planted; 3] =
     [Planted::TaskBeforeRelease, Planted::StandbyBesideActive, Planted::CommitOfLostTask];
 
+/// The bugs that a drill finds, each with the drill's flag.
+const IN_DRILLS: [(&str, &str); 2] =
+    [("WorkOnControlThread", "--slow-metadata"), ("FreshBeforeReconciled", "--slow-reconciler")];
+
+/// The bugs that show only where replicas become dormant.
+const IN_DORMANCY: [Planted; 3] =
+    [Planted::RowsNotCompared, Planted::WakeForgetsAddition, Planted::WakeNotSent];
+
 /// Plants the bug of this name on this thread.
 ///
 /// # Errors
@@ -92,10 +101,12 @@ pub fn look_for(name: &str, most_seeds: u64) -> Found {
     let scenario = scenarios::ALL.iter().find(|(_, bugs, _)| bugs.iter().any(is_named));
     let mut arguments = vec!["--planted", name];
     arguments.extend(scenario.into_iter().flat_map(|(scenario, ..)| ["--scenario", scenario]));
+    arguments.extend(IN_DRILLS.iter().filter(|(bug, _)| *bug == name).map(|(_, flag)| *flag));
     let first = match scenario {
         Some(_) => FIRST_LEAN_SEED,
         None if IN_QUEUES.iter().any(is_named) => FIRST_QUEUE_SEED,
         None if is_in_churn(name) => FIRST_CHURN_SEED + SKIPPED_CHURN_SEEDS as u64,
+        None if IN_DORMANCY.iter().any(is_named) => DORMANT_SEEDS.start,
         None if IN_STREAMS.iter().any(is_named) => FIRST_STREAMS_SEED,
         None => 1,
     };

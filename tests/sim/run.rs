@@ -11,6 +11,7 @@ mod transactions;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use millrace_metadata::Image;
@@ -22,6 +23,7 @@ use tokio::sync::watch;
 pub use self::alone::Alone;
 use crate::book::{Book, SharedBook};
 use crate::cluster::{BROKERS, Cluster, Size};
+use crate::drill::{self, Drill};
 use crate::faults::{Weather, bits_flip};
 use crate::invariants::{self, Invariant, View};
 use crate::trace::event;
@@ -42,6 +44,8 @@ pub struct Plan {
     pub planted: Option<String>,
     /// Nothing goes wrong but this.
     pub alone: Option<Alone>,
+    /// A drill, which takes the place of the whole run.
+    pub drill: Option<Drill>,
     /// The name of a scenario, which takes the place of load and faults.
     pub scenario: Option<String>,
 }
@@ -59,6 +63,8 @@ pub struct Figures {
     pub transactions: (usize, usize),
     /// Faults that struck.
     pub faults: usize,
+    /// How often a replica woke, and how many rows were compared, on the brokers' last processes.
+    pub dormancy: (u64, u64),
     /// Segments that arrived.
     pub segments: u64,
     /// What the clients of churn got done, and how many replicas were read from files.
@@ -84,6 +90,8 @@ impl fmt::Display for Figures {
             self.acked,
             self.segments
         )?;
+        let (wakes, rows) = self.dormancy;
+        write!(out, ", {wakes} wakes, {rows} rows compared")?;
         let (begun, committed) = self.transactions;
         write!(out, ", {committed} of {begun} transactions committed, {}", self.files)
     }
@@ -126,6 +134,7 @@ fn note_draws(book: &mut Book, seed: u64, weather: &Weather) {
     book.bits_flip = bits_flip(seed);
     book.pipelines = workload::pipelines(seed);
     book.moves = workload::moves(seed);
+    book.has_idle_partitions = workload::dormancy::is_in(seed);
 }
 
 /// Runs it on this thread, which must be a fresh one.
@@ -137,6 +146,9 @@ pub fn run(plan: &Plan) -> Result<Figures, String> {
     trace::begin(plan.aloud);
     if let Some(name) = &plan.planted {
         planted::plant(name)?;
+    }
+    if let Some(drill) = plan.drill {
+        return drill::run(drill, plan.seed);
     }
     let size = Size { brokers: BROKERS, clients: if is_lean(plan.seed) { 1 } else { 2 } };
     let mut run = Run {
@@ -175,6 +187,7 @@ pub fn run(plan: &Plan) -> Result<Figures, String> {
     }
     run.judge()?;
     run.conclude_churn(plan.seed)?;
+    let dormancy = dormancy(&run.cluster);
     run.read_files()?;
     trace::fold(run.cluster.network.digest());
     let book = run.book.open();
@@ -184,6 +197,7 @@ pub fn run(plan: &Plan) -> Result<Figures, String> {
         acked: book.acked,
         transactions: (book.transactions.all.len(), book.transactions.committed().len()),
         faults: weather.struck(),
+        dormancy,
         segments: run.cluster.network.delivered_segments(),
         files: book.ledger.lock().to_string(),
     })
@@ -511,4 +525,12 @@ fn verdict(findings: Vec<String>) -> Result<(), String> {
         [] => Ok(()),
         findings => Err(findings.join("\n")),
     }
+}
+
+/// See [`Figures::dormancy`].
+pub fn dormancy(cluster: &Cluster) -> (u64, u64) {
+    cluster.nodes().iter().fold((0, 0), |(wakes, rows), (_, node)| {
+        let metrics = node.broker().replicas.metrics();
+        (wakes + metrics.wakes.load(Relaxed), rows + metrics.rows_compared.load(Relaxed))
+    })
 }

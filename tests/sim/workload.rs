@@ -3,6 +3,8 @@
 mod admin;
 pub mod churn;
 mod consumers;
+pub mod dormancy;
+mod drill;
 mod groups;
 mod moves;
 mod pipelines;
@@ -19,6 +21,7 @@ use millrace_host::Host;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use crate::book::{Promise, SharedBook};
 use crate::faults::bits_flip;
@@ -111,6 +114,7 @@ pub struct Client {
     book: SharedBook,
     stage: watch::Receiver<Stage>,
     seed: u64,
+    began: Instant,
 }
 
 impl Client {
@@ -122,7 +126,8 @@ impl Client {
         stage: watch::Receiver<Stage>,
     ) -> Client {
         let seed = host.random.u64();
-        Client { host, bootstrap, book, stage, seed }
+        let began = host.clock.now();
+        Client { host, bootstrap, book, stage, seed, began }
     }
 
     fn cluster(&self, name: &str) -> ClusterClient {

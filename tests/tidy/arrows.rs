@@ -71,7 +71,7 @@ const ARROWS: &[(&str, &[&str])] = &[
         "cli",
         &[
             "server", "config", "tools", "offline", "backup", "console", "client", "model",
-            "security", "host",
+            "protocol", "security", "host",
         ],
     ),
 ];

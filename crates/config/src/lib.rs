@@ -30,6 +30,7 @@ mod streams_groups;
 pub mod subscription;
 mod suggestion;
 pub mod table;
+mod threads;
 pub mod topic;
 mod unsupported;
 pub mod valid;

@@ -42,6 +42,7 @@ mod handle;
 mod kind;
 mod load;
 mod log;
+mod new_topics;
 pub mod producer_ids;
 pub mod queues;
 mod service;

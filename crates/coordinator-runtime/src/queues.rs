@@ -33,7 +33,7 @@ use std::time::Duration;
 use millrace_config::{Config, broker};
 use millrace_coordinator::group::share::Order;
 use millrace_host::{Host, Mutex, RwLock};
-use millrace_metadata::{Delta, Image};
+use millrace_metadata::{Delta, Image, Resource, ResourceKind};
 use millrace_model::{BrokerId, PartitionId, Timestamp};
 use millrace_queue::Verdict;
 use millrace_quorum::Quorum;
@@ -149,7 +149,8 @@ impl Queues {
 
     /// Follows a new image. Call it after the replicas have been updated.
     pub(crate) fn update(&self, config: &Arc<Config>, image: &Arc<Image>, delta: &Delta) {
-        if !delta.configs.is_empty() || !delta.features.is_empty() {
+        let concerns_groups = |resource: &Resource| resource.kind != ResourceKind::Topic;
+        if delta.configs.iter().any(concerns_groups) || !delta.features.is_empty() {
             let settings = AllQueueSettings::new(&config.settings, image);
             *self.settings.write() = settings;
             *self.config.write() = config.clone();

@@ -68,6 +68,22 @@ pub const MAX_METADATA_BATCH_BYTES: usize = 16 * 1024 * 1024;
 /// brought, and older releases read none above 16 MiB.
 pub const MAX_METADATA_RECORD_BYTES: usize = 1024 * 1024;
 
+/// Partitions of a cluster from `millrace.records.version` 4 on. Every node holds all of them in memory,
+/// and a client may ask for all of them in one Metadata request.
+pub const MAX_CLUSTER_PARTITIONS: usize = 1_200_000;
+
+/// Replicas of one broker for which a record each fits one batch, so that the broker can be fenced.
+/// Below `millrace.records.version` 4 a broker gets no more.
+pub const MAX_SINGLY_CHANGED_REPLICAS: usize = 200_000;
+
+/// Distinct partition states of a broker with more than [`MAX_SINGLY_CHANGED_REPLICAS`], above which it
+/// gets no new replicas. A fence takes about 36 bytes a state. The rest of the batch is room for the
+/// states that changes of ISRs and directories add, which are never refused.
+pub const MAX_BROKER_STATES: usize = 50_000;
+
+/// Partitions in one record that changes a list of them, at about 20 bytes each.
+pub const MAX_LISTED_PARTITIONS: usize = 10_000;
+
 /// Entries of the metadata log that are sent to a node at once, unless a single one is larger: a node
 /// that was away for long catches up in steps that each take a fraction of the call's time limit.
 pub const METADATA_CATCH_UP_BYTES: usize = 1024 * 1024;
@@ -86,6 +102,10 @@ pub const MAX_LEADER_MESSAGE_BYTES: usize = 2 * 1024 * 1024 * 1024 + MAX_PEER_ME
 /// MB.
 pub const MAX_ENDS_ASKED: usize = 10_000;
 
+/// Rows of dormant replicas that a follower sends its leader at once. They become one request to the
+/// controller.
+pub const MAX_ROWS_COMPARED: usize = 5_000;
+
 /// Partitions of idempotent producers whose order is kept on one connection: as many as a broker may
 /// well lead, at 100 bytes each.
 pub const MAX_SENT_PARTITIONS: usize = 10_000;
@@ -94,6 +114,13 @@ pub const MAX_SENT_PARTITIONS: usize = 10_000;
 /// a log takes less. Clients' request timeouts are longer, and other batches on the connection wait
 /// too.
 pub const LEADERSHIP_WAIT: std::time::Duration = std::time::Duration::from_secs(1);
+
+/// How long a request waits for a dormant replica to wake. Thousands may wake at once, each with a new
+/// directory.
+pub const WAKE_WAIT: std::time::Duration = std::time::Duration::from_secs(5);
+
+/// Dormant replicas that a reading request wakes at once. They share a sync; the others wake later.
+pub const MAX_WAKES_OF_A_REQUEST: usize = 256;
 
 /// How long DeleteRecords waits on a disk that is short of space. If the new log start cannot be
 /// written by then, the operator must free space first.
@@ -175,11 +202,18 @@ pub const MAX_HTTP_CONNECTIONS: usize = 64;
 /// Buffers in one vectored write to a socket. More do not make it faster.
 pub const MAX_SOCKET_SLICES: usize = 64;
 
-/// Threads of the data path for blocking work: reads outside the page cache, recovery, deletion.
-pub const MAX_BLOCKING_THREADS: usize = 16;
+/// The default of `millrace.blocking.threads` lies in this range. The threads start on demand.
+pub const DEFAULT_BLOCKING_THREADS: std::ops::RangeInclusive<usize> = 16..=512;
 
-/// Threads of Raft and the controller for blocking work.
+/// Blocking threads for each log directory by default: a fast disk needs several reads in flight, and
+/// threads that wait for one disk must leave some for the others.
+pub const BLOCKING_THREADS_PER_DIRECTORY: usize = 8;
+
+/// Blocking threads that each pool outside the data path may start.
 pub const MAX_CONTROL_BLOCKING_THREADS: usize = 4;
+
+/// The longest block of a thread stays on `/metrics` for at least this long, so that a scrape sees it.
+pub const THREAD_BLOCK_WINDOW: std::time::Duration = std::time::Duration::from_secs(5 * 60);
 
 /// A node that has not heard from an active controller for this long says so and is not ready. The
 /// election after a controller that hangs takes two seconds, on a busy machine some more.

@@ -46,7 +46,7 @@ struct QuorumEvidence {
 
 struct SessionEvidence {
     controller: Contact<Instant>,
-    /// When this broker last had all metadata that the controller had. A reply alone does not prove
+    /// When the replicas last followed all metadata that the controller had. A reply alone does not prove
     /// that: after a network partition, replies arrive before the missed records do.
     metadata: Contact<Instant>,
     /// The send time of an answered heartbeat, which confirms `metadata` once the image has this version.
@@ -175,7 +175,7 @@ impl Liveness {
         session.awaited.get_or_insert_with(|| (sent_at.min(at), version));
     }
 
-    /// This broker has applied the image `own`.
+    /// This broker's replicas follow the image `own`.
     pub(crate) fn note_image(&self, own: ImageVersion) {
         let mut session = self.session.lock();
         if let Some((sent_at, _)) = session.awaited.take_if(|(_, version)| *version <= own) {

@@ -2,12 +2,12 @@
 //! follows.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::StreamExt;
-use millrace_host::Mutex;
+use millrace_host::{Mutex, log_limited};
 use millrace_model::{BrokerEpoch, BrokerId, PartitionId, limits};
 use millrace_rpc::proto::replication as proto;
 use millrace_rpc::proto::replication::replication_server::SERVICE_NAME;
@@ -25,14 +25,20 @@ use crate::wire;
 const FIRST_PAUSE: Duration = Duration::from_millis(5);
 const LONGEST_PAUSE: Duration = Duration::from_millis(200);
 
-/// How long opening a stream may take.
+/// How long opening a call may take.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// On the `Follow` call, acknowledgements carry the number of handled bytes. A message of its own
+/// does so only after one part in so many of the leader's window.
+const WINDOW_PARTS: u64 = 8;
 
 /// The connection to a leader broker.
 #[derive(Default)]
 pub(crate) struct LeaderConnection {
     pub(crate) leader: BrokerId,
     pub(crate) followed: Mutex<BTreeMap<PartitionId, Weak<Replica>>>,
+    /// Whether dormant replicas follow the leader. Its `Wake` needs an open stream.
+    needed_by_dormant: AtomicBool,
     pending: Mutex<PendingMessages>,
     not_empty: Notify,
     /// The open stream.
@@ -60,6 +66,12 @@ impl LeaderConnection {
         let task = shared.stopping.clone().run_until_cancelled_owned(task.run());
         shared.host.spawn_essential(&shared.host.tasks, "follower stream", task);
         connection
+    }
+
+    pub(crate) fn set_needed_by_dormant(&self, is_needed: bool) {
+        if self.needed_by_dormant.swap(is_needed, Ordering::Relaxed) != is_needed {
+            self.needs_check.notify_one();
+        }
     }
 
     fn followed(&self) -> Vec<Arc<Replica>> {
@@ -119,6 +131,8 @@ impl LeaderConnection {
 struct ReceiveProgress {
     /// Bytes of the handled batches.
     bytes: AtomicU64,
+    /// The value of `bytes` in the newest message to the leader.
+    reported_bytes: AtomicU64,
     /// The newest `asked` that has arrived.
     asked: AtomicU64,
     changed: Notify,
@@ -134,6 +148,8 @@ struct ConnectionTask {
 struct OpenCall {
     inbound: IncomingMessages,
     progress: Arc<ReceiveProgress>,
+    /// Handled bytes that the leader need not be told of at once.
+    unreported_limit: u64,
     /// Ends the outgoing half.
     _closing: DropGuard,
 }
@@ -163,29 +179,34 @@ impl ConnectionTask {
     /// This broker's epoch, if it is registered and follows a partition on the leader.
     fn needed_in(&self) -> Option<BrokerEpoch> {
         let own_epoch = self.shared.view.read().own_epoch;
-        own_epoch.filter(|_| !self.connection.followed.lock().is_empty())
+        let for_dormant = self.connection.needed_by_dormant.load(Ordering::Relaxed);
+        own_epoch.filter(|_| for_dormant || !self.connection.followed.lock().is_empty())
     }
 
-    /// Opens a stream and handles it until it ends. Returns an error if it cannot be opened.
+    /// Opens a stream and handles it until it ends. Returns an error if `Follow` cannot be opened.
     async fn serve(&self, own_epoch: BrokerEpoch) -> Result<(), Status> {
         let leader = self.connection.leader;
         let stream = StreamId(self.shared.next_stream.fetch_add(1, Ordering::Relaxed));
         let hello = proto::Hello { broker_epoch: own_epoch.0, stream: stream.0 };
-        let opened = tokio::time::timeout(OPEN_TIMEOUT, async {
-            let live = self.open(ChannelPurpose::Replication, hello).await?;
-            self.open(ChannelPurpose::CatchUp, hello).await.map(|catch_up| (live, catch_up))
-        });
-        let (mut live, mut catch_up) =
-            opened.await.map_err(|_| Status::deadline_exceeded("no answer in time"))??;
+        let mut live = self.open(ChannelPurpose::Replication, hello).await?;
+        let catch_up_needed = Notify::new();
+        if live.inbound.revision() < wire::ASKS_FOR_CATCH_UP {
+            catch_up_needed.notify_one();
+        }
         *self.connection.stream.lock() = Some(stream);
         for replica in self.connection.followed() {
             replica.act(|inner, log, _, fx| inner.core.attach(leader, stream, log, fx));
         }
+        let catching_up = async {
+            catch_up_needed.notified().await;
+            let mut call = self.open_catch_up(hello).await;
+            self.receive(&mut call, stream, &catch_up_needed).await
+        };
         let ended = tokio::select! {
             biased;
             () = self.no_longer_needed(own_epoch) => Ok(()),
-            ended = self.receive(&mut live, stream) => ended,
-            ended = self.receive(&mut catch_up, stream) => ended,
+            ended = self.receive(&mut live, stream, &catch_up_needed) => ended,
+            ended = catching_up => ended,
         };
         tracing::debug!(%leader, ?ended, "a stream to a leader has ended");
         *self.connection.stream.lock() = None;
@@ -193,6 +214,24 @@ impl ConnectionTask {
             replica.lock().core.detach(stream);
         }
         Ok(())
+    }
+
+    /// Tries until the call is open. The replicas that are in sync go on by the other call meanwhile.
+    async fn open_catch_up(&self, hello: proto::Hello) -> OpenCall {
+        let leader = self.connection.leader;
+        let mut pause = FIRST_PAUSE;
+        loop {
+            match self.open(ChannelPurpose::CatchUp, hello).await {
+                Ok(call) => return call,
+                Err(status) if pause == LONGEST_PAUSE => {
+                    log_limited!(warn, leader.to_string(), %leader, %status,
+                        "cannot open a further connection to a leader; replicas that lag wait for it");
+                }
+                Err(_) => {}
+            }
+            tokio::time::sleep(pause).await;
+            pause = (pause * 2).min(LONGEST_PAUSE);
+        }
     }
 
     async fn open(&self, purpose: ChannelPurpose, hello: proto::Hello) -> Result<OpenCall, Status> {
@@ -215,9 +254,13 @@ impl ConnectionTask {
         let messages = futures::stream::iter([encode_message(&first)]).chain(rest).boxed();
         let method = if is_live { "Follow" } else { "CatchUp" };
         let channel = self.shared.channels.channel(self.connection.leader, purpose);
-        let inbound =
-            channel.open(SERVICE_NAME, method, messages, limits::MAX_LEADER_MESSAGE_BYTES).await?;
-        Ok(OpenCall { inbound, progress, _closing })
+        let opening =
+            channel.open(SERVICE_NAME, method, messages, limits::MAX_LEADER_MESSAGE_BYTES);
+        let opened = tokio::time::timeout(OPEN_TIMEOUT, opening).await;
+        let inbound = opened.map_err(|_| Status::deadline_exceeded("no answer in time"))??;
+        let window_part = self.shared.settings.live_window_bytes / WINDOW_PARTS;
+        let unreported_limit = if is_live { window_part } else { 0 };
+        Ok(OpenCall { inbound, progress, unreported_limit, _closing })
     }
 
     /// Waits until this broker has another broker epoch, or follows nothing there any more.
@@ -231,18 +274,27 @@ impl ConnectionTask {
         }
     }
 
-    async fn receive(&self, call: &mut OpenCall, stream: StreamId) -> Result<(), Status> {
+    async fn receive(
+        &self,
+        call: &mut OpenCall,
+        stream: StreamId,
+        catch_up_needed: &Notify,
+    ) -> Result<(), Status> {
         let leader = self.connection.leader;
         let controller_reachable = self.shared.link.controller_reachable();
         while let Some(message) = call.inbound.next::<proto::LeaderMessage>().await? {
             call.progress.asked.fetch_max(message.asked, Ordering::Relaxed);
+            if message.needs_catch_up {
+                catch_up_needed.notify_one();
+            }
             if !*controller_reachable.borrow() {
                 // The leader may need this answer to keep serving.
                 call.progress.changed.notify_one();
             }
             let bytes = handle_leader_message(&self.shared, leader, stream, message).await;
-            if bytes > 0 {
-                call.progress.bytes.fetch_add(bytes, Ordering::Relaxed);
+            let handled = call.progress.bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
+            let reported = call.progress.reported_bytes.load(Ordering::Relaxed);
+            if handled.saturating_sub(reported) > call.unreported_limit {
                 call.progress.changed.notify_one();
             }
         }
@@ -276,6 +328,7 @@ impl CallSender {
             proto::FollowerMessage::default()
         };
         message.consumed_bytes = self.progress.bytes.load(Ordering::Relaxed);
+        self.progress.reported_bytes.store(message.consumed_bytes, Ordering::Relaxed);
         message.answers = self.progress.asked.load(Ordering::Relaxed);
         message
     }

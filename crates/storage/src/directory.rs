@@ -1,5 +1,8 @@
 //! What the logs of one directory share, and what the logs of one store share.
 
+mod sync_probe;
+mod table_writes;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
@@ -13,13 +16,16 @@ use millrace_model::{DirectoryId, PartitionId, Timestamp};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use crate::agenda::{Agenda, LogRef};
+use crate::checkpoint_contents::CheckpointContents;
 use crate::error::{IoContext, StorageError};
 use crate::files::Folder;
 use crate::names::{self, LogName, SOUND};
 use crate::open_files::OpenFiles;
 use crate::settings::StoreOptions;
 use crate::sync_health::SyncHealth;
-use crate::text_files::{Checkpoints, LogCheckpoint};
+use crate::table::Table;
+use crate::table::file::TableFile;
 use crate::trash::Trash;
 use crate::trusted_clock::TrustedClock;
 
@@ -119,7 +125,7 @@ pub(crate) struct Directory {
     /// The condition that was reported last.
     pub(crate) reported: Mutex<DirectoryHealth>,
     /// How long group commits take.
-    pub(crate) sync_health: Mutex<SyncHealth>,
+    pub(crate) sync_health: Arc<Mutex<SyncHealth>>,
     pub(crate) sync_waits: Arc<Histogram>,
     /// The size of the file system; 0 before the first measurement.
     pub(crate) total_bytes: AtomicU64,
@@ -130,7 +136,20 @@ pub(crate) struct Directory {
     /// Notified when queued bytes were written.
     pub(crate) room: Notify,
     /// The content of the checkpoint files; locked while they are written.
-    pub(crate) checkpoints: Mutex<Checkpoints>,
+    pub(crate) checkpoints: Mutex<CheckpointContents>,
+    /// The rows of the dormant logs.
+    pub(crate) table: Mutex<Table>,
+    pub(crate) table_file: Mutex<TableFile>,
+    /// Changes of the table found no space. A log may be awake and not durably marked so.
+    pub(crate) table_lags: AtomicBool,
+    /// The logs that are open here.
+    pub(crate) logs: Mutex<BTreeMap<LogName, LogRef>>,
+    /// The number of logs that makers are about to make here.
+    pub(crate) reserved_logs: AtomicUsize,
+    /// Logs that may have left. The next checkpoint removes their entries if they have.
+    pub(crate) departed: Mutex<Vec<LogName>>,
+    /// The logs that periodic tasks must visit.
+    pub(crate) agenda: Agenda,
     /// Logs that have a folder here and are not open here. Checkpoints keep their entries.
     pub(crate) kept: Mutex<BTreeMap<LogName, Closed>>,
     /// Logs could not be opened for lack of space.
@@ -159,7 +178,7 @@ impl Directory {
     /// Whether space is too short for the appends of a log; see [`crate::LogSettings::uses_reserve`].
     pub(crate) fn refuses_appends(&self, uses_reserve: bool) -> bool {
         let low = if uses_reserve { &self.very_low } else { &self.low };
-        let flags = [&self.full, low, &self.has_logs_awaiting_space];
+        let flags = [&self.full, low, &self.has_logs_awaiting_space, &self.table_lags];
         flags.iter().any(|flag| flag.load(Ordering::Relaxed))
     }
 
@@ -199,9 +218,29 @@ impl Directory {
         self.root.sync_filesystem().doing("syncing", &self.path)
     }
 
-    /// The entries of a log in the checkpoint files.
-    pub(crate) fn checkpoint_of(&self, name: &LogName) -> LogCheckpoint {
-        self.checkpoints.lock().get(name).copied().unwrap_or_default()
+    /// A log that had a folder here and was not open has left, or is open now.
+    pub(crate) fn stop_keeping(&self, name: &LogName) {
+        self.kept.lock().remove(name);
+        self.note_departed(name.clone());
+    }
+
+    /// Has the next checkpoint remove the entries of a log, unless it is here.
+    pub(crate) fn note_departed(&self, name: LogName) {
+        self.departed.lock().push(name);
+        self.mark_high_watermarks_changed();
+    }
+
+    /// Whether a log of this name needs entries in the checkpoint files.
+    pub(crate) fn holds(&self, name: &LogName) -> bool {
+        // A moving log is kept from before it leaves the open logs until it has entered them.
+        let kept = self.kept.lock();
+        kept.contains_key(name) || self.logs.lock().contains_key(name)
+    }
+
+    /// The number of logs here, with those that are dormant or being made.
+    pub(crate) fn log_count(&self) -> usize {
+        let dormant = self.table.lock().sums().logs;
+        self.logs.lock().len() + dormant + self.reserved_logs.load(Ordering::Relaxed)
     }
 
     /// A new, unique path for the folder of a log that is out of use.
@@ -217,6 +256,13 @@ impl Directory {
     /// Takes the directory offline if `result` is an error.
     pub(crate) fn fail_on_error(&self, result: Result<(), StorageError>) {
         result.unwrap_or_else(|error| self.fail(error));
+    }
+
+    /// Takes the directory offline if `error` comes from its disk.
+    pub(crate) fn fail_if_broken(&self, error: &StorageError) {
+        if matches!(error, StorageError::Io { .. }) {
+            self.fail(error);
+        }
     }
 
     pub(crate) fn health(&self) -> DirectoryHealth {
@@ -256,7 +302,7 @@ impl Directory {
             }
             DirectoryHealth::SlowSync => {
                 let limit_ms = SLOW_SYNC.as_millis();
-                tracing::warn!(%directory, limit_ms, "log directory is slow: batches wait longer than the limit for their sync; brokers with faster disks take over, if there are any");
+                tracing::warn!(%directory, limit_ms, "log directory is slow: batches wait longer than the limit for their sync, and small syncs are slow too; brokers with faster disks take over, if there are any");
             }
             DirectoryHealth::Offline(_) => return,
         }
@@ -323,8 +369,13 @@ impl Directory {
         let mut sync_health = self.sync_health.lock();
         let was_slow = sync_health.slow;
         note(&mut sync_health, now);
-        if sync_health.slow != was_slow {
-            drop(sync_health);
+        let has_changed = sync_health.slow != was_slow;
+        let needs_probe = sync_health.begin_probe();
+        drop(sync_health);
+        if needs_probe {
+            self.probe_sync();
+        }
+        if has_changed {
             self.report_health();
         }
     }

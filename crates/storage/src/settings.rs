@@ -5,8 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_host::{Host, Random};
-use millrace_model::{DirectoryId, Durability, Offset, PartitionId};
+use millrace_model::{DirectoryId, Durability, Offset, PartitionId, Timestamp};
 use millrace_protocol::compression::Compression;
+
+use crate::agenda::NEVER;
 
 pub use millrace_protocol::batch::TimestampType;
 
@@ -80,6 +82,19 @@ pub struct TopicCompression {
 }
 
 impl LogSettings {
+    /// Whether retention by size deletes a segment behind which the log has so many bytes.
+    pub(crate) fn is_beyond_size(&self, bytes_behind: u64) -> bool {
+        self.delete && u64::try_from(self.retention_bytes).is_ok_and(|limit| bytes_behind >= limit)
+    }
+
+    /// When retention by time deletes a segment whose newest record has this timestamp.
+    pub(crate) fn expiry_of(&self, newest: Timestamp) -> Timestamp {
+        if !self.delete || self.retention_ms < 0 {
+            return NEVER;
+        }
+        Timestamp(newest.get().saturating_add(self.retention_ms).saturating_add(1))
+    }
+
     pub(crate) fn file_delete_delay(&self) -> Duration {
         Duration::from_millis(u64::try_from(self.file_delete_delay_ms).unwrap_or(0))
     }
@@ -187,6 +202,9 @@ pub trait StoreEvents: Send + Sync + 'static {
     fn condition_changed(&self) {}
     /// New damage was found in a log; see [`crate::Log::damaged_from`].
     fn damaged(&self, _log: PartitionId) {}
+    /// These dormant logs need retention, compaction or repair, so the owner should wake them. The
+    /// call is repeated at each retention check until it has.
+    fn wake_wanted(&self, _logs: &[PartitionId]) {}
     /// A directory failed. It is not read or written any more.
     fn offline(&self, directory: DirectoryId, why: &str);
 }
@@ -214,6 +232,9 @@ pub struct StoreOptions {
     /// `num.replica.alter.log.dirs.threads`: number of logs that are copied to other directories at
     /// once; `None` is the number of directories.
     pub max_concurrent_moves: Option<usize>,
+    /// `millrace.log.makers`: threads that make and open the folders of logs; `None` is the number
+    /// of directories.
+    pub makers: Option<usize>,
     /// Settings of a log found on disk, until [`crate::Log::reconfigure`] is called for it.
     pub default_settings: LogSettings,
     /// `producer.id.expiration.ms`: an idempotent producer is forgotten when it has not written for
@@ -256,6 +277,7 @@ impl StoreOptions {
             max_open_files: 4096,
             recovery_threads: 2,
             max_concurrent_moves: None,
+            makers: None,
             default_settings: LogSettings::default(),
             producer_expiration: Duration::from_secs(86_400),
             recovery_checkpoint_interval: Duration::from_secs(60),

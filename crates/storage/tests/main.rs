@@ -5,9 +5,13 @@
 mod compaction;
 mod crash;
 mod damage;
+mod dormant;
+mod dormant_crash;
+mod dormant_files;
 mod failures;
 mod flipped_bits;
 mod gaps;
+mod idle_logs;
 mod kafka;
 mod moving;
 mod pausing;

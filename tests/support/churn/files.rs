@@ -12,7 +12,7 @@ use millrace_host::disk::read_file;
 use millrace_model::TopicId;
 
 use super::batches::{self, Batch};
-use super::{Ledger, Plan};
+use super::{Ledger, Plan, rows};
 
 /// More than a file of these tests ever has.
 const MAX_FILE_BYTES: u64 = 1 << 30;
@@ -67,11 +67,19 @@ pub fn check(
             findings.push(format!("{what}; {topic}-{index} on broker {broker}"));
         };
         let mut replicas = Vec::new();
+        let mut absent = Vec::new();
         for disk in disks {
             match read_replica(disk, partition) {
+                Ok(None) if partition.replicas.contains(&disk.broker) => absent.push(disk.broker),
                 Ok(replica) => replicas.extend(replica),
                 Err(what) => report(disk.broker, what),
             }
+        }
+        // A replica gets its directory with its first record.
+        let was_written = ledger.logs.contains_key(&partition.id)
+            || replicas.iter().any(|replica| replica.log_start > 0 || !replica.batches.is_empty());
+        for broker in absent.into_iter().filter(|_| was_written) {
+            report(broker, "a replica has no directory".to_owned());
         }
         for replica in &replicas {
             let checked = match ledger.logs.get_mut(&partition.id) {
@@ -162,16 +170,15 @@ fn check_epochs<'a>(
     Ok(())
 }
 
-/// `None` if the broker rightly does not have the partition.
+/// `None` if the broker has no directory of the partition.
 fn read_replica(broker: &BrokerDisk, partition: &Partition) -> Result<Option<Replica>, String> {
     let disk = &*broker.disk;
     let name = format!("{}-{}", partition.topic, partition.index);
     let holders = broker.directories.iter().filter(|directory| disk.exists(&directory.join(&name)));
     let is_replica = partition.replicas.contains(&broker.broker);
     let directory = match (Vec::from_iter(holders).as_slice(), is_replica) {
-        ([], false) => return Ok(None),
+        ([], _) => return Ok(None),
         ([directory], true) => *directory,
-        ([], true) => return Err("a replica has no directory".to_owned()),
         (all, _) => return Err(format!("there is a stray directory: in {all:?}")),
     };
     let offset_in = |file: &str| {
@@ -179,10 +186,13 @@ fn read_replica(broker: &BrokerDisk, partition: &Partition) -> Result<Option<Rep
     };
     let folder = directory.join(name);
     let (first_base, batches) = read_segments(disk, &folder)?;
+    let (log_start, high_watermark) =
+        rows::dormant_bounds(disk, directory, partition.id, partition.index)
+            .unwrap_or_else(|| (offset_in(LOG_STARTS), offset_in("replication-offset-checkpoint")));
     let replica = Replica {
         broker: broker.broker,
-        log_start: offset_in(LOG_STARTS).max(first_base),
-        high_watermark: offset_in("replication-offset-checkpoint"),
+        log_start: log_start.max(first_base),
+        high_watermark,
         batches,
     };
     check_epochs(&read_epochs(disk, &folder), replica.log_start, replica.batches.iter())?;

@@ -233,6 +233,7 @@ impl Queues {
     }
 
     async fn append(&self, id: PartitionId, batch: BytesMut) -> Result<(), ErrorCode> {
+        let _awake = self.replicas.awake(id).await;
         let (replica, _) = self.led_replica(id)?;
         let deadline = self.host.clock.now() + self.write_timeout;
         let room = tokio::time::timeout_at(deadline, replica.log().wait_for_queue_capacity());

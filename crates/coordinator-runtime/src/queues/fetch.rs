@@ -50,6 +50,10 @@ impl Default for ReadSizes {
 }
 
 impl SessionPartition {
+    pub(super) fn is_live(&self) -> bool {
+        self.partition.if_live(|_| ()).is_some()
+    }
+
     /// Where to read for `demand`; `None` if the window has nothing to give now.
     ///
     /// # Errors

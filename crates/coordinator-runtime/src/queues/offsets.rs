@@ -123,15 +123,21 @@ impl Queues {
         timestamp: i64,
         read_committed: bool,
     ) -> Option<Outcome> {
-        let replica = self.replicas.get(id)?;
-        let view = replica.offsets(None, false).ok()?;
+        // A dormant replica wakes only if its records must be searched.
+        let (view, replica) = match self.replicas.dormant(id).filter(|_| timestamp < 0) {
+            Some(dormant) => (dormant.offsets(None, false).ok()?, None),
+            None => {
+                let replica = self.replicas.awake(id).await?;
+                (replica.offsets(None, false).ok()?, Some(replica))
+            }
+        };
         let end = if read_committed { view.last_stable } else { view.high_watermark };
         let offset = match timestamp {
             EARLIEST => view.log_start,
             _ if !view.is_settled() => return None,
             LATEST => end,
             _ => {
-                let found = replica.log().offset_for_timestamp(Timestamp(timestamp)).await.ok()?;
+                let found = replica?.log().offset_for_timestamp(Timestamp(timestamp)).await.ok()?;
                 found.map_or(end, |(offset, ..)| offset.min(end))
             }
         };

@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
+use futures::future::join_all;
 use millrace_config::broker;
 use millrace_host::Mutex;
 use millrace_model::{ErrorCode, PartitionId, Planted, TopicId, Uuid};
@@ -112,15 +113,17 @@ impl ShareSession {
         Ok(state.rotated())
     }
 
-    /// The windows of partitions of this session. Those that are new to it are loaded together.
-    pub fn windows(&self, ids: &[PartitionId]) -> Vec<Result<Arc<SessionPartition>, ErrorCode>> {
+    /// The windows of partitions of this session. Those that are new to it are loaded together, after
+    /// their replicas have woken. A window keeps its replica awake.
+    pub async fn windows(&self, ids: &[PartitionId]) -> Vec<Result<Arc<SessionPartition>, ErrorCode>> {
+        let new = self.without_window(ids).into_iter();
+        let _awake = join_all(new.map(|id| self.queues.replicas.awake(id))).await;
         let mut state = self.state.lock();
         let mut to_load = Vec::new();
         let windows = ids.iter().map(|id| {
             let place = state.partitions.get_mut(id).filter(|_| self.is_open());
             let place = place.ok_or(ErrorCode::NotLeaderOrFollower)?;
-            let is_live = |used: &&Arc<SessionPartition>| used.partition.if_live(|_| ()).is_some();
-            if let Some(used) = place.as_ref().filter(is_live) {
+            if let Some(used) = place.as_ref().filter(|used| used.is_live()) {
                 return Ok(used.clone());
             }
             *place = None;
@@ -133,6 +136,12 @@ impl ShareSession {
         let windows = windows.collect();
         self.queues.sync(to_load);
         windows
+    }
+
+    fn without_window(&self, ids: &[PartitionId]) -> Vec<PartitionId> {
+        let state = self.state.lock();
+        let has_window = |id| matches!(state.partitions.get(id), Some(Some(used)) if used.is_live());
+        ids.iter().filter(|id| !has_window(*id)).copied().collect()
     }
 
     /// Applies acknowledgements, and begins to save them together. `is_renewal` is the request's

@@ -277,8 +277,11 @@ impl World {
         };
         let mut sessions = Sessions::new(Duration::from_secs(1));
         // A report of slow directories counts once it has lasted.
-        let _ = heartbeat(&self.image, &mut sessions, &beat, Duration::ZERO);
+        let asks_for_change = note_heartbeat(&self.image, &mut sessions, &beat, Duration::ZERO);
         let decision = heartbeat(&self.image, &mut sessions, &beat, limits::SLOW_REPORT_DELAY);
+        if !asks_for_change {
+            assert_eq!(decision, Decision::unchanged(heartbeat_reply(&self.image, &beat)));
+        }
         self.apply(decision.records);
     }
 
@@ -478,7 +481,7 @@ impl World {
         }
         assert!(state.leader_epoch >= was.leader_epoch);
         assert!(state.leader == was.leader || state.leader_epoch > was.leader_epoch);
-        assert_eq!(state == **was, state.partition_epoch == was.partition_epoch, "{step:?}");
+        assert_eq!(state == *was, state.partition_epoch == was.partition_epoch, "{step:?}");
         let can = |m: &&BrokerId| self.image.is_active(**m) && self.serves(**m, &state);
         let waiting = state.isr.iter().chain(&state.elr).find(can);
         if state.leader.is_none() {

@@ -10,10 +10,13 @@
 //! earlier one. With `read_committed` the log ends at the last stable offset. As in Kafka, the
 //! debugging replica id (-2) gets the log end at any isolation level. Needs Describe on the topic.
 
+use millrace_model::limits::MAX_WAKES_OF_A_REQUEST;
 use millrace_model::special_timestamps::{
     EARLIEST, EARLIEST_LOCAL, EARLIEST_PENDING_UPLOAD, LATEST, LATEST_TIERED, MAX_TIMESTAMP,
 };
-use millrace_model::{ErrorCode, LeaderEpoch, Offset, Operation, ResourceKind, Timestamp};
+use millrace_model::{
+    ErrorCode, LeaderEpoch, Offset, Operation, PartitionId, ResourceKind, Timestamp,
+};
 use millrace_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest};
 use millrace_protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsResponse, ListOffsetsTopicResponse,
@@ -21,8 +24,8 @@ use millrace_protocol::messages::list_offsets_response::{
 use millrace_storage::{ReadError, StorageError};
 
 use super::{Context, duplicates, known_epoch};
-use crate::access::authorize::Granted;
-use crate::api::common::errors::{code_of_read, find_replica};
+use crate::access::authorize::{Granted, Grants};
+use crate::api::common::errors::{code_of_read, find_dormant, find_replica};
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (1, 11);
@@ -43,6 +46,7 @@ pub async fn handle(context: &Context, request: ListOffsetsRequest) -> ListOffse
     let twice = duplicates(request.topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|partition| (topic.name.as_str(), partition.partition_index))
     }));
+    wake_searched(context, &request, &grants);
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in &request.topics {
         let mut partitions = Vec::with_capacity(topic.partitions.len());
@@ -68,6 +72,25 @@ pub async fn handle(context: &Context, request: ListOffsetsRequest) -> ListOffse
     ListOffsetsResponse { topics, ..Default::default() }
 }
 
+/// Begins to wake the first dormant replicas whose records must be searched, so that they share a sync.
+fn wake_searched(context: &Context, request: &ListOffsetsRequest, grants: &Grants) {
+    let image = context.node.image();
+    let replicas = &context.node.broker().replicas;
+    let topics = request.topics.iter().filter(|topic| grants.allows(&topic.name));
+    let asked = topics.flat_map(|topic| topic.partitions.iter().map(move |asked| (topic, asked)));
+    let searched = asked.filter(|(_, asked)| searches(asked)).filter_map(|(topic, asked)| {
+        let topic = image.topic_named(&topic.name)?.id;
+        let id = PartitionId { topic, index: asked.partition_index };
+        replicas.dormant(id).filter(|log| log.log_start() < log.log_end()).map(|_| id)
+    });
+    searched.take(MAX_WAKES_OF_A_REQUEST).for_each(|id| replicas.wake(id));
+}
+
+/// Whether the answer depends on the timestamps of records.
+fn searches(asked: &ListOffsetsPartition) -> bool {
+    matches!(asked.timestamp, 0.. | MAX_TIMESTAMP)
+}
+
 /// The first version in which a client may use this timestamp.
 fn first_version_for(timestamp: i64) -> Option<i16> {
     match timestamp {
@@ -89,10 +112,20 @@ async fn find(
     if first_version_for(partition.timestamp).is_none_or(|from| context.api_version < from) {
         return Err(ErrorCode::UnsupportedVersion);
     }
-    let replica = find_replica(context, topic, partition.partition_index)?;
+    let index = partition.partition_index;
+    let current = known_epoch(partition.current_leader_epoch);
     // Only the debugging replica id (-2) may ask a follower.
-    let view =
-        replica.offsets(known_epoch(partition.current_leader_epoch), request.replica_id == -2);
+    let allow_follower = request.replica_id == -2;
+    // A dormant replica wakes only if its records must be searched.
+    let dormant = find_dormant(context, topic, index);
+    let (view, replica) =
+        match dormant.filter(|log| !searches(partition) || log.log_start() == log.log_end()) {
+            Some(dormant) => (dormant.offsets(current, allow_follower), None),
+            None => {
+                let replica = find_replica(context, topic, index).await?;
+                (replica.offsets(current, allow_follower), Some(replica))
+            }
+        };
     let view = view.map_err(|failure| code_of_read(&failure))?;
     let upper = match (request.replica_id, request.isolation_level) {
         (-1, 1) => view.last_stable,
@@ -104,13 +137,15 @@ async fn find(
         _ => ErrorCode::LeaderNotAvailable,
     };
     let earliest = (view.log_start, Timestamp::NONE, view.log_start_epoch);
-    let found = match partition.timestamp {
-        EARLIEST | EARLIEST_LOCAL => return Ok(earliest),
-        LATEST_TIERED | EARLIEST_PENDING_UPLOAD => return Ok(NOTHING),
-        LATEST if view.is_settled() => return Ok((upper, Timestamp::NONE, view.leader_epoch)),
-        LATEST => return Err(unsure),
-        MAX_TIMESTAMP => replica.log().max_timestamp().await,
-        timestamp => replica.log().offset_for_timestamp(Timestamp(timestamp)).await,
+    let found = match (partition.timestamp, replica) {
+        (EARLIEST | EARLIEST_LOCAL, _) => return Ok(earliest),
+        (LATEST, _) if view.is_settled() => return Ok((upper, Timestamp::NONE, view.leader_epoch)),
+        (LATEST, _) => return Err(unsure),
+        (LATEST_TIERED | EARLIEST_PENDING_UPLOAD, _) | (_, None) => return Ok(NOTHING),
+        (MAX_TIMESTAMP, Some(replica)) => replica.log().max_timestamp().await,
+        (timestamp, Some(replica)) => {
+            replica.log().offset_for_timestamp(Timestamp(timestamp)).await
+        }
     };
     match found.map_err(code_of_search)? {
         Some(found @ (offset, ..)) if offset < upper => Ok(found),

@@ -234,10 +234,17 @@ impl Writer {
         retired
     }
 
+    /// Frees what the writer holds of a log that has fallen asleep.
+    pub(super) fn release_dormant(&mut self, log: &Log) {
+        self.drop_segments(log);
+        log.folder().retire();
+    }
+
     pub(super) fn retire(&mut self, log: &Log, name: &str) -> Result<PathBuf, StorageError> {
         self.drop_segments(log);
         let folder = log.folder();
         folder.retire();
+        self.directory.flush_removals_if_space()?;
         // Not synced: if the old name comes back after a power cut, the directory belongs to no
         // partition and is renamed again.
         self.directory.rename(&folder.path, self.directory.path.join(name))

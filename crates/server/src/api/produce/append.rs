@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use millrace_host::log_limited;
+use millrace_host::{HeldWakeups, log_limited};
 use millrace_metadata::{Image, Topic};
 use millrace_model::{ErrorCode, LeaderEpoch, Operation, PartitionId, ResourceKind, TopicId};
 use millrace_protocol::batch::{Origin, OutOfRangeTimestamp, UnvalidatedBatch};
@@ -112,13 +112,22 @@ pub fn append_all(context: &Context, produce: ProduceBatches) -> Vec<TopicOutcom
         -1 => Some(Acks::All),
         _ => None,
     };
+    let _wakeups = HeldWakeups::begin();
     let topics = produce.topics.into_iter().map(|sent| {
         let topic = writable_topic(context, &image, &sent);
         let TopicBatches { name, id, partitions, .. } = sent;
         let partitions = partitions.into_iter().map(
             |PartitionBatches { index, batches, not_joined, .. }| {
-                let target =
-                    PartitionTarget { context, name: &name, id, index, topic, not_joined, acks };
+                let target = PartitionTarget {
+                    context,
+                    image: &image,
+                    name: &name,
+                    id,
+                    index,
+                    topic,
+                    not_joined,
+                    acks,
+                };
                 let partition = topic.ok().map(|topic| PartitionId { topic: topic.id, index });
                 let size = batches.len();
                 let outcome = target.append_in_sequence(batches);
@@ -136,6 +145,7 @@ pub fn append_all(context: &Context, produce: ProduceBatches) -> Vec<TopicOutcom
 /// A partition as the request names it.
 struct PartitionTarget<'a> {
     context: &'a Context,
+    image: &'a Image,
     name: &'a str,
     id: TopicId,
     index: i32,
@@ -184,7 +194,13 @@ impl PartitionTarget<'_> {
             let message = format!("Cannot append to internal topic {name}");
             return Err(PartitionError::with(ErrorCode::InvalidTopicException, message));
         }
-        let replica = context.node.broker().replicas.get(PartitionId { topic: topic.id, index });
+        let id = PartitionId { topic: topic.id, index };
+        // The replica may not have seen this image yet, and no follower checks such a batch (rule 1).
+        let leader = || self.image.partition(id).and_then(|partition| partition.leader);
+        if acks != Acks::All && leader() != Some(context.node.id) {
+            return Err(ErrorCode::NotLeaderOrFollower.into());
+        }
+        let replica = context.node.broker().replicas.get(id);
         let replica = replica.ok_or(ErrorCode::NotLeaderOrFollower)?;
         if let Some(error) = self.not_joined {
             return Err(transaction::refusal(error, context.api_version));

@@ -64,7 +64,7 @@ pub(super) async fn acquire(
     let image = context.node.image();
     wait_for_verdicts(context, &image, ids).await;
     let mut fetch = Acquisition::new(context, &image, request, session, settings, answer);
-    let mut windows = fetch.open(ids);
+    let mut windows = fetch.open(ids).await;
     let mut turn: Option<Turn> = None;
     loop {
         let is_late = clock.now() >= deadline;
@@ -120,13 +120,13 @@ impl<'a> Acquisition<'a> {
     }
 
     /// The windows of the partitions that the client may read, and this broker leads.
-    fn open(&mut self, ids: &[PartitionId]) -> Vec<(PartitionId, Arc<SessionPartition>)> {
+    async fn open(&mut self, ids: &[PartitionId]) -> Vec<(PartitionId, Arc<SessionPartition>)> {
         let mut readable = ids.to_vec();
         readable.retain(|id| {
             let checked = check_partition(self.context, self.image, *id);
             checked.map_err(|error| self.fail(*id, error)).is_ok()
         });
-        let windows = readable.iter().copied().zip(self.session.windows(&readable));
+        let windows = readable.iter().copied().zip(self.session.windows(&readable).await);
         windows
             .filter_map(|(id, window)| {
                 Some((id, window.map_err(|error| self.fail(id, error)).ok()?))
