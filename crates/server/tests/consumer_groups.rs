@@ -89,7 +89,7 @@ async fn a_group_has_settings_of_its_own() {
         ("consumer.heartbeat.interval.ms", "6000", ErrorCode::None),
         ("consumer.heartbeat.interval.ms", "4999", ErrorCode::InvalidConfig),
         ("consumer.session.timeout.ms", "60001", ErrorCode::InvalidConfig),
-        ("share.session.timeout.ms", "50000", ErrorCode::InvalidConfig),
+        ("share.assignor.offload.enable", "false", ErrorCode::InvalidConfig),
         ("no.such.setting", "1", ErrorCode::InvalidConfig),
     ] {
         let request = AlterConfigsRequest {

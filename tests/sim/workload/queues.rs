@@ -31,7 +31,7 @@ use crate::book::queues::{QueueBook, RecordId};
 use crate::invariants::View;
 
 /// The first seed that may have share groups.
-pub const FIRST_QUEUE_SEED: u64 = 1_400_000_004;
+pub const FIRST_QUEUE_SEED: u64 = 1_400_000_000;
 
 /// `share.delivery.count.limit` of the workers.
 pub const DELIVERY_LIMIT: i16 = 4;
@@ -79,7 +79,7 @@ impl Job {
 
 /// Whether the run of this seed has share groups.
 pub fn are_in(seed: u64) -> bool {
-    seed >= FIRST_QUEUE_SEED && !is_lean(seed) && (seed - FIRST_QUEUE_SEED) % 23 < 16
+    seed >= FIRST_QUEUE_SEED && !is_lean(seed) && (seed - FIRST_QUEUE_SEED) % 29 < 20
 }
 
 /// Notes the time, and the leader epochs that the brokers have for the jobs.

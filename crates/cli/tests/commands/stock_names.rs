@@ -32,7 +32,7 @@ fn every_name_is_a_tool_or_says_what_it_needs() {
         assert!(line.ends_with(" 1"), "{line}");
         line.split_once(" needs ").expect(line).1.split([',', ';']).next().unwrap()
     }));
-    assert_eq!(lacking, ["JMX", "a JVM", "share groups"].into());
+    assert_eq!(lacking, ["JMX", "a JVM"].into());
 }
 
 #[test]

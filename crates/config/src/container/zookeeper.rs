@@ -11,11 +11,10 @@ const LISTENER: &str = "LOCAL_CONTROLLER";
 /// connections.
 const FIRST_PORT: u16 = 9645;
 
-const REPLICA_COUNTS: [&str; 5] = [
+const REPLICA_COUNTS: [&str; 4] = [
     "default.replication.factor",
     "min.insync.replicas",
     "offsets.topic.replication.factor",
-    "share.coordinator.state.topic.replication.factor",
     "transaction.state.log.replication.factor",
 ];
 

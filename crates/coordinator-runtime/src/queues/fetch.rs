@@ -83,7 +83,10 @@ impl SessionPartition {
             let ReadSizes { record_bytes, batch_bytes } = live.read_sizes;
             let records =
                 usize::try_from(demand.max_records.min(settings.rules.max_locks)).unwrap_or(0);
-            let bytes = records.saturating_mul(record_bytes).saturating_add(batch_bytes).max(MIN_READ_BYTES);
+            let bytes = records
+                .saturating_mul(record_bytes)
+                .saturating_add(batch_bytes)
+                .max(MIN_READ_BYTES);
             Ok(Ok(from.map(|from| NextRead { replica: live.replica.clone(), epoch, from, bytes })))
         });
         next?

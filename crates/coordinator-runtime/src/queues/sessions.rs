@@ -115,7 +115,10 @@ impl ShareSession {
 
     /// The windows of partitions of this session. Those that are new to it are loaded together, after
     /// their replicas have woken. A window keeps its replica awake.
-    pub async fn windows(&self, ids: &[PartitionId]) -> Vec<Result<Arc<SessionPartition>, ErrorCode>> {
+    pub async fn windows(
+        &self,
+        ids: &[PartitionId],
+    ) -> Vec<Result<Arc<SessionPartition>, ErrorCode>> {
         let new = self.without_window(ids).into_iter();
         let _awake = join_all(new.map(|id| self.queues.replicas.awake(id))).await;
         let mut state = self.state.lock();
@@ -140,7 +143,8 @@ impl ShareSession {
 
     fn without_window(&self, ids: &[PartitionId]) -> Vec<PartitionId> {
         let state = self.state.lock();
-        let has_window = |id| matches!(state.partitions.get(id), Some(Some(used)) if used.is_live());
+        let has_window =
+            |id| matches!(state.partitions.get(id), Some(Some(used)) if used.is_live());
         ids.iter().filter(|id| !has_window(*id)).copied().collect()
     }
 
@@ -177,12 +181,12 @@ impl ShareSession {
                 }
                 partition.offer(live, &settings);
                 if Planted::AckBeforeSave.is_here() {
-return Ok(0);
-}
-if Planted::RepeatedAckAnsweredAtOnce.is_here() && version == before {
-return Ok(0);
-}
-Ok(version)
+                    return Ok(0);
+                }
+                if Planted::RepeatedAckAnsweredAtOnce.is_here() && version == before {
+                    return Ok(0);
+                }
+                Ok(version)
             });
             let version = version.unwrap_or_else(|| Err(without_window()))?;
             Ok(Confirmation { partition, version, deadline })

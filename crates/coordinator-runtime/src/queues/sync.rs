@@ -126,7 +126,7 @@ impl Step {
                 }
                 (_, Ok(Some(found)), Some(Loaded { stored, .. }))
                     if (found.order, found.number) == (stored.order, stored.number) => {}
-(_, Ok(Some(_)), Some(_)) if Planted::WindowSurvivesReset.is_here() => {}
+                (_, Ok(Some(_)), Some(_)) if Planted::WindowSurvivesReset.is_here() => {}
                 (Operation::Load(_), Err(error @ ErrorCode::UnknownTopicOrPartition), _) => {
                     return Err(error);
                 }

@@ -49,9 +49,9 @@ impl Operation {
     pub(super) fn decide(self, stored: Option<&ShareState>) -> Result<Change, ErrorCode> {
         let is_newer = |order: Offset| {
             if Planted::LateOrderCounts.is_here() {
- return true;
-}
-stored.is_none_or(|stored| stored.order < order)
+                return true;
+            }
+            stored.is_none_or(|stored| stored.order < order)
         };
         let existing = stored.ok_or(ErrorCode::UnknownTopicOrPartition);
         let new = match self {
@@ -106,9 +106,9 @@ fn save(stored: &ShareState, next: ShareState) -> Result<Option<ShareState>, Err
         return Err(ErrorCode::FencedLeaderEpoch);
     }
     if Planted::OlderSaveCounts.is_here() {
- return Ok(Some(next));
-}
-if next.number == stored.number.wrapping_add(1) {
+        return Ok(Some(next));
+    }
+    if next.number == stored.number.wrapping_add(1) {
         return Ok(Some(next));
     }
     // Two windows in one leader epoch may send the same number, so a repetition is known by its content.

@@ -49,7 +49,10 @@ async fn confirmed_acknowledgements_and_counts_survive_a_restart() {
     let mut worker = queue.connect("a").await;
     let again = worker.fetch(9).await;
     // The stop closes the sessions, and may save that.
-    assert!(matches!(again[..], [(1, 1, 2), (6, 8, 1)] | [(1, 1, 3), (6, 6, 2), (7, 8, 1)]), "{again:?}");
+    assert!(
+        matches!(again[..], [(1, 1, 2), (6, 8, 1)] | [(1, 1, 3), (6, 6, 2), (7, 8, 1)]),
+        "{again:?}"
+    );
     assert_eq!(worker.acknowledge(&[(1, 1, &[ACCEPT])]).await, OK);
     assert_eq!(queue.progress().await, [(6, 3)]);
 }

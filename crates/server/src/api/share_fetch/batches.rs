@@ -120,7 +120,7 @@ fn is_aborted(header: &BatchHeader, aborted: &[AbortedTransaction]) -> bool {
             && (transaction.first..=transaction.last).contains(&header.last_offset())
     };
     if Planted::AcquiresAborted.is_here() {
-return false;
-}
-header.is_transactional() && aborted.iter().any(covers)
+        return false;
+    }
+    header.is_transactional() && aborted.iter().any(covers)
 }
