@@ -81,6 +81,7 @@ pub fn class_of(tool: &str) -> &'static str {
         "kafka-e2e-latency.sh" => "org.apache.kafka.tools.EndToEndLatency",
         "kafka-metadata-shell.sh" => "org.apache.kafka.shell.MetadataShell",
         "kafka-replica-verification.sh" => "org.apache.kafka.tools.ReplicaVerificationTool",
+        "kafka-share-groups.sh" => "org.apache.kafka.tools.consumer.group.ShareGroupCommand",
         "kafka-storage.sh" => "kafka.tools.StorageTool",
         "kafka-streams-application-reset.sh" => "org.apache.kafka.tools.StreamsResetter",
         "kafka-streams-groups.sh" => "org.apache.kafka.tools.streams.StreamsGroupCommand",

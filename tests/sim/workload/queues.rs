@@ -11,8 +11,9 @@ mod session;
 use std::time::Duration;
 
 use bytes::Bytes;
+use millrace_client::admin::configs::ConfigKind;
 use millrace_client::{
-    ClientError, ClusterClient, ConfigKind, Consumer, ConsumerOptions, ConsumerRecord, Producer,
+    ClientError, ClusterClient, Consumer, ConsumerOptions, ConsumerRecord, Producer,
     ProducerOptions, ProducerRecord, StartPosition,
 };
 use millrace_model::special_timestamps::LATEST;

@@ -9,7 +9,7 @@ use millrace_protocol::batch::{BatchBuilder, BatchOptions, batches, restored};
 use millrace_protocol::messages::share_fetch_request::{AcknowledgementBatch, ShareFetchRequest};
 use millrace_protocol::messages::share_fetch_response::PartitionData;
 
-use super::worker::{ACCEPT, OK, Queue, REJECT, RELEASE, RENEW, acquired, data_of};
+use super::worker::{ACCEPT, OK, Queue, REJECT, RELEASE, RENEW, Verdicts, acquired, data_of};
 use crate::empty_batches::{append, append_bytes};
 use crate::groups::code;
 use crate::quotas;
@@ -138,7 +138,7 @@ async fn bad_requests_get_kafkas_codes_and_change_nothing() {
     let mut other = queue.join("b").await;
     assert_eq!(worker.fetch(3).await, [(0, 2, 1)]);
     assert_eq!(other.fetch(1).await, [(3, 3, 1)]);
-    let refused: [(&[(i64, i64, &[i8])], _); 8] = [
+    let refused: [(&[Verdicts<'_>], _); 8] = [
         (&[(1, 1, &[ACCEPT]), (0, 0, &[ACCEPT])], InvalidRequest),
         (&[(1, 0, &[ACCEPT])], InvalidRequest),
         (&[(0, 2, &[ACCEPT, ACCEPT])], InvalidRequest),

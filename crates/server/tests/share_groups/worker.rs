@@ -39,6 +39,9 @@ pub const RENEW: i8 = 4;
 /// The first offset, the last offset and the delivery count of acquired records.
 pub type Acquired = Vec<(i64, i64, i16)>;
 
+/// The first offset, the last offset and the acknowledge types of a batch.
+pub type Verdicts<'a> = (i64, i64, &'a [i8]);
+
 pub struct Queue {
     pub node: TestNode,
     pub admin: Wire,
@@ -214,7 +217,7 @@ impl Worker {
     }
 
     /// Acknowledges ranges of partition 0. Returns the error of the request, or else of the partition.
-    pub async fn acknowledge(&mut self, batches: &[(i64, i64, &[i8])]) -> ErrorCode {
+    pub async fn acknowledge(&mut self, batches: &[Verdicts<'_>]) -> ErrorCode {
         let is_renew_ack = batches.iter().any(|(.., types)| types.contains(&RENEW));
         let batches =
             batches.iter().map(|&(first_offset, last_offset, types)| AcknowledgementBatch {
