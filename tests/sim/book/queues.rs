@@ -9,6 +9,9 @@ use millrace_model::LeaderEpoch;
 /// A partition's index, and an offset in it.
 pub type RecordId = (i32, i64);
 
+/// A time, and a replica's leader epoch from then on.
+type EpochChange = (Duration, Option<LeaderEpoch>);
+
 /// The books of share groups.
 #[derive(Default)]
 pub struct QueueBook {
@@ -18,7 +21,7 @@ pub struct QueueBook {
     pub now: Duration,
     /// By broker and partition of the jobs: each change of the replica's leader epoch. It is `None`
     /// while the broker has no such replica.
-    pub epochs: BTreeMap<(i32, i32), Vec<(Duration, Option<LeaderEpoch>)>>,
+    pub epochs: BTreeMap<(i32, i32), Vec<EpochChange>>,
     /// Each delivery of each job, with its count.
     pub deliveries: BTreeMap<RecordId, Vec<(Exchange, i16)>>,
     /// The first confirmed accept or reject of each job.
