@@ -38,6 +38,7 @@ mod tool_load;
 mod tool_options;
 mod tool_quorum;
 mod tool_reassign;
+mod tool_share_groups;
 mod tool_streams;
 mod tool_streams_groups;
 mod tool_tokens;
@@ -64,6 +65,7 @@ const CASES: &[&[Case]] = &[
     tool_groups::CASES,
     tool_streams::CASES,
     tool_streams_groups::CASES,
+    tool_share_groups::CASES,
     tool_options::CASES,
     clients::CASES,
     client_transactions::CASES,
@@ -99,6 +101,7 @@ const OWN_CASES: &[&[Case]] = &[
     tool_groups::CASES,
     tool_streams::CASES,
     tool_streams_groups::CASES,
+    tool_share_groups::CASES,
     tool_load::TRANSCRIBED,
     tool_load::OWN,
 ];

@@ -135,6 +135,11 @@ fn masked(line: &str) -> Option<String> {
             if at == 2 || at == 4 { columns[at].to_owned() } else { numbers(columns[at]) }
         };
         Vec::from_iter((0..10).map(column)).join(", ")
+    } else if columns.len() == 7 && !line.starts_with("start.time") {
+        let column = |at: usize| {
+            if at == 2 || at == 5 { columns[at].to_owned() } else { numbers(columns[at]) }
+        };
+        Vec::from_iter((0..7).map(column)).join(", ")
     } else if columns.len() == 10
         || ["latency", "Percentiles"].iter().any(|word| line.contains(word))
     {

@@ -21,7 +21,8 @@ pub const CASES: &[Case] = &[
 const WITH_TABLE: &str = "acls broker-api-versions client-metrics configs console-consumer \
     console-producer consumer-groups consumer-perf-test delegation-tokens delete-records dump-log \
     get-offsets groups leader-election log-dirs reassign-partitions replica-verification \
-    streams-application-reset streams-groups topics";
+    streams-application-reset streams-groups topics console-share-consumer share-groups \
+    share-consumer-perf-test";
 
 fn all_known(bench: &mut Bench) {
     let mut unknown = Vec::new();

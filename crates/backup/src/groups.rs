@@ -1,9 +1,10 @@
-//! Saves and restores the committed offsets of groups, with their metadata.
+//! Saves and restores the committed offsets of groups with their metadata, and the start offsets of
+//! share groups. A restored share group gets the finished records behind those again.
 
 use std::collections::BTreeMap;
 
-use millrace_client::{ClientError, ClusterClient};
-use millrace_model::ErrorCode;
+use millrace_client::{ClientError, ClusterClient, GroupListing};
+use millrace_model::{ErrorCode, Offset};
 use millrace_model::topic_names::GROUP_OFFSETS;
 use millrace_protocol::messages::offset_commit_request::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -24,14 +25,25 @@ pub type Groups = BTreeMap<String, Vec<Position>>;
 
 /// The positions of all groups.
 pub async fn save(cluster: &ClusterClient) -> Result<Groups, Failure> {
-    let ids = retry(cluster, || list(cluster)).await.map_err(cannot("list the groups"))?;
-    let read = concurrently(ids.iter().map(|id| positions(cluster, id))).await?;
-    Ok(ids.into_iter().zip(read).collect())
+    let listed = retry(cluster, || list(cluster)).await.map_err(cannot("list the groups"))?;
+    let reads = listed.iter().map(|group| positions(cluster, &group.id, group.is_share()));
+    let read = concurrently(reads).await?;
+    Ok(listed.into_iter().map(|group| group.id).zip(read).collect())
 }
 
-/// The positions of one group.
-pub async fn positions(cluster: &ClusterClient, id: &str) -> Result<Vec<Position>, Failure> {
-    fetch(cluster, id).await.map_err(cannot(format!("read the positions of group {id}")))
+/// The positions of one group, which is a share group or not.
+pub async fn positions(
+    cluster: &ClusterClient,
+    id: &str,
+    is_shared: bool,
+) -> Result<Vec<Position>, Failure> {
+    let read = if is_shared { fetch_shared(cluster, id).await } else { fetch(cluster, id).await };
+    read.map_err(cannot(format!("read the positions of group {id}")))
+}
+
+/// Whether these are the positions of a share group.
+pub fn is_shared(positions: &[Position]) -> bool {
+    positions.iter().any(|position| position.is_shared)
 }
 
 /// Drops the positions in other partitions, and the groups that have none then.
@@ -46,8 +58,16 @@ pub fn retain(groups: &mut Groups, has_partition: &dyn Fn(&str, i32) -> bool) {
 pub async fn restore(cluster: &ClusterClient, groups: &Groups) -> Result<(), Failure> {
     let commits = groups.iter().map(async |(id, positions)| {
         let failed = cannot(format!("restore the positions of group {id}"));
-        commit(cluster, id, positions).await.map_err(|error| match error.code() {
-            Some(ErrorCode::UnknownMemberId) => failed("stop its members first".to_owned()),
+        let committed = if is_shared(positions) {
+            let starts = positions.iter().map(|position| {
+                ((position.topic.clone(), position.partition), Offset(position.offset))
+            });
+            cluster.alter_share_offsets(id, &starts.collect()).await
+        } else {
+            commit(cluster, id, positions).await
+        };
+        committed.map_err(|error| match error.code() {
+            Some(ErrorCode::UnknownMemberId | ErrorCode::NonEmptyGroup) => failed("stop its members first".to_owned()),
             _ => failed(error.to_string()),
         })
     });
@@ -55,7 +75,7 @@ pub async fn restore(cluster: &ClusterClient, groups: &Groups) -> Result<(), Fai
 }
 
 /// No broker lists a group whose coordinator is absent or moving, so that is an error.
-async fn list(cluster: &ClusterClient) -> Result<Vec<String>, ClientError> {
+async fn list(cluster: &ClusterClient) -> Result<Vec<GroupListing>, ClientError> {
     let coordinators = || async {
         let answer = cluster.refresh(Some(&[GROUP_OFFSETS]), false).await?;
         let partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
@@ -68,7 +88,15 @@ async fn list(cluster: &ClusterClient) -> Result<Vec<String>, ClientError> {
         let message = Some(format!("a partition of {GROUP_OFFSETS} has no leader"));
         return Err(ClientError::Broker { code: ErrorCode::LeaderNotAvailable, message });
     }
-    Ok(listed.into_iter().map(|group| group.id).collect())
+    Ok(listed)
+}
+
+async fn fetch_shared(cluster: &ClusterClient, id: &str) -> Result<Vec<Position>, ClientError> {
+    let progress = cluster.share_progress(id).await?.into_iter();
+    let positions = progress.map(|((topic, partition), progress)| {
+        Position { topic, partition, offset: progress.start.get(), metadata: None, is_shared: true }
+    });
+    Ok(positions.collect())
 }
 
 async fn fetch(cluster: &ClusterClient, id: &str) -> Result<Vec<Position>, ClientError> {
@@ -87,6 +115,7 @@ async fn fetch(cluster: &ClusterClient, id: &str) -> Result<Vec<Position>, Clien
                 partition: found.partition_index,
                 offset: found.committed_offset,
                 metadata: found.metadata,
+                is_shared: false,
             });
         }
     }

@@ -11,7 +11,11 @@ use crate::limits::{MAX_NOTED_GAPS, MAX_OFFSET};
 use crate::selection::Part;
 
 /// Rises with each change that an older version would restore wrongly.
-const FORMAT: u64 = 1;
+const FORMAT: u64 = 2;
+
+/// The format of a snapshot without share groups, which older versions restore too. They would make
+/// a consumer group of a share group.
+const FORMAT_WITHOUT_QUEUES: u64 = 1;
 
 /// Values of settings by name.
 pub type Settings = BTreeMap<String, String>;
@@ -124,13 +128,16 @@ pub struct Seen {
     pub stamp: Option<String>,
 }
 
-/// A committed offset. Its leader epoch would mean nothing in another cluster.
+/// A committed offset, or the start offset of a share group. Its leader epoch would mean nothing in another cluster.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Position {
     pub topic: String,
     pub partition: i32,
     pub offset: i64,
     pub metadata: Option<String>,
+    /// Whether the position's group is a share group.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_shared: bool,
 }
 
 /// The quotas of one entity.
@@ -156,7 +163,9 @@ impl Manifest {
     /// The content of the file.
     pub fn encode(&self) -> Bytes {
         let body = serde_json::to_string(self).expect("all keys are texts or numbers") + "\n";
-        let head = json!({ "format": FORMAT, "crc32c": crc32c::crc32c(body.as_bytes()) });
+        let has_queues = self.groups.values().flatten().any(|position| position.is_shared);
+        let format = if has_queues { FORMAT } else { FORMAT_WITHOUT_QUEUES };
+        let head = json!({ "format": format, "crc32c": crc32c::crc32c(body.as_bytes()) });
         format!("{head}\n{body}").into()
     }
 
@@ -169,7 +178,7 @@ impl Manifest {
     pub fn decode(bytes: &[u8]) -> Result<Manifest, String> {
         let (head, body) = split(bytes);
         match head["format"].as_u64() {
-            Some(FORMAT) => {}
+            Some(FORMAT_WITHOUT_QUEUES..=FORMAT) => {}
             Some(other) => return Err(format!("has format {other} and needs a newer Millrace")),
             None => return Err("is damaged: its first line names no format".to_owned()),
         }
@@ -283,9 +292,19 @@ mod tests {
     fn format_1_is_read_whole_and_a_newer_one_is_refused() {
         let again = Manifest::decode(&read(1, FORMAT_1).unwrap().encode()).unwrap();
         assert_eq!(json!(again), FORMAT_1.parse::<Value>().unwrap());
-        assert!(read(2, FORMAT_1).unwrap_err().contains("newer"));
+        assert!(read(3, FORMAT_1).unwrap_err().contains("newer"));
         let crossed = FORMAT_1.replace("\"start\":2", "\"start\":12");
         assert!(read(1, &crossed).unwrap_err().contains("t-0"));
+    }
+
+    #[test]
+    fn only_a_snapshot_with_a_share_group_has_format_2() {
+        let shared = FORMAT_1.replace("\"m\"", "null,\"is_shared\":true");
+        for (body, format) in [(FORMAT_1, 1), (&shared, 2)] {
+            let written = read(format, body).unwrap().encode();
+            assert_eq!(split(&written).0["format"], format);
+            assert_eq!(json!(Manifest::decode(&written).unwrap()), body.parse::<Value>().unwrap());
+        }
     }
 
     #[test]

@@ -11,7 +11,7 @@ use millrace_tools::failure::Failure;
 
 /// The headings of `--help`, each with its verbs.
 const GROUPS: &[(&str, &str)] = &[
-    ("Get started", "dev topics produce consume groups doctor"),
+    ("Get started", "dev topics produce consume groups queue doctor"),
     ("Run a node", "start stop health config format storage random-uuid"),
     (
         "Operate a cluster",
@@ -20,15 +20,15 @@ const GROUPS: &[(&str, &str)] = &[
     ),
     (
         "Look after data",
-        "backup restore get-offsets records all-groups txn transactions streams-groups \
-         streams-application-reset",
+        "backup restore get-offsets records all-groups txn transactions share-groups \
+         console-share-consumer streams-groups streams-application-reset",
     ),
     ("Control access", "acls delegation-tokens security"),
     ("Examine", "replicas replica-verification dump-log metadata-shell api-versions"),
     (
         "Measure and test",
-        "bench producer-perf-test consumer-perf-test e2e-latency verifiable-producer \
-         verifiable-consumer",
+        "bench producer-perf-test consumer-perf-test share-consumer-perf-test e2e-latency \
+         verifiable-producer verifiable-consumer verifiable-share-consumer",
     ),
     ("Shells and scripts", "completion links cub"),
 ];

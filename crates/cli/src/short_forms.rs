@@ -25,23 +25,21 @@ const FORMS: &[Form] = &[
         nameless_actions: &["list", "describe"],
         instead_of_name: &["topic", "topic_id"],
     },
-    Form {
-        verb: "groups",
-        actions: &["list", "describe", "delete", "reset-offsets", "delete-offsets"],
-        option: "group",
-        nameless_actions: &["list"],
-        instead_of_name: &["group", "all_groups"],
-    },
-    Form {
-        verb: "streams-groups",
-        actions: &["list", "describe", "delete", "reset-offsets", "delete-offsets"],
-        option: "group",
-        nameless_actions: &["list"],
-        instead_of_name: &["group", "all_groups"],
-    },
+    Form { verb: "groups", ..OF_GROUPS },
+    Form { verb: "share-groups", ..OF_GROUPS },
+    Form { verb: "streams-groups", ..OF_GROUPS },
+    Form { verb: "console-share-consumer", ..OF_A_TOPIC },
     Form { verb: "produce", ..OF_A_TOPIC },
     Form { verb: "consume", instead_of_name: &["topic", "include"], ..OF_A_TOPIC },
 ];
+
+const OF_GROUPS: Form = Form {
+    verb: "",
+    actions: &["list", "describe", "delete", "reset-offsets", "delete-offsets"],
+    option: "group",
+    nameless_actions: &["list"],
+    instead_of_name: &["group", "all_groups"],
+};
 
 const OF_A_TOPIC: Form = Form {
     verb: "",

@@ -10,6 +10,7 @@ mod commands {
     mod files;
     mod old_broker;
     mod own_name;
+    mod queues;
     mod restarts;
     mod secured;
     mod stock_names;

@@ -82,6 +82,8 @@ pub struct ConsumerRecord {
     pub is_append_time: bool,
     /// The leader epoch it was appended in.
     pub leader_epoch: LeaderEpoch,
+    /// The number of this delivery, from 1; only in a share group.
+    pub delivery_count: Option<i16>,
     /// The record's key.
     pub key: Option<Bytes>,
     /// The record's value.
@@ -466,7 +468,7 @@ impl Consumer {
     }
 }
 
-fn malformed_batch(topic: &str, partition: i32, error: &dyn std::fmt::Display) -> ClientError {
+pub(crate) fn malformed_batch(topic: &str, partition: i32, error: &dyn std::fmt::Display) -> ClientError {
     ClientError::Codec(format!("{topic}-{partition}: {error}"))
 }
 
@@ -544,7 +546,7 @@ fn decode_records(
     Ok(())
 }
 
-fn consumer_record(
+pub(crate) fn consumer_record(
     topic: &str,
     partition: i32,
     header: &BatchHeader,
@@ -561,6 +563,7 @@ fn consumer_record(
         timestamp: record.timestamp,
         is_append_time: header.timestamp_type() == TimestampType::LogAppendTime,
         leader_epoch: header.leader_epoch,
+        delivery_count: None,
         key: record.key.map(owned),
         value: record.value.map(owned),
         headers: headers.collect(),

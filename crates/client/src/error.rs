@@ -191,6 +191,9 @@ fn is_retriable(code: ErrorCode) -> bool {
             | ErrorCode::InconsistentTopicId
             | ErrorCode::FetchSessionTopicIdError
             | ErrorCode::BrokerNotAvailable
+            | ErrorCode::ShareSessionNotFound
+            | ErrorCode::InvalidShareSessionEpoch
+            | ErrorCode::ShareSessionLimitReached
             | ErrorCode::UnstableOffsetCommit
             | ErrorCode::ConcurrentTransactions
     )

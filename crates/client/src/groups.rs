@@ -43,15 +43,40 @@ pub struct GroupListing {
     pub kind: String,
 }
 
+/// Kafka's types of groups.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum GroupKind {
+    /// Members join and sync, and one of them assigns.
+    Classic,
+    /// The consumer protocol (KIP-848).
+    Consumer,
+    /// The streams protocol (KIP-1071).
+    Streams,
+    /// A queue (KIP-932).
+    Share,
+}
+
+impl GroupKind {
+    /// The type's name in ListGroups.
+    pub fn name(self) -> &'static str {
+        ["classic", "consumer", "streams", "share"][self as usize]
+    }
+}
+
+impl GroupListing {
+    /// Whether the group is a share group, which has start offsets in place of committed ones.
+    pub fn is_share(&self) -> bool {
+        self.kind.eq_ignore_ascii_case(GroupKind::Share.name())
+    }
+}
+
 /// One group in full.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupDescription {
     /// The group's id.
     pub id: String,
-    /// Whether the group uses the consumer protocol (KIP-848).
-    pub is_consumer_protocol: bool,
-    /// Whether the group uses the streams protocol (KIP-1071).
-    pub is_streams_protocol: bool,
+    /// The protocol of the group.
+    pub kind: GroupKind,
     /// The group's state, in Kafka's words.
     pub state: String,
     /// The group's coordinator.
@@ -319,7 +344,7 @@ impl ClusterClient {
     }
 }
 
-fn by_topic<'a, T>(items: impl Iterator<Item = (&'a str, T)>) -> BTreeMap<&'a str, Vec<T>> {
+pub(crate) fn by_topic<'a, T>(items: impl Iterator<Item = (&'a str, T)>) -> BTreeMap<&'a str, Vec<T>> {
     let mut by_topic: BTreeMap<&str, Vec<T>> = BTreeMap::new();
     for (topic, item) in items {
         by_topic.entry(topic).or_default().push(item);
@@ -327,7 +352,7 @@ fn by_topic<'a, T>(items: impl Iterator<Item = (&'a str, T)>) -> BTreeMap<&'a st
     by_topic
 }
 
-fn group_missing_in_response() -> ClientError {
+pub(crate) fn group_missing_in_response() -> ClientError {
     ClientError::Codec("the answer names no group".to_owned())
 }
 
@@ -350,8 +375,7 @@ fn consumer_group_description(
     });
     GroupDescription {
         id: group.group_id,
-        is_consumer_protocol: true,
-        is_streams_protocol: false,
+        kind: GroupKind::Consumer,
         state: group.group_state,
         coordinator,
         assignor: group.assignor_name,
@@ -372,8 +396,7 @@ fn classic_group_description(group: DescribedGroup, coordinator: BrokerNode) -> 
     });
     GroupDescription {
         id: group.group_id,
-        is_consumer_protocol: false,
-        is_streams_protocol: false,
+        kind: GroupKind::Classic,
         state: group.group_state,
         coordinator,
         assignor: group.protocol_data,

@@ -19,6 +19,8 @@ mod offsets;
 mod producer;
 mod quorum;
 mod security;
+mod share_consumer;
+mod share_groups;
 mod streams_groups;
 mod transactions;
 mod waits;
@@ -35,7 +37,7 @@ pub use error::ClientError;
 pub use group_consumer::{
     Assignor, ClassicOptions, GroupConsumer, GroupOptions, GroupProtocol, Rebalance,
 };
-pub use groups::{CommittedOffset, GroupDescription, GroupListing, GroupMember, TopicPartition};
+pub use groups::{CommittedOffset, GroupDescription, GroupKind, GroupListing, GroupMember, TopicPartition};
 pub use host::this_host;
 pub use millrace_protocol::compression::Compression;
 pub use producer::{
@@ -43,6 +45,8 @@ pub use producer::{
 };
 pub use quorum::{BrokerVersions, QuorumInfo, QuorumReplica, known_apis};
 pub use security::{Sasl, Security, TokenSource};
+pub use share_consumer::{Acknowledged, ShareConsumer, ShareOptions, Verdict};
+pub use share_groups::{ShareGroup, ShareProgress};
 pub use streams_groups::StreamsGroup;
 pub use transactions::{OpenTransaction, TransactionDescription, TransactionListings};
 pub use waits::Wait;

@@ -8,7 +8,7 @@ use millrace_protocol::messages::streams_group_describe_response::{
     Assignment, DescribedGroup, Subtopology,
 };
 
-use crate::{BrokerNode, ClientError, ClusterClient, GroupDescription, GroupMember};
+use crate::{BrokerNode, ClientError, ClusterClient, GroupDescription, GroupKind, GroupMember};
 
 /// One streams group in full.
 #[derive(Clone, Debug, PartialEq)]
@@ -44,22 +44,26 @@ impl ClusterClient {
         Ok(StreamsGroup { coordinator, described })
     }
 
-    /// One group of consumers, or one streams group, whose members then own the partitions of their
-    /// active tasks.
+    /// One group of any type. The members of a streams group own the partitions of their active tasks.
     pub async fn describe_any_group(&self, group: &str) -> Result<GroupDescription, ClientError> {
         let not_found = match self.describe_group(group).await {
             Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => error,
             described => return described,
         };
         match self.describe_streams_group(group, false).await {
-            Ok(group) => Ok(group.as_consumers()),
-            Err(ClientError::NoCommonVersion { .. }) => Err(not_found),
-            Err(error) => match error.code() {
-                Some(ErrorCode::GroupIdNotFound | ErrorCode::UnsupportedVersion) => Err(not_found),
-                _ => Err(error),
-            },
+            Err(error) if is_of_other_kind(&error) => {}
+            described => return Ok(described?.as_consumers()),
+        }
+        match self.describe_share_group(group).await {
+            Err(error) if is_of_other_kind(&error) => Err(not_found),
+            described => Ok(described?.summary()),
         }
     }
+}
+
+fn is_of_other_kind(error: &ClientError) -> bool {
+    matches!(error, ClientError::NoCommonVersion { .. })
+        || matches!(error.code(), Some(ErrorCode::GroupIdNotFound | ErrorCode::UnsupportedVersion))
 }
 
 impl StreamsGroup {
@@ -99,8 +103,7 @@ impl StreamsGroup {
         });
         GroupDescription {
             id: group.group_id.clone(),
-            is_consumer_protocol: false,
-            is_streams_protocol: true,
+            kind: GroupKind::Streams,
             state: group.group_state.clone(),
             coordinator: self.coordinator.clone(),
             assignor: group.assignor_name.clone().unwrap_or_default(),

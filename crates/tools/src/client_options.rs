@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use millrace_client::{
     Acks, Assignor, ClassicOptions, Compression, ConsumerOptions, GroupOptions, GroupProtocol,
-    ProducerOptions, StartPosition,
+    ProducerOptions, ShareOptions, StartPosition,
 };
 use millrace_model::Timestamp;
 
@@ -23,6 +23,21 @@ const CODECS: [Compression; 5] = [
     Compression::Snappy,
     Compression::Lz4,
     Compression::Zstd,
+];
+
+/// The properties of consumers that a share consumer refuses (`ShareConsumerConfig`). The group has
+/// settings in their place.
+const NOT_IN_SHARE_GROUPS: [&str; 10] = [
+    "auto.offset.reset",
+    "enable.auto.commit",
+    "group.instance.id",
+    "isolation.level",
+    "partition.assignment.strategy",
+    "interceptor.classes",
+    "session.timeout.ms",
+    "heartbeat.interval.ms",
+    "group.protocol",
+    "group.remote.assignor",
 ];
 
 /// Takes a producer's properties out of `given`, and returns its options.
@@ -96,6 +111,30 @@ pub fn group_options(
         commit_interval: commits.then_some(commit_interval),
         max_poll_records: count(given, "max.poll.records", 1)?.unwrap_or(500),
         ..GroupOptions::new(group, topics, start)
+    })
+}
+
+/// Takes the properties of a share consumer out of `given`, and returns its options.
+pub fn share_options(
+    given: &mut GivenProperties,
+    group: &str,
+    topic: &str,
+) -> Result<ShareOptions, Failure> {
+    let mut foreign = Vec::from(NOT_IN_SHARE_GROUPS);
+    foreign.retain(|name| given.peek(name).is_some());
+    if !foreign.is_empty() {
+        return Err(Failure::new(format!("{} cannot be set when using a share group.", foreign.join(", "))));
+    }
+    let defaults = ConsumerOptions::default();
+    let modes = [("batch_optimized", false), ("record_limit", true)];
+    Ok(ShareOptions {
+        group: group.to_owned(),
+        topic: topic.to_owned(),
+        max_wait: span(given, "fetch.max.wait.ms", 500)?,
+        min_bytes: int(given, "fetch.min.bytes", 0)?.unwrap_or(defaults.min_bytes),
+        max_bytes: int(given, "fetch.max.bytes", 0)?.unwrap_or(defaults.max_bytes),
+        max_records: int(given, "max.poll.records", 1)?.unwrap_or(500),
+        is_exact: choice(given, "share.acquire.mode", &modes)?.unwrap_or(false),
     })
 }
 

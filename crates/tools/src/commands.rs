@@ -19,6 +19,7 @@ pub(crate) mod log_dirs;
 pub mod moves;
 pub(crate) mod produce;
 pub(crate) mod producer_perf;
+pub(crate) mod queue;
 pub(crate) mod quorum;
 pub(crate) mod reassign_partitions;
 pub(crate) mod records;

@@ -23,6 +23,7 @@ pub mod output;
 mod plan_file;
 pub mod progress;
 pub mod properties;
+mod share_reader;
 pub mod stop;
 pub mod table;
 pub mod text_file;
@@ -36,7 +37,7 @@ use futures::future::LocalBoxFuture;
 use crate::commands::{
     acls, api_versions, client_metrics, cluster, configs, consume, consumer_perf, cub,
     delegation_tokens, doctor, e2e_latency, features, get_offsets, groups, leader_election,
-    log_dirs, moves, produce, producer_perf, quorum, reassign_partitions, records,
+    log_dirs, moves, produce, producer_perf, queue, quorum, reassign_partitions, records,
     replica_verification, replicas, streams_reset, topics, transactions, txn, verifiable,
 };
 use crate::failure::Failure;
@@ -73,6 +74,12 @@ verbs! {
     /// List, describe or delete groups of consumers, or move their offsets
     #[command(alias = "consumer-groups")]
     Groups(groups::GroupsArgs) => groups::run,
+    /// Make a queue with its dead-letter topic, look at it, or send dead letters back
+    Queue(queue::QueueArgs) => queue::run,
+    /// List, describe or delete share groups, or move their start offsets
+    ShareGroups(groups::ShareGroupsArgs) => groups::run_share,
+    /// Take records from a queue, and print them
+    ConsoleShareConsumer(consume::ShareConsumeArgs) => consume::run_share,
     /// List groups of all kinds
     AllGroups(groups::AllGroupsArgs) => groups::run_all,
     /// Print the offsets of partitions
@@ -87,12 +94,16 @@ verbs! {
     ProducerPerfTest(producer_perf::ProducerPerfArgs) => producer_perf::run,
     /// Read records in a group, and report the throughput
     ConsumerPerfTest(consumer_perf::ConsumerPerfArgs) => consumer_perf::run,
+    /// Take records from a queue, and report the throughput
+    ShareConsumerPerfTest(consumer_perf::SharePerfArgs) => consumer_perf::run_share,
     /// Measure the time from writing a record to reading it
     E2eLatency(e2e_latency::E2eLatencyArgs) => e2e_latency::run,
     /// Write rising numbers, and print the outcome of each as JSON
     VerifiableProducer(verifiable::producer::VerifiableProducerArgs) => verifiable::producer::run,
     /// Read a topic in a group, and print each event as JSON
     VerifiableConsumer(verifiable::consumer::VerifiableConsumerArgs) => verifiable::consumer::run,
+    /// Take records from a queue, and print each event as JSON
+    VerifiableShareConsumer(verifiable::share_consumer::VerifiableShareConsumerArgs) => verifiable::share_consumer::run,
     /// Check that all replicas of topics have the same records
     ReplicaVerification(replica_verification::ReplicaVerificationArgs) => replica_verification::run,
     /// Find replicas that lack acknowledged records, and have them copied again

@@ -156,7 +156,8 @@ impl Reader {
     }
 }
 
-async fn outlast(error: ClientError) -> Result<(), ClientError> {
+/// Pauses after an error that may pass, and returns any other.
+pub async fn outlast(error: ClientError) -> Result<(), ClientError> {
     if !error.is_retriable() && !matches!(error, ClientError::Timeout { .. }) {
         return Err(error);
     }

@@ -67,7 +67,7 @@ pub async fn drop_present(
         .iter_mut()
         .filter(|(_, all)| all.iter().any(|position| complete.contains(&position.topic)));
     let looks = concerned.map(async |(id, positions)| {
-        let present = groups::positions(cluster, id).await?;
+        let present = groups::positions(cluster, id, groups::is_shared(positions)).await?;
         let present = present
             .iter()
             .filter(|position| position.offset >= 0 && complete.contains(&position.topic));

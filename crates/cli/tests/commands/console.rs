@@ -1,5 +1,6 @@
 //! The console's API over HTTP, against a node of its own.
 
+mod queues;
 mod records;
 mod rights;
 mod streams;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::join_all;
-use millrace_client::{ClusterClient, GroupDescription, GroupListing, GroupMember, TopicPartition};
+use millrace_client::{ClusterClient, GroupDescription, GroupKind, GroupListing, GroupMember, ShareProgress, TopicPartition};
 use millrace_model::special_timestamps::LATEST;
 use millrace_protocol::messages::consumer_group_describe_request::ConsumerGroupDescribeRequest;
 use millrace_protocol::messages::describe_groups_request::DescribeGroupsRequest;
@@ -22,6 +22,15 @@ struct Listed {
     group: GroupListing,
     topics: BTreeSet<String>,
     lag: Option<i64>,
+}
+
+/// Where a group stands in one partition.
+#[derive(Clone, Copy)]
+pub struct Position {
+    /// The committed offset, or the start offset of a share group.
+    pub offset: i64,
+    /// The lag of a share group, which leaves out the finished records behind its start offset.
+    share_lag: Option<i64>,
 }
 
 /// The end offsets that a request has asked for; `None` where no leader has answered.
@@ -78,13 +87,13 @@ async fn with_lags(
     let mut ends = Ends::default();
     for groups in groups.chunks(GROUPS_AT_ONCE) {
         let commits =
-            join_all(groups.iter().map(|group| client.committed_offsets(&group.id))).await;
+            join_all(groups.iter().map(|group| positions(client, &group.id, group.is_share()))).await;
         for (group, commits) in groups.iter().zip(commits) {
             // A person may list a group without the right to describe it. Its lag is unknown then.
             let mut commits = commits.unwrap_or_default();
             commits.retain(|(name, _), _| topic.is_none_or(|topic| topic == name));
             ends.ask(client, commits.keys().cloned().collect()).await?;
-            let lags = commits.iter().map(|(key, commit)| ends.lag(key, commit.offset.get()));
+            let lags = commits.iter().map(|(key, commit)| ends.lag(key, *commit));
             let lag = sum(lags).filter(|_| !commits.is_empty());
             let topics = BTreeSet::from_iter(commits.into_keys().map(|(name, _)| name));
             let topics = topics.into_iter().take(MAX_PAGE_ROWS).collect();
@@ -97,14 +106,14 @@ async fn with_lags(
 /// One group, with a page of the partitions that it has committed on or is assigned.
 pub async fn describe(Call { client, params, .. }: Call) -> Result<Value> {
     let group = client.describe_any_group(params.text("group")?).await?;
-    let commits = client.committed_offsets(&group.id).await?;
+    let commits = positions(&client, &group.id, group.kind == GroupKind::Share).await?;
     let rights = rights(&client, &group).await?;
     let owners = owners(&group);
     let keys = BTreeSet::from_iter(commits.keys().chain(owners.keys()));
     let mut ends = Ends::default();
     ends.ask(&client, keys.iter().copied().cloned().collect()).await?;
-    let committed = |key: &TopicPartition| commits.get(key).map(|commit| commit.offset.get());
-    let lag = |key: &TopicPartition| ends.lag(key, committed(key)?);
+    let committed = |key: &TopicPartition| commits.get(key).map(|commit| commit.offset);
+    let lag = |key: &TopicPartition| ends.lag(key, *commits.get(key)?);
     let is_wanted = params.filter()?;
     let mut rows = Vec::from_iter(keys.iter().copied().filter(|(topic, _)| is_wanted(topic)));
     if sorts_by_lag(&params)? {
@@ -125,7 +134,7 @@ pub async fn describe(Call { client, params, .. }: Call) -> Result<Value> {
     Ok(json!({
         "group": group.id,
         "state": group.state,
-        "type": type_of(&group),
+        "type": group.kind.name(),
         "coordinator": group.coordinator.id.get(),
         "assignor": group.assignor,
         "lag": long(sum(commits.keys().map(lag)).filter(|_| !commits.is_empty())),
@@ -142,6 +151,21 @@ pub async fn describe(Call { client, params, .. }: Call) -> Result<Value> {
 pub async fn delete(Call { client, params, .. }: Call) -> Result<Value> {
     client.delete_group(params.text("group")?).await?;
     Ok(json!({}))
+}
+
+/// Where a group stands in each partition that it has an offset of.
+pub async fn positions(
+    client: &ClusterClient,
+    group: &str,
+    is_share: bool,
+) -> Result<BTreeMap<TopicPartition, Position>> {
+    if is_share {
+        let progress = client.share_progress(group).await?.into_iter();
+        let position = |found: ShareProgress| Position { offset: found.start.get(), share_lag: found.lag };
+        return Ok(progress.map(|(key, found)| (key, position(found))).collect());
+    }
+    let commits = client.committed_offsets(group).await?.into_iter();
+    Ok(commits.map(|(key, commit)| (key, Position { offset: commit.offset.get(), share_lag: None })).collect())
 }
 
 /// Looks up the present leaders of partitions.
@@ -166,28 +190,25 @@ impl Ends {
         Ok(())
     }
 
-    fn lag(&self, key: &TopicPartition, committed: i64) -> Option<i64> {
-        self.0.get(key)?.map(|end| end.saturating_sub(committed).max(0))
-    }
-}
-
-fn type_of(group: &GroupDescription) -> &'static str {
-    match (group.is_streams_protocol, group.is_consumer_protocol) {
-        (true, _) => "streams",
-        (false, true) => "consumer",
-        (false, false) => "classic",
+    fn lag(&self, key: &TopicPartition, position: Position) -> Option<i64> {
+        let behind = self.0.get(key)?.map(|end| end.saturating_sub(position.offset).max(0));
+        position.share_lag.or(behind)
     }
 }
 
 /// The bits of the person's operations on a group.
 async fn rights(client: &ClusterClient, group: &GroupDescription) -> Result<Option<i32>> {
-    if group.is_streams_protocol {
+    if group.kind == GroupKind::Share {
+        let group = client.describe_share_group(&group.id).await?;
+        return Ok(Some(group.described.authorized_operations));
+    }
+    if group.kind == GroupKind::Streams {
         let group = client.describe_streams_group(&group.id, false).await?;
         return Ok(Some(group.described.authorized_operations));
     }
     let coordinator = client.connect(&group.coordinator).await?;
     let ids = vec![group.id.clone()];
-    Ok(if group.is_consumer_protocol {
+    Ok(if group.kind == GroupKind::Consumer {
         let request = ConsumerGroupDescribeRequest {
             group_ids: ids,
             include_authorized_operations: true,

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use millrace_client::GroupKind;
 use millrace_model::Offset;
 use millrace_model::special_timestamps::{EARLIEST, LATEST};
 use serde_json::{Value, json};
 
-use super::groups::find_leaders;
+use super::groups::{find_leaders, positions};
 use super::{Call, chosen_partitions, long};
 use crate::error::{Kind, Result};
 use crate::params::{Params, invalid};
@@ -24,7 +25,7 @@ enum Target {
 pub async fn preview(Call { client, params, .. }: Call) -> Result<Value> {
     let target = target(&params)?;
     let group = client.describe_any_group(params.text("group")?).await?;
-    let commits = client.committed_offsets(&group.id).await?;
+    let commits = positions(&client, &group.id, group.kind == GroupKind::Share).await?;
     let keys = match params.optional_text("topic")? {
         Some(topic) => chosen_partitions(&client.fetch_topic(topic, false).await?, &params)?,
         None if params.optional_text("partition")?.is_some() => {
@@ -46,7 +47,7 @@ pub async fn preview(Call { client, params, .. }: Call) -> Result<Value> {
                 || Kind::Unavailable.because(format!("No leader of {topic}-{partition} answers."));
             found.get(key).map(|(offset, _)| offset.get()).ok_or_else(silent)
         });
-        let current = commits.get(key).map(|commit| commit.offset.get());
+        let current = commits.get(key).map(|commit| commit.offset);
         let wanted = match (target, current) {
             (Target::Offset(offset), _) => offset,
             (Target::Time(_), _) => Some(at_time?).filter(|found| *found >= 0).unwrap_or(i64::MAX),
@@ -70,11 +71,11 @@ pub async fn execute(Call { client, mut params, .. }: Call) -> Result<Value> {
     if !group.members.is_empty() {
         return Err(Kind::Conflict.because("The group has members; stop its consumers first."));
     }
-    let commits = client.committed_offsets(&group.id).await?;
+    let commits = positions(&client, &group.id, group.kind == GroupKind::Share).await?;
     let mut targets = BTreeMap::new();
     for item in items {
         let key = (item.text("topic")?.to_owned(), item.number("partition")?);
-        if item.optional_number("current")? != commits.get(&key).map(|commit| commit.offset.get()) {
+        if item.optional_number("current")? != commits.get(&key).map(|commit| commit.offset) {
             return Err(Kind::Conflict.because("The group has committed since; preview again."));
         }
         let target @ 0.. = item.number::<i64>("target")? else {
@@ -85,7 +86,11 @@ pub async fn execute(Call { client, mut params, .. }: Call) -> Result<Value> {
     if targets.is_empty() {
         return Err(invalid("items", "needs the items of a preview"));
     }
-    client.commit_offsets(&group.id, &targets).await?;
+    if group.kind == GroupKind::Share {
+        client.alter_share_offsets(&group.id, &targets).await?;
+    } else {
+        client.commit_offsets(&group.id, &targets).await?;
+    }
     Ok(json!({}))
 }
 

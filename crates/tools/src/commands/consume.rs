@@ -7,6 +7,7 @@ mod format;
 mod formatter;
 mod reader;
 mod settings;
+mod share;
 
 use std::io::{BufWriter, Write};
 use std::path::PathBuf;
@@ -25,6 +26,7 @@ use format::RecordFormat;
 use formatter::Formatter;
 use reader::Reader;
 use settings::Settings;
+pub use share::{ShareConsumeArgs, run_share};
 
 /// Print the records of a topic.
 #[derive(Args, Debug)]
@@ -55,6 +57,27 @@ pub struct ConsumeArgs {
     /// read_uncommitted, which is the default, or read_committed
     #[arg(long, value_name = "LEVEL")]
     isolation_level: Option<String>,
+    /// A consumer property, as NAME=VALUE: group.id, auto.offset.reset, enable.auto.commit,
+    /// isolation.level, client.id, allow.auto.create.topics, fetch.max.wait.ms, fetch.max.bytes,
+    /// max.partition.fetch.bytes, request.timeout.ms
+    #[arg(long, visible_alias = "command-property", value_name = "NAME=VALUE", action = ArgAction::Append)]
+    consumer_property: Vec<String>,
+    /// A properties file with the same; the older name of --command-config
+    #[arg(long = "consumer.config", value_name = "FILE")]
+    consumer_config: Option<PathBuf>,
+    /// Share the topic with the other members of this group, and go on where it stands
+    #[arg(long, value_name = "GROUP")]
+    group: Option<String>,
+    /// Go on after a record that the deserializer cannot read
+    #[arg(long)]
+    skip_message_on_error: bool,
+    #[command(flatten)]
+    format: FormatArgs,
+}
+
+/// What the console consumers print.
+#[derive(Args, Debug)]
+struct FormatArgs {
     /// How records are printed: print.key, print.value, print.timestamp, print.offset,
     /// print.partition, print.epoch, print.delivery, print.headers, key.separator, line.separator,
     /// headers.separator, null.literal, key.deserializer, value.deserializer, headers.deserializer,
@@ -70,20 +93,6 @@ pub struct ConsumeArgs {
     /// How values are printed: the same
     #[arg(long, value_name = "CLASS")]
     value_deserializer: Option<String>,
-    /// A consumer property, as NAME=VALUE: group.id, auto.offset.reset, enable.auto.commit,
-    /// isolation.level, client.id, allow.auto.create.topics, fetch.max.wait.ms, fetch.max.bytes,
-    /// max.partition.fetch.bytes, request.timeout.ms
-    #[arg(long, visible_alias = "command-property", value_name = "NAME=VALUE", action = ArgAction::Append)]
-    consumer_property: Vec<String>,
-    /// A properties file with the same; the older name of --command-config
-    #[arg(long = "consumer.config", value_name = "FILE")]
-    consumer_config: Option<PathBuf>,
-    /// Share the topic with the other members of this group, and go on where it stands
-    #[arg(long, value_name = "GROUP")]
-    group: Option<String>,
-    /// Go on after a record that the deserializer cannot read
-    #[arg(long)]
-    skip_message_on_error: bool,
     /// Print shutdown_complete at the end
     #[arg(long, hide = true)]
     enable_systest_events: bool,
@@ -96,7 +105,7 @@ pub struct ConsumeArgs {
 
 /// Runs the command: until it has printed what was asked for, or is interrupted.
 pub async fn run(args: ConsumeArgs) -> Result<(), Failure> {
-    let format = record_format(&args)?;
+    let format = args.format.record_format(args.skip_message_on_error)?;
     let (cluster, settings) = connect(&args)?;
     let mut printer = Printer {
         format,
@@ -107,12 +116,7 @@ pub async fn run(args: ConsumeArgs) -> Result<(), Failure> {
     let stop = Stop::on_signal();
     let read = read(&args, &cluster, settings, &mut printer, &stop).await;
     let _ = printer.output.flush();
-    if read.is_ok() || printer.printed > 0 || dialect::is_stock() {
-        eprintln!("Processed a total of {} messages", printer.printed);
-    }
-    if args.enable_systest_events {
-        args.output.line("shutdown_complete");
-    }
+    args.format.report_end(printer.printed, read.is_ok());
     read.map_err(|failure| failure.with_stock_prefix("ERROR "))?;
     stop.verdict()
 }
@@ -132,18 +136,29 @@ impl ConsumeArgs {
     }
 }
 
-fn record_format(args: &ConsumeArgs) -> Result<RecordFormat, Failure> {
-    let formatter = Formatter::of_class(&args.formatter)?;
-    let mut deserializers = Vec::new();
-    for (name, class) in [("key", &args.key_deserializer), ("value", &args.value_deserializer)] {
-        deserializers.extend(class.iter().map(|class| format!("{name}.deserializer={class}")));
+impl FormatArgs {
+    fn record_format(&self, skips_malformed: bool) -> Result<RecordFormat, Failure> {
+        let formatter = Formatter::of_class(&self.formatter)?;
+        let mut deserializers = Vec::new();
+        for (name, class) in [("key", &self.key_deserializer), ("value", &self.value_deserializer)] {
+            deserializers.extend(class.iter().map(|class| format!("{name}.deserializer={class}")));
+        }
+        let properties = GivenProperties::read(self.formatter_config.as_ref())?;
+        let mut properties = properties.with_arguments(&deserializers).with_arguments(&self.property);
+        let format = RecordFormat::new(&mut properties, formatter, self.output, skips_malformed)?;
+        properties.warn_of_unused();
+        Ok(format)
     }
-    let properties = GivenProperties::read(args.formatter_config.as_ref())?;
-    let mut properties = properties.with_arguments(&deserializers).with_arguments(&args.property);
-    let format =
-        RecordFormat::new(&mut properties, formatter, args.output, args.skip_message_on_error)?;
-    properties.warn_of_unused();
-    Ok(format)
+
+    /// Prints the last lines of a consumer.
+    fn report_end(&self, printed: u64, is_ok: bool) {
+        if is_ok || printed > 0 || dialect::is_stock() {
+            eprintln!("Processed a total of {printed} messages");
+        }
+        if self.enable_systest_events {
+            self.output.line("shutdown_complete");
+        }
+    }
 }
 
 fn connect(args: &ConsumeArgs) -> Result<(ClusterClient, Settings), Failure> {
@@ -180,10 +195,7 @@ async fn read(
         biased;
         () = stop.requested() => return Ok(()),
         wait = idle_for(idle_limit, cluster) => {
-            if let Some(wait) = wait {
-                let reason = format!("nothing was read: the time was over while still {}", wait.doing);
-                failure::defer(&reason, || eprintln!("ERROR: {reason}"));
-            }
+            wait.into_iter().for_each(report_wait);
             return Ok(());
         }
         reader = Reader::new(cluster, settings) => reader?,
@@ -213,6 +225,12 @@ async fn idle_for(limit: Option<Duration>, cluster: &ClusterClient) -> Option<Wa
         None => std::future::pending().await,
     }
     cluster.longest_wait()
+}
+
+/// Says what has kept the consumer from reading until its time was over.
+fn report_wait(wait: Wait) {
+    let reason = format!("nothing was read: the time was over while still {}", wait.doing);
+    failure::defer(&reason, || eprintln!("ERROR: {reason}"));
 }
 
 struct Printer {

@@ -2,6 +2,7 @@
 //! `ConsumerPerformance`).
 
 mod report;
+mod share;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -24,6 +25,7 @@ use crate::stop::Stop;
 use crate::topic_filter::TopicFilter;
 use crate::workload::{Reader, by_partition, impose};
 use report::{Report, Sample};
+pub use share::{SharePerfArgs, run_share};
 
 /// How long the consumer tries to leave its group, as Kafka's does.
 const CLOSE_LIMIT: Duration = Duration::from_secs(30);

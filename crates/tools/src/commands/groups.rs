@@ -4,6 +4,7 @@
 mod describe;
 mod list;
 mod reset;
+mod share;
 mod streams;
 
 use std::collections::BTreeMap;
@@ -23,6 +24,7 @@ use crate::table::Table;
 use crate::{dialect, java};
 
 pub use list::{AllGroupsArgs, run_all};
+pub use share::{ShareGroupsArgs, run_share};
 pub use streams::{StreamsGroupsArgs, run_streams};
 
 /// What stands in a column that has no value.
@@ -265,36 +267,45 @@ async fn wanted(cluster: &ClusterClient, args: &GroupsArgs) -> Result<Vec<String
 }
 
 async fn delete(cluster: &ClusterClient, args: &GroupsArgs) -> Result<(), Failure> {
+    let mut outcomes = Vec::new();
+    for group in wanted(cluster, args).await? {
+        let error = match cluster.delete_group(&group).await {
+            Ok(()) => None,
+            Err(error) => Some(deletion_error(cluster, &group, &error).await),
+        };
+        outcomes.push((group, error));
+    }
+    report_deletions("consumer", outcomes, args.output);
+    Ok(())
+}
+
+/// Prints which groups of a `kind` were deleted, and the error of each other one.
+fn report_deletions(kind: &str, outcomes: Vec<(String, Option<String>)>, output: Output) {
     let mut deleted = Vec::new();
     let mut failed = BTreeMap::new();
-    for group in wanted(cluster, args).await? {
-        match cluster.delete_group(&group).await {
-            Ok(()) => deleted.push(group),
-            Err(error) => {
-                let reason = deletion_error(cluster, &group, &error).await;
-                failed.insert(group, reason);
-            }
+    for (group, error) in outcomes {
+        match error {
+            None => deleted.push(group),
+            Some(reason) => _ = failed.insert(group, reason),
         }
     }
-    args.output.json(&json!({"deleted": deleted, "errors": failed}));
+    output.json(&json!({"deleted": deleted, "errors": failed}));
     java::sort_as_hash_map(&mut deleted, |group| java::string_hash(group));
     let mut failed = Vec::from_iter(failed);
     java::sort_as_hash_map(&mut failed, |(group, _)| java::string_hash(group));
-    let output = args.output;
     let names = join(deleted.iter().map(|group| format!("'{group}'")), ", ");
     if failed.is_empty() {
-        output.line(format!("Deletion of requested consumer groups ({names}) was successful."));
-        return Ok(());
+        output.line(format!("Deletion of requested {kind} groups ({names}) was successful."));
+        return;
     }
-    output.stock_line("\nError: Deletion of some consumer groups failed:");
+    output.stock_line(format!("\nError: Deletion of some {kind} groups failed:"));
     for (group, error) in failed {
         let reason = format!("Group '{group}' could not be deleted due to: {error}");
         failure::defer(&reason, || output.line(format!("* {reason}")));
     }
     if !deleted.is_empty() {
-        output.line(format!("\nThese consumer groups were deleted successfully: {names}"));
+        output.line(format!("\nThese {kind} groups were deleted successfully: {names}"));
     }
-    Ok(())
 }
 
 /// The text for a failed deletion. Java's client has words of its own if it may not even look for

@@ -4,6 +4,7 @@
 pub mod consumer;
 mod events;
 pub mod producer;
+pub mod share_consumer;
 
 use std::path::PathBuf;
 
@@ -13,7 +14,7 @@ use crate::output::Output;
 use crate::properties::GivenProperties;
 use crate::workload::read_config;
 
-/// The properties of a `role`, which is `producer` or `consumer`.
+/// The properties of a `role`, which is `producer`, `consumer` or `share-consumer`.
 fn properties(
     role: &str,
     bootstrap: &Bootstrap,

@@ -77,7 +77,7 @@ export async function groupPage(name) {
       },
       unless(
         refusal(group, "DELETE") || active,
-        button("Delete", () => deleteGroup(name), "bad"),
+        button("Delete", () => deleteGroup(group), "bad"),
       ),
       unless(
         refusal(group, "READ") || active,
@@ -95,26 +95,37 @@ export async function groupPage(name) {
     await tabs({
       Offsets: () => offsetTable(group),
       Members: () => memberTable(group),
-      Charts: () => chartsTab({ group: name }),
+      ...(isQueue(group) ? {} : { Charts: () => chartsTab({ group: name }) }),
       Configuration: () => configTable({ kind: "group", name }, refusal()),
     }),
   );
 }
 
-/** @param {Api.Group} group */
-function offsetTable({ group }) {
+/**
+ * Members of a share group share partitions, and acknowledge each record by itself.
+ * @param {Api.GroupHead} group
+ */
+function isQueue({ type }) {
+  return type === "share";
+}
+
+/** @param {Api.Group} head */
+function offsetTable(head) {
+  const { group } = head;
+  /** @type {Column<Api.Commit>} */
+  const consumer = {
+    title: "Consumer",
+    style: "short",
+    cell: (commit) => commit.client_id ?? muted("Not assigned"),
+  };
   return pagedTable({
     noun: "offsets",
     load: (query, signal) => get("group", { ...query, group }, signal),
     columns: [
       { title: "Topic", sort: "name", cell: ({ topic }) => link(topic, ["topics", topic]) },
       { title: "Partition", style: "number", cell: ({ partition }) => partition },
-      {
-        title: "Consumer",
-        style: "short",
-        cell: (commit) => commit.client_id ?? muted("Not assigned"),
-      },
-      { title: "Committed", style: "number", cell: nextMessages },
+      ...(isQueue(head) ? [] : [consumer]),
+      { title: isQueue(head) ? "Start offset" : "Committed", style: "number", cell: nextMessages },
       { title: "End offset", style: "number", cell: ({ end }) => end ?? UNKNOWN },
       { title: "Lag", style: "number", sort: "lag", cell: lagBar },
     ],
@@ -203,14 +214,17 @@ function stateBadge({ state }) {
   return badge(words(state), [...REBALANCING, "NotReady"].includes(state) ? "warn" : "");
 }
 
-/** @param {string} group */
-function deleteGroup(group) {
+/** @param {Api.GroupHead} head */
+function deleteGroup(head) {
+  const { group } = head;
   openChange({
     title: `Delete the group ${group}?`,
     content: [
       banner(
         "bad",
-        "The committed offsets will be deleted. Consumers then begin where auto.offset.reset says.",
+        isQueue(head)
+          ? "The queue forgets which records are finished. Workers then begin where share.auto.offset.reset says."
+          : "The committed offsets will be deleted. Consumers then begin where auto.offset.reset says.",
       ),
       typeToConfirm(group),
     ],

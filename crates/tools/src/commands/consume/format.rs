@@ -124,7 +124,7 @@ impl RecordFormat {
         let headers = record.headers.iter().map(|(key, value)| {
             Ok(json!({"key": key, "value": self.headers_type.json(value.as_deref())?}))
         });
-        Ok(json!({
+        let mut document = json!({
             "topic": record.topic,
             "partition": record.partition,
             "offset": record.offset.get(),
@@ -132,7 +132,11 @@ impl RecordFormat {
             "headers": headers.collect::<Result<Value, String>>()?,
             "key": self.key_type.json(record.key.as_deref())?,
             "value": self.value_type.json(record.value.as_deref())?,
-        }))
+        });
+        if let Some(count) = record.delivery_count {
+            document["deliveryCount"] = count.into();
+        }
+        Ok(document)
     }
 
     fn parts(&self, record: &ConsumerRecord) -> Result<Vec<Vec<u8>>, String> {
@@ -148,8 +152,8 @@ impl RecordFormat {
             parts.push(format!("Offset:{}", record.offset).into_bytes());
         }
         if self.delivery {
-            // Only share consumers count deliveries.
-            parts.push(b"Delivery:NOT_PRESENT".to_vec());
+            let count = record.delivery_count.map(|count| count.to_string());
+            parts.push(format!("Delivery:{}", count.as_deref().unwrap_or("NOT_PRESENT")).into_bytes());
         }
         if self.epoch {
             parts.push(format!("Epoch:{}", record.leader_epoch).into_bytes());
@@ -249,6 +253,7 @@ mod tests {
             timestamp: Timestamp(5),
             is_append_time: false,
             leader_epoch: LeaderEpoch(1),
+            delivery_count: None,
             key: Some(Bytes::from_static(b"key")),
             value: Some(Bytes::from_static(value)),
             headers: Vec::new(),

@@ -22,10 +22,21 @@ impl Sample {
     }
 
     /// MiB and records a second, if what was read since `earlier` took `ms`.
-    fn rates(&self, earlier: &Sample, ms: u64) -> [f64; 2] {
+    pub(super) fn rates(&self, earlier: &Sample, ms: u64) -> [f64; 2] {
         let megabytes = (self.bytes - earlier.bytes) as f64 / MEBIBYTE;
         [megabytes, (self.records - earlier.records) as f64]
             .map(|sum| ratio(sum * 1000.0, ms as f64))
+    }
+
+    /// The values of `--print-metrics`, for a run that began with `first`.
+    pub(super) fn metrics(&self, first: &Sample) -> Vec<(&'static str, f64)> {
+        let [megabytes, rate] = self.rates(first, self.ms_since(first));
+        vec![
+            ("bytes-consumed-rate", megabytes * MEBIBYTE),
+            ("bytes-consumed-total", self.bytes as f64),
+            ("records-consumed-rate", rate),
+            ("records-consumed-total", self.records as f64),
+        ]
     }
 }
 
@@ -64,13 +75,7 @@ impl Report {
             self.output.line(format_args!("{start}, {end}, {columns}"));
         }
         if let Some(client_id) = metrics_of {
-            let [megabytes, rate] = to.rates(from, to.ms_since(from));
-            let values = vec![
-                ("bytes-consumed-rate", megabytes * MEBIBYTE),
-                ("bytes-consumed-total", to.bytes as f64),
-                ("records-consumed-rate", rate),
-                ("records-consumed-total", to.records as f64),
-            ];
+            let values = to.metrics(from);
             let metrics = Metrics { group: "consumer-fetch-manager-metrics", values };
             self.output.line(metrics.table(client_id));
             document["metrics"] = metrics.json();

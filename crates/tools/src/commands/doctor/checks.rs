@@ -20,6 +20,7 @@ use super::wording::Commands;
 const CHECKS: &[fn(&Facts, &Commands) -> Vec<Finding>] = &[
     faults::check,
     groups::behind,
+    groups::dead_letters,
     groups::rebalancing,
     leaders::check,
     nodes::certificates,

@@ -10,6 +10,8 @@ use millrace_protocol::report::{DirectoryReport, FencingReport, NodeReport, Reba
 
 /// The names of the settings that are gathered.
 pub mod keys {
+    pub use crate::commands::queue::keys::{DEAD_LETTER_PREFIX, DEAD_LETTER_TOPIC, TAKES_DEAD_LETTERS};
+
     pub const MIN_INSYNC: &str = "min.insync.replicas";
     pub const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
     pub const DURABILITY: &str = "millrace.durability";
@@ -37,6 +39,8 @@ pub struct Facts {
     pub partitions: BTreeMap<TopicPartition, Partition>,
     /// Whether a broker has listed all partitions that the client may describe.
     pub has_partitions: bool,
+    /// Whether those partitions are all that the cluster has.
+    pub has_all_topics: bool,
     pub topics: BTreeMap<String, Settings>,
     /// The partitions that are being reassigned, with their new replicas; `None` if not known.
     pub moves: Option<BTreeMap<TopicPartition, Vec<BrokerId>>>,
@@ -118,8 +122,10 @@ pub struct Settings(pub Arc<Vec<ConfigEntry>>);
 pub struct Group {
     /// Kafka's name of the group's state.
     pub state: String,
-    /// Whether the group uses the streams protocol, which has a command of its own.
-    pub is_streams: bool,
+    /// Kafka's name of the group's type.
+    pub kind: String,
+    /// The `errors.deadletterqueue.topic.name` of a share group.
+    pub dead_letter_topic: Option<String>,
     pub rebalances: Option<RebalanceReport>,
     /// The partitions that the group has not read to their end.
     pub lags: BTreeMap<TopicPartition, Lag>,

@@ -34,6 +34,7 @@ pub enum Check {
     Clock,
     LongTransaction,
     GroupRebalances,
+    DeadLetters,
     GroupBehind,
     SingleReplica,
     SingleRack,

@@ -9,6 +9,7 @@ use crate::connect::Bootstrap;
 use crate::failure::Failure;
 use crate::java;
 use crate::output::Output;
+use crate::table::Table;
 
 /// Kafka's states of groups of consumers, in its order.
 const STATES: [&str; 7] = [
@@ -181,6 +182,35 @@ fn types_of(text: &str) -> Result<Vec<String>, Failure> {
             text.to_lowercase()
         ))),
     }
+}
+
+/// The states that `--state` names, of those that a type of group has.
+pub(super) fn parse_states(text: Option<&str>, valid: &[&str]) -> Result<Vec<String>, Failure> {
+    let text = text.unwrap_or_default();
+    let known = |name: &str| valid.iter().find(|state| state.eq_ignore_ascii_case(name.trim()));
+    let states = text.split_terminator(',').map(|name| known(name).map(ToString::to_string));
+    states.collect::<Option<_>>().ok_or_else(|| {
+        Failure::new(format!("Invalid state list '{text}'. Valid states are: {}", valid.join(", ")))
+    })
+}
+
+/// Prints groups of one type, with or without their states.
+pub(super) fn print_states(groups: &[GroupListing], shows_states: bool, output: Output) {
+    if output.is_json() {
+        let documents = groups.iter().map(|group| json!({"group": group.id, "state": group.state}));
+        output.json(&documents.collect());
+    } else if shows_states {
+        let mut table = Table::new(&["GROUP", "STATE"]);
+        groups.iter().for_each(|group| table.row([&group.id, &group.state]));
+        print_table(&table, &[15]);
+    } else {
+        groups.iter().for_each(|group| println!("{}", group.id));
+    }
+}
+
+/// Prints a table whose last column is not padded.
+pub(super) fn print_table(table: &Table, min_widths: &[usize]) {
+    table.spaced(min_widths).lines().for_each(|line| println!("{}", line.trim_end()));
 }
 
 #[cfg(test)]

@@ -10,14 +10,13 @@ use std::time::Duration;
 
 use clap::{ArgAction, Args};
 use millrace_client::{ClusterClient, GroupListing};
-use serde_json::json;
 
+use super::list::{parse_states, print_states};
 use super::{Reset, TOLD, java_failure};
 use crate::admin::{exactly_one, exclude, refuse_if};
 use crate::connect::Bootstrap;
 use crate::failure::Failure;
 use crate::output::Output;
-use crate::table::Table;
 
 /// Kafka's states of streams groups.
 const STATES: [&str; 6] = ["Empty", "NotReady", "Stable", "Assigning", "Reconciling", "Dead"];
@@ -219,30 +218,7 @@ async fn wanted(cluster: &ClusterClient, args: &StreamsGroupsArgs) -> Result<Vec
 }
 
 async fn list(cluster: &ClusterClient, args: &StreamsGroupsArgs) -> Result<(), Failure> {
-    let text = args.state.as_deref().unwrap_or_default();
-    let known = |name: &str| STATES.iter().find(|state| state.eq_ignore_ascii_case(name.trim()));
-    let states = text.split_terminator(',').map(|name| known(name).map(ToString::to_string));
-    let states = states.collect::<Option<Vec<_>>>().ok_or_else(|| {
-        Failure::new(format!(
-            "Invalid state list '{text}'. Valid states are: {}",
-            STATES.join(", ")
-        ))
-    })?;
-    let groups = listed(cluster, &states).await?;
-    if args.output.is_json() {
-        let documents = groups.iter().map(|group| json!({"group": group.id, "state": group.state}));
-        args.output.json(&documents.collect());
-    } else if args.state.is_some() {
-        let mut table = Table::new(&["GROUP", "STATE"]);
-        groups.iter().for_each(|group| table.row([&group.id, &group.state]));
-        print_table(&table, &[15]);
-    } else {
-        groups.iter().for_each(|group| println!("{}", group.id));
-    }
+    let states = parse_states(args.state.as_deref(), &STATES)?;
+    print_states(&listed(cluster, &states).await?, args.state.is_some(), args.output);
     Ok(())
-}
-
-/// Prints a table whose last column is not padded.
-fn print_table(table: &Table, min_widths: &[usize]) {
-    table.spaced(min_widths).lines().for_each(|line| println!("{}", line.trim_end()));
 }

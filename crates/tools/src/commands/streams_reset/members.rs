@@ -1,6 +1,6 @@
 //! The group of an application must be empty before its offsets are moved.
 
-use millrace_client::{ClientError, ClusterClient, GroupMember};
+use millrace_client::{ClientError, ClusterClient, GroupKind, GroupMember};
 use millrace_model::ErrorCode;
 use millrace_protocol::messages::leave_group_request::{LeaveGroupRequest, MemberIdentity};
 
@@ -17,7 +17,7 @@ pub(super) async fn ensure_none(
     let group = &args.application_id;
     let members = match cluster.describe_any_group(group).await {
         Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => Vec::new(),
-        Ok(described) if described.is_streams_protocol && !described.members.is_empty() => {
+        Ok(described) if described.kind == GroupKind::Streams && !described.members.is_empty() => {
             return Err(Failure::new(format!(
                 "Streams group '{group}' still has members, and --force cannot remove them. Stop \
                  all instances of the application, and wait until their sessions have ended."

@@ -153,7 +153,7 @@ async fn read(
     Ok(())
 }
 
-fn print_record(record: &ConsumerRecord) {
+pub(super) fn print_record(record: &ConsumerRecord) {
     let position =
         Position { topic: &record.topic, partition: record.partition, offset: record.offset.get() };
     let key = text(record.key.as_deref());

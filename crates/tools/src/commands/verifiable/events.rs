@@ -1,6 +1,7 @@
 //! The events, with the names and fields of Kafka's tools.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::os::fd::AsFd;
 
@@ -46,6 +47,24 @@ pub(super) enum Event<'a> {
         error: Option<String>,
         success: bool,
     },
+    OffsetResetStrategySet {
+        #[serde(rename = "offsetResetStrategy")]
+        strategy: String,
+    },
+    #[serde(rename = "records_consumed")]
+    SharedRecordsConsumed {
+        count: usize,
+        partitions: Vec<Offsets<'a>>,
+    },
+    OffsetsAcknowledged {
+        count: usize,
+        partitions: [Offsets<'a>; 1],
+        success: bool,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        error: Option<String>,
+        #[serde(rename = "ackTypeCounts", skip_serializing_if = "Option::is_none")]
+        counts: Option<BTreeMap<String, u64>>,
+    },
 }
 
 /// A key or a value.
@@ -81,6 +100,15 @@ pub(super) struct Consumed<'a> {
     pub(super) count: usize,
     pub(super) min_offset: i64,
     pub(super) max_offset: i64,
+}
+
+/// Records of one partition of a queue, which need not follow each other.
+#[derive(Serialize)]
+pub(super) struct Offsets<'a> {
+    pub(super) topic: &'a str,
+    pub(super) partition: i32,
+    pub(super) count: usize,
+    pub(super) offsets: Vec<i64>,
 }
 
 #[derive(Serialize)]

@@ -1,12 +1,13 @@
-//! Groups that fall behind, or rebalance without end.
+//! Groups that fall behind, rebalance without end, or cannot write their dead letters.
 
 use std::cmp::Reverse;
 
 use millrace_protocol::report::RebalanceReport;
 
-use crate::commands::doctor::facts::{Facts, Group, Lag};
+use crate::commands::doctor::facts::{Facts, Group, Lag, Settings, keys};
 use crate::commands::doctor::finding::{Check, Finding, Severity};
 use crate::commands::doctor::wording::{Commands, partitions};
+use crate::commands::queue::REDRIVE_SUFFIX;
 use crate::commands::txn::diagnosis::span;
 use crate::explanation::quoted;
 
@@ -40,6 +41,7 @@ pub fn behind(facts: &Facts, commands: &Commands) -> Vec<Finding> {
     // Rebalances explain a lag, and their finding names it.
     groups.retain(|(_, group)| group.state != NOT_READY && unrest(facts, group).is_none());
     groups.retain(|(name, group)| group.state != "Empty" || !name.starts_with(THROWAWAY_PREFIX));
+    groups.retain(|(name, group)| group.kind != "share" || !name.ends_with(REDRIVE_SUFFIX));
     groups.sort_by_cached_key(|(_, group)| Reverse(sum(group, |lag| lag.unread)));
     let findings = groups.into_iter().filter_map(|(name, group)| {
         let name = quoted(name);
@@ -61,6 +63,37 @@ pub fn behind(facts: &Facts, commands: &Commands) -> Vec<Finding> {
             finding.effects.push(format!("{deleted} records were deleted before it read them"));
         }
         Some(finding)
+    });
+    findings.collect()
+}
+
+/// Finds share groups whose dead-letter topic takes no dead letters.
+pub fn dead_letters(facts: &Facts, commands: &Commands) -> Vec<Finding> {
+    let mut brokers = facts.brokers.values();
+    let prefix = brokers.find_map(|broker| broker.settings.get(keys::DEAD_LETTER_PREFIX));
+    let prefix = prefix.unwrap_or_default();
+    let enable = format!("{}=true", keys::TAKES_DEAD_LETTERS);
+    let findings = facts.groups.iter().filter_map(|(name, group)| {
+        let topic = group.dead_letter_topic.as_ref()?;
+        let name = quoted(name);
+        let shown = quoted(topic);
+        let is_closed = |settings: &Settings| settings.is(keys::TAKES_DEAD_LETTERS, "false");
+        let (why, advice, command) = if !topic.starts_with(prefix) || topic.starts_with("__") {
+            let other = quoted(&format!("{}={prefix}NAME", keys::DEAD_LETTER_TOPIC));
+            let change = format!("--alter --group {name} --add-config {other}");
+            ("has a name that brokers refuse", "name another topic", commands.line("configs", &change))
+        } else if facts.topics.get(topic).is_some_and(is_closed) {
+            let command = commands.alter_topic(topic, &format!("--add-config {enable}"));
+            ("is not enabled for them", "enable it", command)
+        } else if facts.has_all_topics && !facts.partitions.contains_key(&(topic.clone(), 0)) {
+            let create = format!("--create --topic {shown} --config {enable}");
+            ("does not exist", "create it", commands.line("topics", &create))
+        } else {
+            return None;
+        };
+        let problem = format!("queue {name} cannot write dead letters: the topic {shown} {why}");
+        let effect = "their records stay locked, and a partition stops when all its locks are taken";
+        Some(Check::DeadLetters.warning(problem).effect(effect).step(advice, [command]))
     });
     findings.collect()
 }
@@ -99,7 +132,11 @@ fn not_ready(facts: &Facts, name: &str, group: &Group, commands: &Commands) -> O
 
 /// The command that shows a group.
 fn verb(group: &Group) -> &'static str {
-    if group.is_streams { "streams-groups" } else { "groups" }
+    match &*group.kind {
+        "streams" => "streams-groups",
+        "share" => "share-groups",
+        _ => "groups",
+    }
 }
 
 fn unrest(facts: &Facts, group: &Group) -> Option<String> {

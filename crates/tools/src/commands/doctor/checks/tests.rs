@@ -154,8 +154,39 @@ fn a_streams_group_without_tasks_is_found_and_has_its_own_command() {
         check(expected, words, |facts| {
             let group = facts.groups.entry("g".into()).or_default();
             group.state = state.into();
-            group.is_streams = true;
+            group.kind = "streams".into();
             group.rebalances = Some(RebalanceReport { since_last_ms, ..Default::default() });
+        });
+    }
+}
+
+#[test]
+fn a_queue_that_cannot_write_dead_letters_is_found_with_the_reason() {
+    const FOUND: &str = "Warning dead-letters";
+    for (expected, words, topic, is_enabled, has_all_topics) in [
+        ("", "", "t", "true", true),
+        (FOUND, "--alter --topic t --add-config errors.", "t", "false", true),
+        (FOUND, "gone does not exist", "gone", "true", true),
+        ("", "", "hidden", "true", false),
+        (FOUND, "a name that brokers refuse", "__t", "true", true),
+    ] {
+        check(expected, words, |facts| {
+            facts.groups.entry("g".into()).or_default().dead_letter_topic = Some(topic.into());
+            facts.has_all_topics = has_all_topics;
+            inherit(facts, keys::TAKES_DEAD_LETTERS, is_enabled);
+        });
+    }
+}
+
+#[test]
+fn a_queue_is_behind_but_the_bookmark_of_its_redrive_is_not() {
+    for (expected, words, name) in
+        [("Warning group-behind", "share-groups", "jobs"), ("", "", "jobs.redrive")]
+    {
+        check(expected, words, |facts| {
+            let group = facts.groups.entry(name.into()).or_default();
+            group.kind = "share".into();
+            group.lags.insert(("t".into(), 0), Lag { deleted: 0, unread: 50, overdue: 50 });
         });
     }
 }

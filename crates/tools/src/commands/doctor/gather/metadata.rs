@@ -54,7 +54,7 @@ async fn add_topics(survey: &Survey, source: BrokerId, facts: &mut Facts) {
     }
     let names = Vec::from_iter(topics.into_keys());
     let plain = [keys::MIN_INSYNC, keys::UNCLEAN_ELECTION, keys::DURABILITY, keys::FLUSH_MESSAGES];
-    let keys = [&plain[..], &keys::THROTTLED_REPLICAS].concat();
+    let keys = [&plain[..], &keys::THROTTLED_REPLICAS, &[keys::TAKES_DEAD_LETTERS]].concat();
     facts.topics = survey.settings(source, ConfigKind::Topic, &names, &keys).await;
     // A move that began or ended meanwhile explains a replica outside the ISR too.
     if let Some(earlier) = earlier_moves {
@@ -64,6 +64,8 @@ async fn add_topics(survey: &Survey, source: BrokerId, facts: &mut Facts) {
 
     let broker = facts.brokers.get(&source);
     let report = broker.and_then(|broker| broker.report.as_ref());
+    facts.has_all_topics =
+        facts.has_partitions && report.is_some_and(|report| visible_count >= report.topic_count as usize);
     if report.is_some_and(|report| visible_count < report.topic_count as usize) {
         let reason = "this user lacks Describe on some topics, or they were just deleted";
         survey.skip(PARTITIONS, reason.to_owned());

@@ -38,6 +38,10 @@ impl Subject {
 pub const SETTINGS: Subject =
     Subject { name: "settings", right: "DescribeConfigs on cluster and topics" };
 
+/// The subject of the calls for settings of share groups.
+pub const DEAD_LETTERS: Subject =
+    Subject { name: "dead letters", right: "DescribeConfigs on some share groups" };
+
 /// What a survey leaves out. By default it leaves out nothing.
 #[derive(Clone, Copy, Default)]
 pub struct Restraint {
@@ -132,7 +136,7 @@ impl Survey {
         answer.ok()
     }
 
-    /// Some settings of topics, or of the asked broker.
+    /// Some settings of topics, of groups, or of the asked broker.
     pub async fn settings(
         &self,
         id: BrokerId,
@@ -142,14 +146,15 @@ impl Survey {
     ) -> BTreeMap<String, Settings> {
         let keys = Vec::from_iter(keys.iter().map(|key| (*key).to_owned()));
         let resource = |name| DescribeConfigsResource::new(kind as i8, name, Some(keys.clone()));
+        let subject = if kind == ConfigKind::Group { DEAD_LETTERS } else { SETTINGS };
         let mut found = BTreeMap::new();
         let mut previous = Arc::<Vec<_>>::default();
         for batch in names.chunks(BATCH) {
             let resources = batch.iter().cloned().map(resource).collect();
             let request = DescribeConfigsRequest { resources, ..Default::default() };
-            let Some(answer) = self.ask(id, SETTINGS, &request).await else { break };
+            let Some(answer) = self.ask(id, subject, &request).await else { break };
             let results =
-                answer.results.into_iter().filter(|result| self.is_ok(SETTINGS, result.error_code));
+                answer.results.into_iter().filter(|result| self.is_ok(subject, result.error_code));
             for result in results {
                 if *previous != result.configs {
                     previous = Arc::new(result.configs);

@@ -7,8 +7,9 @@ use millrace_model::special_timestamps::{EARLIEST, LATEST};
 use millrace_protocol::messages::streams_group_describe_response::{Assignment, TaskIds};
 use serde_json::{Value, json};
 
+use super::super::list::print_table;
 use super::super::{MISSING, java_failure};
-use super::{StreamsGroupsArgs, print_table, topology, wanted};
+use super::{StreamsGroupsArgs, topology, wanted};
 use crate::admin::join;
 use crate::failure::{self, Failure};
 use crate::table::Table;

@@ -1,0 +1,110 @@
+//! A queue from its creation to the redrive of its dead letters, and in doctor and backups.
+
+use millrace_testkit::wait;
+use serde_json::{Value, json};
+
+use crate::{MINUTE, Node};
+
+/// What a single node needs for share groups.
+pub const ALONE: &str = "share.coordinator.state.topic.replication.factor=1\n\
+    share.coordinator.state.topic.min.isr=1\nshare.coordinator.state.topic.num.partitions=1\n";
+
+const AT: &str = "export MILLRACE_BOOTSTRAP_SERVER=$SERVER;";
+const TAKE: &str = "millrace console-share-consumer jobs --group jobs";
+
+fn expect(node: &Node, line: &str) -> String {
+    node.expect(&format!("{AT} {line}"))
+}
+
+fn check(node: &Node, line: &str, status: i32, expected: &[&str]) {
+    node.check(&format!("{AT} {line}"), status, expected);
+}
+
+/// Waits until the queue `jobs` has so many unfinished records and dead letters.
+fn wait_for(node: &Node, lag: i64, letters: i64) {
+    wait::until("the counts of the queue", MINUTE, || {
+        let text = expect(node, "millrace queue describe jobs -o json");
+        let queue: Value = text.parse().unwrap();
+        let is_reached = json!([queue["lag"], queue["deadLetters"]]) == json!([lag, letters]);
+        if is_reached { Ok(()) } else { Err(text) }
+    });
+}
+
+#[test]
+fn dead_letters_go_back_once_with_their_keys_and_headers() {
+    let node = Node::start(ALONE);
+    check(&node, "millrace queue create jobs --deliveries 2", 0, &["the new topic jobs", "dlq.jobs"]);
+    let produce = "millrace produce jobs --property parse.key=true --property parse.headers=true";
+    expect(&node, &format!("printf 'h:%s\\tk\\t%s\\n' 1 one 2 two 3 three | {produce}"));
+    check(&node, "millrace queue describe jobs", 0, &["workers 0 unfinished 3 dead letters 0 in"]);
+    assert_eq!(expect(&node, &format!("{TAKE} --max-messages 1")), "one\n");
+    assert_eq!(expect(&node, &format!("{TAKE} --max-messages 1 --reject")), "two\n");
+    for count in 1..=2 {
+        let line = format!("{TAKE} --max-messages 1 --release --property print.delivery=true");
+        assert_eq!(expect(&node, &line), format!("Delivery:{count}\tthree\n"));
+    }
+    wait_for(&node, 0, 2);
+    check(&node, "millrace queue create jobs", 0, &["the existing topic jobs"]);
+    check(&node, "millrace queue describe jobs", 0, &["unfinished 0", "2 deliveries"]);
+
+    expect(&node, "millrace groups reset-offsets audit --topic jobs --to-latest --execute");
+    check(&node, "millrace queue redrive jobs --dry-run", 0, &["Would send 2", "time too: audit"]);
+    check(&node, "millrace queue redrive jobs", 0, &["Sent 2 dead letter(s) from dlq.jobs"]);
+    check(&node, "millrace queue redrive jobs", 0, &["Sent 0"]);
+    wait_for(&node, 2, 0);
+    let all = "--max-messages 2 --property print.key=true --property print.headers=true";
+    assert_eq!(expect(&node, &format!("{TAKE} {all}")), "h:2\tk\ttwo\nh:3\tk\tthree\n");
+    wait_for(&node, 0, 0);
+}
+
+#[test]
+fn a_dead_letter_without_a_copy_goes_back_while_its_original_exists() {
+    let node = Node::start(ALONE);
+    let change = "--add-config errors.deadletterqueue.copy.record.enable=false";
+    expect(&node, &format!("millrace configs --alter --group jobs {change}"));
+    expect(&node, "millrace queue create jobs && printf '%s\\n' old new | millrace produce jobs");
+    expect(&node, &format!("{TAKE} --max-messages 2 --reject"));
+    wait_for(&node, 0, 2);
+    let plan = r#"{"version":1,"partitions":[{"topic":"jobs","partition":0,"offset":1}]}"#;
+    expect(&node, &format!("echo '{plan}' | millrace records --offset-json-file /dev/stdin"));
+    expect(&node, "echo stray | millrace produce dlq.jobs");
+    let said = ["Sent 1", "offset 0: it has no copy, and its original", "offset 2: it is no dead letter"];
+    check(&node, "millrace queue redrive jobs", 1, &said);
+    assert_eq!(expect(&node, &format!("{TAKE} --max-messages 1")), "new\n");
+}
+
+#[test]
+fn mistakes_are_named_and_doctor_finds_a_missing_dead_letter_topic() {
+    let node = Node::start(&format!("{ALONE}errors.deadletterqueue.topic.name.prefix=dead-\n"));
+    check(&node, "millrace queue create jobs", 0, &["go to dead-jobs"]);
+    expect(&node, "millrace groups reset-offsets audit --topic jobs --to-latest --execute");
+    check(&node, "millrace queue create audit", 1, &["is no share group"]);
+    check(&node, "millrace queue create 'a b'", 1, &["cannot create the topic a b"]);
+    check(&node, "millrace queue create jobs --deliveries 1", 1, &["share.delivery.count.limit"]);
+    check(&node, "millrace queue redrive nothing", 1, &["there is no queue nothing"]);
+    let start = "--command-property auto.offset.reset=earliest";
+    check(&node, &format!("{TAKE} {start}"), 1, &["cannot be set when using a share group"]);
+    check(&node, "millrace console-share-consumer jobs --group audit", 1, &["not a share group"]);
+    assert!(!node.run("millrace doctor --bootstrap-server $SERVER").output.contains("dead letters"));
+    expect(&node, "millrace topics delete dead-jobs");
+    let found = ["queue jobs cannot write dead letters", "--create --topic dead-jobs"];
+    check(&node, "millrace doctor", 1, &found);
+}
+
+#[test]
+fn a_restored_queue_goes_on_at_its_start_offset() {
+    let old = Node::start(ALONE);
+    expect(&old, "millrace queue create jobs && seq 4 | millrace produce jobs");
+    expect(&old, &format!("{TAKE} --max-messages 1 && {TAKE} --max-messages 1 --reject"));
+    wait_for(&old, 2, 1);
+    check(&old, "millrace backup saved", 0, &["2 topic(s), 1 group(s)"]);
+    let new = Node::start(ALONE);
+    let restore = format!("millrace restore {}/saved", old.folder.path().display());
+    check(&new, &restore, 0, &["Restored 2 topic(s), 1 group(s)"]);
+    wait_for(&new, 2, 1);
+    assert_eq!(expect(&new, &format!("{TAKE} --max-messages 1")), "3\n");
+    check(&new, &restore, 0, &["0 group(s)"]);
+    wait_for(&new, 1, 1);
+    expect(&new, &format!("{restore} --groups-only"));
+    wait_for(&new, 2, 1);
+}

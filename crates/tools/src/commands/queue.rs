@@ -1,0 +1,205 @@
+//! `millrace queue`: a topic, a share group of the same name and its dead-letter topic, as one thing.
+//! It uses only Kafka's APIs, and each verb is safe to repeat.
+
+mod create;
+mod redrive;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use clap::{Args, Subcommand};
+use millrace_client::admin::configs::ConfigKind;
+use millrace_client::{ClientError, ClusterClient, ShareProgress, TopicPartition};
+use millrace_model::special_timestamps::{EARLIEST, LATEST};
+use millrace_model::{ErrorCode, Offset};
+use serde_json::{Value, json};
+
+use crate::admin::join;
+use crate::connect::Bootstrap;
+use crate::failure::{self, Failure};
+use crate::output::Output;
+use crate::table::Table;
+
+/// The names of the settings of queues.
+pub(crate) mod keys {
+    pub const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
+    pub const COPIES_RECORDS: &str = "errors.deadletterqueue.copy.record.enable";
+    pub const TAKES_DEAD_LETTERS: &str = "errors.deadletterqueue.group.enable";
+    pub const DEAD_LETTER_PREFIX: &str = "errors.deadletterqueue.topic.name.prefix";
+    pub const OFFSET_RESET: &str = "share.auto.offset.reset";
+    pub const DELIVERY_LIMIT: &str = "share.delivery.count.limit";
+    pub const LOCK_DURATION: &str = "share.record.lock.duration.ms";
+}
+
+/// The end of the id of the share group whose start offsets say which dead letters were sent back.
+pub(crate) const REDRIVE_SUFFIX: &str = ".redrive";
+
+/// Make a queue, look at it, or send its dead letters back.
+#[derive(Args, Debug)]
+pub struct QueueArgs {
+    #[command(subcommand)]
+    verb: Verb,
+    #[command(flatten)]
+    output: Output,
+}
+
+#[derive(Subcommand, Debug)]
+enum Verb {
+    /// Make a topic, a share group of the same name, and a topic for its dead letters
+    Create(create::CreateArgs),
+    /// Show the workers, the unfinished records and the dead letters of a queue
+    Describe(Named),
+    /// Send the dead letters of a queue back to their partitions, each once
+    Redrive {
+        #[command(flatten)]
+        queue: Named,
+        /// Only count them
+        #[arg(long)]
+        dry_run: bool,
+    },
+}
+
+#[derive(Args, Debug)]
+struct Named {
+    /// The queue, which is the id of its share group
+    #[arg(value_name = "NAME")]
+    name: String,
+    #[command(flatten)]
+    bootstrap: Bootstrap,
+}
+
+/// A queue that exists.
+struct Queue {
+    cluster: ClusterClient,
+    name: String,
+    workers: usize,
+    progress: BTreeMap<TopicPartition, ShareProgress>,
+    /// All settings of the group.
+    settings: BTreeMap<String, String>,
+}
+
+/// Runs `millrace queue`.
+pub async fn run(args: QueueArgs) -> Result<(), Failure> {
+    match args.verb {
+        Verb::Create(new) => Box::pin(create::create(&new, args.output)).await,
+        Verb::Describe(named) => Box::pin(describe(&named, args.output)).await,
+        Verb::Redrive { queue, dry_run } => {
+            Box::pin(redrive::redrive(&queue, dry_run, args.output)).await
+        }
+    }
+}
+
+/// The failure of a step, which `doing` names as in "cannot ...".
+fn cannot(doing: String) -> impl Fn(ClientError) -> Failure {
+    move |error| Failure::new(format!("cannot {doing}: {error}"))
+}
+
+/// The first offset or the end of each partition of a topic; `timestamp` is that of ListOffsets.
+async fn offsets_at(
+    cluster: &ClusterClient,
+    topic: &str,
+    timestamp: i64,
+) -> Result<BTreeMap<TopicPartition, Offset>, ClientError> {
+    let mut offsets = BTreeMap::new();
+    for partition in cluster.fetch_topic(topic, false).await?.partitions {
+        let offset = cluster.list_offset(topic, partition.index, timestamp).await?;
+        offsets.insert((topic.to_owned(), partition.index), offset);
+    }
+    Ok(offsets)
+}
+
+impl Queue {
+    async fn find(named: &Named) -> Result<Queue, Failure> {
+        let name = named.name.clone();
+        let cluster = named.bootstrap.cluster("queue")?;
+        let failed = cannot(format!("look up the queue {name}"));
+        let group = cluster.describe_share_group(&name).await.map_err(|error| match error.code() {
+            Some(ErrorCode::GroupIdNotFound) => Failure::new(format!(
+                "there is no queue {name}; `millrace share-groups list` shows the queues"
+            )),
+            _ => failed(error),
+        })?;
+        let progress = cluster.share_progress(&name).await.map_err(&failed)?;
+        let entries = cluster.describe_configs(ConfigKind::Group, &name).await.map_err(&failed)?;
+        let settings = entries.into_iter().filter_map(|entry| Some((entry.name, entry.value?)));
+        let workers = group.described.members.len();
+        Ok(Queue { cluster, name, workers, progress, settings: settings.collect() })
+    }
+
+    /// The value of a setting of the group, unless it is empty.
+    fn setting(&self, key: &str) -> Option<&str> {
+        self.settings.get(key).map(|value| value.trim()).filter(|value| !value.is_empty())
+    }
+
+    fn topics(&self) -> BTreeSet<&str> {
+        self.progress.keys().map(|(topic, _)| topic.as_str()).collect()
+    }
+
+    /// The offsets of each partition of the dead-letter topic that no redrive has handled.
+    async fn waiting_letters(
+        &self,
+        topic: &str,
+    ) -> Result<BTreeMap<TopicPartition, std::ops::Range<Offset>>, Failure> {
+        let failed = cannot(format!("read the dead letters of {} in {topic}", self.name));
+        let starts = offsets_at(&self.cluster, topic, EARLIEST).await.map_err(&failed)?;
+        let ends = offsets_at(&self.cluster, topic, LATEST).await.map_err(&failed)?;
+        let bookmark = format!("{}{REDRIVE_SUFFIX}", self.name);
+        let handled = self.cluster.share_progress(&bookmark).await.map_err(&failed)?;
+        let waiting = starts.into_iter().filter_map(|(partition, start)| {
+            let end = *ends.get(&partition)?;
+            let next = handled.get(&partition).map_or(start, |progress| progress.start.max(start));
+            Some((partition, next.min(end)..end))
+        });
+        Ok(waiting.collect())
+    }
+}
+
+async fn describe(named: &Named, output: Output) -> Result<(), Failure> {
+    let queue = Queue::find(named).await?;
+    let letter_topic = queue.setting(keys::DEAD_LETTER_TOPIC);
+    let mut letters = None;
+    if let Some(topic) = letter_topic {
+        match queue.waiting_letters(topic).await {
+            Ok(waiting) => {
+                let counts = waiting.values().map(|range| range.end.get() - range.start.get());
+                letters = Some(counts.sum::<i64>());
+            }
+            Err(why) => failure::defer(why, || {}),
+        }
+    }
+    let lag: Option<i64> = queue.progress.values().map(|progress| progress.lag).sum();
+    let number = |key| queue.setting(key).and_then(|text| text.parse::<i64>().ok());
+    let shown = |count: Option<i64>| count.map_or_else(|| "?".to_owned(), |n| n.to_string());
+    let letter_line = letter_topic.map_or_else(
+        || "are dropped".to_owned(),
+        |topic| format!("{} in {topic}", shown(letters)),
+    );
+    let mut table = Table::new(&["TOPIC", "PARTITION", "START-OFFSET", "UNFINISHED"]);
+    let mut partitions = Vec::new();
+    for ((topic, index), ShareProgress { start, lag, .. }) in &queue.progress {
+        table.row([topic.clone(), index.to_string(), start.to_string(), shown(*lag)]);
+        partitions
+            .push(json!({"topic": topic, "partition": index, "startOffset": start.get(), "lag": lag}));
+    }
+    let text = format!(
+        "queue         {}\nworkers       {}\nunfinished    {}\ndead letters  {letter_line}\n\
+         limits        {} deliveries, each locked for {} ms\n\n{}",
+        queue.name,
+        queue.workers,
+        shown(lag),
+        shown(number(keys::DELIVERY_LIMIT)),
+        shown(number(keys::LOCK_DURATION)),
+        join(table.spaced(&[15, 10, 13]).lines().map(str::trim_end), "\n")
+    );
+    let document = json!({
+        "queue": queue.name,
+        "workers": queue.workers,
+        "lag": lag,
+        "deadLetterTopic": letter_topic,
+        "deadLetters": letters,
+        "deliveryLimit": number(keys::DELIVERY_LIMIT),
+        "lockDurationMs": number(keys::LOCK_DURATION),
+        "partitions": Value::from(partitions),
+    });
+    output.print(text, &document);
+    Ok(())
+}
