@@ -165,18 +165,24 @@ fn share_consumers(bench: &mut Bench) {
     bench.make_spread_topic("shared", 1);
     // Whole batches are delivered, so the five records are one batch.
     let line = "--num-records 5 --payload-monotonic --command-property linger.ms=10000";
-    bench.run("kafka-producer-perf-test.sh", &format!("--topic shared {UNPACED} {line}")).expect_success();
+    bench
+        .run("kafka-producer-perf-test.sh", &format!("--topic shared {UNPACED} {line}"))
+        .expect_success();
     for group in ["timed", "checked", "synced"] {
-        let line = format!("--reset-offsets --group {group} --topic shared --to-earliest --execute");
+        let line =
+            format!("--reset-offsets --group {group} --topic shared --to-earliest --execute");
         bench.run("kafka-share-groups.sh", &line).expect_success();
     }
     let mut run = Measured::new(bench);
-    run.run_all("kafka-share-consumer-perf-test.sh --bootstrap-server <servers> --topic shared", &[
-        "--group timed --num-records 5 --timeout 60000 --show-consumer-stats",
-        "--group timed --messages 1 --timeout 100 --threads 2 --hide-header",
-        "--num-records 1 --messages 1",
-        "--num-records 1 --consumer.config a --command-config b",
-    ]);
+    run.run_all(
+        "kafka-share-consumer-perf-test.sh --bootstrap-server <servers> --topic shared",
+        &[
+            "--group timed --num-records 5 --timeout 60000 --show-consumer-stats",
+            "--group timed --messages 1 --timeout 100 --threads 2 --hide-header",
+            "--num-records 1 --messages 1",
+            "--num-records 1 --consumer.config a --command-config b",
+        ],
+    );
     run.run_all(
         "kafka-verifiable-share-consumer.sh --bootstrap-server <servers> --topic shared",
         &[

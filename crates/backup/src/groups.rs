@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use millrace_client::{ClientError, ClusterClient, GroupListing};
-use millrace_model::{ErrorCode, Offset};
 use millrace_model::topic_names::GROUP_OFFSETS;
+use millrace_model::{ErrorCode, Offset};
 use millrace_protocol::messages::offset_commit_request::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
@@ -67,7 +67,9 @@ pub async fn restore(cluster: &ClusterClient, groups: &Groups) -> Result<(), Fai
             commit(cluster, id, positions).await
         };
         committed.map_err(|error| match error.code() {
-            Some(ErrorCode::UnknownMemberId | ErrorCode::NonEmptyGroup) => failed("stop its members first".to_owned()),
+            Some(ErrorCode::UnknownMemberId | ErrorCode::NonEmptyGroup) => {
+                failed("stop its members first".to_owned())
+            }
             _ => failed(error.to_string()),
         })
     });
@@ -93,8 +95,12 @@ async fn list(cluster: &ClusterClient) -> Result<Vec<GroupListing>, ClientError>
 
 async fn fetch_shared(cluster: &ClusterClient, id: &str) -> Result<Vec<Position>, ClientError> {
     let progress = cluster.share_progress(id).await?.into_iter();
-    let positions = progress.map(|((topic, partition), progress)| {
-        Position { topic, partition, offset: progress.start.get(), metadata: None, is_shared: true }
+    let positions = progress.map(|((topic, partition), progress)| Position {
+        topic,
+        partition,
+        offset: progress.start.get(),
+        metadata: None,
+        is_shared: true,
     });
     Ok(positions.collect())
 }

@@ -468,7 +468,11 @@ impl Consumer {
     }
 }
 
-pub(crate) fn malformed_batch(topic: &str, partition: i32, error: &dyn std::fmt::Display) -> ClientError {
+pub(crate) fn malformed_batch(
+    topic: &str,
+    partition: i32,
+    error: &dyn std::fmt::Display,
+) -> ClientError {
     ClientError::Codec(format!("{topic}-{partition}: {error}"))
 }
 

@@ -344,7 +344,9 @@ impl ClusterClient {
     }
 }
 
-pub(crate) fn by_topic<'a, T>(items: impl Iterator<Item = (&'a str, T)>) -> BTreeMap<&'a str, Vec<T>> {
+pub(crate) fn by_topic<'a, T>(
+    items: impl Iterator<Item = (&'a str, T)>,
+) -> BTreeMap<&'a str, Vec<T>> {
     let mut by_topic: BTreeMap<&str, Vec<T>> = BTreeMap::new();
     for (topic, item) in items {
         by_topic.entry(topic).or_default().push(item);

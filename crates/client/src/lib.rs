@@ -37,7 +37,9 @@ pub use error::ClientError;
 pub use group_consumer::{
     Assignor, ClassicOptions, GroupConsumer, GroupOptions, GroupProtocol, Rebalance,
 };
-pub use groups::{CommittedOffset, GroupDescription, GroupKind, GroupListing, GroupMember, TopicPartition};
+pub use groups::{
+    CommittedOffset, GroupDescription, GroupKind, GroupListing, GroupMember, TopicPartition,
+};
 pub use host::this_host;
 pub use millrace_protocol::compression::Compression;
 pub use producer::{

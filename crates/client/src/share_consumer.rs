@@ -330,6 +330,8 @@ impl ShareConsumer {
 fn is_membership_error(error: &ClientError) -> bool {
     matches!(
         error.code(),
-        Some(ErrorCode::UnknownMemberId | ErrorCode::FencedMemberEpoch | ErrorCode::GroupIdNotFound)
+        Some(
+            ErrorCode::UnknownMemberId | ErrorCode::FencedMemberEpoch | ErrorCode::GroupIdNotFound
+        )
     )
 }

@@ -107,7 +107,7 @@ impl ClusterClient {
         let asked = self.call_coordinator(group, &request, i16::MAX, |answer| {
             let partitions = answer.responses.iter().flat_map(|topic| &topic.partitions);
             let mut codes = partitions.map(|partition| partition.error_code);
-            codes.find(|code| *code != 0).unwrap_or(if_retriable(answer.error_code))
+            codes.find(|code| *code != 0).unwrap_or_else(|| if_retriable(answer.error_code))
         });
         let (_, answer) = asked.await?;
         ClientError::check(answer.error_code, answer.error_message)

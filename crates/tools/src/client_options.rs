@@ -123,7 +123,10 @@ pub fn share_options(
     let mut foreign = Vec::from(NOT_IN_SHARE_GROUPS);
     foreign.retain(|name| given.peek(name).is_some());
     if !foreign.is_empty() {
-        return Err(Failure::new(format!("{} cannot be set when using a share group.", foreign.join(", "))));
+        return Err(Failure::new(format!(
+            "{} cannot be set when using a share group.",
+            foreign.join(", ")
+        )));
     }
     let defaults = ConsumerOptions::default();
     let modes = [("batch_optimized", false), ("record_limit", true)];

@@ -84,7 +84,13 @@ mod tests {
     /// The ids of the topics `a` and `b` by their new names, and the topic of a position in `a`.
     fn renamed(renames: &[&str]) -> Result<String, String> {
         let topic = |id: &str| (id.to_owned(), Topic { id: id.to_owned(), ..Topic::default() });
-        let position = Position { topic: "a".to_owned(), partition: 0, offset: 1, metadata: None, is_shared: false };
+        let position = Position {
+            topic: "a".to_owned(),
+            partition: 0,
+            offset: 1,
+            metadata: None,
+            is_shared: false,
+        };
         let groups = [("g".to_owned(), vec![position])].into();
         let mut manifest =
             Manifest { topics: ["a", "b"].map(topic).into(), groups, ..Manifest::default() };

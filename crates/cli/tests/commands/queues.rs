@@ -33,7 +33,12 @@ fn wait_for(node: &Node, lag: i64, letters: i64) {
 #[test]
 fn dead_letters_go_back_once_with_their_keys_and_headers() {
     let node = Node::start(ALONE);
-    check(&node, "millrace queue create jobs --deliveries 2", 0, &["the new topic jobs", "dlq.jobs"]);
+    check(
+        &node,
+        "millrace queue create jobs --deliveries 2",
+        0,
+        &["the new topic jobs", "dlq.jobs"],
+    );
     let produce = "millrace produce jobs --property parse.key=true --property parse.headers=true";
     expect(&node, &format!("printf 'h:%s\\tk\\t%s\\n' 1 one 2 two 3 three | {produce}"));
     check(&node, "millrace queue describe jobs", 0, &["workers 0 unfinished 3 dead letters 0 in"]);
@@ -68,7 +73,8 @@ fn a_dead_letter_without_a_copy_goes_back_while_its_original_exists() {
     let plan = r#"{"version":1,"partitions":[{"topic":"jobs","partition":0,"offset":1}]}"#;
     expect(&node, &format!("echo '{plan}' | millrace records --offset-json-file /dev/stdin"));
     expect(&node, "echo stray | millrace produce dlq.jobs");
-    let said = ["Sent 1", "offset 0: it has no copy, and its original", "offset 2: it is no dead letter"];
+    let said =
+        ["Sent 1", "offset 0: it has no copy, and its original", "offset 2: it is no dead letter"];
     check(&node, "millrace queue redrive jobs", 1, &said);
     assert_eq!(expect(&node, &format!("{TAKE} --max-messages 1")), "new\n");
 }
@@ -85,7 +91,9 @@ fn mistakes_are_named_and_doctor_finds_a_missing_dead_letter_topic() {
     let start = "--command-property auto.offset.reset=earliest";
     check(&node, &format!("{TAKE} {start}"), 1, &["cannot be set when using a share group"]);
     check(&node, "millrace console-share-consumer jobs --group audit", 1, &["not a share group"]);
-    assert!(!node.run("millrace doctor --bootstrap-server $SERVER").output.contains("dead letters"));
+    assert!(
+        !node.run("millrace doctor --bootstrap-server $SERVER").output.contains("dead letters")
+    );
     expect(&node, "millrace topics delete dead-jobs");
     let found = ["queue jobs cannot write dead letters", "--create --topic dead-jobs"];
     check(&node, "millrace doctor", 1, &found);

@@ -188,12 +188,13 @@ impl Session {
         closes: bool,
     ) -> Result<Response, ClientError> {
         let partitions = Vec::from_iter(runs.into_iter().map(|(partition, runs)| {
-            let batches = runs.into_iter().map(|(offsets, kind)| acknowledge::AcknowledgementBatch {
-                first_offset: *offsets.start(),
-                last_offset: *offsets.end(),
-                acknowledge_types: vec![kind],
-                ..Default::default()
-            });
+            let batches =
+                runs.into_iter().map(|(offsets, kind)| acknowledge::AcknowledgementBatch {
+                    first_offset: *offsets.start(),
+                    last_offset: *offsets.end(),
+                    acknowledge_types: vec![kind],
+                    ..Default::default()
+                });
             AcknowledgePartition::new(partition, batches.collect())
         }));
         let topic =

@@ -3,7 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::join_all;
-use millrace_client::{ClusterClient, GroupDescription, GroupKind, GroupListing, GroupMember, ShareProgress, TopicPartition};
+use millrace_client::{
+    ClusterClient, GroupDescription, GroupKind, GroupListing, GroupMember, ShareProgress,
+    TopicPartition,
+};
 use millrace_model::special_timestamps::LATEST;
 use millrace_protocol::messages::consumer_group_describe_request::ConsumerGroupDescribeRequest;
 use millrace_protocol::messages::describe_groups_request::DescribeGroupsRequest;
@@ -87,7 +90,8 @@ async fn with_lags(
     let mut ends = Ends::default();
     for groups in groups.chunks(GROUPS_AT_ONCE) {
         let commits =
-            join_all(groups.iter().map(|group| positions(client, &group.id, group.is_share()))).await;
+            join_all(groups.iter().map(|group| positions(client, &group.id, group.is_share())))
+                .await;
         for (group, commits) in groups.iter().zip(commits) {
             // A person may list a group without the right to describe it. Its lag is unknown then.
             let mut commits = commits.unwrap_or_default();
@@ -161,11 +165,14 @@ pub async fn positions(
 ) -> Result<BTreeMap<TopicPartition, Position>> {
     if is_share {
         let progress = client.share_progress(group).await?.into_iter();
-        let position = |found: ShareProgress| Position { offset: found.start.get(), share_lag: found.lag };
+        let position =
+            |found: ShareProgress| Position { offset: found.start.get(), share_lag: found.lag };
         return Ok(progress.map(|(key, found)| (key, position(found))).collect());
     }
     let commits = client.committed_offsets(group).await?.into_iter();
-    Ok(commits.map(|(key, commit)| (key, Position { offset: commit.offset.get(), share_lag: None })).collect())
+    Ok(commits
+        .map(|(key, commit)| (key, Position { offset: commit.offset.get(), share_lag: None }))
+        .collect())
 }
 
 /// Looks up the present leaders of partitions.

@@ -140,11 +140,13 @@ impl FormatArgs {
     fn record_format(&self, skips_malformed: bool) -> Result<RecordFormat, Failure> {
         let formatter = Formatter::of_class(&self.formatter)?;
         let mut deserializers = Vec::new();
-        for (name, class) in [("key", &self.key_deserializer), ("value", &self.value_deserializer)] {
+        for (name, class) in [("key", &self.key_deserializer), ("value", &self.value_deserializer)]
+        {
             deserializers.extend(class.iter().map(|class| format!("{name}.deserializer={class}")));
         }
         let properties = GivenProperties::read(self.formatter_config.as_ref())?;
-        let mut properties = properties.with_arguments(&deserializers).with_arguments(&self.property);
+        let mut properties =
+            properties.with_arguments(&deserializers).with_arguments(&self.property);
         let format = RecordFormat::new(&mut properties, formatter, self.output, skips_malformed)?;
         properties.warn_of_unused();
         Ok(format)

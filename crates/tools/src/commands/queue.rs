@@ -112,12 +112,13 @@ impl Queue {
         let name = named.name.clone();
         let cluster = named.bootstrap.cluster("queue")?;
         let failed = cannot(format!("look up the queue {name}"));
-        let group = cluster.describe_share_group(&name).await.map_err(|error| match error.code() {
-            Some(ErrorCode::GroupIdNotFound) => Failure::new(format!(
-                "there is no queue {name}; `millrace share-groups list` shows the queues"
-            )),
-            _ => failed(error),
-        })?;
+        let group =
+            cluster.describe_share_group(&name).await.map_err(|error| match error.code() {
+                Some(ErrorCode::GroupIdNotFound) => Failure::new(format!(
+                    "there is no queue {name}; `millrace share-groups list` shows the queues"
+                )),
+                _ => failed(error),
+            })?;
         let progress = cluster.share_progress(&name).await.map_err(&failed)?;
         let entries = cluster.describe_configs(ConfigKind::Group, &name).await.map_err(&failed)?;
         let settings = entries.into_iter().filter_map(|entry| Some((entry.name, entry.value?)));
@@ -169,16 +170,15 @@ async fn describe(named: &Named, output: Output) -> Result<(), Failure> {
     let lag: Option<i64> = queue.progress.values().map(|progress| progress.lag).sum();
     let number = |key| queue.setting(key).and_then(|text| text.parse::<i64>().ok());
     let shown = |count: Option<i64>| count.map_or_else(|| "?".to_owned(), |n| n.to_string());
-    let letter_line = letter_topic.map_or_else(
-        || "are dropped".to_owned(),
-        |topic| format!("{} in {topic}", shown(letters)),
-    );
+    let letter_line = letter_topic
+        .map_or_else(|| "are dropped".to_owned(), |topic| format!("{} in {topic}", shown(letters)));
     let mut table = Table::new(&["TOPIC", "PARTITION", "START-OFFSET", "UNFINISHED"]);
     let mut partitions = Vec::new();
     for ((topic, index), ShareProgress { start, lag, .. }) in &queue.progress {
         table.row([topic.clone(), index.to_string(), start.to_string(), shown(*lag)]);
-        partitions
-            .push(json!({"topic": topic, "partition": index, "startOffset": start.get(), "lag": lag}));
+        partitions.push(
+            json!({"topic": topic, "partition": index, "startOffset": start.get(), "lag": lag}),
+        );
     }
     let text = format!(
         "queue         {}\nworkers       {}\nunfinished    {}\ndead letters  {letter_line}\n\

@@ -17,7 +17,8 @@ async fn a_queue_shows_its_unfinished_records_and_can_be_reset() {
     // The first record was released, and holds the start offset back.
     assert_eq!(browser.column("groups", "lag").await, json!(["1"]));
     let group = browser.get("group?group=jobs").await;
-    let shown = json!([group["type"], group["state"], group["lag"], group["items"][0]["committed"]]);
+    let shown =
+        json!([group["type"], group["state"], group["lag"], group["items"][0]["committed"]]);
     assert_eq!(shown, json!(["share", "Empty", "1", "0"]));
     assert!(group["operations"].is_array(), "{group}");
 

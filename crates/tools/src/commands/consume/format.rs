@@ -153,7 +153,9 @@ impl RecordFormat {
         }
         if self.delivery {
             let count = record.delivery_count.map(|count| count.to_string());
-            parts.push(format!("Delivery:{}", count.as_deref().unwrap_or("NOT_PRESENT")).into_bytes());
+            parts.push(
+                format!("Delivery:{}", count.as_deref().unwrap_or("NOT_PRESENT")).into_bytes(),
+            );
         }
         if self.epoch {
             parts.push(format!("Epoch:{}", record.leader_epoch).into_bytes());

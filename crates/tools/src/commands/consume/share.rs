@@ -72,8 +72,12 @@ struct Printer {
 
 /// Runs the command: until it has printed what was asked for, or is interrupted.
 pub async fn run_share(args: ShareConsumeArgs) -> Result<(), Failure> {
-    let topic = args.topic.as_ref().ok_or_else(|| Failure::new("--topic is a required argument"))?;
-    refuse_if(args.reject && args.release, "At most one of --reject and --release may be specified.")?;
+    let topic =
+        args.topic.as_ref().ok_or_else(|| Failure::new("--topic is a required argument"))?;
+    refuse_if(
+        args.reject && args.release,
+        "At most one of --reject and --release may be specified.",
+    )?;
     let left = match args.max_messages {
         None | Some(-1) => usize::MAX,
         Some(most) => usize::try_from(most).unwrap_or(0),

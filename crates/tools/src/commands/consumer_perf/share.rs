@@ -230,7 +230,8 @@ impl Test<'_> {
         let SharePerfArgs { output, timeout, .. } = self.args;
         let start = Sample { time: self.began.1, records: 0, bytes: 0, rebalance_ms: 0 };
         for worker in workers.iter().filter(|_| self.args.show_consumer_stats) {
-            let (columns, mut document) = self.figures("consumer", &start, &worker.sample(ended_at));
+            let (columns, mut document) =
+                self.figures("consumer", &start, &worker.sample(ended_at));
             document["consumer"] = worker.number.into();
             let line = format!(
                 "Share consumer {} having client id {} consumption metrics- {columns}",

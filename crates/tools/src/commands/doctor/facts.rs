@@ -10,7 +10,9 @@ use millrace_protocol::report::{DirectoryReport, FencingReport, NodeReport, Reba
 
 /// The names of the settings that are gathered.
 pub mod keys {
-    pub use crate::commands::queue::keys::{DEAD_LETTER_PREFIX, DEAD_LETTER_TOPIC, TAKES_DEAD_LETTERS};
+    pub use crate::commands::queue::keys::{
+        DEAD_LETTER_PREFIX, DEAD_LETTER_TOPIC, TAKES_DEAD_LETTERS,
+    };
 
     pub const MIN_INSYNC: &str = "min.insync.replicas";
     pub const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";

@@ -142,7 +142,10 @@ fn check(args: &ShareGroupsArgs) -> Result<(), Failure> {
             delete && has_group && args.all_groups,
             "Option [delete] takes either [group] or [all-groups], not both.",
         ),
-        (delete && has_topics, "Option [delete] does not take the options [topic] or [all-topics]."),
+        (
+            delete && has_topics,
+            "Option [delete] does not take the options [topic] or [all-topics].",
+        ),
         (
             delete_offsets && (!has_group || args.topic.is_empty()),
             "Option [delete-offsets] takes the following options: [group], [topic]",

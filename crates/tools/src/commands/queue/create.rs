@@ -49,18 +49,22 @@ pub(super) async fn create(args: &CreateArgs, output: Output) -> Result<(), Fail
     check(cluster, name).await?;
     let entries = cluster.describe_configs(ConfigKind::Group, name).await.map_err(&failed)?;
     let own = entries.into_iter().filter(|entry| entry.config_source == OF_GROUP);
-    let mut settings = BTreeMap::from_iter(own.filter_map(|entry| Some((entry.name, entry.value?))));
+    let mut settings =
+        BTreeMap::from_iter(own.filter_map(|entry| Some((entry.name, entry.value?))));
     settings.retain(|_, value| !value.trim().is_empty());
     let letters = format!("{}{name}", prefix(cluster).await);
     let letters = settings.entry(keys::DEAD_LETTER_TOPIC.to_owned()).or_insert(letters).clone();
     settings.entry(keys::COPIES_RECORDS.to_owned()).or_insert_with(|| "true".to_owned());
     settings.entry(keys::OFFSET_RESET.to_owned()).or_insert_with(|| "earliest".to_owned());
-    for (key, number) in [(keys::DELIVERY_LIMIT, args.deliveries), (keys::LOCK_DURATION, args.lock_ms)] {
+    for (key, number) in
+        [(keys::DELIVERY_LIMIT, args.deliveries), (keys::LOCK_DURATION, args.lock_ms)]
+    {
         settings.extend(number.map(|number| (key.to_owned(), number.to_string())));
     }
     let replication_factor = args.replication_factor;
     let topic = NewTopic { name: name.clone(), replication_factor, ..NewTopic::default() };
-    let is_new = create_topic(cluster, &NewTopic { partitions: args.partitions, ..topic.clone() }).await?;
+    let is_new =
+        create_topic(cluster, &NewTopic { partitions: args.partitions, ..topic.clone() }).await?;
     let configs = [(keys::TAKES_DEAD_LETTERS.to_owned(), "true".to_owned())].into();
     let letter_topic = NewTopic { name: letters.clone(), partitions: Some(1), configs, ..topic };
     if !create_topic(cluster, &letter_topic).await? {
@@ -95,7 +99,9 @@ async fn check(cluster: &ClusterClient, name: &str) -> Result<(), Failure> {
     let groups = cluster.list_groups(&[], &[]).await?;
     refuse_if(
         groups.iter().any(|group| group.id == name && !group.is_share()),
-        format!("the group {name} exists, and is no share group; delete it, or choose another name"),
+        format!(
+            "the group {name} exists, and is no share group; delete it, or choose another name"
+        ),
     )
 }
 

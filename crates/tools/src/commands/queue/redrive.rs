@@ -45,18 +45,25 @@ struct Redrive<'a> {
     progress: Progress,
 }
 
-pub(super) async fn redrive(named: &Named, is_dry_run: bool, output: Output) -> Result<(), Failure> {
+pub(super) async fn redrive(
+    named: &Named,
+    is_dry_run: bool,
+    output: Output,
+) -> Result<(), Failure> {
     let queue = &Queue::find(named).await?;
     let name = &queue.name;
     let topic = queue.setting(keys::DEAD_LETTER_TOPIC).ok_or_else(|| {
-        Failure::new(format!("the queue {name} keeps no dead letters; `millrace queue create` changes that"))
+        Failure::new(format!(
+            "the queue {name} keeps no dead letters; `millrace queue create` changes that"
+        ))
     })?;
     let mut waiting = queue.waiting_letters(topic).await?;
     waiting.retain(|_, offsets| !offsets.is_empty());
     if !waiting.is_empty() {
         warn_of_other_groups(queue).await;
     }
-    let total = waiting.values().map(|offsets| offsets.end.get().abs_diff(offsets.start.get())).sum();
+    let total =
+        waiting.values().map(|offsets| offsets.end.get().abs_diff(offsets.start.get())).sum();
     let mut run = Redrive {
         queue,
         producer: Producer::new(&queue.cluster, ProducerOptions::default()),
@@ -125,7 +132,8 @@ impl Redrive<'_> {
             if handled > next && !self.is_dry_run {
                 let moved = BTreeMap::from([(partition.clone(), handled)]);
                 let noted = cluster.alter_share_offsets(&bookmark, &moved).await;
-                noted.map_err(cannot(format!("note the progress in the share group {bookmark}")))?;
+                noted
+                    .map_err(cannot(format!("note the progress in the share group {bookmark}")))?;
             }
             self.progress.advance(handled.get().abs_diff(next.get()));
             next = handled;
@@ -166,7 +174,9 @@ impl Redrive<'_> {
             failure::defer(format!("skipped the record of {place}: {why}"), || {});
             Ok(None)
         };
-        let Some(source) = Source::named_by(&letter) else { return skipped("it is no dead letter") };
+        let Some(source) = Source::named_by(&letter) else {
+            return skipped("it is no dead letter");
+        };
         if source.group != self.queue.name {
             return Ok(None);
         }
@@ -183,7 +193,8 @@ impl Redrive<'_> {
         }
         let ConsumerRecord { key, value, headers, .. } = letter;
         let (topic, index) = source.partition;
-        let record = ProducerRecord { partition: Some(index), key, value, headers, timestamp: None };
+        let record =
+            ProducerRecord { partition: Some(index), key, value, headers, timestamp: None };
         Ok(Some((topic, record)))
     }
 
@@ -195,7 +206,9 @@ impl Redrive<'_> {
         consumer.assign(topic, *index, StartPosition::At(source.offset)).await?;
         loop {
             match consumer.next().await {
-                Ok(Some(found)) => return Ok(Some(found).filter(|found| found.offset == source.offset)),
+                Ok(Some(found)) => {
+                    return Ok(Some(found).filter(|found| found.offset == source.offset));
+                }
                 Err(error) if error.code() == Some(ErrorCode::OffsetOutOfRange) => return Ok(None),
                 Err(error) => return Err(error),
                 Ok(None) => {}

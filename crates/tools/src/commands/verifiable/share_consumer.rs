@@ -79,14 +79,17 @@ pub async fn run(args: VerifiableShareConsumerArgs) -> Result<(), Failure> {
     check(&args).map_err(|why| why.with_stock_prefix("verifiable-share-consumer: error: "))?;
     let given = super::properties("share-consumer", &args.bootstrap, None, args.output)?;
     let command = "verifiable-share-consumer";
-    let reader = ShareReader::connect(&args.bootstrap, command, given, &args.group_id, &args.topic)?;
+    let reader =
+        ShareReader::connect(&args.bootstrap, command, given, &args.group_id, &args.topic)?;
     let mut verifier = Verifier { args: &args, reader, confirmed: 0 };
     let stop = Stop::on_signal();
     Event::StartupComplete.print();
     if let Err(error) = stop.or(Box::pin(verifier.read())).await {
         let reason = java::exception(&error);
         failure::defer(&reason, || {
-            eprintln!("ERROR Error during processing, terminating share consumer process:\n{reason}");
+            eprintln!(
+                "ERROR Error during processing, terminating share consumer process:\n{reason}"
+            );
         });
     }
     let is_stopped = stop.is_set();
@@ -120,7 +123,8 @@ fn check(args: &VerifiableShareConsumerArgs) -> Result<(), Failure> {
 impl Verifier<'_> {
     async fn read(&mut self) -> Result<(), ClientError> {
         let args = self.args;
-        if let Some(strategy) = args.offset_reset_strategy.as_ref().filter(|text| !text.is_empty()) {
+        if let Some(strategy) = args.offset_reset_strategy.as_ref().filter(|text| !text.is_empty())
+        {
             let strategy = strategy.to_lowercase();
             let change = [("share.auto.offset.reset", Some(&*strategy))];
             self.reader.cluster.alter_configs(ConfigKind::Group, &args.group_id, &change).await?;

@@ -81,7 +81,11 @@ pub fn dead_letters(facts: &Facts, commands: &Commands) -> Vec<Finding> {
         let (why, advice, command) = if !topic.starts_with(prefix) || topic.starts_with("__") {
             let other = quoted(&format!("{}={prefix}NAME", keys::DEAD_LETTER_TOPIC));
             let change = format!("--alter --group {name} --add-config {other}");
-            ("has a name that brokers refuse", "name another topic", commands.line("configs", &change))
+            (
+                "has a name that brokers refuse",
+                "name another topic",
+                commands.line("configs", &change),
+            )
         } else if facts.topics.get(topic).is_some_and(is_closed) {
             let command = commands.alter_topic(topic, &format!("--add-config {enable}"));
             ("is not enabled for them", "enable it", command)
@@ -92,7 +96,8 @@ pub fn dead_letters(facts: &Facts, commands: &Commands) -> Vec<Finding> {
             return None;
         };
         let problem = format!("queue {name} cannot write dead letters: the topic {shown} {why}");
-        let effect = "their records stay locked, and a partition stops when all its locks are taken";
+        let effect =
+            "their records stay locked, and a partition stops when all its locks are taken";
         Some(Check::DeadLetters.warning(problem).effect(effect).step(advice, [command]))
     });
     findings.collect()

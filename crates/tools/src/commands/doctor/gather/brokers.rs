@@ -149,7 +149,8 @@ fn broker_of(listed: &DescribeClusterBroker, visit: &Result<Visit, ClientError>)
 
 async fn add_details(survey: &Survey, id: BrokerId, broker: &mut Broker) {
     if survey.tries(Operation::DescribeConfigs, SETTINGS) {
-        let keys = [&keys::THROTTLED_RATES[..], &[keys::VERIFICATION, keys::DEAD_LETTER_PREFIX]].concat();
+        let keys =
+            [&keys::THROTTLED_RATES[..], &[keys::VERIFICATION, keys::DEAD_LETTER_PREFIX]].concat();
         let settings = survey.settings(id, ConfigKind::Broker, &[id.to_string()], &keys).await;
         broker.settings = settings.into_values().next().unwrap_or_default();
     }

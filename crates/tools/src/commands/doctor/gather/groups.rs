@@ -9,12 +9,12 @@ use millrace_model::{BrokerId, Operation};
 use millrace_protocol::messages::describe_share_group_offsets_request::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestGroup,
 };
-use millrace_protocol::messages::share_group_describe_request::ShareGroupDescribeRequest;
 use millrace_protocol::messages::list_groups_request::ListGroupsRequest;
 use millrace_protocol::messages::offset_fetch_request::{
     OffsetFetchRequest, OffsetFetchRequestGroup,
 };
 use millrace_protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
+use millrace_protocol::messages::share_group_describe_request::ShareGroupDescribeRequest;
 use millrace_protocol::report;
 
 use super::offsets::{Offsets, first_recent};
@@ -126,7 +126,8 @@ async fn add_share_lags(
     groups: &mut BTreeMap<String, Group>,
 ) {
     let asked = ids.iter().map(|id| DescribeShareGroupOffsetsRequestGroup::new(id.clone(), None));
-    let request = DescribeShareGroupOffsetsRequest { groups: asked.collect(), ..Default::default() };
+    let request =
+        DescribeShareGroupOffsetsRequest { groups: asked.collect(), ..Default::default() };
     let answer = survey.ask(coordinator, SUBJECT, &request).await.unwrap_or_default();
     for group in answer.groups.iter().filter(|group| survey.is_ok(SUBJECT, group.error_code)) {
         let lags = &mut groups.entry(group.group_id.clone()).or_default().lags;
@@ -167,7 +168,8 @@ async fn add_dead_letter_topics(
         }
     }
     let wanted = [keys::DEAD_LETTER_TOPIC];
-    for (id, settings) in survey.settings(coordinator, ConfigKind::Group, &readable, &wanted).await {
+    for (id, settings) in survey.settings(coordinator, ConfigKind::Group, &readable, &wanted).await
+    {
         let topic = settings.get(keys::DEAD_LETTER_TOPIC).map(str::to_owned);
         groups.entry(id).or_default().dead_letter_topic = topic;
     }

@@ -64,8 +64,8 @@ async fn add_topics(survey: &Survey, source: BrokerId, facts: &mut Facts) {
 
     let broker = facts.brokers.get(&source);
     let report = broker.and_then(|broker| broker.report.as_ref());
-    facts.has_all_topics =
-        facts.has_partitions && report.is_some_and(|report| visible_count >= report.topic_count as usize);
+    facts.has_all_topics = facts.has_partitions
+        && report.is_some_and(|report| visible_count >= report.topic_count as usize);
     if report.is_some_and(|report| visible_count < report.topic_count as usize) {
         let reason = "this user lacks Describe on some topics, or they were just deleted";
         survey.skip(PARTITIONS, reason.to_owned());

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use millrace_client::{ClusterClient, GroupDescription, GroupMember, ShareProgress, TopicPartition};
+use millrace_client::{
+    ClusterClient, GroupDescription, GroupMember, ShareProgress, TopicPartition,
+};
 use serde_json::{Value, json};
 
 use super::super::list::print_table;
@@ -23,7 +25,8 @@ pub(super) async fn describe(
         let group = cluster.describe_share_group(&id).await;
         let mut group = group.map_err(|error| java_failure(&error))?.summary();
         group.members.sort_by(|one, other| one.id.cmp(&other.id));
-        let progress = async || cluster.share_progress(&id).await.map_err(|error| java_failure(&error));
+        let progress =
+            async || cluster.share_progress(&id).await.map_err(|error| java_failure(&error));
         if args.output.is_json() {
             documents.push(document(&group, &progress().await?));
         } else if args.members {

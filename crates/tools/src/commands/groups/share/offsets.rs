@@ -57,18 +57,20 @@ async fn plan(cluster: &ClusterClient, args: &ShareGroupsArgs, id: &str) -> Resu
 
 pub(super) async fn delete(cluster: &ClusterClient, args: &ShareGroupsArgs) -> Result<(), Failure> {
     let topics = Vec::from_iter(BTreeSet::from_iter(args.topic.iter().cloned()));
-    let mut errors: BTreeMap<String, Option<String>> =
-        match cluster.delete_share_offsets(&args.group[0], &topics).await {
-            Ok(outcomes) => {
-                let outcomes = outcomes.into_iter();
-                outcomes.map(|(topic, done)| (topic, done.err().as_ref().map(java::message))).collect()
-            }
-            Err(error) => {
-                let reason = java::message(&error);
-                args.output.stock_line(format!("\nError: {reason}"));
-                topics.into_iter().map(|topic| (topic, Some(reason.clone()))).collect()
-            }
-        };
+    let mut errors: BTreeMap<String, Option<String>> = match cluster
+        .delete_share_offsets(&args.group[0], &topics)
+        .await
+    {
+        Ok(outcomes) => {
+            let outcomes = outcomes.into_iter();
+            outcomes.map(|(topic, done)| (topic, done.err().as_ref().map(java::message))).collect()
+        }
+        Err(error) => {
+            let reason = java::message(&error);
+            args.output.stock_line(format!("\nError: {reason}"));
+            topics.into_iter().map(|topic| (topic, Some(reason.clone()))).collect()
+        }
+    };
     for (topic, error) in &errors {
         let Some(error) = error else { continue };
         failure::defer(format!("Cannot delete the offsets of {topic}: {error}"), || {});
@@ -81,7 +83,8 @@ pub(super) async fn delete(cluster: &ClusterClient, args: &ShareGroupsArgs) -> R
     }
     let mut table = Table::new(&["TOPIC", "STATUS"]);
     for (topic, error) in errors {
-        table.row([topic, error.map_or_else(|| "Successful".into(), |why| format!("Error: {why}"))]);
+        table
+            .row([topic, error.map_or_else(|| "Successful".into(), |why| format!("Error: {why}"))]);
     }
     println!();
     print_table(&table, &[NAME_WIDTH]);
