@@ -78,6 +78,8 @@ impl<'a> Measured<'a> {
 
     fn note(&mut self, line: &str, printed: &Printed) {
         let mut output = Vec::from_iter(printed.output.lines().filter_map(masked));
+        // Kafka's share consumer has this event since 4.4, and 4.3 wrote the golden files.
+        output.retain(|event| !line.contains("-share-") || !event.contains("shutdown_requested"));
         // The number of reports depends on the time that a run takes.
         output.dedup_by(|line, before| line == before && line.starts_with('#'));
         // argparse4j breaks its sentence into lines and pads them.

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::format::RecordFormat;
 use super::{FormatArgs, idle_for, report_wait, settings};
-use crate::admin::{exclude, refuse_if};
+use crate::admin::refuse_if;
 use crate::connect::Bootstrap;
 use crate::failure::Failure;
 use crate::properties::GivenProperties;
@@ -104,7 +104,10 @@ pub async fn run_share(args: ShareConsumeArgs) -> Result<(), Failure> {
 fn connect(args: &ShareConsumeArgs, topic: &str, wanted: usize) -> Result<ShareReader, Failure> {
     let new_file = args.bootstrap.command_config.as_ref();
     let old_file = args.consumer_config.as_ref();
-    exclude(("consumer-config", old_file.is_some()), &[("command-config", new_file.is_some())])?;
+    refuse_if(
+        old_file.is_some() && new_file.is_some(),
+        "Options --consumer-config and --command-config cannot be specified together.",
+    )?;
     let file = GivenProperties::read(new_file.or(old_file))?;
     let arguments = GivenProperties::default().with_arguments(&args.command_property);
     let group = settings::group_id(args.group.as_deref(), &file, &arguments)?;

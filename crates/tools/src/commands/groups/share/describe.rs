@@ -55,7 +55,7 @@ fn print(header: &[(&str, usize)], rows: Vec<Vec<String>>, hidden: &[&str]) {
 
 fn print_offsets(id: &str, progress: &Progress, is_verbose: bool) {
     if progress.is_empty() {
-        return eprintln!("\nShare group '{id}' has no offset information.");
+        return println!("\nShare group '{id}' has no offset information.");
     }
     let header = [
         ("GROUP", 15),
