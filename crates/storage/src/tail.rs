@@ -84,17 +84,16 @@ impl Tail {
         for entry in self.entries.range(first..).take_while(|entry| entry.base < upper) {
             let room = max_bytes - len.min(max_bytes);
             let whole = entry.base >= from && entry.end <= upper && entry.bytes.len() <= room;
-            let part = if whole {
-                entry.bytes.clone()
+            let taken = if whole {
+                Cut { range: 0..entry.bytes.len(), end: entry.end }
             } else {
-                let forced = at_least_one && len == 0;
-                entry.bytes.slice(cut(&entry.bytes, from, upper, room, forced).range)
+                cut(&entry.bytes, from, upper, room, at_least_one && len == 0)
             };
-            if !part.is_empty() {
-                len += part.len();
-                parts.push(part);
+            if !taken.range.is_empty() {
+                len += taken.range.len();
+                parts.push(entry.bytes.slice(taken.range));
             }
-            if !whole && entry.end > from {
+            if taken.end < entry.end {
                 break;
             }
         }
