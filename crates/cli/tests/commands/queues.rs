@@ -96,7 +96,7 @@ fn mistakes_are_named_and_doctor_finds_a_missing_dead_letter_topic() {
     );
     expect(&node, "millrace topics delete dead-jobs");
     let found = ["queue jobs cannot write dead letters", "--create --topic dead-jobs"];
-    check(&node, "millrace doctor", 1, &found);
+    check(&node, "millrace doctor", 2, &found);
 }
 
 #[test]

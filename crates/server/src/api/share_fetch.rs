@@ -86,7 +86,9 @@ async fn fetch(
     } else if request.max_records > 0 {
         Box::pin(acquire::acquire(context, &request, &session, &settings, &ids, &mut answer)).await;
     }
-    if answer.throttle_time_ms == 0 {
+    // An answer with records was counted when they were acquired.
+    let has_records = answer.partitions.values().any(|(data, _)| !data.acquired_records.is_empty());
+    if answer.throttle_time_ms == 0 && !has_records {
         answer.throttle_time_ms = context.meter.fetched(0);
     }
     if epoch == OPENING_EPOCH {

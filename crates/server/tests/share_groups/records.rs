@@ -191,7 +191,7 @@ async fn bad_requests_get_kafkas_codes_and_change_nothing() {
 async fn markers_aborted_records_and_holes_are_finished_without_delivery() {
     let mut queue = filled("", 0).await;
     queue.set("share.isolation.level", "read_committed").await;
-    append(&mut queue.admin, 0, "rettarer", 2_000).await;
+    append(&mut queue.admin, 0, "rettareree", 2_000).await;
     let mut thinned =
         BatchBuilder::new(BatchOptions { base_offset: Offset(10), ..Default::default() });
     for delta in [0, 1, 4] {
