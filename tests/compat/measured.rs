@@ -162,6 +162,7 @@ fn masked(line: &str) -> Option<String> {
 /// Jackson orders some fields by chance, so those of the producer's events are sorted. Whether a
 /// member is first assigned nothing depends on timing.
 fn event(line: &str) -> Option<String> {
+    let line = &with_sorted_offsets(line);
     let mut fields =
         Vec::from_iter(line[1..line.len() - 1].split(",\"").map(
             |field| match field.split_once(':') {
@@ -173,6 +174,17 @@ fn event(line: &str) -> Option<String> {
         fields[2..].sort_unstable();
     }
     (!line.ends_with(":[]}")).then(|| format!("{{{}}}", fields.join(",\"")))
+}
+
+/// The share consumer prints its acknowledged offsets from a set, in any order.
+fn with_sorted_offsets(line: &str) -> String {
+    const START: &str = "\"offsets\":[";
+    let parts = line.split_once(START).filter(|_| line.contains("offsets_acknowledged"));
+    let Some((before, rest)) = parts else { return line.to_owned() };
+    let (list, after) = rest.split_once(']').expect("the list ends");
+    let mut offsets = Vec::from_iter(list.split(','));
+    offsets.sort_unstable();
+    format!("{before}{START}{}]{after}", offsets.join(","))
 }
 
 /// Masks every number but ordinals such as `99.9th`.

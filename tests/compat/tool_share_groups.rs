@@ -42,6 +42,7 @@ const WHEN_EMPTY: &[&str] = &[
 
 const MISTAKES: &[&str] = &[
     "--describe",
+    "--list --members",
     "--list --describe --all-groups",
     "--describe --group crew --members --offsets",
     "--describe --group crew --state stable",
@@ -80,8 +81,12 @@ fn share_groups(bench: &mut Bench) {
                 --formatter-property print.offset=true --formatter-property print.delivery=true";
     transcript.run(CONSUMER, &format!("{take} --release"));
     transcript.run(CONSUMER, take);
-    transcript.run(TOOL, "--describe --group crew");
     transcript.finish();
+    // Kafka saves a new start offset only with the next acknowledgement, so only the lag is the same.
+    wait::until("the records to be finished", MINUTE, || {
+        let table = bench.run(TOOL, "--describe --group crew").output;
+        if table.ends_with(" 0\n") { Ok(()) } else { Err(table) }
+    });
 
     wait::until("the member to get its partition", MINUTE, || {
         if beat(bench, 0) { Ok(()) } else { Err("it has none".to_owned()) }

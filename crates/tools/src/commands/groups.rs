@@ -16,7 +16,7 @@ use millrace_client::{ClientError, ClusterClient, TopicPartition};
 use millrace_model::ErrorCode;
 use serde_json::{Value, json};
 
-use crate::admin::join;
+use crate::admin::{Given, join};
 use crate::connect::Bootstrap;
 use crate::failure::{self, Failure};
 use crate::output::Output;
@@ -250,6 +250,18 @@ fn check(args: &GroupsArgs) -> Result<(), Failure> {
         return missing("reset-offsets");
     }
     Ok(())
+}
+
+/// Refuses options that only `--describe` takes, if that is not given.
+fn only_to_describe(describes: bool, options: &[Given]) -> Result<(), Failure> {
+    let Some((name, _)) = options.iter().find(|(_, is_given)| *is_given && !describes) else {
+        return Ok(());
+    };
+    Err(Failure::new(format!("The option --{name} needs --describe.")).or_stock(|_| {
+        Failure::new(format!(
+            "Option(s) [{name}] are unavailable given other options on the command line"
+        ))
+    }))
 }
 
 /// The groups that were named, or all.

@@ -12,7 +12,7 @@ use millrace_client::{ClusterClient, GroupListing};
 use millrace_model::ErrorCode;
 
 use super::list::{parse_states, print_states};
-use super::{Reset, TOLD, java_failure, report_deletions};
+use super::{Reset, TOLD, java_failure, only_to_describe, report_deletions};
 use crate::admin::{exactly_one, exclude, refuse_if};
 use crate::connect::Bootstrap;
 use crate::failure::Failure;
@@ -120,6 +120,8 @@ fn check(args: &ShareGroupsArgs) -> Result<(), Failure> {
     let Reset { dry_run, execute, .. } = args.reset;
     let has_group = !args.group.is_empty();
     let has_topics = args.all_topics || !args.topic.is_empty();
+    let details = [("members", args.members), ("offsets", args.offsets), ("verbose", args.verbose)];
+    only_to_describe(describe, &details)?;
     let views = [args.members, args.offsets, args.state.is_some()];
     let rules = [
         (

@@ -12,7 +12,7 @@ use clap::{ArgAction, Args};
 use millrace_client::{ClusterClient, GroupListing};
 
 use super::list::{parse_states, print_states};
-use super::{Reset, TOLD, java_failure};
+use super::{Reset, TOLD, java_failure, only_to_describe};
 use crate::admin::{exactly_one, exclude, refuse_if};
 use crate::connect::Bootstrap;
 use crate::failure::Failure;
@@ -145,7 +145,7 @@ fn check_groups(args: &StreamsGroupsArgs) -> Result<(), Failure> {
         action.describe && args.state.as_deref().is_some_and(|state| !state.is_empty()),
         "Option [describe] does not take a value for [state]",
     )?;
-    exclude(("list", action.list), &views)?;
+    only_to_describe(action.describe, &views)?;
     let group = ("group", !args.group.is_empty());
     exclude(group, &[("all-groups", args.all_groups), ("list", action.list)])
 }
