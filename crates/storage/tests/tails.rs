@@ -63,6 +63,17 @@ async fn batches_of_clients_stay_in_memory_for_two_seconds() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_read_from_inside_a_batch_in_memory_goes_on_behind_it() {
+    let sim = SimDisk::new(1);
+    let store = store(&sim).await;
+    let log = log(&store, 0, Durability::PageCache).await;
+    append(&log, Batch::default());
+    append(&log, Batch::default());
+    let read = |from| log.read(Offset(from), 1 << 20, Offset(6), true).unwrap().len();
+    assert_eq!([read(0), read(1)], [store.tail_bytes(); 2]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn committed_batches_keep_a_part_of_the_memory_and_others_all_of_it() {
     let sim = SimDisk::new(1);
     let store = store(&sim).await;

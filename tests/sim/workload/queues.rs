@@ -39,14 +39,17 @@ pub const DELIVERY_LIMIT: i16 = 4;
 
 /// The jobs, and their dead letters.
 pub const TOPICS: &[Topic] = &[
-    Topic { name: JOBS, partitions: 2, promise: Promise::Kept, configs: &[] },
+    Topic { name: JOBS, partitions: 2, promise: Promise::Kept, configs: &[CLOSED_SOON] },
     Topic {
         name: LETTERS,
         partitions: 1,
         promise: Promise::Kept,
-        configs: &[("errors.deadletterqueue.group.enable", "true")],
+        configs: &[("errors.deadletterqueue.group.enable", "true"), CLOSED_SOON],
     },
 ];
+
+/// The scrub finds a flipped bit only in a closed segment.
+const CLOSED_SOON: (&str, &str) = ("segment.ms", "3000");
 
 const JOBS: &str = "jobs";
 const LETTERS: &str = "dlq.jobs";

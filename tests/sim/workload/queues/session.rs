@@ -129,7 +129,9 @@ impl Sessions {
         {
             return Ok(None);
         }
-        ClientError::check(error, None)?;
+        if error != 0 {
+            return self.fail(error).await;
+        }
         Ok(Some(self.exchange(leader, asked)))
     }
 
