@@ -105,6 +105,5 @@ fn share_groups(bench: &mut Bench) {
     transcript.run_all(TOOL, WHEN_EMPTY);
     transcript.finish();
     bench.both_each(TOOL, MISTAKES);
-    let start = "--topic chores --command-property auto.offset.reset=earliest";
-    bench.both_each(CONSUMER, &["", "--topic chores --reject --release", start]);
+    bench.both_each(CONSUMER, &["", "--topic chores --reject --release"]);
 }
