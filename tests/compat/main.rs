@@ -21,6 +21,7 @@ mod kerberos;
 mod measured;
 mod mirror;
 mod programs;
+mod queues;
 mod quick_start;
 mod secured;
 mod tools;
@@ -37,7 +38,9 @@ mod tool_load;
 mod tool_options;
 mod tool_quorum;
 mod tool_reassign;
+mod tool_share_groups;
 mod tool_streams;
+mod tool_streams_groups;
 mod tool_tokens;
 mod tool_topics;
 mod tool_transactions;
@@ -61,6 +64,8 @@ const CASES: &[&[Case]] = &[
     tool_inspect::CASES,
     tool_groups::CASES,
     tool_streams::CASES,
+    tool_streams_groups::CASES,
+    tool_share_groups::CASES,
     tool_options::CASES,
     clients::CASES,
     client_transactions::CASES,
@@ -71,7 +76,7 @@ const CASES: &[&[Case]] = &[
 
 /// These kill brokers and wait for sessions to end.
 const GROUP_CASES: &[&[Case]] =
-    &[groups::CASES, exactly_once::CASES, connect::CASES, mirror::CASES];
+    &[groups::CASES, exactly_once::CASES, connect::CASES, mirror::CASES, queues::CASES];
 
 /// These run on one node with TLS, SASL and an authorizer. The tools list all rules, tokens and
 /// transactions, so each comes before the cases that make more.
@@ -95,6 +100,8 @@ const OWN_CASES: &[&[Case]] = &[
     tool_inspect::CASES,
     tool_groups::CASES,
     tool_streams::CASES,
+    tool_streams_groups::CASES,
+    tool_share_groups::CASES,
     tool_load::TRANSCRIBED,
     tool_load::OWN,
 ];

@@ -78,6 +78,8 @@ impl<'a> Measured<'a> {
 
     fn note(&mut self, line: &str, printed: &Printed) {
         let mut output = Vec::from_iter(printed.output.lines().filter_map(masked));
+        // Kafka's share consumer has this event since 4.4, and 4.3 wrote the golden files.
+        output.retain(|event| !line.contains("-share-") || !event.contains("shutdown_requested"));
         // The number of reports depends on the time that a run takes.
         output.dedup_by(|line, before| line == before && line.starts_with('#'));
         // argparse4j breaks its sentence into lines and pads them.
@@ -135,6 +137,11 @@ fn masked(line: &str) -> Option<String> {
             if at == 2 || at == 4 { columns[at].to_owned() } else { numbers(columns[at]) }
         };
         Vec::from_iter((0..10).map(column)).join(", ")
+    } else if columns.len() == 7 && !line.starts_with("start.time") {
+        let column = |at: usize| {
+            if at == 2 || at == 5 { columns[at].to_owned() } else { numbers(columns[at]) }
+        };
+        Vec::from_iter((0..7).map(column)).join(", ")
     } else if columns.len() == 10
         || ["latency", "Percentiles"].iter().any(|word| line.contains(word))
     {
@@ -155,6 +162,7 @@ fn masked(line: &str) -> Option<String> {
 /// Jackson orders some fields by chance, so those of the producer's events are sorted. Whether a
 /// member is first assigned nothing depends on timing.
 fn event(line: &str) -> Option<String> {
+    let line = &with_sorted_offsets(line);
     let mut fields =
         Vec::from_iter(line[1..line.len() - 1].split(",\"").map(
             |field| match field.split_once(':') {
@@ -166,6 +174,17 @@ fn event(line: &str) -> Option<String> {
         fields[2..].sort_unstable();
     }
     (!line.ends_with(":[]}")).then(|| format!("{{{}}}", fields.join(",\"")))
+}
+
+/// The share consumer prints its acknowledged offsets from a set, in any order.
+fn with_sorted_offsets(line: &str) -> String {
+    const START: &str = "\"offsets\":[";
+    let parts = line.split_once(START).filter(|_| line.contains("offsets_acknowledged"));
+    let Some((before, rest)) = parts else { return line.to_owned() };
+    let (list, after) = rest.split_once(']').expect("the list ends");
+    let mut offsets = Vec::from_iter(list.split(','));
+    offsets.sort_unstable();
+    format!("{before}{START}{}]{after}", offsets.join(","))
 }
 
 /// Masks every number but ordinals such as `99.9th`.

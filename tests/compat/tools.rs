@@ -81,8 +81,13 @@ pub fn class_of(tool: &str) -> &'static str {
         "kafka-e2e-latency.sh" => "org.apache.kafka.tools.EndToEndLatency",
         "kafka-metadata-shell.sh" => "org.apache.kafka.shell.MetadataShell",
         "kafka-replica-verification.sh" => "org.apache.kafka.tools.ReplicaVerificationTool",
+        "kafka-console-share-consumer.sh" => "org.apache.kafka.tools.consumer.ConsoleShareConsumer",
+        "kafka-share-consumer-perf-test.sh" => "org.apache.kafka.tools.ShareConsumerPerformance",
+        "kafka-verifiable-share-consumer.sh" => "org.apache.kafka.tools.VerifiableShareConsumer",
+        "kafka-share-groups.sh" => "org.apache.kafka.tools.consumer.group.ShareGroupCommand",
         "kafka-storage.sh" => "kafka.tools.StorageTool",
         "kafka-streams-application-reset.sh" => "org.apache.kafka.tools.StreamsResetter",
+        "kafka-streams-groups.sh" => "org.apache.kafka.tools.streams.StreamsGroupCommand",
         "kafka-verifiable-consumer.sh" => "org.apache.kafka.tools.VerifiableConsumer",
         other => panic!("no class known for {other}"),
     }

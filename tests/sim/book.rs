@@ -1,5 +1,6 @@
 //! What clients were answered, judged by the same checks as in the chaos tests.
 
+pub mod queues;
 pub mod transactions;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,6 +9,7 @@ use std::sync::{Arc, MutexGuard};
 use millrace_client::ClientError;
 use millrace_host::Mutex;
 use millrace_model::ErrorCode;
+use millrace_protocol::messages::streams_group_describe_response::DescribedGroup;
 use millrace_testkit::history::{History, Mark, Placed};
 
 use crate::churn::Ledger;
@@ -57,8 +59,12 @@ pub struct Book {
     pub topics: BTreeMap<String, TopicBook>,
     /// The book of each group, by name.
     pub groups: BTreeMap<String, GroupBook>,
+    /// Each description of the streams group that its observer got.
+    pub streams: Vec<DescribedGroup>,
     /// The book of the transactional clients.
     pub transactions: transactions::TransactionBook,
+    /// The book of the share groups.
+    pub queues: queues::QueueBook,
     /// How often each error was met.
     pub errors: BTreeMap<String, u64>,
     /// What no client should ever see.

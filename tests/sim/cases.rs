@@ -7,6 +7,8 @@ use std::time::{Duration, Instant};
 use crate::speed::Speed;
 use crate::workload::churn::{FIRST_CHURN_SEED, FIRST_MIXED_CHURN_SEED};
 use crate::workload::dormancy::DORMANT_SEEDS;
+use crate::workload::queues::FIRST_QUEUE_SEED;
+use crate::workload::streams::FIRST_STREAMS_SEED;
 use crate::workload::transactions::{FIRST_LEAN_SEED, FIRST_MIXED_SEED, scenarios};
 use crate::{child, planted, seal, soak};
 
@@ -28,10 +30,12 @@ const CASES: &[Case] = &[
     ("fixed_seeds", fixed_seeds),
     ("fresh_seeds", fresh_seeds),
     ("planted_bugs", planted_bugs),
+    ("streams_seeds", || sound(FIRST_STREAMS_SEED..FIRST_STREAMS_SEED + 2)),
     ("transaction_seeds", transaction_seeds),
     ("transaction_scenarios", transaction_scenarios),
     ("churn_seeds", churn_seeds),
     ("dormant_seeds", || sound(DORMANT_SEEDS.take(DORMANT))),
+    ("queue_seeds", || sound(FIRST_QUEUE_SEED..FIRST_QUEUE_SEED + 2)),
 ];
 
 /// Seeds that found a bug in Millrace, and what it was.
@@ -118,6 +122,9 @@ const PLANTED: &[&str] = &[
     "AckFromMemory",
     "NoSequenceCheck",
     "RowsNotCompared",
+    "TaskBeforeRelease",
+    "StandbyBesideActive",
+    "CommitOfLostTask",
     "OldPositionInNewFile",
     "NamedBeforeRename",
     "ReadSkipsDeleted",

@@ -12,12 +12,32 @@ use millrace_model::Planted;
 
 use crate::workload::churn::FIRST_CHURN_SEED;
 use crate::workload::dormancy::DORMANT_SEEDS;
+use crate::workload::queues::FIRST_QUEUE_SEED;
+use crate::workload::streams::FIRST_STREAMS_SEED;
 use crate::workload::transactions::{FIRST_LEAN_SEED, FIRST_MIXED_SEED, scenarios};
 use crate::{child, invariants};
 
 /// The search in seeds with churn begins behind so many. `ReadSkipsDeleted` needs a rare order of jobs,
 /// and a change of the brokers can move it to other seeds.
 pub const SKIPPED_CHURN_SEEDS: usize = 10;
+
+/// The bugs that need share groups.
+const IN_QUEUES: [Planted; 14] = [
+    Planted::AddedPartitionStartsAtEnd,
+    Planted::LateOrderCounts,
+    Planted::SaveInAnyEpoch,
+    Planted::OlderSaveCounts,
+    Planted::WindowSurvivesReset,
+    Planted::AckBeforeSave,
+    Planted::RepeatedAckAnsweredAtOnce,
+    Planted::AcquiredSavedAsFinished,
+    Planted::AcquiresAborted,
+    Planted::GapStaysAvailable,
+    Planted::AckByAnyMember,
+    Planted::CloseKeepsLocks,
+    Planted::ArchivedBeforeDeadLetter,
+    Planted::ArchivingNotResumed,
+];
 
 /// The bugs that show only while the files of a log change.
 const IN_CHURN: [Planted; 9] = [
@@ -31,6 +51,10 @@ const IN_CHURN: [Planted; 9] = [
     Planted::CheckpointOfOldList,
     Planted::FirstBatchRefused,
 ];
+
+/// The bugs that need a streams group.
+const IN_STREAMS: [Planted; 3] =
+    [Planted::TaskBeforeRelease, Planted::StandbyBesideActive, Planted::CommitOfLostTask];
 
 /// The bugs that a drill finds, each with the drill's flag.
 const IN_DRILLS: [(&str, &str); 2] =
@@ -80,8 +104,10 @@ pub fn look_for(name: &str, most_seeds: u64) -> Found {
     arguments.extend(IN_DRILLS.iter().filter(|(bug, _)| *bug == name).map(|(_, flag)| *flag));
     let first = match scenario {
         Some(_) => FIRST_LEAN_SEED,
+        None if IN_QUEUES.iter().any(is_named) => FIRST_QUEUE_SEED,
         None if is_in_churn(name) => FIRST_CHURN_SEED + SKIPPED_CHURN_SEEDS as u64,
         None if IN_DORMANCY.iter().any(is_named) => DORMANT_SEEDS.start,
+        None if IN_STREAMS.iter().any(is_named) => FIRST_STREAMS_SEED,
         None => 1,
     };
     for (seeds, seed) in (1..=most_seeds).zip(first..) {

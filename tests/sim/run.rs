@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use millrace_metadata::Image;
 use millrace_model::{Offset, PartitionId};
+use millrace_protocol::messages::streams_group_describe_response::DescribedGroup;
 use millrace_replication::ReplicaState;
 use tokio::sync::watch;
 
@@ -179,7 +180,7 @@ pub fn run(plan: &Plan) -> Result<Figures, String> {
         None => run.endure(plan, &mut weather)?,
     }
     if !is_lean(plan.seed) {
-        run.read_back()?;
+        run.read_back(plan.seed)?;
     }
     if run.cluster.has_transactions {
         run.conclude_transactions()?;
@@ -213,9 +214,11 @@ impl Run {
         let book = self.book.clone();
         let churn = self.cluster.churn.clone();
         book.open().churns = churn.is_some();
+        book.open().queues.is_preparing = workload::queues::are_in(seed);
         self.cluster.clients[0].start(|host| async move {
             let client = client(host);
             client.clone().prepare(seed).await;
+            book.open().queues.is_preparing = false;
             if let Some(plan) = churn {
                 workload::churn::clients(&client, seed, plan).prepare().await;
                 book.open().churns = false;
@@ -224,6 +227,7 @@ impl Run {
         self.until("the cluster to form", FORMATION, |run| {
             run.cluster.is_whole()
                 && !run.book.open().churns
+                && !run.book.open().queues.is_preparing
                 && (!run.cluster.has_transactions || run.knows_leaders())
         })?;
         event!("the cluster is there");
@@ -254,7 +258,7 @@ impl Run {
     }
 
     /// Ends the load, and reads the topics without transactions back.
-    fn read_back(&mut self) -> Result<(), String> {
+    fn read_back(&mut self, seed: u64) -> Result<(), String> {
         self.progress(HEALING)?;
         self.reach(Stage::Drain);
         let end = self.cluster.now + DRAIN;
@@ -266,7 +270,18 @@ impl Run {
             run.book.open().under_way == 0 && !run.cluster.network.is_retransmitting()
         })?;
         self.until("replicas to be alike", SETTLING, |run| run.is_settled())?;
+        let settled = self.cluster.now;
+        self.until("queues to drain", CATCHING_UP, |run| {
+            let queues = &run.book.open().queues;
+            queues.epochs.is_empty() || queues.drained.as_ref().is_some_and(|(at, _)| *at > settled)
+        })?;
         self.until("groups to have read everything", CATCHING_UP, |run| run.unread().is_empty())?;
+        let looks = self.book.open().streams.len();
+        self.until("the streams group to be stable", CATCHING_UP, |run| {
+            let is_stable = |group: &DescribedGroup| group.group_state == "Stable";
+            !workload::streams::is_in(seed)
+                || run.book.open().streams[looks..].iter().any(is_stable)
+        })?;
         self.reach(Stage::ReadBack);
         let all = TOPICS.iter().map(|topic| topic.partitions).sum::<i32>();
         self.until("everything to be read back", READING, |run| {
@@ -322,6 +337,7 @@ impl Run {
         self.cluster.restart_for_failed_directories();
         let view = View::of(&self.cluster);
         transactions::note_leaders(&view, &mut self.book.open().transactions);
+        workload::queues::note_epochs(&view, &mut self.book.open().queues);
         for (name, invariant) in &mut self.invariants {
             let found = invariant.watch(&view).into_iter();
             findings.extend(found.map(|what| format!("{name}: {what}")));

@@ -11,6 +11,7 @@ mod commands {
     mod old_broker;
     mod own_name;
     mod policy_service;
+    mod queues;
     mod restarts;
     mod secured;
     mod stock_names;

@@ -19,6 +19,9 @@ mod offsets;
 mod producer;
 mod quorum;
 mod security;
+mod share_consumer;
+mod share_groups;
+mod streams_groups;
 mod transactions;
 mod waits;
 
@@ -34,7 +37,9 @@ pub use error::ClientError;
 pub use group_consumer::{
     Assignor, ClassicOptions, GroupConsumer, GroupOptions, GroupProtocol, Rebalance,
 };
-pub use groups::{CommittedOffset, GroupDescription, GroupListing, GroupMember, TopicPartition};
+pub use groups::{
+    CommittedOffset, GroupDescription, GroupKind, GroupListing, GroupMember, TopicPartition,
+};
 pub use host::this_host;
 pub use millrace_protocol::compression::Compression;
 pub use producer::{
@@ -42,5 +47,8 @@ pub use producer::{
 };
 pub use quorum::{BrokerVersions, QuorumInfo, QuorumReplica, known_apis};
 pub use security::{Sasl, Security, TokenSource};
+pub use share_consumer::{Acknowledged, ShareConsumer, ShareOptions, Verdict};
+pub use share_groups::{ShareGroup, ShareProgress};
+pub use streams_groups::StreamsGroup;
 pub use transactions::{OpenTransaction, TransactionDescription, TransactionListings};
 pub use waits::Wait;

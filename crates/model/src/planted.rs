@@ -1,5 +1,5 @@
 //! Bugs that tests plant, one at a time, to show that they would find them: the simulation of the
-//! whole cluster, the model checks of replication and metadata, and the power cuts of storage. Only
+//! whole cluster, the model checks of replication, metadata and groups, and the power cuts of storage. Only
 //! tests turn the feature `planted` on. Without it, [`Planted::is_here`] is a constant and the bugs are
 //! not compiled.
 
@@ -101,6 +101,12 @@ planted! {
         FreshBeforeReconciled,
         /// A wiped disk votes and leads under the identity of the old one.
         WipedDiskCounts,
+        /// A member of a streams group gets an active task that another member still runs.
+        TaskBeforeRelease,
+        /// A member of a streams group gets a standby of a task that its own process still runs.
+        StandbyBesideActive,
+        /// A member of a streams group commits offsets of a task that it has lost.
+        CommitOfLostTask,
         /// A transaction coordinator answers before its records are committed.
         AnswersBeforeCommit,
         /// A transaction coordinator sends markers before its decision is committed.
@@ -153,6 +159,34 @@ planted! {
         AbortedNotNamed,
         /// Compaction removes a marker while records of its transaction remain.
         MarkerCleanedEarly,
+        /// A share group begins at the end of a partition that was added to its topic.
+        AddedPartitionStartsAtEnd,
+        /// A state shard obeys an order that is not newer than its state.
+        LateOrderCounts,
+        /// A state shard takes a snapshot from a deposed leader.
+        SaveInAnyEpoch,
+        /// A state shard takes a snapshot that is older than its own.
+        OlderSaveCounts,
+        /// A leader keeps its window although the group's offsets were altered.
+        WindowSurvivesReset,
+        /// An acknowledgement is confirmed before its snapshot is committed.
+        AckBeforeSave,
+        /// An acknowledgement that changes nothing is confirmed at once.
+        RepeatedAckAnsweredAtOnce,
+        /// A snapshot shows locked records as finished.
+        AcquiredSavedAsFinished,
+        /// A share group with read_committed gets aborted records.
+        AcquiresAborted,
+        /// Offsets without a record for a member are never finished.
+        GapStaysAvailable,
+        /// A member may acknowledge the records of another.
+        AckByAnyMember,
+        /// The locks of a closed share session stay until their deadline.
+        CloseKeepsLocks,
+        /// A record is finished before its dead letter is committed.
+        ArchivedBeforeDeadLetter,
+        /// A new leader does not write the dead letters that its predecessor left.
+        ArchivingNotResumed,
     }
     model_check_only {
         /// A replica becomes dormant with records that are not committed.

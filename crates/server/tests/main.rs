@@ -27,6 +27,8 @@ mod records;
 mod refusals;
 mod replaced_leader;
 mod resent_batches;
+mod share_groups;
+mod streams_groups;
 mod support;
 mod topics;
 mod transaction_coordinator;

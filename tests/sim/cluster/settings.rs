@@ -84,6 +84,8 @@ impl Cluster {
         let text = format!(
             "{rack}{times}{scrub}{snapshots}{transactions}{churn}{dormancy}\
              transaction.state.log.num.partitions={STATE_PARTITIONS}\n\
+             share.coordinator.state.topic.num.partitions=2\n\
+             group.share.session.timeout.ms=3500\ngroup.share.record.lock.duration.ms=1500\n\
              process.roles={roles}\nnode.id={id}\nlisteners={listeners}\n\
              controller.listener.names=CONTROLLER\ncontroller.quorum.voters={voters}\n\
              log.dirs={directories}\ndefault.replication.factor={replication}\n\
@@ -91,6 +93,9 @@ impl Cluster {
              leader.imbalance.check.interval.seconds={rebalance}\n\
              offsets.topic.num.partitions={OFFSETS_PARTITIONS}\noffsets.topic.segment.bytes=1048576\n\
              group.initial.rebalance.delay.ms=200\ngroup.min.session.timeout.ms=500\n\
+             group.streams.min.session.timeout.ms=500\ngroup.streams.session.timeout.ms=3500\n\
+             group.streams.min.heartbeat.interval.ms=50\ngroup.streams.heartbeat.interval.ms=300\n\
+             group.streams.initial.rebalance.delay.ms=200\ngroup.streams.num.standby.replicas=1\n\
              group.consumer.min.session.timeout.ms=500\n\
              group.consumer.session.timeout.ms=3500\n\
              group.consumer.min.heartbeat.interval.ms=50\n\

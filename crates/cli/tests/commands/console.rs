@@ -1,7 +1,9 @@
 //! The console's API over HTTP, against a node of its own.
 
+mod queues;
 mod records;
 mod rights;
+mod streams;
 
 use millrace_client::{ClusterClient, this_host};
 use millrace_host::tls::Tls;

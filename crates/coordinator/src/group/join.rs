@@ -58,12 +58,20 @@ impl GroupRequest for JoinGroupRequest {
             _ => self,
         };
         let id = self.group_id.as_str();
+        if shard.replicated.share(id).is_some() {
+            return Err(ErrorCode::InconsistentGroupProtocol);
+        }
         let mut records = match shard.replicated.consumer(id) {
             // An empty consumer group is replaced by a classic one.
             Some(group) if group.is_empty() => group.tombstones(id),
             Some(group) => return consumer::join(shard, group, &caller.client, request),
             None => Vec::new(),
         };
+        match shard.replicated.streams(id) {
+            Some(group) if group.is_empty() => records = group.tombstones(id),
+            Some(_) => return Err(ErrorCode::InconsistentGroupProtocol),
+            None => {}
+        }
         let is_recorded = shard.replicated.classic(id).is_some();
         if !is_recorded && shard.soft.classic(id).is_none() && !self.member_id.is_empty() {
             return Err(ErrorCode::UnknownMemberId);

@@ -80,6 +80,25 @@ records! {
     OffsetCommit(OffsetCommitKey, OffsetCommitValue), version offset_commit_version;
     /// A classic group: its generation, its members and their assignment.
     GroupMetadata(GroupMetadataKey, GroupMetadataValue), version |_: &_| GROUP_METADATA_VERSION;
+    /// A share group's member and its subscription.
+    ShareGroupMemberMetadata(
+        ShareGroupMemberMetadataKey, ShareGroupMemberMetadataValue), version first;
+    /// A share group's epoch.
+    ShareGroupMetadata(ShareGroupMetadataKey, ShareGroupMetadataValue), version first;
+    /// The epoch of a share group's target assignment.
+    ShareGroupTargetAssignmentMetadata(
+        ShareGroupTargetAssignmentMetadataKey, ShareGroupTargetAssignmentMetadataValue),
+        version first;
+    /// The target assignment of a share group's member.
+    ShareGroupTargetAssignmentMember(
+        ShareGroupTargetAssignmentMemberKey, ShareGroupTargetAssignmentMemberValue), version first;
+    /// The epoch and the partitions of a share group's member.
+    ShareGroupCurrentMemberAssignment(
+        ShareGroupCurrentMemberAssignmentKey, ShareGroupCurrentMemberAssignmentValue),
+        version first;
+    /// The partitions for which a share group has a state, and its order to the state shard.
+    ShareGroupStatePartitionMetadata(
+        ShareGroupStatePartitionMetadataKey, ShareGroupStatePartitionMetadataValue), version first;
     /// A consumer group's epoch.
     ConsumerGroupMetadata(ConsumerGroupMetadataKey, ConsumerGroupMetadataValue), version first;
     /// Metadata of a consumer group's topics, written by Kafka before 4.1.
@@ -103,6 +122,25 @@ records! {
     /// The topics that match a regular expression of a consumer group.
     ConsumerGroupRegularExpression(
         ConsumerGroupRegularExpressionKey, ConsumerGroupRegularExpressionValue), version first;
+    /// A streams group's epoch.
+    StreamsGroupMetadata(StreamsGroupMetadataKey, StreamsGroupMetadataValue), version first;
+    /// A streams group's member.
+    StreamsGroupMemberMetadata(
+        StreamsGroupMemberMetadataKey, StreamsGroupMemberMetadataValue), version first;
+    /// The epoch of a streams group's target assignment.
+    StreamsGroupTargetAssignmentMetadata(
+        StreamsGroupTargetAssignmentMetadataKey, StreamsGroupTargetAssignmentMetadataValue),
+        version first;
+    /// The target tasks of a streams group's member.
+    StreamsGroupTargetAssignmentMember(
+        StreamsGroupTargetAssignmentMemberKey, StreamsGroupTargetAssignmentMemberValue),
+        version first;
+    /// The tasks that a streams group's member holds, and those it has yet to revoke.
+    StreamsGroupCurrentMemberAssignment(
+        StreamsGroupCurrentMemberAssignmentKey, StreamsGroupCurrentMemberAssignmentValue),
+        version first;
+    /// A streams group's topology.
+    StreamsGroupTopology(StreamsGroupTopologyKey, StreamsGroupTopologyValue), version first;
 }
 
 fn offset_commit_version(value: &wire::OffsetCommitValue) -> i16 {

@@ -9,6 +9,8 @@ use super::decision::{Caller, Decision, Outcome};
 use super::delete::DeleteGroups;
 use super::describe::DescribeGroups;
 use super::fetch::FetchOffsets;
+use super::share;
+use super::streams::DescribeStreamsGroups;
 use super::visible_topics::VisibleTopics;
 use crate::consumer::DescribeConsumerGroups;
 use crate::wire;
@@ -167,8 +169,17 @@ group_requests! {
     DescribeGroups(DescribeGroups),
     ListGroups(wire::ListGroupsRequest),
     DeleteGroups(DeleteGroups),
+    ShareGroupHeartbeat(wire::ShareGroupHeartbeatRequest),
+    ShareGroupDescribe(share::DescribeShareGroups),
+    AlterShareGroupOffsets(wire::AlterShareGroupOffsetsRequest),
+    DeleteShareGroupOffsets(wire::DeleteShareGroupOffsetsRequest),
+    ListSharePartitions(share::ListSharePartitions),
+    CompleteOrder(share::CompleteOrder),
     ConsumerGroupHeartbeat(wire::ConsumerGroupHeartbeatRequest),
     ConsumerGroupDescribe(DescribeConsumerGroups),
+    StreamsGroupHeartbeat(wire::StreamsGroupHeartbeatRequest),
+    StreamsGroupDescribe(DescribeStreamsGroups),
+    StreamsGroupTopologyDescriptionUpdate(wire::StreamsGroupTopologyDescriptionUpdateRequest),
 }
 
 /// A change of the cluster that a shard must act on. New topics and partitions need no event: the

@@ -3,6 +3,9 @@
 
 use std::collections::BTreeMap;
 
+use super::share::ShareSettings;
+use super::streams::StreamsSettings;
+
 /// Settings of the broker, and of single groups.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Settings {
@@ -14,6 +17,8 @@ pub struct Settings {
     pub initial_rebalance_delay_ms: i32,
     /// `group.max.size`: members of a classic group.
     pub max_size: usize,
+    /// The settings of share groups.
+    pub share: ShareSettings,
     /// `group.consumer.session.timeout.ms`, where the group has none of its own.
     pub consumer_session_timeout_ms: i32,
     /// `group.consumer.heartbeat.interval.ms`, where the group has none of its own.
@@ -32,6 +37,8 @@ pub struct Settings {
     /// Whether `group.coordinator.rebalance.protocols` lists `consumer` and `group.version` is at
     /// least 1.
     pub consumer_protocol: bool,
+    /// The settings of streams groups.
+    pub streams: StreamsSettings,
     /// `offset.metadata.max.bytes`: of one committed offset, in characters as Kafka counts them.
     pub offset_metadata_max_bytes: usize,
     /// `offsets.retention.minutes`, in milliseconds.
@@ -89,6 +96,7 @@ impl Default for Settings {
             max_session_timeout_ms: 1_800_000,
             initial_rebalance_delay_ms: 3_000,
             max_size: i32::MAX as usize,
+            share: ShareSettings::default(),
             consumer_session_timeout_ms: 45_000,
             consumer_heartbeat_interval_ms: 5_000,
             consumer_max_size: i32::MAX as usize,
@@ -97,6 +105,7 @@ impl Default for Settings {
             consumer_regex_refresh_interval_ms: 600_000,
             consumer_assignment_interval_ms: 1_000,
             consumer_protocol: true,
+            streams: StreamsSettings::default(),
             offset_metadata_max_bytes: 4_096,
             offsets_retention_ms: 7 * 24 * 60 * 60 * 1_000,
             offsets_retention_check_interval_ms: 600_000,

@@ -9,14 +9,16 @@ use millrace_model::Timestamp;
 
 use super::classic::{ClassicGroup, ClassicGroupState, RecordedGroup};
 use super::offsets::Offsets;
+use super::share::{Order, ShareGroup};
 use super::streaks::Streaks;
+use super::streams::{StreamsGroup, StreamsSoftState};
 use super::timers::Timers;
 use super::topic_hash::TopicHashes;
 use super::{GroupCounters, GroupId, MemberId, Record, Response};
 use crate::consumer;
 
 /// The records and responses of a decision about groups.
-pub(crate) type Effects = crate::shard::Effects<Record, Response>;
+pub(crate) type Effects = crate::shard::Effects<Record, Response, Order>;
 
 /// The replicated state: a function of the log's records.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -31,8 +33,12 @@ pub(crate) struct ReplicatedState {
 pub(crate) enum Group {
     /// A group whose members agree on an assignment among themselves.
     Classic(RecordedGroup),
+    /// A group whose members share partitions (KIP-932).
+    Share(ShareGroup),
     /// A group whose assignment the coordinator computes (KIP-848).
     Consumer(consumer::ConsumerGroup),
+    /// A Kafka Streams application whose tasks the coordinator assigns (KIP-1071).
+    Streams(StreamsGroup),
 }
 
 impl ReplicatedState {
@@ -40,6 +46,22 @@ impl ReplicatedState {
     pub fn consumer(&self, id: &str) -> Option<&consumer::ConsumerGroup> {
         match self.groups.get(id) {
             Some(Group::Consumer(state)) => Some(state),
+            _ => None,
+        }
+    }
+
+    /// The group, if it is a share group.
+    pub fn share(&self, id: &str) -> Option<&ShareGroup> {
+        match self.groups.get(id) {
+            Some(Group::Share(group)) => Some(group),
+            _ => None,
+        }
+    }
+
+    /// The group, if it is a streams group.
+    pub fn streams(&self, id: &str) -> Option<&StreamsGroup> {
+        match self.groups.get(id) {
+            Some(Group::Streams(state)) => Some(state),
             _ => None,
         }
     }
@@ -61,6 +83,8 @@ pub(crate) struct SoftState {
     pub deadlines: Timers<GroupId>,
     pub counters: GroupCounters,
     pub streaks: Streaks,
+    /// Share groups with an order that the broker has not been given.
+    pub unsent_orders: BTreeSet<GroupId>,
     /// Cached hashes of topics; a changed hash starts a new epoch of a consumer group.
     pub topic_hashes: TopicHashes,
 }
@@ -71,6 +95,8 @@ pub(crate) struct GroupSoftState {
     pub timers: Timers<Timer>,
     /// The members and the rebalance of a classic group; `None` if it is unused.
     pub classic: Option<ClassicGroup>,
+    /// What a streams group has beside its records and timers.
+    pub streams: Option<Box<StreamsSoftState>>,
     /// Consumer groups: the version of the cluster's topics that an epoch reflects, and that epoch.
     /// If the group has a lower epoch, the record of the epoch was not appended.
     pub epoch_topics_version: Option<(u64, i32)>,
@@ -100,7 +126,7 @@ pub(crate) enum Timer {
     Sync,
     /// A member's session ends, or the time in which a member id must be used.
     Session(MemberId),
-    /// A consumer group's member has had time to revoke partitions.
+    /// A member has had time to revoke partitions or tasks.
     Revocation(MemberId),
     /// A consumer group's member that joined by the classic protocol has had time to join again.
     ClassicJoin(MemberId),

@@ -7,7 +7,7 @@
 //! [`SHARED_STATES`] is never raised by a first use. The operator finalizes it, or a new cluster does
 //! once its first voters and a broker have registered, and no older node has.
 
-use millrace_model::topic_names::TRANSACTION_STATE;
+use millrace_model::topic_names::{GROUP_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
 use millrace_model::{BrokerId, ErrorCode, release};
 
 use super::{Decision, Draft, Refusal, all_or_nothing, refuse};
@@ -170,12 +170,22 @@ impl Draft {
             && self.image.feature(names::METADATA_VERSION) > LEVEL_OF_KAFKA_4_3
             && !can_run(names::METADATA_VERSION)
             && supports(features, names::METADATA_VERSION, LEVEL_OF_KAFKA_4_3);
+        let lowers_share =
+            !can_run(names::SHARE) && self.image.topic_named(SHARE_GROUP_STATE).is_none();
         let lowers_kraft = !can_run(names::KRAFT);
+        let lowers_streams =
+            !can_run(names::STREAMS) && self.image.topic_named(GROUP_OFFSETS).is_none();
         if !can_run(names::TRANSACTION) && self.image.topic_named(TRANSACTION_STATE).is_none() {
             self.push(Record::FeatureLevel { name: names::TRANSACTION.into(), level: 0 });
         }
+        if lowers_streams {
+            self.push(Record::FeatureLevel { name: names::STREAMS.into(), level: 0 });
+        }
         if lowers_kraft {
             self.push(Record::FeatureLevel { name: names::KRAFT.into(), level: 0 });
+        }
+        if lowers_share {
+            self.push(Record::FeatureLevel { name: names::SHARE.into(), level: 0 });
         }
         if lowers_metadata {
             let name = names::METADATA_VERSION.into();

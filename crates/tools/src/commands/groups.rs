@@ -4,6 +4,8 @@
 mod describe;
 mod list;
 mod reset;
+mod share;
+mod streams;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -14,7 +16,7 @@ use millrace_client::{ClientError, ClusterClient, TopicPartition};
 use millrace_model::ErrorCode;
 use serde_json::{Value, json};
 
-use crate::admin::join;
+use crate::admin::{Given, join};
 use crate::connect::Bootstrap;
 use crate::failure::{self, Failure};
 use crate::output::Output;
@@ -22,6 +24,8 @@ use crate::table::Table;
 use crate::{dialect, java};
 
 pub use list::{AllGroupsArgs, run_all};
+pub use share::{ShareGroupsArgs, run_share};
+pub use streams::{StreamsGroupsArgs, run_streams};
 
 /// What stands in a column that has no value.
 const MISSING: &str = "-";
@@ -157,7 +161,7 @@ pub async fn run(args: GroupsArgs) -> Result<(), Failure> {
         Some(1) => describe::describe(&cluster, &args).await,
         Some(2) => delete(&cluster, &args).await,
         Some(3) => reset::reset(&cluster, &args).await,
-        _ => delete_offsets(&cluster, &args).await,
+        _ => delete_partitions(&cluster, &args.group[0], &args.topic, args.output).await,
     };
     match done {
         Err(error) if args.output.is_json() => Err(error.with_exit_code(1)),
@@ -248,6 +252,18 @@ fn check(args: &GroupsArgs) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Refuses options that only `--describe` takes, if that is not given.
+fn only_to_describe(describes: bool, options: &[Given]) -> Result<(), Failure> {
+    let Some((name, _)) = options.iter().find(|(_, is_given)| *is_given && !describes) else {
+        return Ok(());
+    };
+    Err(Failure::new(format!("The option --{name} needs --describe.")).or_stock(|_| {
+        Failure::new(format!(
+            "Option(s) [{name}] are unavailable given other options on the command line"
+        ))
+    }))
+}
+
 /// The groups that were named, or all.
 async fn wanted(cluster: &ClusterClient, args: &GroupsArgs) -> Result<Vec<String>, Failure> {
     if !args.all_groups {
@@ -263,36 +279,45 @@ async fn wanted(cluster: &ClusterClient, args: &GroupsArgs) -> Result<Vec<String
 }
 
 async fn delete(cluster: &ClusterClient, args: &GroupsArgs) -> Result<(), Failure> {
+    let mut outcomes = Vec::new();
+    for group in wanted(cluster, args).await? {
+        let error = match cluster.delete_group(&group).await {
+            Ok(()) => None,
+            Err(error) => Some(deletion_error(cluster, &group, &error).await),
+        };
+        outcomes.push((group, error));
+    }
+    report_deletions("consumer", outcomes, args.output);
+    Ok(())
+}
+
+/// Prints which groups of a `kind` were deleted, and the error of each other one.
+fn report_deletions(kind: &str, outcomes: Vec<(String, Option<String>)>, output: Output) {
     let mut deleted = Vec::new();
     let mut failed = BTreeMap::new();
-    for group in wanted(cluster, args).await? {
-        match cluster.delete_group(&group).await {
-            Ok(()) => deleted.push(group),
-            Err(error) => {
-                let reason = deletion_error(cluster, &group, &error).await;
-                failed.insert(group, reason);
-            }
+    for (group, error) in outcomes {
+        match error {
+            None => deleted.push(group),
+            Some(reason) => _ = failed.insert(group, reason),
         }
     }
-    args.output.json(&json!({"deleted": deleted, "errors": failed}));
+    output.json(&json!({"deleted": deleted, "errors": failed}));
     java::sort_as_hash_map(&mut deleted, |group| java::string_hash(group));
     let mut failed = Vec::from_iter(failed);
     java::sort_as_hash_map(&mut failed, |(group, _)| java::string_hash(group));
-    let output = args.output;
     let names = join(deleted.iter().map(|group| format!("'{group}'")), ", ");
     if failed.is_empty() {
-        output.line(format!("Deletion of requested consumer groups ({names}) was successful."));
-        return Ok(());
+        output.line(format!("Deletion of requested {kind} groups ({names}) was successful."));
+        return;
     }
-    output.stock_line("\nError: Deletion of some consumer groups failed:");
+    output.stock_line(format!("\nError: Deletion of some {kind} groups failed:"));
     for (group, error) in failed {
         let reason = format!("Group '{group}' could not be deleted due to: {error}");
         failure::defer(&reason, || output.line(format!("* {reason}")));
     }
     if !deleted.is_empty() {
-        output.line(format!("\nThese consumer groups were deleted successfully: {names}"));
+        output.line(format!("\nThese {kind} groups were deleted successfully: {names}"));
     }
-    Ok(())
 }
 
 /// The text for a failed deletion. Java's client has words of its own if it may not even look for
@@ -312,10 +337,15 @@ async fn deletion_error(cluster: &ClusterClient, group: &str, error: &ClientErro
     )
 }
 
-async fn delete_offsets(cluster: &ClusterClient, args: &GroupsArgs) -> Result<(), Failure> {
-    let group = &args.group[0];
+/// Deletes a group's offsets of the partitions that arguments like `t` and `t:0,1` name.
+async fn delete_partitions(
+    cluster: &ClusterClient,
+    group: &str,
+    topics: &[String],
+    output: Output,
+) -> Result<(), Failure> {
     let mut outcomes: BTreeMap<TopicPartition, Option<String>> = BTreeMap::new();
-    let partitions = partitions_of(cluster, &args.topic, |topic, error| {
+    let partitions = partitions_of(cluster, topics, |topic, error| {
         outcomes.insert((topic.to_owned(), -1), Some(java::exception(error)));
     });
     let partitions = partitions.await?;
@@ -326,21 +356,20 @@ async fn delete_offsets(cluster: &ClusterClient, args: &GroupsArgs) -> Result<()
                 (partition, outcome.err().map(|e| java::exception(&e)))
             }));
             if failed {
-                args.output.stock_line(
+                output.stock_line(
                     "\nError: Encountered some partition-level error, see the follow-up details.",
                 );
             } else if dialect::is_stock() || outcomes.values().all(Option::is_none) {
-                args.output
-                    .line(format!("Request succeeded for deleting offsets from group {group}."));
+                output.line(format!("Request succeeded for deleting offsets from group {group}."));
             }
         }
         Err(error) => {
-            args.output.stock_line(format!("\nError: {}", java::message(&error)));
+            output.stock_line(format!("\nError: {}", java::message(&error)));
             let refused = partitions.into_iter();
             outcomes.extend(refused.map(|partition| (partition, Some(java::exception(&error)))));
         }
     }
-    print_deletions(outcomes, args.output);
+    print_deletions(outcomes, output);
     Ok(())
 }
 

@@ -1,12 +1,13 @@
-//! Groups that fall behind, or rebalance without end.
+//! Groups that fall behind, rebalance without end, or cannot write their dead letters.
 
 use std::cmp::Reverse;
 
 use millrace_protocol::report::RebalanceReport;
 
-use crate::commands::doctor::facts::{Facts, Group, Lag};
+use crate::commands::doctor::facts::{Facts, Group, Lag, Settings, keys};
 use crate::commands::doctor::finding::{Check, Finding, Severity};
 use crate::commands::doctor::wording::{Commands, partitions};
+use crate::commands::queue::REDRIVE_SUFFIX;
 use crate::commands::txn::diagnosis::span;
 use crate::explanation::quoted;
 
@@ -28,17 +29,24 @@ const LONGEST_RESTART_MS: i64 = 60 * 60 * 1_000;
 /// A loop is over after this long without a rebalance, plus twice its period.
 const LOOP_END_MS: i64 = 60_000;
 
+/// The state of a streams group whose topics do not fit its topology.
+const NOT_READY: &str = "NotReady";
+
+/// How long a streams group may be in that state, while its internal topics are created.
+const NOT_READY_GRACE_MS: i64 = 10_000;
+
 /// Finds groups with old unread records, the largest lag first.
 pub fn behind(facts: &Facts, commands: &Commands) -> Vec<Finding> {
     let mut groups = Vec::from_iter(&facts.groups);
     // Rebalances explain a lag, and their finding names it.
-    groups.retain(|(_, group)| unrest(facts, group).is_none());
+    groups.retain(|(_, group)| group.state != NOT_READY && unrest(facts, group).is_none());
     groups.retain(|(name, group)| group.state != "Empty" || !name.starts_with(THROWAWAY_PREFIX));
+    groups.retain(|(name, group)| group.kind != "share" || !name.ends_with(REDRIVE_SUFFIX));
     groups.sort_by_cached_key(|(_, group)| Reverse(sum(group, |lag| lag.unread)));
     let findings = groups.into_iter().filter_map(|(name, group)| {
         let name = quoted(name);
         let lag = lateness(facts, group)?;
-        let command = |action| [commands.line("groups", &format!("{action} --group {name}"))];
+        let command = |action| [commands.line(verb(group), &format!("{action} --group {name}"))];
         let mut finding = if group.state == "Empty" {
             Check::GroupBehind
                 .warning(format!("group {name} has no members, and is {lag}"))
@@ -59,19 +67,81 @@ pub fn behind(facts: &Facts, commands: &Commands) -> Vec<Finding> {
     findings.collect()
 }
 
+/// Finds share groups whose dead-letter topic takes no dead letters.
+pub fn dead_letters(facts: &Facts, commands: &Commands) -> Vec<Finding> {
+    let mut brokers = facts.brokers.values();
+    let prefix = brokers.find_map(|broker| broker.settings.get(keys::DEAD_LETTER_PREFIX));
+    let prefix = prefix.unwrap_or_default();
+    let enable = format!("{}=true", keys::TAKES_DEAD_LETTERS);
+    let findings = facts.groups.iter().filter_map(|(name, group)| {
+        let topic = group.dead_letter_topic.as_ref()?;
+        let name = quoted(name);
+        let shown = quoted(topic);
+        let is_closed = |settings: &Settings| settings.is(keys::TAKES_DEAD_LETTERS, "false");
+        let (why, advice, command) = if !topic.starts_with(prefix) || topic.starts_with("__") {
+            let other = quoted(&format!("{}={prefix}NAME", keys::DEAD_LETTER_TOPIC));
+            let change = format!("--alter --group {name} --add-config {other}");
+            (
+                "has a name that brokers refuse",
+                "name another topic",
+                commands.line("configs", &change),
+            )
+        } else if facts.topics.get(topic).is_some_and(is_closed) {
+            let command = commands.alter_topic(topic, &format!("--add-config {enable}"));
+            ("is not enabled for them", "enable it", command)
+        } else if facts.has_all_topics && !facts.partitions.contains_key(&(topic.clone(), 0)) {
+            let create = format!("--create --topic {shown} --config {enable}");
+            ("does not exist", "create it", commands.line("topics", &create))
+        } else {
+            return None;
+        };
+        let problem = format!("queue {name} cannot write dead letters: the topic {shown} {why}");
+        let effect =
+            "their records stay locked, and a partition stops when all its locks are taken";
+        Some(Check::DeadLetters.warning(problem).effect(effect).step(advice, [command]))
+    });
+    findings.collect()
+}
+
 /// Finds groups whose rebalance repeats or does not end.
 pub fn rebalancing(facts: &Facts, commands: &Commands) -> Vec<Finding> {
     let findings = facts.groups.iter().filter_map(|(name, group)| {
         let name = quoted(name);
+        if group.state == NOT_READY {
+            return not_ready(facts, &name, group, commands);
+        }
         let unrest = unrest(facts, group)?;
         let mut finding = Check::GroupRebalances.warning(format!("group {name} {unrest}"));
         finding.effects.extend(lateness(facts, group).map(|lag| format!("it is {lag}")));
         let advice = "find the member that crashes or polls too seldom; lower its max.poll.records, \
                       or raise its max.poll.interval.ms";
         let arguments = format!("--describe --members --verbose --group {name}");
-        Some(finding.step(advice, [commands.line("groups", &arguments)]))
+        Some(finding.step(advice, [commands.line(verb(group), &arguments)]))
     });
     findings.collect()
+}
+
+/// A streams group without tasks. A new one is in that state until its internal topics are created.
+fn not_ready(facts: &Facts, name: &str, group: &Group, commands: &Commands) -> Option<Finding> {
+    if group.rebalances.as_ref().is_some_and(|report| report.since_last_ms < NOT_READY_GRACE_MS) {
+        return None;
+    }
+    let problem =
+        format!("streams group {name} has no tasks: its topics are missing or do not fit");
+    let mut finding = Check::GroupRebalances.warning(problem);
+    finding.effects.extend(lateness(facts, group).map(|lag| format!("it is {lag}")));
+    let advice = "its instances log which topic is missing, could not be created, or has the wrong \
+                  number of partitions; compare with the topics";
+    Some(finding.step(advice, [commands.line("topics", "--describe")]))
+}
+
+/// The command that shows a group.
+fn verb(group: &Group) -> &'static str {
+    match &*group.kind {
+        "streams" => "streams-groups",
+        "share" => "share-groups",
+        _ => "groups",
+    }
 }
 
 fn unrest(facts: &Facts, group: &Group) -> Option<String> {
