@@ -4,6 +4,7 @@
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
+use crate::cluster::PARALLEL_SEEDS;
 use crate::speed::Speed;
 use crate::workload::churn::{FIRST_CHURN_SEED, FIRST_MIXED_CHURN_SEED};
 use crate::workload::dormancy::DORMANT_SEEDS;
@@ -32,6 +33,7 @@ const CASES: &[Case] = &[
     ("transaction_scenarios", transaction_scenarios),
     ("churn_seeds", churn_seeds),
     ("dormant_seeds", || sound(DORMANT_SEEDS.take(DORMANT))),
+    ("parallel_seeds", parallel_seeds),
 ];
 
 /// Seeds that found a bug in Millrace, and what it was.
@@ -161,6 +163,9 @@ const CHURN: usize = 50;
 /// The number of fixed seeds in which replicas become dormant within milliseconds.
 const DORMANT: usize = 6;
 
+/// The number of fixed seeds of each kind with the settings of a machine with many cores.
+const PARALLEL: [usize; 3] = [3, 2, 10];
+
 /// Runs the cases whose names contain `filter`.
 pub fn run(filter: Option<&str>) -> ExitCode {
     let cases = if OPTIMIZED { CASES } else { &CASES[..3] };
@@ -253,6 +258,11 @@ fn alone(seeds: std::ops::RangeInclusive<u64>, flag: &str) -> Result<String, Str
 fn large_cluster() -> Result<String, String> {
     let run = child::run(*STEADY.start(), &LARGE);
     if run.sound { Ok(LARGE.join(" ")) } else { Err(run.report) }
+}
+
+/// Seeds with the settings of a machine with many cores are sound.
+fn parallel_seeds() -> Result<String, String> {
+    sound(PARALLEL_SEEDS.into_iter().zip(PARALLEL).flat_map(|(seeds, count)| seeds.take(count)))
 }
 
 /// Seeds that found a bug stay sound.

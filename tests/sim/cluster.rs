@@ -28,6 +28,7 @@ use crate::workload::transactions;
 use crate::{faults, seal, trace, workload};
 
 pub use logs::folder_of;
+pub use settings::PARALLEL_SEEDS;
 
 /// The internal topic in which groups keep their offsets.
 pub const GROUP_OFFSETS: &str = "__consumer_offsets";

@@ -4,6 +4,9 @@ use millrace_model::limits::{BLOCKING_THREADS_PER_DIRECTORY, DEFAULT_BLOCKING_TH
 
 use crate::{Config, broker};
 
+/// Most lanes to a leader by default. A broker has that many connections to each of its peers.
+const MAX_DEFAULT_LANES: usize = 4;
+
 impl Config {
     /// The threads for clients and replication on a machine with so many cores.
     ///
@@ -25,18 +28,32 @@ impl Config {
             given => given,
         }
     }
+
+    /// The lanes of each stream to a leader, in a broker with so many data threads.
+    ///
+    /// A lane keeps at most one thread busy on each side, and a broker usually follows several leaders.
+    pub fn replication_lanes(&self, data_threads: usize) -> usize {
+        match self.settings.given(broker::NUM_REPLICA_FETCHERS) {
+            Some(_) => self.settings.get(broker::NUM_REPLICA_FETCHERS),
+            None => (data_threads / 2).clamp(1, MAX_DEFAULT_LANES),
+        }
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn threads(properties: &str, cores: usize) -> (usize, usize) {
+    fn config(properties: &str) -> Config {
         let text = format!(
             "process.roles=broker,controller\nnode.id=1\nlisteners=PLAINTEXT://:0,CONTROLLER://:0\n\
              controller.listener.names=CONTROLLER\ncontroller.quorum.voters=1@localhost:1\n{properties}"
         );
-        let config = Config::parse(&text).unwrap();
+        Config::parse(&text).unwrap()
+    }
+
+    fn threads(properties: &str, cores: usize) -> (usize, usize) {
+        let config = config(properties);
         (config.data_threads(cores), config.blocking_threads(cores))
     }
 
@@ -47,5 +64,13 @@ mod tests {
         assert_eq!(threads("", 1024), (512, 512));
         assert_eq!(threads("log.dirs=/a,/b,/c,/d", 4), (2, 32));
         assert_eq!(threads("millrace.data.threads=3\nmillrace.blocking.threads=5", 32), (3, 5));
+    }
+
+    #[test]
+    fn lanes_follow_the_data_threads_unless_they_are_set() {
+        let lanes = |properties| [1, 4, 64].map(|count| config(properties).replication_lanes(count));
+        assert_eq!(lanes(""), [1, 2, 4]);
+        assert_eq!(lanes("num.replica.fetchers=1"), [1; 3]);
+        assert_eq!(lanes("num.replica.fetchers=6"), [6; 3]);
     }
 }

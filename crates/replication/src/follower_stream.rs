@@ -3,6 +3,7 @@
 //!
 //! A stream has queues of the replicas that have something to send, not a list of all replicas. So
 //! the cost of a message depends on what changed, not on how many partitions the stream serves.
+//! Live traffic has one queue for each lane, and the lanes are sent side by side.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -19,6 +20,7 @@ use tokio_util::sync::CancellationToken;
 use crate::core::message::{MessageToFollower, StreamId};
 use crate::leader_connection::keep_alive_due;
 use crate::replica::{NextMessage, Replica, StreamKind};
+use crate::shards::lane_of;
 use crate::shared::ReplicationContext;
 use crate::wire;
 
@@ -37,7 +39,8 @@ pub(crate) struct FollowerStream {
     pub(crate) broker_epoch: BrokerEpoch,
     pub(crate) id: StreamId,
     pub(crate) shared: Arc<ReplicationContext>,
-    pub(crate) live: SendQueue,
+    /// The queues of live traffic. The first is that of the `Follow` call.
+    pub(crate) lanes: Vec<SendQueue>,
     pub(crate) catch_up: SendQueue,
     /// Whether a replica has ever been queued for `CatchUp`.
     needs_catch_up: AtomicBool,
@@ -55,11 +58,13 @@ pub(crate) enum SendQueueKind {
     CatchUp,
 }
 
-/// What waits to be sent on one of the two calls of a stream.
+/// What waits to be sent on one call of a stream.
 #[derive(Default)]
 pub(crate) struct SendQueue {
     queue: Mutex<QueuedReplicas>,
     not_empty: Notify,
+    /// Whether a `Lane` call sends from this queue.
+    has_call: AtomicBool,
     window_bytes: u64,
     sent_bytes: AtomicU64,
     consumed_bytes: AtomicU64,
@@ -199,13 +204,14 @@ impl FollowerStream {
         peer: BrokerId,
         broker_epoch: BrokerEpoch,
         id: StreamId,
+        lanes: usize,
     ) -> Arc<FollowerStream> {
         Arc::new(FollowerStream {
             peer,
             broker_epoch,
             id,
             shared: shared.clone(),
-            live: SendQueue::new(shared.settings.live_window_bytes),
+            lanes: (0..lanes).map(|_| SendQueue::new(shared.settings.live_window_bytes)).collect(),
             catch_up: SendQueue::new(shared.settings.catch_up_window_bytes),
             needs_catch_up: AtomicBool::new(false),
             began: shared.host.clock.now(),
@@ -217,6 +223,18 @@ impl FollowerStream {
     /// Orders the streams of a follower: a stream with a larger value replaces this one.
     pub(crate) fn key(&self) -> (BrokerEpoch, StreamId) {
         (self.broker_epoch, self.id)
+    }
+
+    /// Gives a further lane to a call. False if the stream has no such lane, or another call has it:
+    /// the batches of two calls would overtake each other.
+    pub(crate) fn claim_lane(&self, lane: usize) -> bool {
+        let further = self.lanes.get(lane).filter(|_| lane > 0);
+        further.is_some_and(|queue| !queue.has_call.swap(true, Ordering::Relaxed))
+    }
+
+    /// The queue for all live messages of a partition, so that they stay in their order.
+    fn lane_of(&self, id: PartitionId) -> &SendQueue {
+        &self.lanes[lane_of(id, self.lanes.len())]
     }
 
     /// When the newest message was sent that the follower has answered. The time at which an answer
@@ -244,15 +262,19 @@ impl FollowerStream {
         if self.closed.is_cancelled() {
             return;
         }
+        let lane = match into {
+            SendQueueKind::CatchUp => &self.lanes[0],
+            _ => self.lane_of(replica.id()),
+        };
         match into {
-            SendQueueKind::Live => self.live.queue.lock().batches.push_back(replica),
+            SendQueueKind::Live => lane.queue.lock().batches.push_back(replica),
             SendQueueKind::CatchUp => {
                 self.catch_up.queue.lock().batches.push_back(replica);
                 self.catch_up.not_empty.notify_one();
                 if self.needs_catch_up.swap(true, Ordering::Relaxed) {
                     return;
                 }
-                self.live.queue.lock().asks_for_catch_up = true;
+                lane.queue.lock().asks_for_catch_up = true;
             }
             SendQueueKind::Advance | SendQueueKind::LazyAdvance => {
                 let settings = &self.shared.settings;
@@ -260,7 +282,7 @@ impl FollowerStream {
                 let delay =
                     if is_lazy { settings.lazy_advance_delay } else { settings.advance_delay };
                 let due = self.shared.host.clock.now() + delay;
-                let mut queued = self.live.queue.lock();
+                let mut queued = lane.queue.lock();
                 queued.advances.push_back(replica);
                 if queued.due.is_some_and(|earlier| earlier <= due) {
                     // The sender waits for that time already.
@@ -269,23 +291,24 @@ impl FollowerStream {
                 queued.due = Some(due);
             }
         }
-        self.live.not_empty.notify_one();
+        lane.not_empty.notify_one();
     }
 
     pub(crate) fn reply(&self, id: PartitionId, reply: MessageToFollower) {
+        let lane = self.lane_of(id);
         match reply {
             MessageToFollower::Truncate(to, truncate)
                 if (to.broker_epoch, to.stream) == self.key() =>
             {
-                self.live.queue.lock().truncates.push(wire::from_truncate(id, &to, &truncate));
+                lane.queue.lock().truncates.push(wire::from_truncate(id, &to, &truncate));
             }
             MessageToFollower::Refusal(stream, refusal) if stream == self.id => {
-                self.live.queue.lock().refusals.push(wire::from_refuse(id, &refusal));
+                lane.queue.lock().refusals.push(wire::from_refuse(id, &refusal));
             }
-            MessageToFollower::Wake(epoch) => _ = self.live.queue.lock().wakes.insert(id, epoch),
+            MessageToFollower::Wake(epoch) => _ = lane.queue.lock().wakes.insert(id, epoch),
             MessageToFollower::Truncate(..) | MessageToFollower::Refusal(..) => return,
         }
-        self.live.not_empty.notify_one();
+        lane.not_empty.notify_one();
     }
 
     fn empty_message(&self) -> proto::LeaderMessage {
@@ -298,32 +321,33 @@ impl FollowerStream {
         }
     }
 
-    /// The next message of the `Follow` call; `None` when the stream has ended.
-    pub(crate) async fn next_live(self: &Arc<Self>) -> Option<proto::LeaderMessage> {
+    /// The next message of a lane; `None` when the stream has ended.
+    pub(crate) async fn next_live(self: &Arc<Self>, lane: usize) -> Option<proto::LeaderMessage> {
+        let lane = &self.lanes[lane];
         let mut controller_reachable = self.shared.link.controller_reachable();
         let heartbeat = self.shared.settings.heartbeat();
         loop {
             if self.closed.is_cancelled() {
                 return None;
             }
-            let message = self.gather();
+            let message = self.gather(lane);
             if !is_empty(&message) {
                 return Some(message);
             }
             tokio::select! {
                 biased;
                 () = self.closed.cancelled() => return None,
-                () = self.live.changed() => {}
+                () = lane.changed() => {}
                 () = keep_alive_due(&mut controller_reachable, heartbeat) => return Some(self.empty_message()),
             }
         }
     }
 
     /// Fills a message: each partition in turn adds a share, until the message is large enough.
-    fn gather(self: &Arc<Self>) -> proto::LeaderMessage {
+    fn gather(self: &Arc<Self>, lane: &SendQueue) -> proto::LeaderMessage {
         let mut message = self.empty_message();
         {
-            let mut queued = self.live.queue.lock();
+            let mut queued = lane.queue.lock();
             message.needs_catch_up = std::mem::take(&mut queued.asks_for_catch_up);
             message.truncates = std::mem::take(&mut queued.truncates);
             message.refusals = std::mem::take(&mut queued.refusals);
@@ -333,23 +357,28 @@ impl FollowerStream {
         let mut bytes = 0;
         while bytes < self.shared.settings.message_bytes
             && message.advances.len() < MAX_ADVANCES
-            && self.live.has_room()
-            && let Some(replica) = self.live.next(self.shared.host.clock.now())
+            && lane.has_room()
+            && let Some(replica) = lane.next(self.shared.host.clock.now())
         {
-            bytes += self.add(&mut message, replica);
+            bytes += self.add(lane, &mut message, replica);
         }
-        self.gather_advances(&mut message);
+        self.gather_advances(lane, &mut message);
         message
     }
 
-    fn add(self: &Arc<Self>, message: &mut proto::LeaderMessage, replica: Arc<Replica>) -> usize {
+    fn add(
+        self: &Arc<Self>,
+        lane: &SendQueue,
+        message: &mut proto::LeaderMessage,
+        replica: Arc<Replica>,
+    ) -> usize {
         let next = replica.next_message(self, StreamKind::Live);
-        next.map_or(0, |next| self.live.add(message, replica, next))
+        next.map_or(0, |next| lane.add(message, replica, next))
     }
 
     /// Adds new high watermarks, if there are batches to send them with or they are due.
-    fn gather_advances(self: &Arc<Self>, message: &mut proto::LeaderMessage) {
-        let mut queued = self.live.queue.lock();
+    fn gather_advances(self: &Arc<Self>, lane: &SendQueue, message: &mut proto::LeaderMessage) {
+        let mut queued = lane.queue.lock();
         let is_due = queued.due.take_if(|due| *due <= self.shared.host.clock.now()).is_some();
         if is_empty(message) && !is_due {
             return;
@@ -358,7 +387,7 @@ impl FollowerStream {
         drop(queued);
         for replica in taken {
             if message.advances.len() < MAX_ADVANCES {
-                self.add(message, replica);
+                self.add(lane, message, replica);
             } else {
                 self.enqueue(SendQueueKind::Advance, replica);
             }

@@ -1,12 +1,13 @@
 //! The follower's end of a stream: there is one connection to each leader broker that this one
-//! follows.
+//! follows. Each lane of its stream has a socket and a task of its own.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::StreamExt;
+use futures::future::try_join_all;
 use millrace_host::{Mutex, log_limited};
 use millrace_model::{BrokerEpoch, BrokerId, PartitionId, limits};
 use millrace_rpc::proto::replication as proto;
@@ -18,6 +19,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::core::message::{Ack, Join, MessageToLeader, Refusal, StreamId};
 use crate::replica::{Replica, handle_leader_message};
+use crate::shards::{MAX_LANES, lane_of};
 use crate::shared::ReplicationContext;
 use crate::wire;
 
@@ -28,7 +30,7 @@ const LONGEST_PAUSE: Duration = Duration::from_millis(200);
 /// How long opening a call may take.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// On the `Follow` call, acknowledgements carry the number of handled bytes. A message of its own
+/// On a lane, acknowledgements carry the number of handled bytes. A message of its own
 /// does so only after one part in so many of the leader's window.
 const WINDOW_PARTS: u64 = 8;
 
@@ -39,12 +41,21 @@ pub(crate) struct LeaderConnection {
     pub(crate) followed: Mutex<BTreeMap<PartitionId, Weak<Replica>>>,
     /// Whether dormant replicas follow the leader. Its `Wake` needs an open stream.
     needed_by_dormant: AtomicBool,
-    pending: Mutex<PendingMessages>,
-    not_empty: Notify,
+    /// One for each lane that a stream can have.
+    outboxes: [Arc<Outbox>; MAX_LANES],
+    /// The lanes of the newest stream. It is set before a replica learns of that stream.
+    lanes: AtomicUsize,
     /// The open stream.
     pub(crate) stream: Mutex<Option<StreamId>>,
-    /// Notified when the image or the followed replicas change, to open or close the stream.
+    /// Notified when the image, the settings or the followed replicas change, to open or close the stream.
     pub(crate) needs_check: Notify,
+}
+
+/// What waits to be sent on one lane.
+#[derive(Default)]
+struct Outbox {
+    pending: Mutex<PendingMessages>,
+    not_empty: Notify,
 }
 
 /// Messages that wait to be sent. A newer one about a partition replaces the older.
@@ -78,17 +89,25 @@ impl LeaderConnection {
         self.followed.lock().values().filter_map(Weak::upgrade).collect()
     }
 
-    /// Queues messages at their connections, and wakes each connection once.
+    /// Queues messages at their connections, and wakes each lane once.
     pub(crate) fn send_all(messages: &[(Arc<LeaderConnection>, PartitionId, MessageToLeader)]) {
         for to_one_leader in messages.chunk_by(|one, next| Arc::ptr_eq(&one.0, &next.0)) {
             let (connection, ..) = &to_one_leader[0];
+            let lanes = connection.lanes.load(Ordering::Relaxed);
+            let mut has_news = [false; MAX_LANES];
             for (_, id, message) in to_one_leader {
-                connection.queue(*id, *message);
+                let lane = lane_of(*id, lanes);
+                connection.outboxes[lane].queue(*id, *message);
+                has_news[lane] = true;
             }
-            connection.not_empty.notify_one();
+            for (outbox, _) in connection.outboxes.iter().zip(has_news).filter(|(_, news)| *news) {
+                outbox.not_empty.notify_one();
+            }
         }
     }
+}
 
+impl Outbox {
     fn queue(&self, id: PartitionId, message: MessageToLeader) {
         let mut pending = self.pending.lock();
         match message {
@@ -139,12 +158,28 @@ struct ReceiveProgress {
 }
 
 /// Keeps a stream to the leader open while one is needed.
+#[derive(Clone)]
 struct ConnectionTask {
     shared: Arc<ReplicationContext>,
     connection: Arc<LeaderConnection>,
 }
 
-/// One of the two calls of an open stream.
+/// What a stream depends on. If it changes, the stream ends.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Need {
+    own_epoch: BrokerEpoch,
+    lanes: usize,
+}
+
+/// What the calls of an open stream share.
+struct OpenStream {
+    hello: proto::Hello,
+    catch_up_needed: Notify,
+    /// Ends all calls.
+    ended: CancellationToken,
+}
+
+/// One call of an open stream.
 struct OpenCall {
     inbound: IncomingMessages,
     progress: Arc<ReceiveProgress>,
@@ -158,11 +193,11 @@ impl ConnectionTask {
     async fn run(self) {
         let mut pause = FIRST_PAUSE;
         loop {
-            let Some(own_epoch) = self.needed_in() else {
+            let Some(need) = self.need() else {
                 self.connection.needs_check.notified().await;
                 continue;
             };
-            match self.serve(own_epoch).await {
+            match self.serve(need).await {
                 Ok(()) => pause = FIRST_PAUSE,
                 Err(status) => {
                     tracing::debug!(leader = %self.connection.leader, %status, "cannot open a stream");
@@ -176,52 +211,102 @@ impl ConnectionTask {
         }
     }
 
-    /// This broker's epoch, if it is registered and follows a partition on the leader.
-    fn needed_in(&self) -> Option<BrokerEpoch> {
-        let own_epoch = self.shared.view.read().own_epoch;
+    /// The stream that is needed, if this broker is registered and follows a partition on the leader.
+    fn need(&self) -> Option<Need> {
+        let own_epoch = self.shared.view.read().own_epoch?;
+        let lanes = self.shared.wanted_lanes.load(Ordering::Relaxed).clamp(1, MAX_LANES);
         let for_dormant = self.connection.needed_by_dormant.load(Ordering::Relaxed);
-        own_epoch.filter(|_| for_dormant || !self.connection.followed.lock().is_empty())
+        let is_needed = for_dormant || !self.connection.followed.lock().is_empty();
+        is_needed.then_some(Need { own_epoch, lanes })
     }
 
     /// Opens a stream and handles it until it ends. Returns an error if `Follow` cannot be opened.
-    async fn serve(&self, own_epoch: BrokerEpoch) -> Result<(), Status> {
+    async fn serve(&self, need: Need) -> Result<(), Status> {
         let leader = self.connection.leader;
-        let stream = StreamId(self.shared.next_stream.fetch_add(1, Ordering::Relaxed));
-        let hello = proto::Hello { broker_epoch: own_epoch.0, stream: stream.0 };
-        let mut live = self.open(ChannelPurpose::Replication, hello).await?;
-        let catch_up_needed = Notify::new();
-        if live.inbound.revision() < wire::ASKS_FOR_CATCH_UP {
-            catch_up_needed.notify_one();
+        let (stream, mut first, further) = self.open_stream(need).await?;
+        // No sender of this stream may take messages that are meant for the next one.
+        let _ending = stream.ended.clone().drop_guard();
+        if first.inbound.revision() < wire::ASKS_FOR_CATCH_UP {
+            stream.catch_up_needed.notify_one();
         }
-        *self.connection.stream.lock() = Some(stream);
+        let id = StreamId(stream.hello.stream);
+        self.connection.lanes.store(1 + further.len(), Ordering::Relaxed);
+        *self.connection.stream.lock() = Some(id);
         for replica in self.connection.followed() {
-            replica.act(|inner, log, _, fx| inner.core.attach(leader, stream, log, fx));
+            replica.act(|inner, log, _, fx| inner.core.attach(leader, id, log, fx));
+        }
+        for call in further {
+            let lane = self.clone().serve_lane(call, stream.clone());
+            self.shared.host.spawn_essential(&self.shared.host.tasks, "lane of a stream", lane);
         }
         let catching_up = async {
-            catch_up_needed.notified().await;
-            let mut call = self.open_catch_up(hello).await;
-            self.receive(&mut call, stream, &catch_up_needed).await
+            stream.catch_up_needed.notified().await;
+            let mut call = self.open_catch_up(&stream).await;
+            self.receive(&mut call, &stream).await
         };
         let ended = tokio::select! {
             biased;
-            () = self.no_longer_needed(own_epoch) => Ok(()),
-            ended = self.receive(&mut live, stream, &catch_up_needed) => ended,
+            () = self.no_longer_needed(need) => Ok(()),
+            () = stream.ended.cancelled() => Err(Status::cancelled("a lane has ended")),
+            ended = self.receive(&mut first, &stream) => ended,
             ended = catching_up => ended,
         };
         tracing::debug!(%leader, ?ended, "a stream to a leader has ended");
         *self.connection.stream.lock() = None;
         for replica in self.connection.followed() {
-            replica.lock().core.detach(stream);
+            replica.lock().core.detach(id);
         }
         Ok(())
     }
 
-    /// Tries until the call is open. The replicas that are in sync go on by the other call meanwhile.
-    async fn open_catch_up(&self, hello: proto::Hello) -> OpenCall {
+    /// Handles a further lane until it or its stream ends.
+    async fn serve_lane(self, mut call: OpenCall, stream: Arc<OpenStream>) {
+        let ended = stream.ended.run_until_cancelled(self.receive(&mut call, &stream)).await;
+        tracing::debug!(leader = %self.connection.leader, ?ended, "a lane of a stream has ended");
+        stream.ended.cancel();
+    }
+
+    /// Opens a stream with its first lane and its further ones. It has no further ones if the leader
+    /// knows no lanes, or does not take their connections.
+    async fn open_stream(
+        &self,
+        need: Need,
+    ) -> Result<(Arc<OpenStream>, OpenCall, Vec<OpenCall>), Status> {
+        let (stream, first) = self.open_first_lane(need).await?;
+        let lanes = if first.inbound.revision() < wire::HAS_LANES { 1 } else { need.lanes };
+        let further = (1..lanes).map(|lane| self.open(ChannelPurpose::Replication(lane), &stream));
+        let opened = try_join_all(further).await;
+        let status = match opened {
+            Ok(further) => return Ok((stream, first, further)),
+            Err(status) => status,
+        };
+        stream.ended.cancel();
+        let (stream, first) = self.open_first_lane(Need { lanes: 1, ..need }).await?;
+        let leader = self.connection.leader;
+        log_limited!(warn, leader.to_string(), %leader, lanes, %status,
+            "cannot open all connections of num.replica.fetchers to a leader, and uses one until that ends; check the leader's limits of connections");
+        Ok((stream, first, Vec::new()))
+    }
+
+    async fn open_first_lane(&self, need: Need) -> Result<(Arc<OpenStream>, OpenCall), Status> {
+        let hello = proto::Hello {
+            broker_epoch: need.own_epoch.0,
+            stream: self.shared.next_stream.fetch_add(1, Ordering::Relaxed),
+            further_lanes: lane_number(need.lanes - 1),
+            lane: 0,
+        };
+        let ended = CancellationToken::new();
+        let stream = Arc::new(OpenStream { hello, catch_up_needed: Notify::new(), ended });
+        let first = self.open(ChannelPurpose::Replication(0), &stream).await?;
+        Ok((stream, first))
+    }
+
+    /// Tries until the call is open. The replicas that are in sync go on by their lanes meanwhile.
+    async fn open_catch_up(&self, stream: &OpenStream) -> OpenCall {
         let leader = self.connection.leader;
         let mut pause = FIRST_PAUSE;
         loop {
-            match self.open(ChannelPurpose::CatchUp, hello).await {
+            match self.open(ChannelPurpose::CatchUp, stream).await {
                 Ok(call) => return call,
                 Err(status) if pause == LONGEST_PAUSE => {
                     log_limited!(warn, leader.to_string(), %leader, %status,
@@ -234,11 +319,16 @@ impl ConnectionTask {
         }
     }
 
-    async fn open(&self, purpose: ChannelPurpose, hello: proto::Hello) -> Result<OpenCall, Status> {
-        let is_live = purpose == ChannelPurpose::Replication;
+    async fn open(&self, purpose: ChannelPurpose, stream: &OpenStream) -> Result<OpenCall, Status> {
+        let (method, lane) = match purpose {
+            ChannelPurpose::Replication(0) => ("Follow", Some(0)),
+            ChannelPurpose::Replication(lane) => ("Lane", Some(lane)),
+            _ => ("CatchUp", None),
+        };
+        let hello = proto::Hello { lane: lane.map_or(0, lane_number), ..stream.hello };
         let progress = Arc::<ReceiveProgress>::default();
         let sender = CallSender {
-            connection: is_live.then(|| self.connection.clone()),
+            outbox: lane.map(|lane| self.connection.outboxes[lane].clone()),
             stream: StreamId(hello.stream),
             progress: progress.clone(),
             heartbeat: self.shared.settings.heartbeat(),
@@ -248,50 +338,45 @@ impl ConnectionTask {
         let rest = futures::stream::unfold(sender, |mut sender| async {
             Some((encode_message(&sender.next().await), sender))
         });
-        let closed = CancellationToken::new();
+        let closed = stream.ended.child_token();
         let _closing = closed.clone().drop_guard();
         let rest = rest.take_until(closed.cancelled_owned());
         let messages = futures::stream::iter([encode_message(&first)]).chain(rest).boxed();
-        let method = if is_live { "Follow" } else { "CatchUp" };
         let channel = self.shared.channels.channel(self.connection.leader, purpose);
         let opening =
             channel.open(SERVICE_NAME, method, messages, limits::MAX_LEADER_MESSAGE_BYTES);
         let opened = tokio::time::timeout(OPEN_TIMEOUT, opening).await;
         let inbound = opened.map_err(|_| Status::deadline_exceeded("no answer in time"))??;
         let window_part = self.shared.settings.live_window_bytes / WINDOW_PARTS;
-        let unreported_limit = if is_live { window_part } else { 0 };
+        let unreported_limit = if lane.is_some() { window_part } else { 0 };
         Ok(OpenCall { inbound, progress, unreported_limit, _closing })
     }
 
-    /// Waits until this broker has another broker epoch, or follows nothing there any more.
-    async fn no_longer_needed(&self, own_epoch: BrokerEpoch) {
+    /// Waits until this broker has another broker epoch, wants other lanes, or follows nothing there.
+    async fn no_longer_needed(&self, need: Need) {
         loop {
             self.connection.needs_check.notified().await;
-            if self.needed_in() != Some(own_epoch) {
+            if self.need() != Some(need) {
                 // The notification keeps the run loop from pausing.
                 return self.connection.needs_check.notify_one();
             }
         }
     }
 
-    async fn receive(
-        &self,
-        call: &mut OpenCall,
-        stream: StreamId,
-        catch_up_needed: &Notify,
-    ) -> Result<(), Status> {
+    async fn receive(&self, call: &mut OpenCall, stream: &OpenStream) -> Result<(), Status> {
         let leader = self.connection.leader;
+        let id = StreamId(stream.hello.stream);
         let controller_reachable = self.shared.link.controller_reachable();
         while let Some(message) = call.inbound.next::<proto::LeaderMessage>().await? {
             call.progress.asked.fetch_max(message.asked, Ordering::Relaxed);
             if message.needs_catch_up {
-                catch_up_needed.notify_one();
+                stream.catch_up_needed.notify_one();
             }
             if !*controller_reachable.borrow() {
                 // The leader may need this answer to keep serving.
                 call.progress.changed.notify_one();
             }
-            let bytes = handle_leader_message(&self.shared, leader, stream, message).await;
+            let bytes = handle_leader_message(&self.shared, leader, id, message).await;
             let handled = call.progress.bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
             let reported = call.progress.reported_bytes.load(Ordering::Relaxed);
             if handled.saturating_sub(reported) > call.unreported_limit {
@@ -302,10 +387,14 @@ impl ConnectionTask {
     }
 }
 
+fn lane_number(lane: usize) -> u32 {
+    u32::try_from(lane).expect("a stream has few lanes")
+}
+
 /// The outgoing half of one call.
 struct CallSender {
     /// Where messages come from; `None` for the `CatchUp` call, which has none.
-    connection: Option<Arc<LeaderConnection>>,
+    outbox: Option<Arc<Outbox>>,
     stream: StreamId,
     progress: Arc<ReceiveProgress>,
     heartbeat: Duration,
@@ -315,14 +404,14 @@ struct CallSender {
 
 impl CallSender {
     async fn next(&mut self) -> proto::FollowerMessage {
-        let mut message = if let Some(connection) = &self.connection {
+        let mut message = if let Some(outbox) = &self.outbox {
             tokio::select! {
                 biased;
-                () = connection.not_empty.notified() => {}
+                () = outbox.not_empty.notified() => {}
                 () = self.progress.changed.notified() => {}
                 () = keep_alive_due(&mut self.controller_reachable, self.heartbeat) => {}
             }
-            connection.take(self.stream)
+            outbox.take(self.stream)
         } else {
             self.progress.changed.notified().await;
             proto::FollowerMessage::default()

@@ -37,7 +37,10 @@ pub struct ReplicaSettings {
     pub lag_max: Duration,
     /// `broker.session.timeout.ms`.
     pub session_timeout: Duration,
-    /// Bytes that may be in flight to a follower broker on the `Follow` call.
+    /// `num.replica.fetchers`: the lanes of each stream that this broker opens to a leader, until
+    /// [`crate::Replicas::set_lanes`] changes it.
+    pub lanes: usize,
+    /// Bytes that may be in flight to a follower broker on each lane.
     pub live_window_bytes: u64,
     /// Bytes that may be in flight to a follower broker on the `CatchUp` call.
     pub catch_up_window_bytes: u64,
@@ -76,6 +79,7 @@ impl Default for ReplicaSettings {
         ReplicaSettings {
             lag_max: Duration::from_secs(30),
             session_timeout: Duration::from_secs(1),
+            lanes: 1,
             live_window_bytes: 32 << 20,
             catch_up_window_bytes: 8 << 20,
             chunk_bytes: 1 << 20,

@@ -13,6 +13,7 @@ use tokio::sync::mpsc::{self, UnboundedReceiver};
 use tokio::time::Instant;
 
 use crate::core::{Assignment, IsrChange, Leadership, Role, View};
+use crate::follower_stream::SendQueue;
 use crate::metrics::ReplicationMetrics;
 use crate::options::{AssignedReplica, ReplicaOptions, ThrottleRates};
 use crate::replica::{Actions, Replica, succession};
@@ -183,10 +184,20 @@ impl Replicas {
         }
     }
 
+    /// Sets the lanes of each stream to a leader; more than 16 count as 16. If the number changes, the
+    /// streams are opened anew.
+    pub fn set_lanes(&self, lanes: usize) {
+        if self.0.wanted_lanes.swap(lanes, Ordering::Relaxed) != lanes {
+            for connection in self.0.leader_connections() {
+                connection.needs_check.notify_one();
+            }
+        }
+    }
+
     /// Queues throttled replicas again, since their limits may have changed.
     fn release_throttled(&self) {
         for stream in self.0.follower_streams() {
-            stream.live.release_throttled();
+            stream.lanes.iter().for_each(SendQueue::release_throttled);
             stream.catch_up.release_throttled();
         }
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_host::log_limited;
-use millrace_model::{BrokerEpoch, LeaderEpoch, limits};
+use millrace_model::{BrokerEpoch, BrokerId, LeaderEpoch, limits};
 use millrace_rpc::proto::replication as proto;
 use millrace_rpc::proto::replication::replication_server::SERVICE_NAME;
 use millrace_rpc::tonic::Status;
@@ -13,6 +13,7 @@ use millrace_rpc::{IncomingCall, IncomingMessages, OutgoingMessages, Routes, Str
 use crate::core::message::{MessageToFollower, Refusal, RefusalReason, StreamId};
 use crate::follower_stream::FollowerStream;
 use crate::replica::{Actions, succession};
+use crate::shards::MAX_LANES;
 use crate::shared::ReplicationContext;
 use crate::shared::dormancy::rows;
 use crate::{remote_high_watermarks, wire};
@@ -29,13 +30,12 @@ pub(crate) fn routes(shared: &Arc<ReplicationContext>) -> Routes {
 struct Service(Arc<ReplicationContext>);
 
 /// Reads the first message of a call, which identifies the stream.
-async fn read_hello(call: &mut IncomingCall) -> Result<(BrokerEpoch, StreamId), Status> {
+async fn read_hello(call: &mut IncomingCall) -> Result<proto::Hello, Status> {
     let first = call.messages.next::<proto::FollowerMessage>();
     let first = tokio::time::timeout(HELLO_TIMEOUT, first).await;
     let first = first.map_err(|_| Status::deadline_exceeded("no hello in time"))??;
     let hello = first.and_then(|message| message.hello);
-    let hello = hello.ok_or_else(|| Status::invalid_argument("the call began without hello"))?;
-    Ok((BrokerEpoch(hello.broker_epoch), StreamId(hello.stream)))
+    hello.ok_or_else(|| Status::invalid_argument("the call began without hello"))
 }
 
 /// Limits the time that a call with a single request may take to send it.
@@ -49,11 +49,12 @@ async fn in_time(
 impl StreamingService for Service {
     const SERVICE: &'static str = SERVICE_NAME;
     const MAX_MESSAGE_BYTES: usize = limits::MAX_PEER_MESSAGE_BYTES;
-    const REVISION: u32 = wire::ASKS_FOR_CATCH_UP;
+    const REVISION: u32 = wire::HAS_LANES;
 
     async fn answer(self, call: IncomingCall) -> Result<OutgoingMessages, Status> {
         match call.method.as_str() {
             "Follow" => self.follow(call).await,
+            "Lane" => self.lane(call).await,
             "CatchUp" => self.catch_up(call).await,
             remote_high_watermarks::METHOD => {
                 in_time(remote_high_watermarks::answer(&self.0, call.messages)).await
@@ -67,23 +68,58 @@ impl StreamingService for Service {
 
 impl Service {
     async fn follow(&self, mut call: IncomingCall) -> Result<OutgoingMessages, Status> {
-        let (broker_epoch, id) = read_hello(&mut call).await?;
-        let stream = FollowerStream::new(&self.0, call.peer.node, broker_epoch, id);
+        let hello = read_hello(&mut call).await?;
+        let lanes = (hello.further_lanes as usize).saturating_add(1);
+        if lanes > MAX_LANES {
+            return Err(Status::invalid_argument(format!("more than {MAX_LANES} lanes")));
+        }
+        let id = StreamId(hello.stream);
+        let broker_epoch = BrokerEpoch(hello.broker_epoch);
+        let stream = FollowerStream::new(&self.0, call.peer.node, broker_epoch, id, lanes);
         if self.0.stopping.is_cancelled() || !self.0.open_follower_stream(&stream) {
             return Err(Status::aborted("a newer stream of this broker is open"));
         }
-        tracing::debug!(follower = %stream.peer, stream = ?id, "a follower broker has opened its stream");
-        let receiving = receive(stream.clone(), call.messages);
+        tracing::debug!(follower = %stream.peer, stream = ?id, lanes, "a follower broker has opened its stream");
+        Ok(self.serve_lane(stream, 0, call.messages))
+    }
+
+    async fn lane(&self, mut call: IncomingCall) -> Result<OutgoingMessages, Status> {
+        let hello = read_hello(&mut call).await?;
+        let stream = self.stream_of(call.peer.node, hello)?;
+        let lane = hello.lane as usize;
+        if !stream.claim_lane(lane) {
+            return Err(Status::invalid_argument(format!("the stream has no free lane {lane}")));
+        }
+        Ok(self.serve_lane(stream, lane, call.messages))
+    }
+
+    fn serve_lane(
+        &self,
+        stream: Arc<FollowerStream>,
+        lane: usize,
+        inbound: IncomingMessages,
+    ) -> OutgoingMessages {
+        let receiving = receive(stream.clone(), lane, inbound);
         self.0.host.tasks.spawn(self.0.stopping.clone().run_until_cancelled_owned(receiving));
-        Ok(Box::pin(futures::stream::unfold(CloseOnDrop(stream), |stream| async {
-            Some((wire::pieces(stream.0.next_live().await?), stream))
-        })))
+        Box::pin(futures::stream::unfold(CloseOnDrop(stream), move |stream| async move {
+            Some((wire::pieces(stream.0.next_live(lane).await?), stream))
+        }))
+    }
+
+    /// The open stream to which a further call belongs.
+    fn stream_of(
+        &self,
+        follower: BrokerId,
+        hello: proto::Hello,
+    ) -> Result<Arc<FollowerStream>, Status> {
+        let key = (BrokerEpoch(hello.broker_epoch), StreamId(hello.stream));
+        let stream = self.0.follower_stream(follower).filter(|stream| stream.key() == key);
+        stream.ok_or_else(|| Status::aborted("no live stream of this number"))
     }
 
     async fn catch_up(&self, mut call: IncomingCall) -> Result<OutgoingMessages, Status> {
-        let key = read_hello(&mut call).await?;
-        let stream = self.0.follower_stream(call.peer.node).filter(|stream| stream.key() == key);
-        let stream = stream.ok_or_else(|| Status::aborted("no live stream of this number"))?;
+        let hello = read_hello(&mut call).await?;
+        let stream = self.stream_of(call.peer.node, hello)?;
         let sending = CloseOnDrop(stream.clone());
         self.0.host.tasks.spawn(async move {
             while let Ok(Some(message)) = call.messages.next::<proto::FollowerMessage>().await {
@@ -107,14 +143,16 @@ impl Drop for CloseOnDrop {
     }
 }
 
-async fn receive(stream: Arc<FollowerStream>, mut inbound: IncomingMessages) {
-    wake_followers(&stream.shared);
+async fn receive(stream: Arc<FollowerStream>, lane: usize, mut inbound: IncomingMessages) {
+    if lane == 0 {
+        wake_followers(&stream.shared);
+    }
     let ended = loop {
         tokio::select! {
             biased;
             () = stream.closed.cancelled() => break None,
             message = inbound.next() => match message {
-                Ok(Some(message)) => handle_message(&stream, message),
+                Ok(Some(message)) => handle_message(&stream, lane, message),
                 ended => break ended.err(),
             },
         }
@@ -132,10 +170,10 @@ fn wake_followers(shared: &Arc<ReplicationContext>) {
     actions.run(shared);
 }
 
-fn handle_message(stream: &Arc<FollowerStream>, message: proto::FollowerMessage) {
+fn handle_message(stream: &Arc<FollowerStream>, lane: usize, message: proto::FollowerMessage) {
     let shared = &stream.shared;
     stream.note_answer(message.answers);
-    stream.live.consumed(message.consumed_bytes);
+    stream.lanes[lane].consumed(message.consumed_bytes);
     let mut actions = Actions::default();
     for ack in &message.acks {
         if let Some(replica) = shared.replica_named(&ack.topic, ack.partition) {

@@ -4,7 +4,7 @@ pub(crate) mod dormancy;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -68,6 +68,8 @@ pub(crate) struct ReplicationContext {
     follower_streams: Mutex<BTreeMap<BrokerId, Arc<FollowerStream>>>,
     leader_connections: Mutex<BTreeMap<BrokerId, Arc<LeaderConnection>>>,
     pub(crate) next_stream: AtomicU64,
+    /// The lanes that the settings want for each stream to a leader.
+    pub(crate) wanted_lanes: AtomicUsize,
     /// Takes requests to the controller. A leadership has one at a time.
     pub(crate) isr_changes: mpsc::UnboundedSender<(Arc<Replica>, IsrChange)>,
     /// Takes requests to successors. A tenure has at most one.
@@ -111,6 +113,7 @@ impl ReplicationContext {
             follower_streams: Mutex::default(),
             leader_connections: Mutex::default(),
             next_stream: AtomicU64::new(1),
+            wanted_lanes: AtomicUsize::new(options.settings.lanes),
             isr_changes,
             inquiries,
             deleting: watch::Sender::new(BTreeSet::new()),

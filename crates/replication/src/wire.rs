@@ -15,6 +15,9 @@ use crate::core::message::{Ack, Join, MessageHeader, Refusal, RefusalReason, Str
 /// From this revision of the service on, a leader asks for the `CatchUp` call when it needs it.
 pub(crate) const ASKS_FOR_CATCH_UP: u32 = 1;
 
+/// From this revision of the service on, a leader takes `Lane` calls.
+pub(crate) const HAS_LANES: u32 = 2;
+
 fn topic(id: PartitionId) -> Bytes {
     Bytes::copy_from_slice(&id.topic.0.0)
 }

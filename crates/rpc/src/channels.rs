@@ -17,8 +17,8 @@ pub enum ChannelPurpose {
     Raft,
     /// Broker sessions, requests to the controller, metadata snapshots.
     Control,
-    /// New batches of partitions, from memory.
-    Replication,
+    /// New batches of partitions, from memory, on the lane of this number.
+    Replication(usize),
     /// Requests to transaction coordinators, and their markers.
     Transactions,
     /// Batches from disk for followers that lag.
@@ -29,7 +29,7 @@ impl ChannelPurpose {
     fn listener(self) -> PeerListener {
         match self {
             ChannelPurpose::Raft | ChannelPurpose::Control => PeerListener::Controller,
-            ChannelPurpose::Replication
+            ChannelPurpose::Replication(_)
             | ChannelPurpose::Transactions
             | ChannelPurpose::CatchUp => PeerListener::Broker,
         }

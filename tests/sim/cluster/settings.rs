@@ -1,5 +1,6 @@
 //! The properties of a simulated broker.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use millrace_config::Config;
@@ -20,6 +21,11 @@ const SHORT_TIMES: &str = "broker.session.timeout.ms=1000\ncontroller.quorum.fet
 /// So many seeds from the first of each kind on have the short times. Fixed cases and planted bugs use them.
 const FIXED_SEEDS: u64 = 1_000;
 
+/// Seeds that all have the settings of a machine with many cores: ordinary ones, ones with dormant
+/// replicas, and lean ones with churn.
+pub const PARALLEL_SEEDS: [Range<u64>; 3] =
+    [600_000..700_000, 900_000..1_000_000, FIRST_CHURN_SEED + 1_000..FIRST_CHURN_SEED + 2_000];
+
 /// Whether the brokers of this seed have the default times. Eleven shares no factor with the numbers by
 /// which seeds choose other things.
 pub(super) fn has_default_times(seed: u64) -> bool {
@@ -30,6 +36,18 @@ pub(super) fn has_default_times(seed: u64) -> bool {
 pub(super) fn record_cost(seed: u64) -> Duration {
     let millis = [1, 1, 3, 3, 10].get((seed % 23) as usize).filter(|_| varies(seed));
     Duration::from_millis(millis.copied().unwrap_or(0))
+}
+
+/// The settings that a machine with many cores has by default. The brokers of a run differ in them.
+/// Twenty-nine shares no factor with the numbers by which seeds choose other things.
+fn parallel_properties(seed: u64, broker: i32) -> String {
+    let is_fixed = PARALLEL_SEEDS.iter().any(|seeds| seeds.contains(&seed));
+    if !(is_fixed || varies(seed) && seed % 29 < 10) {
+        return String::new();
+    }
+    let choice = seed / 2 + u64::from(broker.unsigned_abs());
+    let lanes = [2, 3, 1, 4][(choice % 4) as usize];
+    format!("num.replica.fetchers={lanes}\n")
 }
 
 fn varies(seed: u64) -> bool {
@@ -76,13 +94,14 @@ impl Cluster {
         let churn = self.churn.iter().flat_map(|plan| &plan.properties);
         let churn: String = churn.map(|(name, value)| format!("{name}={value}\n")).collect();
         let dormancy = dormancy::properties(self.seed, id);
+        let parallel = parallel_properties(self.seed, id);
         let directories = self.directories().join(",");
         let rack = self.racks.map(|racks| format!("broker.rack=rack-{}\n", id % racks));
         let rack = rack.unwrap_or_default();
         // A large cluster waits for its leaders to return after each restart.
         let rebalance = if self.racks.is_some() { 1 } else { 5 };
         let text = format!(
-            "{rack}{times}{scrub}{snapshots}{transactions}{churn}{dormancy}\
+            "{rack}{times}{scrub}{snapshots}{transactions}{churn}{dormancy}{parallel}\
              transaction.state.log.num.partitions={STATE_PARTITIONS}\n\
              process.roles={roles}\nnode.id={id}\nlisteners={listeners}\n\
              controller.listener.names=CONTROLLER\ncontroller.quorum.voters={voters}\n\

@@ -19,7 +19,7 @@ use crate::wire;
 /// The call by which a follower gets batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum StreamKind {
-    /// `Follow`: everything that the follower lacks is in memory.
+    /// `Follow` or a further lane: everything that the follower lacks is in memory.
     Live,
     /// `CatchUp`: some of what the follower lacks must be read from the disk.
     CatchUp,

@@ -182,6 +182,10 @@ impl Cluster {
         &self.brokers[&id]
     }
 
+    pub fn port(&self, broker: i32) -> u16 {
+        self.ports[&broker]
+    }
+
     pub fn replica(&self, broker: i32, index: i32) -> Arc<Replica> {
         self.broker(broker).replicas.get(partition(index)).unwrap()
     }

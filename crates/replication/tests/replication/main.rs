@@ -10,6 +10,7 @@ mod committing;
 mod controller;
 mod deleting;
 mod disk;
+mod lanes;
 mod leaders;
 mod missing_records;
 mod network;

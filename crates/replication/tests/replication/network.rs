@@ -23,6 +23,8 @@ pub struct Wires {
 struct Gate {
     held: bool,
     opened: usize,
+    /// Connections are refused once so many were opened.
+    limit: Option<usize>,
     wires: Vec<Weak<Wire>>,
 }
 
@@ -79,22 +81,47 @@ impl Wires {
         self.change(port, |gate| gate.held = false, |_| State::Cut);
     }
 
+    /// Holds up one connection, by its place among those opened so far.
+    pub fn hold_one(&self, port: u16, place: usize) {
+        self.set(port, place, State::Held);
+    }
+
+    /// Ends one connection, by its place among those opened so far.
+    pub fn cut_one(&self, port: u16, place: usize) {
+        self.set(port, place, State::Cut);
+    }
+
+    fn set(&self, port: u16, place: usize, state: State) {
+        let wire = self.gates.lock().unwrap()[&port].wires[place].upgrade().unwrap();
+        *wire.state.lock().unwrap() = state;
+        wire.reader.wake();
+        wire.writer.wake();
+    }
+
+    /// Refuses connections once so many were opened.
+    pub fn limit(&self, port: u16, connections: usize) {
+        self.gates.lock().unwrap().entry(port).or_default().limit = Some(connections);
+    }
+
     /// Connections opened so far.
     pub fn opened(&self, port: u16) -> usize {
         let gates = self.gates.lock().unwrap();
         gates.get(&port).map_or(0, |gate| gate.opened)
     }
 
-    fn add(&self, port: u16) -> Arc<Wire> {
+    fn add(&self, port: u16) -> io::Result<Arc<Wire>> {
         let mut gates = self.gates.lock().unwrap();
         let gate = gates.entry(port).or_default();
+        if gate.limit.is_some_and(|limit| gate.opened >= limit) {
+            return Err(io::ErrorKind::ConnectionRefused.into());
+        }
         let wire = Arc::new(Wire::default());
         if gate.held {
             *wire.state.lock().unwrap() = State::Held;
         }
         gate.opened += 1;
         gate.wires.push(Arc::downgrade(&wire));
-        wire
+        Ok(wire)
     }
 }
 
@@ -109,7 +136,7 @@ impl Network for GatedNetwork {
     fn connect<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<BoxStream>> {
         Box::pin(async move {
             let stream = RealNetwork.connect(host, port).await?;
-            let wire = self.0.add(port);
+            let wire = self.0.add(port)?;
             Ok(Box::new(Gated { stream, wire }) as BoxStream)
         })
     }

@@ -59,6 +59,7 @@ pub(super) async fn open(
         settings: ReplicaSettings {
             lag_max: millis_or_zero(config.settings.get(broker::REPLICA_LAG_TIME_MAX_MS)),
             session_timeout: config.session_timeout,
+            lanes: config.replication_lanes(host.tasks.threads()),
             idle: unless_negative(config.settings.get(broker::MILLRACE_REPLICA_IDLE_MS))
                 .map(Duration::from_millis),
             max_awake: config.settings.get(broker::MILLRACE_REPLICAS_AWAKE_MAX),
