@@ -7,6 +7,9 @@ use crate::{Config, broker};
 /// Most lanes to a leader by default. A broker has that many connections to each of its peers.
 const MAX_DEFAULT_LANES: usize = 4;
 
+/// From this load on, syncs overlap writes by default. Writing less takes about as long as waking a thread.
+const DEFAULT_OVERLAP_BYTES: usize = 64 << 10;
+
 impl Config {
     /// The threads for clients and replication on a machine with so many cores.
     ///
@@ -38,6 +41,13 @@ impl Config {
             None => (data_threads / 2).clamp(1, MAX_DEFAULT_LANES),
         }
     }
+
+    /// From how many waiting bytes on a log directory syncs on a second thread, in a broker with so many
+    /// data threads. `None` is never: a broker with one data thread has no core for it.
+    pub fn overlap_bytes(&self, data_threads: usize) -> Option<usize> {
+        let given: i32 = self.settings.get(broker::MILLRACE_LOG_OVERLAP_BYTES);
+        usize::try_from(given).ok().or_else(|| (data_threads > 1).then_some(DEFAULT_OVERLAP_BYTES))
+    }
 }
 
 #[cfg(test)]
@@ -68,9 +78,17 @@ mod tests {
 
     #[test]
     fn lanes_follow_the_data_threads_unless_they_are_set() {
-        let lanes = |properties| [1, 4, 64].map(|count| config(properties).replication_lanes(count));
+        let lanes =
+            |properties| [1, 4, 64].map(|count| config(properties).replication_lanes(count));
         assert_eq!(lanes(""), [1, 2, 4]);
         assert_eq!(lanes("num.replica.fetchers=1"), [1; 3]);
         assert_eq!(lanes("num.replica.fetchers=6"), [6; 3]);
+    }
+
+    #[test]
+    fn syncs_overlap_writes_with_several_data_threads_unless_that_is_set() {
+        let bytes = |properties| [1, 2].map(|count| config(properties).overlap_bytes(count));
+        assert_eq!(bytes(""), [None, Some(65_536)]);
+        assert_eq!(bytes("millrace.log.overlap.bytes=0"), [Some(0); 2]);
     }
 }

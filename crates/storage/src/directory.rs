@@ -133,6 +133,8 @@ pub(crate) struct Directory {
     pub(crate) free_bytes: AtomicU64,
     /// Bytes that wait to be written.
     pub(crate) queued_bytes: AtomicUsize,
+    /// Written batches wait for a group commit to begin.
+    pub(crate) has_unsynced_rounds: AtomicBool,
     /// Notified when queued bytes were written.
     pub(crate) room: Notify,
     /// The content of the checkpoint files; locked while they are written.
@@ -360,7 +362,9 @@ impl Directory {
 
     /// Checks whether writes are stuck, or whether the directory has recovered.
     pub(crate) fn check_syncs(&self) {
-        let waits = self.queued_bytes.load(Ordering::Relaxed) > 0 && !self.is_full();
+        let is_queued = self.queued_bytes.load(Ordering::Relaxed) > 0;
+        let is_unsynced = self.has_unsynced_rounds.load(Ordering::Relaxed);
+        let waits = (is_queued || is_unsynced) && !self.is_full();
         self.update_sync_health(|sync_health, now| sync_health.check(waits, now));
     }
 

@@ -31,7 +31,7 @@
 //!   of its checksum.
 //! - The last stable offset and the aborted transactions follow from the batches and the high
 //!   watermark alone, so leader and followers agree on them.
-//! - No thread that serves sockets waits for a disk: disk access runs on the writer or in
+//! - No thread that serves sockets waits for a disk: disk access runs on workers or in
 //!   `Tasks::blocking`.
 //! - A flipped bit in a file beside the batches loses no record: indexes, snapshots and checkpoints
 //!   are checked, and made anew if they are wrong.

@@ -40,7 +40,7 @@ pub(crate) use state::{IdleMark, LogMode, LogState, PendingWork, PendingWrite, R
 
 /// Bytes that may wait to be written in one directory before [`Log::wait_for_queue_capacity`] holds
 /// up callers. One group commit takes no more, which allows 3 GB a second at syncs of 10 ms.
-const MAX_QUEUED_BYTES: usize = 32 << 20;
+pub(crate) const MAX_QUEUED_BYTES: usize = 32 << 20;
 
 /// The bounds of a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -235,6 +235,9 @@ pub struct StoreOptions {
     /// `millrace.log.makers`: threads that make and open the folders of logs; `None` is the number
     /// of directories.
     pub makers: Option<usize>,
+    /// `millrace.log.overlap.bytes`: while so many bytes wait to be written or are being synced in a
+    /// directory, a second thread syncs and the writer goes on. With `None` the writer always syncs.
+    pub overlap_bytes: Option<usize>,
     /// Settings of a log found on disk, until [`crate::Log::reconfigure`] is called for it.
     pub default_settings: LogSettings,
     /// `producer.id.expiration.ms`: an idempotent producer is forgotten when it has not written for
@@ -278,6 +281,7 @@ impl StoreOptions {
             recovery_threads: 2,
             max_concurrent_moves: None,
             makers: None,
+            overlap_bytes: None,
             default_settings: LogSettings::default(),
             producer_expiration: Duration::from_secs(86_400),
             recovery_checkpoint_interval: Duration::from_secs(60),

@@ -3,7 +3,8 @@
 //!
 //! A round takes everything that is queued, writes the batches of each segment with one vectored
 //! write, syncs the files, and reports the progress once. Meanwhile the next round gathers, so a
-//! group commit covers more batches when the load is higher.
+//! group commit covers more batches when the load is higher. Under a heavy load another thread syncs
+//! a round while the writer writes the next ones; see `syncs`.
 
 mod close;
 mod commit;
@@ -13,6 +14,7 @@ mod prepare;
 mod relocate;
 mod remove;
 mod replace;
+mod syncs;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeInclusive;
@@ -21,7 +23,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use millrace_host::{DiskFile, Worker};
+use millrace_host::Worker;
 use millrace_model::Offset;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -32,6 +34,7 @@ use crate::log::{Log, LogMode};
 use crate::segment_files::SegmentFiles;
 use crate::space;
 use follower_cache::FollowerCacheTrimmer;
+use syncs::{DirtyFiles, Syncs};
 
 pub(crate) use control::Restart;
 pub(crate) use relocate::Relocation;
@@ -94,9 +97,12 @@ impl Job {
 pub(crate) struct Writer {
     context: Arc<StoreContext>,
     directory: Arc<Directory>,
-    /// Segment files with unsynced bytes, by log and base. They stay open until they are synced:
-    /// closing a file loses its pending write error.
-    dirty: BTreeMap<(u64, Offset), Arc<dyn DiskFile>>,
+    /// Segment files with unsynced bytes that no group commit has taken. They stay open until they
+    /// are synced: closing a file loses its pending write error.
+    dirty: DirtyFiles,
+    /// The group commits of written rounds. They must finish before the writer changes a file other
+    /// than by appending, or syncs one itself.
+    syncs: Syncs,
     /// Logs whose writes found no space.
     stalled: BTreeMap<u64, Arc<Log>>,
     /// Logs whose deleted segments could not be removed for lack of space: the file of the next
@@ -128,6 +134,7 @@ impl Writer {
         Writer {
             context,
             sleep_syncer: prepare::start_syncer(directory.clone()),
+            syncs: Syncs::start(directory.clone()),
             directory,
             dirty: Default::default(),
             stalled: Default::default(),
@@ -158,6 +165,7 @@ impl Writer {
                     self.context.writes.fetch_add(1, Ordering::Relaxed);
                 }
                 Job::Retry => {
+                    self.syncs.finish();
                     for log in std::mem::take(&mut self.unremoved).into_values() {
                         self.remove_deleted(&log);
                     }
@@ -165,15 +173,21 @@ impl Writer {
                 }
                 Job::Age => self.evict(),
                 Job::Prepare(log, reply) => idle.push((log, reply)),
-                Job::Release(log) => self.release_dormant(&log),
+                Job::Release(log) => {
+                    self.syncs.finish();
+                    self.release_dormant(&log);
+                }
                 other => {
                     self.commit(std::mem::take(&mut group));
                     self.control(other);
                 }
             }
         }
-        self.commit(group);
-        self.prepare(idle);
+        self.begin_commit(group);
+        if !idle.is_empty() {
+            self.syncs.finish();
+            self.prepare(idle);
+        }
         if self.stalled.is_empty() && self.unremoved.is_empty() {
             self.directory.full.store(false, Ordering::Relaxed);
             self.directory.report_health();

@@ -131,6 +131,7 @@ struct Run {
     random: Random,
     sim: SimDisk,
     durability: Durability,
+    overlap_bytes: Option<usize>,
     models: Vec<Model>,
     epoch: i32,
     trace: Vec<String>,
@@ -145,7 +146,7 @@ struct Life {
 }
 
 impl Run {
-    fn new(seed: u64) -> Run {
+    fn new(seed: u64, overlap_bytes: Option<usize>) -> Run {
         let durability =
             if seed.is_multiple_of(3) { Durability::PageCache } else { Durability::Fsync };
         let sim = SimDisk::new(seed);
@@ -155,6 +156,7 @@ impl Run {
             random: Random::from_seed(seed),
             sim,
             durability,
+            overlap_bytes,
             models: (0..3).map(|_| Model::default()).collect(),
             epoch: 0,
             trace: Vec::new(),
@@ -184,6 +186,7 @@ impl Run {
         options.default_settings = self.settings();
         options.tail_budget_bytes = 600;
         options.max_open_files = 3;
+        options.overlap_bytes = self.overlap_bytes;
         options.retention_check_interval = Duration::from_millis(300);
         options.initial_task_delay = Duration::ZERO;
         options.recovery_checkpoint_interval = Duration::from_millis(400);
@@ -579,8 +582,8 @@ async fn try_read(log: &Log, host: &Host, from: i64, end: i64) -> Option<Vec<u8>
     Some(all)
 }
 
-async fn run(seed: u64) {
-    let mut run = Run::new(seed);
+async fn run(seed: u64, overlap_bytes: Option<usize>) {
+    let mut run = Run::new(seed, overlap_bytes);
     let lives = async {
         for _ in 0..5 {
             run.live().await;
@@ -609,6 +612,14 @@ fn what_was_durable_survives_any_crash() {
             .start_paused(true)
             .build()
             .unwrap();
-        runtime.block_on(run(seed));
+        runtime.block_on(run(seed, None));
+    }
+}
+
+#[test]
+fn what_was_durable_survives_any_crash_while_syncs_overlap_writes() {
+    for seed in millrace_testkit::cases::seeds(40) {
+        eprintln!("seed {seed}");
+        simulate(run(seed, Some(0)));
     }
 }

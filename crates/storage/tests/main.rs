@@ -14,6 +14,7 @@ mod gaps;
 mod idle_logs;
 mod kafka;
 mod moving;
+mod overlap;
 mod pausing;
 mod races;
 mod retention;

@@ -47,7 +47,8 @@ fn parallel_properties(seed: u64, broker: i32) -> String {
     }
     let choice = seed / 2 + u64::from(broker.unsigned_abs());
     let lanes = [2, 3, 1, 4][(choice % 4) as usize];
-    format!("num.replica.fetchers={lanes}\n")
+    let overlap_bytes = [0, 1, 0, 300, -1][(choice % 5) as usize];
+    format!("num.replica.fetchers={lanes}\nmillrace.log.overlap.bytes={overlap_bytes}\n")
 }
 
 fn varies(seed: u64) -> bool {

@@ -88,6 +88,7 @@ pub fn store_options(config: &Config, base: StoreOptions) -> StoreOptions {
         recovery_threads: settings.get(broker::NUM_RECOVERY_THREADS_PER_DATA_DIR),
         max_concurrent_moves: config.moves_at_a_time,
         makers: Some(settings.get(broker::MILLRACE_LOG_MAKERS)).filter(|count| *count > 0),
+        overlap_bytes: config.overlap_bytes(base.host.tasks.threads()),
         recovery_checkpoint_interval: recovery_points.min(log_starts),
         high_watermark_checkpoint_interval: millis_or_zero(
             settings.get(broker::REPLICA_HIGH_WATERMARK_CHECKPOINT_INTERVAL_MS),

@@ -272,6 +272,7 @@ fn lock_directory(
         total_bytes: AtomicU64::new(0),
         free_bytes: AtomicU64::new(u64::MAX),
         queued_bytes: AtomicUsize::new(0),
+        has_unsynced_rounds: AtomicBool::new(false),
         room: Notify::new(),
         checkpoints: Mutex::new(CheckpointContents::of(checkpoints)),
         table: Mutex::new(table),

@@ -1,4 +1,4 @@
-//! Group commit: write the batches, sync them, report the progress.
+//! The first half of a group commit: write the batches, and pass them on to be synced.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::Ordering;
@@ -7,25 +7,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use millrace_host::DiskFile;
-use millrace_model::{Durability, Offset, PartitionId, Planted};
-use tokio::time::Instant;
+use millrace_model::{Durability, Offset, Planted};
 
+use super::syncs::{MAX_DIRTY_FILES, SYNC_ALL_FROM, Unsynced, UnsyncedLog};
 use super::{Evictable, Writer, dirty_keys};
 use crate::checkpoints;
 use crate::error::{IoContext, StorageError};
 use crate::index::MAX_UNWRITTEN_ENTRIES;
-use crate::log::{Log, PendingWork, PendingWrite, Waiter};
+use crate::log::{Log, PendingWork, PendingWrite};
 use crate::names::{self, FileKind};
 use crate::segment_files::SegmentFiles;
 
-/// From this number of files on, one sync of the file system replaces a sync of each file. Each
-/// fdatasync of a file that grew commits the journal, which took 0.2 to 1 ms on the disks we
-/// measured. syncfs commits it once, but also writes the data of other programs on the file system
-/// and walks all its inodes in memory. On a busy ext4 with twelve partitions written at once, 4
-/// gave twice the commits of 8, and 2 gave no more than 4.
-const SYNC_ALL_FROM: usize = 4;
-/// Largest number of unsynced files that one round keeps open.
-const MAX_DIRTY_FILES: usize = 1024;
 /// Unsynced files under page-cache durability that may stay open in any case. Their sync delays the
 /// next caller that waits for one. The number of files open for reading is the limit if it is
 /// larger.
@@ -45,21 +37,8 @@ struct WrittenLog {
     log: Arc<Log>,
     end: Offset,
     durability: Durability,
-    waiters: Vec<Waiter>,
-    /// When the first of its batches was queued.
-    since: Option<Instant>,
-    /// New names in the log's directory must be synced too.
-    unsynced_dir_entries: bool,
-    /// The log's directory and its topic id have never been synced.
-    directory_unsynced: bool,
     /// The newest batch came from the partition's leader.
     followed: bool,
-}
-
-impl WrittenLog {
-    fn must_sync(&self) -> bool {
-        self.durability == Durability::Fsync || !self.waiters.is_empty()
-    }
 }
 
 impl Evictable {
@@ -89,13 +68,20 @@ fn put_back(log: &Log, mut work: PendingWork, why: StorageError) {
 }
 
 impl Writer {
-    /// Writes and syncs what is pending in these logs.
+    /// Writes what is pending in these logs, and returns when that and all earlier rounds are synced.
     pub(super) fn commit(&mut self, logs: BTreeMap<u64, Arc<Log>>) {
+        self.begin_commit(logs);
+        self.syncs.finish();
+    }
+
+    /// Writes what is pending in these logs. Its sync may still be under way afterwards.
+    pub(super) fn begin_commit(&mut self, logs: BTreeMap<u64, Arc<Log>>) {
         if logs.is_empty() {
             return;
         }
         self.directory.fail_on_error(self.sync_new_directories(&logs));
         let mut written = Vec::with_capacity(logs.len());
+        let mut round = Unsynced::default();
         let mut dirty_before = self.dirty.len();
         for log in logs.into_values() {
             let (mut work, durability) = take_work(&log);
@@ -105,7 +91,7 @@ impl Writer {
             }
             match self.write(&log, &work) {
                 Ok(()) => {
-                    written.push(self.note_written(log, work, durability));
+                    written.push(self.note_written(log, work, durability, &mut round));
                     if self.dirty.len() >= dirty_before + MAX_DIRTY_FILES {
                         // A round over many logs must not keep too many files open.
                         self.sync_dirty_files().unwrap_or_else(|error| self.directory.fail(error));
@@ -124,11 +110,12 @@ impl Writer {
             }
         }
         self.directory.room.notify_waiters();
-        self.finish(written);
+        self.end_round(written, round);
     }
 
     /// Syncs and closes all files with unsynced bytes.
     pub(super) fn sync_dirty_files(&mut self) -> Result<(), StorageError> {
+        self.syncs.finish();
         if self.directory.can_sync_all {
             self.directory.sync_all()?;
         } else {
@@ -153,6 +140,7 @@ impl Writer {
         if new.is_empty() || self.directory.is_offline() {
             return Ok(());
         }
+        self.syncs.finish();
         // Logs are made by the hundred, and their first batches come one by one. One sync covers
         // all logs that were made before.
         let unsynced = std::mem::take(&mut *self.directory.unsynced_logs.lock());
@@ -231,9 +219,16 @@ impl Writer {
         if log.settings().preallocate { files.open_to_write()?.set_len(size) } else { Ok(()) }
     }
 
-    /// Updates the log's state after a write.
-    fn note_written(&self, log: Arc<Log>, work: PendingWork, durability: Durability) -> WrittenLog {
-        self.directory.queued_bytes.fetch_sub(work.bytes(), Ordering::Relaxed);
+    /// Updates the log's state after a write, and adds the log to `round` if it must be synced.
+    fn note_written(
+        &self,
+        log: Arc<Log>,
+        work: PendingWork,
+        durability: Durability,
+        round: &mut Unsynced,
+    ) -> WrittenLog {
+        let bytes = work.bytes();
+        self.directory.queued_bytes.fetch_sub(bytes, Ordering::Relaxed);
         let mut state = log.state();
         for chunk in &work.chunks {
             if let Some(segment) = state.segment_mut(chunk.segment.base) {
@@ -254,8 +249,20 @@ impl Writer {
         if durability == Durability::PageCache {
             state.durable_end = end;
         }
-        let unsynced_dir_entries = state.unsynced_dir_entries;
-        let directory_unsynced = state.directory_unsynced.load(Ordering::Relaxed);
+        if durability == Durability::Fsync || !work.waiters.is_empty() {
+            let unsynced = UnsyncedLog {
+                log: log.clone(),
+                end,
+                moves_durable_end: durability == Durability::Fsync,
+                waiters: work.waiters,
+                since: work.since,
+                // Taken now: the next round may make a name that this one's sync does not cover.
+                unsynced_dir_entries: std::mem::take(&mut state.unsynced_dir_entries),
+                directory_unsynced: state.directory_unsynced.load(Ordering::Relaxed),
+            };
+            round.logs.insert(log.number, unsynced);
+            round.bytes += bytes;
+        }
         let crowded = state.active().index.offsets.len() >= MAX_UNWRITTEN_ENTRIES;
         let active = state.active().base;
         state.validate();
@@ -267,104 +274,45 @@ impl Writer {
                 Err(error) => self.directory.fail(error),
             }
         }
-        let waiters = work.waiters;
-        let since = work.since;
         let followed = work.chunks.last().is_some_and(|chunk| chunk.followed);
-        WrittenLog {
-            log,
-            end,
-            durability,
-            waiters,
-            since,
-            unsynced_dir_entries,
-            directory_unsynced,
-            followed,
-        }
+        WrittenLog { log, end, durability, followed }
     }
 
-    /// Syncs the round and reports the progress.
-    fn finish(&mut self, written: Vec<WrittenLog>) {
-        if !self.directory.is_offline() {
-            let relaxed = written.iter().filter(|w| w.durability == Durability::PageCache);
-            self.report_durable(&relaxed.map(|w| (w.log.id(), w.end)).collect::<Vec<_>>());
+    /// Reports the logs that need no sync, has the others synced, and frees memory.
+    fn end_round(&mut self, written: Vec<WrittenLog>, mut round: Unsynced) {
+        let relaxed = written.iter().filter(|done| done.durability == Durability::PageCache);
+        let progress = Vec::from_iter(relaxed.map(|done| (done.log.id(), done.end)));
+        if !progress.is_empty() && !self.directory.is_offline() {
+            self.context.options.events.durable(&progress);
         }
-        self.sync(&written).unwrap_or_else(|error| self.directory.fail(error));
-        let awaited = written.iter().filter(|done| done.must_sync());
-        if let Some(since) = awaited.filter_map(|done| done.since).min() {
-            self.directory.synced(since);
+        if Planted::NamesNotSynced.is_here() {
+            round.logs.values_mut().for_each(|unsynced| unsynced.unsynced_dir_entries = false);
         }
-        let result = self.directory.check_online();
+        self.take_dirty_files(&mut round);
+        self.syncs.begin(round);
         let now = self.context.host.clock.now();
-        let mut progress = Vec::with_capacity(written.len());
-        for done in written {
-            let synced = done.must_sync() && result.is_ok();
-            let WrittenLog { log, end, durability, .. } = done;
-            if synced {
-                let mut state = log.state();
-                state.synced_end = end;
-                state.durable_end = state.durable_end.max(end);
-                state.unsynced_dir_entries &= !done.unsynced_dir_entries;
-                drop(state);
-                if durability == Durability::Fsync {
-                    progress.push((log.id(), end));
-                }
-            }
-            for waiter in done.waiters {
-                let _ = waiter.send(result.clone());
-            }
-            if done.followed {
+        for WrittenLog { log, end, followed, .. } in written {
+            if followed {
                 // Clients read from leaders, and no follower replicates from a follower.
                 self.evict_from(&log, end);
             } else {
                 self.evictable.push_back(Evictable { log: Arc::downgrade(&log), end, since: now });
             }
         }
-        self.report_durable(&progress);
         self.evict();
         self.follower_cache.release();
     }
 
-    fn report_durable(&self, progress: &[(PartitionId, Offset)]) {
-        if !progress.is_empty() {
-            self.context.options.events.durable(progress);
+    /// Gives a round the files of its logs. It gets all others too if its sync covers them anyway, or
+    /// if too many are open.
+    fn take_dirty_files(&mut self, round: &mut Unsynced) {
+        for unsynced in round.logs.values() {
+            round.files.extend(self.dirty.extract_if(dirty_keys(&unsynced.log), |_, _| true));
         }
-    }
-
-    /// Syncs the files, names and directories of a round.
-    fn sync(&mut self, written: &[WrittenLog]) -> Result<(), StorageError> {
-        if Planted::AckBeforeSync.is_here() {
-            return Ok(());
+        let most_relaxed = LEAST_RELAXED_DIRTY_FILES.max(self.context.options.max_open_files);
+        if self.dirty.len() > most_relaxed || round.syncs_all(&self.directory) {
+            round.files.append(&mut self.dirty);
         }
-        let mut files = Vec::new();
-        let mut directories = Vec::new();
-        for done in written.iter().filter(|done| done.must_sync()) {
-            // The log may have got its waiter or its durability after the round began.
-            if done.directory_unsynced {
-                checkpoints::sync_dir_entries(&done.log)?;
-            }
-            let own = self.dirty.range(dirty_keys(&done.log));
-            files.extend(own.map(|(key, file)| (*key, file.clone())));
-            if Planted::NamesNotSynced.is_here() {
-                continue;
-            }
-            if done.unsynced_dir_entries {
-                directories.push(done.log.folder());
-            }
-        }
-        let relaxed = self.dirty.len() - files.len();
-        if relaxed > LEAST_RELAXED_DIRTY_FILES.max(self.context.options.max_open_files) {
-            files = self.dirty.iter().map(|(key, file)| (*key, file.clone())).collect();
-        }
-        let count = files.len() + directories.len();
-        if count >= SYNC_ALL_FROM && self.directory.can_sync_all {
-            return self.sync_dirty_files();
-        }
-        for (key, file) in files {
-            let path = self.directory.path.join(names::file(key.1, FileKind::Log));
-            file.sync_data().doing("syncing", &path)?;
-            self.dirty.remove(&key);
-        }
-        directories.iter().try_for_each(|folder| folder.sync())
     }
 
     /// Evicts batches from the tails: those beyond the budget, committed ones beyond their part of
