@@ -1,6 +1,7 @@
 //! Tasks and worker threads.
 
 mod block_watch;
+mod portable;
 mod simulated_thread;
 
 use std::future::Future;
@@ -15,6 +16,7 @@ use tokio::task::{JoinError, JoinHandle};
 use tokio::time::Duration;
 
 pub use self::block_watch::BlockWatch;
+pub use self::portable::run_woken_here;
 use self::simulated_thread::SimulatedThread;
 use crate::worker_thread::WorkerThread;
 
@@ -109,6 +111,15 @@ impl Tasks {
             (Executor::Runtime(runtime), _) => runtime.spawn(task),
             (_, Thread::Simulated(thread)) => tokio::spawn(thread.clone().run(Box::pin(task))),
             (Executor::Simulated { .. }, _) => tokio::spawn(task),
+        }
+    }
+
+    /// Like [`Tasks::spawn`], for a task whose steps are short. A thread that wakes it within
+    /// [`run_woken_here`] runs it. In a simulation it is an ordinary task.
+    pub fn spawn_portable(&self, task: BoxFuture<'static, ()>) {
+        match &self.0.executor {
+            Executor::Runtime(runtime) => portable::spawn(runtime, task),
+            Executor::Simulated { .. } => drop(self.spawn(task)),
         }
     }
 

@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use millrace_host::ActiveClock;
+use millrace_host::task::run_woken_here;
 use millrace_model::{BrokerId, DirectoryId, LeaderEpoch, Offset, PartitionId, TopicName};
 use millrace_rpc::Routes;
 use millrace_storage::StoreEvents;
@@ -70,7 +71,8 @@ impl Events {
 
 impl StoreEvents for Events {
     fn durable(&self, progress: &[(PartitionId, Offset)]) {
-        self.logs_moved(progress.iter().map(|(id, _)| *id), false);
+        // The caller sends the acknowledgements, which is cheaper than to wake a thread for them.
+        run_woken_here(|| self.logs_moved(progress.iter().map(|(id, _)| *id), false));
     }
 
     fn start_moved(&self, logs: &[PartitionId]) {

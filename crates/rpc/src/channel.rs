@@ -10,7 +10,7 @@ use http::{HeaderMap, Request, Response, Uri};
 use hyper::body::Incoming;
 use hyper::client::conn::http2::{Builder, SendRequest};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use millrace_host::{BoxStream, Mutex, Network, Tasks};
+use millrace_host::{BoxStream, Mutex, Network};
 use millrace_model::{BrokerId, limits};
 use thiserror::Error;
 use tokio::sync::watch;
@@ -86,7 +86,7 @@ pub struct PeerChannel(Arc<ChannelInner>);
 pub(crate) struct ChannelOptions {
     pub(crate) network: Arc<dyn Network>,
     pub(crate) dial: Arc<dyn Dial>,
-    pub(crate) tasks: Tasks,
+    pub(crate) executor: TaskExecutor,
     pub(crate) headers: HeaderMap,
     pub(crate) node: Option<BrokerId>,
     pub(crate) listener: PeerListener,
@@ -178,7 +178,7 @@ impl ChannelInner {
             let address = state.address.clone().ok_or(ConnectionFailure::NoAddress)?;
             state.drop_connection();
             self.connection_state.send_replace(ConnectionState::Connecting(state.attempt));
-            self.options.tasks.spawn(self.clone().run_attempt(state.attempt, address));
+            self.options.executor.tasks.spawn(self.clone().run_attempt(state.attempt, address));
         }
         Ok(())
     }
@@ -217,7 +217,7 @@ impl ChannelInner {
     ) -> Result<(), ConnectionFailure> {
         let place = format!("{}:{}", address.host, address.port);
         let stream = self.open_stream(address, &place).await?;
-        let handshake = Builder::new(TaskExecutor(self.options.tasks.clone()))
+        let handshake = Builder::new(self.options.executor.clone())
             .timer(TokioTimer::new())
             .max_frame_size(limits::PEER_FRAME_BYTES)
             .initial_stream_window_size(limits::PEER_STREAM_WINDOW_BYTES)
@@ -234,7 +234,7 @@ impl ChannelInner {
             return Ok(());
         }
         let shared = Arc::downgrade(self);
-        let driver = self.options.tasks.spawn(async move {
+        let driver = self.options.executor.tasks.spawn(async move {
             let why = connection.await.map_or_else(|error| error.to_string(), |()| "closed".into());
             if let Some(shared) = shared.upgrade() {
                 shared.mark_disconnected(attempt, ConnectionFailure::Broken(place, why));

@@ -8,6 +8,7 @@ use millrace_model::BrokerId;
 
 use crate::channel::{ChannelOptions, PeerAddress, PeerChannel};
 use crate::dial::{Dial, PeerListener, Plaintext};
+use crate::executor::TaskExecutor;
 use crate::identity::{self, NodeIdentity};
 
 /// The purpose of a connection. Each has a connection of its own, so that none delays another.
@@ -106,13 +107,16 @@ impl PeerChannels {
     fn options(&self, node: Option<BrokerId>, purpose: ChannelPurpose) -> ChannelOptions {
         let host = &self.0.host;
         let listener = purpose.listener();
+        let tasks = match listener {
+            PeerListener::Controller => host.control.clone(),
+            PeerListener::Broker => host.tasks.clone(),
+        };
+        // The writer of a log directory sends a follower's acknowledgements.
+        let is_portable = matches!(purpose, ChannelPurpose::Replication(_));
         ChannelOptions {
             network: host.network.clone(),
             dial: self.0.dial.clone(),
-            tasks: match listener {
-                PeerListener::Controller => host.control.clone(),
-                PeerListener::Broker => host.tasks.clone(),
-            },
+            executor: TaskExecutor { tasks, is_portable },
             headers: identity::headers(&self.0.identity, node),
             node,
             listener,

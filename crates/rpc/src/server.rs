@@ -82,7 +82,8 @@ impl PeerServer {
                     }
                 },
             );
-        let mut builder = hyper::server::conn::http2::Builder::new(TaskExecutor(tasks.clone()));
+        let executor = TaskExecutor { tasks: tasks.clone(), is_portable: false };
+        let mut builder = hyper::server::conn::http2::Builder::new(executor);
         builder
             .timer(TokioTimer::new())
             .max_frame_size(limits::PEER_FRAME_BYTES)
