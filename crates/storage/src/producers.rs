@@ -200,7 +200,8 @@ pub(crate) enum SequenceCheck {
 /// The producers of one log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ProducerStates {
-    by_id: BTreeMap<ProducerId, ProducerState>,
+    /// Boxed, since a map takes room for eleven values at once and most logs have one producer.
+    by_id: BTreeMap<ProducerId, Box<ProducerState>>,
     pub(crate) unstable: UnstableTransactions,
     /// When the producers were read from files.
     pub(crate) loaded_at: Timestamp,
@@ -212,6 +213,10 @@ impl ProducerStates {
         let last =
             |producer: &ProducerState| producer.batches().last().map(|batch| batch.last_offset);
         self.by_id.iter().map(|(id, producer)| (*id, (last(producer), producer.epoch))).collect()
+    }
+
+    fn get(&self, id: ProducerId) -> Option<&ProducerState> {
+        self.by_id.get(&id).map(Box::as_ref)
     }
 
     pub(crate) fn count(&self) -> usize {
@@ -303,7 +308,7 @@ impl ProducerStates {
         if !header.has_producer_id() {
             return None;
         }
-        let new = || ProducerState::new(header.producer_epoch);
+        let new = || Box::new(ProducerState::new(header.producer_epoch));
         let producer = self.by_id.entry(header.producer_id).or_insert_with(new);
         producer.set_epoch(header.producer_epoch);
         producer.appended_at = appended_at;

@@ -10,6 +10,9 @@ use millrace_model::Offset;
 
 use crate::batch;
 
+/// An empty tail keeps the room for so many entries, and frees a larger one.
+const KEPT_ENTRIES: usize = 4;
+
 /// The batches of one append.
 #[derive(Clone, Debug)]
 struct Entry {
@@ -40,7 +43,7 @@ impl Tail {
         while let Some(entry) = self.entries.pop_front_if(|entry| entry.end <= end) {
             freed += entry.bytes.len();
         }
-        if self.entries.is_empty() && self.entries.capacity() > 64 {
+        if self.entries.is_empty() && self.entries.capacity() > KEPT_ENTRIES {
             self.entries = VecDeque::new();
         }
         freed

@@ -169,10 +169,12 @@ impl LogState {
     /// A log that has these segments durably on disk.
     pub(crate) fn new(
         settings: Arc<LogSettings>,
-        segments: Vec<Segment>,
+        mut segments: Vec<Segment>,
         log_start: Offset,
         log_end: Offset,
     ) -> LogState {
+        // Most logs keep their one segment, and a list takes room for four at once.
+        segments.shrink_to_fit();
         LogState {
             settings,
             log_start,

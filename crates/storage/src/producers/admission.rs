@@ -104,7 +104,7 @@ impl Admissions {
         producers: &ProducerStates,
         now: Timestamp,
     ) -> Result<(), AppendError> {
-        let known = producers.by_id.get(&joined.producer);
+        let known = producers.get(joined.producer);
         if let Some((known, rank)) = known.zip(joined.rank()) {
             known.check_epoch(joined.producer, joined.epoch)?;
             let mut is_after_marker = Some(rank) <= self.of(joined.producer).ended;
@@ -141,7 +141,7 @@ impl Admissions {
     ) -> Result<(), AppendError> {
         let id = header.producer_id;
         let epoch = header.producer_epoch;
-        let known = producers.by_id.get(&id);
+        let known = producers.get(id);
         match known.and_then(ProducerState::open_epoch) {
             Some(open) if open == epoch => return Ok(()),
             Some(_) => return Err(AppendError::MarkerMissing),
@@ -172,7 +172,7 @@ impl Admissions {
         marker: &Marker,
         producers: &ProducerStates,
     ) -> Result<bool, AppendError> {
-        let known = producers.by_id.get(&marker.producer);
+        let known = producers.get(marker.producer);
         let mut admission = self.of(marker.producer);
         let open = known.and_then(ProducerState::open_epoch);
         if Planted::NoMarkerWithoutRecords.is_here() && open.is_none() {

@@ -108,7 +108,7 @@ pub(crate) fn decode(content: &[u8]) -> Result<ProducerStates, String> {
         if let Some(first) = producer.transaction_start {
             producers.unstable.begin(first, id);
         }
-        producers.by_id.insert(id, producer);
+        producers.by_id.insert(id, Box::new(producer));
     }
     match behind.len() {
         0 => Ok(producers),
@@ -162,7 +162,7 @@ mod tests {
     fn known(batches: &[i32]) -> ProducerStates {
         let mut producers = ProducerStates::default();
         for (id, batches) in (0..).zip(batches) {
-            producers.by_id.insert(ProducerId(id), producer(*batches));
+            producers.by_id.insert(ProducerId(id), Box::new(producer(*batches)));
         }
         producers
     }
