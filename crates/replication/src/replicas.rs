@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use millrace_host::ActiveClock;
+use millrace_host::task::run_woken_here;
 use millrace_model::{BrokerId, DirectoryId, LeaderEpoch, Offset, PartitionId, TopicName};
 use millrace_rpc::Routes;
 use millrace_storage::StoreEvents;
@@ -13,6 +14,7 @@ use tokio::sync::mpsc::{self, UnboundedReceiver};
 use tokio::time::Instant;
 
 use crate::core::{Assignment, IsrChange, Leadership, Role, View};
+use crate::follower_stream::SendQueue;
 use crate::metrics::ReplicationMetrics;
 use crate::options::{AssignedReplica, ReplicaOptions, ThrottleRates};
 use crate::replica::{Actions, Replica, succession};
@@ -69,7 +71,8 @@ impl Events {
 
 impl StoreEvents for Events {
     fn durable(&self, progress: &[(PartitionId, Offset)]) {
-        self.logs_moved(progress.iter().map(|(id, _)| *id), false);
+        // The caller sends the acknowledgements, which is cheaper than to wake a thread for them.
+        run_woken_here(|| self.logs_moved(progress.iter().map(|(id, _)| *id), false));
     }
 
     fn start_moved(&self, logs: &[PartitionId]) {
@@ -183,10 +186,20 @@ impl Replicas {
         }
     }
 
+    /// Sets the lanes of each stream to a leader; more than 16 count as 16. If the number changes, the
+    /// streams are opened anew.
+    pub fn set_lanes(&self, lanes: usize) {
+        if self.0.wanted_lanes.swap(lanes, Ordering::Relaxed) != lanes {
+            for connection in self.0.leader_connections() {
+                connection.needs_check.notify_one();
+            }
+        }
+    }
+
     /// Queues throttled replicas again, since their limits may have changed.
     fn release_throttled(&self) {
         for stream in self.0.follower_streams() {
-            stream.live.release_throttled();
+            stream.lanes.iter().for_each(SendQueue::release_throttled);
             stream.catch_up.release_throttled();
         }
     }
