@@ -54,7 +54,7 @@ const MISTAKES: &[&str] = &[
 ];
 
 /// Sends a heartbeat of a member that fetches nothing, and returns whether it has partitions.
-fn beat(bench: &Bench, member_epoch: i32) -> bool {
+fn beat(address: &str, member_epoch: i32) -> bool {
     let request = ShareGroupHeartbeatRequest {
         group_id: GROUP.into(),
         member_id: "member-1".into(),
@@ -64,7 +64,7 @@ fn beat(bench: &Bench, member_epoch: i32) -> bool {
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let (_, answer) = runtime.expect("a runtime").block_on(async {
-        let cluster = ClusterClient::new(&this_host(), &bench.bootstrap(), "hand", MINUTE);
+        let cluster = ClusterClient::new(&this_host(), address, "hand", MINUTE);
         let cluster = cluster.expect("the addresses are sound");
         let asking = cluster.call_coordinator(GROUP, &request, 1, |answer| answer.error_code);
         asking.await.expect("the heartbeat is accepted")
@@ -74,6 +74,7 @@ fn beat(bench: &Bench, member_epoch: i32) -> bool {
 
 fn share_groups(bench: &mut Bench) {
     fill(bench, TOPIC);
+    let address = bench.bootstrap();
     let mut transcript = Transcript::new(bench, "share-groups", str::to_owned);
     transcript.run(TOOL, "--reset-offsets --group crew --topic chores --to-earliest --execute");
     transcript.run(TOOL, "--describe --group crew --verbose");
@@ -89,18 +90,24 @@ fn share_groups(bench: &mut Bench) {
     });
 
     wait::until("the member to get its partition", MINUTE, || {
-        if beat(bench, 0) { Ok(()) } else { Err("it has none".to_owned()) }
+        if beat(&address, 0) { Ok(()) } else { Err("it has none".to_owned()) }
     });
     expect_json(bench, TOOL, "--describe --group crew", r#""assignment":{"chores":[0]}"#);
     // Epochs and coordinators differ between clusters, so both tools look at this one.
     let views = ["--state", "--state --verbose", "--members --verbose"];
-    bench.both_each(TOOL, &views.map(|view| format!("--describe --group crew {view}")));
-    beat(bench, 0);
+    for view in views {
+        beat(&address, 0);
+        bench.both_each(TOOL, &[format!("--describe --group crew {view}")]);
+    }
+    // On a busy machine these commands together outlast the member's session.
     let mut transcript = Transcript::new(bench, "share-groups-with-a-member", str::to_owned);
-    transcript.run_all(TOOL, WITH_A_MEMBER);
+    for arguments in WITH_A_MEMBER {
+        beat(&address, 0);
+        transcript.run(TOOL, arguments);
+    }
     transcript.finish();
 
-    beat(bench, -1);
+    beat(&address, -1);
     let mut transcript = Transcript::new(bench, "share-groups-when-empty", str::to_owned);
     transcript.run_all(TOOL, WHEN_EMPTY);
     transcript.finish();
