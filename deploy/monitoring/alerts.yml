@@ -188,6 +188,26 @@ groups:
         annotations:
           summary: 'Group {{ $labels.group }} commits nothing in {{ $value }} partitions of {{ $labels.topic }}, though records wait.'
           action: 'Check that its consumers run and no transaction holds them back. Delete the group if it is unused.'
+      - record: group_topic:millrace_share_lag_records:sum
+        expr: sum by (cluster, group, topic) (max by (cluster, group, topic, partition) (millrace_share_lag_records))
+      - alert: MillraceQueueFallingBehind
+        expr: >-
+          group_topic:millrace_share_lag_records:sum > 10000
+          and group_topic:millrace_share_lag_records:sum > group_topic:millrace_share_lag_records:sum offset 15m
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Queue {{ $labels.group }} has {{ $value }} unfinished records in {{ $labels.topic }}, and they grow.'
+          action: 'Add workers before retention deletes the records. A group NAME.redrive counts the dead letters of NAME.'
+      - alert: MillraceDeadLettersStuck
+        expr: >-
+          sum by (cluster) (millrace_share_pending_dead_letters) > 0
+          unless sum by (cluster) (increase(millrace_share_dead_letters_total[10m])) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $value }} records wait for their dead letters, and none is written.'
+          action: '`millrace doctor` names the queue and what its dead-letter topic lacks.'
       - alert: MillraceGroupsRebalancing
         expr: sum by (cluster, instance) (millrace_groups{state=~".*rebalance|assigning|reconciling"}) > 0
         for: 15m
@@ -196,7 +216,7 @@ groups:
           summary: 'Groups on {{ $labels.instance }} rebalance without end.'
           action: '`millrace doctor` names them. Look for members that restart or exceed max.poll.interval.ms.'
       - alert: MillraceGroupLagNotShown
-        expr: millrace_left_out{of="group_lags"} > 0
+        expr: millrace_left_out{of=~"group_lags|share_lags"} > 0
         for: 30m
         labels: {severity: warning}
         annotations:
