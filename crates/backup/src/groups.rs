@@ -14,6 +14,7 @@ use millrace_protocol::messages::offset_fetch_request::{
 };
 use millrace_protocol::report::Omissions;
 use millrace_tools::failure::Failure;
+use millrace_tools::share_support;
 
 use crate::manifest::Position;
 use crate::retry::{cannot, concurrently, retry};
@@ -24,9 +25,18 @@ const VERSION: i16 = 9;
 /// Positions by group.
 pub type Groups = BTreeMap<String, Vec<Position>>;
 
-/// The positions of all groups.
-pub async fn save(cluster: &ClusterClient) -> Result<Groups, Failure> {
-    let listed = retry(cluster, || list(cluster)).await.map_err(cannot("list the groups"))?;
+/// The positions of all groups. Share groups are named in `not_saved` while they are switched off,
+/// since brokers do not tell their start offsets then.
+pub async fn save(cluster: &ClusterClient, not_saved: &mut Vec<String>) -> Result<Groups, Failure> {
+    let mut listed = retry(cluster, || list(cluster)).await.map_err(cannot("list the groups"))?;
+    let queues = listed.iter().filter(|group| group.is_share()).count();
+    if queues > 0 {
+        let level = retry(cluster, || share_support::level(cluster)).await;
+        if level.map_err(cannot("read the feature levels"))? < share_support::GROUP_LEVEL {
+            listed.retain(|group| !group.is_share());
+            not_saved.push(format!("{queues} share group(s), since share.version is 0"));
+        }
+    }
     let reads = listed.iter().map(|group| positions(cluster, &group.id, group.is_share()));
     let read = concurrently(reads).await?;
     Ok(listed.into_iter().map(|group| group.id).zip(read).collect())

@@ -128,7 +128,8 @@ pub struct Seen {
     pub stamp: Option<String>,
 }
 
-/// A committed offset, or the start offset of a share group. Its leader epoch would mean nothing in another cluster.
+/// A committed offset, or the start offset of a share group. Its leader epoch would mean nothing in
+/// another cluster.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Position {
     pub topic: String,

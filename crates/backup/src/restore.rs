@@ -18,6 +18,7 @@ use millrace_tools::connect::Bootstrap;
 use millrace_tools::failure::Failure;
 use millrace_tools::output::Output;
 use millrace_tools::progress::Progress;
+use millrace_tools::share_support::DEAD_LETTER_TOPIC;
 use serde_json::json;
 
 use crate::archive::Archive;
@@ -163,6 +164,13 @@ fn narrow(manifest: &mut Manifest, args: &RestoreArgs) -> Result<(), Failure> {
         |id: &str| args.group.is_empty() || args.group.iter().any(|pattern| pattern.matches(id));
     manifest.groups.retain(|id, _| args.wants(Part::Groups) && is_chosen(id));
     groups::retain(&mut manifest.groups, &|topic, _| manifest.topics.contains_key(topic));
+    let skips_settings = !args.wants(Part::Settings);
+    for id in positions::queues_with_dead_letters(manifest).filter(|_| skips_settings) {
+        eprintln!(
+            "Note: the settings of queue {id} are not restored. It drops its dead letters unless \
+             the cluster has its {DEAD_LETTER_TOPIC}."
+        );
+    }
     manifest.settings.retain(|_, _| args.wants(Part::Settings));
     manifest.quotas.retain(|_| args.wants(Part::Quotas));
     manifest.acls.retain(|_| args.wants(Part::Acls));
@@ -198,7 +206,8 @@ async fn prepare(
         BTreeSet::from_iter(listed.filter(|(_, internal)| !internal).map(|(name, _)| name));
     if args.groups_only {
         positions::fit_to_logs(cluster, manifest, &existing).await?;
-        positions::check_idle(cluster, &manifest.groups).await?;
+        positions::check_queues(cluster, manifest).await?;
+        positions::check_groups(cluster, &manifest.groups).await?;
         manifest.topics.clear();
         return Ok(BTreeSet::new());
     }
@@ -206,9 +215,10 @@ async fn prepare(
     check_files(archive, manifest, args.dry_run).await?;
     let complete = Box::pin(check_cluster(cluster, archive, manifest, &existing)).await?;
     manifest.topics.retain(|name, _| !complete.contains(name));
+    positions::check_queues(cluster, manifest).await.map_err(or_skip("groups"))?;
     let lacking = positions::drop_present(cluster, &mut manifest.groups, &complete).await;
     lacking.map_err(or_skip("groups"))?;
-    positions::check_idle(cluster, &manifest.groups).await.map_err(or_skip("groups"))?;
+    positions::check_groups(cluster, &manifest.groups).await.map_err(or_skip("groups"))?;
     Ok(complete)
 }
 

@@ -242,7 +242,8 @@ async fn save_parts(
         manifest.acls = access::acls(cluster).await.map_err(or_skip("acls"))?.unwrap_or_default();
     }
     if selection.has(Part::Groups) {
-        manifest.groups = groups::save(cluster).await.map_err(or_skip("groups"))?;
+        let saved = groups::save(cluster, &mut manifest.not_saved).await;
+        manifest.groups = saved.map_err(or_skip("groups"))?;
     }
     Ok(())
 }

@@ -121,6 +121,13 @@ pub async fn differing<'a>(
     Ok(differing.map(|(key, _)| key.as_str()).collect())
 }
 
+/// A group's own setting in a manifest, unless it is empty.
+pub fn of_group<'a>(manifest: &'a Manifest, group: &str, key: &str) -> Option<&'a str> {
+    let (_, label, _) = KINDS[2];
+    let value = manifest.settings.get(label)?.get(group)?.get(key)?.trim();
+    (!value.is_empty()).then_some(value)
+}
+
 /// Makes the settings of a manifest. Other settings stay.
 pub async fn restore(cluster: &ClusterClient, manifest: &Manifest) -> Result<(), Failure> {
     let differing = differing(cluster, manifest).await?;

@@ -24,6 +24,7 @@ mod plan_file;
 pub mod progress;
 pub mod properties;
 mod share_reader;
+pub mod share_support;
 pub mod stop;
 pub mod table;
 pub mod text_file;

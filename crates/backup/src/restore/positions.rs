@@ -5,10 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use millrace_client::ClusterClient;
 use millrace_model::special_timestamps::LATEST;
 use millrace_tools::failure::Failure;
+use millrace_tools::share_support::{self, DEAD_LETTER_LEVEL, DEAD_LETTER_TOPIC, GROUP_LEVEL};
 
 use crate::groups::{self, Groups};
 use crate::manifest::Manifest;
 use crate::retry::{cannot, concurrently, retry};
+use crate::settings;
 
 /// The states of a group without members.
 const IDLE_STATES: [&str; 2] = ["Empty", "Dead"];
@@ -81,19 +83,43 @@ pub async fn drop_present(
     Ok(())
 }
 
-/// Refuses a group with members, since its coordinator takes no commit from another client.
-pub async fn check_idle(cluster: &ClusterClient, saved: &Groups) -> Result<(), Failure> {
+/// The share groups of a manifest that have a dead-letter topic.
+pub fn queues_with_dead_letters(manifest: &Manifest) -> impl Iterator<Item = &String> {
+    let queues = manifest.groups.iter().filter(|(_, positions)| groups::is_shared(positions));
+    let ids = queues.map(|(id, _)| id);
+    ids.filter(move |id| settings::of_group(manifest, id, DEAD_LETTER_TOPIC).is_some())
+}
+
+/// Refuses share groups that the cluster cannot have, or whose dead letters it would drop.
+pub async fn check_queues(cluster: &ClusterClient, manifest: &Manifest) -> Result<(), Failure> {
+    if !manifest.groups.values().any(|positions| groups::is_shared(positions)) {
+        return Ok(());
+    }
+    let has_dead_letters = queues_with_dead_letters(manifest).next().is_some();
+    let needed = if has_dead_letters { DEAD_LETTER_LEVEL } else { GROUP_LEVEL };
+    Box::pin(share_support::check(cluster, needed)).await
+}
+
+/// Refuses a group whose coordinator would not take its positions: one with members, or one that is
+/// a share group only in the snapshot or only in the cluster.
+pub async fn check_groups(cluster: &ClusterClient, saved: &Groups) -> Result<(), Failure> {
     if saved.is_empty() {
         return Ok(());
     }
     let listed = retry(cluster, || cluster.list_groups(&[], &[])).await;
-    let listed = listed.map_err(cannot("list the groups"))?;
-    let mut busy = listed.iter().filter(|group| !IDLE_STATES.contains(&group.state.as_str()));
-    match busy.find(|group| saved.contains_key(&group.id)) {
-        None => Ok(()),
-        Some(group) => Err(Failure::new(format!(
-            "group {} has members; stop its members first, or choose other groups with --group",
-            group.id
-        ))),
+    for group in listed.map_err(cannot("list the groups"))? {
+        let Some(positions) = saved.get(&group.id) else { continue };
+        let problem = if !IDLE_STATES.contains(&group.state.as_str()) {
+            "has members; stop its members first"
+        } else if group.is_share() != groups::is_shared(positions) {
+            "is of another type than in the snapshot; delete it first"
+        } else {
+            continue;
+        };
+        let id = &group.id;
+        return Err(Failure::new(format!(
+            "group {id} {problem}, or choose other groups with --group"
+        )));
     }
+    Ok(())
 }

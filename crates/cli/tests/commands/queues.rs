@@ -30,6 +30,22 @@ fn wait_for(node: &Node, lag: i64, letters: i64) {
     });
 }
 
+/// Repeats a command until it ends with `status` and prints `wanted`.
+fn repeat_until(node: &Node, line: &str, status: i32, wanted: &str) {
+    wait::until(wanted, MINUTE, || {
+        let printed = node.run(&format!("{AT} {line}"));
+        let text = printed.output + &printed.errors;
+        if printed.status == Some(status) && text.contains(wanted) { Ok(()) } else { Err(text) }
+    });
+}
+
+/// Lowers `share.version`, and waits until the broker shows it.
+fn lower_level(node: &Node, level: i16) {
+    expect(node, &format!("millrace features downgrade --feature share.version={level}"));
+    let line = "millrace features describe | grep share.version";
+    repeat_until(node, line, 0, &format!("FinalizedVersionLevel: {level}"));
+}
+
 #[test]
 fn dead_letters_go_back_once_with_their_keys_and_headers() {
     let node = Node::start(ALONE);
@@ -80,6 +96,47 @@ fn a_dead_letter_without_a_copy_goes_back_while_its_original_exists() {
 }
 
 #[test]
+fn a_record_that_fits_its_topic_only_compressed_goes_back() {
+    let node = Node::start(ALONE);
+    let lines = "echo first; head -c 1500000 /dev/zero | tr '\\0' x; echo; echo last";
+    let options = "--compression-codec gzip --command-property max.request.size=2000000";
+    expect(
+        &node,
+        &format!("millrace queue create jobs && ({lines}) | millrace produce jobs {options}"),
+    );
+    let take = format!("{TAKE} --max-messages 3 --reject | awk '{{ print length }}'");
+    assert_eq!(expect(&node, &take), "5\n1500000\n4\n");
+    wait_for(&node, 0, 3);
+
+    let limit = "millrace configs --alter --topic jobs --add-config max.message.bytes";
+    expect(&node, &format!("{limit}=100"));
+    // The log takes its new limit a moment later. The queue passes the probes that come before.
+    repeat_until(&node, "printf '%0200d\\n' 0 | millrace produce jobs", 1, "MESSAGE_TOO_LARGE");
+    expect(&node, "millrace share-groups reset-offsets jobs --topic jobs --to-latest --execute");
+    let said = ["offset 1 of dlq.jobs-0", "raise max.message.bytes"];
+    check(&node, "millrace queue redrive jobs", 1, &said);
+    check(&node, "millrace queue redrive jobs", 1, &["after 0 dead letter(s)"]);
+    wait_for(&node, 1, 2);
+    expect(&node, &format!("{limit}=500000"));
+    repeat_until(&node, "millrace queue redrive jobs", 0, "Sent 2");
+    assert_eq!(expect(&node, &take), "5\n1500000\n4\n");
+}
+
+#[test]
+fn dead_letters_wait_while_the_queue_does_not_read_their_topic() {
+    let node = Node::start(ALONE);
+    expect(&node, "millrace queue create jobs && seq 3 | millrace produce jobs");
+    expect(&node, &format!("{TAKE} --max-messages 3 --reject"));
+    wait_for(&node, 0, 3);
+    expect(&node, "millrace share-groups --delete-offsets --group jobs --topic jobs");
+    let pass = "millrace share-groups reset-offsets jobs.redrive --topic dlq.jobs:0 --to-offset 1 \
+                --execute";
+    check(&node, "millrace queue redrive jobs", 1, &["does not read jobs-0 now", pass]);
+    expect(&node, &format!("{pass} && millrace queue create jobs"));
+    check(&node, "millrace queue redrive jobs", 0, &["Sent 2"]);
+}
+
+#[test]
 fn mistakes_are_named_and_doctor_finds_a_missing_dead_letter_topic() {
     let node = Node::start(&format!("{ALONE}errors.deadletterqueue.topic.name.prefix=dead-\n"));
     check(&node, "millrace queue create jobs", 0, &["go to dead-jobs"]);
@@ -115,4 +172,33 @@ fn a_restored_queue_goes_on_at_its_start_offset() {
     wait_for(&new, 1, 1);
     expect(&new, &format!("{restore} --groups-only"));
     wait_for(&new, 2, 1);
+}
+
+#[test]
+fn a_cluster_that_cannot_have_a_queue_is_refused_before_the_first_change() {
+    let old = Node::start(ALONE);
+    expect(&old, "millrace queue create jobs && millrace backup saved");
+    let restore = format!("millrace restore {}/saved", old.folder.path().display());
+    let new = Node::start("share.coordinator.state.topic.replication.factor=3");
+    let too_few = ["3 replicas, but the cluster has 1 broker(s)"];
+    check(&new, "millrace queue create jobs", 1, &too_few);
+    check(&new, &restore, 1, &too_few);
+    lower_level(&new, 1);
+    check(&new, &restore, 1, &["queues need share.version=2"]);
+    assert!(!expect(&new, "millrace topics list").contains("jobs"));
+
+    expect(&old, "millrace share-groups --delete --group jobs");
+    expect(&old, "millrace groups reset-offsets jobs --topic jobs --to-latest --execute");
+    let said = ["settings of queue jobs are not restored", "group jobs is of another type"];
+    check(&old, &format!("{restore} --groups-only"), 1, &said);
+}
+
+#[test]
+fn a_backup_goes_on_while_share_groups_are_switched_off() {
+    let node = Node::start(ALONE);
+    expect(&node, "millrace queue create jobs");
+    expect(&node, "millrace groups reset-offsets audit --topic jobs --to-latest --execute");
+    lower_level(&node, 0);
+    let said = ["2 topic(s), 1 group(s)", "Not saved: 1 share group(s)"];
+    check(&node, "millrace backup saved", 0, &said);
 }

@@ -21,7 +21,8 @@ use crate::table::Table;
 
 /// The names of the settings of queues.
 pub(crate) mod keys {
-    pub const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
+    pub use crate::share_support::DEAD_LETTER_TOPIC;
+
     pub const COPIES_RECORDS: &str = "errors.deadletterqueue.copy.record.enable";
     pub const TAKES_DEAD_LETTERS: &str = "errors.deadletterqueue.group.enable";
     pub const DEAD_LETTER_PREFIX: &str = "errors.deadletterqueue.topic.name.prefix";

@@ -14,9 +14,7 @@ use super::{Named, cannot, keys, offsets_at};
 use crate::admin::refuse_if;
 use crate::failure::Failure;
 use crate::output::Output;
-
-/// The level of `share.version` that has dead letters.
-const DEAD_LETTER_LEVEL: i16 = 2;
+use crate::share_support::{self, DEAD_LETTER_LEVEL};
 
 /// Kafka's default of `errors.deadletterqueue.topic.name.prefix`.
 const DEFAULT_PREFIX: &str = "dlq.";
@@ -89,13 +87,7 @@ pub(super) async fn create(args: &CreateArgs, output: Output) -> Result<(), Fail
 
 /// Refuses what would fail only after the first change.
 async fn check(cluster: &ClusterClient, name: &str) -> Result<(), Failure> {
-    let features = cluster.describe_features(None).await?;
-    let level = features.iter().find(|feature| feature.name == "share.version");
-    refuse_if(
-        level.is_none_or(|feature| feature.finalized < DEAD_LETTER_LEVEL),
-        "queues need share.version=2; once all nodes are upgraded, run `millrace features upgrade \
-         --feature share.version=2`",
-    )?;
+    share_support::check(cluster, DEAD_LETTER_LEVEL).await?;
     let groups = cluster.list_groups(&[], &[]).await?;
     refuse_if(
         groups.iter().any(|group| group.id == name && !group.is_share()),
@@ -107,11 +99,8 @@ async fn check(cluster: &ClusterClient, name: &str) -> Result<(), Failure> {
 
 /// What the names of dead-letter topics must begin with. A client that may not ask takes the default.
 async fn prefix(cluster: &ClusterClient) -> String {
-    let broker = cluster.nodes().first().map(|node| node.id.to_string()).unwrap_or_default();
-    let entries = cluster.describe_configs(ConfigKind::Broker, &broker).await.unwrap_or_default();
-    let entry = entries.into_iter().find(|entry| entry.name == keys::DEAD_LETTER_PREFIX);
-    let prefix = entry.and_then(|entry| entry.value).filter(|prefix| !prefix.is_empty());
-    prefix.unwrap_or_else(|| DEFAULT_PREFIX.to_owned())
+    let prefix = share_support::broker_setting(cluster, keys::DEAD_LETTER_PREFIX).await;
+    prefix.filter(|prefix| !prefix.is_empty()).unwrap_or_else(|| DEFAULT_PREFIX.to_owned())
 }
 
 /// Creates a topic, unless it exists. Returns whether it is new.

@@ -5,16 +5,21 @@
 //! since these never expire. The bookmark moves after the records are committed, so a run that is
 //! cut short may send some of them twice. The group has no members: deliveries to a member would be
 //! counted, and a dead letter would be lost after a few failed runs.
+//!
+//! The bookmark passes a dead letter that is not sent only if no later run could send it. At any
+//! other obstacle the run ends, with the bookmark on that letter.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use futures::future::join_all;
+use millrace_client::admin::configs::ConfigKind;
 use millrace_client::{
     ClientError, Consumer, ConsumerOptions, ConsumerRecord, Producer, ProducerOptions,
     ProducerRecord, StartPosition, TopicPartition,
 };
 use millrace_model::{ErrorCode, Offset};
+use millrace_protocol::compression::Compression;
 use serde_json::json;
 
 use super::{Named, Queue, REDRIVE_SUFFIX, cannot, keys};
@@ -29,6 +34,15 @@ const HEADER_PREFIX: &str = "__dlq.errors.";
 /// Groups that are asked for their topics at the same time.
 const GROUPS_AT_ONCE: usize = 16;
 
+/// Kafka's default of `max.message.bytes`, for a client that may not read a topic's settings.
+const DEFAULT_MAX_BATCH_BYTES: usize = 1_048_588;
+
+/// A dead letter that cannot be sent until the operator has changed something.
+struct Obstacle {
+    offset: Offset,
+    why: Failure,
+}
+
 /// Where a dead letter came from.
 #[derive(Debug, PartialEq, Eq)]
 struct Source {
@@ -40,6 +54,8 @@ struct Source {
 struct Redrive<'a> {
     queue: &'a Queue,
     producer: Producer,
+    /// The smallest `max.message.bytes` of the queue's topics.
+    max_batch_bytes: usize,
     is_dry_run: bool,
     sent: u64,
     progress: Progress,
@@ -64,9 +80,13 @@ pub(super) async fn redrive(
     }
     let total =
         waiting.values().map(|offsets| offsets.end.get().abs_diff(offsets.start.get())).sum();
+    let max_batch_bytes = max_batch_bytes(queue).await;
+    let mut options = ProducerOptions::default();
+    options.batch_bytes = options.batch_bytes.min(max_batch_bytes / 2);
     let mut run = Redrive {
         queue,
-        producer: Producer::new(&queue.cluster, ProducerOptions::default()),
+        producer: Producer::new(&queue.cluster, options),
+        max_batch_bytes,
         is_dry_run,
         sent: 0,
         progress: Progress::new("dead letters read", Some(total)),
@@ -82,6 +102,25 @@ pub(super) async fn redrive(
         &json!({"queue": name, "sent": sent, "dryRun": is_dry_run}),
     );
     Ok(())
+}
+
+/// The largest batch that all topics of the queue take.
+async fn max_batch_bytes(queue: &Queue) -> usize {
+    let mut limits = Vec::new();
+    for topic in queue.topics() {
+        let entries = queue.cluster.describe_configs(ConfigKind::Topic, topic).await;
+        let entry = entries.into_iter().flatten().find(|entry| entry.name == "max.message.bytes");
+        let limit = entry.and_then(|entry| entry.value?.parse::<usize>().ok());
+        limits.push(limit.unwrap_or(DEFAULT_MAX_BATCH_BYTES));
+    }
+    limits.into_iter().min().unwrap_or(DEFAULT_MAX_BATCH_BYTES)
+}
+
+/// The bytes of a record's key, value and headers.
+fn content_bytes(record: &ProducerRecord) -> usize {
+    let names = record.headers.iter().map(|(name, _)| name.len());
+    let values = record.headers.iter().map(|(_, value)| value).chain([&record.key, &record.value]);
+    names.chain(values.flatten().map(|bytes| bytes.len())).sum()
 }
 
 /// Names the other groups that read the queue's topics, as far as this client may see them.
@@ -126,8 +165,11 @@ impl Redrive<'_> {
         while next < offsets.end {
             let mut letters = consumer.poll().await.map_err(&failed)?;
             letters.retain(|letter| offsets.contains(&letter.offset));
-            Box::pin(self.send_back(letters)).await?;
-            let position = consumer.position(topic, *index).map_or(next, |(position, _)| position);
+            let obstacle = Box::pin(self.send_back(letters)).await?;
+            let position = match &obstacle {
+                Some(obstacle) => obstacle.offset,
+                None => consumer.position(topic, *index).map_or(next, |(position, _)| position),
+            };
             let handled = position.clamp(next, offsets.end);
             if handled > next && !self.is_dry_run {
                 let moved = BTreeMap::from([(partition.clone(), handled)]);
@@ -135,21 +177,49 @@ impl Redrive<'_> {
                 noted
                     .map_err(cannot(format!("note the progress in the share group {bookmark}")))?;
             }
+            if let Some(Obstacle { offset, why }) = obstacle {
+                return Err(Failure::new(format!(
+                    "stopped at offset {offset} of {topic}-{index}, after {} dead letter(s): {}\n\
+                     The next run begins there. To leave that dead letter out, run `millrace \
+                     share-groups reset-offsets {bookmark} --topic {topic}:{index} --to-offset {} \
+                     --execute`.",
+                    self.sent,
+                    why.message,
+                    offset.get() + 1
+                )));
+            }
             self.progress.advance(handled.get().abs_diff(next.get()));
             next = handled;
         }
         Ok(())
     }
 
-    /// Writes the records of dead letters, and waits until all are committed.
-    async fn send_back(&mut self, letters: Vec<ConsumerRecord>) -> Result<(), Failure> {
+    /// Writes the records of dead letters up to the first obstacle, and waits until all are committed.
+    async fn send_back(
+        &mut self,
+        letters: Vec<ConsumerRecord>,
+    ) -> Result<Option<Obstacle>, Failure> {
         let mut outcomes = Vec::new();
+        let mut obstacle = None;
         for letter in letters {
-            let Some((topic, record)) = Box::pin(self.record_of(letter)).await? else { continue };
-            self.sent += 1;
-            if !self.is_dry_run {
-                outcomes.push((self.producer.send(&topic, record).await?, topic));
+            let offset = letter.offset;
+            let sent = match Box::pin(self.record_of(letter)).await {
+                Ok(None) => continue,
+                Ok(Some(_)) if self.is_dry_run => Ok(()),
+                Ok(Some((topic, record))) if content_bytes(&record) > self.max_batch_bytes / 2 => {
+                    Box::pin(self.send_large(&topic, record)).await
+                }
+                Ok(Some((topic, record))) => {
+                    outcomes.push((self.producer.send(&topic, record).await?, topic));
+                    Ok(())
+                }
+                Err(why) => Err(why),
+            };
+            if let Err(why) = sent {
+                obstacle = Some(Obstacle { offset, why });
+                break;
             }
+            self.sent += 1;
         }
         for (outcome, topic) in outcomes {
             let why = match outcome.await {
@@ -161,7 +231,30 @@ impl Redrive<'_> {
                 "cannot write to {topic}: {why}; another run goes on, and may send some records twice"
             )));
         }
-        Ok(())
+        Ok(obstacle)
+    }
+
+    /// Writes a record that its topic may take only compressed, as its first producer sent it. Gzip
+    /// comes before Zstandard, because every client reads it.
+    async fn send_large(&self, topic: &str, record: ProducerRecord) -> Result<(), Failure> {
+        self.producer.flush().await;
+        let bytes = content_bytes(&record);
+        let plain = (bytes <= self.max_batch_bytes).then_some(Compression::None);
+        for compression in plain.into_iter().chain([Compression::Gzip, Compression::Zstd]) {
+            // After a refusal, an idempotent producer writes nothing more to the partition.
+            let options = ProducerOptions { compression, ..ProducerOptions::default() };
+            let producer = Producer::new(&self.queue.cluster, options);
+            match Box::pin(producer.send_and_wait(topic, record.clone())).await {
+                Ok(_) => return Ok(()),
+                Err(error) if error.code() == Some(ErrorCode::MessageTooLarge) => {}
+                Err(error) => {
+                    return Err(Failure::new(format!("cannot write to {topic}: {error}")));
+                }
+            }
+        }
+        Err(Failure::new(format!(
+            "its record of {bytes} bytes is too large for {topic}; raise max.message.bytes there"
+        )))
     }
 
     /// The record that a dead letter of this queue stands for, and its topic.
@@ -181,7 +274,13 @@ impl Redrive<'_> {
             return Ok(None);
         }
         if !self.queue.progress.contains_key(&source.partition) {
-            return skipped("the queue does not read its partition any more");
+            return match self.exists(&source.partition).await? {
+                false => skipped("its partition does not exist any more"),
+                true => Err(Failure::new(format!(
+                    "the queue does not read {} now; start a worker of that topic",
+                    partition_name(&source.partition)
+                ))),
+            };
         }
         letter.headers.retain(|(name, _)| !name.starts_with(HEADER_PREFIX));
         if letter.key.is_none() && letter.value.is_none() && letter.headers.is_empty() {
@@ -196,6 +295,15 @@ impl Redrive<'_> {
         let record =
             ProducerRecord { partition: Some(index), key, value, headers, timestamp: None };
         Ok(Some((topic, record)))
+    }
+
+    /// Whether the cluster has a partition. It fails for a topic that this client may not describe.
+    async fn exists(&self, (topic, index): &TopicPartition) -> Result<bool, Failure> {
+        match self.queue.cluster.fetch_topic(topic, false).await {
+            Ok(found) => Ok(found.partition(*index).is_some()),
+            Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => Ok(false),
+            Err(error) => Err(cannot(format!("look up the topic {topic}"))(error)),
+        }
     }
 
     /// The record of a dead letter without a copy, if its log still has it.

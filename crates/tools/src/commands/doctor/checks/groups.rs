@@ -10,6 +10,7 @@ use crate::commands::doctor::wording::{Commands, partitions};
 use crate::commands::queue::REDRIVE_SUFFIX;
 use crate::commands::txn::diagnosis::span;
 use crate::explanation::quoted;
+use crate::share_support::{DEAD_LETTER_LEVEL, FEATURE, GROUP_LEVEL};
 
 /// Offsets that may stay unread in a partition: many clients do not commit past transaction markers.
 const MARKER_ALLOWANCE: i64 = 10;
@@ -76,6 +77,13 @@ pub fn dead_letters(facts: &Facts, commands: &Commands) -> Vec<Finding> {
     let findings = facts.groups.iter().filter_map(|(name, group)| {
         let topic = group.dead_letter_topic.as_ref()?;
         let name = quoted(name);
+        if facts.features.get(FEATURE) == Some(&GROUP_LEVEL) {
+            let problem =
+                format!("queue {name} drops its dead letters: {FEATURE} is {GROUP_LEVEL}");
+            let upgrade = format!("upgrade --feature {FEATURE}={DEAD_LETTER_LEVEL}");
+            let command = commands.line("features", &upgrade);
+            return Some(Check::DeadLetters.warning(problem).step("raise the level", [command]));
+        }
         let shown = quoted(topic);
         let is_closed = |settings: &Settings| settings.is(keys::TAKES_DEAD_LETTERS, "false");
         let (why, advice, command) = if !topic.starts_with(prefix) || topic.starts_with("__") {

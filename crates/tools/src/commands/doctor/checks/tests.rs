@@ -179,6 +179,16 @@ fn a_queue_that_cannot_write_dead_letters_is_found_with_the_reason() {
 }
 
 #[test]
+fn a_queue_whose_level_has_no_dead_letters_is_found() {
+    for (expected, words, level) in [("Warning dead-letters", "share.version=2", 1), ("", "", 2)] {
+        check(expected, words, |facts| {
+            facts.groups.entry("g".into()).or_default().dead_letter_topic = Some("t".into());
+            facts.features.insert("share.version".into(), level);
+        });
+    }
+}
+
+#[test]
 fn a_queue_is_behind_but_the_bookmark_of_its_redrive_is_not() {
     for (expected, words, name) in
         [("Warning group-behind", "share-groups", "jobs"), ("", "", "jobs.redrive")]
