@@ -187,7 +187,7 @@ fn handle_message(stream: &Arc<FollowerStream>, lane: usize, message: proto::Fol
                 warn, replica.id(), partition = %replica.id(), follower = %stream.peer,
                 "a follower cannot append and gets nothing until it joins again; see its log"
             );
-            replica.lock().core.follower_refused(stream.peer, LeaderEpoch(refusal.leader_epoch));
+            replica.handle_refusal(stream, LeaderEpoch(refusal.leader_epoch));
         }
     }
     for join in &message.joins {

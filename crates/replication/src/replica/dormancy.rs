@@ -63,7 +63,8 @@ impl Usage {
 }
 
 impl LockedReplica {
-    fn has_stream(&self, follower: BrokerId) -> bool {
+    /// Whether a follower has joined by a stream that is still open.
+    pub(super) fn has_stream(&self, follower: BrokerId) -> bool {
         self.route(follower).is_some_and(|route| !route.stream.closed.is_cancelled())
     }
 

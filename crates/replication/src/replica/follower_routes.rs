@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use millrace_host::log_limited;
-use millrace_model::BrokerId;
+use millrace_model::{BrokerId, LeaderEpoch};
 use millrace_rpc::proto::replication as proto;
 use millrace_storage::{ReadError, ReadPlan};
 use tokio::time::Instant;
@@ -55,6 +55,12 @@ impl LockedReplica {
         self.follower_routes.iter_mut().find(|route| Arc::ptr_eq(&route.stream, stream))
     }
 
+    /// Whether a stream has ended, and its follower has joined by an open one. Another thread may still
+    /// be at work for the ended stream. That must not undo the join, which the follower does not repeat.
+    fn is_replaced(&self, stream: &FollowerStream) -> bool {
+        stream.closed.is_cancelled() && self.has_stream(stream.peer)
+    }
+
     /// The limits on traffic to a follower; none for an ISR member.
     fn limits(&self, follower: BrokerId) -> Option<AppliedLimits> {
         AppliedLimits::of(&self.throttled, follower).filter(|_| !self.core.is_in_sync(follower))
@@ -83,7 +89,7 @@ impl Replica {
         actions: &mut Actions,
     ) {
         self.decide(actions, |inner, log, _, fx| {
-            if inner.defer_join(by, join) {
+            if inner.is_replaced(by) || inner.defer_join(by, join) {
                 return;
             }
             if matches!(inner.core.role(), Role::Leader { .. }) {
@@ -93,6 +99,14 @@ impl Replica {
             }
             inner.core.join(by.peer, join, log, fx);
         });
+    }
+
+    /// A follower could not append batches. It gets nothing until it joins again.
+    pub(crate) fn handle_refusal(&self, by: &FollowerStream, epoch: LeaderEpoch) {
+        let mut inner = self.lock();
+        if !inner.is_replaced(by) {
+            inner.core.follower_refused(by.peer, epoch);
+        }
     }
 
     /// A follower acknowledges records.
@@ -158,6 +172,9 @@ impl Replica {
         loaded: Result<Vec<Bytes>, ReadError>,
     ) -> Option<NextMessage> {
         self.act(|inner, _, _, fx| {
+            if inner.is_replaced(stream) {
+                return None;
+            }
             match loaded {
                 Ok(parts) if !parts.iter().all(Bytes::is_empty) => {
                     return self.batches(inner, stream.peer, next, parts);
@@ -217,5 +234,140 @@ impl Replica {
             tracing::debug!(%partition, %follower, %error, "cannot read records for a follower; it joins again");
         }
         inner.core.out_of_range(follower, to.id, fx);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+    use std::time::Duration;
+
+    use futures::future::{BoxFuture, pending};
+    use millrace_host::{Host, Tasks};
+    use millrace_model::{
+        BrokerEpoch, DirectoryId, Incarnation, Offset, PartitionEpoch, PartitionId, TopicId,
+        TopicName, Uuid,
+    };
+    use millrace_rpc::{NodeIdentity, PeerChannels};
+    use millrace_storage::{LogDirectory, LogSettings, Store, StoreOptions};
+    use tokio::sync::watch;
+
+    use super::*;
+    use crate::core::message::{MessageHeader, StreamId};
+    use crate::core::{Assignment, IsrChange, Leadership, PeerView, View};
+    use crate::options::{
+        AssignedReplica, ControllerLink, ReplicaOptions, ReplicaSettings, ThrottledTraffic,
+    };
+    use crate::replicas::{Events, Replicas};
+
+    const LEADER: BrokerId = BrokerId(1);
+    const FOLLOWER: BrokerId = BrokerId(2);
+    const BROKER_EPOCH: BrokerEpoch = BrokerEpoch(7);
+    const EPOCH: LeaderEpoch = LeaderEpoch(0);
+
+    /// A controller that is reachable and grants nothing.
+    struct Silent(watch::Sender<bool>);
+
+    impl ControllerLink for Silent {
+        fn alter_partitions(&self, _: Vec<IsrChange>) -> BoxFuture<'static, Vec<bool>> {
+            Box::pin(pending())
+        }
+        fn metadata_fresh_at(&self) -> Instant {
+            Instant::now()
+        }
+        fn lags_behind(&self) -> bool {
+            false
+        }
+        fn controller_reachable(&self) -> watch::Receiver<bool> {
+            self.0.subscribe()
+        }
+        fn leader_of(&self, _: PartitionId) -> Option<BrokerId> {
+            Some(LEADER)
+        }
+        fn opened(&self, _: PartitionId, _: DirectoryId) {}
+        fn condition_changed(&self) {}
+        fn replica_damaged(&self, _: PartitionId, _: LeaderEpoch) -> BoxFuture<'static, bool> {
+            Box::pin(pending())
+        }
+        fn directory_failed(&self, _: DirectoryId, _: &str) {}
+    }
+
+    async fn broker(folder: &Path) -> Replicas {
+        let tasks = Tasks::on(tokio::runtime::Handle::current());
+        let host = Host::real(tasks.clone(), tasks);
+        let directory = LogDirectory { path: folder.to_owned(), id: DirectoryId(Uuid([1; 16])) };
+        let identity = NodeIdentity {
+            cluster_id: "cluster".into(),
+            node: LEADER,
+            directory: directory.id,
+            incarnation: Incarnation(Uuid([1; 16])),
+        };
+        let events = Arc::new(Events::default());
+        let options = StoreOptions::new(vec![directory], host.clone(), events.clone());
+        let (store, _) = Store::open(options).await.unwrap();
+        let channels = PeerChannels::new(identity, host.clone());
+        let link = Arc::new(Silent(watch::Sender::new(true)));
+        let settings = ReplicaSettings::default();
+        let options = ReplicaOptions { node: LEADER, host, store, channels, link, settings };
+        Replicas::start(options, &events)
+    }
+
+    /// A replica that leads an empty partition.
+    fn leader(Replicas(shared): &Replicas) -> Arc<Replica> {
+        let peer =
+            PeerView { epoch: BROKER_EPOCH, fenced: false, shutting_down: false, slow: false };
+        let brokers = [(LEADER, peer), (FOLLOWER, peer)].into();
+        *shared.view.write() = Arc::new(View { own_epoch: Some(BROKER_EPOCH), brokers });
+        let assigned = AssignedReplica {
+            id: PartitionId { topic: TopicId(Uuid([5; 16])), index: 0 },
+            topic: TopicName::new("t").unwrap(),
+            directory: None,
+            settings: LogSettings::default(),
+            throttled: ThrottledTraffic::default(),
+            adding: Vec::new(),
+            assignment: Assignment::Lead(Leadership {
+                epoch: EPOCH,
+                partition_epoch: PartitionEpoch(0),
+                replicas: vec![LEADER, FOLLOWER],
+                isr: vec![LEADER, FOLLOWER],
+                elr: Vec::new(),
+                min_isr: 2,
+                confirm_fsync: false,
+            }),
+        };
+        let replica = Replica::new(&assigned, shared.clone(), Duration::ZERO);
+        // The effects are dropped, since their jobs need a log.
+        replica.decide(&mut Actions::default(), |inner, log, now, fx| {
+            inner.core.opened(log, Offset::ZERO, now, fx);
+            inner.core.assign(assigned.assignment, log, now, fx);
+        });
+        replica
+    }
+
+    fn join(replica: &Arc<Replica>, by: &Arc<FollowerStream>, round: u32) {
+        let header =
+            MessageHeader { stream: by.id, broker_epoch: BROKER_EPOCH, epoch: EPOCH, round };
+        let last_epoch = LeaderEpoch::NONE;
+        let join = Join { header, log_start: Offset::ZERO, log_end: Offset::ZERO, last_epoch };
+        replica.handle_join(by, join, &mut Actions::default());
+    }
+
+    #[tokio::test]
+    async fn late_messages_of_a_replaced_stream_do_not_undo_a_join() {
+        let folder = tempfile::tempdir().unwrap();
+        let replicas = broker(folder.path()).await;
+        let replica = leader(&replicas);
+        let [old, new] = [1, 2].map(|number| {
+            let id = StreamId(number);
+            let stream = FollowerStream::new(&replicas.0, FOLLOWER, BROKER_EPOCH, id, 1);
+            assert!(replicas.0.open_follower_stream(&stream));
+            stream
+        });
+        join(&replica, &new, 2);
+        join(&replica, &old, 1);
+        replica.handle_refusal(&old, EPOCH);
+        let answer = replica.next_message(&new, StreamKind::Live);
+        assert!(matches!(answer, Some(NextMessage::Advance(advance)) if advance.round == 2));
+        replicas.stop();
     }
 }
