@@ -61,9 +61,25 @@ struct Outbox {
 /// Messages that wait to be sent. A newer one about a partition replaces the older.
 #[derive(Default)]
 struct PendingMessages {
+    /// The newest stream that had a message. All messages here are for it.
+    stream: StreamId,
     joins: BTreeMap<PartitionId, Join>,
-    acks: BTreeMap<PartitionId, (StreamId, Ack)>,
-    refusals: BTreeMap<PartitionId, (StreamId, Refusal)>,
+    acks: BTreeMap<PartitionId, Ack>,
+    refusals: BTreeMap<PartitionId, Refusal>,
+}
+
+impl PendingMessages {
+    fn empty(stream: StreamId) -> PendingMessages {
+        PendingMessages { stream, ..PendingMessages::default() }
+    }
+
+    /// Drops the messages of older streams. False if `stream` itself has been replaced.
+    fn advance_to(&mut self, stream: StreamId) -> bool {
+        if stream > self.stream {
+            *self = PendingMessages::empty(stream);
+        }
+        stream == self.stream
+    }
 }
 
 impl LeaderConnection {
@@ -109,37 +125,48 @@ impl LeaderConnection {
 
 impl Outbox {
     fn queue(&self, id: PartitionId, message: MessageToLeader) {
+        let stream = match message {
+            MessageToLeader::Join(join) => join.header.stream,
+            MessageToLeader::Ack(stream, _) | MessageToLeader::Refusal(stream, _) => stream,
+        };
         let mut pending = self.pending.lock();
+        if !pending.advance_to(stream) {
+            return;
+        }
         match message {
             MessageToLeader::Join(join) => {
                 if pending.joins.get(&id).is_none_or(|old| old.header.round < join.header.round) {
                     pending.joins.insert(id, join);
                 }
             }
-            MessageToLeader::Ack(stream, ack) => {
+            MessageToLeader::Ack(_, ack) => {
                 // Threads may arrive here in another order than that of their decisions.
-                let order =
-                    |(stream, ack): (_, Ack)| (stream, ack.epoch, ack.durable_end, ack.synced);
-                if pending.acks.get(&id).is_none_or(|old| order(*old) <= order((stream, ack))) {
-                    pending.acks.insert(id, (stream, ack));
+                let order = |ack: &Ack| (ack.epoch, ack.durable_end, ack.synced);
+                if pending.acks.get(&id).is_none_or(|old| order(old) <= order(&ack)) {
+                    pending.acks.insert(id, ack);
                 }
             }
-            MessageToLeader::Refusal(stream, refuse) => {
-                pending.refusals.insert(id, (stream, refuse));
-            }
+            MessageToLeader::Refusal(_, refusal) => _ = pending.refusals.insert(id, refusal),
         }
     }
 
     /// Takes the messages for this stream, and drops those for older ones.
     fn take(&self, stream: StreamId) -> proto::FollowerMessage {
-        let pending = std::mem::take(&mut *self.pending.lock());
-        let joins = pending.joins.iter().filter(|(_, join)| join.header.stream == stream);
-        let acks = pending.acks.iter().filter(|(_, (sent_on, _))| *sent_on == stream);
-        let refusals = pending.refusals.iter().filter(|(_, (sent_on, _))| *sent_on == stream);
+        let mut pending = self.pending.lock();
+        if !pending.advance_to(stream) {
+            // The sender of an ended stream can still be running on another thread. It must pass the
+            // wake-up on, and leave the messages: nothing repeats a lost join.
+            drop(pending);
+            self.not_empty.notify_one();
+            return proto::FollowerMessage::default();
+        }
+        let taken = std::mem::replace(&mut *pending, PendingMessages::empty(stream));
+        drop(pending);
+        let PendingMessages { joins, acks, refusals, .. } = taken;
         proto::FollowerMessage {
-            joins: joins.map(|(id, join)| wire::from_join(*id, join)).collect(),
-            acks: acks.map(|(id, (_, ack))| wire::from_ack(*id, ack)).collect(),
-            refusals: refusals.map(|(id, (_, refuse))| wire::from_refuse(*id, refuse)).collect(),
+            joins: joins.iter().map(|(id, join)| wire::from_join(*id, join)).collect(),
+            acks: acks.iter().map(|(id, ack)| wire::from_ack(*id, ack)).collect(),
+            refusals: refusals.iter().map(|(id, why)| wire::from_refuse(*id, why)).collect(),
             ..Default::default()
         }
     }
@@ -432,4 +459,49 @@ pub(crate) async fn keep_alive_due(
     // An error means that the sender is gone, and the controller cannot be reached either.
     let _ = controller_reachable.wait_for(|controller_reachable| !*controller_reachable).await;
     tokio::time::sleep(heartbeat).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+    use millrace_model::{LeaderEpoch, Offset, TopicId, Uuid};
+
+    use super::*;
+    use crate::core::message::MessageHeader;
+
+    const ID: PartitionId = PartitionId { topic: TopicId(Uuid([1; 16])), index: 0 };
+
+    fn join(stream: u64, round: u32) -> MessageToLeader {
+        let stream = StreamId(stream);
+        let epoch = LeaderEpoch(1);
+        MessageToLeader::Join(Join {
+            header: MessageHeader { stream, broker_epoch: BrokerEpoch(1), epoch, round },
+            log_start: Offset::ZERO,
+            log_end: Offset::ZERO,
+            last_epoch: LeaderEpoch::NONE,
+        })
+    }
+
+    fn take_rounds(outbox: &Outbox, stream: u64) -> Vec<u32> {
+        outbox.take(StreamId(stream)).joins.iter().map(|join| join.round).collect()
+    }
+
+    #[test]
+    fn the_sender_of_an_ended_stream_leaves_messages_and_wake_up_to_the_next() {
+        let outbox = Outbox::default();
+        outbox.queue(ID, join(2, 1));
+        assert!(take_rounds(&outbox, 1).is_empty());
+        assert!(outbox.not_empty.notified().now_or_never().is_some());
+        assert_eq!(take_rounds(&outbox, 2), [1]);
+    }
+
+    #[test]
+    fn a_message_for_an_ended_stream_is_not_sent_on_the_next() {
+        let outbox = Outbox::default();
+        // It comes before the first message of the next stream, and after it.
+        for _ in 0..2 {
+            outbox.queue(ID, join(1, 1));
+            assert!(take_rounds(&outbox, 2).is_empty());
+        }
+    }
 }
