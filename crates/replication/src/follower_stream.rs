@@ -148,7 +148,7 @@ impl SendQueue {
             NextMessage::Batches(append, more) => {
                 let bytes = append.batches.iter().map(|batch| batch.len()).sum();
                 message.appends.push(append);
-                self.sent_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+                self.sent_bytes.fetch_add(bytes as u64, Ordering::SeqCst);
                 if more {
                     self.queue.lock().batches.push_back(replica);
                 }
@@ -184,15 +184,19 @@ impl SendQueue {
     }
 
     fn has_room(&self) -> bool {
-        let sent = self.sent_bytes.load(Ordering::Relaxed);
-        sent.saturating_sub(self.consumed_bytes.load(Ordering::Relaxed)) < self.window_bytes
+        self.has_room_after(self.consumed_bytes.load(Ordering::SeqCst))
+    }
+
+    fn has_room_after(&self, consumed: u64) -> bool {
+        self.sent_bytes.load(Ordering::SeqCst).saturating_sub(consumed) < self.window_bytes
     }
 
     /// The follower has handled so many bytes since the call began.
     pub(crate) fn consumed(&self, bytes: u64) {
-        let had_room = self.has_room();
-        self.consumed_bytes.fetch_max(bytes, Ordering::Relaxed);
-        if !had_room && self.has_room() {
+        // The sender may fill the window meanwhile. Each side writes its count before it reads the
+        // other's, so the sender sees the new room, or this sees the full window.
+        let before = self.consumed_bytes.fetch_max(bytes, Ordering::SeqCst);
+        if !self.has_room_after(before) && self.has_room() {
             self.not_empty.notify_one();
         }
     }
@@ -428,4 +432,22 @@ fn is_empty(message: &proto::LeaderMessage) -> bool {
         && message.truncates.is_empty()
         && message.refusals.is_empty()
         && message.wakes.is_empty()
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn the_sender_is_woken_when_a_full_window_gets_room() {
+        let queue = SendQueue::new(100);
+        queue.sent_bytes.store(150, Ordering::SeqCst);
+        let woken = [50, 51, 150].map(|bytes| {
+            queue.consumed(bytes);
+            queue.not_empty.notified().now_or_never().is_some()
+        });
+        assert_eq!(woken, [false, true, false]);
+    }
 }
