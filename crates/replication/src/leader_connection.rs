@@ -256,6 +256,7 @@ impl ConnectionTask {
         if first.inbound.revision() < wire::ASKS_FOR_CATCH_UP {
             stream.catch_up_needed.notify_one();
         }
+        self.close_lanes_from(1 + further.len());
         let id = StreamId(stream.hello.stream);
         self.connection.lanes.store(1 + further.len(), Ordering::Relaxed);
         *self.connection.stream.lock() = Some(id);
@@ -286,6 +287,14 @@ impl ConnectionTask {
         Ok(())
     }
 
+    /// Closes the connections of lanes that the stream does not have. They count against the leader's
+    /// limits, and could keep out `CatchUp` and other followers.
+    fn close_lanes_from(&self, first: usize) {
+        for lane in first..MAX_LANES {
+            self.shared.channels.release(self.connection.leader, ChannelPurpose::Replication(lane));
+        }
+    }
+
     /// Handles a further lane until it or its stream ends.
     async fn serve_lane(self, mut call: OpenCall, stream: Arc<OpenStream>) {
         let ended = stream.ended.run_until_cancelled(self.receive(&mut call, &stream)).await;
@@ -311,7 +320,7 @@ impl ConnectionTask {
         let (stream, first) = self.open_first_lane(Need { lanes: 1, ..need }).await?;
         let leader = self.connection.leader;
         log_limited!(warn, leader.to_string(), %leader, lanes, %status,
-            "cannot open all connections of num.replica.fetchers to a leader, and uses one until that ends; check the leader's limits of connections");
+            "cannot open all connections of num.replica.fetchers to a leader, and uses one until it reconnects; raise the leader's limits of connections, or lower num.replica.fetchers");
         Ok((stream, first, Vec::new()))
     }
 

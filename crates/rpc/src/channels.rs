@@ -101,6 +101,12 @@ impl PeerChannels {
         peers.channels.entry((node, purpose)).or_insert_with(new).clone()
     }
 
+    /// Forgets the channel to a peer for one purpose. Its connection closes once its calls have ended
+    /// and its clones are dropped.
+    pub fn release(&self, node: BrokerId, purpose: ChannelPurpose) {
+        self.0.peers.lock().channels.remove(&(node, purpose));
+    }
+
     /// A new channel to an address whose node id is not known yet (bootstrap servers).
     pub fn channel_to_address(&self, host: &str, port: u16) -> PeerChannel {
         let address = PeerAddress { host: host.into(), port };

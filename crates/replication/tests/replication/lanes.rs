@@ -1,5 +1,6 @@
 //! Streams with several lanes.
 
+use millrace_model::Offset;
 use millrace_replication::{Acks, ReplicaSettings};
 use millrace_storage::PreviousBatch;
 
@@ -95,14 +96,17 @@ fn the_number_of_lanes_changes_while_batches_are_under_way() {
     run(async {
         let cluster = brokers(1).await;
         create_all(&cluster).await;
-        for (round, (lanes, connections)) in [(4, 4), (2, 4), (1_000, 16)].into_iter().enumerate() {
+        let open = || cluster.broker(2).wires.open(cluster.port(1));
+        for (round, (lanes, connections)) in [(4, 4), (2, 4), (1_000, 18)].into_iter().enumerate() {
             append_to_all(&cluster, 1 + 4 * round..3 + 4 * round);
             cluster.broker(2).replicas.set_lanes(lanes);
             append_to_all(&cluster, 3 + 4 * round..5 + 4 * round);
             until("the lanes", || (cluster.opened(2, 1) >= connections).then_some(())).await;
+            // One more connection may be that of `CatchUp`.
+            until("other lanes to close", || (open() <= lanes + 1).then_some(())).await;
             expect_in_all(&cluster, 5 + 4 * round).await;
         }
-        assert!(cluster.opened(2, 1) <= 17, "more than 16 lanes and CatchUp");
+        assert!(open() <= 17, "more than 16 lanes and CatchUp");
     });
 }
 
@@ -113,5 +117,23 @@ fn a_follower_that_cannot_open_all_lanes_uses_one() {
         cluster.broker(2).wires.limit(cluster.port(1), LANES - 1);
         create_all(&cluster).await;
         expect_in_all(&cluster, 1).await;
+    });
+}
+
+#[test]
+fn lanes_that_are_not_used_leave_room_for_catching_up() {
+    run(async {
+        let setup = Setup::default();
+        let settings = ReplicaSettings { lanes: LANES, ..setup.settings };
+        let setup = Setup { settings, tail_budget_bytes: 0, ..setup };
+        let cluster = Cluster::started(setup, 2).await;
+        cluster.broker(2).wires.limit(cluster.port(1), 0);
+        cluster.create(0, &[1, 2], &[1], 1).await;
+        cluster.produce(1, 0, batch(b"value"), Acks::All).await.unwrap();
+        let leader = cluster.replica(1, 0);
+        let read = || leader.log().read(Offset::ZERO, 1 << 20, Offset(1), true).unwrap();
+        until("the batch to leave the memory", || read().needs_disk().then_some(())).await;
+        cluster.broker(2).wires.limit(cluster.port(1), LANES - 1);
+        cluster.wait_to_agree(0, &[1, 2]).await;
     });
 }

@@ -23,9 +23,15 @@ pub struct Wires {
 struct Gate {
     held: bool,
     opened: usize,
-    /// Connections are refused once so many were opened.
+    /// Connections are refused while so many are open.
     limit: Option<usize>,
     wires: Vec<Weak<Wire>>,
+}
+
+impl Gate {
+    fn open(&self) -> usize {
+        self.wires.iter().filter(|wire| wire.strong_count() > 0).count()
+    }
 }
 
 /// One connection.
@@ -98,7 +104,7 @@ impl Wires {
         wire.writer.wake();
     }
 
-    /// Refuses connections once so many were opened.
+    /// Refuses connections while so many are open.
     pub fn limit(&self, port: u16, connections: usize) {
         self.gates.lock().unwrap().entry(port).or_default().limit = Some(connections);
     }
@@ -109,10 +115,15 @@ impl Wires {
         gates.get(&port).map_or(0, |gate| gate.opened)
     }
 
+    /// Connections that are open now.
+    pub fn open(&self, port: u16) -> usize {
+        self.gates.lock().unwrap().get(&port).map_or(0, Gate::open)
+    }
+
     fn add(&self, port: u16) -> io::Result<Arc<Wire>> {
         let mut gates = self.gates.lock().unwrap();
         let gate = gates.entry(port).or_default();
-        if gate.limit.is_some_and(|limit| gate.opened >= limit) {
+        if gate.limit.is_some_and(|limit| gate.open() >= limit) {
             return Err(io::ErrorKind::ConnectionRefused.into());
         }
         let wire = Arc::new(Wire::default());
