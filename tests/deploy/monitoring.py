@@ -61,7 +61,7 @@ CASES: dict[str, list[tuple[str, str, str]]] = {
 
 
 class Rig:
-    """Prometheus, the cluster that it scrapes, and a producer and a consumer."""
+    """Prometheus, the cluster that it scrapes, a producer, a consumer, and a share group without workers."""
 
     def __init__(self, folder: Path) -> None:
         self.folder, ports = folder, free_ports()
@@ -81,6 +81,7 @@ class Rig:
         self.tool("topics --create --topic lonely --replica-assignment 3")
         until_none("brokers that lack topics",
                    lambda: [node for node in self.nodes if "\nmillrace_topics 3\n" not in self.page(node)])
+        self.tool("share-groups --reset-offsets --group workers --topic orders --to-earliest --execute")
         common = {"bootstrap.servers": self.nodes[1]["PLAINTEXT"], "log_level": 0}
         self.producer = Producer(common | {"client.id": "shop"})
         self.producer.produce("strict", b"moved later")
@@ -113,7 +114,7 @@ class Rig:
             "millrace.http.listener": at["http"], "millrace.http.token": TOKEN, "millrace.durability": "fsync",
             "default.replication.factor": 3, "min.insync.replicas": 2, "offsets.topic.replication.factor": 3,
             "offsets.topic.num.partitions": 3, "group.initial.rebalance.delay.ms": 0,
-            "broker.session.timeout.ms": 3000})
+            "share.coordinator.state.topic.num.partitions": 1, "broker.session.timeout.ms": 3000})
         broker.start()
         return broker
 
@@ -194,7 +195,8 @@ def each_alert_fires_for_its_cause_alone(rig: Rig) -> None:
 def every_query_of_the_dashboard_returns_data(rig: Rig) -> None:
     text = (SHIPPED / "dashboard.json").read_text().replace("$cluster", "main").replace("$__rate_interval", "1m")
     queries = [target["expr"] for panel in json.loads(text)["panels"] for target in panel.get("targets", [])]
-    assert any("kafka_client_" in query for query in queries)
+    for name in ("kafka_client_", "millrace_share_lag_records", "millrace_share_pending_dead_letters"):
+        assert any(name in query for query in queries), name
     rig.expect("sum(up) == 3", meanwhile=rig.work)
     rig.expect(*queries, f"count(millrace_group_lag_records{{group={json.dumps(GROUP)}}}) == 3", meanwhile=rig.work)
 
@@ -211,7 +213,7 @@ def a_killed_broker_raises_its_alerts(rig: Rig) -> None:
     rig.consumer.close()
     rig.brokers[3].end(signal.SIGKILL)
     rig.expect_alerts("NodeDown BrokerFenced VoterMissing PartitionsUnderReplicated PartitionsUnderMinIsr PartitionsOffline")
-    rig.expect("sum(millrace_under_replicated_partitions) == 7", "sum(millrace_at_min_isr_partitions) == 6",
+    rig.expect("sum(millrace_under_replicated_partitions) == 8", "sum(millrace_at_min_isr_partitions) == 7",
                'millrace_partition_in_sync_replicas{topic="strict"} == 1', "millrace_isr_shrinks_total > 0",
                'millrace_leader_elections_total{kind="in_sync"} > 0', "millrace_lost_brokers_total > 0",
                "millrace_imbalanced_partitions > 0")
@@ -235,7 +237,7 @@ def an_unclean_election_raises_its_alert(rig: Rig) -> None:
     rig.tool("topics --create --topic safe --replica-assignment 2:3")
     rig.tool("topics --create --topic risky --replica-assignment 2:3 "
              "--config min.insync.replicas=1 --config unclean.leader.election.enable=true")
-    rig.expect("sum(millrace_awake_replicas + millrace_dormant_replicas) == 25")
+    rig.expect("sum(millrace_awake_replicas + millrace_dormant_replicas) == 28")
     rig.brokers[3].end()
     until_none("broker 3 is not fenced", lambda: "\nmillrace_fenced_brokers 1\n" not in rig.page(1))
     rig.brokers[2].end(signal.SIGKILL)
