@@ -38,7 +38,7 @@ class Cluster:
                 "super.users": "User:admin;User:ANONYMOUS", "millrace.node.secret": secrets.token_hex(32),
                 "default.replication.factor": 3, "offsets.topic.replication.factor": 3,
                 "offsets.topic.num.partitions": 3, "group.initial.rebalance.delay.ms": 0,
-                "transaction.state.log.num.partitions": 3,
+                "transaction.state.log.num.partitions": 3, "share.coordinator.state.topic.num.partitions": 1,
                 "broker.session.timeout.ms": 6000, "millrace.console.schema.registry.url": registry.start()}
             self.brokers = []
             for node, (plain, login, controller, console) in ports.items():

@@ -24,6 +24,7 @@ import {
 import { pagedTable, pageOf } from "../ui/table.js";
 import { chartsTab } from "./charts.js";
 import { configTable } from "./configs.js";
+import { deadLetters } from "./letters.js";
 import { resetOffsets } from "./reset.js";
 
 const REBALANCING = ["PreparingRebalance", "CompletingRebalance", "Assigning", "Reconciling"];
@@ -92,6 +93,7 @@ export async function groupPage(name) {
       ["Coordinator", link(`Broker ${group.coordinator}`, ["brokers", group.coordinator])],
     ),
     whyBehind(group),
+    isQueue(group) && (await deadLetters(name)),
     await tabs({
       Offsets: () => offsetTable(group),
       Members: () => memberTable(group),
@@ -122,7 +124,12 @@ function offsetTable(head) {
     noun: "offsets",
     load: (query, signal) => get("group", { ...query, group }, signal),
     columns: [
-      { title: "Topic", sort: "name", cell: ({ topic }) => link(topic, ["topics", topic]) },
+      {
+        title: "Topic",
+        style: "wrap",
+        sort: "name",
+        cell: ({ topic }) => link(topic, ["topics", topic]),
+      },
       { title: "Partition", style: "number", cell: ({ partition }) => partition },
       ...(isQueue(head) ? [] : [consumer]),
       { title: isQueue(head) ? "Start offset" : "Committed", style: "number", cell: nextMessages },
