@@ -96,6 +96,25 @@ fn a_dead_letter_without_a_copy_goes_back_while_its_original_exists() {
 }
 
 #[test]
+fn a_record_of_a_topic_that_was_created_again_is_not_taken_for_the_original() {
+    let node = Node::start(ALONE);
+    let change = "--add-config errors.deadletterqueue.copy.record.enable=false";
+    expect(&node, &format!("millrace configs --alter --group jobs {change}"));
+    expect(&node, "millrace queue create jobs && echo old | millrace produce jobs");
+    expect(&node, &format!("{TAKE} --max-messages 1 --reject"));
+    wait_for(&node, 0, 1);
+    expect(&node, "millrace topics delete jobs");
+    repeat_until(&node, "millrace topics list | grep -cx jobs", 1, "0");
+    // The new record must be younger by more than clocks may differ.
+    expect(&node, "millrace queue create jobs && sleep 1.1 && echo other | millrace produce jobs");
+    wait_for(&node, 1, 1);
+    let said = ["after 0 dead letter(s)", "offset 0 of jobs-0 is younger", "--to-offset 1"];
+    check(&node, "millrace queue redrive jobs --dry-run", 1, &said);
+    check(&node, "millrace queue redrive jobs", 1, &said);
+    wait_for(&node, 1, 1);
+}
+
+#[test]
 fn a_record_that_fits_its_topic_only_compressed_goes_back() {
     let node = Node::start(ALONE);
     let lines = "echo first; head -c 1500000 /dev/zero | tr '\\0' x; echo; echo last";

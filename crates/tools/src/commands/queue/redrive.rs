@@ -23,7 +23,7 @@ use millrace_protocol::compression::Compression;
 use serde_json::json;
 
 use super::{Named, Queue, REDRIVE_SUFFIX, cannot, keys};
-use crate::admin::{join, partition_name};
+use crate::admin::{join, partition_name, refuse_if};
 use crate::failure::{self, Failure};
 use crate::output::Output;
 use crate::progress::Progress;
@@ -36,6 +36,9 @@ const GROUPS_AT_ONCE: usize = 16;
 
 /// Kafka's default of `max.message.bytes`, for a client that may not read a topic's settings.
 const DEFAULT_MAX_BATCH_BYTES: usize = 1_048_588;
+
+/// How far a producer's clock may be ahead of the broker's that stamps a dead letter.
+const MAX_CLOCK_SKEW_MS: i64 = 1000;
 
 /// A dead letter that cannot be sent until the operator has changed something.
 struct Obstacle {
@@ -121,6 +124,21 @@ fn content_bytes(record: &ProducerRecord) -> usize {
     let names = record.headers.iter().map(|(name, _)| name.len());
     let values = record.headers.iter().map(|(_, value)| value).chain([&record.key, &record.value]);
     names.chain(values.flatten().map(|bytes| bytes.len())).sum()
+}
+
+/// Refuses a record that was made after the dead letter that names its place. A dead letter has no
+/// topic id, so only the times tell that the topic was created again. They prove nothing if a
+/// producer's clock is wrong, so the operator decides whether the letter is left out.
+fn check_age(original: &ConsumerRecord, letter: &ConsumerRecord) -> Result<(), Failure> {
+    let ConsumerRecord { topic, partition, offset, timestamp, .. } = original;
+    refuse_if(
+        timestamp.get().saturating_sub(letter.timestamp.get()) > MAX_CLOCK_SKEW_MS,
+        format!(
+            "it has no copy, and the record at offset {offset} of {topic}-{partition} is younger \
+             than it, so the topic was created again or a producer's clock is ahead; if that is the \
+             right record, send it yourself"
+        ),
+    )
 }
 
 /// Names the other groups that read the queue's topics, as far as this client may see them.
@@ -286,7 +304,10 @@ impl Redrive<'_> {
         if letter.key.is_none() && letter.value.is_none() && letter.headers.is_empty() {
             let failed = cannot(format!("read the original of {place}"));
             match self.original(&source).await.map_err(failed)? {
-                Some(original) => letter = original,
+                Some(original) => {
+                    check_age(&original, &letter)?;
+                    letter = original;
+                }
                 None => return skipped("it has no copy, and its original is deleted"),
             }
         }
