@@ -2,15 +2,15 @@
 
     tests/run figures all [PART ...] --rounds 3 --out FOLDER
 
-The parts are beside-kafka, transactions, groups, security, log-life and commands. All but the last are scripts of their
-own too, with the same options and a --help. The first three share one cluster of each system, and faults come last on it.
+The parts are beside-kafka, transactions, groups, queues, security, log-life and commands. All but the last are scripts of
+their own too, with the same options and a --help. The first three share one cluster of each system, and faults come last on it.
 The figures of the image need Docker, and come from `tests/run image figures`.
 
     --out FOLDER     gets figures.jsonl and tables.md after each figure; by default a new folder in TMPDIR.
                      A further run of the same binary adds to them, and --rounds 0 only prints the tables
     --rounds 1
     --systems LIST   of kafka, millrace, millrace-page-cache and kafka-fsync. Without it the first two run,
-                     and the third too for producing, consuming, many partitions and TLS throughput
+                     and the third too for producing, consuming, many partitions, queues and TLS throughput
     --warm-up 900    seconds after which the first warm-up of three brokers begins no further pass.
                      Every other warm-up gets a third
     --seconds 5      of a measured phase; some take a multiple or a half
@@ -22,8 +22,9 @@ the table says whether they did. Other remarks name figures during which compile
 A workload that fails gets a remark too, leaves its brokers' logs in FOLDER, and makes the exit status 1.
 
 It needs an idle machine, Java 17, Maven for Kafka's jars, Go, openssl, and 10 GB of disk in TMPDIR.
+Kafka is the release of tests/compat/pom.xml, unless MILLRACE_TEST_KAFKA_JARS names the folder libs of another.
 """
-import beside_kafka, command_starts, groups, log_life, security, transactions
+import beside_kafka, command_starts, groups, log_life, queues, security, transactions
 from harness.runner import MILLRACE_ALONE, Run, Workload, main
 
 
@@ -38,6 +39,7 @@ PARTS = {
     "beside-kafka": beside_kafka.WORKLOADS,
     "transactions": transactions.WORKLOADS,
     "groups": groups.WORKLOADS,
+    "queues": queues.WORKLOADS,
     "security": security.WORKLOADS,
     "log-life": log_life.WORKLOADS,
     "commands": [Workload("commands", "Commands", commands, None, MILLRACE_ALONE, log_life.OneBroker, needs_new_cluster=True)],

@@ -14,17 +14,16 @@
 
 The load is raw requests from the program in group_load/, which needs Go.
 """
-import ctypes, itertools, json, os, shutil, struct
+import ctypes, itertools, json, struct
 from contextlib import suppress
 from functools import cache, partial, reduce
 from pathlib import Path
 
 from harness.cluster import Cluster, Node, wait
 from harness.cost import Cost, Meter
-from harness.loads import Program
+from harness.loads import Program, go_program
 from harness.runner import MILLRACE_ALONE, Run, Workload, by_name, main
 from harness.wire import OFFSET_COMMIT, array, text
-from processes import TOP, output_of
 from single_broker import exchange
 
 OFFSETS, OFFSETS_PARTITIONS = "__consumer_offsets", 50
@@ -37,16 +36,8 @@ PROTOCOLS = {"classic": "classic groups", "consumer": "groups of the consumer pr
 MOVES = 3
 
 
-@cache
 def build() -> str:
-    """Returns the path of the load program."""
-    folder = os.environ.get("MILLRACE_TEST_CACHE", os.path.expanduser("~/.cache/millrace-tests"))
-    go = shutil.which("go", path=f"{folder}/go/bin:{os.environ['PATH']}")
-    if not go:
-        raise SystemExit("the figures of groups need Go 1.21 or newer: install it from go.dev/dl and run again")
-    output_of("env", "CGO_ENABLED=0", go, "-C", TOP + "/tests/figures/group_load", "build", "-buildvcs=false",
-              "-o", f"{folder}/group-load", seconds=900)
-    return f"{folder}/group-load"
+    return go_program("group_load")
 
 
 @cache

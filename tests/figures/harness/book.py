@@ -50,6 +50,11 @@ class Book:
 def heading() -> str:
     """The versions and the machine."""
     kafka = re.findall(r"<kafka\.version>(.*)<", Path(TOP, "tests/compat/pom.xml").read_text())[0]
+    if jars := os.environ.get("MILLRACE_TEST_KAFKA_JARS"):
+        versions = re.findall(r"kafka-clients-(\S+)\.jar", " ".join(map(str, Path(jars).glob("*.jar"))))
+        if len(versions) != 1:
+            raise SystemExit(f"{jars} has not the jars of one Kafka release: set MILLRACE_TEST_KAFKA_JARS to its folder libs")
+        kafka = versions[0]
     java = os.path.join(os.environ["JAVA_HOME"], "bin/java") if os.environ.get("JAVA_HOME") else "java"
     jvm = subprocess.run(["env", java, "--version"], capture_output=True, text=True).stdout.partition("\n")[0]
     models = re.findall(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text()) or [platform.machine()]

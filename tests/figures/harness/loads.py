@@ -1,9 +1,10 @@
 """Load programs. Every system gets the same one."""
-import json, select, subprocess, time
+import json, os, select, shutil, subprocess, time
 from collections.abc import Callable, Sequence
+from functools import cache
 from typing import Any
 
-from processes import Failed, Late, begin, left
+from processes import TOP, Failed, Late, begin, left, output_of
 
 from .cluster import Cluster
 from .cost import Cost, NothingDone
@@ -51,6 +52,18 @@ def latency_figures(result: dict[str, Any], cost: Cost) -> dict[str, float]:
     """The latency of a bench, and beside it the CPU that the brokers took."""
     return {"p50, ms": result["latency_ms"]["p50"], "p99, ms": result["latency_ms"]["p99"],
             "broker CPU, cores": cost.cores, "broker CPU a record, µs": cost.cores * 1e6 / result["records_per_second"]}
+
+
+@cache
+def go_program(name: str) -> str:
+    """Builds the load program in a folder of tests/figures, and returns its path."""
+    folder = os.environ.get("MILLRACE_TEST_CACHE", os.path.expanduser("~/.cache/millrace-tests"))
+    go = shutil.which("go", path=f"{folder}/go/bin:{os.environ['PATH']}")
+    if not go:
+        raise SystemExit(f"{name} needs Go 1.21 or newer: install it from go.dev/dl and run again")
+    program = f"{folder}/{name.replace('_', '-')}"
+    output_of("env", "CGO_ENABLED=0", go, "-C", f"{TOP}/tests/figures/{name}", "build", "-buildvcs=false", "-o", program, seconds=900)
+    return program
 
 
 class Program:
