@@ -3,12 +3,16 @@ package main
 import (
 	"context"
 	"log"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 )
+
+// More would leave the memory of their peak with the brokers' allocator.
+const visitorsAtOnce = 10
 
 // A team is this program's workers in one group.
 type team struct {
@@ -111,14 +115,16 @@ func (t *team) release() figures {
 func visit(topic string, records int, groups []string) {
 	configure(groups, fromStart)
 	var visitors sync.WaitGroup
-	for _, group := range groups {
-		visitors.Go(func() {
-			visitor := newTeam(topic, group, 1)
-			visitor.drain(records)
-			visitor.leave()
-		})
+	for together := range slices.Chunk(groups, visitorsAtOnce) {
+		for _, group := range together {
+			visitors.Go(func() {
+				visitor := newTeam(topic, group, 1)
+				visitor.drain(records)
+				visitor.leave()
+			})
+		}
+		visitors.Wait()
 	}
-	visitors.Wait()
 }
 
 // commit does what commitSync does in Java. Its worker fetches only during a poll, so no fetch is in the way.
