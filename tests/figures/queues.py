@@ -7,6 +7,8 @@
     commit         a worker accepts one record and waits until that is confirmed, as commitSync does; before that, a
                    producer sends one record after the other with acks=all. The state is not on the partition's leader
     first-record   from the start of a new group's worker until it has a record
+    first-tasks    from the first heartbeat of a new streams group's member until it has tasks, by raw requests. Both
+                   systems delay the first assignment by 3 s
     kill-worker, kill-state, kill-leader
                    a worker has ten records, and a second waits. SIGKILL goes to the first, to the broker with the
                    partition's state, or to its leader, until the second has the records. After kill-state the first
@@ -20,6 +22,7 @@ warm-up, with the times of Java's client: a fetch waits 500 ms, and a retry 100 
 """
 import itertools, time
 from collections.abc import Callable
+from dataclasses import replace
 from functools import cache, partial
 
 from harness.cluster import Cluster, new_topic_name
@@ -112,7 +115,7 @@ def commit(run: Run) -> None:
 def rehearse(run: Run) -> None:
     drain(run)
     # Code that runs once a request is compiled only after thousands of requests.
-    commit(Run(run.cluster, run.sizes, run.seconds * 4, None))
+    commit(replace(run, seconds=run.seconds * 4))
 
 
 def first_record(run: Run) -> None:
@@ -123,12 +126,17 @@ def first_record(run: Run) -> None:
         run.note("a new group subscribes", {"until the first record, s": load.ask("first", topic, group)["seconds"]})
 
 
+def first_tasks(run: Run) -> None:
+    result = load_of(run.cluster).ask("tasks", led_by(run.cluster, 1), next(GROUP_NAMES))
+    run.note("a new streams group joins", {"until it has tasks, with the delay of 3 s, s": result["seconds"]})
+
+
 def redelivery(killed: str, run: Run) -> None:
     cluster, load, controller = run.cluster, load_of(run.cluster), run.cluster.controller()
     leader = next(node for node in cluster.nodes if (node == controller) != (killed == "leader"))
     topic = led_by(cluster, leader)
-    group, state = group_where(cluster, topic, lambda state, coordinator: state != leader and (
-        coordinator != (leader if killed == "leader" else state) or killed == "worker"))
+    group, state = group_where(cluster, topic, lambda state, coordinator: state != leader
+                               and coordinator != (leader if killed == "leader" else state))
     holder, waiter = new_load(cluster), new_load(cluster)
     load.ask("send", topic, HELD)
     holder.ask("take", topic, group, 0, HELD)
@@ -179,6 +187,7 @@ WORKLOADS = [
     workload("drain", TABLE, drain),
     workload("commit", TABLE, commit),
     workload("first-record", TABLE, first_record),
+    workload("first-tasks", TABLE, first_tasks),
     *(workload(f"kill-{killed}", TABLE, partial(redelivery, killed), is_fault=killed != "worker") for killed in VICTIMS),
     Workload("idle-queues", "Idle queues", idle_queues, systems=MILLRACE_ALONE, needs_new_cluster=True, prepare=build),
 ]

@@ -16,6 +16,7 @@
 //	take TOPIC GROUP FIRST END     a worker takes records until it has seen these offsets. It keeps the locks of its last poll
 //	wait TOPIC GROUP FIRST END     the same by a worker that always has a fetch waiting
 //	release GROUP                  that worker releases the records of its last poll, and waits for the answer
+//	tasks TOPIC GROUP              a member joins a new streams group, until it has tasks
 //	locate TOPIC GROUP             the brokers of the group's coordinator, and of its state for partition 0
 package main
 
@@ -88,6 +89,8 @@ func obey(words []string) figures {
 		take(loneWorker(words[1], words[2]), number(3), number(4))
 	case "release":
 		return teams[words[1]].release()
+	case "tasks":
+		return firstTasks(words[1], words[2])
 	case "locate":
 		return locate(words[1], words[2])
 	default:

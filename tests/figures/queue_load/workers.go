@@ -83,6 +83,8 @@ func (t *team) drain(records int) {
 				poll(polling, worker).EachPartition(note)
 			}
 			worker.MarkAcks(kgo.AckAccept)
+			// Its empty fetches would cost the brokers time while the next group is measured.
+			worker.PauseFetchTopics(t.topic)
 		})
 	}
 	workers.Wait()
