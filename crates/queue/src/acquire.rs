@@ -70,6 +70,15 @@ impl Window {
         })
     }
 
+    /// How many offsets from `from` on are worth reading, at most `demand.max_records`. Behind them
+    /// the fetch would find only locked or finished records, or more than it may take.
+    pub fn reach(&self, from: Offset, demand: Demand, rules: &Rules) -> i64 {
+        let offsets = from..Offset(from.get().saturating_add(demand.max_records));
+        let spans = [Span { offsets: offsets.clone(), batch: 0 }];
+        let selection = self.select(&offsets, &spans, Demand { is_exact: true, ..demand }, rules);
+        selection.steps.last().map_or(0, |(last, _)| length(&(from..last.end)))
+    }
+
     /// Chooses among the offsets that a read of the log has covered. Those outside of `spans`, which
     /// ascend, have no record for a member.
     pub fn select(
@@ -194,5 +203,52 @@ impl Selection {
             _ => self.steps.push((offsets, step)),
         }
         end
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Acknowledgement, Snapshot, Verdict};
+
+    const RULES: Rules = Rules {
+        delivery_limit: 5,
+        max_locks: 2_000,
+        lock_duration_ms: 30_000,
+        allows_renewal: true,
+        has_dead_letters: false,
+    };
+
+    fn lock(window: &mut Window, offsets: Range<i64>) {
+        let offsets = Offset(offsets.start)..Offset(offsets.end);
+        let demand = Demand { max_records: length(&offsets), is_exact: true };
+        let spans = [Span { offsets: offsets.clone(), batch: 0 }];
+        let selection = window.select(&offsets, &spans, demand, &RULES);
+        window.acquire(&selection, &Arc::from("member"), &RULES, Timestamp(0));
+    }
+
+    fn release(window: &mut Window, offset: i64) {
+        let types = vec![Verdict::Release as i8];
+        let batch = Acknowledgement { first: Offset(offset), last: Offset(offset), types };
+        window.acknowledge("member", &[batch], false, &RULES, Timestamp(0)).unwrap();
+    }
+
+    fn reach(window: &Window) -> i64 {
+        let from = window.next_available(&RULES).unwrap();
+        window.reach(from, Demand { max_records: 500, is_exact: false }, &RULES)
+    }
+
+    #[test]
+    fn a_read_reaches_no_further_than_the_records_that_can_be_taken() {
+        let mut window = Window::new(&Snapshot::starting_at(Offset(0)));
+        assert_eq!(reach(&window), 500);
+        lock(&mut window, 0..1_990);
+        assert_eq!(reach(&window), 10, "only ten locks are free");
+        release(&mut window, 100);
+        assert_eq!(reach(&window), 1);
+        release(&mut window, 130);
+        assert_eq!(reach(&window), 31);
+        release(&mut window, 900);
+        assert_eq!(reach(&window), 31, "offset 900 is left to the next fetch");
     }
 }

@@ -80,14 +80,16 @@ impl SessionPartition {
             }
             let from =
                 window.next_available(&settings.rules).filter(|from| *from < offsets.end(settings));
+            let Some(from) = from else { return Ok(Ok(None)) };
             let ReadSizes { record_bytes, batch_bytes } = live.read_sizes;
-            let records =
-                usize::try_from(demand.max_records.min(settings.rules.max_locks)).unwrap_or(0);
+            let max_records = demand.max_records.min(settings.rules.max_locks);
+            let reach = window.reach(from, Demand { max_records, ..demand }, &settings.rules);
+            let records = usize::try_from(reach).unwrap_or(0);
             let bytes = records
                 .saturating_mul(record_bytes)
                 .saturating_add(batch_bytes)
                 .max(MIN_READ_BYTES);
-            Ok(Ok(from.map(|from| NextRead { replica: live.replica.clone(), epoch, from, bytes })))
+            Ok(Ok(Some(NextRead { replica: live.replica.clone(), epoch, from, bytes })))
         });
         next?
     }
