@@ -5,7 +5,8 @@
 //! - `partition`: one group's window on one partition, and the task that maintains it;
 //! - `fetch`: what a ShareFetch does with a window, and whose turn it is;
 //! - `sync`: loads and saves windows;
-//! - `dead_letters`: writes the records that a group has given up to its dead-letter topic.
+//! - `dead_letters`: writes the records that a group has given up to its dead-letter topic;
+//! - `refresh`: compares windows with the state shard when no session would.
 //!
 //! As the coordinator of groups:
 //! - `orders`: has the state shard make and delete states;
@@ -22,6 +23,7 @@ mod offsets;
 mod orders;
 mod partition;
 mod peers;
+mod refresh;
 mod sessions;
 mod sync;
 
@@ -32,6 +34,7 @@ use std::time::Duration;
 
 use millrace_config::{Config, broker};
 use millrace_coordinator::group::share::Order;
+use millrace_coordinator::share_state::Reminder;
 use millrace_host::{Host, Mutex, RwLock};
 use millrace_metadata::{Delta, Image, Resource, ResourceKind};
 use millrace_model::{BrokerId, PartitionId, Timestamp};
@@ -51,6 +54,7 @@ pub use dead_letters::check_topic_name;
 pub use fetch::{NextRead, SessionPartition, Turn};
 pub use offsets::Progress;
 use partition::SharePartition;
+use refresh::Occasion;
 pub use sessions::{Confirmation, ConnectionSessions, ShareSession};
 
 /// Bounds of the pause before a request to another broker is repeated.
@@ -71,6 +75,7 @@ pub struct Queues {
     pub counters: QueueCounters,
     /// Notified whenever the order of a group on this broker is complete.
     pub order_completed: Notify,
+    this: Weak<Queues>,
     node: BrokerId,
     host: Host,
     quorum: Quorum,
@@ -106,7 +111,8 @@ pub struct QueueCounters {
 }
 
 impl Queues {
-    /// Starts the share coordinator, without partitions, and the task that carries out `orders`.
+    /// Starts the share coordinator, without partitions, and the tasks that carry out `orders` and
+    /// reminders.
     pub(crate) fn start(
         config: Arc<Config>,
         host: Host,
@@ -116,14 +122,16 @@ impl Queues {
         channels: PeerChannels,
         mut orders: mpsc::UnboundedReceiver<(ShardId, Order)>,
     ) -> Arc<Queues> {
-        let queues = Arc::new(Queues {
+        let (reminder_sender, mut reminders) = mpsc::unbounded_channel();
+        let queues = Arc::new_cyclic(|this| Queues {
             coordinator: Coordinator::new(
-                ShareStates::new(&config),
+                ShareStates::new(&config, reminder_sender),
                 host.clone(),
                 replicas.clone(),
             ),
             counters: QueueCounters::default(),
             order_completed: Notify::new(),
+            this: this.clone(),
             node: config.node_id,
             started_at: host.clock.now(),
             host,
@@ -142,6 +150,12 @@ impl Queues {
         queues.spawn(async move {
             while let Some((shard, order)) = orders.recv().await {
                 this.spawn(this.clone().carry_out(shard, order));
+            }
+        });
+        let this = queues.clone();
+        queues.spawn(async move {
+            while let Some(Reminder { group, partitions }) = reminders.recv().await {
+                this.have_refreshed(&group, &partitions, Occasion::DeadLetters);
             }
         });
         queues

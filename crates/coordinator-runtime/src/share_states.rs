@@ -1,12 +1,12 @@
 //! The share coordinator: state shards over `__share_group_state`.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use millrace_config::{Config, broker, or_zero};
 use millrace_coordinator::Shard;
 use millrace_coordinator::share_state::{
-    KnownPartitions, Record, Request, Response, ShareState, ShareStateShard, TopicsDeleted,
+    KnownPartitions, Record, Reminder, Request, Response, ShareState, ShareStateShard,
+    TopicsDeleted,
 };
 use millrace_host::{RwLock, log_limited};
 use millrace_metadata::{Delta, Image};
@@ -14,6 +14,7 @@ use millrace_model::{Offset, PartitionId};
 use millrace_protocol::compression::Compression;
 use millrace_protocol::hash::java_string_hash;
 use millrace_protocol::messages::create_topics_request::CreatableTopic;
+use tokio::sync::mpsc;
 
 use crate::kind::{CoordinatorKind, DriverOptions, EncodedRecord, ShardId};
 use crate::topics;
@@ -24,6 +25,7 @@ pub struct ShareStates {
     options: DriverOptions,
     /// The most states of one shard that its metrics name.
     shown: usize,
+    reminders: mpsc::UnboundedSender<Reminder>,
 }
 
 /// The partitions of the newest image.
@@ -49,7 +51,8 @@ impl KnownPartitions for ClusterPartitions {
 }
 
 impl ShareStates {
-    pub(crate) fn new(config: &Config) -> ShareStates {
+    /// A coordinator that sends the reminders of its shards to `reminders`.
+    pub(crate) fn new(config: &Config, reminders: mpsc::UnboundedSender<Reminder>) -> ShareStates {
         let settings = &config.settings;
         let codec = or_zero(settings.get(broker::SHARE_COORDINATOR_STATE_TOPIC_COMPRESSION_CODEC));
         let options = DriverOptions {
@@ -61,6 +64,7 @@ impl ShareStates {
             cluster: RwLock::new(Arc::default()),
             options,
             shown: config.shown_group_lags,
+            reminders,
         }
     }
 }
@@ -71,7 +75,7 @@ impl CoordinatorKind for ShareStates {
     type Response = Response;
     type Record = Record;
     type Event = TopicsDeleted;
-    type Work = Infallible;
+    type Work = Reminder;
     type ClusterSnapshot = ClusterPartitions;
     type Metrics = ShareStateMetrics;
 
@@ -123,8 +127,9 @@ impl CoordinatorKind for ShareStates {
         true
     }
 
-    fn after_commit(&self, _: ShardId, work: Infallible) {
-        match work {}
+    fn after_commit(&self, _: ShardId, reminder: Reminder) {
+        // The receiver is gone only when the broker stops.
+        let _ = self.reminders.send(reminder);
     }
 
     fn encode(&self, record: &Record) -> Result<EncodedRecord, String> {

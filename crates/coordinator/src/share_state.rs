@@ -1,12 +1,13 @@
 //! The state shard: the snapshots of share partitions in one partition of `__share_group_state`. It
-//! fences late orders and deposed leaders (rules 5 to 7 of `crates/queue/QUEUES.md`).
+//! fences late orders and deposed leaders (rules 5 to 7 of `crates/queue/QUEUES.md`), and reminds
+//! leaders of dead letters (rule 21).
 
 mod operation;
 mod record;
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::sync::Arc;
+use std::time::Duration;
 
 use millrace_model::{ErrorCode, PartitionId, Timestamp, TopicId};
 
@@ -14,11 +15,14 @@ use crate::shard::{Input, Now, RecordOrigin, Shard, TransactionMarker};
 pub use operation::Operation;
 pub use record::{Record, ShareState, WireRange, saved_ranges, state_batches};
 
-type Effects = crate::shard::Effects<Record, Response>;
+type Effects = crate::shard::Effects<Record, Response, Reminder>;
 
 /// The records of a decision up to this size stay in one batch, which other groups may share. The
 /// driver splits a larger decision as the size of a batch demands.
 const MAX_BYTES_IN_SHARED_BATCH: usize = 32 << 10;
+
+/// The time between two looks at the states with dead letters.
+const REMINDER_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Operations on partitions of one group. They are carried out in order, each by itself.
 #[derive(Clone, Debug, PartialEq)]
@@ -36,10 +40,23 @@ pub type Response = Vec<Result<Option<ShareState>, ErrorCode>>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TopicsDeleted;
 
+/// Work for the broker: the dead letters of these partitions make no progress. Their leaders may not
+/// know of them, since a new leader loads a state only when it is asked for it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Reminder {
+    /// The group.
+    pub group: Arc<str>,
+    /// The partitions.
+    pub partitions: Vec<PartitionId>,
+}
+
 /// The states of the groups of one partition.
 #[derive(Debug, Default)]
 pub struct ShareStateShard {
     states: BTreeMap<(Arc<str>, PartitionId), ShareState>,
+    /// The states with dead letters, and whether each has changed since the last look at them.
+    archiving: BTreeMap<(Arc<str>, PartitionId), bool>,
+    next_look: Timestamp,
 }
 
 impl ShareStateShard {
@@ -91,6 +108,25 @@ impl ShareStateShard {
         let orphans = self.states.keys().filter(|(_, id)| !has_topic(id.topic)).cloned();
         orphans.map(|(group, partition)| Record { group, partition, state: None }).collect()
     }
+
+    /// The reminders for the states with dead letters that have not changed since the last look.
+    fn remind(&mut self, now: Now) -> Effects {
+        let mut effects = Effects::default();
+        if now.steady < self.next_look {
+            return effects;
+        }
+        self.next_look = now.steady.after(REMINDER_INTERVAL);
+        let mut stalled: BTreeMap<Arc<str>, Vec<PartitionId>> = BTreeMap::new();
+        for ((group, id), has_changed) in &mut self.archiving {
+            if !std::mem::take(has_changed) {
+                stalled.entry(group.clone()).or_default().push(*id);
+            }
+        }
+        for (group, partitions) in stalled {
+            effects.push_after_commit(Reminder { group, partitions });
+        }
+        effects
+    }
 }
 
 impl Shard for ShareStateShard {
@@ -98,7 +134,7 @@ impl Shard for ShareStateShard {
     type Response = Response;
     type Record = Record;
     type Event = TopicsDeleted;
-    type Work = Infallible;
+    type Work = Reminder;
     type ClusterView<'a> = &'a dyn KnownPartitions;
 
     fn handle(
@@ -117,21 +153,27 @@ impl Shard for ShareStateShard {
             Input::Loaded | Input::Event(TopicsDeleted) => {
                 Effects { records: self.orphans(cluster), atomic: false, ..Effects::default() }
             }
-            Input::Tick => Effects::default(),
+            Input::Tick => self.remind(now),
         }
     }
 
     fn replay(&mut self, Record { group, partition, state }: Record, _: RecordOrigin) {
+        let key = (group, partition);
+        if state.as_ref().is_some_and(|state| state.snapshot.archiving() > 0) {
+            self.archiving.insert(key.clone(), true);
+        } else {
+            self.archiving.remove(&key);
+        }
         match state {
-            Some(state) => self.states.insert((group, partition), state),
-            None => self.states.remove(&(group, partition)),
+            Some(state) => self.states.insert(key, state),
+            None => self.states.remove(&key),
         };
     }
 
     fn replay_marker(&mut self, _: TransactionMarker) {}
 
     fn next_deadline(&self) -> Option<Timestamp> {
-        None
+        (!self.archiving.is_empty()).then_some(self.next_look)
     }
 }
 
@@ -139,4 +181,44 @@ impl Shard for ShareStateShard {
 pub trait KnownPartitions {
     /// Whether the cluster has this partition.
     fn has(&self, id: PartitionId) -> bool;
+}
+
+#[cfg(test)]
+mod tests {
+    use millrace_model::{LeaderEpoch, Offset, Uuid};
+    use millrace_queue::{Cause, SavedRange, SavedState};
+
+    use super::*;
+    use crate::shard::Delivery;
+
+    const ID: PartitionId = PartitionId { topic: TopicId(Uuid([1; 16])), index: 0 };
+
+    fn save(shard: &mut ShareStateShard, saved: SavedState) {
+        let mut state = ShareState::first(Offset(1), Offset(0), LeaderEpoch(0));
+        let range = SavedRange { offsets: Offset(0)..Offset(1), state: saved, count: 1 };
+        state.snapshot.ranges.push(range);
+        let record = Record { group: "g".into(), partition: ID, state: Some(state) };
+        shard.replay(record, RecordOrigin { offset: Offset(0), producer: None });
+    }
+
+    /// The work at the shard's next deadline.
+    fn look(shard: &mut ShareStateShard) -> Vec<Delivery<Response, Reminder>> {
+        let due = shard.next_deadline().expect("a dead letter waits");
+        shard.remind(Now { steady: due, wall: due }).take_deliveries()
+    }
+
+    #[test]
+    fn leaders_are_reminded_only_of_dead_letters_that_make_no_progress() {
+        let reminder = [Delivery::Work(Reminder { group: "g".into(), partitions: vec![ID] })];
+        let mut shard = ShareStateShard::default();
+        for _ in 0..2 {
+            save(&mut shard, SavedState::Archiving(Cause::Rejected));
+            assert_eq!(look(&mut shard), []);
+        }
+        for _ in 0..2 {
+            assert_eq!(look(&mut shard), reminder);
+        }
+        save(&mut shard, SavedState::Available);
+        assert_eq!(shard.next_deadline(), None);
+    }
 }

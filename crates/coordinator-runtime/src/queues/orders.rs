@@ -9,6 +9,7 @@ use millrace_host::log_limited;
 use millrace_model::special_timestamps::EARLIEST;
 use millrace_model::{ErrorCode, LeaderEpoch, PartitionId};
 
+use super::refresh::Occasion;
 use super::{Backoff, Queues};
 use crate::{Conditions, ShardId};
 
@@ -20,6 +21,7 @@ impl Queues {
         loop {
             let done = self.attempt(&order).await;
             let has_progress = !done.is_empty();
+            self.have_refreshed(&order.group, &done, Occasion::NewState);
             let call =
                 CompleteOrder { group: order.group.clone(), number: order.number, done }.into();
             let request = Request { client: ClientInfo::default(), call };

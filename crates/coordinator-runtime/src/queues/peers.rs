@@ -104,6 +104,7 @@ impl Queues {
             Kind::States(states) => Box::pin(self.answer_states(states)),
             Kind::Offsets(offsets) => Box::pin(self.answer_offsets(offsets)),
             Kind::Append(append) => Box::pin(self.answer_append(append)),
+            Kind::Refresh(refresh) => Box::pin(self.answer_refresh(refresh)),
         }
     }
 

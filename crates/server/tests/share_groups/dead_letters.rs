@@ -84,6 +84,21 @@ async fn a_dead_letter_waits_for_its_topic_and_outlasts_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_leader_writes_dead_letters_although_no_worker_comes() {
+    let mut queue = filled("", 1).await;
+    queue.set(TOPIC_NAME, "dlq.t").await;
+    let mut worker = queue.join("a").await;
+    assert_eq!(worker.fetch(1).await, [(0, 0, 1)]);
+    assert_eq!(worker.acknowledge(&[(0, 0, &[REJECT])]).await, OK);
+
+    let mut queue = queue.restart().await;
+    create_with(&mut queue.admin, "dlq.t", &[(ENABLE, "true")]).await;
+    queue.wait_for_progress(&[(1, 2)]).await;
+    assert!(letters(&mut queue).await[0].starts_with("null None topic=t partition=0 offset=0 "));
+    queue.wait_for_metric("share_partitions 0").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_broker_makes_the_topic_and_a_group_may_give_its_letters_up() {
     let mut queue = filled("errors.deadletterqueue.auto.create.topics.enable=true\n", 1).await;
     assert!(queue.try_set(TOPIC_NAME, "__consumer_offsets").await.contains("must not start with"));

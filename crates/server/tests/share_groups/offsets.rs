@@ -138,6 +138,18 @@ async fn an_empty_group_is_reset_and_deleted_although_a_session_holds_its_window
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_worker_that_keeps_its_session_gets_the_records_of_a_reset() {
+    let mut queue = filled("", 1).await;
+    let mut worker = queue.join("a").await;
+    assert_eq!(worker.fetch(9).await, [(0, 2, 1)]);
+    assert_eq!(worker.acknowledge(&[(0, 2, &[ACCEPT])]).await, OK);
+    worker.beat(-1).await;
+    assert_eq!(reset(&mut queue, 0, 1).await, OK);
+    assert_eq!(worker.assignment(1).await, [0]);
+    assert_eq!(worker.fetch(9).await, [(1, 2, 1)]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_state_of_a_deleted_topic_is_dropped() {
     let mut queue = filled("millrace.metrics.group.lags=0\n", 1).await;
     queue.set("share.assignment.interval.ms", "0").await;
