@@ -93,14 +93,52 @@ impl SharePartition {
     }
 
     /// Commits as many of the first `letters` as fit one batch, and returns their number.
+    ///
+    /// A topic that compresses may find a batch too large that did fit before. It then gets fewer
+    /// letters, and at last one without its copy; else that letter would hold up all later ones.
     async fn send(
         &self,
         replica: &Replica,
         topic: &str,
-        letters: &[DeadLetter],
-        copies_records: bool,
+        mut letters: &[DeadLetter],
+        mut copies_records: bool,
     ) -> Result<usize, String> {
         let (target, max_bytes) = self.target(topic)?;
+        let index = target.index;
+        loop {
+            let (batch, count) = self.pack(replica, letters, copies_records, max_bytes).await?;
+            let append = Kind::Append(Append { partition: encode_partition(target), batch });
+            let outcomes =
+                self.queues.while_led(target, |leader| self.queues.ask(leader, append)).await;
+            match outcomes.unwrap_or_default().first().map(error_of) {
+                Some(Ok(())) => return Ok(count),
+                Some(Err(ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge))
+                    if count > 1 || copies_records =>
+                {
+                    if count == 1 {
+                        self.report_missing_copy(replica.topic().as_str(), letters[0].offset);
+                        copies_records = false;
+                    }
+                    letters = &letters[..count.div_ceil(2)];
+                }
+                Some(Err(error @ ErrorCode::InvalidRecord)) => {
+                    let hint = "a compacted topic takes no dead letter without a key";
+                    return Err(format!("its partition {index} answers {error}; {hint}"));
+                }
+                Some(Err(error)) => return Err(format!("its partition {index} answers {error}")),
+                None => return Err(format!("its partition {index} has no leader that answers")),
+            }
+        }
+    }
+
+    /// A batch of as many of the first `letters` as fit `max_bytes`, and their number.
+    async fn pack(
+        &self,
+        replica: &Replica,
+        letters: &[DeadLetter],
+        copies_records: bool,
+        max_bytes: usize,
+    ) -> Result<(Bytes, usize), String> {
         let builder = BatchBuilder::compressed(Compression::None);
         let source_topic = replica.topic().as_str();
         let mut batch = LetterBatch { partition: self, source_topic, builder, max_bytes };
@@ -110,15 +148,14 @@ impl SharePartition {
             has_room = batch.add_from(source.as_deref(), &letters[batch.builder.len()..]);
         }
         let count = batch.builder.len();
-        let batch = batch.builder.build().map_err(|error| error.to_string())?.freeze();
-        let append = Kind::Append(Append { partition: encode_partition(target), batch });
-        let outcomes =
-            self.queues.while_led(target, |leader| self.queues.ask(leader, append)).await;
-        match outcomes.unwrap_or_default().first().map(error_of) {
-            Some(Ok(())) => Ok(count),
-            Some(Err(error)) => Err(format!("its partition {} answers {error}", target.index)),
-            None => Err(format!("its partition {} has no leader that answers", target.index)),
-        }
+        Ok((batch.builder.build().map_err(|error| error.to_string())?.freeze(), count))
+    }
+
+    fn report_missing_copy(&self, topic: &str, offset: Offset) {
+        let partition = self.id.index;
+        log_limited!(warn, &*self.group, group = &*self.group, topic, partition, %offset,
+            "a dead letter goes without a copy of its record, which is too large; raise \
+             max.message.bytes of the dead-letter topic");
     }
 
     /// The partition for this one's dead letters, and the largest batch that it takes.
@@ -136,9 +173,11 @@ impl SharePartition {
         }
         let max_bytes: usize = topic::get(given, own, topic::MAX_MESSAGE_BYTES);
         let segment_bytes: usize = topic::get(given, own, topic::SEGMENT_BYTES);
+        let unpacked_bytes: usize = topic::get(given, own, topic::MAX_DECOMPRESSED_MESSAGE_BYTES);
+        let max_bytes = max_bytes.min(segment_bytes).min(unpacked_bytes);
         let target =
             PartitionId { topic: found.id, index: self.id.index % found.partitions.max(1) };
-        Ok((target, max_bytes.min(segment_bytes).min(MAX_DEAD_LETTER_BATCH_BYTES)))
+        Ok((target, max_bytes.min(MAX_DEAD_LETTER_BATCH_BYTES)))
     }
 
     /// The batch with this offset, or the next one; `None` if the log has lost the offset.
@@ -212,6 +251,9 @@ impl LetterBatch<'_> {
         let bytes = own_bytes + copy.map_or(0, |record| record.size);
         if !self.builder.is_empty() && self.builder.size() + bytes > self.max_bytes {
             return false;
+        }
+        if original.is_some() && copy.is_none() {
+            self.partition.report_missing_copy(self.source_topic, letter.offset);
         }
         let own = texts
             .iter()

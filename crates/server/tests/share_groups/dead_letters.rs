@@ -99,6 +99,33 @@ async fn a_new_leader_writes_dead_letters_although_no_worker_comes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_copy_that_compression_makes_too_large_holds_up_no_dead_letter() {
+    const MAX_MESSAGE_BYTES: usize = 1_048_588;
+    let mut queue = filled("", 0).await;
+    create_with(&mut queue.admin, "dlq.t", &[(ENABLE, "true"), ("compression.type", "snappy")])
+        .await;
+    queue.set(TOPIC_NAME, "dlq.t").await;
+    queue.set("errors.deadletterqueue.copy.record.enable", "true").await;
+    // The letter of this noise fits the topic, but not with the framing of snappy.
+    let states = std::iter::successors(Some(1_u64), |state| {
+        Some(state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1))
+    });
+    let noise = states.map(|state| state.to_be_bytes()[0]).take(MAX_MESSAGE_BYTES - 480);
+    let mut batch = BatchBuilder::compressed(Compression::None);
+    for value in [Vec::from_iter(noise), vec![0; 5]] {
+        batch.push(Timestamp(1_000), None, Some(&value), &[]);
+    }
+    append_bytes(&mut queue.admin, -1, &batch.build().unwrap()).await;
+    let mut worker = queue.join("a").await;
+    assert_eq!(worker.fetch(2).await, [(0, 1, 1)]);
+    assert_eq!(worker.acknowledge(&[(0, 1, &[REJECT])]).await, OK);
+    queue.wait_for_progress(&[(2, 0)]).await;
+    let letters = letters(&mut queue).await;
+    assert!(letters[0].starts_with("null None topic=t partition=0 offset=0 "), "{letters:?}");
+    assert!(letters[1].starts_with("null Some(5) topic=t partition=0 offset=1 "), "{letters:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_broker_makes_the_topic_and_a_group_may_give_its_letters_up() {
     let mut queue = filled("errors.deadletterqueue.auto.create.topics.enable=true\n", 1).await;
     assert!(queue.try_set(TOPIC_NAME, "__consumer_offsets").await.contains("must not start with"));
