@@ -83,10 +83,16 @@ fn spread(
             by_load.insert((load + 1, bin));
         }
     }
+    // A bin's search goes on where its last one ended. Else each would pass all that were moved before.
+    let mut searched = vec![0; bins];
     while let Some((&(least, light), &(most, heavy))) = by_load.first().zip(by_load.last())
         && most > least + 1
-        && let Some(&item) = contents[heavy].iter().find(|item| !contents[light].contains(*item))
+        && let Some(&item) = contents[heavy]
+            .range(searched[heavy]..)
+            .chain(&contents[heavy])
+            .find(|item| !contents[light].contains(*item))
     {
+        searched[heavy] = item;
         contents[heavy].remove(&item);
         contents[light].insert(item);
         by_load.pop_first();
@@ -124,5 +130,15 @@ mod tests {
                 old = new;
             }
         }
+    }
+
+    #[test]
+    fn a_third_member_takes_its_share_of_the_most_partitions() {
+        let partitions = millrace_queue::limits::MAX_SHARE_PARTITIONS;
+        let old = Vec::from_iter((0..partitions).flat_map(|item| [(item, 0), (item, 1)]));
+        let new = pair(partitions, 3, &old);
+        assert_eq!(loads(partitions, new.iter().map(|pair| pair.0)), (2, 2));
+        let (least, most) = loads(3, new.iter().map(|pair| pair.1));
+        assert!(most <= least + 1, "{least} to {most}");
     }
 }
