@@ -56,10 +56,10 @@ impl Coordinators {
         Coordinators { groups, transactions, queues }
     }
 
-    /// Follows a new image. Call it after the replicas have been updated.
+    /// Follows a new image. Call it after [`Queues::update_settings`], and after the replicas have
+    /// been updated.
     pub fn update(&self, config: &Arc<Config>, image: &Arc<Image>, delta: &Delta) {
         let Coordinators { groups, transactions, queues } = self;
-        // An order that a group gives under this image must find its settings.
         queues.update(config, image, delta);
         groups.update(config, image, delta);
         transactions.update(config, image, delta);

@@ -161,14 +161,19 @@ impl Queues {
         queues
     }
 
-    /// Follows a new image. Call it after the replicas have been updated.
-    pub(crate) fn update(&self, config: &Arc<Config>, image: &Arc<Image>, delta: &Delta) {
+    /// Takes the settings of a new image. Call it before the replicas are updated. Else a new leader
+    /// could serve a group by older settings, and finish records without their dead letters.
+    pub fn update_settings(&self, config: &Arc<Config>, image: &Image, delta: &Delta) {
         let concerns_groups = |resource: &Resource| resource.kind != ResourceKind::Topic;
         if delta.configs.iter().any(concerns_groups) || !delta.features.is_empty() {
             let settings = AllQueueSettings::new(&config.settings, image);
             *self.settings.write() = settings;
             *self.config.write() = config.clone();
         }
+    }
+
+    /// Follows a new image. Call it after the replicas have been updated.
+    pub(crate) fn update(&self, config: &Arc<Config>, image: &Arc<Image>, delta: &Delta) {
         self.coordinator.update(config, image, delta);
     }
 

@@ -118,6 +118,7 @@ impl Reconciler {
         broker.replicas.throttle(throttled.rates(image, self.node.id, leader_rate));
         let placement =
             ImagePlacement { me: self.node.id, image: image.clone(), settings: settings.clone() };
+        broker.coordinators.queues.update_settings(&config, image, delta);
         self.update_replicas(delta, placement, cluster_view(image, own_epoch));
         broker.coordinators.update(&config, image, delta);
         self.node.metrics.cluster_changed(delta, self.node.host.clock.now());
