@@ -102,6 +102,8 @@ async fn locks_end_with_their_session_their_connection_or_their_time() {
 
     queue.set("share.record.lock.duration.ms", "1000").await;
     assert_eq!(third.acknowledge(&[(2, 2, &[RENEW])]).await, OK);
+    // Only the renewed lock is short, or that of the next worker might run out too.
+    queue.set("share.record.lock.duration.ms", "30000").await;
     assert_eq!(queue.connect("d").await.fetch(3).await, [(2, 2, 4)]);
     queue.wait_for_metric("share_timed_out_records_total 1").await;
     queue.set("share.renew.acknowledge.enable", "false").await;
