@@ -50,7 +50,7 @@ impl Queues {
     /// leaves when the state shard has answered. A window with dead letters then lives on by itself.
     pub(super) async fn answer_refresh(&self, refresh: Refresh) -> Option<Vec<Outcome>> {
         let this = self.this.upgrade()?;
-        let group = Arc::from(refresh.group);
+        let group: Arc<str> = refresh.group.into();
         let ids = refresh.partitions.iter().filter_map(|id| decode_partition(Some(id)));
         let is_wanted =
             |id: &PartitionId| refresh.has_dead_letters || self.partition(&group, *id).is_some();
