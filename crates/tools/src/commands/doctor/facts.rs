@@ -14,6 +14,7 @@ pub mod keys {
         DEAD_LETTER_PREFIX, DEAD_LETTER_TOPIC, TAKES_DEAD_LETTERS,
     };
 
+    pub const CLEANUP_POLICY: &str = "cleanup.policy";
     pub const MIN_INSYNC: &str = "min.insync.replicas";
     pub const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
     pub const DURABILITY: &str = "millrace.durability";

@@ -97,6 +97,9 @@ pub fn dead_letters(facts: &Facts, commands: &Commands) -> Vec<Finding> {
         } else if facts.topics.get(topic).is_some_and(is_closed) {
             let command = commands.alter_topic(topic, &format!("--add-config {enable}"));
             ("is not enabled for them", "enable it", command)
+        } else if facts.topics.get(topic).is_some_and(is_compacted) {
+            let command = commands.alter_topic(topic, "--add-config cleanup.policy=delete");
+            ("is compacted, and refuses those without a key", "end its compaction", command)
         } else if facts.has_all_topics && !facts.partitions.contains_key(&(topic.clone(), 0)) {
             let create = format!("--create --topic {shown} --config {enable}");
             ("does not exist", "create it", commands.line("topics", &create))
@@ -109,6 +112,10 @@ pub fn dead_letters(facts: &Facts, commands: &Commands) -> Vec<Finding> {
         Some(Check::DeadLetters.warning(problem).effect(effect).step(advice, [command]))
     });
     findings.collect()
+}
+
+fn is_compacted(settings: &Settings) -> bool {
+    settings.get(keys::CLEANUP_POLICY).is_some_and(|policy| policy.contains("compact"))
 }
 
 /// Finds groups whose rebalance repeats or does not end.

@@ -179,6 +179,14 @@ fn a_queue_that_cannot_write_dead_letters_is_found_with_the_reason() {
 }
 
 #[test]
+fn a_queue_whose_dead_letters_are_compacted_is_found() {
+    check("Warning dead-letters", "cleanup.policy=delete", |facts| {
+        facts.groups.entry("g".into()).or_default().dead_letter_topic = Some("t".into());
+        inherit(facts, keys::CLEANUP_POLICY, "compact,delete");
+    });
+}
+
+#[test]
 fn a_queue_whose_level_has_no_dead_letters_is_found() {
     for (expected, words, level) in [("Warning dead-letters", "share.version=2", 1), ("", "", 2)] {
         check(expected, words, |facts| {
