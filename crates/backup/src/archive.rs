@@ -204,7 +204,7 @@ mod tests {
         archive.store.delete(&manifest_key(1)).await.unwrap();
         let second = folder.path().join(manifest_key(2));
         let whole = std::fs::read(&second).unwrap();
-        std::fs::write(&second, "{\"format\":2}\n").unwrap();
+        std::fs::write(&second, "{\"format\":3}\n").unwrap();
         assert!(archive.prune(3, &[2, 3].into()).await.unwrap_err().message.contains("newer"));
         std::fs::write(&second, "").unwrap();
         archive.prune(3, &[2, 3].into()).await.unwrap();

@@ -86,7 +86,7 @@ fn newer_versions_are_read_as_the_newest_known() {
 
 #[test]
 fn types_that_are_not_known_are_told_from_broken_ones() {
-    for kind in [9i16, 15, 17, 99, -1] {
+    for kind in [9i16, 18, 24, 99, -1] {
         let decoded = Record::decode(&kind.to_be_bytes(), None);
         assert!(matches!(decoded, Err(RecordError::Unknown(unknown)) if unknown == kind));
     }
