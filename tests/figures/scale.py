@@ -184,4 +184,5 @@ def main() -> None:
     sys.exit(0 if all(is_whole for _, is_whole in runs) else 1)
 
 
-main()
+if __name__ == "__main__":
+    main()

@@ -88,7 +88,7 @@ class Cluster:
         self.folder, self.binary = folder, binary
         free = free_ports()
         ports = {node: (next(free), next(free)) for node in range(1, self.size + 1)}
-        common = {
+        self.common = common = {
             "controller.quorum.voters": ",".join(f"{node}@127.0.0.1:{port}" for node, (_, port) in ports.items()),
             "default.replication.factor": self.size, "offsets.topic.replication.factor": self.size,
             "min.insync.replicas": min(self.size, 2), **SETTINGS, **system.settings, **self.settings}
@@ -97,7 +97,7 @@ class Cluster:
             listeners = f"PLAINTEXT://127.0.0.1:{port}{self.more_listeners}"
             own = {"node.id": node, "advertised.listeners": listeners,
                    "listeners": f"{listeners},CONTROLLER://127.0.0.1:{controller}"}
-            self.nodes[node] = Node(system.product, f"{folder}/{node}", common | own, binary)
+            self.nodes[node] = Node(system.product, f"{folder}/{node}", common | own | self.settings_of(node), binary)
             self.nodes[node].port = port
         self.brokers = list(self.nodes.values())
         self.bootstrap = ",".join(f"127.0.0.1:{broker.port}" for broker in self.brokers)
@@ -106,6 +106,10 @@ class Cluster:
             broker.start()
         self.wait_in_sync()
         self.start_seconds = time.monotonic() - began
+
+    def settings_of(self, node: int) -> dict[str, object]:
+        """Settings that differ between the nodes."""
+        return {}
 
     def command(self, words: str) -> str:
         """Runs a command of `millrace`, on Kafka too."""
