@@ -1,5 +1,7 @@
 //! Saves and restores the settings that were made through the API.
 
+use std::collections::BTreeMap;
+
 use millrace_client::ClusterClient;
 use millrace_client::admin::configs::{ConfigEntry, ConfigKind};
 use millrace_tools::failure::Failure;
@@ -50,17 +52,29 @@ pub async fn alter(
 
 /// A topic with only its settings filled in.
 pub async fn of_topic(cluster: &ClusterClient, name: &str) -> Result<Topic, Failure> {
+    describe(cluster, ConfigKind::Topic, name).await.map(topic_with)
+}
+
+/// Like [`of_topic`] for several topics, by name and in one request without retries. It leaves out
+/// the topics that fail; [`of_topic`] tells why.
+pub async fn of_topics(cluster: &ClusterClient, names: &[&str]) -> BTreeMap<String, Topic> {
+    let described = Box::pin(cluster.try_describe_topic_configs(names)).await;
+    described.into_iter().map(|(name, entries)| (name, topic_with(entries))).collect()
+}
+
+fn topic_with(entries: Vec<ConfigEntry>) -> Topic {
     let mut topic = Topic::default();
-    for entry in describe(cluster, ConfigKind::Topic, name).await? {
-        let (origin, Some(value)) = (origin(&entry), entry.value) else { continue };
+    for mut entry in entries {
+        let Some(value) = entry.value.take() else { continue };
         // The throttles of a reassignment name brokers of this cluster.
         if entry.config_source == OF_TOPIC && !entry.name.ends_with(".throttled.replicas") {
             topic.settings.insert(entry.name, value);
         } else if DELETING.contains(&&*entry.name) {
+            let origin = origin(&entry);
             topic.inherited.insert(entry.name, (value, origin));
         }
     }
-    Ok(topic)
+    topic
 }
 
 /// The broker's setting that applies if a topic has no value of its own, as `NAME=VALUE`.

@@ -246,7 +246,7 @@ impl ClusterClient {
         &self,
         names: &[String],
     ) -> Result<BTreeMap<String, BTreeMap<String, String>>, ClientError> {
-        let settings = self.all_topic_configs(names).await?;
+        let settings = self.read_topic_configs(names, None).await?;
         let kept = settings.into_iter().map(|(topic, entries)| {
             let differing =
                 entries.into_iter().filter(|(_, (_, source))| *source != DEFAULT_CONFIG_SOURCE);
@@ -255,26 +255,29 @@ impl ClusterClient {
         Ok(kept.collect())
     }
 
-    /// Every setting of topics with its value.
-    pub async fn effective_topic_configs(
+    /// The own or inherited value of one setting, by topic.
+    pub async fn topic_setting(
         &self,
         names: &[String],
-    ) -> Result<BTreeMap<String, BTreeMap<String, String>>, ClientError> {
-        let settings = self.all_topic_configs(names).await?;
-        let values = settings.into_iter().map(|(topic, entries)| {
-            (topic, entries.into_iter().map(|(name, (value, _))| (name, value)).collect())
-        });
+        key: &str,
+    ) -> Result<BTreeMap<String, String>, ClientError> {
+        let settings = self.read_topic_configs(names, Some(key)).await?;
+        let values = settings
+            .into_iter()
+            .filter_map(|(topic, mut entries)| Some((topic, entries.remove(key)?.0)));
         Ok(values.collect())
     }
 
-    async fn all_topic_configs(
+    /// The value and the source of `key`, or of every setting, by topic.
+    async fn read_topic_configs(
         &self,
         names: &[String],
+        key: Option<&str>,
     ) -> Result<BTreeMap<String, BTreeMap<String, (String, i8)>>, ClientError> {
         let resource = |name: &String| DescribeConfigsResource {
             resource_type: TOPIC_RESOURCE_TYPE,
             resource_name: name.clone(),
-            configuration_keys: None,
+            configuration_keys: key.map(|key| vec![key.to_owned()]),
             ..Default::default()
         };
         let mut settings = BTreeMap::new();

@@ -71,6 +71,10 @@ pub async fn save(
     mut cut: Cut,
 ) -> Result<Partition, Failure> {
     for _ in 0..=MAX_RESTARTS {
+        // A log that has never had a record needs no request, and a read would wake its replica.
+        if cut.end == 0 && base.as_ref().is_none_or(|base| base.end == 0) {
+            return Ok(Partition::default());
+        }
         let start = leader.start().await?;
         let empty = Partition { end: start, ..Partition::default() };
         let mut saved = base.take().unwrap_or(empty);
@@ -81,10 +85,6 @@ pub async fn save(
         let is_compacted = topic.is_compacted();
         let mut copier =
             Copier { run, leader, cut, saved, buffer: Vec::new(), oldest_ms: None, is_compacted };
-        // A log that has never had a record is not read, since reading wakes an idle replica.
-        if [start, cut.end, copier.saved.end] == [0; 3] {
-            return Ok(copier.saved);
-        }
         let continues = log_continues(leader, topic, &copier.saved).await?;
         if continues && copier.copy_all(topic).await? {
             copier.close_file().await?;
@@ -110,6 +110,9 @@ pub async fn is_truncated(
     topic: &Topic,
     saved: &Partition,
 ) -> Result<bool, Failure> {
+    if saved.end == 0 {
+        return Ok(false);
+    }
     Ok(!log_continues(leader, topic, saved).await? && leader.start().await? <= saved.end)
 }
 

@@ -4,7 +4,9 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use millrace_client::admin::{MAX_PARTITIONS_PER_REQUEST, MAX_TOPICS_PER_REQUEST};
 use millrace_client::{ClusterClient, TopicMetadata};
+use millrace_model::special_timestamps::LATEST;
 use millrace_model::{ErrorCode, TopicId};
 use millrace_tools::failure::Failure;
 
@@ -75,11 +77,10 @@ pub async fn save(
         let new = Vec::from_iter(
             sources.iter().filter(|source| !waiting.contains_key(&source.metadata.id)),
         );
-        let described =
-            new.iter().map(|source| source.unless_deleted(cluster, source.describe(cluster)));
-        waiting.extend(
-            new.iter().map(|source| source.metadata.id).zip(concurrently(described).await?),
-        );
+        for some in new.chunks(MAX_TOPICS_PER_REQUEST) {
+            let described = Box::pin(describe(cluster, some)).await?;
+            waiting.extend(some.iter().map(|source| source.metadata.id).zip(described));
+        }
         sources.retain(|Source { metadata, is_deleted }| {
             !is_deleted.get() && stage.takes(stages.of(&metadata.name, &waiting[&metadata.id]))
         });
@@ -88,6 +89,39 @@ pub async fn save(
         saved.extend(Box::pin(save_stage(cluster, run, &sources, topics, previous)).await?);
     }
     Ok(saved)
+}
+
+/// The topics of `sources` without their partitions. Only a topic that fails gets requests of its own.
+async fn describe(cluster: &ClusterClient, sources: &[&Source]) -> Result<Vec<Topic>, Failure> {
+    let names = Vec::from_iter(sources.iter().map(|source| source.metadata.name.as_str()));
+    let mut found = settings::of_topics(cluster, &names).await;
+    let described = sources.iter().map(|source| {
+        let known = found.remove(&source.metadata.name);
+        source.unless_deleted(cluster, source.describe(cluster, known))
+    });
+    concurrently(described).await
+}
+
+/// The high watermarks of partitions, each given with the place of its topic in `sources`. Only a
+/// partition that fails gets requests of its own.
+async fn ends_of(
+    cluster: &ClusterClient,
+    sources: &[Source],
+    leaders: &[(usize, Leader<'_>)],
+) -> Result<Vec<i64>, Failure> {
+    let names = leaders.iter().map(|(_, leader)| (leader.topic.to_owned(), leader.index));
+    let names = Vec::from_iter(names);
+    let found = Box::pin(cluster.list_offsets(&names, LATEST, false)).await;
+    let ends = leaders.iter().zip(&names).map(|(&(place, leader), name)| {
+        let known = found.get(name);
+        sources[place].unless_deleted(cluster, async move {
+            match known {
+                Some((end, _)) => Ok(end.get()),
+                None => leader.end().await.map_err(cannot(format!("save {leader}"))),
+            }
+        })
+    });
+    concurrently(ends).await
 }
 
 /// Saves topics up to the ends that their logs have now. `topics` describe the `sources`.
@@ -105,11 +139,10 @@ async fn save_stage(
         let indexes = metadata.partitions.iter().map(|partition| partition.index);
         leaders.extend(indexes.map(|index| (place, Leader { cluster, topic, id, index })));
     }
-    let ends = leaders.iter().map(|&(place, leader)| {
-        let end = async move { leader.end().await.map_err(cannot(format!("save {leader}"))) };
-        sources[place].unless_deleted(cluster, end)
-    });
-    let ends = concurrently(ends).await?;
+    let mut ends = Vec::new();
+    for some in leaders.chunks(MAX_PARTITIONS_PER_REQUEST) {
+        ends.extend(Box::pin(ends_of(cluster, sources, some)).await?);
+    }
     let deadline = cluster.host().clock.now() + run.transaction_wait;
     let copies = leaders.iter().zip(ends).map(|(&(place, leader), end)| {
         let topic = &topics[place];
@@ -179,14 +212,24 @@ fn obstacle(
 }
 
 impl Source {
-    async fn describe(&self, cluster: &ClusterClient) -> Result<Topic, Failure> {
+    /// The topic without its partitions. It reads the settings unless they are `known`.
+    async fn describe(
+        &self,
+        cluster: &ClusterClient,
+        known: Option<Topic>,
+    ) -> Result<Topic, Failure> {
+        let with_settings = match known {
+            Some(topic) => topic,
+            None => Box::pin(settings::of_topic(cluster, &self.metadata.name)).await?,
+        };
         // A partition has more replicas while it moves.
         let replicas =
             self.metadata.partitions.iter().map(|partition| partition.replicas.len()).min();
         Ok(Topic {
             id: self.metadata.id.to_string(),
             replication_factor: replicas.and_then(|count| count.try_into().ok()).unwrap_or(1),
-            ..settings::of_topic(cluster, &self.metadata.name).await?
+            partitions: Vec::with_capacity(self.metadata.partitions.len()),
+            ..with_settings
         })
     }
 

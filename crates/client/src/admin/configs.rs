@@ -1,6 +1,6 @@
 //! Settings of topics, brokers, loggers, groups and client metrics (KIP-226, KIP-339).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_model::BrokerId;
 use millrace_protocol::api::ApiKey;
@@ -35,6 +35,9 @@ pub enum ConfigKind {
     Group = 32,
 }
 
+/// A topic's name, and new values of its settings. A setting without a value is deleted.
+pub type TopicChanges<'a> = (&'a str, Vec<(&'a str, Option<&'a str>)>);
+
 impl ClusterClient {
     /// All settings of a resource with their synonyms and documentation, by name.
     pub async fn describe_configs(
@@ -58,6 +61,45 @@ impl ClusterClient {
         Ok(entries)
     }
 
+    /// All settings of topics with their synonyms, by topic, in one request without retries. It
+    /// leaves out the topics that fail; [`ClusterClient::describe_configs`] tells why.
+    pub async fn try_describe_topic_configs(
+        &self,
+        names: &[&str],
+    ) -> BTreeMap<String, Vec<ConfigEntry>> {
+        if names.is_empty() {
+            return BTreeMap::new();
+        }
+        let resource = |name: &&str| {
+            DescribeConfigsResource::new(ConfigKind::Topic as i8, (*name).to_owned(), None)
+        };
+        let resources = names.iter().map(resource).collect();
+        let request =
+            DescribeConfigsRequest { resources, include_synonyms: true, ..Default::default() };
+        let mut found = BTreeMap::new();
+        let answer = Box::pin(self.call_controller(&request)).await.unwrap_or_default();
+        for mut result in answer.results.into_iter().filter(|result| result.error_code == 0) {
+            result.configs.sort_by(|one, other| one.name.cmp(&other.name));
+            found.insert(result.resource_name, result.configs);
+        }
+        found
+    }
+
+    /// Changes settings of topics in one request without retries, and returns the topics for which
+    /// that succeeded. For the others, [`ClusterClient::alter_configs`] tells why it failed.
+    pub async fn try_alter_topic_configs(&self, topics: &[TopicChanges<'_>]) -> BTreeSet<String> {
+        if topics.is_empty() {
+            return BTreeSet::new();
+        }
+        let resources =
+            topics.iter().map(|(name, changes)| altered(ConfigKind::Topic, name, changes));
+        let request =
+            IncrementalAlterConfigsRequest { resources: resources.collect(), ..Default::default() };
+        let answer = Box::pin(self.call_controller(&request)).await.unwrap_or_default();
+        let done = answer.responses.into_iter().filter(|result| result.error_code == 0);
+        done.map(|result| result.resource_name).collect()
+    }
+
     /// Changes settings of a resource, all or none. A setting without a value is deleted.
     pub async fn alter_configs(
         &self,
@@ -69,12 +111,7 @@ impl ClusterClient {
         if let Some(source) = own_source(kind, name).filter(|_| !is_incremental) {
             return Box::pin(self.replace_configs(kind, name, source, changes)).await;
         }
-        let configs = changes.iter().map(|&(key, value)| {
-            let operation = if value.is_some() { SET } else { DELETE };
-            AlterableConfig::new(key.to_owned(), operation, value.map(str::to_owned))
-        });
-        let resources =
-            vec![AlterConfigsResource::new(kind as i8, name.to_owned(), configs.collect())];
+        let resources = vec![altered(kind, name, changes)];
         let request = IncrementalAlterConfigsRequest { resources, ..Default::default() };
         // A broker checks a change of its own settings and forwards it. Kafka's controllers do not
         // forward.
@@ -159,6 +196,14 @@ impl ClusterClient {
             _ => self.call_controller(request).await,
         }
     }
+}
+
+fn altered(kind: ConfigKind, name: &str, changes: &[(&str, Option<&str>)]) -> AlterConfigsResource {
+    let configs = changes.iter().map(|&(key, value)| {
+        let operation = if value.is_some() { SET } else { DELETE };
+        AlterableConfig::new(key.to_owned(), operation, value.map(str::to_owned))
+    });
+    AlterConfigsResource::new(kind as i8, name.to_owned(), configs.collect())
 }
 
 /// The `ConfigSource` of what is set on a topic or broker itself.

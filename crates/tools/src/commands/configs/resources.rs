@@ -1,5 +1,8 @@
 //! The settings of topics, brokers, loggers, groups and subscriptions to client metrics.
 
+use std::collections::BTreeMap;
+
+use millrace_client::admin::MAX_TOPICS_PER_REQUEST;
 use millrace_client::admin::configs::{ConfigEntry, ConfigKind};
 use millrace_client::{ClientError, ClusterClient};
 use millrace_model::{ErrorCode, TopicName};
@@ -54,15 +57,23 @@ pub async fn describe(
     };
     let progress = Progress::new(&plural.to_string(), Some(names.len() as u64));
     let mut described = Vec::new();
-    for name in names {
+    let mut read_ahead = BTreeMap::new();
+    for (place, name) in names.iter().enumerate() {
+        if kind == ConfigKind::Topic && names.len() > 1 && place % MAX_TOPICS_PER_REQUEST == 0 {
+            let next = names[place..].iter().take(MAX_TOPICS_PER_REQUEST).map(String::as_str);
+            read_ahead = cluster.try_describe_topic_configs(&Vec::from_iter(next)).await;
+        }
         let head = match (name.is_empty(), all) {
             (true, _) => format!("Default configs for {plural} in the cluster are:"),
             (false, true) => format!("All configs for {singular} {name} are:"),
             (false, false) => format!("Dynamic configs for {singular} {name} are:"),
         };
         progress.suspend(|| output.line(head));
-        let mut entries = cluster.describe_configs(kind, &name).await?;
-        entries.retain(|entry| all || is_own(kind, &name, entry));
+        let mut entries = match read_ahead.remove(name) {
+            Some(entries) => entries,
+            None => cluster.describe_configs(kind, name).await?,
+        };
+        entries.retain(|entry| all || is_own(kind, name, entry));
         progress.suspend(|| entries.iter().for_each(|entry| output.line(line(entry))));
         progress.advance(1);
         if output.is_json() {

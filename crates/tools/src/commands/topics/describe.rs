@@ -114,17 +114,19 @@ async fn look_up(
         cluster.describe_topics_in_pages(names, args.partition_size_limit_per_response).await?;
     let places = BTreeMap::from_iter(names.iter().zip(0..));
     topics.sort_by_cached_key(|topic| places.get(&topic.name).copied());
-    let mut configs = cluster.topic_configs(names).await?;
+    // The settings cost far more than the partitions, and the text of a filter does not show them.
+    let shows_configs = args.output.is_json() || args.only.partition_filter().is_none();
+    let mut configs =
+        if shows_configs { cluster.topic_configs(names).await? } else { BTreeMap::new() };
     let shown = topics.into_iter().map(|topic| {
         let configs = configs.remove(&topic.name).unwrap_or_default();
         Shown { configs, min_isr: 1, moves: moves.remove(&topic.name).unwrap_or_default(), topic }
     });
     let mut shown: Vec<Shown> = shown.collect();
     if args.only.under_min_isr_partitions || args.only.at_min_isr_partitions {
-        let all = cluster.effective_topic_configs(names).await?;
+        let all = cluster.topic_setting(names, "min.insync.replicas").await?;
         for shown in &mut shown {
-            let value =
-                all.get(&shown.topic.name).and_then(|configs| configs.get("min.insync.replicas"));
+            let value = all.get(&shown.topic.name);
             shown.min_isr = value.and_then(|value| value.parse().ok()).unwrap_or(1);
         }
     }
