@@ -25,17 +25,39 @@ const PAUSES: [Duration; 2] = [Duration::from_millis(20), Duration::from_millis(
 /// For so long, a broker that shows no trace of a move may just be behind the controller.
 const LAG_LIMIT: Duration = Duration::from_secs(10);
 
+/// How many partitions move at a time, unless they are small.
+const DEFAULT_BATCH: usize = 50;
+
+/// The lists of this many throttled replicas fit into the 32 KiB of a setting.
+const MAX_THROTTLED_BATCH: u16 = 500;
+
+/// A move up to this size takes its time for requests, not for copying. So such moves go
+/// [`MAX_THROTTLED_BATCH`] at a time.
+const SMALL_MOVE_BYTES: u64 = 128 << 10;
+
+/// How many moves that copy nothing go at a time without a throttle. They wake no dormant replica.
+const MAX_EMPTY_BATCH: usize = 5_000;
+
 /// How fast partitions move.
 #[derive(clap::Args, Clone, Copy, Debug)]
 pub struct Pace {
     /// Limit what each broker sends and receives for the moves, as in 50000000 or 50M
     #[arg(long, value_name = "BYTES/S", value_parser = parse_rate)]
     throttle: Option<u64>,
-    /// How many partitions move at a time
-    // The lists of throttled replicas must fit into the 32 KiB of a setting.
-    #[arg(long, value_name = "COUNT", default_value_t = 50)]
-    #[arg(value_parser = clap::value_parser!(u16).range(1..=500))]
-    batch: u16,
+    /// How many partitions move at a time [default: 50, and more if they are small]
+    #[arg(long, value_name = "COUNT")]
+    #[arg(value_parser = clap::value_parser!(u16).range(1..=i64::from(MAX_THROTTLED_BATCH)))]
+    batch: Option<u16>,
+}
+
+impl Pace {
+    /// How many of `moves`, which are sorted by their copied bytes, go into the next batch.
+    fn next_batch(self, moves: &[Move]) -> usize {
+        let up_to = |bytes| moves.partition_point(|planned| planned.copied_bytes() <= bytes);
+        let small = up_to(SMALL_MOVE_BYTES).min(MAX_THROTTLED_BATCH.into());
+        let empty = if self.throttle.is_none() { up_to(0).min(MAX_EMPTY_BATCH) } else { 0 };
+        self.batch.map_or_else(|| DEFAULT_BATCH.max(small).max(empty), usize::from).min(moves.len())
+    }
 }
 
 /// Carries out `moves`. Returns when they have ended, or a signal has come.
@@ -50,7 +72,8 @@ pub async fn run(
     moves.sort_by_key(Move::copied_bytes);
     let batches = async {
         let mut meter = Meter::of(&moves);
-        for batch in moves.chunks(pace.batch.into()) {
+        let mut waiting = &moves[..];
+        while let Some(batch @ [_, ..]) = waiting.split_off(..pace.next_batch(waiting)) {
             journal.begin(batch)?;
             if let Some(rate) = pace.throttle {
                 throttle::set(cluster, journal, batch, rate).await?;
@@ -174,6 +197,38 @@ fn parse_rate(text: &str) -> Result<u64, &'static str> {
 
 #[cfg(test)]
 mod tests {
+    use millrace_model::BrokerId;
+
+    use super::*;
+
+    /// The sizes of the batches for so many moves of so many bytes.
+    fn batches(pace: Pace, counts: &[(usize, u64)]) -> Vec<usize> {
+        let planned = |bytes| Move {
+            partition: ("t".to_owned(), 0),
+            from: vec![BrokerId(1)],
+            to: vec![BrokerId(2)],
+            bytes,
+        };
+        let moves = counts.iter().flat_map(|(count, bytes)| vec![planned(*bytes); *count]);
+        let moves = Vec::from_iter(moves);
+        let mut waiting = &moves[..];
+        let sizes = std::iter::from_fn(|| waiting.split_off(..pace.next_batch(waiting)));
+        sizes.map(<[Move]>::len).take_while(|size| *size > 0).collect()
+    }
+
+    #[test]
+    fn small_partitions_move_in_larger_batches() {
+        let usual = Pace { throttle: None, batch: None };
+        let large = SMALL_MOVE_BYTES + 1;
+        assert_eq!(
+            batches(usual, &[(6_000, 0), (700, 9), (60, large)]),
+            [5_000, 1_000, 500, 200, 50, 10]
+        );
+        assert_eq!(batches(usual, &[(10, 0), (60, large)]), [50, 20]);
+        assert_eq!(batches(Pace { throttle: Some(1), ..usual }, &[(1_100, 0)]), [500, 500, 100]);
+        assert_eq!(batches(Pace { batch: Some(2), ..usual }, &[(5, 0)]), [2, 2, 1]);
+    }
+
     #[test]
     fn a_rate_may_have_a_unit() {
         assert_eq!(["7", "2k", "50M"].map(super::parse_rate), [Ok(7), Ok(2048), Ok(50 << 20)]);

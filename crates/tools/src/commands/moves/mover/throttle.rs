@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use millrace_client::admin::configs::ConfigKind;
+use millrace_client::admin::configs::{ConfigEntry, ConfigKind};
 use millrace_client::{ClientError, ClusterClient};
 use millrace_model::{BrokerId, ErrorCode};
 
@@ -43,12 +43,19 @@ pub async fn set(
     wanted.retain(|(resource, _)| {
         journal.notes.throttled.iter().all(|noted| noted.resource != *resource)
     });
+    let names = Vec::from_iter(wanted.iter().filter_map(|(resource, _)| topic_of(resource)));
+    let mut described = Box::pin(cluster.try_describe_topic_configs(&names)).await;
     for (resource, _) in &wanted {
-        let before = read(cluster, resource).await?;
+        let before = match topic_of(resource).and_then(|name| described.remove(name)) {
+            Some(entries) => own_values(resource, entries),
+            None => read(cluster, resource).await?,
+        };
         journal.notes.throttled.push(Throttled { resource: resource.clone(), before });
     }
     journal.save()?;
-    for (resource, values) in &wanted {
+    let all = Vec::from_iter(wanted.iter().map(|(resource, values)| (resource, values)));
+    let written = write_topics(cluster, &all).await;
+    for (resource, values) in wanted.iter().filter(|(resource, _)| !is_among(resource, &written)) {
         write(cluster, resource, values).await?;
     }
     Ok(())
@@ -61,6 +68,10 @@ pub async fn clear(
     is_done: fn(&Resource) -> bool,
 ) -> Result<(), ClientError> {
     let throttled = &mut journal.notes.throttled;
+    let done = throttled.iter().filter(|noted| is_done(&noted.resource));
+    let done = Vec::from_iter(done.map(|noted| (&noted.resource, &noted.before)));
+    let written = write_topics(cluster, &done).await;
+    throttled.retain(|noted| !is_among(&noted.resource, &written));
     while let Some(place) = throttled.iter().position(|noted| is_done(&noted.resource)) {
         let Throttled { resource, before } = &throttled[place];
         // A command without the right to set the throttle has not set it.
@@ -89,9 +100,44 @@ async fn read(
         Resource::Broker(id) => (ConfigKind::Broker, id.to_string()),
         Resource::Topic(name) => (ConfigKind::Topic, name.clone()),
     };
-    let mut entries = cluster.describe_configs(kind, &name).await.or_else(ignore_gone)?;
+    let entries = cluster.describe_configs(kind, &name).await.or_else(ignore_gone)?;
+    Ok(own_values(resource, entries))
+}
+
+fn own_values(resource: &Resource, mut entries: Vec<ConfigEntry>) -> [Option<String>; 2] {
     entries.retain(|entry| OWN_SOURCES.contains(&entry.config_source));
-    Ok(keys(resource).map(|key| entries.iter().find(|entry| entry.name == key)?.value.clone()))
+    keys(resource).map(|key| entries.iter().find(|entry| entry.name == key)?.value.clone())
+}
+
+fn topic_of(resource: &Resource) -> Option<&str> {
+    match resource {
+        Resource::Broker(_) => None,
+        Resource::Topic(name) => Some(name),
+    }
+}
+
+fn is_among(resource: &Resource, topics: &BTreeSet<String>) -> bool {
+    topic_of(resource).is_some_and(|name| topics.contains(name))
+}
+
+fn changes<'a>(
+    resource: &Resource,
+    values: &'a [Option<String>; 2],
+) -> Vec<(&'a str, Option<&'a str>)> {
+    keys(resource).into_iter().zip(values.iter().map(Option::as_deref)).collect()
+}
+
+/// Writes the settings of the topics among `resources` in one request. Returns the topics for which
+/// that succeeded.
+async fn write_topics(
+    cluster: &ClusterClient,
+    resources: &[(&Resource, &[Option<String>; 2])],
+) -> BTreeSet<String> {
+    let topics = resources
+        .iter()
+        .filter_map(|(resource, values)| Some((topic_of(resource)?, changes(resource, values))));
+    let topics = Vec::from_iter(topics);
+    Box::pin(cluster.try_alter_topic_configs(&topics)).await
 }
 
 async fn write(
@@ -99,7 +145,7 @@ async fn write(
     resource: &Resource,
     values: &[Option<String>; 2],
 ) -> Result<(), ClientError> {
-    let changes = [0, 1].map(|side| (keys(resource)[side], values[side].as_deref()));
+    let changes = changes(resource, values);
     let written = match resource {
         Resource::Broker(id) => cluster.alter_broker(BrokerId(*id), &changes).await,
         Resource::Topic(name) => cluster.alter_configs(ConfigKind::Topic, name, &changes).await,
