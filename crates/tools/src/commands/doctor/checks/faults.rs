@@ -99,8 +99,11 @@ impl Case<'_> {
         for ((topic, _), bytes) in &directory.replica_bytes {
             *by_topic.entry(topic).or_default() += bytes;
         }
-        let logs = size(by_topic.values().sum());
-        let problem = format!("{place} is {state}: {free} of {total} are free, logs take {logs}");
+        let mut problem = format!("{place} is {state}: {free} of {total} are free");
+        // Sizes are asked for by partition, and the console lists none in a large cluster.
+        if self.facts.has_partitions {
+            problem = format!("{problem}, logs take {}", size(by_topic.values().sum()));
+        }
         let finding = Check::DiskFull.found(Severity::critical_if(is_full), problem).step(
             "enlarge the disk, delete other files on it, or even out the brokers",
             [self.commands.line("rebalance", "")],

@@ -145,6 +145,18 @@ fn a_disk_is_found_before_the_broker_gives_it_up() {
 }
 
 #[test]
+fn the_size_of_logs_is_told_only_if_partitions_were_listed() {
+    for (has_partitions, words) in [(true, "are free, logs take"), (false, "are free\"")] {
+        check("Warning disk-full", words, |facts| {
+            facts.has_partitions = has_partitions;
+            let disk = broker(facts, 1).directories.entry("/data".into()).or_default();
+            disk.total_bytes = 1_000;
+            disk.free_bytes = 99;
+        });
+    }
+}
+
+#[test]
 fn a_streams_group_without_tasks_is_found_and_has_its_own_command() {
     for (expected, words, state, since_last_ms) in [
         ("", "", "NotReady", 9_000),
