@@ -10,6 +10,7 @@ mod bits_rot_before_a_power_cut;
 mod broker_cut_off_from_the_others;
 mod broker_drained;
 mod broker_stopped_for_ten_seconds;
+mod commands_handle_topics_in_bulk;
 mod commits_follow_their_coordinator;
 mod controller_disks_wiped_one_after_the_other;
 mod controller_killed_while_acks_all;
