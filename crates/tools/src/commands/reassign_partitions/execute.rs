@@ -125,7 +125,7 @@ pub async fn cancel(
         output.line(format!("Successfully cancelled partition reassignment{ending} for: {names}"));
     }
     // A move to the current directory ends the move to another one.
-    let found = placement::directories(cluster, &plan.brokers_with_log_dirs()).await?;
+    let found = placement::directories(cluster, plan).await?;
     let mut moving = found.current;
     moving.retain(|replica, _| {
         plan.log_dirs.contains_key(replica) && found.future.contains_key(replica)

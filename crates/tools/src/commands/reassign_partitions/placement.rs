@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use millrace_client::{ClientError, ClusterClient};
+use millrace_client::{ClientError, ClusterClient, TopicPartition};
 use millrace_model::{BrokerId, ErrorCode};
 
 use super::plan::{Assignment, Plan, Replica};
@@ -17,14 +17,23 @@ pub struct Directories {
     pub future: BTreeMap<Replica, String>,
 }
 
-/// The directories of all replicas of these brokers.
-pub async fn directories(
+/// The directories of the replicas for which a plan names one.
+pub async fn directories(cluster: &ClusterClient, plan: &Plan) -> Result<Directories, ClientError> {
+    let mut wanted: BTreeMap<BrokerId, Vec<&TopicPartition>> = BTreeMap::new();
+    for replica in plan.log_dirs.keys() {
+        wanted.entry(replica.broker).or_default().push(&replica.partition);
+    }
+    directories_of(cluster, wanted).await
+}
+
+/// The directories of some partitions on each broker. A broker may have a million others.
+async fn directories_of(
     cluster: &ClusterClient,
-    brokers: &BTreeSet<BrokerId>,
+    wanted: BTreeMap<BrokerId, Vec<&TopicPartition>>,
 ) -> Result<Directories, ClientError> {
     let mut found = Directories::default();
-    for &broker in brokers {
-        for dir in cluster.describe_log_dirs(broker).await? {
+    for (broker, partitions) in wanted {
+        for dir in cluster.describe_logs(broker, &partitions).await? {
             for (partition, log) in dir.replicas {
                 let paths = if log.is_future { &mut found.future } else { &mut found.current };
                 paths.insert(Replica { broker, partition }, dir.path.clone());
@@ -66,7 +75,10 @@ pub async fn current_plan(
     let live = &plan.brokers() & &cluster.node_ids().await?;
     let progress = Progress::new("brokers", Some(live.len() as u64));
     for broker in live {
-        plan.log_dirs.extend(directories(cluster, &[broker].into()).await?.current);
+        let held = plan.replicas.iter().filter(|(_, replicas)| replicas.contains(&broker));
+        let wanted = [(broker, Vec::from_iter(held.map(|(partition, _)| partition)))];
+        let found = directories_of(cluster, wanted.into()).await?;
+        plan.log_dirs.extend(found.current);
         progress.advance(1);
     }
     Ok(plan)

@@ -81,7 +81,7 @@ pub async fn run(
         let (topic, index) = partition;
         partitions.push(json!({"topic": topic, "partition": index, "state": state}));
     }
-    let found = placement::directories(cluster, &plan.brokers_with_log_dirs()).await?;
+    let found = placement::directories(cluster, plan).await?;
     let mut has_ended = active.is_empty();
     let mut lines = Vec::new();
     let mut moves = Vec::new();
@@ -102,7 +102,7 @@ async fn wait(cluster: &ClusterClient, plan: &Plan) -> Result<(), ClientError> {
     let progress = Progress::new("moves", Some(total as u64));
     loop {
         let active = cluster.list_reassignments().await?;
-        let future = placement::directories(cluster, &plan.brokers_with_log_dirs()).await?.future;
+        let future = placement::directories(cluster, plan).await?.future;
         let left = plan.replicas.keys().filter(|partition| active.contains_key(partition)).count()
             + plan.log_dirs.keys().filter(|replica| future.contains_key(replica)).count();
         if left == 0 {
