@@ -35,6 +35,12 @@ fn commands_handle_topics_in_bulk() {
     let manifest = std::fs::read_to_string(manifest).expect("a manifest");
     assert_eq!(manifest.matches(r#""settings":{"retention.ms":"777000"}"#).count(), TOPICS);
 
+    watched.run("topics --delete --topic device-00000.*", &[]);
+    watched.wait_for("topics --list", "device-", TOPICS - 100);
+    watched.run("restore archive --topic device-00000.*", &[("IncrementalAlterConfigs", 10)]);
+    watched.wait_for("topics --describe", "retention.ms=777000", TOPICS);
+    watched.wait_for("get-offsets", ":0:0\n", TOPICS);
+
     // About 800 partitions move, in two batches. A forwarded request may count on two nodes.
     let few = [("ElectLeaders", 8), ("DescribeConfigs", 20), ("IncrementalAlterConfigs", 50)];
     watched.run("broker drain 3 --yes --throttle 1G --stop-timeout 0", &few);

@@ -272,13 +272,13 @@ async fn write(
 ) -> Result<(), Failure> {
     settings::restore(cluster, manifest).await.map_err(or_skip("settings"))?;
     let targets = Vec::from_iter(targets(cluster, archive, manifest));
-    let ids = concurrently(targets.iter().map(Target::create)).await?;
+    let ids = Box::pin(topic::create_all(cluster, &targets)).await?;
     let progress = Progress::bytes("restoring", Some(manifest.bytes()));
     let partitions = targets.iter().zip(ids).flat_map(|(target, id)| target.partitions(id));
     concurrently(partitions.map(|partition| partition.fill(&progress))).await?;
     drop(progress);
     groups::restore(cluster, &manifest.groups).await.map_err(or_skip("groups"))?;
-    concurrently(targets.iter().map(Target::release)).await?;
+    Box::pin(topic::release_all(cluster, &targets)).await?;
     access::restore_quotas(cluster, &manifest.quotas).await.map_err(or_skip("quotas"))?;
     access::restore_acls(cluster, &manifest.acls).await.map_err(or_skip("acls"))
 }

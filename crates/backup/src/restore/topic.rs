@@ -3,7 +3,8 @@
 //! In between the topic is held: neither retention nor compaction touches it. Its `retention.ms`
 //! ends with the time of the snapshot, by which a later run knows the topic as its own.
 
-use millrace_client::admin::configs::ConfigKind;
+use millrace_client::admin::MAX_TOPICS_PER_REQUEST;
+use millrace_client::admin::configs::{ConfigKind, TopicChanges};
 use millrace_client::{ClientError, ClusterClient};
 use millrace_model::{ErrorCode, Timestamp, TopicId};
 use millrace_protocol::messages::create_topics_request::{
@@ -16,7 +17,7 @@ use super::partition::TargetLog;
 use crate::archive::Archive;
 use crate::leader::Leader;
 use crate::manifest::{Settings, Topic};
-use crate::retry::{cannot, retry};
+use crate::retry::{cannot, concurrently, retry};
 use crate::settings;
 
 /// The `retention.ms` of a held topic is this plus the time of the snapshot.
@@ -33,6 +34,34 @@ pub struct Target<'a> {
     pub saved: &'a Topic,
     /// The time of the snapshot.
     pub began_ms: i64,
+}
+
+/// Creates the held topics that an earlier run has not, and returns the ids of all.
+pub async fn create_all(
+    cluster: &ClusterClient,
+    targets: &[Target<'_>],
+) -> Result<Vec<TopicId>, Failure> {
+    let mut ids = Vec::new();
+    for some in targets.chunks(MAX_TOPICS_PER_REQUEST) {
+        let topics = some.iter().map(|target| target.creatable(&target.held_settings()));
+        let request = CreateTopicsRequest { topics: topics.collect(), ..Default::default() };
+        // This saves the controller a commit for each topic. `create` finds and words any failure.
+        let _ = Box::pin(cluster.call(&request)).await;
+        ids.extend(concurrently(some.iter().map(Target::create)).await?);
+    }
+    Ok(ids)
+}
+
+/// Ends the holds. Only a topic that fails gets a commit of its own.
+pub async fn release_all(cluster: &ClusterClient, targets: &[Target<'_>]) -> Result<(), Failure> {
+    for some in targets.chunks(MAX_TOPICS_PER_REQUEST) {
+        let topics = concurrently(some.iter().map(Target::release)).await?;
+        let released = Box::pin(cluster.try_alter_topic_configs(&topics)).await;
+        for (name, changes) in topics.iter().filter(|(name, _)| !released.contains(*name)) {
+            Box::pin(settings::alter(cluster, ConfigKind::Topic, name, changes)).await?;
+        }
+    }
+    Ok(())
 }
 
 impl Target<'_> {
@@ -82,10 +111,9 @@ impl Target<'_> {
         }
     }
 
-    /// Creates the held topic, unless an earlier run has.
-    pub async fn create(&self) -> Result<TopicId, Failure> {
-        let mut settings = self.saved.settings.clone();
-        settings.extend(self.hold().map(|(name, value)| (name.to_owned(), value)));
+    /// Creates the held topic, unless it exists already.
+    async fn create(&self) -> Result<TopicId, Failure> {
+        let settings = self.held_settings();
         match retry(self.cluster, || self.ask_to_create(&settings, false)).await {
             Err(error) if error.code() == Some(ErrorCode::TopicAlreadyExists) => {}
             created => created.map_err(|error| self.not_created(&error))?,
@@ -103,27 +131,46 @@ impl Target<'_> {
         })
     }
 
-    /// Ends the hold. Where this cluster's defaults would delete other records than those of the
+    /// The changes that end the hold. Where this cluster's defaults would delete other records than those of the
     /// saved cluster, the topic gets the old value as its own.
-    pub async fn release(&self) -> Result<(), Failure> {
+    async fn release(&self) -> Result<TopicChanges<'_>, Failure> {
         let name = self.name;
         let hold = self.hold();
         let entries = settings::describe(self.cluster, ConfigKind::Topic, name).await?;
         let mut changes = Vec::new();
         for entry in &entries {
             let key = entry.name.as_str();
-            if let Some(value) = self.saved.settings.get(key) {
-                changes.push((key, Some(value.as_str())));
-            } else if let Some((value, origin)) = self.saved.inherited.get(key)
+            if let Some((key, value)) = self.saved.settings.get_key_value(key) {
+                changes.push((key.as_str(), Some(value.as_str())));
+            } else if let Some((key, (value, origin))) = self.saved.inherited.get_key_value(key)
                 && *origin != settings::origin(entry)
             {
                 eprintln!("Note: {name} gets {key}={value}, the default of the saved cluster.");
-                changes.push((key, Some(value.as_str())));
-            } else if hold.iter().any(|(held, _)| *held == key) {
-                changes.push((key, None));
+                changes.push((key.as_str(), Some(value.as_str())));
+            } else if let Some((held, _)) = hold.iter().find(|(held, _)| *held == key) {
+                changes.push((*held, None));
             }
         }
-        settings::alter(self.cluster, ConfigKind::Topic, name, &changes).await
+        Ok((name, changes))
+    }
+
+    fn held_settings(&self) -> Settings {
+        let mut settings = self.saved.settings.clone();
+        settings.extend(self.hold().map(|(name, value)| (name.to_owned(), value)));
+        settings
+    }
+
+    fn creatable(&self, settings: &Settings) -> CreatableTopic {
+        let configs = settings
+            .iter()
+            .map(|(name, value)| CreatableTopicConfig::new(name.clone(), Some(value.clone())));
+        CreatableTopic {
+            name: self.name.to_owned(),
+            num_partitions: self.saved.partitions.len().try_into().unwrap_or(i32::MAX),
+            replication_factor: self.saved.replication_factor,
+            configs: configs.collect(),
+            ..Default::default()
+        }
     }
 
     fn hold(&self) -> [(&'static str, String); 3] {
@@ -159,20 +206,8 @@ impl Target<'_> {
         settings: &Settings,
         validate_only: bool,
     ) -> Result<(), ClientError> {
-        let configs = settings
-            .iter()
-            .map(|(name, value)| CreatableTopicConfig::new(name.clone(), Some(value.clone())));
-        let request = CreateTopicsRequest {
-            topics: vec![CreatableTopic {
-                name: self.name.to_owned(),
-                num_partitions: self.saved.partitions.len().try_into().unwrap_or(i32::MAX),
-                replication_factor: self.saved.replication_factor,
-                configs: configs.collect(),
-                ..Default::default()
-            }],
-            validate_only,
-            ..Default::default()
-        };
+        let topics = vec![self.creatable(settings)];
+        let request = CreateTopicsRequest { topics, validate_only, ..Default::default() };
         let mut results = self.cluster.call(&request).await?.topics.into_iter();
         results.try_for_each(|result| ClientError::check(result.error_code, result.error_message))
     }
