@@ -121,27 +121,33 @@ class Tour:
         self.command("kcat: produce", f"{kcat} -P -t {topic}", "kcat\n")
         self.command("kcat: consume", f"{kcat} -C -t {topic} -e")
         self.command("kcat: group", f"{kcat} -G kcat -o beginning -c 1 {topic}")
-        self.command("kcat: -L", f"{kcat} -L")
+        self.command("kcat: -L", f"{kcat} -L -m 30")
         self.command("kcat: regular expression", f"{kcat} -G kcat-pattern -X auto.offset.reset=earliest -c 10 ^{pattern}")
         self.millrace(f"consume --include {pattern} --from-beginning --max-messages 10")
         self.java("producer", "ConsoleProducer", f"--topic {topic}", "java\n")
         consumer = "consumer.ConsoleConsumer"
         self.java("consumer", consumer, f"--topic {topic} --from-beginning --max-messages 2")
-        self.java("regular expression, classic", consumer, f"--include {pattern} --from-beginning --max-messages 10")
+        for heap in ("512M", "3G"):
+            words = f"--include {pattern} --from-beginning --max-messages 10"
+            self.java(f"regular expression, classic, heap of {heap}", consumer, words, heap=heap)
         self.command("Java: regular expression, consumer protocol", f"{KIT}/run-class {Path(__file__).parent}/PatternConsumer.java "
                      f"{self.cluster.bootstrap} {pattern} 10")
         for words in topic_commands("stock"):
             self.java(f"kafka-topics.sh {words}", "TopicCommand", words)
-        self.java("kafka-topics.sh --list, heap of 2 GiB", "TopicCommand", "--list", heap="2G")
+        for words in ("--list", f"--describe --topic {topic}"):
+            self.java(f"kafka-topics.sh {words}, heap of 2 GiB", "TopicCommand", words, heap="2G")
 
     def backups(self) -> None:
-        self.millrace(f"backup some --topic {PREFIX}0000[0-9]{{3}}")
+        self.millrace(f"backup some --topic {PREFIX}0003[0-9]{{3}}")
+        self.millrace(f"topics --delete --topic {PREFIX}0003[0-9]{{3}}")
+        self.millrace("restore some --skip settings")
         self.millrace("backup all")
 
     def moves(self) -> None:
         self.step("a fourth broker starts", lambda: Outcome(self.cluster.add_broker()))
-        self.millrace("rebalance --yes")
+        self.millrace("rebalance --dry-run")
         self.millrace("broker drain 3 --yes --stop-timeout 0")
+        self.millrace("rebalance --yes")
 
     def beyond_the_limit(self) -> None:
         """Fills the cluster with wide topics, which takes fewer requests than narrow ones."""
@@ -186,7 +192,10 @@ class Tour:
         _, status, usage = ended
         process.returncode = os.waitstatus_to_exitcode(status)
         verdict = "interrupted" if is_late else f"exit {process.returncode}" if process.returncode else "ok"
-        result = f"{verdict}, {printed.read_bytes().count(10):,} lines{remark_of(errors.read_text(errors='replace'))}"
+        # A child's peak of memory begins at that of this process, so no output is read whole.
+        with printed.open("rb") as lines:
+            count = sum(1 for _ in lines)
+        result = f"{verdict}, {count:,} lines{remark_of(errors.read_text(errors='replace'))}"
         return Outcome(result, usage.ru_utime + usage.ru_stime, usage.ru_maxrss / 1024)
 
     def step(self, name: str, work: Callable[[], Outcome]) -> None:
@@ -245,7 +254,7 @@ def main() -> None:
     parser = argparse.ArgumentParser()
     parser.add_argument("topics", type=int, nargs="?", default=1_000_000)
     parser.add_argument("--only", default="")
-    parser.add_argument("--limit", type=int, default=60)
+    parser.add_argument("--limit", type=int, default=120)
     parser.add_argument("--folder")
     parser.add_argument("--pause", action="store_true")
     options = parser.parse_args()
@@ -264,4 +273,5 @@ def main() -> None:
     shutil.rmtree(folder)
 
 
-main()
+if __name__ == "__main__":
+    main()
