@@ -104,6 +104,7 @@ class Tour:
     def own_commands(self) -> None:
         for words in topic_commands("ours"):
             self.millrace(f"topics {words}")
+        self.millrace("doctor --skip-partitions")
         self.millrace("doctor")
         self.step("scrape", lambda: Outcome(f"{len(get(f'http://{self.cluster.metrics[1]}/metrics')):,} bytes"))
 

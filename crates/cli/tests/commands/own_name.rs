@@ -39,6 +39,7 @@ fn short_forms_work(node: &Node) {
     assert_eq!(output(node, "millrace topics delete a.b -o json"), "{\"deleted\":[\"a.b\"]}\n");
     assert!(output(node, "millrace topics list").lines().any(|name| name == "a-b"));
     assert!(run(node, "millrace doctor -o json").output.contains("\"status\""));
+    assert!(run(node, "millrace doctor --skip-partitions").output.contains("a quick check"));
     // The option goes before the variable, which here names a port that is not a broker's.
     let http = format!("MILLRACE_BOOTSTRAP_SERVER=127.0.0.1:{}", node.http_port);
     output(node, &format!("{http} millrace topics list --bootstrap-server $SERVER"));

@@ -43,6 +43,9 @@ pub struct DoctorArgs {
     /// Leave out the findings of these checks
     #[arg(long, value_name = "CHECK,...", value_delimiter = ',')]
     ignore: Vec<Check>,
+    /// Check only the brokers, their disks and the quorum, which is quick in a cluster of any size
+    #[arg(long)]
+    skip_partitions: bool,
     #[command(flatten)]
     output: Output,
 }
@@ -52,7 +55,9 @@ pub async fn run(args: DoctorArgs) -> Result<(), Failure> {
     let timeout = Duration::from_millis(args.timeout.into());
     let cluster = args.bootstrap.cluster_within("doctor", Some(timeout))?;
     let commands = Commands(connection_options(&args.bootstrap, &cluster));
-    let facts = gather::facts(cluster, args.max_delay, Restraint::default()).await?;
+    let skips_partitions = args.skip_partitions;
+    let restraint = Restraint { skips_partitions, announces_long_work: true, ..Default::default() };
+    let facts = gather::facts(cluster, args.max_delay, restraint).await?;
     let mut findings = checks::all(&facts, &commands);
     findings.retain(|finding| !args.ignore.contains(&finding.check));
     let (status, exit_code) = status(&facts, &findings);

@@ -22,12 +22,20 @@ const PARTITIONS: Subject = Subject { name: "partitions", right: "Describe on so
 const MOVES: Subject = Subject::of_cluster("reassignments");
 const QUORUM: Subject = Subject::of_cluster("quorum");
 
+/// Above so many topics, a survey takes longer than an operator expects.
+const MANY_TOPICS: usize = 50_000;
+
 /// Fills in what `source` knows of the whole cluster.
 pub async fn gather(survey: &Survey, source: BrokerId, facts: &mut Facts) {
     if survey.restraint.skips_partitions {
-        let reason = "the cluster is too large for this check; run millrace doctor";
+        let reason = "this was a quick check; a plain millrace doctor has them";
         survey.skip(Subject { name: "partitions, groups", ..PARTITIONS }, reason.to_owned());
     } else {
+        let report = facts.brokers.get(&source).and_then(|broker| broker.report.as_ref());
+        let topics = report.map_or(0, |report| report.topic_count as usize);
+        if survey.restraint.announces_long_work && topics > MANY_TOPICS {
+            eprintln!("Checking {topics} topics can take minutes; --skip-partitions answers at once.");
+        }
         add_topics(survey, source, facts).await;
     }
     facts.quorum = if facts.brokers.get(&source).is_some_and(Broker::lacks_controller) {

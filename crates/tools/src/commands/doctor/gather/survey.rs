@@ -52,6 +52,8 @@ pub struct Restraint {
     pub skips_partitions: bool,
     /// The lag of a broker's groups is left out if it has more groups than this.
     pub max_groups: Option<usize>,
+    /// Whether standard error is told before a survey of very many topics.
+    pub announces_long_work: bool,
 }
 
 /// The brokers that answer, and notes of what could not be checked.
