@@ -9,6 +9,7 @@ use crate::speed::Speed;
 use crate::workload::churn::{FIRST_CHURN_SEED, FIRST_MIXED_CHURN_SEED};
 use crate::workload::dormancy::DORMANT_SEEDS;
 use crate::workload::queues::FIRST_QUEUE_SEED;
+use crate::workload::scenarios::{OF_GROUPS, Scenario};
 use crate::workload::streams::FIRST_STREAMS_SEED;
 use crate::workload::transactions::{FIRST_LEAN_SEED, FIRST_MIXED_SEED, scenarios};
 use crate::{child, planted, seal, soak};
@@ -37,6 +38,7 @@ const CASES: &[Case] = &[
     ("churn_seeds", churn_seeds),
     ("dormant_seeds", || sound(DORMANT_SEEDS.take(DORMANT))),
     ("queue_seeds", || sound(FIRST_QUEUE_SEED..FIRST_QUEUE_SEED + 2)),
+    ("group_scenarios", group_scenarios),
     ("parallel_seeds", parallel_seeds),
 ];
 
@@ -124,9 +126,6 @@ const PLANTED: &[&str] = &[
     "AckFromMemory",
     "NoSequenceCheck",
     "RowsNotCompared",
-    "TaskBeforeRelease",
-    "StandbyBesideActive",
-    "CommitOfLostTask",
     "OldPositionInNewFile",
     "NamedBeforeRename",
     "ReadSkipsDeleted",
@@ -320,24 +319,36 @@ fn churn_seeds() -> Result<String, String> {
     sound(mixed.into_iter().chain(lean.into_iter().flatten()))
 }
 
-/// Each scenario is sound, and fails with each of its planted bugs.
+/// The scenarios of transactions.
 fn transaction_scenarios() -> Result<String, String> {
-    let mut found = 0;
+    let found = play(scenarios::ALL)?.len();
+    Ok(format!("{} scenarios, {found} planted bugs found", scenarios::ALL.len()))
+}
+
+/// The scenarios of share groups and of streams groups, with how each planted bug shows.
+fn group_scenarios() -> Result<String, String> {
+    let all = OF_GROUPS.concat();
+    let found = play(&all)?;
+    let lines = found.join("\n    ");
+    Ok(format!("{} scenarios, {} planted bugs found\n    {lines}", all.len(), found.len()))
+}
+
+/// Checks that each scenario is sound, and fails with each of its planted bugs. Returns a line for
+/// each bug.
+fn play(scenarios: &[Scenario]) -> Result<Vec<String>, String> {
+    let mut found = Vec::new();
     let mut failures = Vec::new();
-    for (name, bugs, _) in scenarios::ALL {
+    for (name, bugs, _) in scenarios {
         let run = child::run(FIRST_LEAN_SEED, &["--scenario", name]);
         failures.extend((!run.sound).then_some(run.report));
         for bug in *bugs {
             match planted::look_for(&format!("{bug:?}"), SCENARIO_SEEDS).how {
-                Some(_) => found += 1,
+                Some(how) => found.push(format!("{bug:?} in {name}: {how}")),
                 None => failures.push(format!("{bug:?} was not found in {name}")),
             }
         }
     }
-    if !failures.is_empty() {
-        return Err(failures.join("\n"));
-    }
-    Ok(format!("{} scenarios, {found} planted bugs found", scenarios::ALL.len()))
+    if failures.is_empty() { Ok(found) } else { Err(failures.join("\n")) }
 }
 
 /// New seeds.

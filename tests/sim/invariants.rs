@@ -163,7 +163,8 @@ pub fn all(seed: u64) -> Vec<(&'static str, Box<dyn Invariant>)> {
         all.push(("groups keep their place", Box::new(groups_keep_their_place::Check)));
         all.push(("replicas are identical", Box::new(replicas_are_identical::Check)));
     }
-    if crate::workload::streams::is_in(seed) {
+    // Scenarios of streams groups run in lean seeds.
+    if crate::workload::streams::is_in(seed) || transactions::is_lean(seed) {
         all.push(("tasks have one holder", Box::new(tasks_have_one_holder::Check)));
     }
     if transactions::are_in(seed) {

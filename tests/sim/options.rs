@@ -67,7 +67,7 @@ sim --seed N --large B P        B brokers with P partitions lose a rack and rest
                                 other drills are --slow-metadata and --slow-reconciler
 sim --seed N --shrink           looks for the fewest faults with which it fails
 sim --soak MINUTES [--seeds N] [--from N] [--jobs N] [--lean | --churn]
-sim --scenario NAME [--seed N]  one scenario of transactions
+sim --scenario NAME [--seed N]  one scenario of transactions or of groups
 sim --planted [NAME] [--seeds N] all planted bugs, or one; with --seed N: that seed with that bug";
 
 impl Options {

@@ -2,8 +2,9 @@
 //!
 //! Each is looked for by the same workload, faults and invariants as everything else, seed after
 //! seed from 1 on. Seeds that a sound build does not survive would prove nothing, so the seeds used
-//! here are among those that `tests/run sim` runs without a bug. A bug in transactions is looked for
-//! in the scenario that names it, and a bug in the files of logs in the lean seeds with churn.
+//! here are among those that `tests/run sim` runs without a bug. A bug in transactions, share groups
+//! or streams groups is looked for in the scenario that names it, and a bug in the files of logs in the
+//! lean seeds with churn.
 #![allow(clippy::print_stdout, reason = "this is the report")]
 
 use std::process::ExitCode;
@@ -12,32 +13,13 @@ use millrace_model::Planted;
 
 use crate::workload::churn::FIRST_CHURN_SEED;
 use crate::workload::dormancy::DORMANT_SEEDS;
-use crate::workload::queues::FIRST_QUEUE_SEED;
-use crate::workload::streams::FIRST_STREAMS_SEED;
-use crate::workload::transactions::{FIRST_LEAN_SEED, FIRST_MIXED_SEED, scenarios};
+use crate::workload::scenarios;
+use crate::workload::transactions::{FIRST_LEAN_SEED, FIRST_MIXED_SEED};
 use crate::{child, invariants};
 
 /// The search in seeds with churn begins behind so many. `ReadSkipsDeleted` needs a rare order of jobs,
 /// and a change of the brokers can move it to other seeds.
 pub const SKIPPED_CHURN_SEEDS: usize = 10;
-
-/// The bugs that need share groups.
-const IN_QUEUES: [Planted; 14] = [
-    Planted::AddedPartitionStartsAtEnd,
-    Planted::LateOrderCounts,
-    Planted::SaveInAnyEpoch,
-    Planted::OlderSaveCounts,
-    Planted::WindowSurvivesReset,
-    Planted::AckBeforeSave,
-    Planted::RepeatedAckAnsweredAtOnce,
-    Planted::AcquiredSavedAsFinished,
-    Planted::AcquiresAborted,
-    Planted::GapStaysAvailable,
-    Planted::AckByAnyMember,
-    Planted::CloseKeepsLocks,
-    Planted::ArchivedBeforeDeadLetter,
-    Planted::ArchivingNotResumed,
-];
 
 /// The bugs that show only while the files of a log change.
 const IN_CHURN: [Planted; 9] = [
@@ -51,10 +33,6 @@ const IN_CHURN: [Planted; 9] = [
     Planted::CheckpointOfOldList,
     Planted::FirstBatchRefused,
 ];
-
-/// The bugs that need a streams group.
-const IN_STREAMS: [Planted; 3] =
-    [Planted::TaskBeforeRelease, Planted::StandbyBesideActive, Planted::CommitOfLostTask];
 
 /// The bugs that a drill finds, each with the drill's flag.
 const IN_DRILLS: [(&str, &str); 2] =
@@ -98,16 +76,14 @@ pub struct Found {
 /// Looks for a bug in the seeds from 1 on, in its scenario, or in the lean seeds with churn.
 pub fn look_for(name: &str, most_seeds: u64) -> Found {
     let is_named = |bug: &Planted| format!("{bug:?}") == name;
-    let scenario = scenarios::ALL.iter().find(|(_, bugs, _)| bugs.iter().any(is_named));
+    let scenario = scenarios::all().find(|(_, bugs, _)| bugs.iter().any(is_named));
     let mut arguments = vec!["--planted", name];
     arguments.extend(scenario.into_iter().flat_map(|(scenario, ..)| ["--scenario", scenario]));
     arguments.extend(IN_DRILLS.iter().filter(|(bug, _)| *bug == name).map(|(_, flag)| *flag));
     let first = match scenario {
         Some(_) => FIRST_LEAN_SEED,
-        None if IN_QUEUES.iter().any(is_named) => FIRST_QUEUE_SEED,
         None if is_in_churn(name) => FIRST_CHURN_SEED + SKIPPED_CHURN_SEEDS as u64,
         None if IN_DORMANCY.iter().any(is_named) => DORMANT_SEEDS.start,
-        None if IN_STREAMS.iter().any(is_named) => FIRST_STREAMS_SEED,
         None => 1,
     };
     for (seeds, seed) in (1..=most_seeds).zip(first..) {

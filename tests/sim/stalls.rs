@@ -16,6 +16,8 @@ use crate::cluster::{CLIENT_PORT, broker_name};
 
 /// The beginning of the path "/millrace.transactions" in the Huffman code of HTTP/2 (RFC 7541).
 const TRANSACTIONS_PATH: &[u8] = b"\x62\x93\x51\x45\x83\x21\x57\x4d\x83\xa9";
+/// The beginning of the path "/millrace.queues" in that code.
+const QUEUES_PATH: &[u8] = b"\x62\x93\x51\x45\x83\x21\x57\xed\x69\x6d";
 /// A connection names its gRPC service within so many bytes.
 const OPENING_BYTES: usize = 1024;
 
@@ -28,6 +30,8 @@ pub enum Traffic {
     TxnResponses,
     /// A leader's batches.
     Replication,
+    /// The requests of `proto/queues.proto`.
+    QueueRequests,
 }
 
 /// The stalls of a cluster; clones are the same.
@@ -90,19 +94,21 @@ impl Network for StallingNetwork {
             let own = self.own.clone();
             let peer = host.to_owned();
             let incoming = Traffic::Replication;
-            Ok(Box::new(StallingStream { inner, stalls, own, peer, incoming, sent: 0 })
-                as BoxStream)
+            let stream =
+                StallingStream { inner, stalls, own, peer, incoming, outgoing: None, sent: 0 };
+            Ok(Box::new(stream) as BoxStream)
         })
     }
 }
 
-/// A connection that this broker has opened: as a follower, or to ask about transactions.
+/// A connection that this broker has opened: as a follower, or to ask about transactions or queues.
 struct StallingStream {
     inner: BoxStream,
     stalls: Stalls,
     own: String,
     peer: String,
     incoming: Traffic,
+    outgoing: Option<Traffic>,
     sent: usize,
 }
 
@@ -141,12 +147,19 @@ impl AsyncWrite for StallingStream {
         cx: &mut Context<'_>,
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let mut windows = parts.iter().flat_map(|part| part.windows(TRANSACTIONS_PATH.len()));
-        if self.sent < OPENING_BYTES && windows.any(|bytes| bytes == TRANSACTIONS_PATH) {
-            self.incoming = Traffic::TxnResponses;
+        let names = |path: &[u8]| {
+            parts.iter().any(|part| part.windows(path.len()).any(|bytes| bytes == path))
+        };
+        if self.sent < OPENING_BYTES {
+            if names(TRANSACTIONS_PATH) {
+                self.incoming = Traffic::TxnResponses;
+                self.outgoing = Some(Traffic::TxnRequests);
+            } else if names(QUEUES_PATH) {
+                self.outgoing = Some(Traffic::QueueRequests);
+            }
         }
-        if self.incoming == Traffic::TxnResponses {
-            ready!(self.stalls.poll((Traffic::TxnRequests, &self.own, &self.peer), cx));
+        if let Some(outgoing) = self.outgoing {
+            ready!(self.stalls.poll((outgoing, &self.own, &self.peer), cx));
         }
         let written = ready!(Pin::new(&mut self.inner).poll_write_vectored(cx, parts))?;
         self.sent += written;

@@ -10,6 +10,7 @@ mod moves;
 mod pipelines;
 mod producers;
 pub mod queues;
+pub mod scenarios;
 pub mod streams;
 pub mod transactions;
 

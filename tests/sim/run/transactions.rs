@@ -1,4 +1,4 @@
-//! The parts of a run that concern transactions.
+//! The parts of a run that concern transactions and scenarios.
 
 use std::sync::Arc;
 
@@ -7,19 +7,18 @@ use millrace_replication::Role;
 use super::{ARRIVING, HEALING, READING, Run, SETTLING};
 use crate::book::transactions::{Leader, TransactionBook};
 use crate::invariants::View;
-use crate::workload::Stage;
-use crate::workload::transactions::{self, scenarios};
+use crate::workload::{Stage, scenarios, transactions};
 
 impl Run {
     /// Plays the scenario of this name.
     pub(super) fn play(&mut self, name: &str) -> Result<(), String> {
-        let scenario = scenarios::ALL.iter().find(|(known, ..)| *known == name);
-        let (.., steps) = scenario.ok_or_else(|| format!("{name} is no scenario"))?;
+        let scenario = scenarios::all().find(|(known, ..)| *known == name);
+        let scenario = scenario.ok_or_else(|| format!("{name} is no scenario"))?;
         let client = self.client();
         let stalls = self.cluster.stalls.clone();
         self.book.open().under_way += 1;
-        self.cluster.clients[0].start(|host| scenarios::play(client(host), stalls, steps));
-        self.until("the scenario to end", SETTLING, |run| run.book.open().under_way == 0)
+        self.cluster.clients[0].start(|host| scenarios::play(client(host), stalls, scenario));
+        self.until("the scenario to end", READING, |run| run.book.open().under_way == 0)
     }
 
     /// Lets the open transactions end by themselves. Then each id begins anew, and all is read back.

@@ -6,6 +6,7 @@
 //! - `replayers` has no members, and is reset again and again while an old session stays open.
 
 mod members;
+pub mod scenarios;
 mod session;
 
 use std::time::Duration;
@@ -22,6 +23,7 @@ use millrace_protocol::messages::alter_share_group_offsets_request as alter;
 use millrace_protocol::messages::describe_share_group_offsets_request::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestGroup,
 };
+use millrace_protocol::messages::describe_share_group_offsets_response::DescribeShareGroupOffsetsResponsePartition;
 use rand::Rng;
 use tokio::time::sleep;
 
@@ -243,15 +245,25 @@ async fn ends_without_lag(
     topic: &str,
 ) -> Result<Option<Vec<i64>>, ClientError> {
     let count = cluster.fetch_topic(topic, false).await?.partitions.len();
+    let partitions = offsets_of(cluster, group).await?;
+    let drained = partitions
+        .iter()
+        .filter(|partition| partition.error_code == ErrorCode::None.code() && partition.lag == 0);
+    let ends = Vec::from_iter(drained.map(|partition| partition.start_offset));
+    Ok((ends.len() == count).then_some(ends))
+}
+
+/// The start offset and the lag of each partition of a group.
+async fn offsets_of(
+    cluster: &ClusterClient,
+    group: &str,
+) -> Result<Vec<DescribeShareGroupOffsetsResponsePartition>, ClientError> {
     let groups = vec![DescribeShareGroupOffsetsRequestGroup::new(group.into(), None)];
     let request = DescribeShareGroupOffsetsRequest { groups, ..Default::default() };
     let (_, answer) =
         cluster.call_coordinator(group, &request, 1, |answer| answer.groups[0].error_code).await?;
-    let partitions = answer.groups[0].topics.iter().flat_map(|topic| &topic.partitions);
-    let drained = partitions
-        .filter(|partition| partition.error_code == ErrorCode::None.code() && partition.lag == 0);
-    let ends = Vec::from_iter(drained.map(|partition| partition.start_offset));
-    Ok((ends.len() == count).then_some(ends))
+    let topics = answer.groups.into_iter().flat_map(|group| group.topics);
+    Ok(topics.flat_map(|topic| topic.partitions).collect())
 }
 
 /// The job of a dead letter, whether it was rejected, and its delivery count.

@@ -2,6 +2,8 @@
 //! group. The members process nothing. For each active task they commit the epoch in which they got
 //! it, also late and after they have lost it, so a task's committed offset must never go back.
 
+pub mod scenarios;
+
 use std::collections::BTreeMap;
 
 use millrace_client::{ClientError, ClusterClient};
@@ -103,19 +105,23 @@ impl Member {
             self.beat(cluster).await?;
             let stalls = client.stage() == Stage::Load && rng.random_bool(0.02);
             tokio::time::sleep(millis(rng, if stalls { STALL } else { BEAT })).await;
-            self.commits
-                .extend(self.active.iter().map(|(task, since)| (*task, (self.epoch, *since))));
-            for (task, (epoch, offset)) in &self.commits {
-                if let Err(error) = commit(cluster, &self.id, *epoch, *task, *offset).await {
-                    client.book.met("committing for a task", &error);
-                }
-            }
+            self.commit_all(client, cluster).await;
         }
         if self.epoch > 0 && rng.random_bool(0.7) {
             self.epoch = -1;
             self.beat(cluster).await?;
         }
         Ok(())
+    }
+
+    /// Commits for each task that the member has or has had.
+    async fn commit_all(&mut self, client: &Client, cluster: &ClusterClient) {
+        self.commits.extend(self.active.iter().map(|(task, since)| (*task, (self.epoch, *since))));
+        for (task, (epoch, offset)) in &self.commits {
+            if let Err(error) = commit(cluster, &self.id, *epoch, *task, *offset).await {
+                client.book.met("committing for a task", &error);
+            }
+        }
     }
 
     async fn beat(&mut self, cluster: &ClusterClient) -> Result<(), ClientError> {

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use millrace_client::{ClientError, ClusterClient};
+use millrace_model::ErrorCode;
 use millrace_protocol::hash::partition_for_group;
 use millrace_protocol::messages::elect_leaders_request::{ElectLeadersRequest, TopicPartitions};
 use millrace_protocol::messages::find_coordinator_request::FindCoordinatorRequest;
@@ -88,7 +89,8 @@ fn coordinator_of(id: &str) -> Place {
     (STATE, partition_for_group(id, STATE_PARTITIONS))
 }
 
-fn group_of(id: &str) -> Place {
+/// The partition of the offsets topic that has a group.
+pub fn group_of(id: &str) -> Place {
     (GROUP_OFFSETS, partition_for_group(id, OFFSETS_PARTITIONS))
 }
 
@@ -136,6 +138,14 @@ pub async fn conclude(client: Client) {
     join_all(begin_anew).await;
     readers::read_back(&client).await;
     client.book.open().under_way -= 1;
+}
+
+/// Writes a transaction with one record to the first of [`LEDGERS`], and commits or aborts it.
+pub async fn write_one(client: &Client, commits: bool) -> Result<(), ErrorCode> {
+    let mut producer = Producer::new(client, IDS[0], false, TIMEOUT);
+    producer.init().await?;
+    producer.write(LEDGERS[0]).await?;
+    if commits { producer.commit().await } else { producer.abort().await }
 }
 
 async fn commit_everywhere(producer: &mut Producer) -> TxnResponse {
@@ -217,7 +227,7 @@ async fn keep_electing(client: Client) {
 }
 
 /// Gives a partition these replicas, and makes the first one its leader if it is in sync.
-async fn elect(
+pub async fn elect(
     cluster: &ClusterClient,
     (topic, index): Place,
     replicas: Vec<i32>,

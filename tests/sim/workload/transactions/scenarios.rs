@@ -1,4 +1,4 @@
-//! Orders of events that random seeds would take too long to reach. The usual invariants judge them.
+//! Scenarios of transactions. The usual invariants judge them.
 //!
 //! Each begins with one transaction committed. Broker 1 coordinates the transactional id, broker 2
 //! leads the partition `X`, and broker 3 leads `Y` and coordinates the group.
@@ -21,12 +21,9 @@ use crate::book::transactions::Place;
 use crate::stalls::{Stalls, Traffic};
 use crate::trace::event;
 use crate::workload::Client;
+use crate::workload::scenarios::Scenario;
 
-/// A name, the planted bugs that show in it, and the steps; see [`Player::step`]. A step that begins
-/// with `try` may fail or stay unanswered.
-pub type Scenario = (&'static str, &'static [Planted], &'static str);
-
-/// All scenarios.
+/// The scenarios; [`Player::step`] has their steps.
 pub const ALL: &[Scenario] = &[
     (
         "decision_is_truncated",
@@ -123,9 +120,9 @@ const ID: &str = IDS[0];
 const MOMENT: Duration = Duration::from_millis(50);
 
 /// Plays the steps of a scenario.
-pub async fn play(client: Client, stalls: Stalls, steps: &'static str) {
-    readers::spawn(&client, &[ID]);
-    let producer = Producer::new(&client, ID, false, TIMEOUT);
+pub async fn play(client: &Client, stalls: Stalls, steps: &'static str) {
+    readers::spawn(client, &[ID]);
+    let producer = Producer::new(client, ID, false, TIMEOUT);
     let mut player = Player { client: client.clone(), stalls, producer };
     for step in [OPENING, steps, CLOSING].join(", ").split(", ") {
         event!("step: {step}");
@@ -136,7 +133,6 @@ pub async fn play(client: Client, stalls: Stalls, steps: &'static str) {
             client.book.open().findings.push(format!("the step `{step}` is refused: {error:?}"));
         }
     }
-    client.book.open().under_way -= 1;
 }
 
 struct Player {
