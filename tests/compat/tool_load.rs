@@ -251,7 +251,7 @@ fn wait_owned(member: &Process, partitions: usize) {
 }
 
 fn rebalances(bench: &mut Bench) {
-    fill(bench, "shared", 4, 10);
+    fill(bench, "divided", 4, 10);
     Measured::new(bench)
         .file("quick.properties", "fetch.max.wait.ms=20\nheartbeat.interval.ms=50\n");
     let classic = "--command-config <folder>/quick.properties --assignment-strategy";
@@ -262,7 +262,7 @@ fn rebalances(bench: &mut Bench) {
         ("--group-protocol", "consumer", 2),
     ] {
         let line =
-            format!("{MEMBER} --topic shared --verbose --group-id by-{name} {option} {name}");
+            format!("{MEMBER} --topic divided --verbose --group-id by-{name} {option} {name}");
         let mut first = start(bench, &line);
         wait_printed(&mut first, "\"offset\":10}],\"success\":true");
         let mut second = start(bench, &line);
