@@ -8,7 +8,7 @@ use crate::cluster::PARALLEL_SEEDS;
 use crate::speed::Speed;
 use crate::workload::churn::{FIRST_CHURN_SEED, FIRST_MIXED_CHURN_SEED};
 use crate::workload::dormancy::DORMANT_SEEDS;
-use crate::workload::queues::FIRST_QUEUE_SEED;
+use crate::workload::queues::{FIRST_QUEUE_SEED, FIRST_SHORT_SEED};
 use crate::workload::scenarios::{OF_GROUPS, Scenario};
 use crate::workload::streams::FIRST_STREAMS_SEED;
 use crate::workload::transactions::{FIRST_LEAN_SEED, FIRST_MIXED_SEED, scenarios};
@@ -37,7 +37,7 @@ const CASES: &[Case] = &[
     ("transaction_scenarios", transaction_scenarios),
     ("churn_seeds", churn_seeds),
     ("dormant_seeds", || sound(DORMANT_SEEDS.take(DORMANT))),
-    ("queue_seeds", || sound(FIRST_QUEUE_SEED..FIRST_QUEUE_SEED + 2)),
+    ("queue_seeds", || sound((FIRST_QUEUE_SEED..).take(2).chain((FIRST_SHORT_SEED..).take(10)))),
     ("group_scenarios", group_scenarios),
     ("parallel_seeds", parallel_seeds),
 ];

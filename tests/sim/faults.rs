@@ -132,6 +132,7 @@ const KINDS_OF_A_RUN: std::ops::Range<usize> = 1..6;
 const FLIP_PAUSE: std::ops::Range<u64> = 500..3000;
 /// See [`Weather::haste`].
 const LEAN_HASTE: u32 = 4;
+const SHORT_HASTE: u32 = 2;
 /// When the first fault of a lean seed with churn strikes, in milliseconds.
 const CHURN_FIRST_FAULT: std::ops::Range<u64> = 500..2_500;
 /// Milliseconds between its faults, before the haste.
@@ -155,7 +156,13 @@ impl Weather {
         kinds.extend(transactions::are_in(seed).then_some(&STALLS));
         // Starts read the checkpoints, and leave followers behind.
         kinds.extend(churn::is_in(seed).then_some(&KINDS[0]));
-        let haste = if transactions::is_lean(seed) { LEAN_HASTE } else { 1 };
+        let haste = if transactions::is_lean(seed) {
+            LEAN_HASTE
+        } else if crate::workload::queues::is_short(seed) {
+            SHORT_HASTE
+        } else {
+            1
+        };
         let slowest = rng.random_range(800..5000);
         let names: Vec<&str> = kinds.iter().map(|kind| kind.name).collect();
         event!("faults of this run, in 1/{haste} of the times named: {}", names.join(", "));

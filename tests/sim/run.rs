@@ -103,6 +103,8 @@ const FORMATION: Duration = Duration::from_secs(20);
 const TROUBLE: Duration = Duration::from_secs(if cases::OPTIMIZED { 20 } else { 3 });
 /// How long the cluster of a lean seed is under load and faults.
 const LEAN_TROUBLE: Duration = Duration::from_secs(4);
+/// The same for a short seed.
+const SHORT_TROUBLE: Duration = Duration::from_secs(8);
 /// How long everything may take to be whole again when the faults are over, load going on.
 const HEALING: Duration = Duration::from_secs(40);
 /// How long acknowledgements that are under way may take when nothing is wrong.
@@ -126,6 +128,17 @@ struct Run {
     invariants: Vec<(&'static str, Box<dyn Invariant>)>,
     looked: Duration,
     looked_at_files: Duration,
+}
+
+/// How long faults strike in the run of this seed.
+fn trouble(seed: u64) -> Duration {
+    if is_lean(seed) {
+        LEAN_TROUBLE
+    } else if workload::queues::is_short(seed) {
+        SHORT_TROUBLE
+    } else {
+        TROUBLE
+    }
 }
 
 /// Tells clients what the seed has drawn.
@@ -241,7 +254,7 @@ impl Run {
         if let Some(alone) = plan.alone {
             self.suffer(alone, plan.seed)?;
         }
-        let end = self.cluster.now + if is_lean(plan.seed) { LEAN_TROUBLE } else { TROUBLE };
+        let end = self.cluster.now + trouble(plan.seed);
         self.cluster.allow_stalls(weather.has_stalls());
         while self.cluster.now < end {
             weather.blow(&mut self.cluster);
@@ -260,6 +273,12 @@ impl Run {
     /// Ends the load, and reads the topics without transactions back.
     fn read_back(&mut self, seed: u64) -> Result<(), String> {
         self.progress(HEALING)?;
+        // The faults of a short seed can leave no time for jobs.
+        self.until("a confirmed job and a dead letter", HEALING, |run| {
+            let queues = &run.book.open().queues;
+            !workload::queues::is_short(seed)
+                || !(queues.confirmed.is_empty() || queues.letters.is_empty())
+        })?;
         self.reach(Stage::Drain);
         let end = self.cluster.now + DRAIN;
         while self.cluster.now < end {

@@ -30,7 +30,8 @@ pub fn is_alone(seed: u64) -> bool {
 
 /// Whether the run of this seed has churn.
 pub fn is_in(seed: u64) -> bool {
-    is_alone(seed) || (!is_lean(seed) && seed >= FIRST_MIXED_CHURN_SEED && seed.is_multiple_of(3))
+    let is_ordinary = !is_lean(seed) && !super::queues::is_short(seed);
+    is_alone(seed) || (is_ordinary && seed >= FIRST_MIXED_CHURN_SEED && seed.is_multiple_of(3))
 }
 
 /// The plan of this seed.

@@ -36,6 +36,9 @@ use crate::invariants::View;
 /// The first seed that may have share groups.
 pub const FIRST_QUEUE_SEED: u64 = 1_400_000_000;
 
+/// The first of the short seeds. They end where the lean ones begin.
+pub const FIRST_SHORT_SEED: u64 = 100_000_000_000_000;
+
 /// `share.delivery.count.limit` of the workers.
 pub const DELIVERY_LIMIT: i16 = 4;
 
@@ -85,7 +88,13 @@ impl Job {
 
 /// Whether the run of this seed has share groups.
 pub fn are_in(seed: u64) -> bool {
-    seed >= FIRST_QUEUE_SEED && !is_lean(seed) && (seed - FIRST_QUEUE_SEED) % 29 < 20
+    let is_mixed = seed >= FIRST_QUEUE_SEED && (seed - FIRST_QUEUE_SEED) % 29 < 20;
+    is_short(seed) || (is_mixed && !is_lean(seed))
+}
+
+/// Whether this seed is a short one, which always has share groups and a streams group.
+pub fn is_short(seed: u64) -> bool {
+    seed >= FIRST_SHORT_SEED && !is_lean(seed)
 }
 
 /// Notes the time, and the leader epochs that the brokers have for the jobs.

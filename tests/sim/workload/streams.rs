@@ -43,7 +43,8 @@ const STALL: std::ops::Range<u64> = 1_000..5_000;
 
 /// Whether the run of this seed has a streams group.
 pub fn is_in(seed: u64) -> bool {
-    seed >= FIRST_STREAMS_SEED && !is_lean(seed) && seed % 13 < 10
+    super::queues::is_short(seed)
+        || (seed >= FIRST_STREAMS_SEED && !is_lean(seed) && seed % 13 < 10)
 }
 
 /// Starts the members of one machine, and on one machine the observer.

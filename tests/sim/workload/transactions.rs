@@ -76,7 +76,8 @@ pub fn is_lean(seed: u64) -> bool {
 
 /// Whether the run of this seed has transactions.
 pub fn are_in(seed: u64) -> bool {
-    let is_mixed = seed >= FIRST_MIXED_SEED && seed.is_multiple_of(2);
+    let one_in = if super::queues::is_short(seed) { 8 } else { 2 };
+    let is_mixed = seed >= FIRST_MIXED_SEED && seed.is_multiple_of(one_in);
     !super::churn::is_alone(seed) && (is_lean(seed) || is_mixed)
 }
 

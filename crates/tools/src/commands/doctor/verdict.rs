@@ -37,8 +37,12 @@ pub fn examine(cluster: ClusterClient, scope: Scope) -> BoxFuture<'static, Resul
     Box::pin(async move {
         let commands = commands(&cluster.bootstrap()[0], scope.needs_command_config);
         let Scope { skips_partitions, max_groups, .. } = scope;
-        let restraint =
-            Restraint { avoids_denials: true, skips_partitions, max_groups: Some(max_groups), announces_long_work: false };
+        let restraint = Restraint {
+            avoids_denials: true,
+            skips_partitions,
+            max_groups: Some(max_groups),
+            announces_long_work: false,
+        };
         let gathering = gather::facts(cluster, DEFAULT_MAX_DELAY_SECONDS, restraint);
         let facts = Box::pin(gathering).await.map_err(|failure| failure.message)?;
         Ok(document(&facts, checks::all(&facts, &commands), scope.max_listed_topics))

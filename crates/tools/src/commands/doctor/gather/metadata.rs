@@ -34,7 +34,9 @@ pub async fn gather(survey: &Survey, source: BrokerId, facts: &mut Facts) {
         let report = facts.brokers.get(&source).and_then(|broker| broker.report.as_ref());
         let topics = report.map_or(0, |report| report.topic_count as usize);
         if survey.restraint.announces_long_work && topics > MANY_TOPICS {
-            eprintln!("Checking {topics} topics can take minutes; --skip-partitions answers at once.");
+            eprintln!(
+                "Checking {topics} topics can take minutes; --skip-partitions answers at once."
+            );
         }
         add_topics(survey, source, facts).await;
     }
