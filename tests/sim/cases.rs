@@ -103,6 +103,7 @@ const REGRESSIONS: &[(u64, &str)] = &[
         510_001_291,
         "a checkpoint from the leader was the only one, and its damage stopped the start",
     ),
+    (FIRST_SHORT_SEED + 20_503, "a dead letter lost its copy when a read ran into other damage"),
     (
         FIRST_LEAN_SEED + 468,
         "recovery took a gap of compaction at the checkpointed high watermark for a torn end",

@@ -180,7 +180,7 @@ impl SharePartition {
         Ok((target, max_bytes.min(MAX_DEAD_LETTER_BATCH_BYTES)))
     }
 
-    /// The batch with this offset, or the next one; `None` if the log has lost the offset.
+    /// The batch with this offset, or the next one; `None` if the log start has passed the offset.
     async fn read(&self, replica: &Replica, from: Offset) -> Result<Option<Bytes>, String> {
         let request = ReadRequest {
             from,
@@ -196,11 +196,14 @@ impl SharePartition {
             |why: String| format!("cannot read offset {from} of {}: {why}", replica.topic());
         let plan = match replica.read(&request) {
             Ok(read) => read.plan,
-            Err(ReadFailure::OutOfRange { .. }) => return Ok(None),
+            Err(ReadFailure::OutOfRange { log_start, .. }) if from < log_start => return Ok(None),
             Err(failure) => return Err(cannot_read(failure.to_string())),
         };
         let parts = plan.load_verified(&self.queues.host.tasks).await;
-        Ok(parts.map_err(|error| cannot_read(error.to_string()))?.into_iter().next())
+        let first = parts.map_err(|error| cannot_read(error.to_string()))?.into_iter().next();
+        // A read that runs into damage elsewhere in the segment finds nothing, though the record is there.
+        let first = first.filter(|batch| !batch.is_empty());
+        first.map(Some).ok_or_else(|| cannot_read("the log gave no batch".to_owned()))
     }
 }
 
